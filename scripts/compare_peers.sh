@@ -5,6 +5,7 @@
 #   scripts/compare_peers.sh                         everything, three times: about a quarter of an hour
 #   scripts/compare_peers.sh compare                 quorum mode alone
 #   scripts/compare_peers.sh raft                    raft mode alone
+#   scripts/compare_peers.sh growth|scale            one half of scripts/how_cost_grows.sh
 #   scripts/compare_peers.sh compare --peers quorate,bare    not Redis, so nothing is installed
 #   scripts/compare_peers.sh compare --help          rows, repetitions, seconds, where the lines of JSON go
 #
@@ -16,7 +17,7 @@ cd "$(dirname "$0")/.."
 
 modes=(compare raft)
 case "${1:-}" in
-    compare | raft)
+    compare | raft | growth | scale)
         modes=("$1")
         shift
         ;;
@@ -31,11 +32,11 @@ case "${1:-}" in
         ;;
 esac
 
-# wants SYSTEM MODE OPTIONS: whether this run measures that system, which belongs to that mode.
+# wants SYSTEM MODES OPTIONS: whether this run measures that system, which belongs to those modes (a|b).
 wants() {
-    local system=$1 mode=$2
+    local system=$1 of_modes=$2
     shift 2
-    case " ${modes[*]} " in *" $mode "*) ;; *) return 1 ;; esac
+    [[ "${modes[*]}" =~ $of_modes ]] || return 1
     case " $* " in
         *" --help "* | *" --list "* | *" --report-only "*) false ;;
         *" --peers"*) case " $* " in *"$system"*) true ;; *) false ;; esac ;;
@@ -62,8 +63,8 @@ install() {
 }
 
 missing=()
-if wants redis compare "$@" && ! command -v redis-server >/dev/null; then missing+=(redis-server); fi
-if wants etcd raft "$@" && ! command -v etcd >/dev/null; then missing+=(etcd-server); fi
+if wants redis 'compare|growth|scale' "$@" && ! command -v redis-server >/dev/null; then missing+=(redis-server); fi
+if wants etcd 'raft|scale' "$@" && ! command -v etcd >/dev/null; then missing+=(etcd-server); fi
 if [ ${#missing[@]} -gt 0 ]; then
     # In a shell of its own, so that what it does at its end is done before the measuring begins.
     (install "${missing[@]}")

@@ -13,7 +13,7 @@
 //!  truth      predictions beside what then happens
 //!  watches    what watches cost, and how far they are behind    client   one client, one request after the other
 //!  expiry     what others notice when many keys expire
-//!  restart    how long writes stop when the leader of many keys is restarted
+//!  scale      a million keys: writes, memory, restarts          pictures   how the cost grows, drawn (pure)
 //! ```
 //!
 //! The load, the clocks and the tables are those of `quorate bench`.
@@ -22,10 +22,11 @@ mod client;
 mod expiry;
 mod failover;
 mod peers;
+mod pictures;
 mod report;
 mod requests;
-mod restart;
 mod rows;
+mod scale;
 mod slow;
 mod truth;
 mod watches;
@@ -41,10 +42,12 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use quorate::bench::cost;
 use quorate::bench::load::{LoadPhase, LoadWatch, RunLength};
 use quorate::bench::machine::MachineInfo;
+use quorate::bench::report::numbers::figure;
 
 use peers::{Cluster, Peer, Programs};
 use report::{FOREIGN_CORES_MAX, Line};
 use rows::{Figures, Operation, Row, Work};
+use scale::{Scale, System};
 
 /// Files that a process may have open, if the system allows it: a client is one for the load and one for the leader.
 const OPEN_FILES: u64 = 8192;
@@ -69,8 +72,8 @@ enum Mode {
     Watches,
     /// What other writes notice when many keys expire at once
     Expiry,
-    /// How long writes stop when the leader of a million keys is restarted
-    Restart,
+    /// A million keys: writes, memory and restarts, beside Redis and etcd
+    Scale,
 }
 
 /// Measures clusters on this machine, each on loopback and alone, and prints tables of medians
@@ -89,6 +92,9 @@ struct Args {
     /// Truth: settings of the delays, at most 10
     #[arg(long, default_value_t = 10)]
     delays: usize,
+    /// Scale: the number of keys
+    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
+    keys: u64,
     /// How often everything is measured
     #[arg(long, default_value_t = 3)]
     repetitions: usize,
@@ -107,7 +113,7 @@ struct Args {
     /// Measure nothing: the tables of what is in the file
     #[arg(long)]
     report_only: bool,
-    /// A Markdown file to put the tables into, between the marks `measured: MODE`
+    /// A Markdown file to put the tables into, between the marks `measured: MODE`. Pictures go into the folder `growth` beside it
     #[arg(long)]
     markdown: Option<PathBuf>,
     /// Another binary of this project
@@ -159,10 +165,7 @@ fn run(args: &Args) -> Result<(), String> {
             let text = expiry::measure(&programs(args)?, &args.peers, &args.commit, &machine())?;
             return publish(args, "expiry", &text);
         }
-        Mode::Restart => {
-            let text = restart::measure(&programs(args)?, &args.commit, &machine())?;
-            return publish(args, "restart", &text);
-        }
+        Mode::Scale => return publish(args, "scale", &measure_scale(args)?),
         Mode::Compare => ("compare", rows::compare()),
         Mode::Growth => ("growth", rows::growth()),
         Mode::Raft => ("raft", rows::raft()),
@@ -184,7 +187,41 @@ fn run(args: &Args) -> Result<(), String> {
     let mut text = report::report(&all, &lines, matches!(args.mode, Mode::Growth));
     text += &report::compare_builds(&all, &lines, &earlier);
     publish(args, mode, &text)?;
+    if let (Mode::Growth, Some(paper)) = (args.mode, &args.markdown) {
+        let folder = paper.with_file_name(mode);
+        for (name, svg) in pictures::draw(&all, &lines, &earlier)? {
+            let written =
+                fs::create_dir_all(&folder).and_then(|()| fs::write(folder.join(format!("{name}.svg")), svg));
+            written.map_err(|error| file(&folder, error.to_string()))?;
+        }
+    }
     if failed > 0 { Err(format!("{failed} measurements failed")) } else { Ok(()) }
+}
+
+/// Measures both modes, Redis and etcd with many keys, as far as they are asked for.
+fn measure_scale(args: &Args) -> Result<String, String> {
+    let mut systems = Vec::new();
+    for peer in [Peer::Quorate, Peer::Redis, Peer::Raft, Peer::Etcd]
+        .into_iter()
+        .filter(|peer| args.peers.contains(peer))
+    {
+        systems.push(System { name: peer.to_string(), peer, programs: programs(args)? });
+        if let Some(quorate) = args.against.clone().filter(|_| peer.is_own()) {
+            let programs = Programs { quorate, ..programs(args)? };
+            systems.push(System { name: format!("{peer}, {EARLIER}"), peer, programs });
+        }
+    }
+    let Args { keys, repetitions, ref commit, .. } = *args;
+    let scale = Scale { keys, repetitions, measured: lasting(args.seconds), warm_up: lasting(args.warm_up) };
+    let (tables, keys) = (scale.measure(&systems)?, figure(keys as f64));
+    Ok(format!(
+        "Commit {commit}; {}; {keys} keys; median (least–most) of {repetitions} runs.\n{tables}",
+        machine()
+    ))
+}
+
+fn lasting(seconds: f64) -> RunLength {
+    RunLength::Duration(Duration::from_secs_f64(seconds))
 }
 
 /// Measures both modes and etcd, as far as they are asked for.
@@ -318,7 +355,7 @@ fn measure(peer: Peer, work: &Work, programs: &Programs, args: &Args) -> Result<
     if let Some(errors) = filled.errors.describe() {
         return Err(format!("keys could not be written: {errors}"));
     }
-    let closed = |seconds| LoadPhase::closed(RunLength::Duration(Duration::from_secs_f64(seconds)));
+    let closed = |seconds| LoadPhase::closed(lasting(seconds));
     let mut load = requests::load(peer, work, &cluster.targets(work.target))?;
     load.run(closed(args.warm_up), &watch)?;
     let before = Clocks::read(&cluster)?;

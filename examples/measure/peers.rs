@@ -17,7 +17,7 @@ use clap::ValueEnum;
 use quorate::bench::cost;
 use serde::{Deserialize, Serialize};
 
-use crate::rows::{DELAY, Target, Work};
+use crate::rows::{DELAY, LastFollower, Target, Work};
 use crate::slow::SlowLink;
 
 /// Time for a cluster to be ready, and between two looks.
@@ -50,6 +50,11 @@ impl Peer {
     /// Whether it is this project, and not another one.
     pub(super) fn is_own(self) -> bool {
         matches!(self, Peer::Quorate | Peer::Raft)
+    }
+
+    /// Whether it syncs a write to disk before it answers.
+    pub(super) fn is_durable(self) -> bool {
+        matches!(self, Peer::Raft | Peer::Etcd)
     }
 }
 
@@ -92,6 +97,8 @@ pub(super) struct Cluster {
     pub leader: SocketAddr,
     /// The leader first. Those who do not replicate are one.
     nodes: Vec<(SocketAddr, Child)>,
+    /// What starts each of them.
+    commands: Vec<Command>,
     slow: Option<SlowLink>,
     folder: PathBuf,
 }
@@ -113,12 +120,13 @@ impl Cluster {
         let count = if peer == Peer::Bare { 1 } else { work.followers + 1 };
         let addresses = free_addresses(count).map_err(|error| format!("no free ports: {error}"))?;
         let (leader, mut followers) = (addresses[0], addresses[1..].to_vec());
-        let folder = programs.data.join(format!("measured-{}", std::process::id()));
-        let mut cluster = Cluster { peer, leader, nodes: Vec::new(), slow: None, folder };
+        let folder = programs.data.join(format!("measured-{}-{}", std::process::id(), leader.port()));
+        let mut cluster =
+            Cluster { peer, leader, nodes: Vec::new(), commands: Vec::new(), slow: None, folder };
         // etcd's nodes talk to each other on ports of their own.
         let peer_ports = if peer == Peer::Etcd { count } else { 0 };
         let peer_ports = free_addresses(peer_ports).map_err(|error| format!("no free ports: {error}"))?;
-        if let (true, Some(last)) = (work.slow, followers.last_mut()) {
+        if let (LastFollower::Slow, Some(last)) = (work.last_follower, followers.last_mut()) {
             let slow = SlowLink::start(*last).map_err(|error| format!("no slow link: {error}"))?;
             *last = slow.address;
             cluster.slow = Some(slow);
@@ -146,8 +154,12 @@ impl Cluster {
                 command.stderr(Stdio::null());
             }
             cluster.nodes.push((*address, start(&mut command)?));
+            cluster.commands.push(command);
         }
         cluster.wait_until_ready()?;
+        if let Some((_, mut last)) = cluster.nodes.pop_if(|_| work.last_follower == LastFollower::Dead) {
+            kill(&mut last);
+        }
         if let Some(leader) = addresses.iter().find(|address| leads(peer, **address)) {
             cluster.leader = *leader;
         }
@@ -209,16 +221,17 @@ impl Cluster {
         forgotten.map_err(|error| format!("the peak of node {nth}'s memory stays: {error}"))
     }
 
-    /// Kills the leader of quorum mode, and starts it again. It need not be ready yet.
-    pub(super) fn restart_leader(&mut self, work: &Work, programs: &Programs) -> Result<(), String> {
-        let followers: Vec<String> = self.nodes[1..].iter().map(|(address, _)| address.to_string()).collect();
-        let (address, child) = &mut self.nodes[0];
-        // It may have ended by itself.
-        let _ = child.kill();
-        let _ = child.wait();
-        let mut command = command_that_ends_with_us();
-        quorate(&mut command, 0, address.port(), &followers, work, programs);
-        *child = start(&mut command)?;
+    /// The address of a node.
+    pub(super) fn address(&self, nth: usize) -> SocketAddr {
+        self.nodes[nth].0
+    }
+
+    /// Kills these nodes, and then starts them again. They need not be ready yet.
+    pub(super) fn restart(&mut self, nodes: &[usize]) -> Result<(), String> {
+        nodes.iter().for_each(|nth| kill(&mut self.nodes[*nth].1));
+        for nth in nodes {
+            self.nodes[*nth].1 = start(&mut self.commands[*nth])?;
+        }
         Ok(())
     }
 
@@ -244,6 +257,12 @@ fn start(command: &mut Command) -> Result<Child, String> {
     child.map_err(|error| format!("cannot run setpriv: {error}"))
 }
 
+fn kill(child: &mut Child) {
+    // It may have ended by itself.
+    let _ = child.kill();
+    let _ = child.wait();
+}
+
 /// The injected delays, in microseconds.
 fn delay_us(work: &Work) -> (u128, u128) {
     if work.has_delay { (DELAY.min.as_micros(), DELAY.max.as_micros()) } else { (0, 0) }
@@ -251,11 +270,7 @@ fn delay_us(work: &Work) -> (u128, u128) {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for (_, child) in &mut self.nodes {
-            // It may have ended by itself.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.nodes.iter_mut().for_each(|(_, child)| kill(child));
         // It was never made, if nothing goes to disk.
         let _ = std::fs::remove_dir_all(&self.folder);
     }
@@ -332,7 +347,8 @@ pub(super) fn is_ready(peer: Peer, address: SocketAddr, others: usize) -> bool {
     match peer {
         Peer::Redis => {
             let info = ask(address, "INFO replication\r\nQUIT\r\n").unwrap_or_default();
-            info.contains("role:") && info.matches("state=online").count() >= others
+            let has_data = info.contains("role:master") || info.contains("master_link_status:up");
+            has_data && info.matches("state=online").count() >= others
         }
         Peer::Etcd => get(address, "/health").is_ok_and(|answer| answer.contains(r#""health":"true""#)),
         Peer::Raft => {

@@ -3,7 +3,7 @@
 //! Owns what a line of the file holds, and the choice of the lines that count. Pure.
 
 use std::collections::BTreeSet;
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 
 use quorate::bench::report::numbers::{figure as number, spread};
 use quorate::bench::report::table::markdown;
@@ -30,7 +30,7 @@ pub(super) struct Line {
 }
 
 /// All that was measured of one row on one system, without what was disturbed.
-fn of_one<'a>(lines: &[&'a Line], row: &Row, peer: Peer) -> Vec<&'a Figures> {
+pub(super) fn of_one<'a>(lines: &[&'a Line], row: &Row, peer: Peer) -> Vec<&'a Figures> {
     let own = lines.iter().filter(|line| line.row == row.name && line.peer == peer).map(|line| &line.figures);
     let (quiet, disturbed): (Vec<_>, Vec<_>) = own.partition(|f| f.foreign_cores <= FOREIGN_CORES_MAX);
     if quiet.is_empty() { disturbed } else { quiet }
@@ -63,7 +63,7 @@ pub(super) struct FigureRow {
 }
 
 /// A row for each figure, and a column for each system that was measured.
-pub(super) fn by_system(figures: &[FigureRow], systems: &[(Peer, Vec<String>)]) -> String {
+pub(super) fn by_system(figures: &[FigureRow], systems: &[(impl Display, Vec<String>)]) -> String {
     let names = systems.iter().map(|(peer, _)| peer.to_string());
     let head = ["figure".to_owned(), "asked for".to_owned()].into_iter().chain(names).collect();
     let row = |(nth, figure): (usize, &FigureRow)| {
@@ -178,9 +178,10 @@ fn describe(asked: &Asked, rows: &[Row]) -> String {
     let bound = match asked.of {
         None => number(asked.bound),
         Some((peer, None)) => format!("{} × {peer}", asked.bound),
-        Some((_, Some(name))) => {
+        Some((peer, Some(name))) => {
             let title = rows.iter().find(|row| row.name == name).map_or(name, |row| &row.title);
-            format!("{} × {title}", asked.bound)
+            let system = if peer.is_own() { String::new() } else { format!("{peer}, ") };
+            format!("{} × {system}{title}", asked.bound)
         }
     };
     format!("{} {sign} {bound}", asked.figure.title())

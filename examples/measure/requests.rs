@@ -4,6 +4,7 @@
 //! digits of a key and the characters of a value are as they stand, in groups of four.
 
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::time::Duration;
 
 use quorate::bench::load::{
@@ -33,6 +34,28 @@ pub(super) fn load(peer: Peer, work: &Work, addresses: &[SocketAddr]) -> Result<
     let (addresses, clients) = (addresses.to_vec(), work.clients);
     let options = LoadOptions { addresses, clients, timeout: TIME_LIMIT, workload, request, read_answer };
     Load::new(options).map_err(|error| format!("cannot start the load: {error}"))
+}
+
+/// The path and the body of a transaction that writes these keys of the work, to this project or to etcd.
+pub(super) fn write_all(peer: Peer, work: &Work, keys: Range<u64>) -> (&'static str, String) {
+    let workload = Workload::new(work.keys, work.value_bytes, 1, 1);
+    let list = |write: &dyn Fn(u64) -> String| keys.clone().map(write).collect::<Vec<_>>().join(",");
+    if peer == Peer::Etcd {
+        let (digits, value_bytes) = etcd_sizes(work, &workload);
+        let value = "x".repeat(value_bytes);
+        let puts =
+            list(&|key| format!(r#"{{"requestPut":{{"key":"key0{key:0digits$}","value":"{value}"}}}}"#));
+        return ("/v3/kv/txn", format!(r#"{{"success":[{puts}]}}"#));
+    }
+    let (digits, value) = (workload.key_digits(), "x".repeat(work.value_bytes));
+    let writes =
+        list(&|key| format!(r#"{{"op":"write","key":"{KEY_PREFIX}{key:0digits$}","value":"{value}"}}"#));
+    ("/txn", format!(r#"{{"then":[{writes}]}}"#))
+}
+
+/// The digits of a key and the characters of a value, as base64.
+fn etcd_sizes(work: &Work, workload: &Workload) -> (usize, usize) {
+    (workload.key_digits().next_multiple_of(4), work.value_bytes.div_ceil(3) * 4)
 }
 
 /// For nodes of `quorate` and all who speak like them.
@@ -81,7 +104,7 @@ fn quorum_query(work: &Work) -> String {
 
 /// What etcd reads is linearizable unless one asks for less.
 fn etcd(work: &Work, workload: &Workload, host: &str) -> (RequestTemplate, ResponseReader) {
-    let (digits, value_bytes) = (workload.key_digits().next_multiple_of(4), work.value_bytes.div_ceil(3) * 4);
+    let (digits, value_bytes) = etcd_sizes(work, workload);
     let template = |before_key, before_value, value_bytes, end: &str| {
         RequestTemplate::new(before_key, digits, before_value, value_bytes, end)
     };

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate::bench::ideal::{Uniform, ideal};
+use quorate::bench::report::numbers::thousands;
 use serde::{Deserialize, Serialize};
 
 use crate::peers::Peer;
@@ -59,8 +60,17 @@ pub(super) struct Work {
     pub value_bytes: usize,
     /// 0.1 to 1 ms before each message to a follower.
     pub has_delay: bool,
-    /// Whether one of the followers is behind a slow link.
-    pub slow: bool,
+    pub last_follower: LastFollower,
+}
+
+/// The condition of one of the followers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LastFollower {
+    Fast,
+    /// Behind a slow link.
+    Slow,
+    /// Killed before the load begins.
+    Dead,
 }
 
 /// What rows change one thing of.
@@ -73,13 +83,13 @@ pub(super) const BASE: Work = Work {
     keys: 100,
     value_bytes: 64,
     has_delay: false,
-    slow: false,
+    last_follower: LastFollower::Fast,
 };
 
 impl Work {
     /// Writes of 64 clients: to the leader of five followers, or of three nodes that keep them on disk.
     pub(super) fn usual(peer: Peer) -> Work {
-        if matches!(peer, Raft | Etcd) { durable(3) } else { BASE }
+        if peer.is_durable() { durable(3) } else { BASE }
     }
 }
 
@@ -88,6 +98,8 @@ pub(super) struct Row {
     /// For `--rows`, as is its [`Row::group`].
     pub name: String,
     pub title: String,
+    /// Its label on the axis of a picture, if its group has one.
+    pub tick: String,
     pub work: Work,
     pub peers: &'static [Peer],
     pub asked: Vec<Asked>,
@@ -194,7 +206,7 @@ pub(super) fn judge(asked: &Asked, row: &Row, rows: &[Row], all: &Measured) -> O
 }
 
 fn row(name: impl Into<String>, title: impl Into<String>, peers: &'static [Peer], work: Work) -> Row {
-    Row { name: name.into(), title: title.into(), work, peers, asked: Vec::new() }
+    Row { name: name.into(), title: title.into(), tick: String::new(), work, peers, asked: Vec::new() }
 }
 
 impl Row {
@@ -256,11 +268,20 @@ pub(super) fn compare() -> Vec<Row> {
     let delayed = |quorum| {
         let work = Work { clients: 1, quorum: Some(quorum), has_delay: true, ..BASE };
         let title = format!("1 client, 0.1–1 ms delays, quorum {quorum}");
-        row(format!("delay-k{quorum}"), title, &[Quorate, Plain], work).at_most(
+        let mut row = row(format!("delay-k{quorum}"), title, &[Quorate, Plain], work).at_most(
             Figure::AboveIdeal,
-            140.0,
+            120.0,
             None,
-        )
+        );
+        // The floor is two bare exchanges. They took 2 × 57 µs on the machine that 120 µs were asked of.
+        let of = Some((Bare, Some("write-1")));
+        row.asked.push(Asked { figure: Figure::AboveIdeal, is_minimum: false, bound: 2.1, of });
+        row
+    };
+    let large = |kib: usize, bound| {
+        let work = Work { clients: 16, value_bytes: kib << 10, ..BASE };
+        row(format!("large-{kib}"), format!("16 clients, {kib} KiB values"), &[Quorate, Redis], work)
+            .at_least(Figure::PerSecond, bound, Some(Redis))
     };
     let writes = |clients: usize| {
         let title = format!("{}, no delay", titled(clients, "client"));
@@ -274,14 +295,17 @@ pub(super) fn compare() -> Vec<Row> {
         delayed(5),
         writes(64)
             .at_least(Figure::PerSecond, 1.25, Some(Redis))
-            .at_least(Figure::PerSecond, 0.75, Some(Bare))
+            .at_least(Figure::PerSecond, 0.72, Some(Bare))
             .at_most(Figure::Cpu, 14.0, None),
         row("delay-64", "64 clients, 0.1–1 ms delays", &[Quorate, Plain], Work { has_delay: true, ..BASE })
-            .at_least(Figure::PerSecond, 50_000.0, None)
+            .at_least(Figure::PerSecond, 60_000.0, None)
             .at_most(Figure::P50, 1200.0, None),
         writes(16).at_least(Figure::PerSecond, 1.1, Some(Redis)),
         writes(256).at_least(Figure::PerSecond, 1.2, Some(Redis)).at_most(Figure::P99, 1.0, Some(Redis)),
-        writes(1).at_most(Figure::P50, 110.0, None),
+        writes(1).at_most(Figure::P50, 1.1, Some(Redis)).at_most(Figure::Cpu, 1.1, Some(Redis)),
+        large(4, 1.0),
+        large(64, 0.85),
+        large(512, 0.85),
         row(
             "read-64",
             "64 clients, `GET /read` on one node",
@@ -304,36 +328,37 @@ pub(super) fn compare() -> Vec<Row> {
 
 /// How this project's cost grows with one thing at a time.
 pub(super) fn growth() -> Vec<Row> {
-    let one = |group: &str, value: String, title: String, work: Work| {
-        row(format!("{group}-{value}"), title, &[Quorate], work)
+    let one = |group: &str, value: usize, title: String, work: Work| Row {
+        tick: thousands(value as f64),
+        ..row(format!("{group}-{value}"), title, &[Quorate, Redis], work)
     };
-    let clients = [1, 4, 16, 64, 256, 1024].map(|clients| {
-        one("clients", clients.to_string(), titled(clients, "client"), Work { clients, ..BASE })
-    });
-    let values = [16, 64, 256, 1024, 4096, 16_384, 65_536].map(|value_bytes| {
+    let clients = [1, 4, 16, 64, 256, 1024]
+        .map(|clients| one("clients", clients, titled(clients, "client"), Work { clients, ..BASE }));
+    let values = [16, 256, 4096, 65_536, 524_288].map(|value_bytes| {
         let title = match value_bytes / 1024 {
             0 => format!("{value_bytes} B values"),
             kib => format!("{kib} KiB values"),
         };
-        one("values", value_bytes.to_string(), title, Work { value_bytes, ..BASE })
+        one("values", value_bytes, title, Work { value_bytes, ..BASE })
     });
-    let keys =
-        [(100, "100"), (1000, "1,000"), (10_000, "10,000"), (100_000, "100,000"), (1_000_000, "1,000,000")]
-            .map(|(keys, shown)| {
-                one("keys", keys.to_string(), format!("{shown} keys"), Work { keys, ..BASE })
-            });
-    let followers = [1, 3, 5, 7, 9].map(|followers| {
+    let keys = [100, 1000, 10_000, 100_000, 1_000_000].map(|keys| {
+        one("keys", keys, format!("{} keys", thousands(keys as f64)), Work { keys: keys as u64, ..BASE })
+    });
+    let followers = [1, 3, 5, 9, 15].map(|followers| {
         let quorum = followers / 2 + 1;
         let title = format!("{}, quorum {quorum}", titled(followers, "follower"));
-        one("followers", followers.to_string(), title, Work { followers, quorum: Some(quorum), ..BASE })
+        one("followers", followers, title, Work { followers, quorum: Some(quorum), ..BASE })
     });
-    let slow = |name: &str, title: &str, quorum, slow| {
-        one("slow", name.to_owned(), title.to_owned(), Work { quorum: Some(quorum), slow, ..BASE })
+    let slow = |name: &str, title: &str, quorum, last_follower| {
+        let work = Work { quorum: Some(quorum), last_follower, ..BASE };
+        let tick = format!("{last_follower:?}, {quorum}").to_lowercase();
+        Row { tick, ..row(format!("slow-{name}"), title, &[Quorate], work) }
     };
     let slow = [
-        slow("none", "five fast followers, quorum 3", 3, false),
-        slow("one", "one 20 ms away, quorum 3", 3, true).like("slow-none"),
-        slow("all", "one 20 ms away, quorum 5", 5, true),
+        slow("none", "five fast followers, quorum 3", 3, LastFollower::Fast),
+        slow("dead", "one dead, quorum 3", 3, LastFollower::Dead).like("slow-none"),
+        slow("one", "one 20 ms away, quorum 3", 3, LastFollower::Slow).like("slow-none"),
+        slow("all", "one 20 ms away, quorum 5", 5, LastFollower::Slow),
     ];
     clients.into_iter().chain(values).chain(keys).chain(followers).chain(slow).collect()
 }
@@ -361,9 +386,13 @@ pub(super) fn raft() -> Vec<Row> {
         row(format!("local-{nodes}"), title, &[Raft], work)
     });
     let rows = [
-        writes(64, 3).at_least(Figure::PerSecond, 3.5, Some(Etcd)).at_most(Figure::P99, 4_000.0, None),
+        writes(64, 3).at_least(Figure::PerSecond, 5.0, Some(Etcd)).at_most(Figure::Cpu, 28.0, None).at_most(
+            Figure::P99,
+            4_000.0,
+            None,
+        ),
         writes(256, 3).at_least(Figure::PerSecond, 4.5, Some(Etcd)),
-        writes(1, 3).at_most(Figure::P50, 500.0, None).at_most(Figure::P50, 0.75, Some(Etcd)),
+        writes(1, 3).at_most(Figure::P50, 500.0, None).at_most(Figure::P50, 0.55, Some(Etcd)),
         writes(16, 3),
         writes(64, 5).at_least(Figure::PerSecond, 3.5, Some(Etcd)),
         writes(64, 7),

@@ -11,6 +11,7 @@
 //! ```
 
 mod axis;
+pub mod chart;
 mod gallery;
 pub mod numbers;
 mod page;

@@ -52,7 +52,7 @@ impl LatencyRecorder {
     /// Adds what another one has recorded.
     #[cfg(any(test, feature = "bench"))]
     #[expect(clippy::expect_used, reason = "all recorders have the same bounds")]
-    pub(crate) fn add(&mut self, other: &LatencyRecorder) {
+    pub fn add(&mut self, other: &LatencyRecorder) {
         self.histogram.add(&other.histogram).expect("the bounds are the same");
         self.sum_ns += other.sum_ns;
         self.max_ns = self.max_ns.max(other.max_ns);

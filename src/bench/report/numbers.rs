@@ -20,7 +20,7 @@ pub(super) fn round(number: f64, decimals: usize) -> String {
 }
 
 /// A whole number with its thousands apart.
-pub(super) fn thousands(number: f64) -> String {
+pub fn thousands(number: f64) -> String {
     grouped(&format!("{:.0}", number.max(0.0)))
 }
 

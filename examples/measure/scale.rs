@@ -1,0 +1,246 @@
+//! What a million keys cost: writes beside those to a hundred keys, memory, and the time that restarts take.
+//!
+//! Each repetition fills a new cluster of each system, in turn. A figure that a system has no counterpart of is left out: a Redis
+//! primary without a disk restarts empty, and empties its replicas.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use quorate::bench::load::{Load, LoadFigures, LoadPhase, LoadWatch, RunLength};
+use quorate::bench::report::numbers::{figure as number, spread};
+use quorate::observe::LatencyRecorder;
+
+use crate::peers::{Cluster, Memory, Peer, Programs, is_ready, send};
+use crate::report::{FigureRow, by_system};
+use crate::requests;
+use crate::rows::Work;
+
+const VALUE_BYTES: usize = 100;
+/// As many as a transaction may write, here and in etcd, unless a setting says otherwise.
+const KEYS_AT_ONCE: u64 = 128;
+/// Clients that fill a cluster with transactions.
+const FILLERS: u64 = 8;
+/// Clients that write while a follower comes back.
+const RESYNC_WRITERS: usize = 16;
+/// Anything that takes longer than this has failed.
+const TIME_LIMIT: Duration = Duration::from_secs(120);
+/// Between two attempts to write to a cluster that restarts.
+const POLL: Duration = Duration::from_millis(5);
+/// The load between two questions whether a follower is back.
+const RESYNC_POLL: RunLength = RunLength::Duration(Duration::from_millis(50));
+
+const IN_MEMORY: [FigureRow; 12] = [
+    FigureRow { name: "64 clients, 100 keys: writes/s", asked: "–" },
+    FigureRow { name: "first writes of all keys: writes/s", asked: "–" },
+    FigureRow { name: "÷ those with 100 keys", asked: "≥ 0.85" },
+    FigureRow { name: "the longest of them, ms", asked: "≤ 15" },
+    FigureRow { name: "memory of a follower then, MB", asked: "≤ 220" },
+    FigureRow { name: "memory of the leader, MB", asked: "≤ 220" },
+    FigureRow { name: "16 writers: p99, ms", asked: "–" },
+    FigureRow { name: "a follower killed and back under them, s", asked: "≤ 2" },
+    FigureRow { name: "their p99 meanwhile ÷ that before", asked: "≤ 2" },
+    FigureRow { name: "their writes/s meanwhile ÷ those before", asked: "–" },
+    FigureRow { name: "the leader killed and restarted, until writes, s", asked: "≤ 1.5" },
+    FigureRow { name: "a follower's peak memory meanwhile ÷ that before", asked: "≤ 1.25" },
+];
+
+const ON_DISK: [FigureRow; 7] = [
+    FigureRow { name: "64 clients, 100 keys: writes/s", asked: "–" },
+    FigureRow { name: "all keys, at random: writes/s", asked: "–" },
+    FigureRow { name: "÷ those with 100 keys", asked: "≥ 0.9" },
+    FigureRow { name: "their p99.9, snapshots included, ms", asked: "≤ 15" },
+    FigureRow { name: "the longest of them, ms", asked: "–" },
+    FigureRow { name: "memory of the leader then, MB", asked: "–" },
+    FigureRow { name: "all three killed and restarted, until writes, s", asked: "≤ 2" },
+];
+
+/// The size of the measurement.
+pub(super) struct Scale {
+    pub keys: u64,
+    pub repetitions: usize,
+    /// Of a load that is not counted in keys.
+    pub measured: RunLength,
+    pub warm_up: RunLength,
+}
+
+/// A column of a table.
+pub(super) struct System {
+    pub name: String,
+    pub peer: Peer,
+    pub programs: Programs,
+}
+
+impl Scale {
+    /// Measures, and returns a table of medians for the systems in memory, and one for those on disk.
+    pub(super) fn measure(&self, systems: &[System]) -> Result<String, String> {
+        let mut runs: BTreeMap<&str, Vec<Vec<f64>>> = BTreeMap::new();
+        for repetition in 1..=self.repetitions {
+            for system in systems {
+                let figures =
+                    if system.peer.is_durable() { self.on_disk(system) } else { self.in_memory(system) };
+                let figures = figures.map_err(|error| format!("{}: {error}", system.name))?;
+                eprintln!("{repetition} {:<16} {figures:.2?}", system.name);
+                runs.entry(&system.name).or_default().push(figures);
+            }
+        }
+        let mut text = String::new();
+        for (rows, is_durable) in [(&IN_MEMORY[..], false), (&ON_DISK[..], true)] {
+            let column = |system: &System| {
+                let runs = runs.get(&*system.name)?;
+                Some((system.name.clone(), (0..rows.len()).map(|row| cell(runs, row)).collect()))
+            };
+            let alike = systems.iter().filter(|system| system.peer.is_durable() == is_durable);
+            let columns: Vec<(String, Vec<String>)> = alike.filter_map(column).collect();
+            if !columns.is_empty() {
+                text += &format!("\n{}", by_system(rows, &columns));
+            }
+        }
+        Ok(text)
+    }
+
+    /// The figures of [`IN_MEMORY`].
+    fn in_memory(&self, system: &System) -> Result<Vec<f64>, String> {
+        let (peer, work) = (system.peer, self.work(system));
+        let mut cluster = Cluster::start(peer, &work, &system.programs)?;
+        let fill = LoadPhase { is_fill: true, ..LoadPhase::closed(RunLength::Requests(self.keys)) };
+        let (few, filled) = self.beside_few_keys(system, &mut load(peer, &work, &cluster)?, fill)?;
+        let mut figures = vec![few, rate(&filled), rate(&filled) / few, millis(&filled.latency, 1.0)];
+        figures.extend([cluster.megabytes(1, Memory::Now)?, cluster.leader_megabytes()?]);
+        figures.extend(self.resync(peer, &work, &mut cluster)?);
+        if peer == Peer::Quorate {
+            let before = cluster.megabytes(1, Memory::Now)?;
+            cluster.forget_peak(1)?;
+            figures.push(restart(peer, &work, &mut cluster, &[0])?);
+            figures.push(cluster.megabytes(1, Memory::Peak)? / before);
+        }
+        Ok(figures)
+    }
+
+    /// The figures of [`ON_DISK`].
+    fn on_disk(&self, system: &System) -> Result<Vec<f64>, String> {
+        let (peer, work) = (system.peer, self.work(system));
+        let mut cluster = Cluster::start(peer, &work, &system.programs)?;
+        fill(peer, &work, cluster.leader)?;
+        // A member writes a snapshot when its log is as large as the last one: once in about as many writes as it has keys.
+        let length = if peer == Peer::Raft { RunLength::Requests(self.keys) } else { self.measured };
+        let (few, many) =
+            self.beside_few_keys(system, &mut load(peer, &work, &cluster)?, LoadPhase::closed(length))?;
+        let mut figures = vec![few, rate(&many), rate(&many) / few];
+        figures.extend([
+            millis(&many.latency, 0.999),
+            millis(&many.latency, 1.0),
+            cluster.leader_megabytes()?,
+        ]);
+        figures.push(restart(peer, &work, &mut cluster, &[0, 1, 2])?);
+        Ok(figures)
+    }
+
+    fn work(&self, system: &System) -> Work {
+        Work { keys: self.keys, value_bytes: VALUE_BYTES, ..Work::usual(system.peer) }
+    }
+
+    /// Runs a phase, and returns its figures after the writes/s of another cluster with few keys. That is the mean of a run before and one
+    /// after, because the speed of the machine drifts.
+    fn beside_few_keys(
+        &self,
+        system: &System,
+        many: &mut Load,
+        phase: LoadPhase,
+    ) -> Result<(f64, LoadFigures), String> {
+        let work = Work { value_bytes: VALUE_BYTES, ..Work::usual(system.peer) };
+        let cluster = Cluster::start(system.peer, &work, &system.programs)?;
+        let mut few = load(system.peer, &work, &cluster)?;
+        let before = self.run_warm(&mut few)?;
+        let figures = run(many, phase)?;
+        let after = self.run_warm(&mut few)?;
+        Ok((rate(&before).midpoint(rate(&after)), figures))
+    }
+
+    fn run_warm(&self, load: &mut Load) -> Result<LoadFigures, String> {
+        run(load, LoadPhase::closed(self.warm_up))?;
+        run(load, LoadPhase::closed(self.measured))
+    }
+
+    /// Restarts the last follower under load. Returns the writers' p99 before, the seconds until the follower is back, and the writers'
+    /// p99 and rate meanwhile as multiples of those before.
+    fn resync(&self, peer: Peer, work: &Work, cluster: &mut Cluster) -> Result<[f64; 4], String> {
+        let mut writers = load(peer, &Work { clients: RESYNC_WRITERS, ..work.clone() }, cluster)?;
+        let before = self.run_warm(&mut writers)?;
+        let (killed, follower) = (Instant::now(), cluster.address(work.followers));
+        cluster.restart(&[work.followers])?;
+        // On a thread of its own: the follower may be slow to answer, and the writers must not pause for that.
+        let is_back = thread::spawn(move || seconds_until(killed, || is_ready(peer, follower, 0)));
+        let mut meanwhile = LoadFigures::default();
+        while !is_back.is_finished() {
+            let seen = run(&mut writers, LoadPhase::closed(RESYNC_POLL))?;
+            meanwhile.latency.add(&seen.latency);
+            meanwhile.elapsed += seen.elapsed;
+        }
+        let seconds = is_back.join().map_err(|_| "the thread that asks the follower has failed")??;
+        let p99 = millis(&before.latency, 0.99);
+        Ok([p99, seconds, millis(&meanwhile.latency, 0.99) / p99, rate(&meanwhile) / rate(&before)])
+    }
+}
+
+/// The median of one figure over all runs, and its range.
+fn cell(runs: &[Vec<f64>], row: usize) -> String {
+    match spread(runs.iter().filter_map(|figures| figures.get(row).copied())) {
+        Some([median, least, most]) => format!("{} ({}–{})", number(median), number(least), number(most)),
+        None => "–".to_owned(),
+    }
+}
+
+fn load(peer: Peer, work: &Work, cluster: &Cluster) -> Result<Load, String> {
+    requests::load(peer, work, &[cluster.leader])
+}
+
+/// Fails if any write fails.
+fn run(load: &mut Load, phase: LoadPhase) -> Result<LoadFigures, String> {
+    let figures = load.run(phase, &LoadWatch::default())?;
+    figures.errors.describe().map_or(Ok(figures), Err)
+}
+
+fn rate(figures: &LoadFigures) -> f64 {
+    figures.latency.count() as f64 / figures.elapsed.as_secs_f64()
+}
+
+fn millis(latency: &LatencyRecorder, quantile: f64) -> f64 {
+    latency.quantile(quantile).map_or(f64::NAN, |time| time.as_secs_f64() * 1e3)
+}
+
+/// Kills these nodes and starts them again. Returns the seconds until a write is acknowledged.
+fn restart(peer: Peer, work: &Work, cluster: &mut Cluster, nodes: &[usize]) -> Result<f64, String> {
+    let (write, killed) = (requests::write_all(peer, work, 0..1), Instant::now());
+    cluster.restart(nodes)?;
+    seconds_until(killed, || is_acknowledged(cluster.leader, &write))
+}
+
+fn seconds_until(since: Instant, is_done: impl Fn() -> bool) -> Result<f64, String> {
+    while !is_done() {
+        if since.elapsed() > TIME_LIMIT {
+            return Err(format!("a node did not serve within {TIME_LIMIT:?}"));
+        }
+        thread::sleep(POLL);
+    }
+    Ok(since.elapsed().as_secs_f64())
+}
+
+/// Writes all keys, in transactions.
+fn fill(peer: Peer, work: &Work, leader: SocketAddr) -> Result<(), String> {
+    let write_some = |filler: u64| {
+        (filler * KEYS_AT_ONCE..work.keys).step_by((FILLERS * KEYS_AT_ONCE) as usize).try_for_each(|first| {
+            let write = requests::write_all(peer, work, first..(first + KEYS_AT_ONCE).min(work.keys));
+            seconds_until(Instant::now(), || is_acknowledged(leader, &write)).map(drop)
+        })
+    };
+    thread::scope(|scope| {
+        let fillers: Vec<_> = (0..FILLERS).map(|filler| scope.spawn(move || write_some(filler))).collect();
+        fillers.into_iter().try_for_each(|filler| filler.join().map_err(|_| "a writer has failed")?)
+    })
+}
+
+fn is_acknowledged(node: SocketAddr, (path, body): &(&str, String)) -> bool {
+    send(node, "POST", path, body).is_ok_and(|answer| answer.starts_with("HTTP/1.1 200"))
+}
