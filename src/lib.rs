@@ -14,7 +14,7 @@
 //!      quorum              a fixed leader, W acknowledgements, everything in memory
 //!      raft    [openraft]  an elected leader; log and votes on disk, in SQLite [rusqlite]
 //! 1  wire [reqwest] · observe [hdrhistogram] · tasks [tokio-util] · timer · config [envy]    independent of each other
-//! 0  store       [dashmap] the versioned map with an ordered key index; no clock, no task, no log
+//! 0  store                 the versioned map, in the order of its keys; no clock, no task, no log
 //!    address     [url]         where a node is
 //!    mode                      quorum or raft
 //!    units                     durations and sizes as text

@@ -18,6 +18,7 @@ use super::buckets::DurationBuckets;
 use super::rows::{FollowerTimes, NEVER, Probe, Row};
 use super::{micros, mix};
 use crate::mode::Mode;
+use crate::store::Key;
 
 /// The target for recorded writes per second. Above it, one write in k is recorded. A row costs the leader some microseconds, and
 /// more of them would say little more: writes of the same moment share their messages.
@@ -69,7 +70,7 @@ pub(crate) struct NewRow {
     /// Its version.
     pub version: u64,
     /// Its key.
-    pub key: Arc<str>,
+    pub key: Key,
     /// Bytes of its entry.
     pub bytes: usize,
     /// The time at which it arrived at the leader.
@@ -330,7 +331,7 @@ impl RowRecorder {
     }
 
     /// The key of a write whose row is kept, when it arrived, and the followers that were up then.
-    pub(crate) fn target(&self, version: u64) -> Option<(Arc<str>, Instant, Vec<Arc<str>>)> {
+    pub(crate) fn target(&self, version: u64) -> Option<(Key, Instant, Vec<Arc<str>>)> {
         // The newest rows are open: this is asked as soon as the write is answered.
         let at = self.open.binary_search_by_key(&version, |open| open.row.version).ok()?;
         let OpenRow { row, arrived_at, serving, .. } = &self.open[at];

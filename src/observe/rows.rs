@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::mode::Mode;
+use crate::store::Key;
 
 /// Infinitely late.
 pub(crate) const NEVER: u64 = u64::MAX;
@@ -18,7 +19,7 @@ pub struct Row {
     /// The version that the write was given.
     pub version: u64,
     /// Its key.
-    pub key: Arc<str>,
+    pub key: Key,
     /// Bytes of its entry.
     pub bytes: u64,
     /// The mode of the cluster.

@@ -4,20 +4,19 @@
 
 use std::fmt;
 use std::num::NonZeroU32;
-use std::sync::Arc;
 use std::time::Duration;
 
-use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
+use triomphe::Arc;
 
 use crate::units::{format_duration, parse_duration};
 
 /// Orders all accepted writes of a cluster: 1, 2, 3, … 0 stands for "no write yet".
 pub type Version = u64;
 
-/// A key: any non-empty Unicode text up to `MAX_KEY_BYTES` bytes. Cheap to clone.
-pub type Key = Arc<str>;
+/// A key: any non-empty Unicode text up to `MAX_KEY_BYTES` bytes. Cheap to clone: up to 15 bytes are inline, and more are shared.
+pub type Key = ecow::EcoString;
 
 /// A JSON value, kept as the exact text that was sent (number text, key order, nesting). Cheap to clone.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -53,25 +52,6 @@ impl<'de> Deserialize<'de> for Value {
         let raw = <&RawValue>::deserialize(deserializer)?;
         Ok(Value(raw.get().into()))
     }
-}
-
-/// Reads a key, for `deserialize_with`: `serde` would copy it twice.
-pub fn shared_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Key, D::Error> {
-    struct KeyVisitor;
-
-    impl Visitor<'_> for KeyVisitor {
-        type Value = Key;
-
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("a string")
-        }
-
-        fn visit_str<E>(self, text: &str) -> Result<Key, E> {
-            Ok(text.into())
-        }
-    }
-
-    deserializer.deserialize_str(KeyVisitor)
 }
 
 /// Reads a member that may be missing, for `deserialize_with`: a JSON `null` that is there is a value, too.

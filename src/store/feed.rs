@@ -13,9 +13,7 @@
 //! The feed is bounded in bytes, and drops the oldest changes first, whole groups at a time. A reader that needs a dropped change has to
 //! read the store.
 
-use std::collections::VecDeque;
-
-use super::{Entry, Group, Version};
+use super::{BlockQueue, Entry, Group, Version};
 
 /// The memory of a change beside its texts, roughly.
 const CHANGE_OVERHEAD_BYTES: usize = 64;
@@ -48,7 +46,7 @@ pub struct Purged {
 #[derive(Debug)]
 pub(crate) struct Feed {
     /// In the order of their versions.
-    changes: VecDeque<Recorded>,
+    changes: BlockQueue<Recorded>,
     /// No change above this version was dropped.
     floor: Version,
     stable: Version,
@@ -59,7 +57,7 @@ pub(crate) struct Feed {
 impl Feed {
     /// A feed of the changes above `floor`, which keeps `bytes_max` of them.
     pub(crate) fn new(floor: Version, bytes_max: usize) -> Feed {
-        Feed { changes: VecDeque::new(), floor, stable: 0, bytes: 0, bytes_max }
+        Feed { changes: BlockQueue::new(), floor, stable: 0, bytes: 0, bytes_max }
     }
 
     /// Bytes that it keeps, at most.
@@ -95,7 +93,7 @@ impl Feed {
             Some(last) if last.entry.version > version => {
                 // Entries overtake only a few others, and a binary search would look at old ones, which no cache holds any more.
                 let is_later = |other: &&Recorded| other.entry.version > version;
-                let later = self.changes.iter().rev().take_while(is_later).count();
+                let later = self.changes.iter_from(0).rev().take_while(is_later).count();
                 self.changes.insert(self.changes.len() - later, change);
             }
             _ => self.changes.push_back(change),
@@ -130,7 +128,7 @@ impl Feed {
             return Err(Purged { first: self.floor + 1 });
         }
         let start = self.changes.partition_point(|change| change.entry.version <= after);
-        Ok(self.changes.range(start..).take_while(|change| change.entry.version <= self.stable))
+        Ok(self.changes.iter_from(start).take_while(|change| change.entry.version <= self.stable))
     }
 }
 
@@ -186,7 +184,7 @@ mod tests {
                     after = read.last().copied().unwrap_or(after);
                     prop_assert!(after <= feed.position());
                 }
-                let bytes: usize = feed.changes.iter().map(size).sum();
+                let bytes: usize = feed.changes.iter_from(0).map(size).sum();
                 prop_assert!(bytes == feed.bytes && (bytes <= bytes_max || feed.changes.len() == 1));
             }
             feed.advance(floor + count);

@@ -1,4 +1,4 @@
-//! The versioned map that every node keeps, with an ordered index of its keys.
+//! The versioned map that every node keeps, in the order of its keys.
 //!
 //! # The problem
 //!
@@ -14,9 +14,8 @@
 //!
 //! # How it works
 //!
-//! A read looks only at the hash map. The ordered index changes only when a key is created or finally removed; pages of
-//! keys use it and cost O(log n + limit). The store has no clock, no task and no log, and does not know who assigns
-//! versions.
+//! The keys are in one ordered map ([`map`]): a read or a write costs O(log n), and a page O(log n + limit). The store has
+//! no clock, no task and no log, and does not know who assigns versions.
 //!
 //! A group of entries ([`Store::begin_group`]) becomes visible as a whole: while it is applied, reads wait. They find out with one
 //! look at a flag, which is all that groups cost a read while there are none.
@@ -32,39 +31,38 @@ mod companion;
 mod entry;
 mod expiry;
 mod feed;
-mod filling;
 mod json_equality;
 #[cfg(test)]
 #[path = "../../tests/json_text.rs"]
 pub(crate) mod json_text;
 mod lease;
+mod map;
 mod outcome;
 mod pages;
+mod queue;
 mod requests;
 mod retry;
 mod transaction;
 mod view;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
-use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 pub(crate) use checksum::Checksum;
 pub(crate) use companion::{Companion, RETRY_PREFIX};
-pub use entry::{
-    Change, DeleteReason, Entry, Group, Key, Ttl, Value, Version, json_len, present, shared_text,
-};
+pub use entry::{Change, DeleteReason, Entry, Group, Key, Ttl, Value, Version, json_len, present};
 pub(crate) use expiry::{Deadlines, DueChange};
 pub(crate) use feed::Feed;
 pub use feed::{Purged, Recorded};
-pub(crate) use filling::Filling;
 pub use lease::LeaseId;
 pub(crate) use lease::{LEASE_PREFIX, Tied, lease_of};
+use map::OrderedMap;
 pub use outcome::{TransactionError, TransactionOutcome, TransactionResult};
+pub(crate) use queue::BlockQueue;
 use requests::Requests;
 pub(crate) use retry::RETRY_FLOOR;
 pub use retry::RetryKey;
@@ -74,10 +72,6 @@ pub(crate) use view::{PointInTimeView, ViewError};
 
 /// Keys that a leader writes itself to measure latencies begin with this. `/data` leaves them out unless they are asked for.
 pub(crate) const PROBE_PREFIX: &str = "_quorate/probe/";
-
-/// Parts of the map. Each grows by itself, and a write that makes it grow waits until all keys of the part have moved: with a million
-/// keys in as many parts as there are processors, that took more than 10 ms.
-const MAP_SHARDS: usize = 256;
 
 /// Returns true if a node itself writes the key. Such keys are shown only to those who ask for them.
 pub(crate) fn is_internal(key: &str) -> bool {
@@ -98,10 +92,11 @@ pub(crate) struct Versioned {
     pub change: Change,
 }
 
-/// Keys in order, and tombstones by version, so that they can be dropped oldest first.
+/// The contents of all keys, and the other orders in which some of them are looked for.
 #[derive(Default)]
 struct Index {
-    keys: BTreeSet<Key>,
+    keys: OrderedMap<Versioned>,
+    /// By version, so that they can be dropped oldest first.
     tombstones: BTreeMap<Version, Key>,
     /// Keys with a time to live.
     expiring: BTreeMap<Key, (Version, Ttl)>,
@@ -116,7 +111,6 @@ struct Index {
 /// One writer at a time is assumed (the leader's lock, the follower's lock); readers are free.
 #[derive(Default)]
 pub(crate) struct Store {
-    map: DashMap<Key, Versioned, ahash::RandomState>,
     index: RwLock<Index>,
     tombstone_count: AtomicUsize,
     /// The number of keys that are tied to leases, so that a write takes no lock while there is none.
@@ -148,8 +142,7 @@ impl Drop for GroupGuard<'_> {
 impl Store {
     /// An empty store.
     pub(crate) fn new() -> Store {
-        let map = DashMap::with_hasher_and_shard_amount(ahash::RandomState::default(), MAP_SHARDS);
-        Store { map, ..Store::default() }
+        Store::default()
     }
 
     /// The contents of `key`, tombstones included; `None` if the store has never seen it or has dropped its tombstone.
@@ -166,7 +159,7 @@ impl Store {
         if key.starts_with(RETRY_PREFIX) && key != RETRY_FLOOR {
             return self.find_request(key);
         }
-        self.map.get(key).map(|held| held.value().clone())
+        self.index.read().keys.get(key).cloned()
     }
 
     /// Begins a group: what is applied until the guard is dropped becomes visible at once. The writer must not read meanwhile.
@@ -190,31 +183,24 @@ impl Store {
         if entry.key.starts_with(RETRY_PREFIX) && !is_floor {
             return self.apply_request(entry);
         }
-        let new = || Versioned { version: entry.version, change: entry.change.clone() };
-        let replaced = match self.map.get_mut(&*entry.key) {
-            Some(held) if held.version >= entry.version => return false,
-            Some(mut held) => Some(std::mem::replace(held.value_mut(), new())),
-            None => None,
-        };
+        let mut index = self.index.write();
+        let updated = index.keys.update(&entry.key, |held| match held {
+            Some(held) if held.version >= entry.version => Err(()),
+            _ => Ok(Versioned { version: entry.version, change: entry.change.clone() }),
+        });
+        let Ok(replaced) = updated else { return false };
         let (was_tombstone, did_expire) = replaced
             .as_ref()
             .map_or((false, false), |old| (old.change.is_delete(), old.change.ttl().is_some()));
-        if replaced.is_none() {
-            self.map.insert(entry.key.clone(), new());
-        }
         let (ttl, replaced_version) = (entry.change.ttl(), replaced.as_ref().map(|old| old.version));
-        // The plain case, a value over a value, leaves the index alone.
+        // In the plain case, a value that stays, nothing else changes.
         let is_plain = !was_tombstone && !entry.change.is_delete() && !did_expire && ttl.is_none();
         let is_tie = entry.key.starts_with(LEASE_PREFIX);
-        if replaced.is_none() || !is_plain || is_tie {
-            let mut index = self.index.write();
+        if !is_plain || is_tie {
             match ttl {
                 Some(ttl) => drop(index.expiring.insert(entry.key.clone(), (entry.version, ttl))),
                 None if did_expire => drop(index.expiring.remove(&entry.key)),
                 None => {}
-            }
-            if replaced.is_none() {
-                index.keys.insert(entry.key.clone());
             }
             if let Some(old) = replaced.filter(|_| was_tombstone) {
                 index.tombstones.remove(&old.version);
@@ -233,6 +219,7 @@ impl Store {
             self.tombstone_count.store(index.tombstones.len(), Ordering::Relaxed);
             self.tie_count.store(index.ties.len(), Ordering::Relaxed);
         }
+        drop(index);
         self.highest_version.fetch_max(entry.version, Ordering::Relaxed);
         if is_floor {
             self.forget_requests(entry);
@@ -242,7 +229,6 @@ impl Store {
 
     /// Removes everything. Nobody may use the store meanwhile.
     pub(crate) fn clear(&self) {
-        self.map.clear();
         *self.index.write() = Index::default();
         self.tombstone_count.store(0, Ordering::Relaxed);
         self.tie_count.store(0, Ordering::Relaxed);
@@ -338,7 +324,7 @@ impl Store {
         }
         for (version, key) in &dropped {
             // Only if the tombstone is still what the key holds: a newer write has taken it off the list otherwise.
-            if self.map.remove_if(&**key, |_, held| held.version == *version).is_some() {
+            if index.keys.get(key).is_some_and(|held| held.version == *version) {
                 index.keys.remove(key);
             }
         }
@@ -405,22 +391,16 @@ mod tests {
                 shuffled.push(history[rng.usize(..history.len())].clone());
             }
             rng.shuffle(&mut shuffled);
-            let (straight, reordered, filled) = (Store::new(), Store::new(), Store::new());
-            history.iter().for_each(|e| { filled.apply(e); });
-            filled.drop_tombstones(seed);
-            filled.clear();
+            let (straight, reordered, cleared) = (Store::new(), Store::new(), Store::new());
+            history.iter().for_each(|e| { cleared.apply(e); });
+            cleared.drop_tombstones(seed);
+            cleared.clear();
             history.iter().for_each(|e| { straight.apply(e); });
-            let before = rng.usize(..=shuffled.len());
-            for (nth, e) in shuffled.iter().enumerate() {
+            for e in &shuffled {
                 reordered.apply(e);
-                if nth < before {
-                    filled.apply(e);
-                }
+                cleared.apply(e);
             }
-            let mut filling = filled.fill();
-            shuffled.into_iter().skip(before).for_each(|e| filling.apply(e));
-            drop(filling);
-            for other in [reordered, filled] {
+            for other in [reordered, cleared] {
                 prop_assert_eq!(straight.snapshot_page(None, usize::MAX), other.snapshot_page(None, usize::MAX));
                 prop_assert_eq!(straight.count(), other.count());
                 prop_assert_eq!(straight.tombstones(), other.tombstones());

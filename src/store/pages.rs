@@ -21,18 +21,12 @@ impl Store {
     }
 
     /// The entries above a version that come after key `after`, in key order, tombstones included, until they reach `bytes_max` (at least
-    /// one entry, if there is one). Looks at all keys as they lie in memory, which is much faster than in their order.
+    /// one entry, if there is one). Looks at all keys after that one.
     pub(crate) fn newer_page(&self, above: Version, after: Option<&str>, bytes_max: usize) -> Vec<Entry> {
         let _whole = self.between_groups();
-        let is_wanted =
-            |key: &Key, held: &Versioned| held.version > above && after.is_none_or(|after| &**key > after);
-        let mut newer: Vec<Entry> = self
-            .map
-            .iter()
-            .filter(|held| is_wanted(held.key(), held.value()))
-            .map(|held| Entry { key: held.key().clone(), version: held.version, change: held.change.clone() })
-            .collect();
         let index = self.index.read();
+        let keys = index.keys.iter_from(after.map_or(Bound::Unbounded, Bound::Excluded));
+        let mut newer: Vec<Entry> = keys.filter(|(_, held)| held.version > above).map(entry_of).collect();
         newer.extend(
             index.requests.newer(above).filter(|entry| after.is_none_or(|after| &*entry.key > after)),
         );
@@ -69,12 +63,7 @@ impl Store {
         };
         let bound = |key| if is_excluded { Bound::Excluded(key) } else { Bound::Included(key) };
         let index = self.index.read();
-        let ordered = |start| {
-            index.keys.range::<str, _>((start, Bound::Unbounded)).filter_map(|key: &Key| {
-                let held = self.map.get(&**key)?;
-                Some(Entry { key: key.clone(), version: held.version, change: held.change.clone() })
-            })
-        };
+        let ordered = |start| index.keys.iter_from(start).map(entry_of);
         // The keys of requests lie between the others. They are put in order only if the page reaches them.
         let mut has_requests = start < RETRY_END;
         let mut last_request: Option<Key> = None;
@@ -98,4 +87,8 @@ impl Store {
         }
         entries
     }
+}
+
+fn entry_of((key, held): &(Key, Versioned)) -> Entry {
+    Entry { key: key.clone(), version: held.version, change: held.change.clone() }
 }

@@ -432,7 +432,7 @@ mod tests {
             let page = keys(store.page("", Some(&expected[start]), 900));
             assert_eq!(page, expected[start + 1..].iter().take(900).cloned().collect::<Vec<_>>(), "{start}");
         }
-        assert_eq!(keys(store.page("z", None, 9)), ["z".into()]);
+        assert_eq!(keys(store.page("z", None, 9)), ["z"]);
         let mut seen = 0;
         loop {
             let page = view.next_page(100_000).unwrap();

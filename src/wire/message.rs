@@ -303,7 +303,6 @@ pub(crate) enum Success {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct WireEntry {
     /// The key.
-    #[serde(deserialize_with = "crate::store::shared_text")]
     pub key: Key,
     /// The version.
     pub version: Version,

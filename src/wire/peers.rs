@@ -7,13 +7,13 @@
 //! has received it: every message may arrive more than once. Only forwarded writes are repeated by their sender, which
 //! counts the attempts.
 
-use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dashmap::DashMap;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -35,7 +35,7 @@ pub(crate) struct HttpTransport {
     /// The header with the token, as it is sent.
     authorization: Vec<u8>,
     reply_bytes_max: usize,
-    peers: Mutex<HashMap<PeerUrl, Arc<Peer>>>,
+    peers: DashMap<PeerUrl, Arc<Peer>, ahash::RandomState>,
 }
 
 /// A peer, with the connections to it that are idle.
@@ -56,16 +56,15 @@ impl HttpTransport {
             Some(token) => [b"authorization: ", token.as_bytes(), b"\r\n"].concat(),
             None => Vec::new(),
         };
-        Ok(HttpTransport { authorization, reply_bytes_max, peers: Mutex::default() })
+        Ok(HttpTransport { authorization, reply_bytes_max, peers: DashMap::default() })
     }
 
     fn peer(&self, url: &PeerUrl) -> Arc<Peer> {
-        let mut peers = self.peers.lock();
-        if let Some(peer) = peers.get(url) {
+        if let Some(peer) = self.peers.get(url) {
             return peer.clone();
         }
         // A peer that has moved leaves connections that will not be used again.
-        peers.retain(|_, peer| Arc::strong_count(peer) > 1 || peer.is_in_use());
+        self.peers.retain(|_, peer| Arc::strong_count(peer) > 1 || peer.is_in_use());
         let authority = url.authority();
         let fixed = format!(" HTTP/1.1\r\nhost: {authority}\r\ncontent-type: application/json\r\n");
         let peer = Arc::new(Peer {
@@ -73,7 +72,7 @@ impl HttpTransport {
             head: [fixed.as_bytes(), &self.authorization, b"content-length: "].concat(),
             idle: Mutex::default(),
         });
-        peers.insert(url.clone(), peer.clone());
+        self.peers.insert(url.clone(), peer.clone());
         peer
     }
 }

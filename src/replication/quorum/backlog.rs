@@ -3,13 +3,11 @@
 //! A ring of consecutive versions, bounded in bytes: the oldest entries are dropped first, whole groups at a time. A follower
 //! that needs a dropped entry gets a snapshot.
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::dependency::Dependency;
-use crate::store::{Change, Companion, DeleteReason, Group, Version};
+use crate::store::{BlockQueue, Change, Companion, DeleteReason, Group, Version};
 
 /// The memory of an entry beside its JSON: the ring's slot, the allocation, the tally's slot.
 const ENTRY_OVERHEAD_BYTES: usize = 160;
@@ -88,7 +86,7 @@ const VERSION_BYTES_MAX: usize = 21;
 #[derive(Debug)]
 pub(crate) struct Backlog {
     floor: Version,
-    entries: VecDeque<Encoded>,
+    entries: BlockQueue<Encoded>,
     bytes: usize,
     bytes_max: usize,
 }
@@ -96,7 +94,7 @@ pub(crate) struct Backlog {
 impl Backlog {
     /// An empty ring whose first entry will be `next`.
     pub(crate) fn new(next: Version, bytes_max: usize) -> Backlog {
-        Backlog { floor: next, entries: VecDeque::new(), bytes: 0, bytes_max }
+        Backlog { floor: next, entries: BlockQueue::new(), bytes: 0, bytes_max }
     }
 
     /// The oldest version held, or the next one if the ring is empty.
@@ -143,7 +141,7 @@ impl Backlog {
             excess = excess.saturating_sub(entry.json.len() + ENTRY_OVERHEAD_BYTES);
             is_needed
         };
-        let dropped = self.entries.iter().take_while(goes).count() as u64;
+        let dropped = self.entries.iter_from(0).take_while(goes).count() as u64;
         dropped == 0 || self.floor + dropped - 1 <= stable
     }
 

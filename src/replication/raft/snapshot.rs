@@ -328,15 +328,13 @@ impl SnapshotFile {
     /// Reads and checks all of it. Blocks.
     pub(crate) fn load(&self) -> io::Result<SnapshotContents> {
         let (store, mut dedup) = (Store::new(), Dedup::default());
-        let mut filling = store.fill();
         let (head, _) = self.read(|record| match record {
             Record::Entry(entry) => {
-                filling.apply(entry);
+                store.apply(&entry);
                 Ok(())
             }
             Record::Writes(writes) => dedup.restore(writes),
         })?;
-        drop(filling);
         Ok(SnapshotContents { head, store, dedup })
     }
 

@@ -244,13 +244,9 @@ impl<'a> Recovery<'a> {
                     core.restored_from = Some(sha256);
                     core.version = head.version;
                 }
-                let mut filling = self.shared.store.fill();
-                contents
-                    .store
-                    .snapshot_page(None, usize::MAX)
-                    .into_iter()
-                    .for_each(|entry| filling.apply(entry));
-                drop(filling);
+                for entry in contents.store.snapshot_page(None, usize::MAX) {
+                    self.shared.store.apply(&entry);
+                }
                 self.begin(adoption);
             }
             Err(refused) => self.stop(&refused),

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{Complete, Follower};
 use crate::replication::quorum::version_set::VersionSet;
-use crate::store::{Checksum, Feed, Store};
+use crate::store::{Checksum, Feed, Key, Store};
 use crate::wire::{
     Membership, Refusal, RefusalReason, SnapshotPart, SnapshotReply, SnapshotRequest, Success,
 };
@@ -24,7 +24,7 @@ pub(super) struct StagedSnapshot {
     pub(super) pages: u64,
     pub(super) entries: u64,
     pub(super) checksum: Checksum,
-    pub(super) last_key: Option<Arc<str>>,
+    pub(super) last_key: Option<Key>,
     /// The changes above the snapshot.
     pub(super) feed: Feed,
     /// It is to be added to the current store.

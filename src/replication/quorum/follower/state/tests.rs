@@ -34,7 +34,7 @@ struct Whole {
 type Content = (Vec<Membership>, VersionSet, Vec<Entry>);
 
 /// Pages, entries, checksum and last key of a stage.
-type Received = (u64, u64, u32, Option<Arc<str>>);
+type Received = (u64, u64, u32, Option<crate::store::Key>);
 
 /// Hands a follower one message.
 type HandOver = Box<dyn Fn(&mut Follower) -> Result<(), Refusal>>;

@@ -13,7 +13,7 @@ use tokio::task::yield_now;
 
 use super::{Adoption, Recovery};
 use crate::address::PeerUrl;
-use crate::store::{Filling, Version};
+use crate::store::{Store, Version};
 use crate::wire::{
     Addressee, CallError, Header, Incarnation, PeerPath, PullReply, PullRequest, decode, encode,
 };
@@ -46,7 +46,7 @@ impl Recovery<'_> {
         let to = self.answers.get(url).map_or(Incarnation(0), |answer| answer.incarnation);
         let request = |after| PullRequest { header: Header { epoch: self.epoch, to }, above, after };
         // This needs no lock: the leader does not serve yet, so nobody else uses its store.
-        let mut filling = self.shared.store.fill();
+        let store = &self.shared.store;
         let mut page = self.pull_page(url, request(None)).await?;
         loop {
             // While this page is stored, the follower reads the next one.
@@ -56,7 +56,7 @@ impl Recovery<'_> {
                     None => Ok(None),
                 }
             };
-            let (next, stored) = futures::join!(next, store_page(&page, &mut filling));
+            let (next, stored) = futures::join!(next, store_page(&page, store));
             stored?;
             match next? {
                 Some(next) => page = next,
@@ -112,10 +112,10 @@ fn next_after(page: &[u8]) -> Result<Option<String>, CallError> {
     }
 }
 
-async fn store_page(page: &[u8], filling: &mut Filling<'_>) -> Result<(), CallError> {
+async fn store_page(page: &[u8], store: &Store) -> Result<(), CallError> {
     let reply: PullReply = decode(page).map_err(CallError::Garbled)?;
     for (nth, entry) in reply.entries.into_iter().enumerate() {
-        filling.apply(entry.try_into().map_err(CallError::Garbled)?);
+        store.apply(&entry.try_into().map_err(CallError::Garbled)?);
         // The next page is larger than what the system keeps of it: unless it is read meanwhile, its follower has to wait.
         if nth % ENTRIES_AT_ONCE == 0 {
             yield_now().await;
