@@ -97,7 +97,7 @@ impl AsRawFd for TimerFd {
 
 struct ExactTimer {
     fd: AsyncFd<TimerFd>,
-    /// The instant it is set to, until it has fired: a task that was woken by something else may ask for it again.
+    /// The instant it was set to last: a task that was woken by something else may ask for it again.
     set_to: Option<Instant>,
 }
 
@@ -114,22 +114,18 @@ impl ExactTimer {
         if self.set_to == Some(at) {
             return Ok(());
         }
-        // Setting the timer also takes back an expiry of an earlier, cancelled wait that nobody has read.
         self.fd.get_ref().set(duration)?;
         self.set_to = Some(at);
         Ok(())
     }
 
-    async fn wait(&mut self) -> io::Result<()> {
+    /// Waits until it has fired at `at`. The descriptor is never read, which would take two system calls: each expiry is an event of its own
+    /// for epoll, and the clock shows whether it is this one or that of a cancelled wait.
+    async fn wait(&mut self, at: Instant) -> io::Result<()> {
         loop {
-            let mut guard = self.fd.readable().await?;
-            let mut expiries = [0u8; 8];
-            match guard.try_io(|fd| Ok(rustix::io::read(&fd.get_ref().0, &mut expiries)?)) {
-                Ok(read) => {
-                    self.set_to = None;
-                    return read.map(drop);
-                }
-                Err(_would_block) => continue,
+            self.fd.readable().await?.clear_ready();
+            if Instant::now() >= at {
+                return Ok(());
             }
         }
     }
@@ -144,7 +140,7 @@ impl Timer for ExactTimer {
                 return;
             }
             let rung = match self.set(at, duration) {
-                Ok(()) => self.wait().await,
+                Ok(()) => self.wait(at).await,
                 Err(error) => Err(error),
             };
             if let Err(error) = rung {
