@@ -6,9 +6,9 @@ use std::fmt;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
+use arcstr::ArcStr;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
-use triomphe::Arc;
 
 use crate::units::{format_duration, parse_duration};
 
@@ -20,7 +20,7 @@ pub type Key = ecow::EcoString;
 
 /// A JSON value, kept as the exact text that was sent (number text, key order, nesting). Cheap to clone.
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub struct Value(Arc<str>);
+pub struct Value(ArcStr);
 
 impl Value {
     /// Wraps a text that the caller knows to be one JSON value.
@@ -31,6 +31,12 @@ impl Value {
     /// The JSON text.
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+}
+
+impl AsRef<[u8]> for Value {
+    fn as_ref(&self) -> &[u8] {
+        self.0.as_bytes()
     }
 }
 

@@ -1,34 +1,39 @@
 //! An ordered map from keys to their contents that wastes little memory and never reorganizes much of itself at once. PURE.
 //!
-//! It is a B+ tree whose inner nodes are a [`BTreeMap`], and whose leaves are sorted vectors:
+//! It is a B+ tree of three levels:
 //!
 //! ```text
-//!   BTreeMap      ""                  "f"                    "pe"           the lower bound of each leaf
-//!                  │                   │                      │
-//!   leaves    [apple, cherry]   [fig, lime, papaya]    [peach, plum]        at most LEAF_KEYS_MAX keys each
+//!   root                        ┌───────────── "p" ─────────────┐            one child for 2,000 to 8,000 keys
+//!   branches          ┌─────── "f" ─────┐              ┌────── "q" ───┐      fewer than BRANCH_LEAVES_MAX leaves each
+//!   leaves     [apple, cherry]     [fig, lime]    [peach, plum]    [quince]  fewer than LEAF_KEYS_MAX keys each
 //! ```
 //!
-//! A `BTreeMap` alone leaves its nodes half empty when keys arrive in order, and a hash table is half empty after it has grown and needs
+//! The root never splits. With 100 million keys, adding a branch to it moves a few megabytes, once in thousands of writes.
+//!
+//! A `BTreeMap` leaves its nodes half empty when keys arrive in order, and a hash table is half empty after it has grown and needs
 //! an ordered index beside it. Here a leaf is allocated only slightly larger than it has to be.
 //!
 //! A binary search in a leaf of a large map would miss the processor's cache at every step. So a leaf has one byte of each key's hash,
 //! and a lookup compares only the keys whose byte matches (the *fingerprints* of Oukid et al., *FPTree*, SIGMOD 2016). Leaves are not
 //! merged: they shrink, and are removed when they are empty (Johnson and Shasha, *Why Free-at-Empty Is Better Than Merge-at-Half*, 1993).
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use super::Key;
+use super::branch::{Branch, common_prefix, split_exactly};
 
-/// Keys in a leaf: its fingerprints are as large as one cache line.
-const LEAF_KEYS_MAX: usize = 64;
+/// Leaves at which a branch splits. Few in tests, so that their keys fill several branches.
+const BRANCH_LEAVES_MAX: usize = if cfg!(test) { 6 } else { 128 };
+/// Keys at which a leaf splits: its fingerprints fit into a cache line. Not 64: the allocator adds a few bytes for alignment, so half of
+/// such a leaf would just miss a size class and take a fifth more.
+const LEAF_KEYS_MAX: usize = 62;
 /// Slots that a leaf adds when all of its own are in use.
 const LEAF_GROWTH: usize = 4;
 
 /// The map.
 pub(super) struct OrderedMap<V> {
-    /// Each holds the keys from its bound to the next one. The first has the bound `""`, and only it may be empty.
-    leaves: BTreeMap<Key, Leaf<V>>,
+    /// No leaf is empty, unless the map is.
+    root: Branch<Branch<Leaf<V>>>,
     len: usize,
     hasher: ahash::RandomState,
 }
@@ -43,7 +48,7 @@ struct Leaf<V> {
 impl<V> Default for OrderedMap<V> {
     fn default() -> OrderedMap<V> {
         let first = Leaf { slots: Vec::new(), fingerprints: [0; LEAF_KEYS_MAX] };
-        OrderedMap { leaves: [(Key::new(), first)].into(), len: 0, hasher: ahash::RandomState::default() }
+        OrderedMap { root: Branch::new(Branch::new(first)), len: 0, hasher: ahash::RandomState::default() }
     }
 }
 
@@ -53,7 +58,8 @@ impl<V> OrderedMap<V> {
     }
 
     pub(super) fn get(&self, key: &str) -> Option<&V> {
-        let (_, leaf) = self.leaf(key);
+        let (branch, _) = self.root.find(key);
+        let (leaf, _) = branch.find(key);
         leaf.find(key, self.fingerprint(key)).map(|at| &leaf.slots[at].1)
     }
 
@@ -64,7 +70,8 @@ impl<V> OrderedMap<V> {
         update: impl FnOnce(Option<&V>) -> Result<V, E>,
     ) -> Result<Option<V>, E> {
         let fingerprint = self.fingerprint(key);
-        let (_, leaf) = self.leaf_mut(key);
+        let (branch, branch_at) = self.root.find_mut(key);
+        let (leaf, leaf_at) = branch.find_mut(key);
         if let Some(at) = leaf.find(key, fingerprint) {
             let held = &mut leaf.slots[at].1;
             let new = update(Some(held))?;
@@ -72,8 +79,12 @@ impl<V> OrderedMap<V> {
         }
         leaf.insert(key.clone(), fingerprint, update(None)?);
         if leaf.slots.len() == LEAF_KEYS_MAX {
-            let (bound, upper) = leaf.split();
-            self.leaves.insert(bound, upper);
+            let upper = leaf.split();
+            branch.insert_after(leaf_at, upper);
+        }
+        if branch.children().len() == BRANCH_LEAVES_MAX {
+            let upper = branch.split();
+            self.root.insert_after(branch_at, upper);
         }
         self.len += 1;
         Ok(None)
@@ -81,11 +92,11 @@ impl<V> OrderedMap<V> {
 
     pub(super) fn remove(&mut self, key: &str) -> Option<V> {
         let fingerprint = self.fingerprint(key);
-        let (bound, leaf) = self.leaf_mut(key);
+        let (branch, branch_at) = self.root.find_mut(key);
+        let (leaf, leaf_at) = branch.find_mut(key);
         let removed = leaf.remove(leaf.find(key, fingerprint)?);
-        if leaf.slots.is_empty() && !bound.is_empty() {
-            let bound = bound.clone();
-            self.leaves.remove(&bound);
+        if leaf.slots.is_empty() && !branch.remove(leaf_at) {
+            self.root.remove(branch_at);
         }
         self.len -= 1;
         Some(removed)
@@ -98,35 +109,16 @@ impl<V> OrderedMap<V> {
             Bound::Excluded(start) => (start, true),
             Bound::Unbounded => ("", false),
         };
-        let (_, first) = self.leaf(start);
+        let (branch, later_branches) = self.root.find(start);
+        let (first, later) = branch.find(start);
         let skipped = first.slots.partition_point(|(key, _)| &**key < start || is_excluded && key == start);
-        let later = self.leaves.range::<str, _>((Bound::Excluded(start), Bound::Unbounded));
-        first.slots[skipped..].iter().chain(later.flat_map(|(_, leaf)| &leaf.slots))
+        let later = later.iter().chain(later_branches.iter().flat_map(Branch::children));
+        first.slots[skipped..].iter().chain(later.flat_map(|leaf| &leaf.slots))
     }
 
     fn fingerprint(&self, key: &str) -> u8 {
         self.hasher.hash_one(key) as u8
     }
-
-    /// The leaf that a key belongs to, and its bound.
-    fn leaf(&self, key: &str) -> (&Key, &Leaf<V>) {
-        // The last leaf is found without comparisons. Snapshots and ascending keys go there.
-        let last = self.leaves.last_key_value().filter(|(bound, _)| bound.as_str() <= key);
-        let found = last.or_else(|| self.leaves.range::<str, _>(up_to(key)).next_back());
-        found.unwrap_or_else(|| unreachable!("no key is below the first bound"))
-    }
-
-    fn leaf_mut(&mut self, key: &str) -> (&Key, &mut Leaf<V>) {
-        let found = match self.leaves.last_key_value() {
-            Some((bound, _)) if bound.as_str() <= key => self.leaves.iter_mut().next_back(),
-            _ => self.leaves.range_mut::<str, _>(up_to(key)).next_back(),
-        };
-        found.unwrap_or_else(|| unreachable!("no key is below the first bound"))
-    }
-}
-
-fn up_to(key: &str) -> (Bound<&str>, Bound<&str>) {
-    (Bound::Unbounded, Bound::Included(key))
 }
 
 impl<V> Leaf<V> {
@@ -163,24 +155,21 @@ impl<V> Leaf<V> {
     fn split(&mut self) -> (Key, Leaf<V>) {
         const HALF: usize = LEAF_KEYS_MAX / 2;
         let bound = separator(&self.slots[HALF - 1].0, &self.slots[HALF].0).into();
-        let mut upper = Leaf { slots: self.slots.split_off(HALF), fingerprints: self.fingerprints };
+        let mut upper = Leaf { slots: split_exactly(&mut self.slots, HALF), fingerprints: self.fingerprints };
         upper.fingerprints.rotate_left(HALF);
-        // Not `shrink_to_fit`: the allocator keeps a block of which half is still in use.
-        let mut lower = Vec::with_capacity(HALF);
-        lower.append(&mut self.slots);
-        self.slots = lower;
         (bound, upper)
     }
 }
 
-/// The shortest prefix of `upper` that is above `lower`. A short bound is stored inline, so comparing it follows no pointer.
+/// The shortest prefix of `upper` that is above `lower`. A short bound is stored inline.
 fn separator<'a>(lower: &str, upper: &'a str) -> &'a str {
-    let common = lower.bytes().zip(upper.bytes()).take_while(|(one, other)| one == other).count();
-    &upper[..upper.ceil_char_boundary(common + 1)]
+    &upper[..upper.ceil_char_boundary(common_prefix(lower, upper).len() + 1)]
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -192,7 +181,7 @@ mod tests {
     /// Keys that are prefixes of one another, differ within a character, and may be too long to be inline.
     fn any_key(rng: &mut fastrand::Rng) -> Key {
         let parts = ["\0", "a", "b", "ä", "ö", "€", "a part that is long"];
-        (0..rng.usize(..5)).map(|_| parts[rng.usize(..parts.len())]).collect::<String>().into()
+        (0..rng.usize(..7)).map(|_| parts[rng.usize(..parts.len())]).collect::<String>().into()
     }
 
     proptest! {
@@ -204,10 +193,10 @@ mod tests {
             let (mut map, mut model) = (OrderedMap::default(), BTreeMap::new());
             for step in 0..4_000 {
                 let key = any_key(&mut rng);
-                match rng.u16(..500) {
-                    // A range of keys, so that whole leaves go.
+                match rng.u16(..1_000) {
+                    // A range of keys, so that whole leaves and branches go.
                     0 => {
-                        let range: Vec<Key> = model.range(key..).take(150).map(|(key, _)| key).cloned().collect();
+                        let range: Vec<Key> = model.range(key..).take(300).map(|(key, _)| key).cloned().collect();
                         for key in range {
                             prop_assert_eq!(map.remove(&key), model.remove(&key));
                         }
@@ -222,7 +211,7 @@ mod tests {
                 let expected = model.range::<str, _>((start, Bound::Unbounded)).take(70);
                 prop_assert!(map.iter_from(start).map(|(key, value)| (key, value)).take(70).eq(expected));
             }
-            prop_assert!(map.leaves.len() > 1);
+            prop_assert!(map.iter_from(Bound::Unbounded).cloned().eq(model));
         }
     }
 
@@ -231,14 +220,20 @@ mod tests {
         let ascending: Vec<Key> = (0..10_000).map(|nth| format!("{nth:05}").into()).collect();
         let (descending, mut shuffled) = (ascending.iter().rev().cloned().collect(), ascending.clone());
         fastrand::Rng::with_seed(1).shuffle(&mut shuffled);
-        let slots =
-            |map: &OrderedMap<usize>| map.leaves.values().map(|leaf| leaf.slots.capacity()).sum::<usize>();
+        let slots = |map: &OrderedMap<usize>| {
+            map.root
+                .children()
+                .iter()
+                .flat_map(Branch::children)
+                .map(|leaf| leaf.slots.capacity())
+                .sum::<usize>()
+        };
         for keys in [ascending, descending, shuffled] {
             let mut map = OrderedMap::default();
             assert!(keys.iter().all(|key| insert(&mut map, key, 0).is_none()));
             assert!(slots(&map) < 11_000, "{} slots", slots(&map));
             assert!(keys.iter().all(|key| map.remove(key).is_some()));
-            assert!(map.leaves.len() == 1 && slots(&map) < LEAF_KEYS_MAX / 2);
+            assert!(map.root.children().len() == 1 && slots(&map) < LEAF_KEYS_MAX / 2);
         }
     }
 }

@@ -26,6 +26,7 @@
 //! at some version that it had during the scan. [`PointInTimeView`] shows one state.
 
 pub(crate) mod backup;
+mod branch;
 mod checksum;
 mod companion;
 mod entry;
@@ -108,18 +109,18 @@ struct Index {
 
 /// The map. Shared by reference; every method takes `&self`.
 ///
-/// One writer at a time is assumed (the leader's lock, the follower's lock); readers are free.
+/// One writer at a time is assumed (the leader's lock, the follower's lock); readers share the lock of the index.
 #[derive(Default)]
 pub(crate) struct Store {
     index: RwLock<Index>,
     tombstone_count: AtomicUsize,
-    /// The number of keys that are tied to leases, so that a write takes no lock while there is none.
+    /// The number of keys that are tied to leases, so that a write looks for no tie while there is none.
     tie_count: AtomicUsize,
     forgotten_through: AtomicU64,
     highest_version: AtomicU64,
     /// Views that are being read: each is notified of an entry before it is applied.
     views: Mutex<Vec<Weak<PointInTimeView>>>,
-    /// Their number, so that a write without any takes no lock.
+    /// Their number, so that a write without any does not take their lock.
     view_count: AtomicUsize,
     /// A group is being applied: a read waits for its turn.
     is_in_group: AtomicBool,
@@ -290,7 +291,8 @@ impl Store {
 
     /// Returns true if views are being read, which have to be told of each change.
     fn has_views(&self) -> bool {
-        // Relaxed: the writer's own lock orders this behind the opening of a view.
+        // Relaxed: the writer's own lock orders this behind the opening of a view of a version. A listing is opened without it, and may
+        // or may not show the one entry that is being applied at that moment.
         self.view_count.load(Ordering::Relaxed) > 0
     }
 

@@ -6,8 +6,8 @@
 use std::collections::VecDeque;
 use std::ops::Index;
 
-/// Items in a block.
-const BLOCK_ITEMS: usize = 64;
+/// Items in a block. With 64, the allocator's padding would push a block into the next size class.
+const BLOCK_ITEMS: usize = 63;
 
 /// The queue.
 #[derive(Debug)]
