@@ -231,6 +231,7 @@ const PURE: &[&str] = &[
     "store/transaction.rs",
     "store/view.rs",
     "units.rs",
+    "wire/compact.rs",
     "wire/pace.rs",
     "../examples/measure/report.rs",
     "../examples/measure/rows.rs",

@@ -15,7 +15,7 @@ use quorate::observe::Observer;
 use quorate::replication::quorum::{Environment, Quorum};
 use quorate::tasks::Tasks;
 use quorate::timer::TokioTimers;
-use quorate::wire::{CallError, Faults, PeerPath, PeerResponse, Transport};
+use quorate::wire::{CallError, Faults, Payload, PeerPath, PeerResponse, Transport};
 
 /// A follower sends nothing by itself.
 struct Nowhere;
@@ -25,7 +25,7 @@ impl Transport for Nowhere {
         &self,
         _: &PeerUrl,
         _: PeerPath,
-        _: Bytes,
+        _: Payload,
         _: Duration,
     ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
         async { Err(CallError::NotSent("there is nobody".into())) }.boxed()

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
+use axum::body::{Body, Bytes, HttpBody};
 use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, EXPECT};
 use axum::http::{HeaderMap, HeaderValue};
 use futures::{Stream, StreamExt, TryStreamExt};
@@ -15,6 +15,9 @@ use super::json;
 
 /// Bytes of a refused body that are read and discarded, so that its sender receives the answer.
 const DISCARD_BYTES_MAX: usize = 16 << 20;
+
+/// Room that is made for a body before it arrives, at most: a head may promise more than ever comes.
+pub(super) const RESERVED_BYTES_MAX: usize = 2 << 20;
 
 /// Reads a JSON body of at most `bytes_max` bytes, which must be there within `time_limit`.
 pub(super) fn read(
@@ -133,6 +136,7 @@ async fn drain<E>(stream: impl Stream<Item = Result<Bytes, E>>) -> bool {
 }
 
 async fn collect(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
+    let expected = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     let mut stream = body.into_data_stream().map_err(|error| {
         let message = format!("the body ended early: {error}; nothing was stored, send the request again");
         ApiError::invalid(message).closing()
@@ -142,7 +146,7 @@ async fn collect(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     let Some(second) = stream.try_next().await? else {
         return if first.len() > bytes_max { Err(too_large(bytes_max)) } else { Ok(first) };
     };
-    let mut whole = Vec::with_capacity(2 * (first.len() + second.len()));
+    let mut whole = Vec::with_capacity(expected.min(RESERVED_BYTES_MAX));
     whole.extend_from_slice(&first);
     let mut next = Some(second);
     while let Some(chunk) = next {

@@ -267,7 +267,7 @@ pub(super) fn parse_value(body: &[u8], bounds: Bounds) -> Result<&RawValue, Stri
 
 /// The text of a body.
 pub(super) fn utf8(body: &[u8]) -> Result<&str, String> {
-    std::str::from_utf8(body).map_err(|error| {
+    simdutf8::compat::from_utf8(body).map_err(|error| {
         format!(
             "the body is not UTF-8: byte {} (counted from 0) does not begin a character",
             error.valid_up_to()

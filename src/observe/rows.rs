@@ -20,7 +20,7 @@ pub struct Row {
     pub version: u64,
     /// Its key.
     pub key: Key,
-    /// Bytes of its entry.
+    /// An upper bound of the bytes of its entry.
     pub bytes: u64,
     /// The mode of the cluster.
     pub mode: Mode,

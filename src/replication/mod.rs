@@ -11,6 +11,7 @@
 //! other.
 
 pub mod backup;
+mod coalesce;
 mod diagnosis;
 mod expiry;
 pub mod history;

@@ -41,9 +41,9 @@ impl Companion {
         is_request.then(|| Companion { text: text.into(), ttl, key_at })
     }
 
-    /// Bytes of its text.
-    pub(crate) fn len(&self) -> usize {
-        self.text.len()
+    /// Bytes that it adds to the JSON of an entry, at most: its characters are visible ones, whose escapes have two bytes.
+    pub(crate) fn json_bytes_max(&self) -> usize {
+        r#","retry":"""#.len() + 2 * self.text.len()
     }
 
     /// The key under which it is found.

@@ -7,17 +7,17 @@
 //! The answer may come from a gateway, so it may have any framing that HTTP allows. It may also come before the message has left as a whole,
 //! because the peer refuses it: then it counts, and the connection ends.
 
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, IoSlice};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use httparse::{EMPTY_HEADER, Header, Response, Status, parse_chunk_size, parse_headers};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use super::MARK_HEADER;
+use super::{MARK_HEADER, Payload};
 
 /// Bytes of an answer's head, and of the trailers behind its chunks.
 const HEAD_BYTES_MAX: usize = 64 << 10;
@@ -31,6 +31,8 @@ pub(super) struct Connection {
     stream: TcpStream,
     /// The bytes that were read and are not used yet.
     buffer: BytesMut,
+    /// The head of the last answer, and its meaning. Most answers of one second have the same one.
+    last_head: Option<(Vec<u8>, Head)>,
     /// Since when nothing was sent.
     pub(super) idle_since: Instant,
 }
@@ -66,7 +68,7 @@ enum AnswerFraming {
 }
 
 /// The head of an answer.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Head {
     status: u16,
     mark: Option<String>,
@@ -79,7 +81,7 @@ impl Connection {
     pub(super) async fn open(authority: &str, time_max: Duration) -> io::Result<Connection> {
         let stream = timeout(time_max, TcpStream::connect(authority)).await??;
         stream.set_nodelay(true)?;
-        Ok(Connection { stream, buffer: BytesMut::new(), idle_since: Instant::now() })
+        Ok(Connection { stream, buffer: BytesMut::new(), last_head: None, idle_since: Instant::now() })
     }
 
     /// Returns true if the peer has closed it, or has sent something unasked. Costs a system call only if something has come.
@@ -90,15 +92,14 @@ impl Connection {
     /// Sends a message and reads the answer, of which the body has at most `body_bytes_max`. Counts in `received` what arrives.
     pub(super) async fn exchange(
         &mut self,
-        head: &[u8],
-        body: Bytes,
+        message: &Payload,
         body_bytes_max: usize,
         received: &AtomicUsize,
     ) -> Result<RawResponse, Broken> {
         if self.is_over() {
             return Err(Broken::NotSent(closed()));
         }
-        let sent = self.send(Buf::chain(head, body)).await;
+        let sent = self.send(message).await;
         if let Err(broken @ Broken::NotSent(_)) = sent {
             return Err(broken);
         }
@@ -112,26 +113,49 @@ impl Connection {
     }
 
     /// Returns whether all of the message has left: a peer that answers before does not read the rest.
-    async fn send(&mut self, mut message: impl Buf) -> Result<bool, Broken> {
-        let (whole, (reader, mut writer)) = (message.remaining(), self.stream.split());
-        while message.has_remaining() {
-            tokio::select! {
-                biased;
-                written = writer.write_buf(&mut message) => match written {
-                    Ok(0) => return Err(Broken::Sent(ErrorKind::WriteZero.into())),
-                    Ok(_) => {}
-                    Err(error) if message.remaining() == whole => return Err(Broken::NotSent(error)),
-                    Err(error) => return Err(Broken::Sent(error)),
+    async fn send(&mut self, message: &Payload) -> Result<bool, Broken> {
+        let mut parts: Vec<IoSlice<'_>> = message.parts().map(IoSlice::new).collect();
+        let (mut rest, mut is_begun) = (&mut parts[..], false);
+        loop {
+            let written = match &*rest {
+                [] => return Ok(true),
+                // `send` takes a shorter way through the kernel than `writev`.
+                [whole] => self.stream.try_write(whole),
+                parts => self.stream.try_write_vectored(parts),
+            };
+            match written {
+                Ok(0) => return Err(Broken::Sent(ErrorKind::WriteZero.into())),
+                Ok(count) => {
+                    IoSlice::advance_slices(&mut rest, count);
+                    is_begun = true;
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => tokio::select! {
+                    biased;
+                    writable = self.stream.writable() => writable.map_err(Broken::Sent)?,
+                    _ = self.stream.readable() => return Ok(false),
                 },
-                _ = reader.readable() => return Ok(false),
+                Err(error) if is_begun => return Err(Broken::Sent(error)),
+                Err(error) => return Err(Broken::NotSent(error)),
             }
         }
-        Ok(true)
+    }
+
+    /// As [`parse_head`], for the buffer.
+    fn head(&mut self) -> io::Result<Option<(usize, Head)>> {
+        match &self.last_head {
+            _ if self.buffer.is_empty() => Ok(None),
+            Some((text, head)) if self.buffer.starts_with(text) => Ok(Some((text.len(), head.clone()))),
+            _ => {
+                let parsed = parse_head(&self.buffer).map_err(invalid)?;
+                self.last_head = parsed.clone().map(|(length, head)| (self.buffer[..length].to_vec(), head));
+                Ok(parsed)
+            }
+        }
     }
 
     async fn receive(&mut self, body_bytes_max: usize, received: &AtomicUsize) -> io::Result<RawResponse> {
         let head = loop {
-            match parse_head(&self.buffer).map_err(invalid)? {
+            match self.head()? {
                 // An interim answer: the final one follows.
                 Some((length, head)) if head.status < 200 => self.buffer.advance(length),
                 Some((length, head)) => {
@@ -290,6 +314,7 @@ fn parse_head(bytes: &[u8]) -> Result<Option<(usize, Head)>, String> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncWriteExt;
     use tokio::net::TcpListener;
 
     use super::*;
@@ -315,7 +340,9 @@ mod tests {
         let asked = async {
             let mut connection = Connection::open(&address, Duration::from_secs(5)).await.unwrap();
             let body = Bytes::from_static(b"body");
-            connection.exchange(b"head", body, BODY_BYTES_MAX, &AtomicUsize::new(0)).await
+            connection
+                .exchange(&Payload::from(body).after(&[b"head"]), BODY_BYTES_MAX, &AtomicUsize::new(0))
+                .await
         };
         tokio::join!(played, asked).1
     }
@@ -410,8 +437,11 @@ mod tests {
         let asked = async {
             let mut connection = Connection::open(&address, Duration::from_secs(5)).await.unwrap();
             // More than all buffers between the two hold.
-            let body = vec![b'x'; 64 << 20].into();
-            connection.exchange(b"head", body, BODY_BYTES_MAX, &AtomicUsize::new(0)).await.unwrap()
+            let body: Bytes = vec![b'x'; 64 << 20].into();
+            connection
+                .exchange(&Payload::from(body).after(&[b"head"]), BODY_BYTES_MAX, &AtomicUsize::new(0))
+                .await
+                .unwrap()
         };
         let (_open, answer) = tokio::join!(played, asked);
         assert_eq!((answer.status, &*answer.body, answer.is_kept), (413, &b"no"[..], false));

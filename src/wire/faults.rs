@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -17,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{CallError, PeerPath, PeerResponse, PeerUrl, Transport};
+use super::{CallError, Payload, PeerPath, PeerResponse, PeerUrl, Transport};
 use crate::units::format_duration;
 
 /// The direction that is cut off.
@@ -165,7 +164,7 @@ impl Transport for FaultyTransport {
         &self,
         to: &PeerUrl,
         path: PeerPath,
-        body: Bytes,
+        body: Payload,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
         let Some((fault, mut changed)) = self.faults.watched(to) else {
@@ -227,10 +226,10 @@ mod tests {
             &self,
             _: &PeerUrl,
             _: PeerPath,
-            body: Bytes,
+            body: Payload,
             _: Duration,
         ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
-            async { PeerResponse::read(true, 200, None, body) }.boxed()
+            async { PeerResponse::read(true, 200, None, body.into_bytes()) }.boxed()
         }
     }
 
@@ -243,7 +242,8 @@ mod tests {
         for (holds_back, least) in [(false, Duration::ZERO), (true, min)] {
             let transport = FaultyTransport::new(Arc::new(Echo), faults.clone(), holds_back);
             let began = Instant::now();
-            let _ = transport.post(&url, PeerPath::Replicate, Bytes::new(), Duration::from_secs(1)).await;
+            let _ =
+                transport.post(&url, PeerPath::Replicate, Payload::default(), Duration::from_secs(1)).await;
             let took = began.elapsed();
             assert!((least..=max).contains(&took) && (holds_back || took.is_zero()), "{took:?}");
         }
@@ -256,7 +256,7 @@ mod tests {
         faults.set(&url, Some(Fault { cut: Cut::Both, ..Fault::default() }));
         let transport = FaultyTransport::new(Arc::new(Echo), faults.clone(), false);
         let began = Instant::now();
-        let lost = transport.post(&url, PeerPath::Replicate, Bytes::new(), Duration::from_secs(11));
+        let lost = transport.post(&url, PeerPath::Replicate, Payload::default(), Duration::from_secs(11));
         let (lost, ()) = tokio::join!(lost, async {
             sleep(Duration::from_secs(1)).await;
             faults.clear();

@@ -9,14 +9,20 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation(pub u64);
 
-impl fmt::Display for Incarnation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // `{:016x}` by hand: every message of the leader has two of them, and this takes a tenth of the time.
+impl Incarnation {
+    /// `{:016x}` by hand: every message of the leader has two of them, and this takes a tenth of the time.
+    pub(super) fn digits(self) -> [u8; 16] {
         let mut digits = [0; 16];
         for (place, digit) in digits.iter_mut().rev().enumerate() {
             *digit = b"0123456789abcdef"[(self.0 >> (4 * place)) as usize & 0xf];
         }
-        f.write_str(str::from_utf8(&digits).unwrap_or_default())
+        digits
+    }
+}
+
+impl fmt::Display for Incarnation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(str::from_utf8(&self.digits()).unwrap_or_default())
     }
 }
 

@@ -1,14 +1,14 @@
 //! The messages of quorum mode. Types only.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Epoch, Incarnation, encode};
+use super::{Epoch, Incarnation};
 use crate::address::PeerUrl;
-use crate::store::{Change, Checksum, Companion, DeleteReason, Entry, Group, Key, Ttl, Value, Version};
+use crate::store::{
+    Change, Checksum, Companion, DeleteReason, Entry, Group, Key, Ttl, Value, Version, json_len,
+};
 
 /// The receiver, and the epoch of the sender. A lower epoch or another incarnation is refused and changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -323,6 +323,20 @@ pub(crate) struct WireEntry {
     pub retry: Option<Companion>,
 }
 
+impl WireEntry {
+    /// Bytes of its JSON, at most.
+    pub(crate) fn json_bytes_max(&self) -> usize {
+        let change = match &self.value {
+            Some(value) => r#","value":"#.len() + value.as_str().len(),
+            None => r#","deleted":true,"expired":true"#.len(),
+        };
+        let ttl = self.ttl_ms.map_or(0, |_| r#","ttl_ms":4294967295"#.len());
+        let retry = self.retry.as_ref().map_or(0, Companion::json_bytes_max);
+        let digits = self.version.max(1).ilog10() as usize + 1;
+        r#"{"key":"","version":}"#.len() + digits + json_len(&self.key) + change + ttl + retry
+    }
+}
+
 impl From<Entry> for WireEntry {
     fn from(entry: Entry) -> WireEntry {
         WireEntry {
@@ -356,40 +370,14 @@ impl TryFrom<WireEntry> for Entry {
     }
 }
 
-/// The body of a `/replicate` from entries that were encoded before, each once for all followers.
-pub(crate) fn replicate_body<'a>(
-    header: Header,
-    floor: Version,
-    stable: Version,
-    groups: &[Group],
-    entries: impl Iterator<Item = &'a Bytes> + Clone,
-) -> Bytes {
-    let size: usize = entries.clone().map(|entry| entry.len() + 1).sum();
-    let mut body = Vec::with_capacity(size + 128);
-    let Header { epoch, to } = header;
-    // Writing into a Vec does not fail.
-    let _ = write!(body, r#"{{"header":{{"epoch":"{epoch}","to":"{to}"}},"floor":{floor},"stable":{stable}"#);
-    if !groups.is_empty() {
-        body.extend_from_slice(b",\"groups\":");
-        body.extend_from_slice(&encode(&groups));
-    }
-    body.extend_from_slice(b",\"entries\":[");
-    for (nth, entry) in entries.enumerate() {
-        if nth > 0 {
-            body.push(b',');
-        }
-        body.extend_from_slice(entry);
-    }
-    body.extend_from_slice(b"]}");
-    body.into()
-}
-
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use proptest::prelude::*;
 
     use super::*;
     use crate::store::json_text;
+    use crate::wire::{CompactWriter, encode};
 
     fn entry(value: Option<&str>) -> Entry {
         Entry { key: "k\"ü".into(), version: 7, change: Change::from(value.map(Value::from_json_text)) }
@@ -422,7 +410,9 @@ mod tests {
             for (entry, encoded) in entries.iter().zip(&encoded) {
                 prop_assert!(encoded.len() <= entry.size_bytes(), "{} > {}", encoded.len(), entry.size_bytes());
             }
-            let body = replicate_body(header, 4, 3, &[], encoded.iter());
+            let mut writer = CompactWriter::replicate(header, 4, 3, &[]);
+            entries.iter().for_each(|entry| writer.push(&entry.clone().into()));
+            let body = writer.finish().into_bytes();
             let back: ReplicateRequest = serde_json::from_slice(&body).unwrap();
             let back: Vec<Entry> = back.entries.into_iter().map(|entry| entry.try_into().unwrap()).collect();
             prop_assert_eq!(&back, &entries);
@@ -436,18 +426,6 @@ mod tests {
             prop_assert_eq!(pulled.next.as_deref(), Some(&*entries[0].key));
             let pulled: Vec<Entry> = pulled.entries.into_iter().map(|entry| entry.try_into().unwrap()).collect();
             prop_assert_eq!(&pulled, &entries);
-        }
-    }
-
-    #[test]
-    fn a_body_of_encoded_entries_reads_back() {
-        let header = Header { epoch: Epoch { number: 5, leader: Incarnation(u64::MAX) }, to: Incarnation(3) };
-        let encoded = [Some("1"), None].map(|value| encode(&WireEntry::from(entry(value))));
-        for groups in [vec![], vec![Group { first: 7, last: 8 }, Group { first: 12, last: 20 }]] {
-            let body = replicate_body(header, 4, 3, &groups, encoded.iter());
-            let back: ReplicateRequest = serde_json::from_slice(&body).unwrap();
-            assert_eq!((back.header, back.floor, back.stable, back.entries.len()), (header, 4, 3, 2));
-            assert_eq!(back.groups, groups);
         }
     }
 

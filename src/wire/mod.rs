@@ -25,6 +25,7 @@
 //! what they mean.
 
 mod client;
+mod compact;
 mod data_page;
 mod download;
 mod exchange;
@@ -33,6 +34,7 @@ mod identity;
 mod mark;
 mod message;
 mod pace;
+mod payload;
 mod peers;
 mod refusal;
 mod trace;
@@ -46,6 +48,9 @@ use serde::de::DeserializeOwned;
 
 pub(crate) use crate::address::PeerUrl;
 pub use client::{HttpClient, HttpResponse, RequestError};
+#[cfg(test)]
+pub(crate) use compact::tests::check_reader;
+pub(crate) use compact::{Compact, CompactReader, CompactWriter};
 pub(crate) use data_page::{DataItem, DataPage};
 pub(crate) use download::{Download, Downloaded, RELAYED};
 pub(crate) use faults::FaultyTransport;
@@ -54,6 +59,7 @@ pub(crate) use identity::{Epoch, Incarnation};
 pub use mark::{Addressee, MARK_HEADER, PeerMark, PeerResponse};
 pub(crate) use message::*;
 pub(crate) use pace::{Pace, transfer_time, transfer_time_max};
+pub use payload::Payload;
 pub(crate) use peers::HttpTransport;
 pub use refusal::{Refusal, RefusalReason};
 pub(crate) use trace::TRACEPARENT;
@@ -189,7 +195,7 @@ pub trait Transport: Send + Sync + 'static {
         &self,
         to: &PeerUrl,
         path: PeerPath,
-        body: Bytes,
+        body: Payload,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerResponse, CallError>>;
 }
@@ -217,22 +223,37 @@ pub(crate) async fn call_timed<Request: Serialize, Reply: DeserializeOwned>(
 ) -> Result<Reply, CallError> {
     let body = encode(request);
     let deadline = time_for(body.len());
-    let answer = transport.post(to, path, body, deadline).await?.of(addressee)?;
+    let answer = transport.post(to, path, body.into(), deadline).await?.of(addressee)?;
     decode(&answer).map_err(CallError::Garbled)
 }
 
 /// Reads a message or reply.
 pub(crate) fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
-    // Checked once as a whole: of a slice, `serde_json` checks each text by itself, which takes longer.
-    let text = std::str::from_utf8(json).map_err(|error| error.to_string())?;
-    serde_json::from_str(text).map_err(|error| error.to_string())
+    serde_json::from_str(utf8(json)?).map_err(|error| error.to_string())
+}
+
+/// The same, faster, for those that have a compact form.
+pub(crate) fn decode_compact<T: Compact>(json: &[u8]) -> Result<T, String> {
+    T::from_json(utf8(json)?)
+}
+
+/// Checks a message as a whole: of a slice, `serde_json` checks each text by itself, which takes longer.
+fn utf8(json: &[u8]) -> Result<&str, String> {
+    simdutf8::compat::from_utf8(json).map_err(|error| error.to_string())
 }
 
 /// Reads a message, or refuses it.
 pub(crate) fn parse_message<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
-    decode(body).map_err(|error| {
-        Refusal::new(RefusalReason::InvalidRequest, format!("the message cannot be parsed: {error}"))
-    })
+    decode(body).map_err(unreadable)
+}
+
+/// The same, faster, for those that have a compact form.
+pub(crate) fn parse_compact<T: Compact>(body: &[u8]) -> Result<T, Refusal> {
+    decode_compact(body).map_err(unreadable)
+}
+
+fn unreadable(error: String) -> Refusal {
+    Refusal::new(RefusalReason::InvalidRequest, format!("the message cannot be parsed: {error}"))
 }
 
 /// A message or reply as JSON.

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use dashmap::DashMap;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -21,7 +20,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::client::{CONNECT_TIMEOUT, bearer};
 use super::exchange::{Broken, Connection, RawResponse};
-use super::{CallError, PeerPath, PeerResponse, PeerUrl, Transport, transfer_time};
+use super::{CallError, Payload, PeerPath, PeerResponse, PeerUrl, Transport, transfer_time};
 
 /// Unused connections kept per peer: one for each kind of message that a link sends, and a spare one.
 const IDLE_CONNECTIONS_MAX: usize = 4;
@@ -82,14 +81,14 @@ impl Transport for HttpTransport {
         &self,
         to: &PeerUrl,
         path: PeerPath,
-        body: Bytes,
+        body: Payload,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
         let peer = self.peer(to);
         let reply_bytes_max = self.reply_bytes_max;
         async move {
             let (begun, received, is_sent) = (Instant::now(), AtomicUsize::new(0), AtomicBool::new(false));
-            let mut exchange = pin!(peer.exchange(path, body, reply_bytes_max, &received, &is_sent));
+            let mut exchange = pin!(peer.exchange(path, &body, reply_bytes_max, &received, &is_sent));
             let mut allowed = deadline;
             let answered = loop {
                 match timeout_at(begun + allowed, exchange.as_mut()).await {
@@ -129,15 +128,15 @@ impl Peer {
     async fn exchange(
         &self,
         path: PeerPath,
-        body: Bytes,
+        body: &Payload,
         reply_bytes_max: usize,
         received: &AtomicUsize,
         is_sent: &AtomicBool,
     ) -> Result<RawResponse, Broken> {
-        let head = self.head_of(path, body.len());
+        let message = self.frame(path, body);
         if let Some(mut connection) = self.take_idle() {
             is_sent.store(true, Ordering::Relaxed);
-            match connection.exchange(&head, body.clone(), reply_bytes_max, received).await {
+            match connection.exchange(&message, reply_bytes_max, received).await {
                 Ok(answer) => {
                     self.keep(connection, &answer);
                     return Ok(answer);
@@ -151,14 +150,21 @@ impl Peer {
         let opened = Connection::open(&self.authority, CONNECT_TIMEOUT).await;
         let mut connection = Box::new(opened.map_err(Broken::NotSent)?);
         is_sent.store(true, Ordering::Relaxed);
-        let answer = connection.exchange(&head, body, reply_bytes_max, received).await?;
+        let answer = connection.exchange(&message, reply_bytes_max, received).await?;
         self.keep(connection, &answer);
         Ok(answer)
     }
 
-    fn head_of(&self, path: PeerPath, body_bytes: usize) -> Vec<u8> {
-        let (path, length) = (path.as_str().as_bytes(), body_bytes.to_string());
-        [b"POST ", path, &self.head, length.as_bytes(), b"\r\n\r\n"].concat()
+    /// Puts the head before a body.
+    fn frame(&self, path: PeerPath, body: &Payload) -> Payload {
+        let mut length = itoa::Buffer::new();
+        body.after(&[
+            b"POST ",
+            path.as_str().as_bytes(),
+            &self.head,
+            length.format(body.len()).as_bytes(),
+            b"\r\n\r\n",
+        ])
     }
 
     /// Returns true if a message went there lately.
@@ -190,6 +196,7 @@ impl Peer {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpStream};
 
@@ -239,7 +246,12 @@ mod tests {
     async fn a_connection_is_kept_and_one_that_was_closed_is_replaced() {
         let (peer, transport) = (Played::listen().await, HttpTransport::new(Some("secret"), 1_000).unwrap());
         let post = |body: &'static str| {
-            transport.post(&peer.url, PeerPath::Replicate, Bytes::from_static(body.as_bytes()), TIME_LIMIT)
+            transport.post(
+                &peer.url,
+                PeerPath::Replicate,
+                Bytes::from_static(body.as_bytes()).into(),
+                TIME_LIMIT,
+            )
         };
         let played = async {
             let mut first = peer.accept().await;
@@ -267,8 +279,9 @@ mod tests {
     #[tokio::test]
     async fn what_is_no_answer_is_told_from_a_refusal() {
         let (peer, transport) = (Played::listen().await, HttpTransport::new(None, 1_000).unwrap());
-        let post =
-            |deadline| transport.post(&peer.url, PeerPath::Heartbeat, Bytes::from_static(b"x"), deadline);
+        let post = |deadline| {
+            transport.post(&peer.url, PeerPath::Heartbeat, Bytes::from_static(b"x").into(), deadline)
+        };
         let played = async {
             let mut stream = peer.accept().await;
             hear(&mut stream, "x").await;
@@ -313,8 +326,10 @@ mod tests {
         };
         tokio::join!(played, posted);
         drop(peer.listener);
-        let nobody =
-            transport.post(&peer.url, PeerPath::Heartbeat, Bytes::new(), TIME_LIMIT).await.unwrap_err();
+        let nobody = transport
+            .post(&peer.url, PeerPath::Heartbeat, Bytes::new().into(), TIME_LIMIT)
+            .await
+            .unwrap_err();
         assert!(matches!(&nobody, CallError::NotSent(reason) if reason.contains("refused")), "{nobody}");
     }
 
@@ -325,7 +340,7 @@ mod tests {
         for path in [PeerPath::RaftAppend, PeerPath::RaftWrite] {
             let (peer, transport) = (Played::listen().await, HttpTransport::new(None, 1_000).unwrap());
             let post = |body: &'static str| {
-                transport.post(&peer.url, path, Bytes::from_static(body.as_bytes()), TIME_LIMIT)
+                transport.post(&peer.url, path, Bytes::from_static(body.as_bytes()).into(), TIME_LIMIT)
             };
             let played = async {
                 let mut stream = peer.accept().await;
@@ -358,7 +373,7 @@ mod tests {
         let (peer, transport) = (Played::listen().await, HttpTransport::new(None, 1_000).unwrap());
         let post = |body: &'static str| {
             let body = Bytes::from_static(body.as_bytes());
-            transport.post(&peer.url, PeerPath::RaftWrite, body, TIME_LIMIT)
+            transport.post(&peer.url, PeerPath::RaftWrite, body.into(), TIME_LIMIT)
         };
         let played = async {
             let mut stream = peer.accept().await;

@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate::address::PeerUrl;
 use quorate::tasks::Tasks;
-use quorate::wire::{CallError, Cut, Fault, PeerMark, PeerPath, PeerResponse, Refusal, Transport};
+use quorate::wire::{CallError, Cut, Fault, Payload, PeerMark, PeerPath, PeerResponse, Refusal, Transport};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -396,9 +396,10 @@ impl<Node: Addressee> Transport for SimTransport<Node> {
         &self,
         to: &PeerUrl,
         path: PeerPath,
-        body: Bytes,
+        body: Payload,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
+        let body = body.into_bytes();
         if self.tasks.is_stopping() {
             return std::future::ready(Err(CallError::NotSent("the sender is dead".into()))).boxed();
         }

@@ -1,11 +1,9 @@
 //! Entry points for micro-benchmarks: the work that a leader and its followers do for every write, without the network.
 
-use bytes::Bytes;
-
 pub use super::link::internals::LinkBench;
 use super::version_set::VersionSet;
 use crate::store::{Change, Entry, Store, Value, Version};
-use crate::wire::{Epoch, Header, Incarnation, WireEntry, encode, replicate_body};
+use crate::wire::{CompactWriter, Epoch, Header, Incarnation, Payload};
 
 /// Entries of versions 1, 2, 3, … on a hundred keys.
 pub fn entries(count: u64, value_bytes: usize) -> Vec<Entry> {
@@ -19,10 +17,11 @@ pub fn entries(count: u64, value_bytes: usize) -> Vec<Entry> {
 }
 
 /// Encodes entries, and puts them into the message that carries them to a follower.
-pub fn encode_batch(entries: &[Entry]) -> Bytes {
-    let encoded: Vec<Bytes> = entries.iter().map(|entry| encode(&WireEntry::from(entry.clone()))).collect();
+pub fn encode_batch(entries: &[Entry]) -> Payload {
     let epoch = Epoch { number: 1, leader: Incarnation(1) };
-    replicate_body(Header { epoch, to: Incarnation(2) }, 1, 1, &[], encoded.iter())
+    let mut writer = CompactWriter::replicate(Header { epoch, to: Incarnation(2) }, 1, 1, &[]);
+    entries.iter().for_each(|entry| writer.push(&entry.clone().into()));
+    writer.finish()
 }
 
 /// Stores entries in an empty store. Returns how many keys it has then.

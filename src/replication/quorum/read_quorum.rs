@@ -116,12 +116,12 @@ pub(super) async fn read_quorum(
 mod tests {
     use std::time::Duration;
 
-    use bytes::Bytes;
     use futures::FutureExt;
     use proptest::prelude::*;
 
     use super::*;
     use crate::store::{Entry, Store, json_text};
+    use crate::wire::Payload;
     use crate::wire::{CallError, PeerMark, PeerResponse, Success, encode};
 
     fn reply(node: u64, epoch: u64, through: Version, held: Option<(Version, Option<&str>)>) -> PeekReply {
@@ -145,7 +145,7 @@ mod tests {
             &self,
             _: &PeerUrl,
             _: PeerPath,
-            _: Bytes,
+            _: Payload,
             _: Duration,
         ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
             let mark = PeerMark { node: self.0.incarnation.0, cluster: String::new() };

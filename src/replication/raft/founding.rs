@@ -163,7 +163,7 @@ async fn write_snapshot(
         payload: EntryPayload::Membership(membership),
     };
     machine.apply(stream::iter([Ok((entry, None))])).await.map_err(text)?;
-    machine.get_snapshot_builder().await.build_snapshot().await.map_err(text)?;
+    machine.get_snapshot_builder().await.unthrottled().build_snapshot().await.map_err(text)?;
     // A running node continues with a longer log if a snapshot cannot be written. Here that is an error.
     let written = machine.get_current_snapshot().await.map_err(text)?;
     let expected = Some(LogId::new_term_index(through.term, through.index));

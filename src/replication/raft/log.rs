@@ -361,7 +361,7 @@ impl RaftLogStorage<Types> for Log {
 
 fn entry_of(row: LogRow) -> io::Result<LogEntry> {
     let LogRow { position, command } = row;
-    let payload = parse_command(command.get()).map_err(|error| {
+    let payload = parse_command(command).map_err(|error| {
         io::Error::other(format!("entry {} of the log cannot be parsed: {error}", position.index))
     })?;
     Ok(LogEntry { log_id: log_id_of(position), payload })

@@ -13,6 +13,7 @@ mod reader;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use builder::Builder;
 use futures::{Stream, TryStreamExt};
@@ -29,7 +30,7 @@ use super::outcomes::RecentOutcomes;
 use super::proposal::{Operation, Proposal};
 use super::runtime;
 use super::snapshot::record::SnapshotHead;
-use super::snapshot::{SnapshotFile, SnapshotStore};
+use super::snapshot::{SnapshotFile, SnapshotStore, Throttle};
 use super::storage::Database;
 use super::types::{Command, LogId, Outcome, Outcomes, SnapshotMeta, StoredMembership, Types, WriteId};
 use crate::config::Limits;
@@ -56,6 +57,8 @@ pub(crate) struct Machine {
     recent: Arc<Mutex<RecentOutcomes>>,
     watches: Watches,
     expirations: Expirations,
+    /// Bytes of the commands that were applied since the last snapshot began.
+    log_growth: Arc<AtomicU64>,
     /// Held while an entry is applied, or a snapshot installed: a view is opened between them.
     turn: Arc<Mutex<()>>,
 }
@@ -76,6 +79,7 @@ impl Machine {
             recent: Arc::default(),
             watches: Watches::new(&Limits::default()),
             expirations: Expirations::default(),
+            log_growth: Arc::default(),
             turn: Arc::default(),
         })
     }
@@ -148,6 +152,7 @@ impl Machine {
 
     /// Returns the outcomes, and the places of those that are of earlier entries.
     fn apply_command(&mut self, command: &Command) -> (Outcomes, Vec<u32>) {
+        self.log_growth.fetch_add(command.text().get().len() as u64, Ordering::Relaxed);
         let store = self.store.read().clone();
         let (now, mut outcomes, mut repeats) = (Instant::now(), Vec::new(), Vec::new());
         for (place, (proposal, id)) in (0..).zip(command.identified_proposals()) {
@@ -190,7 +195,9 @@ impl Machine {
     }
 
     fn write(&mut self, store: &Store, operation: &Operation, now: Instant) -> Outcome {
-        let held = store.get(&operation.key);
+        // A blind write does not depend on what its key holds, and a lookup in a large store misses the processor's cache.
+        let is_blind = operation.if_version.is_none() && !operation.change.is_delete();
+        let held = if is_blind { None } else { store.get(&operation.key) };
         let outcome = decide(operation, held.map(|held| held.version), self.version);
         let Outcome::Done(version) = outcome else { return outcome };
         let entry = Entry { key: operation.key.clone(), version, change: operation.change.clone() };
@@ -346,6 +353,7 @@ impl RaftStateMachine<Types> for Machine {
     async fn get_snapshot_builder(&mut self) -> Builder {
         // openraft applies no entry meanwhile, so the view, the version and the outcomes belong together.
         let view = self.store.read().open_view("", self.version, usize::MAX);
+        self.log_growth = Arc::default();
         Builder {
             snapshots: self.snapshots.clone(),
             database: self.database.clone(),
@@ -354,6 +362,7 @@ impl RaftStateMachine<Types> for Machine {
             version: self.version,
             dedup: self.dedup.clone(),
             view,
+            throttle: Throttle::on(self.log_growth.clone()),
         }
     }
 

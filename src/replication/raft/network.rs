@@ -5,12 +5,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{FutureExt, Stream};
 use openraft::alias::SnapshotOf;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use serde::Serialize;
@@ -227,14 +229,15 @@ impl MemberLink {
 fn next_part(frames: &mut Frames, bytes_max: usize) -> io::Result<Vec<PartRecord>> {
     let (mut part, mut bytes) = (Vec::new(), 0);
     while bytes < bytes_max
-        && let Some(frame) = frames.next()
+        && let Some(frame) = frames.read()?
     {
-        let frame = frame?;
         bytes += frame.kind.len() + frame.text.len() + RECORD_OVERHEAD_BYTES;
-        part.push(PartRecord(frame.kind, RawValue::from_string(frame.text)?));
+        part.push(PartRecord(frame.kind.to_owned(), RawValue::from_string(frame.text.to_owned())?));
     }
     Ok(part)
 }
+
+type AppendResults<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>;
 
 impl RaftNetworkV2<Types> for MemberLink {
     type SnapshotData = SnapshotFile;
@@ -331,6 +334,17 @@ impl RaftNetworkV2<Types> for MemberLink {
         }
     }
 
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<AppendResults<'s>, RPCError<Types>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+    {
+        stream_append_sequential(self, input, option)
+    }
+
     async fn vote(
         &mut self,
         rpc: VoteRequest<Types>,
@@ -395,7 +409,6 @@ fn retry_pauses() -> impl Iterator<Item = Duration> + Send + 'static {
 mod tests {
     use std::collections::VecDeque;
 
-    use bytes::Bytes;
     use futures::future::BoxFuture;
     use openraft::entry::RaftEntry;
     use parking_lot::Mutex;
@@ -413,6 +426,7 @@ mod tests {
     use crate::address::PeerUrl;
     use crate::observe::Observer;
     use crate::tasks::Tasks;
+    use crate::wire::Payload;
     use crate::wire::{PeerMark, PeerResponse, Transport, encode};
 
     const ROUND_TRIP: Duration = Duration::from_millis(150);
@@ -448,9 +462,10 @@ mod tests {
             &self,
             _: &PeerUrl,
             path: PeerPath,
-            body: Bytes,
+            body: Payload,
             deadline: Duration,
         ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
+            let body = body.into_bytes();
             // Without an answer to it the snapshot is sent all the same.
             if path == PeerPath::RaftHello {
                 return async { Err(CallError::NotSent("too busy".into())) }.boxed();
@@ -517,7 +532,14 @@ mod tests {
         };
         let mut pages = vec![vec![entry(1), entry(2)]].into_iter();
         let next_page = || pages.next().unwrap_or_default();
-        snapshot::write(&folder.path().join("snapshot"), SnapshotMeta::default(), 2, next_page).unwrap()
+        snapshot::write(
+            &folder.path().join("snapshot"),
+            SnapshotMeta::default(),
+            2,
+            snapshot::Throttle::Off,
+            next_page,
+        )
+        .unwrap()
     }
 
     /// What answers at a member's address after its folder was emptied: a node with another storage id.
@@ -531,9 +553,10 @@ mod tests {
             &self,
             _: &PeerUrl,
             path: PeerPath,
-            body: Bytes,
+            body: Payload,
             _: Duration,
         ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
+            let body = body.into_bytes();
             let mark = PeerMark { node: 3, cluster: "far".into() };
             let response = if path == PeerPath::RaftHello {
                 Ok(PeerResponse { mark, result: Ok(encode(&self.introduction)) })

@@ -11,6 +11,7 @@
 pub(crate) mod frames;
 mod layout1;
 pub(crate) mod record;
+mod throttle;
 
 use std::fmt::Display;
 use std::fs::{self, File};
@@ -27,6 +28,7 @@ use super::types::SnapshotMeta;
 use crate::store::{Checksum, Store, Version};
 use frames::{Frame, FrameReader, FrameWriter};
 use record::{END, End, HEAD, Record, SnapshotHead};
+pub(crate) use throttle::Throttle;
 
 /// The file layout that this program writes. It also reads [`layout1`].
 const LAYOUT: u32 = 2;
@@ -95,7 +97,7 @@ impl SnapshotStore {
                 layout1::load(file.reader()).map_err(|error| file.damaged(&error))?;
             let mut pages = vec![store.snapshot_page(None, usize::MAX)].into_iter();
             let next_page = || pages.next().unwrap_or_default().into_iter().map(Record::Entry).collect();
-            in_use.write(head.meta, head.version, next_page)?;
+            in_use.write(head.meta, head.version, Throttle::Off, next_page)?;
         } else {
             // The head is enough here: openraft installs this snapshot when it starts, and that checks the whole file.
             *in_use.held.lock() = Some((file.head()?, file));
@@ -166,10 +168,11 @@ impl SnapshotStore {
         &self,
         meta: SnapshotMeta,
         version: Version,
+        throttle: Throttle,
         next_page: impl FnMut() -> Vec<Record>,
     ) -> io::Result<SnapshotFile> {
         let path = self.folder.join(NEW_FILE);
-        let written = write(&path, meta.clone(), version, next_page).and_then(|file| {
+        let written = write(&path, meta.clone(), version, throttle, next_page).and_then(|file| {
             if !self.put(meta, &file)? {
                 // Only the name goes. Whoever asked for this snapshot can still read it through the open file.
                 fs::remove_file(&file.path)?;
@@ -246,6 +249,7 @@ pub(crate) fn write(
     path: &Path,
     meta: SnapshotMeta,
     version: Version,
+    mut throttle: Throttle,
     mut next_page: impl FnMut() -> Vec<Record>,
 ) -> io::Result<SnapshotFile> {
     let mut frames = FrameWriter::new(create(path)?);
@@ -258,16 +262,22 @@ pub(crate) fn write(
             break;
         }
         for record in page {
-            frames.write(record.kind(), &record.to_json()?)?;
+            frames.write(record.kind(), record.to_json())?;
             record.add_to(&mut contents);
             count += 1;
+            throttle.count_record();
         }
+        frames.sync_if_due()?;
     }
     let end = End { count, contents: contents.finish(), checksum: frames.checksum() };
     frames.write(END, &serde_json::to_string(&end)?)?;
     let file = SnapshotFile { file: Arc::new(frames.sync()?), path: path.to_owned(), _stage: None };
     // Checked while the log can still produce another snapshot: it is purged once this one is in place.
-    if file.read(|_| Ok(()))? != (head, end) {
+    let read_back = file.read(|_| {
+        throttle.count_record();
+        Ok(())
+    });
+    if read_back? != (head, end) {
         return Err(file.damaged(&"it does not read as it was written"));
     }
     Ok(file)
@@ -313,10 +323,10 @@ impl SnapshotFile {
     }
 
     fn read_head(&self, frames: &mut Frames) -> io::Result<SnapshotHead> {
-        let first = frames.next().transpose()?;
+        let first = frames.read()?;
         let first =
             first.filter(|frame| frame.kind == HEAD).ok_or_else(|| self.damaged(&"it has no head"))?;
-        let head: SnapshotHead = serde_json::from_str(&first.text).map_err(|error| self.damaged(&error))?;
+        let head: SnapshotHead = serde_json::from_str(first.text).map_err(|error| self.damaged(&error))?;
         match head.snapshot {
             LAYOUT => Ok(head),
             other => Err(self.damaged(&format!(
@@ -343,19 +353,20 @@ impl SnapshotFile {
         let mut frames = self.frames()?;
         let head = self.read_head(&mut frames)?;
         let (mut count, mut contents) = (0, Checksum::default());
-        while let Some(Frame { kind, text, checksum_before }) = frames.next().transpose()? {
+        while let Some(Frame { kind, text }) = frames.read()? {
             if kind != END {
-                let record = Record::parse(&kind, &text).map_err(|error| self.damaged(&error))?;
+                let record = Record::parse(kind, text).map_err(|error| self.damaged(&error))?;
                 record.add_to(&mut contents);
                 take(record).map_err(|error| self.damaged(&error))?;
                 count += 1;
                 continue;
             }
-            let end: End = serde_json::from_str(&text).map_err(|error| self.damaged(&error))?;
+            let end: End = serde_json::from_str(text).map_err(|error| self.damaged(&error))?;
+            let checksum_before = frames.frames.checksum_before();
             if end != (End { count, contents: contents.finish(), checksum: checksum_before }) {
                 return Err(self.damaged(&"count and checksums do not agree with what is in it"));
             }
-            if frames.next().is_some() {
+            if !matches!(frames.read(), Ok(None)) {
                 return Err(self.damaged(&"something follows its end"));
             }
             return Ok((head, end));
@@ -378,14 +389,13 @@ pub(crate) struct Frames {
     frames: FrameReader<BufReader<FileReader>>,
 }
 
-impl Iterator for Frames {
-    type Item = io::Result<Frame>;
-
-    fn next(&mut self) -> Option<io::Result<Frame>> {
+impl Frames {
+    /// The next record; `None` after the last.
+    pub(crate) fn read(&mut self) -> io::Result<Option<Frame<'_>>> {
         let is_damage =
             |error: &io::Error| matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof);
         let name = |error| if is_damage(&error) { self.file.damaged(&error) } else { error };
-        self.frames.read().map_err(name).transpose()
+        self.frames.read().map_err(name)
     }
 }
 
@@ -457,7 +467,7 @@ mod tests {
     fn write_some(folder: &Path, count: u64) -> SnapshotFile {
         let mut pages = vec![records(count)].into_iter();
         let next_page = || pages.next().unwrap_or_default();
-        SnapshotStore::open(folder).unwrap().write(meta(count), count + 7, next_page).unwrap()
+        SnapshotStore::open(folder).unwrap().write(meta(count), count + 7, Throttle::Off, next_page).unwrap()
     }
 
     fn in_use(folder: &Folder) -> Option<SnapshotContents> {
@@ -509,9 +519,9 @@ mod tests {
         write_some(to.path(), 1);
         let sent = write_some(from.path(), 40);
         let mut stage = IncomingSnapshot::begin(to.path(), 1).unwrap();
-        for frame in sent.frames().unwrap() {
-            let frame = frame.unwrap();
-            stage.record(&frame.kind, &frame.text).unwrap();
+        let mut frames = sent.frames().unwrap();
+        while let Some(frame) = frames.read().unwrap() {
+            stage.record(frame.kind, frame.text).unwrap();
         }
         let staged = stage.finish().unwrap();
         assert_eq!(staged.load().unwrap().store.count(), 40);
@@ -558,7 +568,7 @@ mod tests {
         let in_use = SnapshotStore::open(folder.path()).unwrap();
         let mut pages = vec![records(5)].into_iter();
         let older = in_use
-            .write(meta(5), 12, || {
+            .write(meta(5), 12, Throttle::Off, || {
                 // While it is written.
                 in_use.put(meta(9), &newer).unwrap();
                 pages.next().unwrap_or_default()
@@ -589,7 +599,7 @@ mod tests {
             let expected: Vec<Entry> = store.into_values().collect();
             let folder = Folder::new();
             let mut pages = expected.chunks(7).map(|page| page.iter().cloned().map(Record::Entry).collect());
-            SnapshotStore::open(folder.path()).unwrap().write(meta(9), 99, || pages.next().unwrap_or_default()).unwrap();
+            SnapshotStore::open(folder.path()).unwrap().write(meta(9), 99, Throttle::Off, || pages.next().unwrap_or_default()).unwrap();
             let contents = in_use(&folder).unwrap();
             prop_assert_eq!(contents.store.snapshot_page(None, usize::MAX), expected);
         }
@@ -609,9 +619,10 @@ mod tests {
         });
         for record in [bad, Record::Entry(Entry { key: "k".into(), version: 9, change: value.into() })] {
             let mut pages = vec![vec![record]].into_iter();
-            let written = SnapshotStore::open(folder.path())
-                .unwrap()
-                .write(meta(4), 9, || pages.next().unwrap_or_default());
+            let written =
+                SnapshotStore::open(folder.path())
+                    .unwrap()
+                    .write(meta(4), 9, Throttle::Off, || pages.next().unwrap_or_default());
             assert!(written.is_err());
             assert_eq!(in_use(&folder).unwrap().store.count(), 3);
         }

@@ -14,6 +14,7 @@ use serde_json::value::RawValue;
 
 use super::proposal::{Proposal, WireProposal};
 use crate::store::{TransactionError, TransactionOutcome, Version};
+use crate::wire::Compact;
 
 openraft::declare_raft_types!(
     /// The types of this cluster, for openraft.
@@ -171,6 +172,19 @@ impl Command {
         Command { text: text.into(), proposals: proposals.into(), runs: runs.into() }
     }
 
+    fn parse(text: Arc<RawValue>) -> Result<Command, String> {
+        let listed = Vec::<WireProposal>::from_json(text.get())?;
+        let (mut proposals, mut runs) = (Vec::with_capacity(listed.len()), Vec::new());
+        for proposal in listed {
+            if let Some([origin, start, sequence, settled]) = proposal.from {
+                let first = (origin > 0).then_some(WriteId { origin, start, sequence });
+                runs.push(OriginRun { at: proposals.len(), first, settled });
+            }
+            proposals.push(proposal.into_proposal()?);
+        }
+        Ok(Command { text, proposals: proposals.into(), runs: runs.into() })
+    }
+
     /// The proposals, each with its identity, if it has one, and the sequence up to which its origin waits for nothing.
     pub(crate) fn identified_proposals(&self) -> impl Iterator<Item = (&Proposal, Option<(WriteId, u64)>)> {
         let mut runs = self.runs.iter().peekable();
@@ -203,16 +217,7 @@ impl Serialize for Command {
 impl<'de> Deserialize<'de> for Command {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Command, D::Error> {
         let text = Box::<RawValue>::deserialize(deserializer)?;
-        let listed: Vec<WireProposal> = serde_json::from_str(text.get()).map_err(de::Error::custom)?;
-        let (mut proposals, mut runs) = (Vec::with_capacity(listed.len()), Vec::new());
-        for proposal in listed {
-            if let Some([origin, start, sequence, settled]) = proposal.from {
-                let first = (origin > 0).then_some(WriteId { origin, start, sequence });
-                runs.push(OriginRun { at: proposals.len(), first, settled });
-            }
-            proposals.push(proposal.into_proposal().map_err(de::Error::custom)?);
-        }
-        Ok(Command { text: text.into(), proposals: proposals.into(), runs: runs.into() })
+        Command::parse(text.into()).map_err(de::Error::custom)
     }
 }
 
@@ -287,12 +292,13 @@ pub(crate) fn command_text(payload: &EntryPayload<Command, StorageId, Member>) -
 }
 
 /// The inverse of [`command_text`]. The error says what is wrong with the text.
-pub(crate) fn parse_command(text: &str) -> Result<EntryPayload<Command, StorageId, Member>, String> {
+pub(crate) fn parse_command(json: Arc<RawValue>) -> Result<EntryPayload<Command, StorageId, Member>, String> {
     #[derive(Deserialize)]
     struct ParsedMembership {
         op: String,
         membership: Option<openraft::Membership<StorageId, Member>>,
     }
+    let text = json.get();
     // This is never a command: a batch without an admitted write is not proposed.
     if text == "[]" {
         return Ok(EntryPayload::Blank);
@@ -303,7 +309,7 @@ pub(crate) fn parse_command(text: &str) -> Result<EntryPayload<Command, StorageI
     {
         return Ok(EntryPayload::Membership(membership));
     }
-    serde_json::from_str(text).map(EntryPayload::Normal).map_err(|error| error.to_string())
+    Command::parse(json).map(EntryPayload::Normal)
 }
 
 #[cfg(test)]
@@ -369,7 +375,7 @@ mod tests {
                 prop_assert!(json.len() <= proposal.size_bytes(), "{} > {}", json.len(), proposal.size_bytes());
             }
             let command = Command::of(proposals.clone(), Vec::new());
-            let back = parse_command(command_text(&EntryPayload::Normal(command)).get()).unwrap();
+            let back = parse_command(command_text(&EntryPayload::Normal(command))).unwrap();
             let EntryPayload::Normal(back) = back else { panic!("no command") };
             prop_assert_eq!(back.proposals(), &proposals[..]);
         }
@@ -420,10 +426,10 @@ mod tests {
         for payload in payloads {
             let text = command_text(&payload);
             assert!(text.get().starts_with('['), "{text}");
-            let back = parse_command(text.get()).unwrap();
+            let back = parse_command(text.clone()).unwrap();
             assert_eq!(command_text(&back).get(), text.get());
             assert_eq!(std::mem::discriminant(&back), std::mem::discriminant(&payload));
         }
-        assert!(parse_command("{}").is_err());
+        assert!(parse_command(RawValue::from_string("{}".into()).unwrap().into()).is_err());
     }
 }

@@ -27,7 +27,7 @@ use crate::store::{PointInTimeView, Store, Version};
 use crate::tasks::spawn_background_thread;
 use crate::wire::{
     Addressee, Epoch, Incarnation, PeekReply, PeekRequest, PeerPath, Refusal, RefusalReason, ReplicateReply,
-    call, encode, parse_message,
+    call, encode, parse_compact, parse_message,
 };
 
 /// A follower's pure state behind its lock, and the reads that wait on it.
@@ -136,6 +136,8 @@ impl FollowerNode {
 
     /// The time that a key has left here, if it expires.
     pub(crate) fn time_left(&self, key: &str) -> Option<Duration> {
+        // Another thread may have stored the version that was read, and not recorded its deadline yet.
+        let _between_messages = self.core.lock();
         self.expirations.left(key)
     }
 
@@ -264,10 +266,10 @@ impl FollowerNode {
         match path {
             PeerPath::Replicate => {
                 let arrived_at = Instant::now();
-                let request = parse_message(body)?;
+                let request = parse_compact(body)?;
                 let reply = self.contact(|follower| follower.replicate(request, arrived_at))?;
                 let applied_in_us = u64::try_from(arrived_at.elapsed().as_micros()).ok();
-                Ok(encode(&ReplicateReply { applied_in_us, ..reply }))
+                Ok(ReplicateReply { applied_in_us, ..reply }.to_json())
             }
             PeerPath::Heartbeat => {
                 let request = parse_message(body)?;
@@ -280,7 +282,7 @@ impl FollowerNode {
                 Ok(encode(&reply))
             }
             PeerPath::Snapshot => {
-                let request = parse_message(body)?;
+                let request = parse_compact(body)?;
                 let (reply, replaced) =
                     self.contact(|follower| follower.snapshot(request, Instant::now()))?;
                 // Dropping a large store takes long. Meanwhile this node must answer heartbeats.
@@ -292,7 +294,7 @@ impl FollowerNode {
             PeerPath::Pull => {
                 let request = parse_message(body)?;
                 let reply = self.core.lock().follower.pull(&request, self.limits.batch_max_bytes)?;
-                Ok(encode(&reply))
+                Ok(reply.to_json())
             }
             PeerPath::Peek => {
                 let request: PeekRequest = parse_message(body)?;

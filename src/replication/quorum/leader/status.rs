@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::write::serving_bits;
@@ -12,7 +11,7 @@ use crate::replication::history::{
     LOG_LINE_BYTES, LOG_PAGE_BYTES, LogError, LogLine, LogOp, LogPage, LogRange, OpOutcome, TermOrEpoch,
 };
 use crate::replication::outcome::{Unavailable, millis};
-use crate::replication::quorum::backlog::Encoded;
+use crate::replication::quorum::backlog::BacklogEntry;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::rows::RecordedRows;
 use crate::replication::status::{
@@ -138,12 +137,12 @@ impl Shared {
                 self.members(&core).iter().filter(|progress| progress.is_complete()).collect();
             let take = |version: Version| {
                 let holders = || complete.iter().filter(|progress| progress.held().contains(version)).count();
-                // Cheap under the lock: clones of `Bytes` share their memory.
-                let Encoded { json, group, .. } = core.backlog.get(version)?;
+                // Cheap under the lock: clones share their values.
+                let BacklogEntry { entry, group, .. } = core.backlog.get(version)?;
                 // Followers may have gaps above `stable`. If W of them hold this very version all the same, the next
                 // leader finds it.
                 let is_committed = version <= stable || holders() >= self.write_quorum();
-                Some(Taken { version, json: json.clone(), group: *group, is_committed })
+                Some(Taken { version, entry: entry.clone(), group: *group, is_committed })
             };
             let taken = match range.from {
                 Some(from) => {
@@ -160,10 +159,9 @@ impl Shared {
             };
             (taken, core.epoch.to_string(), first, end)
         };
-        // Parsed outside of the lock: writes must not wait for it.
         let epoch: Arc<str> = epoch.into();
         let next = taken.last().map_or(range.from.unwrap_or(end), |taken| taken.version + 1);
-        let lines = taken.into_iter().map(|taken| line_of(&taken, &epoch)).collect::<Result<_, _>>()?;
+        let lines = taken.into_iter().map(|taken| line_of(taken, &epoch)).collect::<Result<_, _>>()?;
         Ok(LogPage { first, end, next, lines })
     }
 }
@@ -171,7 +169,7 @@ impl Shared {
 /// An entry of the backlog on its way out of the lock.
 struct Taken {
     version: Version,
-    json: Bytes,
+    entry: WireEntry,
     group: Group,
     is_committed: bool,
 }
@@ -186,16 +184,14 @@ fn limited(entries: impl Iterator<Item = Taken>, lines_max: usize) -> Vec<Taken>
         if is_next_group && (lines > lines_max as u64 || bytes >= LOG_PAGE_BYTES) {
             break;
         }
-        bytes += entry.json.len() + LOG_LINE_BYTES;
+        bytes += entry.entry.json_bytes_max() + LOG_LINE_BYTES;
         page.push(entry);
     }
     page
 }
 
-fn line_of(taken: &Taken, epoch: &Arc<str>) -> Result<LogLine, LogError> {
-    let entry: WireEntry =
-        serde_json::from_slice(&taken.json).map_err(|error| LogError::Failed(error.to_string()))?;
-    let Entry { key, version, change } = Entry::try_from(entry).map_err(LogError::Failed)?;
+fn line_of(taken: Taken, epoch: &Arc<str>) -> Result<LogLine, LogError> {
+    let Entry { key, version, change } = Entry::try_from(taken.entry).map_err(LogError::Failed)?;
     Ok(LogLine {
         index: version,
         written_in: TermOrEpoch::Epoch(epoch.clone()),

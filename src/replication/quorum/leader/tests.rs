@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -16,14 +15,13 @@ use super::*;
 use crate::config::{LeaderConfig, Limits};
 use crate::observe::Observer;
 use crate::replication::outcome::{Found, ReadError, ReadOptions, Write, WriteError};
-use crate::replication::quorum::backlog::EntryEncoder;
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::reason::Reason;
 use crate::replication::watch::{Filter, Watched};
 use crate::store::{Change, Entry, Value};
 use crate::tasks::Tasks;
 use crate::timer::TokioTimers;
-use crate::wire::{CallError, Faults, PeerPath, PeerResponse, RefusalReason, Transport};
+use crate::wire::{CallError, Faults, Payload, PeerPath, PeerResponse, RefusalReason, Transport};
 
 /// Nobody answers.
 struct Silence;
@@ -33,7 +31,7 @@ impl Transport for Silence {
         &self,
         _: &PeerUrl,
         _: PeerPath,
-        _: Bytes,
+        _: Payload,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
         async move {
@@ -145,8 +143,7 @@ fn append(shared: &Shared, keys: &[&str]) {
     let mut core = shared.core.lock();
     let entries = keys.iter().zip(core.version + 1..).map(|(key, version)| {
         let change = Change::put(Value::from_json_text("1"));
-        let encoder = EntryEncoder::new(key, &change, None);
-        (Entry { key: (*key).into(), version, change }, encoder)
+        Entry { key: (*key).into(), version, change }
     });
     let entries: Vec<_> = entries.collect();
     let options = GroupOptions { quorum: 2, depends_on: [].into(), companion: None, is_traced: false };

@@ -8,12 +8,11 @@ use tokio::time::Instant;
 
 use super::Shared;
 use super::wait::Waited;
-use super::write::{GroupOptions, Stored};
+use super::write::{GroupOptions, Stored, json_bytes};
 use crate::replication::outcome::{TransactionRequest, Unavailable, WriteError, Written};
-use crate::replication::quorum::backlog::EntryEncoder;
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::reason::Reason;
-use crate::store::{Companion, Decided, Entry, RetryKey, Transaction, TransactionOp, TransactionOutcome};
+use crate::store::{Companion, Decided, Entry, TransactionOutcome};
 
 /// The result of a transaction at the leader.
 struct CarriedOut {
@@ -64,10 +63,6 @@ impl Shared {
 
     /// Makes all changes of a transaction at the leader, under the lock.
     fn carry_out(&self, request: &TransactionRequest, now: Instant) -> Result<CarriedOut, WriteError> {
-        let Transaction { then, otherwise, retry, .. } = &*request.transaction;
-        // Encoded before the lock is taken, and before it is known which branch is carried out: all other writes wait meanwhile.
-        let companion = retry.as_ref().filter(|_| then.len() == 1).map(RetryKey::companion);
-        let mut encoders = [encoders(otherwise, None), encoders(then, companion.as_ref())];
         let mut core = self.core.lock();
         self.check_serving(&core).map_err(|refused| request.refused_unseen(refused))?;
         let quorum = self.quorum_of(request.quorum);
@@ -95,21 +90,10 @@ impl Shared {
                 count
             )));
         }
-        // What it has read is stored with its outcome, if its client may send it again.
-        let records = bookkeeping.iter().filter_map(|entry| entry.change.value());
+        let entries: Vec<Entry> = bookkeeping.into_iter().chain(entries).collect();
         let bytes =
-            request.transaction.size_bytes() + records.map(|value| value.as_str().len()).sum::<usize>();
+            entries.iter().map(json_bytes).chain(companion.iter().map(Companion::json_bytes_max)).sum();
         self.check_admission(&core, (count, bytes), quorum).map_err(WriteError::Refused)?;
-        let results = outcome.results.iter().zip(&mut encoders[usize::from(outcome.succeeded)]);
-        // A delete of a missing key is no entry.
-        let encoders =
-            results.filter(|(result, _)| result.version > 0).filter_map(|(_, encoder)| encoder.take());
-        let bookkeeping = bookkeeping.into_iter().map(|entry| {
-            let encoder = EntryEncoder::new(&entry.key, &entry.change, None);
-            (entry, encoder)
-        });
-        let entries: Vec<(Entry, EntryEncoder)> =
-            bookkeeping.chain(entries.into_iter().zip(encoders)).collect();
         let depends_on = self.missing_somewhere(&core, &depends_on);
         let options = GroupOptions { quorum, depends_on, companion, is_traced: false };
         let stored = self.append(&mut core, entries, options, now);
@@ -130,13 +114,4 @@ fn not_settled(waited: Waited) -> WriteError {
             ),
         ),
     })
-}
-
-/// The text of each change, without its version. What is remembered of the request goes with the only one.
-fn encoders(branch: &[TransactionOp], companion: Option<&Companion>) -> Vec<Option<EntryEncoder>> {
-    let encoder = |operation: &TransactionOp| match operation {
-        TransactionOp::Change { key, change } => Some(EntryEncoder::new(key, change, companion)),
-        TransactionOp::Read { .. } => None,
-    };
-    branch.iter().map(encoder).collect()
 }

@@ -12,7 +12,7 @@ use crate::address::PeerUrl;
 use crate::mode::Mode;
 use crate::observe::NewRow;
 use crate::replication::outcome::{TransactionRequest, Unavailable, Write, WriteError, Written};
-use crate::replication::quorum::backlog::{Encoded, EntryEncoder};
+use crate::replication::quorum::backlog::BacklogEntry;
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::reason::Reason;
@@ -20,6 +20,7 @@ use crate::store::{
     Companion, Comparison, DueChange, Entry, Expected, Group, Key, RetryKey, Tied, Transaction,
     TransactionOp, Version, lease_of,
 };
+use crate::wire::WireEntry;
 
 impl Shared {
     /// Stores a write and waits for its quorum.
@@ -95,22 +96,22 @@ impl Shared {
 
     /// Makes all changes of one write at the leader, under the lock.
     pub(super) fn store_write(&self, write: Write, now: Instant) -> Result<Stored, NotStored> {
-        // Encoded before the lock is taken: all other writes wait while it is held.
-        let encoder = EntryEncoder::new(&write.key, &write.change, None);
         let mut core = self.core.lock();
         self.check_serving(&core)?;
         // Read once, and under the lock: W may change at any other moment.
         let quorum = self.quorum_of(write.quorum);
+        let is_blind = write.if_version.is_none() && !write.change.is_delete();
         // Read under the lock that also assigns the version, so that no other write comes between the check and the
-        // store.
-        let (held, forgotten) = (self.store.get(&write.key), self.store.forgotten_through());
+        // store. A blind write has no check.
+        let held = if is_blind { None } else { self.store.get(&write.key) };
+        let forgotten = self.store.forgotten_through();
         let checked = Dependency::new(held.as_ref(), forgotten);
         if let Err(failed) = precondition(&write, held, forgotten) {
             let round = self.ask_confirmation(&mut core);
             return Err(NotStored::Forbidden(failed, round));
         }
-        self.check_admission(&core, (1, encoder.len()), quorum)?;
-        let is_blind = write.if_version.is_none() && !write.change.is_delete();
+        let entry = Entry { key: write.key, version: core.version + 1, change: write.change };
+        self.check_admission(&core, (1, json_bytes(&entry)), quorum)?;
         // The write replaces what it was checked against. It can do without it, unless that was a part of a transaction or depended
         // on other keys itself. Nobody knows any more about an entry that has left the backlog.
         let is_entangled = |version| {
@@ -122,9 +123,8 @@ impl Shared {
             _ if is_blind => [].into(),
             _ => self.missing_somewhere(&core, &[checked]),
         };
-        let entry = Entry { key: write.key, version: core.version + 1, change: write.change };
         let options = GroupOptions { quorum, depends_on, companion: None, is_traced: write.is_traced };
-        Ok(self.append(&mut core, [(entry, encoder)], options, now))
+        Ok(self.append(&mut core, [entry], options, now))
     }
 
     /// Stores a value for a request that may be sent again, and waits for its quorum. Gives the write back, and has done nothing, if that
@@ -147,7 +147,6 @@ impl Shared {
         }
         self.check_quorum(write.quorum).ok()?;
         let companion = retry.companion();
-        let encoder = EntryEncoder::new(&write.key, &write.change, Some(&companion));
         let mut core = self.core.lock();
         self.check_serving(&core).ok()?;
         let is_new = self.store.get(companion.key()).is_none();
@@ -155,16 +154,16 @@ impl Shared {
             return None;
         }
         let quorum = self.quorum_of(write.quorum);
-        self.check_admission(&core, (1, encoder.len()), quorum).ok()?;
         let version = core.version + 1;
         let entry = Entry { key: write.key.clone(), version, change: write.change.clone() };
+        self.check_admission(&core, (1, json_bytes(&entry) + companion.json_bytes_max()), quorum).ok()?;
         let options = GroupOptions {
             quorum,
             depends_on: [].into(),
             companion: Some(companion),
             is_traced: write.is_traced,
         };
-        Some(self.append(&mut core, [(entry, encoder)], options, now))
+        Some(self.append(&mut core, [entry], options, now))
     }
 
     /// Those dependencies that some follower is not known to hold.
@@ -191,7 +190,7 @@ impl Shared {
     pub(super) fn append(
         &self,
         core: &mut Core,
-        entries: impl IntoIterator<Item = (Entry, EntryEncoder), IntoIter: ExactSizeIterator>,
+        entries: impl IntoIterator<Item = Entry, IntoIter: ExactSizeIterator>,
         options: GroupOptions,
         now: Instant,
     ) -> Stored {
@@ -203,7 +202,7 @@ impl Shared {
         let mut waiter = Some(waiter);
         let _whole = (!group.is_single()).then(|| self.store.begin_group());
         // Nothing below refuses an entry: a version is never assigned without its entry.
-        for (entry, encoder) in entries {
+        for entry in entries {
             let version = core.version + 1;
             assert_eq!(entry.version, version, "Q9: a version is skipped or given twice");
             assert_eq!(core.backlog.next(), version, "Q15: the backlog has a gap");
@@ -211,13 +210,22 @@ impl Shared {
             core.version = version;
             // Followers acknowledge a group as a whole, so its last entry stands for all of it.
             let is_last = version == group.last;
-            let json = encoder.finish(version);
+            let sent =
+                WireEntry { retry: companion.as_ref().filter(|_| is_last).cloned(), ..entry.clone().into() };
+            let bytes = sent.json_bytes_max();
             let is_sampled = is_last && (core.sampler.takes(version, now) || is_traced);
             if is_sampled {
-                self.begin_row(core, &entry.key, version, json.len(), quorum, now);
+                self.begin_row(core, &entry.key, version, bytes, quorum, now);
             }
             let depends_on = std::mem::take(&mut depends_on);
-            core.backlog.append(Encoded { json, stored_at: now, is_sampled, group, depends_on });
+            core.backlog.append(BacklogEntry {
+                entry: sent,
+                bytes,
+                stored_at: now,
+                is_sampled,
+                group,
+                depends_on,
+            });
             core.tally.open(quorum, waiter.take_if(|_| is_last), now);
             let is_newest = self.store.apply(&entry);
             self.expirations.note(&entry, now);
@@ -336,6 +344,11 @@ impl Shared {
             )),
         }
     }
+}
+
+/// Bytes that an entry counts in the backlog, without the record of its request.
+pub(super) fn json_bytes(entry: &Entry) -> usize {
+    WireEntry::from(entry.clone()).json_bytes_max()
 }
 
 /// The followers that are complete and up, as a set of links.

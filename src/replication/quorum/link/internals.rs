@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::outbox::{Next, Outbox};
-use crate::replication::quorum::backlog::{Backlog, Encoded};
+use crate::replication::quorum::backlog::{Backlog, BacklogEntry};
 use crate::replication::quorum::delay::{DelayRange, Delays};
 use crate::replication::quorum::progress::Progress;
 use crate::store::Group;
@@ -41,15 +40,7 @@ impl LinkBench {
     pub fn pass(&mut self, entries: usize) -> usize {
         let now = Instant::now();
         for _ in 0..entries {
-            let json = Bytes::from_static(b"{}");
-            let group = Group::single(self.backlog.next());
-            self.backlog.append(Encoded {
-                json,
-                stored_at: now,
-                is_sampled: false,
-                group,
-                depends_on: [].into(),
-            });
+            self.backlog.append(BacklogEntry::sample(2, Group::single(self.backlog.next()), now));
         }
         let mut passed = 0;
         while passed < entries {

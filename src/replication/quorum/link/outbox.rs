@@ -15,16 +15,15 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::observe::SentEntry;
-use crate::replication::quorum::backlog::{Backlog, Encoded};
+use crate::replication::quorum::backlog::{Backlog, BacklogEntry};
 use crate::replication::quorum::delay::{DelayRange, Delays, Due, Schedule};
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::progress::Progress;
 use crate::store::{Group, Version};
-use crate::wire::{Incarnation, Pace};
+use crate::wire::{Incarnation, Pace, Payload};
 
 /// Entries that one call of [`Outbox::next`] takes in at most: the caller holds the leader's lock meanwhile.
 const SCHEDULE_CHUNK: u64 = 4_096;
@@ -55,18 +54,14 @@ pub(super) struct Batch {
     /// The start of the follower that they are meant for.
     pub(super) to: Incarnation,
     pub(super) versions: Vec<Version>,
-    /// The entries as JSON, in the order of `versions`.
-    pub(super) entries: Vec<Bytes>,
     /// The groups of several entries among them.
     pub(super) groups: Vec<Group>,
     /// Those of them that rows are kept of.
     pub(super) sampled: Vec<SentEntry>,
     /// Numbers the batches of this link.
     pub(super) number: u64,
-    /// The oldest version in the backlog.
-    pub(super) floor: Version,
-    /// No version up to this one can vanish.
-    pub(super) stable: Version,
+    /// The request. The stream writes it.
+    pub(super) body: Payload,
 }
 
 impl Batch {
@@ -154,9 +149,7 @@ impl Outbox {
                 None => Next::Wait,
             };
         }
-        let count = batch.versions.len();
-        assert_eq!(count, batch.entries.len(), "Q15: versions and entries of a batch differ in number");
-        self.last_batch_was_shared = count > 1;
+        self.last_batch_was_shared = batch.versions.len() > 1;
         self.has_coalesced = false;
         self.batches += 1;
         batch.number = self.batches;
@@ -219,7 +212,7 @@ impl Outbox {
         delays: &mut Delays,
         now: Instant,
     ) -> Option<Batch> {
-        let (mut versions, mut entries, mut sampled, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
+        let (mut versions, mut sampled, mut bytes) = (Vec::new(), Vec::new(), 0);
         let mut groups = Vec::new();
         // Compared before a group is added, so that one larger than a whole batch can leave too.
         while bytes < self.pace.batch_bytes() {
@@ -228,7 +221,7 @@ impl Outbox {
                 continue;
             }
             // The versions taken out so far are not lost: the snapshot that follows covers them.
-            let Encoded { stored_at, group, ref depends_on, .. } = *backlog.get(version)?;
+            let BacklogEntry { stored_at, group, ref depends_on, .. } = *backlog.get(version)?;
             // It was put back together with the first of its group.
             if group.first != version {
                 continue;
@@ -254,14 +247,13 @@ impl Outbox {
                     let delay = delayed_until.map_or(Duration::ZERO, |at| at - entry.stored_at);
                     sampled.push(SentEntry { version, delay });
                 }
-                bytes += entry.json.len() + 1;
+                bytes += entry.bytes + 1;
                 versions.push(version);
-                entries.push(entry.json.clone());
             }
             self.reconsider();
         }
-        // The number and `stable` are known to the callers.
-        Some(Batch { to, versions, entries, groups, sampled, number: 0, floor: backlog.floor(), stable: 0 })
+        // The callers add the number and the body.
+        Some(Batch { to, versions, groups, sampled, number: 0, body: Payload::default() })
     }
 }
 
@@ -304,8 +296,9 @@ mod tests {
         let group = Group { first: backlog.next(), last: backlog.next() + length - 1 };
         let mut depends_on: Box<[Dependency]> = depends_on.into_iter().collect();
         for _ in 0..length {
-            let (json, depends_on) = (vec![b'x'; ENTRY_BYTES].into(), std::mem::take(&mut depends_on));
-            backlog.append(Encoded { json, stored_at, is_sampled: false, group, depends_on });
+            let depends_on = std::mem::take(&mut depends_on);
+            backlog
+                .append(BacklogEntry { depends_on, ..BacklogEntry::sample(ENTRY_BYTES, group, stored_at) });
         }
     }
 
@@ -340,7 +333,6 @@ mod tests {
                 }
                 match outbox.next(&progress, &backlog, &mut delays, now) {
                     Next::Send(batch) => {
-                        prop_assert_eq!(batch.versions.len(), batch.entries.len());
                         let last = batch.versions.last().and_then(|last| backlog.get(*last)).unwrap().group;
                         let before_last = batch.versions.len() - (last.last + 1 - last.first) as usize;
                         prop_assert!(before_last < BATCH_BYTES.div_ceil(ENTRY_BYTES + 1));

@@ -13,14 +13,19 @@ use crate::replication::diagnosis::{diagnose, diagnose_refusal};
 use crate::replication::quorum::leader::Core;
 use crate::replication::quorum::progress::LinkState;
 use crate::replication::quorum::recovery::Addition;
-use crate::store::{Checksum, Entry, Version};
+use crate::store::{Checksum, Entry, Key, Version};
 use crate::wire::{
-    Addressee, CallError, Header, Membership, Pace, PeerPath, SnapshotPart, SnapshotReply, SnapshotRequest,
-    WireEntry, call_timed,
+    Addressee, CallError, CompactWriter, Header, Membership, Pace, Payload, PeerPath, SnapshotPart,
+    SnapshotReply, SnapshotRequest, decode, encode,
 };
 
 /// Attempts to send one part of a snapshot before the snapshot is abandoned.
 const SNAPSHOT_TRIES: usize = 5;
+
+/// Bytes of a page for a follower nearby. Clients wait while the leader reads and encodes a page: for a whole batch, milliseconds.
+const PAGE_BYTES_NEARBY: usize = 256 << 10;
+/// A distant follower gets one page in each round trip, so its pages have this many bytes for each millisecond of that.
+const PAGE_BYTES_PER_MS: usize = 50 << 10;
 
 /// A snapshot that is being sent.
 struct Sending {
@@ -29,6 +34,22 @@ struct Sending {
     through: Version,
     memberships: Vec<Membership>,
     addition: Option<Addition>,
+}
+
+/// A part of a snapshot, as a request.
+struct EncodedPart {
+    body: Payload,
+    entries: usize,
+    is_end: bool,
+}
+
+impl Sending {
+    /// Encodes the beginning or the end.
+    fn encode(&self, part: SnapshotPart) -> EncodedPart {
+        let is_end = matches!(part, SnapshotPart::End { .. });
+        let request = SnapshotRequest { header: self.header, snapshot: self.snapshot, part };
+        EncodedPart { body: encode(&request).into(), entries: 0, is_end }
+    }
 }
 
 impl Link {
@@ -80,29 +101,14 @@ impl Link {
             is_former: self.index >= self.shared.follower_count(),
         };
         let mut pace = Pace::new(self.shared.settings.limits.batch_max_bytes);
-        self.send_part(sending, begin, &mut pace).await?;
+        self.send_part(sending, sending.encode(begin), &mut pace).await?;
         if !self.shared.core.lock().progress[self.index].snapshot_begun(sending.snapshot) {
             return Err("the link has changed");
         }
         // Entries above the snapshot are sent beside its pages from now on.
         self.wake().stream.notify_one();
 
-        let (mut checksum, mut count, mut after) = (Checksum::default(), 0, None);
-        let mut lacking = sending.addition.as_ref().map(|addition| addition.entries());
-        for number in 0.. {
-            let page = match &mut lacking {
-                Some(entries) => next_page(entries, pace.batch_bytes()),
-                // The store changes between two pages. Whatever changes has a version above the snapshot's, and comes as an
-                // entry too.
-                None => self.shared.store.snapshot_page(after.as_deref(), pace.batch_bytes()),
-            };
-            let Some(last) = page.last() else { break };
-            after = Some(last.key.clone());
-            count += page.len() as u64;
-            page.iter().for_each(|entry| checksum.add(entry));
-            let entries = page.into_iter().map(WireEntry::from).collect();
-            self.send_part(sending, SnapshotPart::Page { number, entries }, &mut pace).await?;
-        }
+        let (count, checksum) = self.send_pages(sending, &mut pace).await?;
         // The pages may have one key of a transaction that was carried out meanwhile, and lack another. Both come as entries too.
         // If the follower installed the snapshot before it has them, and were all that is left then, half of it would remain.
         let through = self.shared.core.lock().version;
@@ -112,13 +118,13 @@ impl Link {
         }
         let end = SnapshotPart::End {
             count,
-            checksum: checksum.finish(),
+            checksum,
             forgotten_through: {
                 let at_start = self.shared.core.lock().additions.forgotten_through;
                 at_start.map(|at_start| at_start.max(self.shared.store.forgotten_through()))
             },
         };
-        self.send_part(sending, end, &mut pace).await?;
+        self.send_part(sending, sending.encode(end), &mut pace).await?;
         if !self.shared.installed(self.index, sending.snapshot) {
             return Err("the link has changed");
         }
@@ -127,20 +133,50 @@ impl Link {
         Ok(())
     }
 
+    /// Sends all pages. Returns the number of their entries, and their checksum.
+    async fn send_pages(&self, sending: &Sending, pace: &mut Pace) -> Result<(u64, u32), &'static str> {
+        let (mut checksum, mut count, mut after) = (Checksum::default(), 0, None::<Key>);
+        let mut lacking = sending.addition.as_ref().map(|addition| addition.entries());
+        let mut round_trip: Option<Duration> = None;
+        for number in 0.. {
+            let for_distance = round_trip.map_or(0, |time| time.as_millis() as usize * PAGE_BYTES_PER_MS);
+            let bytes_max = for_distance.max(PAGE_BYTES_NEARBY).min(pace.batch_bytes());
+            let page = match &mut lacking {
+                Some(entries) => next_page(entries, bytes_max),
+                // The store changes between two pages. Whatever changes has a version above the snapshot's, and comes as an
+                // entry too.
+                None => self.shared.store.snapshot_page(after.as_deref(), bytes_max),
+            };
+            let Some(last) = page.last() else { break };
+            after = Some(last.key.clone());
+            let (entries, mut writer) =
+                (page.len(), CompactWriter::snapshot_page(sending.header, sending.snapshot, number));
+            count += entries as u64;
+            for entry in page {
+                checksum.add(&entry);
+                writer.push(&entry.into());
+            }
+            let sent_at = Instant::now();
+            self.send_part(sending, EncodedPart { body: writer.finish(), entries, is_end: false }, pace)
+                .await?;
+            // The shortest, because the others include pauses of a busy machine.
+            round_trip = Some(sent_at.elapsed().min(round_trip.unwrap_or(Duration::MAX)));
+        }
+        Ok((count, checksum.finish()))
+    }
+
     /// Sends a part, and again if there is no answer: the same one, since it may have arrived. `pace` learns from it for
     /// the parts to come.
     async fn send_part(
         &self,
         sending: &Sending,
-        part: SnapshotPart,
+        part: EncodedPart,
         pace: &mut Pace,
     ) -> Result<(), &'static str> {
-        let entries = if let SnapshotPart::Page { entries, .. } = &part { entries.len() } else { 0 };
-        let request = SnapshotRequest { header: sending.header, snapshot: sending.snapshot, part };
+        let EncodedPart { body, entries, is_end } = part;
         let to = Addressee::Node(sending.header.to.0);
         // A follower that installs a large store may be silent for long. It answers the last part at once when it gets that again; given
         // up, the whole store would be sent again, with the same end.
-        let is_end = matches!(request.part, SnapshotPart::End { .. });
         let is_wanted = |core: &Core| match is_end {
             true => !self.is_over(&core.phase) && core.progress[self.index].is_sending(sending.snapshot),
             false => self.is_sending(core, sending.snapshot),
@@ -150,14 +186,11 @@ impl Link {
             if !is_wanted(&self.shared.core.lock()) {
                 return Err("the link has changed");
             }
-            let (url, sent_at, mut size) = (&self.wake().url, Instant::now(), 0);
-            let time_for = |bytes| {
-                size = bytes;
-                tried.timeout(self.rpc_timeout(), bytes)
-            };
-            let transport = &*self.shared.env.transport;
-            match call_timed::<_, SnapshotReply>(transport, url, to, PeerPath::Snapshot, &request, time_for)
-                .await
+            let (url, sent_at, size) = (&self.wake().url, Instant::now(), body.len());
+            let timeout = tried.timeout(self.rpc_timeout(), size);
+            let answer = self.shared.env.transport.post(url, PeerPath::Snapshot, body.clone(), timeout).await;
+            match answer
+                .and_then(|answer| decode::<SnapshotReply>(&answer.of(to)?).map_err(CallError::Garbled))
             {
                 Ok(_) => {
                     pace.answered(size, sent_at.elapsed());

@@ -11,30 +11,30 @@ use tokio::time::Instant;
 use super::outbox::{Batch, Next, Outbox};
 use super::{Link, RETRY_WAIT_MAX};
 use crate::observe::{Ack, Delivery};
+use crate::replication::coalesce::coalesce;
 use crate::replication::diagnosis::diagnose;
 use crate::replication::quorum::delay::DelayRange;
+use crate::replication::quorum::leader::Core;
 use crate::timer::Timer;
 use crate::wire::{
-    Addressee, CallError, Epoch, Header, Incarnation, PeerPath, ReplicateReply, decode, replicate_body,
+    Addressee, CallError, CompactWriter, Header, Incarnation, Payload, PeerPath, ReplicateReply,
+    decode_compact,
 };
-
-/// Rounds in which a link lets other tasks run before it sends, as long as each round brings new writes.
-const COALESCE_ROUNDS_MAX: usize = 3;
 
 impl Link {
     pub(super) async fn stream(&self) {
         let mut outbox = Outbox::new(self.shared.settings.limits.batch_max_bytes);
         let mut timer = self.shared.env.timers.timer();
         let mut retry_wait = Duration::ZERO;
-        while let Some((next, epoch)) = self.next(&mut outbox) {
+        while let Some(next) = self.next(&mut outbox) {
             match next {
                 Next::Again => tokio::task::yield_now().await,
                 Next::Wait => self.wake().stream.notified().await,
                 Next::WaitUntil(at) => self.wait_until(at, &mut *timer).await,
-                Next::Coalesce => self.coalesce().await,
+                Next::Coalesce => coalesce(|| self.shared.core.lock().version).await,
                 Next::NeedsSnapshot => self.wake().snapshot.notify_one(),
                 Next::Send(batch) => {
-                    if self.send(batch, epoch, &mut outbox).await {
+                    if self.send(batch, &mut outbox).await {
                         retry_wait = Duration::ZERO;
                     } else {
                         // A lost message is sent again soon, but a follower that refuses must not keep the leader busy.
@@ -48,7 +48,7 @@ impl Link {
 
     /// Asks the outbox under the leader's lock, so that an acknowledgement and the choice of what to send never interleave.
     /// Returns `None` once the link is over.
-    fn next(&self, outbox: &mut Outbox) -> Option<(Next, Epoch)> {
+    fn next(&self, outbox: &mut Outbox) -> Option<Next> {
         let mut guard = self.shared.core.lock();
         let core = &mut *guard;
         if self.is_over(&core.phase) {
@@ -59,30 +59,30 @@ impl Link {
         let mut next = outbox.next(progress, &core.backlog, &mut core.delays, Instant::now());
         match &mut next {
             Next::NeedsSnapshot => progress.fell_behind(),
-            Next::Send(batch) => batch.stable = self.shared.stable(core),
+            Next::Send(batch) => batch.body = self.request(core, batch),
             _ => {}
         }
-        Some((next, core.epoch))
+        Some(next)
+    }
+
+    /// Writes the request of a batch that was taken under this hold of the lock, so that the backlog still has its entries. Copying a small
+    /// entry costs no more than taking a reference to it would, and a large value is not copied.
+    fn request(&self, core: &Core, batch: &Batch) -> Payload {
+        let (header, stable) = (Header { epoch: core.epoch, to: batch.to }, self.shared.stable(core));
+        let mut writer = CompactWriter::replicate(header, core.backlog.floor(), stable, &batch.groups);
+        for version in &batch.versions {
+            let Some(kept) = core.backlog.get(*version) else {
+                panic!("Q15: version {version} of a batch is not in the backlog")
+            };
+            writer.push(&kept.entry);
+        }
+        writer.finish()
     }
 
     /// The delays that were set by hand for this follower.
     fn delay_range(&self) -> Option<DelayRange> {
         let (min, max) = self.shared.env.faults.of(&self.wake().url)?.delay?;
         Some(DelayRange { min, max })
-    }
-
-    /// Lets requests that have already arrived be stored first, for as long as they bring new writes, so that they
-    /// share the next batch. On an idle leader this costs one poll of the sockets.
-    async fn coalesce(&self) {
-        let mut seen = self.shared.core.lock().version;
-        for _ in 0..COALESCE_ROUNDS_MAX {
-            tokio::task::yield_now().await;
-            let version = self.shared.core.lock().version;
-            if version == seen {
-                return;
-            }
-            seen = version;
-        }
     }
 
     async fn wait_until(&self, at: Instant, timer: &mut dyn Timer) {
@@ -94,17 +94,16 @@ impl Link {
     }
 
     /// Sends a batch and reports the answer. Returns whether it was acknowledged; if not, its entries are in the outbox again.
-    async fn send(&self, batch: Batch, epoch: Epoch, outbox: &mut Outbox) -> bool {
+    async fn send(&self, batch: Batch, outbox: &mut Outbox) -> bool {
         let parts = batch.parts();
-        let Batch { to, versions, entries, groups, sampled, number, floor, stable } = batch;
-        let body = replicate_body(Header { epoch, to }, floor, stable, &groups, entries.iter());
+        let Batch { to, versions, sampled, number, body, .. } = batch;
         self.shared.env.observer.counted().batches.record(versions.len());
         let (url, size, sent_at) = (&self.wake().url, body.len(), Instant::now());
         let timeout = outbox.pace.timeout(self.rpc_timeout(), size);
         let answer = self.shared.env.transport.post(url, PeerPath::Replicate, body, timeout).await;
         let reply = answer
             .and_then(|answer| answer.of(Addressee::Node(to.0)))
-            .and_then(|body| decode::<ReplicateReply>(&body).map_err(CallError::Garbled));
+            .and_then(|body| decode_compact::<ReplicateReply>(&body).map_err(CallError::Garbled));
         let error = match reply {
             Ok(reply) => {
                 let acked_at = Instant::now();

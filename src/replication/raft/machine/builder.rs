@@ -9,7 +9,7 @@ use super::{Snapshot, log_synced};
 use crate::replication::raft::dedup::Dedup;
 use crate::replication::raft::disk::Disk;
 use crate::replication::raft::snapshot::record::Record;
-use crate::replication::raft::snapshot::{SnapshotFile, SnapshotStore};
+use crate::replication::raft::snapshot::{SnapshotFile, SnapshotStore, Throttle};
 use crate::replication::raft::storage::Database;
 use crate::replication::raft::types::{SnapshotMeta, Types};
 use crate::store::{PointInTimeView, Version};
@@ -26,6 +26,14 @@ pub(crate) struct Builder {
     pub(super) version: Version,
     pub(super) dedup: Dedup,
     pub(super) view: Arc<PointInTimeView>,
+    pub(super) throttle: Throttle,
+}
+
+impl Builder {
+    /// The same at full speed, for a node that serves no clients yet.
+    pub(crate) fn unthrottled(self) -> Builder {
+        Builder { throttle: Throttle::Off, ..self }
+    }
 }
 
 impl RaftSnapshotBuilder<Types> for Builder {
@@ -33,6 +41,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let (snapshots, meta, version) = (self.snapshots.clone(), self.meta.clone(), self.version);
+        let throttle = self.throttle.clone();
         let view = self.view.clone();
         let mut writes: Vec<Record> = self.dedup.records().into_iter().map(Record::Writes).collect();
         // This view does not fail: the memory preserved for a snapshot has no limit, and a member applies its log in
@@ -46,7 +55,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
             // These records are a page only if there are any, because an empty page would end the snapshot.
             false => std::mem::take(&mut writes),
         };
-        let write = move || snapshots.write(meta, version, next_page);
+        let write = move || snapshots.write(meta, version, throttle, next_page);
         // Entries are applied once a majority has them, so this node's own disk may still lack some that the snapshot covers.
         let written = match log_synced(self.database.as_deref()).await {
             Ok(()) => self.disk.work(write).await,

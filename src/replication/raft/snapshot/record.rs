@@ -11,13 +11,14 @@
 //! [`SnapshotContents`](super::SnapshotContents) that `SnapshotFile::load` puts it into. A reader that does not know a
 //! kind refuses the snapshot: leaving out what it does not understand would make its state differ from the others'.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::LAYOUT;
 use crate::replication::raft::dedup::DedupRecord;
 use crate::replication::raft::types::{Member, SnapshotMeta};
 use crate::store::{Checksum, Entry, Version};
-use crate::wire::WireEntry;
+use crate::wire::{Compact, WireEntry, encode};
 
 /// The kind of the first record.
 pub(crate) const HEAD: &str = "head";
@@ -47,20 +48,17 @@ impl Record {
     }
 
     /// Its JSON. It begins and ends with a bracket, never with white space.
-    pub(crate) fn to_json(&self) -> serde_json::Result<String> {
+    pub(crate) fn to_json(&self) -> Bytes {
         match self {
-            Record::Entry(entry) => serde_json::to_string(&WireEntry::from(entry.clone())),
-            Record::Writes(writes) => serde_json::to_string(writes),
+            Record::Entry(entry) => WireEntry::from(entry.clone()).to_json(),
+            Record::Writes(writes) => encode(writes),
         }
     }
 
     /// Reads a record of this kind. The error says what is wrong.
     pub(crate) fn parse(kind: &str, json: &str) -> Result<Record, String> {
         match kind {
-            ENTRY => {
-                let entry: WireEntry = serde_json::from_str(json).map_err(|error| error.to_string())?;
-                Ok(Record::Entry(Entry::try_from(entry)?))
-            }
+            ENTRY => Entry::try_from(WireEntry::from_json(json)?).map(Record::Entry),
             WRITES => serde_json::from_str(json).map(Record::Writes).map_err(|error| error.to_string()),
             unknown => Err(format!(
                 "it holds a record of the kind {unknown:?}, which this version of quorate does not know: start the version \

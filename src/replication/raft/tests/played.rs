@@ -36,7 +36,7 @@ use crate::observe::Observer;
 use crate::replication::status::{MemberStatus, ModeStatus, NodeStatus, Role};
 use crate::store;
 use crate::tasks::Tasks;
-use crate::wire::{CallError, PeerMark, PeerPath, PeerResponse, Refusal, Transport, encode};
+use crate::wire::{CallError, Payload, PeerMark, PeerPath, PeerResponse, Refusal, Transport, encode};
 
 /// The real member; 2 and 3 are played.
 pub(super) const ME: StorageId = 1;
@@ -168,9 +168,10 @@ impl Transport for ScriptedPeers {
         &self,
         to: &PeerUrl,
         path: PeerPath,
-        body: Bytes,
+        body: Payload,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
+        let body = body.into_bytes();
         let mark = PeerMark { node: addressee(&body).unwrap_or_else(|| id_at(to)), cluster: CLUSTER.into() };
         let message = SentMessage { when: Instant::now(), to: id_at(to), path, body };
         if let Some((_, refusal)) = self.refusal.lock().clone().filter(|(of, _)| *of == message.to) {

@@ -106,11 +106,14 @@ fn snapshot_records() -> Vec<PartRecord> {
         Record::Entry(store::Entry { key: key.into(), version, change: value.into() })
     };
     let mut pages = vec![vec![entry("a", 7), entry("b", 30)]].into_iter();
-    let file =
-        snapshot::write(&folder.path().join("snapshot"), meta, 33, || pages.next().unwrap_or_default())
-            .unwrap();
-    let record = |frame: Frame| PartRecord(frame.kind, RawValue::from_string(frame.text).unwrap());
-    file.frames().unwrap().map(|frame| record(frame.unwrap())).collect()
+    let file = snapshot::write(&folder.path().join("snapshot"), meta, 33, snapshot::Throttle::Off, || {
+        pages.next().unwrap_or_default()
+    })
+    .unwrap();
+    let record =
+        |frame: Frame<'_>| PartRecord(frame.kind.into(), RawValue::from_string(frame.text.into()).unwrap());
+    let mut frames = file.frames().unwrap();
+    std::iter::from_fn(|| frames.read().unwrap().map(record)).collect()
 }
 
 fn part(number: u64, records: &[PartRecord], is_last: bool) -> RaftSnapshotPart {

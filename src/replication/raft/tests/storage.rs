@@ -189,7 +189,9 @@ async fn a_snapshot_is_renamed_only_after_its_log_is_durable() {
 
     // One that comes in.
     let meta = SnapshotMeta { last_log_id: Some(log_id((3, 40))), ..SnapshotMeta::default() };
-    let snapshot = snapshot::write(&from.path().join("snapshot"), meta.clone(), 7, Vec::new).unwrap();
+    let snapshot =
+        snapshot::write(&from.path().join("snapshot"), meta.clone(), 7, snapshot::Throttle::Off, Vec::new)
+            .unwrap();
     log.truncate_after(None).await.unwrap();
     machine.install_snapshot(&meta, snapshot).await.unwrap();
     assert!(folder.path().join("snapshot").exists());

@@ -15,7 +15,7 @@ use super::{Adoption, Recovery};
 use crate::address::PeerUrl;
 use crate::store::{Store, Version};
 use crate::wire::{
-    Addressee, CallError, Header, Incarnation, PeerPath, PullReply, PullRequest, decode, encode,
+    Addressee, CallError, Header, Incarnation, PeerPath, PullReply, PullRequest, decode_compact, encode,
 };
 
 /// Tries of one page of a follower's store before that follower counts as gone.
@@ -70,7 +70,8 @@ impl Recovery<'_> {
         let (body, mut tries) = (encode(&request), 1);
         loop {
             let deadline = self.shared.settings.limits.down_after() * self.pull_timeout_factor;
-            let answer = self.shared.env.transport.post(url, PeerPath::Pull, body.clone(), deadline).await;
+            let answer =
+                self.shared.env.transport.post(url, PeerPath::Pull, body.clone().into(), deadline).await;
             match answer.and_then(|answer| answer.of(Addressee::Node(request.header.to.0))) {
                 Err(CallError::NoResponse(_)) if tries < PULL_TRIES => tries += 1,
                 answer => return answer,
@@ -113,7 +114,7 @@ fn next_after(page: &[u8]) -> Result<Option<String>, CallError> {
 }
 
 async fn store_page(page: &[u8], store: &Store) -> Result<(), CallError> {
-    let reply: PullReply = decode(page).map_err(CallError::Garbled)?;
+    let reply: PullReply = decode_compact(page).map_err(CallError::Garbled)?;
     for (nth, entry) in reply.entries.into_iter().enumerate() {
         store.apply(&entry.try_into().map_err(CallError::Garbled)?);
         // The next page is larger than what the system keeps of it: unless it is read meanwhile, its follower has to wait.
