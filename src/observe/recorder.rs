@@ -200,7 +200,7 @@ impl RowRecorder {
     /// for this write. Returns whether there is one: if too many rows are open, this one is left out.
     pub(crate) fn begin(&mut self, begun: NewRow, serving: FollowerBits) -> bool {
         self.settle(serving, begun.arrived_at);
-        // In raft mode two batches are under way at a time, and the outcomes of the later one may be handled first.
+        // In raft mode batches may overlap when the leader changes, and the outcomes of the later one may be handled first.
         let is_newest = self.open.back().is_none_or(|newest| newest.row.version < begun.version)
             && self.settled.back().is_none_or(|newest| newest.version < begun.version);
         if self.open.len() >= self.rows_max || !is_newest {

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!  write ─┐                                            ┌ leads: one entry ──▶ openraft ──▶ committed, applied
-//!  write ─┼▶ queue ─▶ batch, as soon as one of few ──▶ ┤
-//!  write ─┘           places in flight is free         └ does not: one message ──▶ the leader, which does the same
+//!  write ─┼▶ queue ─▶ batch, as soon as a place in ──▶ ┤
+//!  write ─┘           flight is free                   └ does not: one message ──▶ the leader, which does the same
 //! ```
 //!
 //! A lone write leaves at once. While all places are taken, further writes wait and leave together, so batches grow
@@ -28,6 +28,7 @@ use super::origin::{Attempts, Origin};
 use super::proposal::Proposal;
 use super::types::{Outcome, WriteId};
 use super::voters::RequiredAcks;
+use crate::replication::coalesce::coalesce;
 use crate::replication::outcome::{Unavailable, WriteError, Written};
 use crate::replication::reason::Reason;
 use crate::tasks::Tasks;
@@ -35,7 +36,7 @@ use crate::wire::TraceContext;
 
 /// Writes that wait to leave, at most.
 pub(super) const WRITE_QUEUE_MAX: usize = 16_384;
-/// Batches under way at a time.
+/// Batches that a follower has under way to its leader at a time.
 pub(super) const BATCHES_IN_FLIGHT: usize = 2;
 /// Messages under way at a time with writes that wait for more than a majority.
 const PATIENT_BATCHES_IN_FLIGHT: usize = 8;
@@ -210,6 +211,7 @@ impl Batches {
         // must not keep others waiting.
         let mut patient: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
         let mut patient_waiting: Vec<Pending> = Vec::new();
+        let mut last_batch_was_shared = false;
         loop {
             patient_waiting.retain(|pending| !pending.reply.is_closed());
             while !patient_waiting.is_empty() && patient.len() < PATIENT_BATCHES_IN_FLIGHT {
@@ -223,9 +225,11 @@ impl Batches {
                 let batch = patient_waiting.drain(..count).collect();
                 patient.push(self.deliver(batch));
             }
-            // More batches in flight would split the same writes into more transactions. Without room in the window, the
-            // state machine could forget an outcome that this node still waits for.
-            let has_place = in_flight.len() < BATCHES_IN_FLIGHT && self.origin.has_room();
+            // A leader's links send one message at a time, so a second entry would not be committed earlier: it would only split the
+            // same writes into more transactions.
+            let places = if self.cluster.is_leader() { 1 } else { BATCHES_IN_FLIGHT };
+            // Without room in the window, the state machine could forget an outcome that this node still waits for.
+            let has_place = in_flight.len() < places && self.origin.has_room();
             // One branch is always enabled: without a batch in flight no outcome is awaited, so there is room.
             tokio::select! {
                 biased;
@@ -233,7 +237,11 @@ impl Batches {
                 Some(()) = patient.next(), if !patient.is_empty() => {}
                 first = self.waiting.recv(), if has_place => {
                     let Some(first) = first else { return };
+                    if last_batch_was_shared {
+                        coalesce(|| self.waiting.len()).await;
+                    }
                     let mut batch = self.fill(first);
+                    last_batch_was_shared = batch.len() > 1;
                     // The leader waits for quorums when an entry is committed, outside of its batch.
                     if !self.cluster.is_leader() {
                         let is_patient = |pending: &mut Pending| pending.quorum.is_some();
