@@ -79,6 +79,7 @@ mod origin;
 mod outcomes;
 mod outgoing;
 mod peers;
+mod piggyback;
 mod problems;
 mod proposal;
 mod reads;

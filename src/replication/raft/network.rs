@@ -26,6 +26,7 @@ use super::heartbeat::Heartbeats;
 use super::log::limited;
 use super::message::{PartRecord, RaftSnapshotPart, SnapshotPartReply};
 use super::peers::Peers;
+use super::piggyback::piggyback_commits;
 use super::problems::MessageKind;
 use super::snapshot::{Frames, SnapshotFile};
 use super::types::{Member, StorageId, Types, Vote};
@@ -342,7 +343,7 @@ impl RaftNetworkV2<Types> for MemberLink {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
-        stream_append_sequential(self, input, option)
+        stream_append_sequential(self, piggyback_commits(input), option)
     }
 
     async fn vote(
