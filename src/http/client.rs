@@ -255,8 +255,8 @@ async fn look_up(api: &Api, key: &str, query: &Query<'_>) -> Result<Response, Ap
 
 /// The milliseconds that a key has left, if it expires.
 pub(super) fn time_left(api: &Api, key: &str, found: &Found) -> Option<u64> {
-    let left = if found.expires { api.replication.time_left(key) } else { None };
-    left.map(millis)
+    // Without a deadline, the version has expired or was replaced since it was read.
+    found.expires.then(|| api.replication.time_left(key).map_or(0, millis))
 }
 
 /// The guarantees that a query asks for.

@@ -2,7 +2,7 @@
 //!
 //! A leader sends every follower a message for a lone write, so what a message costs decides what that write costs. The heads of all
 //! messages on a connection are the same but for their path and length. So once the gate has admitted the first one, the
-//! others are compared with it, and nothing in them is parsed or decided again.
+//! others are compared with it, and nothing in them is parsed or decided again. The heads of the answers are alike too, and are made once a second.
 //!
 //! ```text
 //!   POST /replicate HTTP/1.1\r\nhost: …\r\ncontent-type: …\r\nauthorization: …\r\ncontent-length: 178\r\n\r\n{…}
@@ -10,14 +10,17 @@
 //! ```
 //!
 //! Whatever is not such a message, or does not arrive in time, goes back to `hyper` with the bytes that were read, and `hyper` serves the
-//! connection until it closes. So this module refuses nothing itself.
+//! connection until it closes. So this module refuses nothing itself. While small messages follow one another closely, a thread serves them ([`blocking`]).
+
+mod blocking;
 
 use std::io;
 use std::pin::Pin;
+use std::time::Duration;
 
 use axum::body::{Bytes, to_bytes};
 use axum::http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, ORIGIN};
-use axum::http::{HeaderValue, Request, Version};
+use axum::http::{HeaderValue, Request, StatusCode, Version};
 use axum::response::Response;
 use bytes::{Buf, BytesMut};
 use futures::FutureExt;
@@ -26,17 +29,18 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
+use super::body::RESERVED_BYTES_MAX;
 use super::connection_watch::KEEP_ALIVE;
 use super::gate::{GateDecision, TRACEPARENT};
 use super::{Routes, raw};
 use crate::config::Limits;
 use crate::tasks::Tasks;
-use crate::wire::PeerPath;
+use crate::wire::{PeerMark, PeerPath};
+pub(super) use blocking::MESSAGE_THREADS_MAX;
+use blocking::Streak;
 
 /// Room for what is read at a time, at least. Most messages fit into it.
 const READ_BYTES: usize = 4 << 10;
-/// Room for the rest of a message, at most: a head may promise more than ever comes.
-const RESERVED_BYTES_MAX: usize = 1 << 20;
 /// The buffer of a larger message is not kept for the next one.
 const KEPT_BYTES: usize = 64 << 10;
 /// The head of a message is never longer.
@@ -74,22 +78,105 @@ pub(super) async fn serve(
     tasks: &Tasks,
 ) -> io::Result<Option<(TcpStream, Bytes)>> {
     let FirstMessage { stream, lines, read_ahead, response, is_last, decision } = first;
-    let (shared, limits) = (SharedHead::new(&lines), routes.limits());
     let mut connection = MessageConnection::new(stream, read_ahead, tasks);
     let mut is_kept = connection.send(response, is_last).await?;
+    let Some(shared) = SharedHead::new(&lines) else { return Ok(is_kept.then(|| connection.into_parts())) };
+    let (success, mut streak) = (SuccessText::default(), Streak::default());
+    let mut responder = Responder { routes: routes.clone(), tasks: tasks.clone(), shared, decision, success };
     while is_kept {
-        let (path, body) = match connection.next(shared.as_ref(), limits).await? {
+        let (path, body) = match connection.next(&responder.shared, routes.limits()).await? {
             NextRequest::Message(path, body) => (path, body),
-            NextRequest::Other => return Ok(Some((connection.stream, connection.buffer.freeze()))),
+            NextRequest::Other => return Ok(Some(connection.into_parts())),
             NextRequest::End => return Ok(None),
         };
-        let received_at = connection.received_at;
-        let decision = decision.for_message(routes.traffic(), path);
-        let response = routes.answer_message(decision, path, body).await;
-        routes.count(decision.kind, response.status(), received_at.elapsed());
-        is_kept = connection.send(response, false).await?;
+        let wants_thread = streak.record(path, body.len(), connection.received_at);
+        let mut unsent = match responder.answer(path, body, connection.received_at).await {
+            MessageAnswer::Text(text) => connection.send_text(text).await.map(|()| None)?,
+            MessageAnswer::Other(response) => Some(response),
+        };
+        if wants_thread
+            && unsent.is_none()
+            && let Ok(_place) = routes.message_threads().try_acquire()
+        {
+            (connection, responder, unsent) = Box::pin(blocking::serve(connection, responder)).await?;
+        }
+        if let Some(response) = unsent {
+            is_kept = connection.send(response, false).await?;
+        }
     }
     Ok(None)
+}
+
+/// Handles the messages of one connection, wherever they are read.
+struct Responder {
+    routes: Routes,
+    tasks: Tasks,
+    shared: SharedHead,
+    /// The gate's decision on the last message.
+    decision: GateDecision,
+    success: SuccessText,
+}
+
+/// The answer to a message.
+enum MessageAnswer<'a> {
+    /// A small success, after which the connection stays open.
+    Text(&'a [u8]),
+    Other(Response),
+}
+
+impl Responder {
+    /// Passes a message on, and counts its answer.
+    async fn answer(&mut self, path: PeerPath, body: Bytes, received_at: Instant) -> MessageAnswer<'_> {
+        if self.decision.kind.peer_path != Some(path) {
+            self.decision = self.decision.for_message(self.routes.traffic(), path);
+        }
+        let (routes, decision) = (&self.routes, self.decision);
+        let (status, answer) = match routes.replication().handle(path, body).await {
+            Ok(reply) if reply.len() <= READ_BYTES && !self.tasks.is_stopping() => {
+                let model = || routes.message_response(decision, Ok(Bytes::new()));
+                // The mark is read after the message was handled, which may have made this node a member.
+                self.success.refresh(routes.replication().mark(), received_at, model);
+                (StatusCode::OK, MessageAnswer::Text(self.success.with(&reply)))
+            }
+            reply => {
+                let response = routes.message_response(decision, reply);
+                (response.status(), MessageAnswer::Other(response))
+            }
+        };
+        routes.count(decision.kind, status, received_at.elapsed());
+        answer
+    }
+}
+
+/// The text of the last successful answer. The next one begins with the same headers.
+#[derive(Default)]
+struct SuccessText {
+    text: Vec<u8>,
+    /// Bytes of it before the length.
+    shared_bytes: usize,
+    /// The mark in it, and the time until which its date will do.
+    valid_for: Option<(PeerMark, Instant)>,
+}
+
+impl SuccessText {
+    /// Takes the headers from a new `model` if they are out of date.
+    fn refresh(&mut self, mark: PeerMark, now: Instant, model: impl FnOnce() -> Response) {
+        if self.valid_for.as_ref().is_none_or(|(known, until)| *known != mark || *until <= now) {
+            let length = [(CONTENT_LENGTH, HeaderValue::from_static(""))];
+            self.text = raw::head_text(&model().into_parts().0, length.into_iter());
+            self.shared_bytes = self.text.len() - b"\r\n\r\n".len();
+            self.valid_for = Some((mark, now + Duration::from_secs(1)));
+        }
+    }
+
+    /// The whole answer with this body.
+    fn with(&mut self, body: &[u8]) -> &[u8] {
+        self.text.truncate(self.shared_bytes);
+        for piece in [itoa::Buffer::new().format(body.len()).as_bytes(), b"\r\n\r\n", body] {
+            self.text.extend_from_slice(piece);
+        }
+        &self.text
+    }
 }
 
 /// What all heads on a connection have between their path and their length.
@@ -101,6 +188,18 @@ struct MessageHead {
     path: PeerPath,
     head_bytes: usize,
     body_bytes: usize,
+}
+
+impl MessageHead {
+    /// Removes its message, which is whole, from the beginning of `buffer`.
+    fn take_body(&self, buffer: &mut BytesMut) -> Bytes {
+        buffer.advance(self.head_bytes);
+        let body = buffer.split_to(self.body_bytes).freeze();
+        if self.body_bytes > KEPT_BYTES {
+            *buffer = BytesMut::from(&**buffer);
+        }
+        body
+    }
 }
 
 impl SharedHead {
@@ -162,14 +261,15 @@ impl MessageConnection<'_> {
     }
 
     /// Reads the next message. `hyper` gets what differs, and what is not whole after `HEADER_TIMEOUT` or when the node stops.
-    async fn next(&mut self, shared: Option<&SharedHead>, limits: &Limits) -> io::Result<NextRequest> {
-        let Some(shared) = shared else { return Ok(NextRequest::Other) };
-        let mut deadline = Instant::now() + KEEP_ALIVE;
+    async fn next(&mut self, shared: &SharedHead, limits: &Limits) -> io::Result<NextRequest> {
+        let mut deadline = self.received_at + KEEP_ALIVE;
         loop {
             let missing = match shared.read(&self.buffer) {
                 Some(head) if head.body_bytes > limits.max_peer_body_bytes => return Ok(NextRequest::Other),
                 Some(head) => match (head.head_bytes + head.body_bytes).checked_sub(self.buffer.len()) {
-                    None | Some(0) => return Ok(self.take(&head)),
+                    None | Some(0) => {
+                        return Ok(NextRequest::Message(head.path, head.take_body(&mut self.buffer)));
+                    }
                     Some(missing) => missing.min(RESERVED_BYTES_MAX),
                 },
                 None if self.may_be_head() => READ_BYTES,
@@ -192,13 +292,9 @@ impl MessageConnection<'_> {
         self.buffer.starts_with(start) && self.buffer.len() <= HEAD_BYTES_MAX && !is_whole()
     }
 
-    fn take(&mut self, head: &MessageHead) -> NextRequest {
-        let mut message = self.buffer.split_to(head.head_bytes + head.body_bytes).freeze();
-        message.advance(head.head_bytes);
-        if head.body_bytes > KEPT_BYTES {
-            self.buffer = BytesMut::from(&*self.buffer);
-        }
-        NextRequest::Message(head.path, message)
+    /// The connection, and what was read from it and not used.
+    fn into_parts(self) -> (TcpStream, Bytes) {
+        (self.stream, self.buffer.freeze())
     }
 
     /// Reads more, with room for `reserved` bytes, and returns how much came: 0 at the end of the connection, after the deadline, and when the
@@ -224,6 +320,14 @@ impl MessageConnection<'_> {
                     self.alarm.as_mut().reset(deadline);
                 }
             }
+        }
+    }
+
+    /// Sends a small answer, which nearly always leaves at once and needs no timer.
+    async fn send_text(&mut self, text: &[u8]) -> io::Result<()> {
+        match self.stream.try_write(text) {
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
+            written => raw::write(&mut self.stream, &text[written.unwrap_or(0)..], KEEP_ALIVE).await,
         }
     }
 

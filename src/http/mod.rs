@@ -111,7 +111,7 @@ use crate::observe::{Observer, REPEATED};
 use crate::replication::Replication;
 use crate::replication::backup::Backups;
 use crate::tasks::Tasks;
-use crate::wire::{Faults, PeerPath};
+use crate::wire::{Faults, PeerPath, Refusal};
 use error::{ApiError, Code};
 use gate::{Denial, Gate, GateDecision};
 use listing::Listings;
@@ -149,11 +149,12 @@ pub(crate) struct Api {
     setup: ApiSetup,
     traffic: Traffic,
     live: Live,
-    signature: peer::Signature,
     /// The long listings that are read.
     listings: Listings,
     /// One: the thread that asks the system about the data folder.
     storage_readings: Arc<Semaphore>,
+    /// The threads that may serve a leader's messages.
+    message_threads: Semaphore,
 }
 
 impl Deref for Api {
@@ -221,9 +222,9 @@ impl Routes {
             setup,
             traffic,
             live: Live::new(),
-            signature: peer::Signature::default(),
             listings,
             storage_readings: Arc::new(Semaphore::new(1)),
+            message_threads: Semaphore::new(messages::MESSAGE_THREADS_MAX),
         });
         let (gate, cors) = (Gate::new(&openapi, api.traffic.paths()), cors::policy(&api.cors_origins));
         let router = router(routes, &openapi, paths, api.clone());
@@ -249,14 +250,22 @@ impl Routes {
         &self.0.api.limits
     }
 
+    fn replication(&self) -> &Replication {
+        &self.0.api.replication
+    }
+
+    fn message_threads(&self) -> &Semaphore {
+        &self.0.api.message_threads
+    }
+
     fn traffic(&self) -> &Traffic {
         &self.0.api.traffic
     }
 
-    /// Answers a message whose connection was taken from `hyper`.
-    async fn answer_message(&self, decision: GateDecision, path: PeerPath, body: Bytes) -> Response {
+    /// The answer to a message whose connection was taken from `hyper`.
+    fn message_response(&self, decision: GateDecision, reply: Result<Bytes, Refusal>) -> Response {
         let api = &self.0.api;
-        let mut response = peer::answer_to(api, path, body).await;
+        let mut response = peer::response_of(api, reply);
         if tracing::enabled!(Level::DEBUG) {
             decision.log_failure(api, &Method::POST, &mut response);
         }

@@ -4,7 +4,6 @@ use axum::body::Bytes;
 use axum::extract::Request;
 use axum::http::{HeaderName, HeaderValue};
 use axum::response::Response;
-use parking_lot::Mutex;
 use utoipa::openapi::path::{HttpMethod, OperationBuilder};
 use utoipa::openapi::request_body::RequestBodyBuilder;
 use utoipa::openapi::security::SecurityRequirement;
@@ -13,7 +12,7 @@ use utoipa::openapi::{ContentBuilder, Object, Ref, Required, ResponseBuilder, Re
 use super::error::ApiError;
 use super::messages::MessageResponse;
 use super::{Api, answer, body};
-use crate::wire::{MARK_HEADER, PeerMark, PeerPath, transfer_time_max};
+use crate::wire::{MARK_HEADER, PeerPath, Refusal, transfer_time_max};
 
 const MARK: HeaderName = HeaderName::from_static(MARK_HEADER);
 
@@ -27,7 +26,7 @@ pub(super) async fn handle(api: &Api, path: PeerPath, request: Request) -> Respo
     let time_limit = limits.header_timeout + transfer_time_max(announced);
     match body::read(&head.headers, body, bytes_max, time_limit).await {
         Ok(body) => {
-            let mut response = answer_to(api, path, body).await;
+            let mut response = response_of(api, api.replication.handle(path, body).await);
             response.extensions_mut().insert(MessageResponse);
             response
         }
@@ -35,9 +34,8 @@ pub(super) async fn handle(api: &Api, path: PeerPath, request: Request) -> Respo
     }
 }
 
-/// Passes a message on, and answers it.
-pub(super) async fn answer_to(api: &Api, path: PeerPath, body: Bytes) -> Response {
-    let reply = api.replication.handle(path, body).await;
+/// The answer that carries a reply or a refusal.
+pub(super) fn response_of(api: &Api, reply: Result<Bytes, Refusal>) -> Response {
     sign(api, api.answer(reply.map(|reply| answer::json(reply.into())).map_err(ApiError::from)))
 }
 
@@ -45,28 +43,10 @@ pub(super) async fn answer_to(api: &Api, path: PeerPath, body: Bytes) -> Respons
 /// count as this node's.
 pub(super) fn sign(api: &Api, mut response: Response) -> Response {
     // Read after the message was handled, which may have made this node a member.
-    if let Some(mark) = api.signature.of(api.replication.mark()) {
+    if let Ok(mark) = HeaderValue::try_from(api.replication.mark().to_string()) {
         response.headers_mut().insert(MARK, mark);
     }
     response
-}
-
-/// The mark of this node as a header. It changes once at most, when the node becomes a member, and every answer has it.
-#[derive(Default)]
-pub(super) struct Signature(Mutex<Option<(PeerMark, HeaderValue)>>);
-
-impl Signature {
-    fn of(&self, mark: PeerMark) -> Option<HeaderValue> {
-        let mut known = self.0.lock();
-        if let Some((known, header)) = &*known
-            && *known == mark
-        {
-            return Some(header.clone());
-        }
-        let header = HeaderValue::try_from(mark.to_string()).ok()?;
-        *known = Some((mark, header.clone()));
-        Some(header)
-    }
 }
 
 /// A few words on a peer route for `/openapi.json`.

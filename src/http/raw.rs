@@ -1,8 +1,7 @@
 //! Answers that are written to a socket by hand, because their connection was taken from `hyper`.
 
-use std::cell::RefCell;
 use std::io::{self, Write};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use axum::http::header::DATE;
 use axum::http::response::Parts;
@@ -10,11 +9,6 @@ use axum::http::{HeaderName, HeaderValue};
 use bytes::Buf;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
-
-thread_local! {
-    /// A second, and its date: formatting that costs more than the rest of a head.
-    static DATE_HEADER: RefCell<(u64, Option<HeaderValue>)> = const { RefCell::new((0, None)) };
-}
 
 /// The text of an answer's head. `framing` are headers about its body and its connection.
 pub(super) fn head_text(head: &Parts, framing: impl Iterator<Item = (HeaderName, HeaderValue)>) -> Vec<u8> {
@@ -34,14 +28,7 @@ pub(super) fn head_text(head: &Parts, framing: impl Iterator<Item = (HeaderName,
 }
 
 fn date() -> Option<HeaderValue> {
-    let now = SystemTime::now();
-    let second = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    DATE_HEADER.with_borrow_mut(|(cached_second, text)| {
-        if *cached_second != second {
-            (*cached_second, *text) = (second, HeaderValue::try_from(httpdate::fmt_http_date(now)).ok());
-        }
-        text.clone()
-    })
+    HeaderValue::try_from(httpdate::fmt_http_date(SystemTime::now())).ok()
 }
 
 /// Writes all of it, as long as some of it leaves within `write_timeout` each time.

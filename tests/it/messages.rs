@@ -4,8 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use crate::harness::{Cluster, Raw, raw, read_answer};
 
@@ -140,5 +142,62 @@ async fn connections_of_peers_do_not_delay_a_stop() {
     for stream in [&mut idle, &mut half, &mut bodyless] {
         assert!(matches!(stream.read(&mut [0]).await, Ok(0) | Err(_)));
     }
+    cluster.stop_all().await;
+}
+
+/// Becomes the follower's leader, and returns the body of a heartbeat that it accepts.
+async fn take_over(cluster: &Cluster) -> String {
+    let (epoch, leader) = ("99999999999999-0000000000000001", "http://127.0.0.1:1");
+    let promise = json!({"epoch": epoch, "leader": leader}).to_string();
+    let promised = raw(cluster.addr(1), &message(TOKEN, "/promise", &promise)).await;
+    let promised: Value = serde_json::from_str(&promised.body).unwrap();
+    let header = json!({"epoch": epoch, "to": promised["incarnation"]});
+    let membership = json!({"followers": [], "write_quorum": 1, "max_tail": 1});
+    json!({"header": header, "leader": leader, "membership": membership, "floor": 0, "serving": false})
+        .to_string()
+}
+
+/// After some messages in a row a thread serves the connection. Keeps out a request or an answer that is lost when it gives that back.
+#[tokio::test]
+async fn any_request_may_follow_a_burst_of_messages() {
+    let cluster = cluster().await;
+    let body = take_over(&cluster).await;
+    let beat = message(TOKEN, "/heartbeat", &body);
+    let close = b"GET /health HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
+    for (request, status) in [
+        (message(TOKEN, "/replicate", "no JSON"), "400"),
+        (message(TOKEN, "/heartbeat", &body.replace("999-", "998-")), "409"),
+        (message(TOKEN, "/heartbeat", &(body.clone() + &" ".repeat(50_000))), "200"),
+        (message("wrong", "/heartbeat", &body), "401"),
+        (message(TOKEN, "/peek", PEEK), "200"),
+    ] {
+        // All are sent at once, so that no pause of this test ends the burst. The reads cut them at another place each time.
+        for burst in 15..45 {
+            let mut stream = begun(&cluster).await;
+            stream.write_all(&[&beat.repeat(burst)[..], &request, &beat, close].concat()).await.unwrap();
+            let mut answers = String::new();
+            timeout(Duration::from_secs(20), stream.read_to_string(&mut answers)).await.unwrap().unwrap();
+            let statuses: Vec<&str> = answers.split("HTTP/1.1 ").skip(1).map(|answer| &answer[..3]).collect();
+            assert_eq!(statuses, [vec!["200"; burst], vec![status, "200", "200"]].concat(), "after {burst}");
+        }
+    }
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn a_burst_of_messages_does_not_delay_a_stop() {
+    let mut cluster = cluster().await;
+    let beat = message(TOKEN, "/heartbeat", &take_over(&cluster).await);
+    let mut stream = begun(&cluster).await;
+    for _ in 0..100 {
+        stream.write_all(&beat).await.unwrap();
+        assert_eq!(read_answer(&mut stream).await.status, 200);
+    }
+    let until_closed = async {
+        while stream.write_all(&beat).await.is_ok() && matches!(stream.read(&mut [0; 1024]).await, Ok(1..)) {}
+    };
+    let stopped =
+        timeout(Duration::from_secs(5), async { tokio::join!(cluster.stop(1), until_closed) }).await;
+    assert!(stopped.is_ok(), "the connection is still served");
     cluster.stop_all().await;
 }
