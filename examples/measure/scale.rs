@@ -28,6 +28,8 @@ const RESYNC_WRITERS: usize = 16;
 const TIME_LIMIT: Duration = Duration::from_secs(120);
 /// Between two attempts to write to a cluster that restarts.
 const POLL: Duration = Duration::from_millis(5);
+/// The time for which a cluster is watched to see whether it is idle.
+const IDLE_WINDOW: Duration = Duration::from_millis(400);
 /// The load between two questions whether a follower is back.
 const RESYNC_POLL: RunLength = RunLength::Duration(Duration::from_millis(50));
 
@@ -46,11 +48,12 @@ const IN_MEMORY: [FigureRow; 12] = [
     FigureRow { name: "a follower's peak memory meanwhile ÷ that before", asked: "≤ 1.25" },
 ];
 
-const ON_DISK: [FigureRow; 7] = [
+const ON_DISK: [FigureRow; 8] = [
     FigureRow { name: "64 clients, 100 keys: writes/s", asked: "–" },
     FigureRow { name: "all keys, at random: writes/s", asked: "–" },
     FigureRow { name: "÷ those with 100 keys", asked: "≥ 0.9" },
-    FigureRow { name: "their p99.9, snapshots included, ms", asked: "≤ 15" },
+    FigureRow { name: "p99.9 with 100 keys, ms", asked: "–" },
+    FigureRow { name: "p99.9 with all keys, snapshots included, ms", asked: "≤ 15" },
     FigureRow { name: "the longest of them, ms", asked: "–" },
     FigureRow { name: "memory of the leader then, MB", asked: "–" },
     FigureRow { name: "all three killed and restarted, until writes, s", asked: "≤ 2" },
@@ -105,8 +108,9 @@ impl Scale {
         let (peer, work) = (system.peer, self.work(system));
         let mut cluster = Cluster::start(peer, &work, &system.programs)?;
         let fill = LoadPhase { is_fill: true, ..LoadPhase::closed(RunLength::Requests(self.keys)) };
-        let (few, filled) = self.beside_few_keys(system, &mut load(peer, &work, &cluster)?, fill)?;
-        let mut figures = vec![few, rate(&filled), rate(&filled) / few, millis(&filled.latency, 1.0)];
+        let (few, filled) = self.beside_few_keys(system, &cluster, fill)?;
+        let mut figures =
+            vec![rate(&few), rate(&filled), rate(&filled) / rate(&few), millis(&filled.latency, 1.0)];
         figures.extend([cluster.megabytes(1, Memory::Now)?, cluster.leader_megabytes()?]);
         figures.extend(self.resync(peer, &work, &mut cluster)?);
         if peer == Peer::Quorate {
@@ -125,9 +129,9 @@ impl Scale {
         fill(peer, &work, cluster.leader)?;
         // A member writes a snapshot when its log is as large as the last one: once in about as many writes as it has keys.
         let length = if peer == Peer::Raft { RunLength::Requests(self.keys) } else { self.measured };
-        let (few, many) =
-            self.beside_few_keys(system, &mut load(peer, &work, &cluster)?, LoadPhase::closed(length))?;
-        let mut figures = vec![few, rate(&many), rate(&many) / few];
+        let (few, many) = self.beside_few_keys(system, &cluster, LoadPhase::closed(length))?;
+        let mut figures =
+            vec![rate(&few), rate(&many), rate(&many) / rate(&few), millis(&few.latency, 0.999)];
         figures.extend([
             millis(&many.latency, 0.999),
             millis(&many.latency, 1.0),
@@ -141,21 +145,28 @@ impl Scale {
         Work { keys: self.keys, value_bytes: VALUE_BYTES, ..Work::usual(system.peer) }
     }
 
-    /// Runs a phase, and returns its figures after the writes/s of another cluster with few keys. That is the mean of a run before and one
-    /// after, because the speed of the machine drifts.
+    /// Runs a phase on the cluster with `many` keys, and returns its figures after those of another cluster with few. That is measured before
+    /// and after, because the speed of the machine drifts.
     fn beside_few_keys(
         &self,
         system: &System,
-        many: &mut Load,
+        many: &Cluster,
         phase: LoadPhase,
-    ) -> Result<(f64, LoadFigures), String> {
+    ) -> Result<(LoadFigures, LoadFigures), String> {
         let work = Work { value_bytes: VALUE_BYTES, ..Work::usual(system.peer) };
         let cluster = Cluster::start(system.peer, &work, &system.programs)?;
-        let mut few = load(system.peer, &work, &cluster)?;
-        let before = self.run_warm(&mut few)?;
-        let figures = run(many, phase)?;
-        let after = self.run_warm(&mut few)?;
-        Ok((rate(&before).midpoint(rate(&after)), figures))
+        let mut writers = load(system.peer, &work, &cluster)?;
+        let mut run_few = || {
+            // A snapshot that the other cluster still writes would slow this one down, and flatter the ratio.
+            if seconds_until(Instant::now(), || is_idle(many)).is_err() {
+                eprintln!("{} is busy without clients", system.name);
+            }
+            self.run_warm(&mut writers)
+        };
+        let mut few = run_few()?;
+        let figures = run(&mut load(system.peer, &self.work(system), many)?, phase)?;
+        add(&mut few, &run_few()?);
+        Ok((few, figures))
     }
 
     fn run_warm(&self, load: &mut Load) -> Result<LoadFigures, String> {
@@ -174,9 +185,7 @@ impl Scale {
         let is_back = thread::spawn(move || seconds_until(killed, || is_ready(peer, follower, 0)));
         let mut meanwhile = LoadFigures::default();
         while !is_back.is_finished() {
-            let seen = run(&mut writers, LoadPhase::closed(RESYNC_POLL))?;
-            meanwhile.latency.add(&seen.latency);
-            meanwhile.elapsed += seen.elapsed;
+            add(&mut meanwhile, &run(&mut writers, LoadPhase::closed(RESYNC_POLL))?);
         }
         let seconds = is_back.join().map_err(|_| "the thread that asks the follower has failed")??;
         let p99 = millis(&before.latency, 0.99);
@@ -202,6 +211,18 @@ fn run(load: &mut Load, phase: LoadPhase) -> Result<LoadFigures, String> {
     figures.errors.describe().map_or(Ok(figures), Err)
 }
 
+/// Watches a cluster for a moment. Returns true if its nodes have used less than a tenth of a processor.
+fn is_idle(cluster: &Cluster) -> bool {
+    let before = cluster.cpu();
+    thread::sleep(IDLE_WINDOW);
+    matches!((before, cluster.cpu()), (Ok((_, before)), Ok((_, after))) if after - before < IDLE_WINDOW / 10)
+}
+
+fn add(sum: &mut LoadFigures, more: &LoadFigures) {
+    sum.latency.add(&more.latency);
+    sum.elapsed += more.elapsed;
+}
+
 fn rate(figures: &LoadFigures) -> f64 {
     figures.latency.count() as f64 / figures.elapsed.as_secs_f64()
 }
@@ -220,7 +241,7 @@ fn restart(peer: Peer, work: &Work, cluster: &mut Cluster, nodes: &[usize]) -> R
 fn seconds_until(since: Instant, is_done: impl Fn() -> bool) -> Result<f64, String> {
     while !is_done() {
         if since.elapsed() > TIME_LIMIT {
-            return Err(format!("a node did not serve within {TIME_LIMIT:?}"));
+            return Err(format!("the cluster was not ready within {TIME_LIMIT:?}"));
         }
         thread::sleep(POLL);
     }
