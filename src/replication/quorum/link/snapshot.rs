@@ -23,7 +23,7 @@ use crate::wire::{
 const SNAPSHOT_TRIES: usize = 5;
 
 /// Bytes of a page for a follower nearby. Clients wait while the leader reads and encodes a page: for a whole batch, milliseconds.
-const PAGE_BYTES_NEARBY: usize = 256 << 10;
+const PAGE_BYTES_NEARBY: usize = 128 << 10;
 /// A distant follower gets one page in each round trip, so its pages have this many bytes for each millisecond of that.
 const PAGE_BYTES_PER_MS: usize = 50 << 10;
 
