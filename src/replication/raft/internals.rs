@@ -22,7 +22,7 @@ pub fn snapshot(bytes: &[u8]) {
 
     let mut frames = FrameWriter::new(fs::File::create(&path).unwrap());
     let head = SnapshotHead::new(SnapshotMeta::default(), 100);
-    frames.write(HEAD, &serde_json::to_string(&head).unwrap()).unwrap();
+    frames.write(HEAD, serde_json::to_string(&head).unwrap()).unwrap();
     let (mut count, mut contents) = (0, Checksum::default());
     for line in String::from_utf8_lossy(bytes).lines() {
         let (kind, text) = line.split_once(' ').unwrap_or((line, ""));
@@ -33,7 +33,7 @@ pub fn snapshot(bytes: &[u8]) {
         }
     }
     let end = End { count, contents: contents.finish(), checksum: frames.checksum() };
-    frames.write(END, &serde_json::to_string(&end).unwrap()).unwrap();
+    frames.write(END, serde_json::to_string(&end).unwrap()).unwrap();
     drop(frames.sync());
     load(&folder);
 }
