@@ -9,6 +9,10 @@ WORKDIR /build
 ENV CARGO_PROFILE_RELEASE_DEBUG=none
 # The dependencies first, under an empty program: this layer is made anew only when the manifest or the lock changes.
 COPY Cargo.toml Cargo.lock ./
+# Cargo reads the manifest of every workspace member, even of those that it does not build.
+COPY benches/Cargo.toml benches/
+COPY fuzz/Cargo.toml fuzz/
+COPY tests/judge/Cargo.toml tests/judge/
 RUN mkdir src \
     && echo '//! Empty.' | tee src/lib.rs >src/main.rs \
     && echo 'fn main() {}' >>src/main.rs \

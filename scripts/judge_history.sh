@@ -5,6 +5,6 @@ set -eu
 history=$(realpath "$1")
 cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-$PWD/target}
-cargo build --quiet --locked --manifest-path tests/judge/Cargo.toml --target-dir "$target/judge"
-"$target/judge/debug/judge" --falsified "$history"
-"$target/judge/debug/judge" "$history"
+cargo build --quiet --locked -p quorate-judge
+"$target/debug/judge" --falsified "$history"
+"$target/debug/judge" "$history"
