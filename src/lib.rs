@@ -20,7 +20,7 @@
 //!    units                     durations and sizes as text
 //! ```
 //!
-//! `tests/architecture.rs` holds the code to this drawing.
+//! `tests/architecture/layers.rs` holds the code to this drawing.
 //!
 //! An item is `pub(crate)` unless `main.rs`, the tests or the examples use it, so that the compiler sees what is dead.
 

@@ -1,0 +1,344 @@
+//! Which module may import which, and where each external crate may be used. Test code follows the same rules.
+
+use std::collections::BTreeSet;
+
+use crate::files::{files, read};
+use crate::source::{Source, is_within, sources};
+
+/// A module with its submodules, and its layer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Component {
+    layer: u32,
+    path: &'static str,
+    /// The external crate that the diagram names with it.
+    dependency: Option<&'static str>,
+}
+
+const fn component(layer: u32, path: &'static str, dependency: Option<&'static str>) -> Component {
+    Component { layer, path, dependency }
+}
+
+/// The diagram in `src/lib.rs`, from the top.
+const COMPONENTS: &[Component] = &[
+    component(5, "main", None),
+    component(5, "cli", None),
+    component(5, "internals", None),
+    component(4, "bench", None),
+    component(4, "node", None),
+    component(3, "http", Some("axum")),
+    component(2, "replication", None),
+    component(2, "replication::quorum", None),
+    component(2, "replication::raft", Some("openraft")),
+    component(1, "wire", Some("reqwest")),
+    component(1, "observe", Some("hdrhistogram")),
+    component(1, "tasks", Some("tokio-util")),
+    component(1, "timer", None),
+    component(1, "config", Some("envy")),
+    component(0, "store", None),
+    component(0, "address", Some("url")),
+    component(0, "mode", None),
+    component(0, "units", None),
+];
+
+/// Imports on the same layer that are meant to be.
+const NEIGHBOURS: &[(&str, &str)] = &[("main", "cli"), ("store", "mode"), ("store", "units")];
+
+/// Modules that may import less than their layer would allow: only what begins with one of these.
+const NARROW: &[(&str, &[&str])] = &[
+    ("bench", &["wire", "observe", "timer", "address", "mode", "bench"]),
+    (
+        "cli::bench",
+        &[
+            "bench",
+            "wire",
+            "config",
+            "address",
+            "mode",
+            "cli::bench",
+            "cli::cluster",
+            "cli::output",
+            "cli::CliError",
+            "cli::print",
+        ],
+    ),
+    ("cli::target", &["wire", "config", "address", "cli::output", "cli::CliError"]),
+    (
+        "cli::client",
+        &["wire", "config", "address", "cli::target", "cli::output", "cli::value", "cli::CliError"],
+    ),
+    ("cli::log", &["wire", "config", "address", "cli::target", "cli::output", "cli::CliError"]),
+    (
+        "cli::members",
+        &["wire", "config", "address", "cli::target", "cli::output", "cli::CliError", "cli::print"],
+    ),
+    (
+        "cli::status",
+        &["wire", "config", "address", "cli::target", "cli::output", "cli::CliError", "cli::print"],
+    ),
+    ("cli::cluster", &["wire", "config", "address", "mode", "cli"]),
+    ("replication::outcome", &["store", "replication::reason"]),
+    ("replication::status", &["store", "wire"]),
+    ("replication::history", &["store"]),
+    ("http", &["replication", "store", "wire", "config", "tasks", "observe", "mode", "address", "http"]),
+];
+
+/// Where a external crate may be named. The others are of the kind that goes everywhere (serde, futures, bytes).
+const HOMES: &[(&str, &[&str])] = &[
+    ("axum", &["http"]),
+    ("hyper", &["http"]),
+    ("hyper_util", &["http"]),
+    ("httparse", &["http::head", "wire::exchange"]),
+    ("httpdate", &["http::raw"]),
+    ("tower_http", &["http"]),
+    ("tower_layer", &["http::cors"]),
+    ("tower_service", &["http"]),
+    ("mimalloc", &["main"]),
+    ("mio", &["bench::load"]),
+    ("utoipa", &["http"]),
+    ("utoipa_axum", &["http"]),
+    ("reqwest", &["wire"]),
+    ("crc32fast", &["store"]),
+    ("openraft", &["replication::raft"]),
+    ("openraft_rt_tokio", &["replication::raft"]),
+    ("openraft_rt", &["replication::raft"]),
+    ("rand_core", &["replication::raft"]),
+    ("rusqlite", &["replication::raft::storage"]),
+    ("dashmap", &["wire::peers"]),
+    ("ahash", &["store", "wire::peers"]),
+    ("ecow", &["store::entry"]),
+    ("arcstr", &["store::entry"]),
+    ("sha2", &["store::backup"]),
+    ("signal_hook", &["cli::signals"]),
+    ("twox_hash", &["store"]),
+    ("envy", &["config"]),
+    ("hdrhistogram", &["observe"]),
+    ("tokio_util", &["tasks"]),
+    ("url", &["address"]),
+    ("clap", &["cli", "main"]),
+    ("clap_complete", &["cli::generate"]),
+    ("clap_mangen", &["cli::generate"]),
+    ("indicatif", &["cli::bench"]),
+    ("ratatui", &["cli::top"]),
+    ("plotters", &["bench::report::picture"]),
+    ("maud", &["http::dashboard", "bench::report::page"]),
+    ("prometheus_client", &["http::metrics"]),
+    ("humantime", &["bench::machine"]),
+    ("tracing_subscriber", &["cli::logging"]),
+    ("tempfile", &["cli::cluster", "replication::raft::internals"]),
+    (
+        "rustix",
+        &[
+            "cli::serve",
+            "cli::descriptors",
+            "cli::child",
+            "bench::cost",
+            "http::metrics",
+            "replication::raft::disk",
+            "timer",
+            "tasks",
+        ],
+    ),
+];
+
+/// All of this crate that examples may use: they see the program as its users do.
+const FOR_EXAMPLES: &[&str] = &["bench", "observe"];
+
+fn component_of(path: &str) -> Option<&'static Component> {
+    COMPONENTS
+        .iter()
+        .filter(|component| is_within(path, component.path))
+        .max_by_key(|component| component.path.len())
+}
+
+fn imports(source: &Source) -> Vec<String> {
+    source.all.imports().filter(|path| component_of(path).is_some()).map(str::to_owned).collect()
+}
+
+/// Imports go down, or stay within the file's own top module; the modes never import each other.
+fn check_layers(source: &Source) -> Vec<String> {
+    let Some(own) = component_of(&source.module) else { return Vec::new() };
+    let top = |path: &str| path.split("::").next().unwrap_or_default().to_owned();
+    let is_allowed = |target: &str| {
+        let component = component_of(target).unwrap();
+        let is_nested = top(own.path) == top(component.path)
+            // Two components of one module, neither of which holds the other, are two modes.
+            && (is_within(own.path, component.path) || is_within(component.path, own.path));
+        component.layer < own.layer || is_nested || NEIGHBOURS.contains(&(own.path, component.path))
+    };
+    let wrong = imports(source).into_iter().filter(|target| !is_allowed(target));
+    wrong.map(|target| format!("{} (layer {}) imports {target}", source.module, own.layer)).collect()
+}
+
+fn check_narrow(source: &Source) -> Vec<String> {
+    let rules = NARROW.iter().filter(|(module, _)| is_within(&source.module, module));
+    rules
+        .flat_map(|(module, allowed)| {
+            let is_allowed = |target: &String| {
+                is_within(target, module) || allowed.iter().any(|prefix| is_within(target, prefix))
+            };
+            imports(source).into_iter().filter(move |target| !is_allowed(target))
+        })
+        .map(|target| format!("{} imports {target}, which is not for it", source.module))
+        .collect()
+}
+
+fn check_homes(source: &Source) -> Vec<String> {
+    HOMES
+        .iter()
+        .filter(|(_, homes)| !homes.iter().any(|home| is_within(&source.module, home)))
+        .filter(|(dependency, _)| source.all.uses_crate(dependency))
+        .map(|(dependency, homes)| {
+            format!("{} names {dependency}, which lives in {}", source.module, homes.join(", "))
+        })
+        .collect()
+}
+
+fn check_outside(source: &Source) -> Vec<String> {
+    let inside = imports(source)
+        .into_iter()
+        .filter(|path| !FOR_EXAMPLES.iter().any(|component| is_within(path, component)));
+    inside.map(|path| format!("an example imports {path}")).collect()
+}
+
+/// The diagram: components by layer, `name [dependency] · name …` and then words; deeper lines are components within the one above.
+fn drawn(lib: &str) -> BTreeSet<(u32, String, Option<String>)> {
+    let lines = lib.lines().skip_while(|line| !line.starts_with("//! ```text")).skip(1);
+    let mut components = BTreeSet::new();
+    let (mut layer, mut outer) = (None, String::new());
+    for line in lines.take_while(|line| !line.starts_with("//! ```")) {
+        let line = line.strip_prefix("//! ").unwrap_or_default();
+        if let Some(digit) = line.chars().next().and_then(|c| c.to_digit(10)) {
+            layer = Some(digit);
+        }
+        let is_inner = line.starts_with("     ");
+        let mut rest = line.trim_start_matches(|c: char| c.is_ascii_digit() || c == ' ');
+        loop {
+            let end = rest.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(rest.len());
+            let mut path = rest[..end].to_owned();
+            if is_inner {
+                path = format!("{outer}::{path}");
+            } else {
+                outer.clone_from(&path);
+            }
+            rest = rest[end..].trim_start();
+            let dependency = rest.strip_prefix('[').and_then(|rest| rest.split_once(']'));
+            if let Some((_, after)) = dependency {
+                rest = after.trim_start();
+            }
+            components.insert((
+                layer.unwrap(),
+                path,
+                dependency.map(|(dependency, _)| dependency.to_owned()),
+            ));
+            match rest.strip_prefix('·') {
+                Some(after) => rest = after.trim_start(),
+                None => break,
+            }
+        }
+    }
+    components
+}
+
+fn check_all(check: impl Fn(&Source) -> Vec<String>) {
+    let wrong: Vec<String> = sources().iter().flat_map(check).collect();
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn imports_go_down_the_layers() {
+    check_all(check_layers);
+    for (module, text) in [
+        ("store", "use crate::wire::Epoch;"),
+        ("store::entry", "use crate::address::PeerUrl;"),
+        ("wire::client", "use crate::config::Limits;"),
+        ("replication::quorum::link", "fn f() { crate::http::serve() }"),
+        ("replication::quorum::link", "use super::super::super::http;"),
+        ("replication", "use crate::{store::Entry, node::Node};"),
+        ("http::peer", "use crate::cli::Cli;"),
+        ("cli", "use crate::main::x;"),
+        ("node", "#[cfg(test)] mod tests { use crate::cli::bench; }"),
+    ] {
+        assert_eq!(check_layers(&Source::parse(module, text)).len(), 1, "{module}: {text}");
+    }
+    for (module, text) in [
+        ("replication::quorum::link", "use crate::replication::outcome::Found; use crate::store::Entry;"),
+        ("replication", "pub use quorum::Quorum; use self::quorum::X;"),
+        ("main", "use quorate::cli::Cli;"),
+    ] {
+        assert!(check_layers(&Source::parse(module, text)).is_empty(), "{module}: {text}");
+    }
+}
+
+#[test]
+fn some_modules_import_less_than_their_layer_allows() {
+    check_all(check_narrow);
+    for (module, text) in [
+        ("bench::load", "use crate::store::Store;"),
+        ("cli::bench", "use crate::node::Node;"),
+        ("cli::client", "use super::cluster::LocalCluster;"),
+        ("cli::status", "use crate::replication::status::ClusterStatus;"),
+        ("replication::outcome", "use super::quorum::Quorum;"),
+        ("http", "use crate::timer::Timer;"),
+    ] {
+        assert_eq!(check_narrow(&Source::parse(module, text)).len(), 1, "{module}: {text}");
+    }
+    let modules: BTreeSet<String> = sources().iter().map(|source| source.module.clone()).collect();
+    for (module, _) in NARROW {
+        assert!(modules.contains(*module), "the rule about {module} is about nothing");
+    }
+}
+
+#[test]
+fn each_external_crate_stays_in_its_modules() {
+    check_all(check_homes);
+    assert_eq!(check_homes(&Source::parse("replication::quorum::read", "use reqwest::Client;")).len(), 1);
+    assert_eq!(check_homes(&Source::parse("cli", "fn f() { rustix::process::getpid(); }")).len(), 1);
+    assert_eq!(check_homes(&Source::parse("wire", "#[derive(utoipa::ToSchema)] struct A;")).len(), 1);
+    assert!(check_homes(&Source::parse("http::peer", "use axum::Router; // reqwest::Client")).is_empty());
+    for (dependency, homes) in HOMES {
+        for home in *homes {
+            let is_used = sources()
+                .iter()
+                .any(|source| is_within(&source.module, home) && source.all.uses_crate(dependency));
+            assert!(is_used, "{home} does not use {dependency}: remove it from HOMES");
+        }
+    }
+}
+
+#[test]
+fn examples_see_the_program_from_outside() {
+    for path in files("examples", ".rs") {
+        let wrong = check_outside(&Source::parse("example", &read(&path)));
+        assert!(wrong.is_empty(), "{}: {}", path.display(), wrong.join(", "));
+    }
+    assert_eq!(check_outside(&Source::parse("example", "use quorate::{observe::A, store::Store};")).len(), 1);
+}
+
+#[test]
+fn the_diagram_in_lib_rs_is_this_table() {
+    let table: BTreeSet<_> = COMPONENTS
+        .iter()
+        .map(|component| {
+            (component.layer, component.path.to_owned(), component.dependency.map(str::to_owned))
+        })
+        .collect();
+    let lib = read("src/lib.rs");
+    assert_eq!(drawn(&lib), table);
+    assert_ne!(drawn(&lib.replace("[reqwest]", "[ureq]")), table);
+    assert_ne!(drawn(&lib.replace("//! 4  bench", "//! 3  bench")), table);
+    // Every module of the crate has its component, and every component is a module.
+    let declared: BTreeSet<String> = Source::parse("", &lib).production.modules;
+    let top: BTreeSet<String> = COMPONENTS
+        .iter()
+        .map(|component| component.path.to_owned())
+        .filter(|path| path != "main" && !path.contains("::"))
+        .collect();
+    assert_eq!(declared, top);
+    for component in COMPONENTS.iter().filter(|component| component.dependency.is_some()) {
+        let dependency = component.dependency.unwrap().replace('-', "_");
+        assert!(
+            HOMES.iter().any(|(name, homes)| *name == dependency && homes[0] == component.path),
+            "{dependency}"
+        );
+    }
+}

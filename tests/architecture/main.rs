@@ -1,0 +1,14 @@
+//! Rules that the compiler cannot check: layers, import cycles, purity, and that the docs match the code.
+//!
+//! Each rule is a function from input to problems, and each test also feeds it input that it must reject.
+
+#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails, its helpers included")]
+
+mod cycles;
+mod docs;
+mod files;
+mod invariants;
+mod layers;
+mod packaging;
+mod purity;
+mod source;
