@@ -72,7 +72,7 @@ pub(super) struct Guard<S> {
 /// What a guard knows when its connection is taken from it.
 #[derive(Default)]
 pub(super) struct GuardMemory {
-    /// The header lines of the last request.
+    /// The header lines of the first request. Empty if they are not known.
     pub(super) lines: Vec<u8>,
     /// Bytes that were read and not passed on.
     pub(super) kept: Vec<u8>,
@@ -106,7 +106,9 @@ impl<S> Guard<S> {
     /// The stream, and the guard's memory of it. `None` if the next request is refused: what is left of that are not its own bytes.
     pub(super) fn into_parts(self) -> (S, Option<GuardMemory>) {
         let is_refusing = matches!(self.expected, StreamPart::Nothing);
-        let remembered = GuardMemory { lines: self.judge.into_lines(), kept: self.kept };
+        // The judge reads ahead of the gate. After a second request its lines may be ones that the gate has never seen.
+        let lines = if self.heads == 1 { self.judge.into_lines() } else { Vec::new() };
+        let remembered = GuardMemory { lines, kept: self.kept };
         (self.stream, (!is_refusing).then_some(remembered))
     }
 

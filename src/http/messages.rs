@@ -53,7 +53,7 @@ pub(super) struct MessageResponse;
 /// A connection that was taken from `hyper` with the answer to its first message.
 pub(super) struct FirstMessage {
     pub(super) stream: TcpStream,
-    /// The header lines of the message, with the blank one.
+    /// The header lines that `decision` was made on, with the blank one. If empty, `hyper` serves all later requests.
     pub(super) lines: Vec<u8>,
     /// What was read behind it.
     pub(super) read_ahead: BytesMut,

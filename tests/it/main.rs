@@ -34,6 +34,7 @@ mod malformed;
 mod messages;
 mod openapi;
 mod operator;
+mod pipelining;
 mod processes;
 mod proxy;
 mod raft;
