@@ -39,6 +39,7 @@ mod processes;
 mod proxy;
 mod raft;
 mod reasons;
+mod released;
 mod repeats;
 mod retries;
 mod shutdown;

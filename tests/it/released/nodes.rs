@@ -1,0 +1,180 @@
+//! Clusters like the recorded ones, `n1` to `n3`, and a client that keeps headers and the exact text of a body.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::processes::{Cluster, Process, TIME_LIMIT, until};
+
+pub(super) const MODES: [&str; 2] = ["quorum", "raft"];
+/// The host of all recordings. Node `n` had the port `1770n`.
+pub(super) const RECORDED_HOST: &str = "127.0.77.1";
+/// A busy machine must cause no election and no timeout.
+const PATIENT: [(&str, &str); 5] = [
+    ("ELECTION_TIMEOUT_MIN", "1500ms"),
+    ("ELECTION_TIMEOUT_MAX", "3s"),
+    ("MAX_MISSED_HEARTBEATS", "50"),
+    ("WRITE_TIMEOUT", "20s"),
+    ("READ_TIMEOUT", "20s"),
+];
+
+pub(super) type Headers = BTreeMap<String, String>;
+
+#[derive(Debug)]
+pub(super) struct Response {
+    pub(super) status: u16,
+    pub(super) headers: Headers,
+    pub(super) text: String,
+}
+
+impl Response {
+    pub(super) fn json(&self) -> Value {
+        serde_json::from_str(&self.text).unwrap_or_else(|error| panic!("{error} in {self:?}"))
+    }
+}
+
+/// Three running nodes. The fields are dropped in this order: the processes end before their directory and addresses are released.
+pub(super) struct Nodes {
+    cluster: Cluster,
+    pub(super) urls: Vec<String>,
+    pub(super) directory: TempDir,
+    _addresses: Option<File>,
+}
+
+impl Nodes {
+    fn unstarted(addresses: Option<File>) -> Nodes {
+        let directory = tempfile::tempdir().unwrap();
+        let mut cluster = Cluster::members(3, directory.path(), &PATIENT);
+        for (node, name) in cluster.nodes.iter_mut().zip(["n1", "n2", "n3"]) {
+            node.set("NODE_ID", name);
+            node.set("DATA_DIR", directory.path().join(name).to_str().unwrap());
+        }
+        let urls = cluster.nodes.iter().map(Process::url).collect();
+        Nodes { cluster, urls, directory, _addresses: addresses }
+    }
+
+    /// A new cluster on free ports that `n1` leads, with a write quorum of 2 in quorum mode.
+    pub(super) fn start(mode: &str, backup: Option<&Path>) -> Nodes {
+        let mut nodes = Nodes::unstarted(None);
+        let cluster = &mut nodes.cluster;
+        if mode == "quorum" {
+            for (node, role) in cluster.nodes.iter_mut().zip(["leader", "follower", "follower"]) {
+                for name in ["MODE", "DATA_DIR", "PEERS", "ELECTION_TIMEOUT_MIN", "ELECTION_TIMEOUT_MAX"] {
+                    node.unset(name);
+                }
+                node.set("ROLE", role);
+            }
+            cluster.configure_leader(0, &[1, 2], 2);
+        }
+        if let Some(backup) = backup {
+            cluster.nodes[0].set("RESTORE_FROM", backup.to_str().unwrap());
+        }
+        nodes.run();
+        nodes.cluster.wait_whole(0);
+        if mode == "raft" {
+            until("all members vote", || {
+                let members = nodes.get(0, "/cluster/members").text;
+                if members.matches("\"voter\"").count() == 3 { Ok(()) } else { Err(members) }
+            });
+        }
+        nodes
+    }
+
+    /// The raft cluster whose data directories are in `archive`, at the addresses that they remember.
+    pub(super) fn open(archive: &Path, settings: &[(&str, &str)]) -> Nodes {
+        // A file lock, because the tests of another checkout need the same addresses.
+        let lock = std::env::temp_dir().join("quorate-recorded-addresses.lock");
+        let addresses = File::open(&lock).or_else(|_| File::create(&lock)).unwrap();
+        addresses.lock().unwrap();
+        let mut nodes = Nodes::unstarted(Some(addresses));
+        let unpacked = Command::new("tar").arg("-xzf").arg(archive).current_dir(&nodes.directory).status();
+        assert!(unpacked.unwrap().success());
+        for ((node, url), port) in nodes.cluster.nodes.iter_mut().zip(&mut nodes.urls).zip(17701..) {
+            node.unset("PEERS");
+            node.set("HOST", RECORDED_HOST);
+            node.set("PORT", &port.to_string());
+            settings.iter().for_each(|(name, value)| node.set(name, value));
+            *url = format!("http://{RECORDED_HOST}:{port}");
+        }
+        nodes.run();
+        nodes
+    }
+
+    pub(super) fn kill_and_restart(&mut self) {
+        self.cluster.kill(&[0, 1, 2]);
+        self.run();
+    }
+
+    fn run(&mut self) {
+        self.cluster.restart(&[0, 1, 2]);
+        self.wait_in_sync();
+    }
+
+    /// Waits until every node holds all that was acknowledged.
+    pub(super) fn wait_in_sync(&self) {
+        for url in &self.urls {
+            until("the node is in sync", || {
+                let ready = send("GET", &format!("{url}/ready?sync=5s"), &Headers::new(), None);
+                let ready = ready.map_err(|error| error.to_string())?;
+                if ready.status == 200 { Ok(()) } else { Err(ready.text) }
+            });
+        }
+    }
+
+    pub(super) fn get(&self, node: usize, target: &str) -> Response {
+        self.send(node, "GET", target, &Headers::new(), None)
+    }
+
+    pub(super) fn post(&self, target: &str, body: &Value) -> Response {
+        self.send(0, "POST", target, &Headers::new(), Some(&body.to_string()))
+    }
+
+    pub(super) fn send(
+        &self,
+        node: usize,
+        method: &str,
+        target: &str,
+        headers: &Headers,
+        body: Option<&str>,
+    ) -> Response {
+        send(method, &format!("{}{target}", self.urls[node]), headers, body).unwrap()
+    }
+}
+
+pub(super) fn send(
+    method: &str,
+    url: &str,
+    headers: &Headers,
+    body: Option<&str>,
+) -> reqwest::Result<Response> {
+    let client = reqwest::Client::builder().no_proxy().timeout(TIME_LIMIT).build()?;
+    let (mut request, mut headers) = (client.request(method.parse().unwrap(), url), headers.clone());
+    if let Some(body) = body {
+        headers.entry("content-type".into()).or_insert("application/json".into());
+        request = request.body(body.to_owned());
+    }
+    let request = headers.iter().fold(request, |request, (name, value)| request.header(name, value));
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        let response = request.send().await?;
+        let headers = response.headers().iter();
+        let headers =
+            headers.map(|(name, value)| (name.to_string(), value.to_str().unwrap().into())).collect();
+        Ok(Response { status: response.status().as_u16(), headers, text: response.text().await? })
+    })
+}
+
+/// Percent-encodes a key for a path or a query.
+pub(super) fn encoded(key: &str) -> String {
+    key.bytes().map(|byte| format!("%{byte:02X}")).collect()
+}
+
+/// The binary, without the environment of the test.
+pub(super) fn quorate() -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.env_clear().env("PATH", "/usr/bin:/bin");
+    command
+}

@@ -1,0 +1,191 @@
+//! Recorded data directories, backups and prediction rows hold all that `expected.json` says.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use super::difference::{Differences, differences};
+use super::nodes::{Headers, MODES, Nodes, encoded, quorate};
+use super::{Release, names_in};
+
+/// What the clients of a release were told.
+#[derive(Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Expected {
+    /// The exact text and the version of each key.
+    pub(super) data: BTreeMap<String, (String, u64)>,
+    pub(super) deleted: Vec<String>,
+    pub(super) version: u64,
+    ttl: Vec<String>,
+    leases: BTreeMap<String, Vec<String>>,
+    ended_leases: Vec<String>,
+    requests: Vec<IdempotentRequest>,
+}
+
+#[derive(Clone, Deserialize)]
+struct IdempotentRequest {
+    target: String,
+    body: String,
+    headers: Headers,
+    status: u16,
+    answer: Value,
+}
+
+#[derive(Deserialize)]
+struct Listing {
+    version: u64,
+    data: BTreeMap<String, Held>,
+}
+
+#[derive(Deserialize)]
+struct Held {
+    value: Box<RawValue>,
+    version: u64,
+    expires_in_ms: Option<u64>,
+}
+
+impl Held {
+    fn text_and_version(&self) -> (String, u64) {
+        (self.value.get().into(), self.version)
+    }
+}
+
+impl Expected {
+    /// Checks every node. Stores nothing.
+    pub(super) fn check(&self, nodes: &Nodes, mode: &str) {
+        // First, so that the listings show a retry that was applied again.
+        self.check_retries(nodes, mode);
+        nodes.wait_in_sync();
+        for node in 0..nodes.urls.len() {
+            self.check_keys(nodes, node);
+            if mode == "raft" {
+                self.check_leases(nodes, node);
+            }
+        }
+    }
+
+    fn check_retries(&self, nodes: &Nodes, mode: &str) {
+        for IdempotentRequest { target, body, headers, status, answer } in &self.requests {
+            let response = nodes.send(0, "POST", target, headers, Some(body));
+            if mode == "quorum" && target.starts_with("/lease") {
+                assert_eq!(response.status, 501, "quorum mode has no leases: {response:?}");
+                continue;
+            }
+            assert_eq!(response.status, *status, "{headers:?}: {response:?}");
+            assert!(response.headers.contains_key("idempotency-replayed"), "{headers:?}: {response:?}");
+            assert_eq!(differences(answer, &response.json(), &|_| false), Differences::new(), "{headers:?}");
+        }
+    }
+
+    fn check_keys(&self, nodes: &Nodes, node: usize) {
+        let listing: Listing = serde_json::from_str(&nodes.get(node, "/data").text).unwrap();
+        assert_eq!(Vec::from_iter(listing.data.keys()), Vec::from_iter(self.data.keys()));
+        assert!(listing.version >= self.version, "{} is below {}", listing.version, self.version);
+        let read = |key: &str| nodes.get(node, &format!("/read?key={}", encoded(key)));
+        for (key, expected) in &self.data {
+            assert_eq!(listing.data[key].text_and_version(), *expected, "{key:?}");
+            let response = read(key);
+            assert_eq!(response.status, 200, "{key:?}: {response:?}");
+            let held: Held = serde_json::from_str(&response.text).unwrap();
+            assert_eq!(held.text_and_version(), *expected, "{key:?}");
+            assert_eq!(held.expires_in_ms.is_some(), self.ttl.contains(key), "the TTL of {key:?}");
+        }
+        for key in &self.deleted {
+            assert_eq!(read(key).status, 404, "{key:?}");
+        }
+    }
+
+    fn check_leases(&self, nodes: &Nodes, node: usize) {
+        let describe = |lease: &str| nodes.get(node, &format!("/lease?lease={lease}"));
+        for (lease, keys) in &self.leases {
+            assert_eq!(describe(lease).json()["keys"], json!(keys), "{lease}");
+        }
+        for lease in &self.ended_leases {
+            assert_eq!(describe(lease).status, 404, "{lease}");
+        }
+    }
+
+    /// Writes a key, which must get a version that was never given out.
+    pub(super) fn write(&mut self, nodes: &Nodes, key: &str) {
+        let response = nodes.post("/write", &json!({"key": key, "value": 1}));
+        assert_eq!(response.status, 200, "{response:?}");
+        let version = response.json()["version"].as_u64().unwrap();
+        assert!(version > self.version, "{version} was given out before");
+        self.version = version;
+        self.data.insert(key.into(), ("1".into(), version));
+    }
+
+    fn revoke_leases(&mut self, nodes: &Nodes) {
+        for (lease, keys) in std::mem::take(&mut self.leases) {
+            assert_eq!(nodes.post("/lease/revoke", &json!({"lease": lease})).status, 200);
+            self.data.retain(|key, _| !keys.contains(key));
+            self.deleted.extend(keys);
+            self.ended_leases.push(lease);
+        }
+    }
+}
+
+const SUFFIXES: [&str; 3] = [".tar.gz", ".backup", ".ndjson"];
+
+/// The files of all releases whose names end with `suffix`, each with what is expected of it.
+pub(super) fn recorded<T: DeserializeOwned>(suffix: &str) -> Vec<(PathBuf, T)> {
+    let mut files = Vec::new();
+    for release in Release::all() {
+        let expected: BTreeMap<String, Value> = release.json("expected.json");
+        let mut stored = names_in(&release.directory);
+        stored.retain(|name| SUFFIXES.iter().any(|suffix| name.ends_with(suffix)));
+        assert_eq!(stored, Vec::from_iter(expected.keys().cloned()), "{}/expected.json", release.commit);
+        for (name, expected) in expected.into_iter().filter(|(name, _)| name.ends_with(suffix)) {
+            files.push((release.directory.join(name), serde_json::from_value(expected).unwrap()));
+        }
+    }
+    assert!(!files.is_empty(), "no file ends with {suffix}");
+    files
+}
+
+#[test]
+fn data_directories_open_whole() {
+    for (archive, mut expected) in recorded::<Expected>(".tar.gz") {
+        println!("{}", archive.display());
+        let mut nodes = Nodes::open(&archive, &[]);
+        expected.check(&nodes, "raft");
+        expected.write(&nodes, "written-later");
+        // Opening may have rewritten files.
+        nodes.kill_and_restart();
+        expected.check(&nodes, "raft");
+        expected.revoke_leases(&nodes);
+        expected.check(&nodes, "raft");
+    }
+}
+
+#[test]
+fn backups_restore_whole_in_both_modes() {
+    for (backup, expected) in recorded::<Expected>(".backup") {
+        let verified = quorate().args(["backup", "verify"]).arg(&backup).output().unwrap();
+        assert!(verified.status.success(), "{verified:?}");
+        for mode in MODES {
+            println!("{} in {mode} mode", backup.display());
+            let (nodes, mut expected) = (Nodes::start(mode, Some(&backup)), expected.clone());
+            expected.check(&nodes, mode);
+            expected.write(&nodes, "written-later");
+            if mode == "raft" {
+                expected.revoke_leases(&nodes);
+            }
+            expected.check(&nodes, mode);
+        }
+    }
+}
+
+#[test]
+fn rows_give_the_same_prediction() {
+    for (rows, expected) in recorded::<Value>(".ndjson") {
+        let output = quorate().args(["predict", "--json"]).arg(&rows).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let prediction = serde_json::from_slice(&output.stdout).unwrap();
+        assert_eq!(differences(&expected, &prediction, &|_| false), Differences::new(), "{}", rows.display());
+    }
+}
