@@ -8,7 +8,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::mode::Mode;
-use crate::store::Key;
+use crate::store::{Key, NewerFormat};
+
+/// The format of a row.
+const FORMAT: u32 = 1;
 
 /// Infinitely late.
 pub(crate) const NEVER: u64 = u64::MAX;
@@ -128,9 +131,11 @@ pub fn encode(row: &Row) -> serde_json::Result<String> {
 /// Names the first line that is not a row, and what is wrong with it.
 pub fn decode(text: &str) -> Result<Vec<Arc<Row>>, String> {
     let lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty());
-    let rows = lines.map(|(number, line)| match serde_json::from_str(line) {
-        Ok(row) => Ok(Arc::new(row)),
-        Err(error) => Err(format!("line {number} is not a row as GET /predict/rows sends it: {error}")),
+    let rows = lines.map(|(number, line)| {
+        NewerFormat::check_json("the row", line.as_bytes(), FORMAT)
+            .map_err(|newer| format!("line {number}: {newer}"))?;
+        serde_json::from_str(line)
+            .map_err(|error| format!("line {number} is not a row as GET /predict/rows sends it: {error}"))
     });
     rows.collect()
 }
@@ -147,6 +152,14 @@ mod tests {
         let rows = decode(LINE).unwrap();
         assert_eq!(rows[0].followers[0].visible_us, Some([352, 520]));
         assert_eq!(encode(&rows[0]).unwrap(), format!("{LINE}\n"));
+    }
+
+    #[test]
+    fn a_row_of_a_newer_format_is_called_newer() {
+        for line in [r#"{"format":2}"#.to_owned(), LINE.replacen('{', r#"{"format":2,"#, 1)] {
+            let error = decode(&line).unwrap_err();
+            assert!(error.starts_with("line 1: the row has format 2, which is newer"), "{error}");
+        }
     }
 
     #[test]

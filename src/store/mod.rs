@@ -32,6 +32,7 @@ mod companion;
 mod entry;
 mod expiry;
 mod feed;
+mod format;
 mod json_equality;
 #[cfg(test)]
 #[path = "../../tests/json_text.rs"]
@@ -59,6 +60,7 @@ pub use entry::{Change, DeleteReason, Entry, Group, Key, Ttl, Value, Version, js
 pub(crate) use expiry::{Deadlines, DueChange};
 pub(crate) use feed::Feed;
 pub use feed::{Purged, Recorded};
+pub(crate) use format::NewerFormat;
 pub use lease::LeaseId;
 pub(crate) use lease::{LEASE_PREFIX, Tied, lease_of};
 use map::OrderedMap;

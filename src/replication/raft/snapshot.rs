@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use super::dedup::Dedup;
 use super::disk::sync_folder;
 use super::types::SnapshotMeta;
-use crate::store::{Checksum, Store, Version};
+use crate::store::{Checksum, NewerFormat, Store, Version};
 use frames::{Frame, FrameReader, FrameWriter};
 use record::{END, End, HEAD, Record, SnapshotHead};
 pub(crate) use throttle::Throttle;
@@ -297,6 +297,15 @@ pub(crate) fn remove(folder: &Path) -> io::Result<()> {
     }
 }
 
+/// Fails if the snapshot in `folder` cannot be opened, or has a newer layout. Changes nothing. Blocks.
+pub(crate) fn check_format(folder: &Path) -> io::Result<()> {
+    match SnapshotFile::open(folder.join(FILE)) {
+        Ok(file) => file.check_format(),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(io::Error::new(error.kind(), format!("{FILE}: {error}"))),
+    }
+}
+
 /// Bytes of the snapshot in use in `folder`; none without one.
 pub(crate) fn size(folder: &Path) -> u64 {
     fs::metadata(folder.join(FILE)).map_or(0, |file| file.len())
@@ -322,16 +331,26 @@ impl SnapshotFile {
         self.read_head(&mut self.frames()?)
     }
 
+    /// Fails if the layout is newer. However a layout frames its records, it names its number in the first 64 bytes.
+    fn check_format(&self) -> io::Result<()> {
+        let mut reader = self.reader();
+        let start = reader.fill_buf()?;
+        let start = String::from_utf8_lossy(&start[..start.len().min(64)]);
+        let number = start
+            .split_once(r#"{"snapshot":"#)
+            .and_then(|(_, rest)| rest.split([',', '}']).next()?.parse().ok());
+        Ok(NewerFormat::check("the snapshot", number.unwrap_or(0), LAYOUT)?)
+    }
+
     fn read_head(&self, frames: &mut Frames) -> io::Result<SnapshotHead> {
+        self.check_format()?;
         let first = frames.read()?;
         let first =
             first.filter(|frame| frame.kind == HEAD).ok_or_else(|| self.damaged(&"it has no head"))?;
         let head: SnapshotHead = serde_json::from_str(first.text).map_err(|error| self.damaged(&error))?;
         match head.snapshot {
             LAYOUT => Ok(head),
-            other => Err(self.damaged(&format!(
-                "its layout is {other}, this version of quorate reads 1 and {LAYOUT}: start the version that wrote it"
-            ))),
+            other => Err(self.damaged(&format!("its layout is {other}"))),
         }
     }
 

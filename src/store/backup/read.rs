@@ -163,10 +163,12 @@ impl<R: BufRead> BackupReader<R> {
             .ok()
             .and_then(|record| record.keys().next().cloned());
         match name {
-            Some(name) if self.head.program != env!("CARGO_PKG_VERSION") => BackupError::Newer(format!(
-                "line {} is a record of a kind that this program does not know ({name:?}); program {} wrote it",
-                self.number, self.head.program
-            )),
+            Some(name) if numbers(&self.head.program) > numbers(env!("CARGO_PKG_VERSION")) => {
+                BackupError::Newer(format!(
+                    "line {} is a record of a kind that this program does not know ({name:?}); program {} wrote it",
+                    self.number, self.head.program
+                ))
+            }
             Some(name) => self.damaged(&format!("no record begins with {name:?}")),
             None => self.damaged("it is not a record"),
         }
@@ -175,6 +177,11 @@ impl<R: BufRead> BackupReader<R> {
     fn damaged(&self, what: &str) -> BackupError {
         BackupError::Damaged { line: self.number, what: what.to_owned() }
     }
+}
+
+/// The parts of a version such as 0.2.0, in a form that orders versions.
+fn numbers(version: &str) -> Vec<u64> {
+    version.split(['.', '-', '+']).map_while(|part| part.parse().ok()).collect()
 }
 
 /// All of a backup.

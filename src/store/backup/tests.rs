@@ -159,6 +159,8 @@ fn a_newer_format_is_called_newer() {
     let head = "{\"backup\":1,\"mode\":\"raft\",\"version\":5,\"node_id\":\"n\",\"created_unix_ms\":0,\"program\":\"9.9\"}";
     let Err(error) = read(&sealed(&[head, "{\"lease\":7}"], 0)) else { panic!("refused") };
     assert!(error.to_string().contains("\"lease\"") && error.to_string().contains("9.9"), "{error}");
+    let older = sealed(&[&head.replace("9.9", "0.1.0"), "{\"lease\":7}"], 0);
+    assert!(matches!(read(&older), Err(BackupError::Damaged { .. })));
     assert!(matches!(read(b"{\"key\":1}\n"), Err(BackupError::NotABackup)));
     assert!(matches!(read(b"\x7fELF"), Err(BackupError::NotABackup)));
 }

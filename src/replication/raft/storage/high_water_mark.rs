@@ -26,7 +26,10 @@ use serde::{Deserialize, Serialize};
 
 use super::super::disk::sync_folder;
 use super::{LogPosition, VoteRecord};
-use crate::store::Checksum;
+use crate::store::{Checksum, NewerFormat};
+
+/// The format of a slot.
+const FORMAT: u32 = 1;
 
 /// The bytes of a slot: the smallest unit that disks write.
 const SLOT_BYTES: usize = 512;
@@ -111,6 +114,13 @@ impl HighWaterMark {
         fs::rename(new_path, path)?;
         sync_folder(folder)?;
         Ok(mark)
+    }
+
+    /// Fails if the file cannot be read, or if a slot has a newer format: [`HighWaterMark::open`] would take it for a torn one.
+    pub(crate) fn check_format(path: &Path) -> io::Result<()> {
+        let check = |slot| NewerFormat::check_json("the mark file", slot, FORMAT);
+        let slots = fs::read(path)?;
+        Ok(slots.split(|byte| *byte == b'\n').try_for_each(check)?)
     }
 
     /// Opens the file; `None` in place of a mark if neither slot can be read.

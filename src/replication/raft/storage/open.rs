@@ -5,25 +5,29 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use rusqlite::config::DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
 use rusqlite::{Connection, ErrorCode, OptionalExtension, TransactionBehavior};
 
 use super::super::disk::{Disk, sync_folder};
+use super::super::snapshot;
 use super::writer::Writer;
 use super::{Database, DurableState, Facts, HighWaterMark, Identity};
 use crate::config::Synchronous;
+use crate::store::NewerFormat;
 
 /// The database within the folder.
 const DATABASE_FILE: &str = "raft.sqlite";
+const WAL_FILE: &str = "raft.sqlite-wal";
 const MARK_FILE: &str = "mark";
 const LOCK_FILE: &str = "lock";
-/// The layout of tables and files that this program reads and writes.
-const LAYOUT: &str = "1";
+/// The layout of tables and files that this program reads and writes. Every layout keeps its number in `node_state`.
+const LAYOUT: u32 = 1;
 
 /// Why a folder of data cannot be used. Every message names the folder and what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// It cannot be made, read or written.
-    #[error("the data folder {} cannot be used: {error}; check DATA_DIR, its owner and its permissions", .folder.display())]
+    /// It cannot be made, read or written, or a newer version wrote it. Its contents may be sound.
+    #[error("the data folder {} cannot be used: {error}{}", .folder.display(), advice(.error))]
     Folder {
         /// The folder.
         folder: PathBuf,
@@ -78,6 +82,15 @@ pub enum OpenError {
     },
 }
 
+fn advice(error: &io::Error) -> &'static str {
+    match error.get_ref() {
+        Some(cause) if cause.is::<NewerFormat>() => "",
+        _ => {
+            "; check DATA_DIR, its owner and its permissions, those of its files, and the free space and inodes of its disk"
+        }
+    }
+}
+
 /// A database that has been opened, and what it held.
 pub struct Opened {
     /// The handle.
@@ -94,7 +107,8 @@ pub struct Opened {
 
 /// Returns true if this folder contains a node's data.
 pub fn exists(folder: &Path) -> bool {
-    folder.join(DATABASE_FILE).exists()
+    // If that cannot be told, opening it says why.
+    folder.join(DATABASE_FILE).try_exists().unwrap_or(true)
 }
 
 /// Opens the folder, or makes it with the id `storage_id` if there is none or it is empty. Blocks.
@@ -106,6 +120,7 @@ pub fn open(
 ) -> Result<Opened, OpenError> {
     let system = |error| OpenError::Folder { folder: folder.to_owned(), error };
     let damaged = |what: String| OpenError::Damaged { folder: folder.to_owned(), what };
+    let failed = |error| database_error(folder, &error);
     create_folder(folder).map_err(system)?;
     let permissions = fs::metadata(folder).map_err(system)?.permissions();
     if permissions.readonly() {
@@ -114,18 +129,24 @@ pub fn open(
     // SQLite locks only its own file. This lock covers the mark and the snapshots too.
     let lock = lock(folder)?;
     let (database, mark) = (folder.join(DATABASE_FILE), folder.join(MARK_FILE));
+    check_access(folder).map_err(system)?;
+    snapshot::check_format(folder).map_err(system)?;
     let has_mark = mark.exists();
+    if has_mark {
+        HighWaterMark::check_format(&mark).map_err(system)?;
+    }
     // Checked before SQLite opens the file, because that would create an empty one.
     if has_mark && !database.exists() {
         return Err(damaged(format!("{DATABASE_FILE} is missing")));
     }
-    let connection = match connect(&database, storage_id, has_mark, synchronous) {
-        Ok(opened) => opened,
-        Err(error) if is_lock(&error) => return Err(OpenError::InUse { folder: folder.to_owned() }),
-        Err(error) => return Err(damaged(format!("{DATABASE_FILE}: {error}"))),
-    };
+    let mut connection = connect(folder).map_err(failed)?;
+    // A database without a number is new or damaged, which `prepare` finds out.
+    if let Some(found) = layout(&connection).ok().and_then(|layout| layout.parse().ok()) {
+        NewerFormat::check(DATABASE_FILE, found, LAYOUT).map_err(|newer| system(newer.into()))?;
+    }
+    prepare(&mut connection, storage_id, has_mark, synchronous).map_err(failed)?;
     let mut writer = Writer::new(connection, folder.to_owned(), lock);
-    let (identity, facts) = writer.load().map_err(|error| damaged(format!("{DATABASE_FILE}: {error}")))?;
+    let (identity, facts) = writer.load().map_err(failed)?;
     let there = writer.acknowledged();
     // The mark is created after the database, and before anything is acknowledged.
     let mark = match has_mark {
@@ -145,8 +166,7 @@ pub fn open(
         return Err(OpenError::Reverted { folder: folder.to_owned() });
     }
     // Only now: a folder that is refused stays as it is.
-    let start =
-        next_start(&writer.connection).map_err(|error| damaged(format!("{DATABASE_FILE}: {error}")))?;
+    let start = next_start(&writer.connection).map_err(failed)?;
     writer.set_mark(mark, synchronous);
     let counted = writer.count_start(identity.start);
     if let Err(error) = &counted {
@@ -190,15 +210,40 @@ fn create_folder(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn connect(
-    path: &Path,
+/// Fails with the system's reason if a file cannot be read and written. SQLite gives none, or silently opens the file read-only.
+fn check_access(folder: &Path) -> io::Result<()> {
+    for name in [DATABASE_FILE, WAL_FILE, MARK_FILE] {
+        if let Err(error) = File::options().read(true).write(true).open(folder.join(name))
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            return Err(io::Error::new(error.kind(), format!("{name}: {error}")));
+        }
+    }
+    Ok(())
+}
+
+/// Opens the database in such a way that reading and closing it changes no file.
+fn connect(folder: &Path) -> rusqlite::Result<Connection> {
+    let has_wal = folder.join(WAL_FILE).exists();
+    let connection = Connection::open(folder.join(DATABASE_FILE))?;
+    // Closing moves the write-ahead log into the database and removes it. That is wanted only for the empty one that a read creates.
+    connection.set_db_config(SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, has_wal)?;
+    // Set before WAL mode, so that SQLite keeps the index of the write-ahead log in memory and not in a shared file.
+    connection.pragma_update(None, "locking_mode", "EXCLUSIVE")?;
+    Ok(connection)
+}
+
+fn layout(connection: &Connection) -> rusqlite::Result<String> {
+    connection.query_row("SELECT value FROM node_state WHERE key = 'layout'", [], |row| row.get(0))
+}
+
+/// Checks the database and makes it ready for writes. A new one gets its tables.
+fn prepare(
+    connection: &mut Connection,
     storage_id: u64,
     has_mark: bool,
     synchronous: Synchronous,
-) -> rusqlite::Result<Connection> {
-    let mut connection = Connection::open(path)?;
-    // Set before WAL mode, so that SQLite keeps the index of the write-ahead log in memory and not in a shared file.
-    connection.pragma_update(None, "locking_mode", "EXCLUSIVE")?;
+) -> rusqlite::Result<()> {
     connection.pragma_update(None, "journal_mode", "WAL")?;
     connection.pragma_update(None, "synchronous", synchronous.as_str())?;
     let tables: u32 = connection.query_row("SELECT count(*) FROM sqlite_schema", [], |row| row.get(0))?;
@@ -215,19 +260,19 @@ fn connect(
              CREATE TABLE node_state (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;",
         )?;
         let put = "INSERT INTO node_state (key, value) VALUES (?1, ?2)";
-        transaction.execute(put, ["layout", LAYOUT])?;
+        transaction.execute(put, ["layout", &LAYOUT.to_string()])?;
         transaction.execute(put, ["storage_id", &storage_id.to_string()])?;
         transaction.commit()?;
     }
     let sound: String = connection.query_row("PRAGMA quick_check(1)", [], |row| row.get(0))?;
-    let layout: String =
-        connection.query_row("SELECT value FROM node_state WHERE key = 'layout'", [], |row| row.get(0))?;
     let wrong = |what: String| {
         rusqlite::Error::SqliteFailure(rusqlite::ffi::Error::new(rusqlite::ffi::SQLITE_CORRUPT), Some(what))
     };
-    match (sound.as_str(), layout.as_str()) {
-        ("ok", LAYOUT) => Ok(connection),
-        ("ok", other) => Err(wrong(format!("its layout is {other}, this program knows {LAYOUT}"))),
+    match (sound.as_str(), layout(connection)?) {
+        ("ok", layout) if layout.parse() == Ok(LAYOUT) => {
+            connection.set_db_config(SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, false).map(drop)
+        }
+        ("ok", other) => Err(wrong(format!("{other:?} is not the number of a layout"))),
         (problem, _) => Err(wrong(problem.to_owned())),
     }
 }
@@ -250,6 +295,15 @@ fn next_start(connection: &Connection) -> rusqlite::Result<u64> {
     Ok(start)
 }
 
-fn is_lock(error: &rusqlite::Error) -> bool {
-    matches!(error.sqlite_error_code(), Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked))
+/// Only an error about the contents means damage. The advice for that, to start empty, would destroy a sound copy.
+fn database_error(folder: &Path, error: &rusqlite::Error) -> OpenError {
+    let (folder, what) = (folder.to_owned(), format!("{DATABASE_FILE}: {error}"));
+    match error.sqlite_error_code() {
+        Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => OpenError::InUse { folder },
+        // `Unknown` is a missing table or column, `None` a missing row or a value of the wrong type.
+        Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase | ErrorCode::Unknown) | None => {
+            OpenError::Damaged { folder, what }
+        }
+        Some(_) => OpenError::Folder { folder, error: io::Error::other(what) },
+    }
 }

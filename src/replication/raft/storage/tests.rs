@@ -252,6 +252,61 @@ async fn damaged_folders_are_refused_with_their_name() {
     assert_eq!(positions(&open_ok(folder.path()).database).await.len(), 499);
 }
 
+fn files(folder: &Path) -> std::collections::BTreeMap<PathBuf, Vec<u8>> {
+    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
+}
+
+/// Keeps out the advice to empty a directory that only needs the version which wrote it.
+#[tokio::test]
+async fn a_newer_format_is_called_newer_and_left_untouched() {
+    let check = |folder: &Folder, what: &str| {
+        let before = files(folder.path());
+        let text = error_of(folder.path()).to_string();
+        assert!(text.contains(&format!("{what} has format 7, which is newer")), "{text}");
+        assert!(!text.contains("damaged") && !text.contains("empty"), "{text}");
+        assert!(before == files(folder.path()), "{what}: a file has changed");
+    };
+    let folder = Folder::new();
+    let Opened { database, .. } = open_ok(folder.path());
+    append(&database, rows(1, 1..50)).await.unwrap();
+    let mark = fs::read_to_string(folder.path().join("mark")).unwrap();
+    for (file, what, contents) in [
+        ("snapshot", "snapshot", "head 20\n{\"snapshot\":7,\"x\":1}\n"),
+        ("snapshot", "snapshot", "{\"snapshot\":7}\0\0"),
+        ("mark", "mark file", &format!("{}{{\"format\":7}}\n", &mark[..512])),
+    ] {
+        let killed = cut_power(folder.path());
+        fs::write(killed.path().join(file), contents).unwrap();
+        check(&killed, what);
+    }
+    database.close();
+    drop(database);
+    let newer = rusqlite::Connection::open(folder.path().join("raft.sqlite")).unwrap();
+    let migration = "PRAGMA locking_mode = EXCLUSIVE; DROP TABLE logs; UPDATE node_state SET value = '7' WHERE key = 'layout'";
+    newer.execute_batch(migration).unwrap();
+    // The number is still in the write-ahead log, and then in the database.
+    check(&cut_power(folder.path()), "raft.sqlite");
+    drop(newer);
+    check(&folder, "raft.sqlite");
+}
+
+/// Keeps out the same advice for a file that cannot be opened or created. Links stand in for permissions, which do not bind root.
+#[test]
+fn a_file_that_cannot_be_opened_is_not_called_damaged() {
+    let sound = Folder::new();
+    open_ok(sound.path()).database.close();
+    let cannot_be_opened = ["raft.sqlite", "raft.sqlite-wal", "mark", "snapshot"].map(|file| (file, file));
+    for (file, target) in cannot_be_opened.into_iter().chain([("raft.sqlite-wal", "cannot/be/created")]) {
+        let folder = cut_power(sound.path());
+        let _ = fs::remove_file(folder.path().join(file));
+        std::os::unix::fs::symlink(target, folder.path().join(file)).unwrap();
+        let error = error_of(folder.path());
+        assert!(matches!(error, OpenError::Folder { .. }), "{file}: {error}");
+        assert!(error.to_string().contains("permissions") && error.to_string().contains("inodes"), "{error}");
+    }
+}
+
 #[test]
 fn a_start_that_was_cut_off_is_begun_again() {
     let folder = Folder::new();
