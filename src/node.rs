@@ -15,6 +15,7 @@ use tokio::net::TcpListener;
 use crate::address::PeerUrl;
 use crate::config::{BackupConfig, Config, Limits, MemberConfig, RoleConfig};
 use crate::http::{self, ApiSetup, Routes};
+use crate::mode::Mode;
 use crate::observe::Observer;
 use crate::replication::Replication;
 use crate::replication::backup::{BackupLimits, Backups, Restore};
@@ -22,7 +23,7 @@ use crate::replication::quorum::{Environment, LeaderSettings, Quorum};
 use crate::replication::raft::{self, Raft};
 use crate::tasks::Tasks;
 use crate::timer::{ExactTimers, unix_ms};
-use crate::wire::{Faults, FaultyTransport, HttpTransport, Transport};
+use crate::wire::{Faults, FaultyTransport, HttpTransport, Transport, Versions};
 
 /// The time that the replication's own tasks have to end. No client waits for them any more.
 const REPLICATION_STOP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -165,8 +166,12 @@ struct NodeContext {
 impl NodeContext {
     /// For a node that listens at `addr`: that is its own address too, unless `ADVERTISE` is set.
     fn new(config: &Config, addr: SocketAddr) -> Result<NodeContext, StartError> {
-        let transport =
-            HttpTransport::new(config.cluster_token.as_deref(), config.limits.max_peer_body_bytes);
+        let mode = if matches!(config.role, RoleConfig::Member(_)) { Mode::Raft } else { Mode::Quorum };
+        let transport = HttpTransport::new(
+            config.cluster_token.as_deref(),
+            config.limits.max_peer_body_bytes,
+            Versions::new(mode),
+        );
         let transport: Arc<dyn Transport> = Arc::new(transport.map_err(StartError::Client)?);
         let advertise = match &config.advertise {
             Some(advertise) => advertise.clone(),
@@ -174,10 +179,7 @@ impl NodeContext {
         };
         let faults = Faults::default();
         let transport = match config.allow_faults {
-            true => {
-                let is_raft = matches!(config.role, RoleConfig::Member(_));
-                Arc::new(FaultyTransport::new(transport, faults.clone(), is_raft))
-            }
+            true => Arc::new(FaultyTransport::new(transport, faults.clone(), mode == Mode::Raft)),
             false => transport,
         };
         Ok(NodeContext { transport, advertise, faults, observer: Observer::new(config.observe.predict_rows) })

@@ -3,6 +3,8 @@
 //! The leader knows its followers and how far they lag. Each follower is asked as well, because a node that the leader
 //! reports as down may be running but cut off. It knows the fields of `/health`, but no types of the server.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use futures::future::join_all;
 use serde::Deserialize;
@@ -39,6 +41,13 @@ struct HealthFields {
     message: Option<String>,
     followers: Vec<FollowerFields>,
     recovery: Option<RecoveryFields>,
+    build: Option<BuildFields>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct BuildFields {
+    version: String,
 }
 
 #[derive(Deserialize, Default)]
@@ -87,7 +96,20 @@ pub(super) async fn status(args: StatusArgs) -> Result<(), CliError> {
         parse(&fetch(&client, &url).await?)
     });
     let own: Vec<Option<HealthFields>> = join_all(asked).await.into_iter().map(Result::ok).collect();
-    print(&describe(&url, &health, &own))
+    print(&(describe(&url, &health, &own) + &versions(std::iter::once(&health).chain(own.iter().flatten()))))
+}
+
+/// A line for each version of the program, with the nodes that run it.
+fn versions<'a>(nodes: impl Iterator<Item = &'a HealthFields>) -> String {
+    let mut names: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for node in nodes {
+        // The only version that does not name itself.
+        let version = node.build.as_ref().map_or("0.1.0", |build| &build.version);
+        names.entry(version).or_default().push(node.node_id.as_deref().unwrap_or("-"));
+    }
+    names.iter().fold("\n".to_owned(), |text, (version, names)| {
+        format!("{text}quorate {version} runs on {}\n", names.join(", "))
+    })
 }
 
 async fn fetch(client: &HttpClient, url: &PeerUrl) -> Result<HttpResponse, CliError> {

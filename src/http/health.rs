@@ -13,6 +13,7 @@ use utoipa::ToSchema;
 
 use super::Api;
 use super::answer::{json, write_json};
+use super::build::BuildResponse;
 use super::error::ApiError;
 use super::query::Query;
 use super::schema::{ErrorResponse, ReadyResponse};
@@ -42,6 +43,9 @@ pub(super) struct HealthResponse {
     backup: Option<BackupResponse>,
     #[serde(flatten)]
     detail: DetailResponse,
+    /// The version of this node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    build: Option<BuildResponse>,
 }
 
 /// The parts of the answer that only one role has.
@@ -252,6 +256,7 @@ impl HealthResponse {
             epoch,
             message: status.message.clone(),
             backup: None,
+            build: None,
             detail: DetailResponse::new(status),
         }
     }
@@ -350,6 +355,7 @@ pub(super) async fn health(State(api): State<Arc<Api>>) -> Response {
     let mut body = Vec::with_capacity(1024);
     let mut answer = HealthResponse::new(api.replication.status(), &api.node_id);
     answer.backup = BackupResponse::new(api.backups.folder_state());
+    answer.build = Some(BuildResponse::new(api.replication.versions().own()));
     write_json(&mut body, &answer);
     json(Body::from(body))
 }

@@ -194,7 +194,7 @@ fn event<T: Serialize>(id: u64, name: &str, data: &T) -> Bytes {
 }
 
 fn status_event(api: &Api, status: &ClusterStatus) -> Bytes {
-    event(0, "status", &status::StatusResponse::new(status.clone(), &api.node_id))
+    event(0, "status", &status::StatusResponse::new(status.clone(), api))
 }
 
 /// Publishes events until nobody reads them, or this node does not lead any more.
@@ -245,7 +245,7 @@ impl Publisher {
         let happened = self.last.as_ref().map_or(Vec::new(), |last| now.since(last));
         if is_report || !happened.is_empty() {
             let api = self.api.clone();
-            self.send("status", &status::StatusResponse::new(now.status.clone(), &api.node_id));
+            self.send("status", &status::StatusResponse::new(now.status.clone(), &api));
         }
         for happening in happened {
             self.send("event", &happening);

@@ -111,6 +111,11 @@ fn render(
         "The version of the program",
         vec![(version, MetricValue::Info)],
     ));
+    families.push(Family::new(
+        "quorate_protocol",
+        "The protocol that this node speaks with other nodes",
+        vec![(Labels::new(), MetricValue::Gauge(api.replication.versions().own().protocol.into()))],
+    ));
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Families(families)));
     let mut text = String::with_capacity(16 << 10);

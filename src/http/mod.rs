@@ -40,6 +40,7 @@
 mod answer;
 mod backup;
 mod body;
+mod build;
 mod chunks;
 mod client;
 mod config;

@@ -2,7 +2,7 @@
 
 use axum::body::Bytes;
 use axum::extract::Request;
-use axum::http::{HeaderName, HeaderValue};
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
 use utoipa::openapi::path::{HttpMethod, OperationBuilder};
 use utoipa::openapi::request_body::RequestBodyBuilder;
@@ -12,12 +12,16 @@ use utoipa::openapi::{ContentBuilder, Object, Ref, Required, ResponseBuilder, Re
 use super::error::ApiError;
 use super::messages::MessageResponse;
 use super::{Api, answer, body};
-use crate::wire::{MARK_HEADER, PeerPath, Refusal, transfer_time_max};
+use crate::wire::{BUILD_HEADER, Build, MARK_HEADER, PeerPath, Refusal, transfer_time_max};
 
 const MARK: HeaderName = HeaderName::from_static(MARK_HEADER);
+const BUILD: HeaderName = HeaderName::from_static(BUILD_HEADER);
 
 /// Handles a message.
 pub(super) async fn handle(api: &Api, path: PeerPath, request: Request) -> Response {
+    if let Err(failure) = check_build(api, request.headers()) {
+        return sign(api, api.refuse(request, failure).await);
+    }
     let (head, body) = request.into_parts();
     let limits = &api.limits;
     let bytes_max = limits.max_peer_body_bytes;
@@ -34,17 +38,27 @@ pub(super) async fn handle(api: &Api, path: PeerPath, request: Request) -> Respo
     }
 }
 
+/// Rejects a sender that names an incompatible build. Older releases and people with curl name none.
+fn check_build(api: &Api, headers: &HeaderMap) -> Result<(), ApiError> {
+    let Some(header) = headers.get(BUILD) else { return Ok(()) };
+    let build = Build::from_header(header.as_bytes()).map_err(ApiError::invalid)?;
+    Ok(api.replication.versions().check_sender(&build)?)
+}
+
 /// The answer that carries a reply or a refusal.
 pub(super) fn response_of(api: &Api, reply: Result<Bytes, Refusal>) -> Response {
     sign(api, api.answer(reply.map(|reply| answer::json(reply.into())).map_err(ApiError::from)))
 }
 
-/// Adds the mark of this node. Every answer to another node has it, even to a wrong token: without it the answer would not
+/// Adds the mark and the build of this node. Every answer to another node has them, even to a wrong token: without the mark the answer would not
 /// count as this node's.
 pub(super) fn sign(api: &Api, mut response: Response) -> Response {
     // Read after the message was handled, which may have made this node a member.
     if let Ok(mark) = HeaderValue::try_from(api.replication.mark().to_string()) {
         response.headers_mut().insert(MARK, mark);
+    }
+    if let Ok(build) = HeaderValue::from_maybe_shared(api.replication.versions().header()) {
+        response.headers_mut().insert(BUILD, build);
     }
     response
 }
@@ -73,7 +87,7 @@ pub(super) fn operation(path: PeerPath) -> (HttpMethod, OperationBuilder) {
     };
     let statuses = [
         ("200", "Done"),
-        ("400", "`invalid_request`: the message is malformed"),
+        ("400", "`invalid_request`: the message is malformed, or its sender has an incompatible version"),
         ("401", "`unauthorized`: CLUSTER_TOKEN is set and was not sent"),
         (
             "409",
@@ -92,7 +106,7 @@ pub(super) fn operation(path: PeerPath) -> (HttpMethod, OperationBuilder) {
         responses
             .response(status, ResponseBuilder::new().description(text).content("application/json", content))
     });
-    // Only nodes use these types, and all nodes run the same program.
+    // Only nodes use these types.
     let any_object = ContentBuilder::new().schema(Some(Object::new())).build();
     let message = RequestBodyBuilder::new()
         .description(Some("The message; `authorization` is checked before it is read"))

@@ -15,11 +15,13 @@ use utoipa::ToSchema;
 
 use super::Api;
 use super::answer::{json, write_json};
+use super::build::BuildResponse;
 use super::error::ApiError;
 use super::health::{QuorumMode, RaftMode, condition_name, is_false};
 use super::query::Query;
 use super::relay::relay;
 use super::schema::ErrorResponse;
+use crate::address::PeerUrl;
 use crate::replication::RestartAdvice;
 use crate::replication::history::{LogLine, LogOp, LogPage, LogRange, OpOutcome, TermOrEpoch};
 use crate::replication::reason::Reason;
@@ -56,6 +58,9 @@ pub(super) struct StatusResponse<'a> {
     verdict: String,
     /// Every node that this one knows of, itself included: a leader and a raft member know all.
     nodes: Vec<NodeResponse>,
+    /// The version of this node. Absent only in a status that is relayed from version 0.1.0.
+    #[schema(required = false)]
+    build: BuildResponse,
 }
 
 /// The parts of the answer that only one mode has.
@@ -110,6 +115,8 @@ struct NodeResponse {
     problem: Option<String>,
     /// The advice on restarting it now; `null` unless this node leads.
     restart: Option<RestartResponse>,
+    /// The version in its last response to this node; `null` if there was none.
+    build: Option<BuildResponse>,
 }
 
 /// The advice on restarting a node now.
@@ -139,7 +146,13 @@ enum PositionResponse {
 }
 
 impl StatusResponse<'_> {
-    pub(super) fn new(status: ClusterStatus, node_id: &str) -> StatusResponse<'_> {
+    pub(super) fn new(status: ClusterStatus, api: &Api) -> StatusResponse<'_> {
+        let (node_id, versions) = (api.node_id.as_str(), api.replication.versions());
+        let build_of = |node: &NodeStatus| {
+            let of_peer = PeerUrl::parse(&node.url).ok().and_then(|url| versions.of(&url));
+            let own = (node.node_id.as_deref() == Some(node_id)).then(|| versions.own().clone());
+            of_peer.or(own).as_deref().map(BuildResponse::new)
+        };
         let verdict = status.verdict();
         let restarts: Vec<_> = status.nodes.iter().map(|node| status.restart_advice(node)).collect();
         let ClusterStatus { condition, message, role, version, leader, write_quorum, nodes, mode, .. } =
@@ -156,7 +169,10 @@ impl StatusResponse<'_> {
             write_quorum,
             message,
             verdict,
-            nodes: nodes.map(|(node, restart)| NodeResponse::new(node, restart, is_raft)).collect(),
+            nodes: nodes
+                .map(|(node, restart)| NodeResponse::new(build_of(&node), node, restart, is_raft))
+                .collect(),
+            build: BuildResponse::new(versions.own()),
         }
     }
 }
@@ -187,7 +203,12 @@ impl From<ModeStatus> for OwnResponse {
 }
 
 impl NodeResponse {
-    fn new(node: NodeStatus, restart: Option<RestartAdvice>, is_raft: bool) -> NodeResponse {
+    fn new(
+        build: Option<BuildResponse>,
+        node: NodeStatus,
+        restart: Option<RestartAdvice>,
+        is_raft: bool,
+    ) -> NodeResponse {
         let NodeStatus {
             node_id,
             url,
@@ -214,6 +235,7 @@ impl NodeResponse {
             last_contact_ms,
             problem,
             restart: restart.map(|RestartAdvice { is_safe, why }| RestartResponse { safe: is_safe, why }),
+            build,
         }
     }
 }
@@ -223,7 +245,7 @@ impl NodeResponse {
     responses((status = 200, description = "What this node knows", body = StatusResponse)))]
 pub(super) async fn status(State(api): State<Arc<Api>>) -> Response {
     let mut body = Vec::with_capacity(2048);
-    write_json(&mut body, &StatusResponse::new(api.replication.status(), &api.node_id));
+    write_json(&mut body, &StatusResponse::new(api.replication.status(), &api));
     json(Body::from(body))
 }
 

@@ -67,6 +67,11 @@ impl Expirations {
         self.0.changed.notify_one();
     }
 
+    /// Returns true if no key and no idempotency record will expire.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.deadlines.lock().next_at().is_none()
+    }
+
     /// The time that a key has left on this node, if it expires.
     pub(crate) fn left(&self, key: &str) -> Option<Duration> {
         self.0.deadlines.lock().left(key, Instant::now())

@@ -35,7 +35,7 @@ use tokio::time::Instant;
 
 use crate::observe::Acknowledgement;
 use crate::store::{Key, PointInTimeView, RetryKey, Store, Version};
-use crate::wire::{Epoch, PeerMark, PeerPath, Refusal};
+use crate::wire::{Epoch, PeerMark, PeerPath, Refusal, Versions};
 use backup::Viewed;
 use history::{LogError, LogPage, LogRange};
 use outcome::{
@@ -44,7 +44,7 @@ use outcome::{
 };
 use reason::Reason;
 use rows::{NotLeading, RecordedRows};
-use status::{ClusterStatus, Role};
+use status::{ClusterStatus, Condition, Role};
 use storage::StorageStatus;
 pub(crate) use verdict::RestartAdvice;
 use watch::WatchPlace;
@@ -146,9 +146,28 @@ impl Replication {
 
     /// The cluster as this node sees it.
     pub(crate) fn status(&self) -> ClusterStatus {
-        match self {
+        let mut status = match self {
             Replication::Quorum(quorum) => quorum.status(),
             Replication::Raft(raft) => raft.status(),
+        };
+        if let Some(conflict) = self.versions().conflict() {
+            if status.condition == Condition::Healthy {
+                status.condition = Condition::Degraded;
+            }
+            status.message = Some(match status.message {
+                Some(message) if message.contains(&conflict) => message,
+                Some(message) => format!("{conflict}; {message}"),
+                None => conflict,
+            });
+        }
+        status
+    }
+
+    /// The versions of this node and its peers.
+    pub(crate) fn versions(&self) -> Versions {
+        match self {
+            Replication::Quorum(quorum) => quorum.versions(),
+            Replication::Raft(raft) => raft.versions(),
         }
     }
 

@@ -54,7 +54,7 @@ macro_rules! reasons {
 }
 
 reasons! {
-    FollowersDown, "followers_down", Nowhere, "fewer complete followers are up than the quorum; in raft mode than a quorum above the majority";
+    FollowersDown, "followers_down", Nowhere, "fewer complete followers are up than the quorum; in raft mode than a quorum above the majority. Or a node is too old for a feature that the request needs";
     Recovering, "recovering", Nowhere, "the leader has started and does not serve yet; the message says what it waits for";
     Deposed, "deposed", Nowhere, "another leader has taken over";
     Unsettled, "unsettled", Nowhere, "a condition fails on a version that too few followers hold yet: ask again";

@@ -8,6 +8,7 @@
 //! because the peer refuses it: then it counts, and the connection ends.
 
 use std::io::{self, ErrorKind, IoSlice};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use super::{MARK_HEADER, Payload};
+use super::{BUILD_HEADER, Build, MARK_HEADER, Payload};
 
 /// Bytes of an answer's head, and of the trailers behind its chunks.
 const HEAD_BYTES_MAX: usize = 64 << 10;
@@ -37,11 +38,12 @@ pub(super) struct Connection {
     pub(super) idle_since: Instant,
 }
 
-/// An answer: its status, its mark and its body.
+/// An answer: its status, its sender's mark and build, and its body.
 #[derive(Debug)]
 pub(super) struct RawResponse {
     pub(super) status: u16,
     pub(super) mark: Option<String>,
+    pub(super) build: Option<Arc<Build>>,
     pub(super) body: Bytes,
     /// Another exchange may follow on the connection.
     pub(super) is_kept: bool,
@@ -72,6 +74,7 @@ enum AnswerFraming {
 struct Head {
     status: u16,
     mark: Option<String>,
+    build: Option<Arc<Build>>,
     framing: AnswerFraming,
     is_kept: bool,
 }
@@ -191,7 +194,7 @@ impl Connection {
         };
         // Nobody asked for what is left.
         let is_kept = head.is_kept && self.buffer.is_empty();
-        Ok(RawResponse { status: head.status, mark: head.mark, body, is_kept })
+        Ok(RawResponse { status: head.status, mark: head.mark, build: head.build, body, is_kept })
     }
 
     async fn chunks(&mut self, bytes_max: usize, received: &AtomicUsize) -> io::Result<Bytes> {
@@ -277,6 +280,7 @@ fn parse_head(bytes: &[u8]) -> Result<Option<(usize, Head)>, String> {
     let mut head = Head {
         status,
         mark: None,
+        build: None,
         // These have no body, whatever their headers say.
         framing: if status < 200 || matches!(status, 204 | 304) {
             AnswerFraming::Length(0)
@@ -306,6 +310,8 @@ fn parse_head(bytes: &[u8]) -> Result<Option<(usize, Head)>, String> {
             head.is_kept &= !options.any(|option| option.trim_ascii().eq_ignore_ascii_case(b"close"));
         } else if name.eq_ignore_ascii_case(MARK_HEADER) {
             head.mark = std::str::from_utf8(value).ok().map(str::to_owned);
+        } else if name.eq_ignore_ascii_case(BUILD_HEADER) {
+            head.build = Some(Arc::new(Build::from_header(value)?));
         }
     }
     head.is_kept &= head.framing != AnswerFraming::UntilClose;

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{CallError, Payload, PeerPath, PeerResponse, PeerUrl, Transport};
+use super::{CallError, Payload, PeerPath, PeerResponse, PeerUrl, Transport, Versions};
 use crate::units::format_duration;
 
 /// The direction that is cut off.
@@ -160,6 +160,10 @@ impl FaultyTransport {
 }
 
 impl Transport for FaultyTransport {
+    fn versions(&self) -> Versions {
+        self.inner.versions()
+    }
+
     fn post(
         &self,
         to: &PeerUrl,

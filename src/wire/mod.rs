@@ -12,6 +12,7 @@
 //! 2. *Only the addressee speaks for itself.* Its answers bear its mark ([`PeerMark`]); an answer without it counts as silence.
 //! 3. *A message names its receiver's start.* A node that has lost its memory refuses what was meant for the one before ([`Incarnation`]).
 //! 4. *Time follows size.* A message has the time for its answer and for its bytes, and the next one is smaller after a timeout ([`Pace`]).
+//! 5. *No node gets what it would misread.* Messages and responses name their sender's protocol and features ([`Versions`]).
 //!
 //! ```text
 //!   replication ── message, as JSON ──▶ Transport ──▶ HTTP, or a simulated network ──▶ replication of the receiver
@@ -33,11 +34,14 @@ mod faults;
 mod identity;
 mod mark;
 mod message;
+mod negotiation;
 mod pace;
 mod payload;
 mod peers;
+mod protocol;
 mod refusal;
 mod trace;
+mod versions;
 
 use std::time::Duration;
 
@@ -47,6 +51,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub(crate) use crate::address::PeerUrl;
+use crate::mode::Mode;
 pub use client::{HttpClient, HttpResponse, RequestError};
 #[cfg(test)]
 pub(crate) use compact::tests::check_reader;
@@ -61,9 +66,11 @@ pub(crate) use message::*;
 pub(crate) use pace::{Pace, transfer_time, transfer_time_max};
 pub use payload::Payload;
 pub(crate) use peers::HttpTransport;
+pub(crate) use protocol::{BUILD_HEADER, Build, Feature};
 pub use refusal::{Refusal, RefusalReason};
 pub(crate) use trace::TRACEPARENT;
 pub use trace::TraceContext;
+pub(crate) use versions::Versions;
 
 /// The routes between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -198,6 +205,12 @@ pub trait Transport: Send + Sync + 'static {
         body: Payload,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerResponse, CallError>>;
+
+    /// What this transport learns about the versions of its peers. By default it learns nothing, and no peer is rejected.
+    #[doc(hidden)]
+    fn versions(&self) -> Versions {
+        Versions::new(Mode::Quorum)
+    }
 }
 
 /// Posts a message and reads the answer of the addressee.

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use dashmap::DashMap;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -20,7 +21,10 @@ use tokio::time::{Instant, timeout_at};
 
 use super::client::{CONNECT_TIMEOUT, bearer};
 use super::exchange::{Broken, Connection, RawResponse};
-use super::{CallError, Payload, PeerPath, PeerResponse, PeerUrl, Transport, transfer_time};
+use super::negotiation::{Negotiation, PROBE};
+use super::{
+    BUILD_HEADER, CallError, Payload, PeerPath, PeerResponse, PeerUrl, Transport, Versions, transfer_time,
+};
 
 /// Unused connections kept per peer: one for each kind of message that a link sends, and a spare one.
 const IDLE_CONNECTIONS_MAX: usize = 4;
@@ -34,6 +38,7 @@ pub(crate) struct HttpTransport {
     /// The header with the token, as it is sent.
     authorization: Vec<u8>,
     reply_bytes_max: usize,
+    versions: Versions,
     peers: DashMap<PeerUrl, Arc<Peer>, ahash::RandomState>,
 }
 
@@ -43,6 +48,7 @@ struct Peer {
     authority: String,
     /// The head of every message, from behind its path up to its length.
     head: Vec<u8>,
+    negotiation: Negotiation,
     #[expect(clippy::vec_box, reason = "each exchange takes one out and puts it back")]
     idle: Mutex<Vec<Box<Connection>>>,
 }
@@ -50,12 +56,16 @@ struct Peer {
 impl HttpTransport {
     /// A transport that sends `token` with every message, if there is one, and takes replies of at most
     /// `reply_bytes_max` bytes. Fails if the token fits into no header.
-    pub(crate) fn new(token: Option<&str>, reply_bytes_max: usize) -> Result<HttpTransport, String> {
+    pub(crate) fn new(
+        token: Option<&str>,
+        reply_bytes_max: usize,
+        versions: Versions,
+    ) -> Result<HttpTransport, String> {
         let authorization = match token.map(bearer).transpose()? {
             Some(token) => [b"authorization: ", token.as_bytes(), b"\r\n"].concat(),
             None => Vec::new(),
         };
-        Ok(HttpTransport { authorization, reply_bytes_max, peers: DashMap::default() })
+        Ok(HttpTransport { authorization, reply_bytes_max, versions, peers: DashMap::default() })
     }
 
     fn peer(&self, url: &PeerUrl) -> Arc<Peer> {
@@ -66,9 +76,11 @@ impl HttpTransport {
         self.peers.retain(|_, peer| Arc::strong_count(peer) > 1 || peer.is_in_use());
         let authority = url.authority();
         let fixed = format!(" HTTP/1.1\r\nhost: {authority}\r\ncontent-type: application/json\r\n");
+        let build = [BUILD_HEADER.as_bytes(), b": ", &self.versions.header(), b"\r\n"].concat();
         let peer = Arc::new(Peer {
             authority: authority.to_owned(),
-            head: [fixed.as_bytes(), &self.authorization, b"content-length: "].concat(),
+            head: [fixed.as_bytes(), &build, &self.authorization, b"content-length: "].concat(),
+            negotiation: Negotiation::new(url.clone(), self.versions.clone()),
             idle: Mutex::default(),
         });
         self.peers.insert(url.clone(), peer.clone());
@@ -77,6 +89,10 @@ impl HttpTransport {
 }
 
 impl Transport for HttpTransport {
+    fn versions(&self) -> Versions {
+        self.versions.clone()
+    }
+
     fn post(
         &self,
         to: &PeerUrl,
@@ -88,9 +104,9 @@ impl Transport for HttpTransport {
         let reply_bytes_max = self.reply_bytes_max;
         async move {
             let (begun, received, is_sent) = (Instant::now(), AtomicUsize::new(0), AtomicBool::new(false));
-            let mut exchange = pin!(peer.exchange(path, &body, reply_bytes_max, &received, &is_sent));
+            let mut exchange = pin!(peer.post(path, &body, reply_bytes_max, &received, &is_sent));
             let mut allowed = deadline;
-            let answered = loop {
+            loop {
                 match timeout_at(begun + allowed, exchange.as_mut()).await {
                     Ok(answered) => break answered,
                     Err(_) => {
@@ -109,13 +125,6 @@ impl Transport for HttpTransport {
                         allowed = extended;
                     }
                 }
-            };
-            match answered {
-                Ok(RawResponse { status, mark, body, .. }) => {
-                    PeerResponse::read((200..300).contains(&status), status, mark.as_deref(), body)
-                }
-                Err(Broken::NotSent(error)) => Err(CallError::NotSent(error.to_string())),
-                Err(Broken::Sent(error)) => Err(CallError::NoResponse(error.to_string())),
             }
         }
         .boxed()
@@ -123,6 +132,48 @@ impl Transport for HttpTransport {
 }
 
 impl Peer {
+    /// Posts a message, unless the peer's version may misread it.
+    async fn post(
+        &self,
+        path: PeerPath,
+        body: &Payload,
+        reply_bytes_max: usize,
+        received: &AtomicUsize,
+        is_sent: &AtomicBool,
+    ) -> Result<PeerResponse, CallError> {
+        if self.negotiation.needs_probe(path) {
+            Box::pin(self.probe(reply_bytes_max)).await?;
+        }
+        self.negotiation.admit(path)?;
+        self.read(path, self.exchange(path, body, reply_bytes_max, received, is_sent).await)
+    }
+
+    /// Succeeds if a compatible node responds. The error is that of the message which waits for this.
+    async fn probe(&self, reply_bytes_max: usize) -> Result<(), CallError> {
+        let (path, body) = (PROBE.0, Bytes::from_static(PROBE.1).into());
+        let (received, is_sent) = Default::default();
+        match self.read(path, self.exchange(path, &body, reply_bytes_max, &received, &is_sent).await) {
+            Ok(_) => Ok(()),
+            Err(error @ (CallError::Refused(_) | CallError::NotSent(_))) => Err(error),
+            Err(error) => Err(CallError::NotSent(format!("its version is not known ({error})"))),
+        }
+    }
+
+    fn read(
+        &self,
+        path: PeerPath,
+        exchanged: Result<RawResponse, Broken>,
+    ) -> Result<PeerResponse, CallError> {
+        match exchanged {
+            Ok(response) => self.negotiation.read(path, response),
+            Err(Broken::NotSent(error)) => {
+                self.negotiation.disconnected();
+                Err(CallError::NotSent(error.to_string()))
+            }
+            Err(Broken::Sent(error)) => Err(CallError::NoResponse(error.to_string())),
+        }
+    }
+
     /// Posts `body` on a kept connection if there is one, else (or if that was closed) on a new one. `is_sent` becomes true before the
     /// first byte leaves.
     async fn exchange(
@@ -196,12 +247,16 @@ impl Peer {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpStream};
 
     use super::super::Addressee;
     use super::*;
+    use crate::mode::Mode;
+
+    fn transport(token: Option<&str>) -> HttpTransport {
+        HttpTransport::new(token, 1_000, Versions::new(Mode::Quorum)).unwrap()
+    }
 
     const TIME_LIMIT: Duration = Duration::from_secs(5);
 
@@ -244,7 +299,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_is_kept_and_one_that_was_closed_is_replaced() {
-        let (peer, transport) = (Played::listen().await, HttpTransport::new(Some("secret"), 1_000).unwrap());
+        let (peer, transport) = (Played::listen().await, transport(Some("secret")));
         let post = |body: &'static str| {
             transport.post(
                 &peer.url,
@@ -278,7 +333,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_no_answer_is_told_from_a_refusal() {
-        let (peer, transport) = (Played::listen().await, HttpTransport::new(None, 1_000).unwrap());
+        let (peer, transport) = (Played::listen().await, transport(None));
         let post = |deadline| {
             transport.post(&peer.url, PeerPath::Heartbeat, Bytes::from_static(b"x").into(), deadline)
         };
@@ -338,7 +393,7 @@ mod tests {
     #[tokio::test]
     async fn a_message_that_may_have_arrived_is_sent_again_once() {
         for path in [PeerPath::RaftAppend, PeerPath::RaftWrite] {
-            let (peer, transport) = (Played::listen().await, HttpTransport::new(None, 1_000).unwrap());
+            let (peer, transport) = (Played::listen().await, transport(None));
             let post = |body: &'static str| {
                 transport.post(&peer.url, path, Bytes::from_static(body.as_bytes()).into(), TIME_LIMIT)
             };
@@ -370,7 +425,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_dead_idle_connection_is_noticed_before_a_write() {
-        let (peer, transport) = (Played::listen().await, HttpTransport::new(None, 1_000).unwrap());
+        let (peer, transport) = (Played::listen().await, transport(None));
         let post = |body: &'static str| {
             let body = Bytes::from_static(body.as_bytes());
             transport.post(&peer.url, PeerPath::RaftWrite, body.into(), TIME_LIMIT)

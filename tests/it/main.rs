@@ -46,6 +46,8 @@ mod shutdown;
 mod slow_links;
 mod tour;
 mod transactions;
+mod upgrades;
+mod versions;
 mod watch;
 mod watchers;
 mod ways;

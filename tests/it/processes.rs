@@ -94,8 +94,13 @@ impl Port {
     }
 }
 
+/// This build.
+pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
+
 /// One node, running or not.
 pub(crate) struct Process {
+    /// The binary for the next start.
+    pub(crate) program: String,
     port: Port,
     env: BTreeMap<String, String>,
     /// The limit of file descriptors for the next start.
@@ -107,8 +112,14 @@ pub(crate) struct Process {
 impl Process {
     fn new(env: &[(&str, &str)]) -> Process {
         let port = Port::take();
-        let mut process =
-            Process { port, env: BTreeMap::new(), descriptors: None, child: None, log: Arc::default() };
+        let mut process = Process {
+            program: PROGRAM.into(),
+            port,
+            env: BTreeMap::new(),
+            descriptors: None,
+            child: None,
+            log: Arc::default(),
+        };
         let number = process.port.number.to_string();
         let always =
             [("HOST", "127.0.0.1"), ("CLUSTER_TOKEN", TOKEN), ("RECOVERY_WAIT", "1s"), ("PORT", &number)];
@@ -153,12 +164,11 @@ impl Process {
     /// Starts it with its log to `stderr`, which is kept only if it is a pipe made for it.
     pub(crate) fn start_with_log(&mut self, stderr: Stdio) {
         assert!(self.child.is_none(), "it runs already");
-        const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
         let mut command = match self.descriptors {
-            None => Command::new(PROGRAM),
+            None => Command::new(&self.program),
             Some(limit) => {
                 let mut shell = Command::new("/bin/sh");
-                shell.args(["-c", &format!("ulimit -n {limit} && exec \"$0\" \"$@\""), PROGRAM]);
+                shell.args(["-c", &format!("ulimit -n {limit} && exec \"$0\" \"$@\""), &self.program]);
                 shell
             }
         };
@@ -413,7 +423,14 @@ impl Cluster {
     /// A node that is set up like `node`, its port included; not started.
     pub(crate) fn twin(&self, node: usize) -> Process {
         let Process { port, env, .. } = &self.nodes[node];
-        Process { port: port.clone(), env: env.clone(), descriptors: None, child: None, log: Arc::default() }
+        Process {
+            program: PROGRAM.into(),
+            port: port.clone(),
+            env: env.clone(),
+            descriptors: None,
+            child: None,
+            log: Arc::default(),
+        }
     }
 
     /// Two nodes, which are not running, will start at each other's port.

@@ -25,6 +25,8 @@ pub(crate) struct Mischief {
     pub(crate) drops: u32,
 }
 
+pub(crate) type Rewrite = Arc<dyn Fn(&[u8], Vec<u8>) -> Vec<u8> + Send + Sync>;
+
 /// What it has done.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
@@ -58,11 +60,21 @@ impl Proxies {
 
     /// Starts one before the node at `to`; returns its address.
     pub(crate) fn before(&self, to: SocketAddr, mischief: Mischief) -> SocketAddr {
+        self.start(to, mischief, Arc::new(|_, response| response))
+    }
+
+    /// Starts one that passes every message on, and responds with what `rewrite` makes of the request and its response.
+    pub(crate) fn rewriting(&self, to: SocketAddr, rewrite: Rewrite) -> SocketAddr {
+        self.start(to, Mischief { repeats: 0, answers: 0, drops: 0 }, rewrite)
+    }
+
+    fn start(&self, to: SocketAddr, mischief: Mischief, rewrite: Rewrite) -> SocketAddr {
         let listener = self.runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let addr = listener.local_addr().unwrap();
         let proxy = Proxy {
             to,
             mischief,
+            rewrite,
             tasks: self.tasks.clone(),
             is_calm: self.is_calm.clone(),
             counts: self.counts.clone(),
@@ -90,6 +102,7 @@ impl Proxies {
 struct Proxy {
     to: SocketAddr,
     mischief: Mischief,
+    rewrite: Rewrite,
     tasks: Tasks,
     is_calm: Arc<AtomicBool>,
     counts: Arc<Counts>,
@@ -129,7 +142,7 @@ impl Proxy {
             if happens(self.mischief.drops, &self.counts.dropped) {
                 return Ok(());
             }
-            stream.get_mut().write_all(&answer).await?;
+            stream.get_mut().write_all(&(self.rewrite)(&request, answer)).await?;
             onward = Some(next);
         }
     }

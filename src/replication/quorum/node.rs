@@ -27,7 +27,9 @@ use crate::replication::rows::{NotLeading, RecordedRows};
 use crate::replication::status::{ClusterStatus, Role};
 use crate::replication::watch::WatchPlace;
 use crate::store::{Key, RetryKey, Store, Version};
-use crate::wire::{Epoch, PeekRequest, PeerMark, PeerPath, Refusal, RefusalReason, encode, parse_message};
+use crate::wire::{
+    Epoch, Feature, PeekRequest, PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message,
+};
 
 /// A node of quorum mode. Cheap to clone.
 #[derive(Clone)]
@@ -107,7 +109,10 @@ impl Quorum {
     /// Stores a write and waits for its quorum.
     pub async fn write(&self, write: Write) -> Result<Written, WriteError> {
         match &*self.0 {
-            Side::Leader(shared) => shared.write(write).await,
+            Side::Leader(shared) => {
+                shared.enable(Feature::of_change(&write.change)).map_err(WriteError::Refused)?;
+                shared.write(write).await
+            }
             Side::Follower(node) => Err(WriteError::NotLeader { leader: node.leader_url() }),
         }
     }
@@ -119,7 +124,14 @@ impl Quorum {
         retry: &RetryKey,
     ) -> Result<Result<Written, WriteError>, Write> {
         match &*self.0 {
-            Side::Leader(shared) => shared.write_once(write, retry).await,
+            Side::Leader(shared) => {
+                let needed = [&[Feature::Idempotency], Feature::of_change(&write.change)];
+                // As a transaction, it gets the error.
+                if needed.iter().any(|features| shared.enable(features).is_err()) {
+                    return Err(write);
+                }
+                shared.write_once(write, retry).await
+            }
             Side::Follower(_) => Err(write),
         }
     }
@@ -127,7 +139,10 @@ impl Quorum {
     /// Carries out a transaction and waits for its quorum.
     pub async fn transact(&self, request: TransactionRequest) -> Result<Written, WriteError> {
         match &*self.0 {
-            Side::Leader(shared) => shared.transact(request).await,
+            Side::Leader(shared) => {
+                shared.enable_for(&request)?;
+                shared.transact(request).await
+            }
             Side::Follower(node) => Err(WriteError::NotLeader { leader: node.leader_url() }),
         }
     }
@@ -204,6 +219,14 @@ impl Quorum {
         match &*self.0 {
             Side::Leader(shared) => shared.status(),
             Side::Follower(node) => node.status(),
+        }
+    }
+
+    /// The versions of this node and its peers.
+    pub(crate) fn versions(&self) -> Versions {
+        match &*self.0 {
+            Side::Leader(shared) => shared.versions.clone(),
+            Side::Follower(node) => node.versions(),
         }
     }
 

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::batch::{Attempted, Delivered, InFlight, Pending, expire, refuse, undecided};
 use super::cluster::{Cluster, LEADER_POLL_INTERVAL, Leader, poll_until};
+use super::features::enable_for;
 use super::forwarding::{Calls, forward};
 use super::leader_rows::record_rows;
 use super::origin::Origin;
@@ -120,7 +121,8 @@ async fn propose(cluster: &Cluster, origin: &Origin, leader: &Leader, batch: Vec
     let (mut left, mut admitted) = (Vec::new(), Vec::with_capacity(batch.len()));
     let (mut quorums, up) = (Vec::with_capacity(batch.len()), OnceCell::new());
     for write in batch {
-        match cluster.admit(write.pending.quorum, &up) {
+        let enabled = enable_for(cluster, &write.pending.proposal);
+        match enabled.and_then(|()| cluster.admit(write.pending.quorum, &up)) {
             // The state machine would drop it.
             Ok(_) if !cluster.is_member(write.id.origin) => {
                 left.extend(refuse(write, WriteError::Refused(no_member())));

@@ -13,7 +13,8 @@ use super::batch::{Attempted, InFlight, Pending, refuse};
 use super::cluster::{Cluster, Leader, poll_until};
 use super::message::{ForwardedWrite, RaftWriteRequest, WriteReply, WriteResult};
 use super::origin::Origin;
-use crate::replication::outcome::millis;
+use crate::replication::outcome::{Unavailable, WriteError, millis};
+use crate::replication::reason::Reason;
 use crate::wire::{CallError, PeerPath, Refusal, RefusalReason};
 
 /// The part of a write's time that a forwarding node reserves for the leader's answer, at most. The leader then answers
@@ -140,6 +141,11 @@ fn take_answer(answered: Answered, batch: Vec<InFlight>, url: &str) -> Attempted
         Ok(_) => Attempted::unknown(batch, "the leader's answer could not be parsed".to_owned()),
         // It never got the message.
         Err(CallError::NotSent(_)) => Attempted::nothing(batch),
+        Err(CallError::Refused(conflict)) if conflict.is_version_conflict() => {
+            let message = format!("nothing was stored: {}", conflict.message);
+            let error = WriteError::Refused(Unavailable::new(Reason::NoLeader, message));
+            Attempted::nothing(batch.into_iter().filter_map(|write| refuse(write, error.clone())).collect())
+        }
         // It has refused every copy of the message, for what is in it. For another reason it may have refused a copy alone, which a
         // gateway sent when the answer to the first one was lost.
         Err(CallError::Refused(Refusal {

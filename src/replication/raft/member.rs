@@ -12,7 +12,7 @@ use super::Environment;
 use super::disk::{disk_space, folder_bytes};
 use super::leader_rows::{peek_at, probe_reads, recorded_rows};
 use super::membership::{add_member, check_complete, remove_member};
-use super::message::{RaftWriteRequest, ReadIndexReply, ReadIndexRequest};
+use super::message::{JoinRequest, RaftWriteRequest, ReadIndexReply, ReadIndexRequest};
 use super::proposal::{Operation, Proposal};
 use super::reads::{newest_of, peek};
 use super::restart::check_current;
@@ -36,7 +36,9 @@ use crate::replication::status::{ClusterStatus, Role};
 use crate::replication::storage::StorageStatus;
 use crate::replication::watch::WatchPlace;
 use crate::store::{Key, Store, Version};
-use crate::wire::{PeekRequest, PeerMark, PeerPath, Refusal, RefusalReason, encode, parse_message};
+use crate::wire::{
+    Build, PeekRequest, PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message,
+};
 
 /// A member. Cheap to clone.
 #[derive(Clone)]
@@ -208,6 +210,11 @@ impl Raft {
         self.0.status()
     }
 
+    /// The versions of this node and its peers.
+    pub(crate) fn versions(&self) -> Versions {
+        self.0.cluster.peers.versions.clone()
+    }
+
     /// Counts and times of this node's commits to its disk since it was started.
     pub fn commit_stats(&self) -> CommitStats {
         self.0.database.stats()
@@ -312,7 +319,13 @@ impl Raft {
                 Ok(encode(&peek(&shared.reader, &request.key)))
             }
             // The next three messages have no header, because the two nodes need not belong to one cluster yet.
-            PeerPath::RaftJoin => Ok(encode(&shared.admission.receive(parse_message(&body)?).await?)),
+            PeerPath::RaftJoin => {
+                let request: JoinRequest = parse_message(&body)?;
+                if request.start.is_none() {
+                    self.versions().check_sender(&Build::protocol_1())?;
+                }
+                Ok(encode(&shared.admission.receive(request).await?))
+            }
             PeerPath::RaftInvite => Ok(encode(&shared.admission.invite(parse_message(&body)?))),
             PeerPath::RaftHello => {
                 Ok(encode(&shared.cluster.peers.answer_hello(parse_message(&body)?).await?))

@@ -59,6 +59,7 @@ mod disk;
 mod disk_watch;
 mod entry_rows;
 mod event_log;
+mod features;
 mod folder;
 mod formation;
 mod forwarding;

@@ -27,7 +27,7 @@ use crate::store::{PointInTimeView, Store, Version};
 use crate::tasks::spawn_background_thread;
 use crate::wire::{
     Addressee, Epoch, Incarnation, PeekReply, PeekRequest, PeerPath, Refusal, RefusalReason, ReplicateReply,
-    call, encode, parse_compact, parse_message,
+    Versions, call, encode, parse_compact, parse_message,
 };
 
 /// A follower's pure state behind its lock, and the reads that wait on it.
@@ -69,6 +69,10 @@ impl FollowerNode {
 
     pub(crate) fn incarnation(&self) -> Incarnation {
         self.incarnation
+    }
+
+    pub(crate) fn versions(&self) -> Versions {
+        self.env.transport.versions()
     }
 
     pub(crate) fn leader_url(&self) -> Option<String> {

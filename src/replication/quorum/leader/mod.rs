@@ -5,6 +5,7 @@
 //! ([`super::link`]) are woken and send the entry, while the client waits on its tally.
 
 mod acks;
+mod features;
 mod loss;
 mod precondition;
 mod probe;
@@ -37,7 +38,7 @@ use crate::replication::reason::Reason;
 use crate::replication::waiting::WaitingReads;
 use crate::replication::watch::Watches;
 use crate::store::{Store, Version};
-use crate::wire::{Epoch, Incarnation, Membership};
+use crate::wire::{Epoch, Incarnation, Membership, Versions};
 pub(crate) use loss::Adopted;
 use quorum_change::RecordedQuorum;
 
@@ -117,6 +118,8 @@ pub(super) struct LinkHandle {
 
 /// The state that the leader's tasks and requests share.
 pub(super) struct Shared {
+    /// The versions of the followers, and the features in use.
+    pub versions: Versions,
     pub(super) settings: LeaderSettings,
     pub(super) env: Environment,
     pub(super) incarnation: Incarnation,
@@ -202,6 +205,7 @@ impl Shared {
             recorded: RecordedQuorum::only(membership.write_quorum, 0),
         };
         Shared {
+            versions: env.transport.versions(),
             waiting_reads: WaitingReads::new(settings.limits.max_waiting_reads),
             watches: Watches::new(&settings.limits),
             expirations: Expirations::default(),

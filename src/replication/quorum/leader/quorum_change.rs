@@ -28,6 +28,7 @@ use super::wait::Waited;
 use super::{Core, Shared};
 use crate::replication::outcome::Unavailable;
 use crate::replication::reason::Reason;
+use crate::wire::Feature;
 
 /// The record of W that followers keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +71,7 @@ impl Shared {
         if quorum == before {
             return Ok(());
         }
+        self.enable(&[Feature::QuorumChange])?;
         let deadline = Instant::now() + self.settings.limits.write_timeout;
         let larger = before.max(quorum);
         let (round, version) = {

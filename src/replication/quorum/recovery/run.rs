@@ -306,6 +306,7 @@ impl<'a> Recovery<'a> {
         core.tally = Tally::new(version + 1, shared.settings.tally_slots());
         shared.watches.replace(shared.watches.new_feed(version));
         shared.expirations.begin(&shared.store, Instant::now());
+        shared.inherit_features();
         // A follower that answered counts as up until the link finds otherwise. Everything else is determined again.
         core.progress.resize(urls.len(), Progress::new(shared.settings.limits.max_missed_heartbeats));
         core.progress.iter_mut().for_each(Progress::restarted);

@@ -11,7 +11,7 @@ use super::super::types::{LogId, StorageId};
 use super::hello::older_copy;
 use super::{Peers, StopReason};
 use crate::address::PeerUrl;
-use crate::wire::{Addressee, CallError, PeerPath, Refusal, RefusalReason, call_timed, parse_message};
+use crate::wire::{Addressee, Build, CallError, PeerPath, Refusal, RefusalReason, call_timed, parse_message};
 
 /// URLs kept parsed: more than a cluster has members.
 const URLS_MAX: usize = 64;
@@ -163,8 +163,9 @@ impl Peers {
             )),
             Some(_) => {
                 // This comes after the other checks, so that the address book learns nothing from messages of another cluster.
-                if let Some(sender) = &message.sender {
-                    self.check_sender(from, sender)?;
+                match &message.sender {
+                    Some(sender) => self.check_sender(from, sender)?,
+                    None => self.versions.check_sender(&Build::protocol_1())?,
                 }
                 Ok(message)
             }

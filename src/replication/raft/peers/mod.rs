@@ -19,7 +19,7 @@ use super::outgoing::OutgoingSnapshots;
 use super::problems::Problems;
 use super::types::{LogId, StorageId, Vote};
 use crate::address::PeerUrl;
-use crate::wire::{Refusal, RefusalReason, Transport};
+use crate::wire::{Refusal, RefusalReason, Transport, Versions};
 
 /// Round trips remembered of each member.
 const ROUND_TRIPS_KEPT: usize = 16;
@@ -54,6 +54,8 @@ pub(super) struct Peers {
     pub addresses: AddressBook,
     /// The time that the answer to a message may take.
     pub rpc_timeout: Duration,
+    /// The versions of the other members, and the features in use.
+    pub versions: Versions,
     transport: Arc<dyn Transport>,
     /// The cluster, once this node belongs to one.
     cluster_id: RwLock<Option<String>>,
@@ -164,6 +166,7 @@ impl Peers {
             voters_seen: Mutex::default(),
             vote_times: Mutex::default(),
             rpc_timeout,
+            versions: transport.versions(),
             transport,
             cluster_id: RwLock::new(cluster_id),
             answered: RwLock::default(),

@@ -1,0 +1,38 @@
+//! Keeps the leader from using a feature that a follower would misread.
+
+use super::Shared;
+use crate::replication::outcome::{TransactionRequest, Unavailable, WriteError};
+use crate::replication::reason::Reason;
+use crate::wire::Feature;
+
+impl Shared {
+    /// Brings features into use. Fails, with nothing stored, if a follower lacks one.
+    pub(crate) fn enable(&self, features: &[Feature]) -> Result<(), Unavailable> {
+        if self.versions.are_in_use(features) {
+            return Ok(());
+        }
+        // Until then the followers may not have told their versions.
+        self.check_serving(&self.core.lock())?;
+        let enabled = self.versions.enable(features, &self.membership.followers);
+        enabled.map_err(|message| Unavailable::new(Reason::FollowersDown, message))
+    }
+
+    /// The same for a transaction.
+    pub(crate) fn enable_for(&self, request: &TransactionRequest) -> Result<(), WriteError> {
+        self.enable(&Feature::of_transaction(&request.transaction)).map_err(|unavailable| {
+            match unavailable.reason {
+                // No earlier attempt can be stored either.
+                Reason::FollowersDown => WriteError::Refused(unavailable),
+                _ => request.refused_unseen(unavailable),
+            }
+        })
+    }
+
+    /// Records the features that a recovered or restored store uses, before any follower is sent it.
+    pub(crate) fn inherit_features(&self) {
+        // Idempotency records have deadlines too, and no release has one of the two features without the other.
+        if !self.expirations.is_empty() {
+            self.versions.inherit(&[Feature::Ttl, Feature::Idempotency]);
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! What a build understands: its protocol number and its features (docs/upgrading.md).
+//!
+//! Every message between nodes, and every response to one, has the sender's [`Build`] as JSON in [`BUILD_HEADER`]. A header costs no
+//! round trip, and cannot go stale when another version starts at the same address.
+//!
+//! A change that an older node ignores safely needs nothing here. One that it would misread needs a [`Feature`]. If the two cannot work
+//! together at all, raise [`PROTOCOL`] and the minimum in [`Build::own`].
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::mode::Mode;
+use crate::store::{Change, Transaction, TransactionOp};
+
+/// The header that names the sender's build.
+pub(crate) const BUILD_HEADER: &str = "quorate-build";
+
+/// The protocol of this build.
+const PROTOCOL: u32 = 3;
+
+/// Something that a node without it would misread. A leader uses it only if every node has it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Feature {
+    /// Without it, the key would never expire.
+    Ttl,
+    /// Without it, readers would see a part of a transaction. Leases are made of transactions and TTLs.
+    Transactions,
+    /// Without it, the idempotency record that travels with a write would be dropped.
+    Idempotency,
+    /// Without it, a follower would record the wrong write quorum for the next leader.
+    QuorumChange,
+}
+
+impl Feature {
+    /// The features of protocol 2, which does not announce them.
+    const OF_PROTOCOL_2: &[Feature] =
+        &[Feature::Ttl, Feature::Transactions, Feature::Idempotency, Feature::QuorumChange];
+    /// The features of this build.
+    const ALL: &[Feature] = Feature::OF_PROTOCOL_2;
+
+    /// Its name between nodes and in the status.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Feature::Ttl => "ttl",
+            Feature::Transactions => "transactions",
+            Feature::Idempotency => "idempotency",
+            Feature::QuorumChange => "quorum_change",
+        }
+    }
+
+    /// The features that a write of one key needs.
+    pub(crate) fn of_change(change: &Change) -> &'static [Feature] {
+        if change.ttl().is_some() { &[Feature::Ttl] } else { &[] }
+    }
+
+    /// The features that a transaction needs, whichever branch it takes.
+    pub(crate) fn of_transaction(transaction: &Transaction) -> Vec<Feature> {
+        let mut features = Vec::from_iter(transaction.retry.is_some().then_some(Feature::Idempotency));
+        features.push(Feature::Transactions);
+        for operation in transaction.then.iter().chain(&transaction.otherwise) {
+            if let TransactionOp::Change { change, .. } = operation {
+                features.extend(Feature::of_change(change));
+            }
+        }
+        features
+    }
+}
+
+/// The version of a node, and what it understands. Unknown fields and features of newer builds are no error.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Build {
+    /// As `--version` prints it. No decision depends on it.
+    pub version: String,
+    /// The protocol that it speaks.
+    pub protocol: u32,
+    /// The oldest protocol that it works with.
+    pub protocol_min: u32,
+    /// The names of its features.
+    pub features: BTreeSet<String>,
+}
+
+impl Build {
+    fn new(version: &str, protocol: u32, protocol_min: u32, features: &[Feature]) -> Build {
+        let features = features.iter().map(|feature| feature.name().to_owned()).collect();
+        Build { version: version.to_owned(), protocol, protocol_min, features }
+    }
+
+    /// This build.
+    pub(crate) fn own(mode: Mode) -> Build {
+        let protocol_min = match mode {
+            Mode::Quorum => 1,
+            // A member of protocol 1 ignores the identities of writes, so it would apply every retry.
+            Mode::Raft => 2,
+        };
+        Build::new(env!("CARGO_PKG_VERSION"), PROTOCOL, protocol_min, Feature::ALL)
+    }
+
+    /// Release 3ea0dad. Its responses have neither [`BUILD_HEADER`] nor a mark.
+    pub(crate) fn protocol_1() -> Build {
+        Build::new("0.1.0", 1, 1, &[])
+    }
+
+    /// Release 2e27b1b. Its responses have a mark, but no [`BUILD_HEADER`].
+    pub(crate) fn protocol_2() -> Build {
+        Build::new("0.1.0", 2, 2, Feature::OF_PROTOCOL_2)
+    }
+
+    /// Reads the value of [`BUILD_HEADER`].
+    pub(crate) fn from_header(value: &[u8]) -> Result<Build, String> {
+        serde_json::from_slice(value)
+            .map_err(|error| format!("the header {BUILD_HEADER} is invalid: {error}"))
+    }
+
+    /// Returns true if each of the two accepts the protocol of the other.
+    pub(super) fn works_with(&self, other: &Build) -> bool {
+        other.protocol >= self.protocol_min && self.protocol >= other.protocol_min
+    }
+
+    /// The first of these features that it does not have.
+    pub(super) fn lacks<'a>(&self, features: impl IntoIterator<Item = &'a Feature>) -> Option<Feature> {
+        features.into_iter().copied().find(|feature| !self.features.contains(feature.name()))
+    }
+}
+
+impl fmt::Display for Build {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Another node's text, on its way into a log line.
+        let version = self.version.escape_debug().to_string();
+        write!(f, "quorate {version:.40} (protocol {})", self.protocol)
+    }
+}
