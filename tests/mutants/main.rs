@@ -10,6 +10,7 @@
 use std::path::Path;
 
 mod list;
+mod numbered;
 mod run;
 mod switch;
 
