@@ -7,7 +7,7 @@
 //! ```
 //!
 //! What cannot have happened is drawn into FILE.KEY.html, and the exit code is 1. The search may take too long if the outcome of many
-//! operations is unknown: then it is said that there is no verdict.
+//! operations is unknown: a history without a verdict fails too.
 //!
 //! Reads that may be old say nothing about the order of what was newest, so they are left out; they only tell which version a write had.
 
@@ -24,7 +24,7 @@ use linearizability::{Action, NEVER, Operation, Value, Version};
 use porcupine_rs::{CheckResult, LinearizationInfo, Model, check_operations_info_timeout, visualize_path};
 
 /// For how long a key is searched.
-const TIME_MAX: Duration = Duration::from_secs(10);
+const TIME_MAX: Duration = Duration::from_secs(60);
 
 /// A key with versions, as a model for porcupine.
 #[derive(Clone, Debug)]
@@ -140,43 +140,38 @@ fn read_file(path: &Path) -> Result<BTreeMap<String, Vec<Operation>>, String> {
     serde_json::from_str(&text).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// Adds a read of what an acknowledged write has replaced. Returns whether there is one.
+/// Adds a read of the first value that an acknowledged write has replaced. Returns whether there is one.
+///
+/// The read comes early because a rejection has to rule out every order of the operations before it.
 fn falsify(operations: &mut Vec<Operation>) -> bool {
     let acknowledged = operations.iter().filter_map(|operation| match operation.action {
-        Action::Change { version: Some(version), value, .. } => Some((version, value)),
+        Action::Change { version: Some(version), value, .. } if operation.returned != NEVER => {
+            Some((version, value, operation.returned))
+        }
         _ => None,
     });
-    let mut acknowledged: Vec<(Version, Option<Value>)> = acknowledged.collect();
+    let mut acknowledged: Vec<_> = acknowledged.collect();
     acknowledged.sort_unstable();
-    let Some((_, replaced)) = acknowledged.split_last() else { return false };
-    let Some((version, value)) = replaced.iter().rfind(|(_, value)| value.is_some()) else { return false };
-    let ended = operations.iter().map(|operation| operation.returned).filter(|moment| *moment != NEVER).max();
-    let called = ended.unwrap_or(0) + 1;
-    let action = Action::Look { version: *version, value: *value };
-    operations.push(Operation { called, returned: called + 1, action });
+    let Some(&[(version, value, _), (_, _, replaced_at)]) =
+        acknowledged.windows(2).find(|pair| pair[0].1.is_some())
+    else {
+        return false;
+    };
+    let called = replaced_at + 1;
+    operations.push(Operation { called, returned: called + 1, action: Action::Look { version, value } });
     true
 }
 
 /// Whether the judge refuses a history with a stale read: a judge that lets all pass is none.
 fn finds_stale_read(path: &Path) -> Result<bool, String> {
-    let mut was_tried = false;
     for (key, mut operations) in read_file(path)? {
-        if !falsify(&mut operations) {
-            continue;
-        }
-        was_tried = true;
-        let verdict = judge(&operations).0;
-        println!("judge: key {key} with a stale read: {verdict:?}");
-        // Without a verdict in time, another key may have one.
-        if verdict != CheckResult::Unknown {
+        if falsify(&mut operations) {
+            let verdict = judge(&operations).0;
+            println!("judge: key {key} with a stale read: {verdict:?}");
             return Ok(verdict == CheckResult::Illegal);
         }
     }
-    match was_tried {
-        // The machine is too slow for it.
-        true => Ok(true),
-        false => Err(format!("{}: no history that can be falsified", path.display())),
-    }
+    Err(format!("{}: no history that can be falsified", path.display()))
 }
 
 fn judge_file(path: &Path) -> Result<bool, String> {
@@ -184,11 +179,11 @@ fn judge_file(path: &Path) -> Result<bool, String> {
     let mut is_right = true;
     for (key, operations) in keys {
         let (verdict, info) = judge(&operations);
+        is_right &= verdict == CheckResult::Ok;
         let what = match verdict {
             CheckResult::Ok => "linearizable".to_owned(),
-            CheckResult::Unknown => format!("no verdict within {TIME_MAX:?}"),
+            CheckResult::Unknown => format!("NO VERDICT within {TIME_MAX:?}"),
             CheckResult::Illegal => {
-                is_right = false;
                 let picture = path.with_extension(format!("{key}.html"));
                 visualize_path::<Key>(&info, &picture).map_err(|error| error.to_string())?;
                 format!("NOT LINEARIZABLE, see {}", picture.display())
