@@ -7,11 +7,13 @@ use std::process::{Child, Command, Output, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::processes::{say, until};
+use super::processes::until;
 use super::tour::Guard;
 
 fn quorate(args: &[&str], env: &[(&str, &str)]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    // Under nohup the program would inherit an ignored SIGHUP, and respect that.
+    let mut command = Command::new("/usr/bin/env");
+    command.args(["--default-signal=HUP", env!("CARGO_BIN_EXE_quorate")]);
     command.args(args).env_clear().envs(env.iter().copied()).stdin(Stdio::null());
     command
 }
@@ -89,13 +91,6 @@ fn raft_cluster(args: &[&str], env: &[(&str, &str)]) -> Guard {
     child
 }
 
-/// Whether this process, and with it every child, was started so that SIGHUP does nothing.
-fn is_hangup_ignored() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).unwrap();
-    u64::from_str_radix(mask.trim(), 16).unwrap() & 1 << (Signal::HUP.as_raw() - 1) != 0
-}
-
 fn is_empty(folder: &Path) -> bool {
     std::fs::read_dir(folder).unwrap().next().is_none()
 }
@@ -107,12 +102,6 @@ fn temporary_data_is_removed_on_every_signal() {
     let place = tempfile::tempdir().unwrap();
     let env = [("TMPDIR", place.path().to_str().unwrap())];
     for signal in [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT] {
-        if signal == Signal::HUP && is_hangup_ignored() {
-            say(
-                "operator: SIGHUP is ignored here, as by nohup, which a cluster respects: that it stops on it is not tested",
-            );
-            continue;
-        }
         let mut child = raft_cluster(&["--nodes", "1", "--base-port", "0"], &env);
         let folder = std::fs::read_dir(place.path()).unwrap().next().unwrap().unwrap().file_name();
         assert!(!folder.to_string_lossy().contains(&child.0.id().to_string()), "nobody else's: {folder:?}");
