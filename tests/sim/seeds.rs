@@ -46,14 +46,17 @@ pub fn run_all(
         return;
     }
     let seeds = knob("SIM_SEEDS").unwrap_or(seeds);
-    let (next, counts, failed) = (AtomicU64::new(0), Mutex::new(Counts::default()), Mutex::new(Vec::new()));
+    let first = knob("SIM_FIRST_SEED").unwrap_or(0);
+    let end = first + seeds;
+    let (next, counts, failed) =
+        (AtomicU64::new(first), Mutex::new(Counts::default()), Mutex::new(Vec::new()));
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= seeds || failed.lock().len() >= 5 {
+                    if seed >= end || failed.lock().len() >= 5 {
                         return;
                     }
                     match std::panic::catch_unwind(|| run_seed(seed, false)) {
@@ -67,7 +70,8 @@ pub fn run_all(
     let (counts, failed) = (counts.into_inner(), failed.into_inner());
     // Past the test runner's capture: a simulation that nobody sees did nothing.
     let summary: Vec<String> = counts.0.iter().map(|(what, n)| format!("{what} {n}")).collect();
-    let _ = writeln!(std::io::stderr(), "simulation: {mode} mode, seeds 0..{seeds}; {}", summary.join(", "));
+    let _ =
+        writeln!(std::io::stderr(), "simulation: {mode} mode, seeds {first}..{end}; {}", summary.join(", "));
     assert!(failed.is_empty(), "failed: run SIM_SEED=n for n in {failed:?}");
     for what in must_happen {
         assert!(counts.0.get(what).is_some_and(|n| *n > 0), "{what}: never happened in {seeds} seeds");
