@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The gate: format, lints (warnings are errors), tests, documentation. CI runs it first, and then what needs more than Rust.
+# The gate: format, lints (warnings are errors), tests, documentation. It is the Rust part of .ci/run.
 # It writes nothing outside cargo's target directory; scripts/fix.sh is the one that writes.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -14,10 +14,12 @@ step() {
 
 # Fails if Cargo.lock would have to change; the steps after it then leave it alone.
 step cargo fetch --locked
-step cargo fmt --check
+step cargo fmt --all --check
 step cargo clippy --all-targets -- -D warnings
 step cargo clippy --all-targets --no-default-features -- -D warnings
-# What the fuzz targets and the micro-benchmarks use. CI builds those later, or not at all on a slow machine.
-step cargo clippy --lib --no-default-features --features internals -- -D warnings
+# The other members, and the library with the `internals` feature that they use. Their features make cargo compile the
+# C and C++ dependencies again; clippy links nothing, so those need no optimisation.
+step cargo clippy --workspace --exclude quorate --all-targets \
+  --config=profile.dev.package.{libfuzzer-sys,libmimalloc-sys,libsqlite3-sys}.opt-level=0 -- -D warnings
 step cargo test
 RUSTDOCFLAGS="-D warnings" step cargo doc --no-deps --document-private-items

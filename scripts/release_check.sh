@@ -1,0 +1,79 @@
+#!/usr/bin/env bash
+# The checks that are too slow for .ci/run. Both must pass before a release. A part that cannot run fails.
+#
+#   scripts/release_check.sh                 all parts (listed in the last line)
+#   scripts/release_check.sh upgrade fuzz    only these
+#
+# SIM_SEEDS (5000), SIM_FIRST_SEED (random) and FUZZ_SECONDS (60 per target) size the searches.
+# The parts prometheus, openapi and measure test QUORATE_BIN if it is set, and a release build otherwise.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+# shellcheck source=scripts/parts.sh
+. scripts/parts.sh
+
+need_program() {
+  if [ -n "${QUORATE_BIN:-}" ]; then return; fi
+  # With an example, cargo selects the same features as for the tests, so all parts share one build of the library.
+  cargo build --quiet --locked --release --bin quorate --example plain
+  export QUORATE_BIN=$target/release/quorate
+}
+
+# one_test SCRIPT: the script selects a test by name, and cargo succeeds even if no test has that name.
+one_test() {
+  "$1" | tee "$target/release_check.log"
+  grep -q '^test result: ok\. 1 passed' "$target/release_check.log"
+}
+
+part_upgrade() { scripts/upgrade_test.sh; }
+
+part_simulation() {
+  unset SIM_SEED
+  SIM_FIRST_SEED=${SIM_FIRST_SEED:-$SRANDOM} SIM_SEEDS=${SIM_SEEDS:-5000} cargo test --locked --release --test sim
+}
+
+part_torture() {
+  one_test scripts/torture.sh
+  one_test scripts/torture_raft.sh
+  one_test scripts/lose_leaders.sh
+}
+
+part_soak() { one_test scripts/soak.sh; }
+
+part_prometheus() {
+  need_program
+  scripts/prometheus_test.sh
+}
+
+part_openapi() {
+  need pip3 python3-pip
+  need_program
+  scripts/api_test.sh
+}
+
+# Shows that the measuring kit still works with the program. The runs are too short for their figures to count.
+part_measure() {
+  need_program
+  cargo build --quiet --locked --release --example measure --example plain
+  local measure=("$target/release/examples/measure" --quorate "$QUORATE_BIN" --repetitions 1 --seconds 0.2
+    --warm-up 0.1 --out "$target/release_check.jsonl")
+  "${measure[@]}" compare --peers quorate,bare,plain --rows write-64,delay-64,read-64
+  "${measure[@]}" raft --peers raft --rows write-64-3,linear-follower,local-1
+  "${measure[@]}" growth --peers quorate --rows clients-1024,values-65536,slow
+  "${measure[@]}" scale --peers quorate,raft --keys 10000
+  "${measure[@]}" truth --delays 1
+}
+
+# The image with the optimised build that users get.
+part_image() {
+  need_docker
+  scripts/docker_test.sh
+}
+
+part_fuzz() {
+  need g++
+  scripts/fuzz.sh "${FUZZ_SECONDS:-60}"
+}
+
+part_mutants() { one_test scripts/mutants.sh; }
+
+run_parts "upgrade simulation torture soak prometheus openapi measure image fuzz mutants" "$@"
