@@ -1,4 +1,4 @@
-//! Tells a file of a newer format from a damaged one. PURE.
+//! Tells a file of a newer format from a damaged one.
 //!
 //! The number is read before anything else, because nothing else in a newer file need make sense here. `docs/upgrading.md` lists the
 //! formats.
