@@ -119,9 +119,11 @@ class Library:
         known = {fact.split(": ")[0] for fact in released}
         # Users also reach types that have no public path, through fields and results. Those are called `_::Name`.
         exported = {item["id"] for _, item in self.exports}
+        # One that has gained a path since the release keeps that name too.
+        newly_exported = exported - {item["id"] for path, item in self.exports if path in known}
         for key, item in self.items.items():
             is_type = item["crate_id"] == 0 and tagged(item["inner"])[0] in ("struct", "enum", "trait", "type_alias")
-            if is_type and (key not in exported or f"_::{item['name']}" in known):
+            if is_type and (key not in exported or (key in newly_exported and f"_::{item['name']}" in known)):
                 self.exports.append((f"_::{item['name']}", item))
         # Of several paths, the shortest released one wins: a new re-export must not rename the type.
         for path, item in sorted(self.exports, key=lambda export: (export[0] in known, -len(export[0]), export[0])):

@@ -11,6 +11,7 @@ RELEASED = """
 pub mod store { mod inner { #[derive(Clone)] pub struct Key(u8); } pub use inner::Key; }
 pub fn get(key: &store::Key) -> Option<u32> { None }
 pub fn stop() {}
+pub mod namesake { pub struct Stats; }
 mod private { pub struct Stats { pub count: u8 } }
 pub fn stats() -> private::Stats { private::Stats { count: 0 } }
 #[cfg(feature = "extra")] pub fn fuzz() {}
