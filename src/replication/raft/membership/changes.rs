@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::raft::Precondition;
 use openraft::{ChangeMembers, ServerState};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::super::cluster::Cluster;
-use super::super::types::{LogId, Member, StorageId};
+use super::super::types::{LogId, Member, StorageId, Types};
 
 /// The time that a change may take, with those before it.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -81,20 +82,25 @@ async fn change(
 ) -> Result<(), String> {
     let deadline = Instant::now() + CHANGE_TIMEOUT;
     loop {
-        // openraft logs an error if it is asked while another change is under way.
-        timeout_at(deadline, no_change_under_way(cluster))
-            .await
-            .map_err(|_| "another change of members is under way".to_owned())?;
+        let same_term = timeout_at(deadline, turn(cluster)).await.map_err(|_| {
+            "another change of members, or this leader's first entry, is not committed yet".to_owned()
+        })?;
         if !is_wanted() {
             return Ok(());
         }
-        let changed = timeout_at(deadline, cluster.core.change_membership(changes.clone(), retain)).await;
+        let same_term = same_term.ok_or("this node no longer leads")?;
+        let changed =
+            timeout_at(deadline, cluster.core.change_membership_if(changes.clone(), retain, [same_term]))
+                .await;
         match changed.map_err(|_| format!("it is not committed within {CHANGE_TIMEOUT:?}"))? {
             Ok(_) => return Ok(()),
             Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))) => {
                 // Another change may have begun since the wait above, because operators' requests run in tasks of their own.
-                let is_in_progress = matches!(error, ChangeMembershipError::InProgress(_));
-                if !is_in_progress || Instant::now() > deadline {
+                let is_too_early = matches!(
+                    error,
+                    ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_)
+                );
+                if !is_too_early || Instant::now() > deadline {
                     return Err(error.to_string());
                 }
                 sleep(RETRY_PAUSE).await;
@@ -104,20 +110,26 @@ async fn change(
     }
 }
 
-/// Completes when the newest list of members is committed, or this node does not lead.
-async fn no_change_under_way(cluster: &Cluster) {
+/// Waits until this leader may change the members, and returns the condition that it still leads in the same term. `None`: it does
+/// not lead.
+///
+/// The newest membership must be committed, or openraft logs an error. So must an entry of this term, which openraft does not check:
+/// otherwise two leaders could leave one joint membership for different halves, and commit both with disjoint majorities.
+async fn turn(cluster: &Cluster) -> Option<Precondition<Types>> {
     let mut metrics = cluster.core.metrics();
     loop {
         {
             let metrics = metrics.borrow_and_update();
-            let is_committed =
-                metrics.membership_config.log_id() == metrics.committed_membership_config.log_id();
-            if is_committed || metrics.state != ServerState::Leader {
-                return;
+            if metrics.state != ServerState::Leader {
+                return None;
+            }
+            if metrics.membership_config.log_id() == metrics.committed_membership_config.log_id()
+                && let Some(committed) = metrics.local_committed
+                && committed.leader_id.term == metrics.current_term
+            {
+                return Some(Precondition::CommittedLeaderId { committed_leader_id: committed.leader_id });
             }
         }
-        if metrics.changed().await.is_err() {
-            return;
-        }
+        metrics.changed().await.ok()?;
     }
 }
