@@ -29,6 +29,7 @@ pub(super) const FORGOTTEN_SHARE: usize = 64;
 ///
 /// Its JSON is an array of the fields, which is half as long as an object. Both are read: earlier releases wrote objects.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct RetryKey {
     name: String,
     /// Tells this request from another one of the same name, and from no others: 64 bits are enough.

@@ -14,18 +14,17 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use openraft::raft::AppendEntriesResponse;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-use super::types::Types;
+use super::format::rpc::AppendEntriesResponse;
 use crate::wire::CallError;
 
 /// Heartbeats to one member that are under way at a time; each has a connection of its own.
 const IN_FLIGHT_MAX: usize = 8;
 
 /// The answer to a heartbeat.
-pub(super) type HeartbeatResult = Result<AppendEntriesResponse<Types>, CallError>;
+pub(super) type HeartbeatResult = Result<AppendEntriesResponse, CallError>;
 
 /// An exchange: the heartbeat that it belongs to, how long it took, the answer.
 type Exchange = BoxFuture<'static, (u64, Duration, HeartbeatResult)>;

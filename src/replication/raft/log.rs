@@ -15,8 +15,9 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::format::row::{command_text, parse_command};
 use super::storage::{Database, Facts, LogPosition, LogRow, VoteRecord};
-use super::types::{LogEntry, LogId, Types, Vote, command_text, parse_command};
+use super::types::{LogEntry, LogId, Types, Vote};
 
 /// Entries in one message to a member, at most. A distant member is sent one message in each round trip, and must keep up all the same.
 pub(super) const MESSAGE_ENTRIES_MAX: u64 = 8_192;

@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Environment;
 use super::disk::{disk_space, folder_bytes};
+use super::format::unknown::explain_refusal;
 use super::leader_rows::{peek_at, probe_reads, recorded_rows};
 use super::membership::{add_member, check_complete, remove_member};
 use super::message::{JoinRequest, RaftWriteRequest, ReadIndexReply, ReadIndexRequest};
@@ -296,7 +297,8 @@ impl Raft {
             PeerPath::RaftTransfer => shared.receiver.transfer(&body).await,
             PeerPath::RaftSnapshot => shared.receiver.snapshot(&body).await,
             PeerPath::RaftWrite => {
-                let request: RaftWriteRequest = shared.cluster.peers.receive(&body)?;
+                let request: RaftWriteRequest =
+                    shared.cluster.peers.receive(&body).map_err(explain_refusal)?;
                 Ok(encode(&shared.writes.forwarded(request).await))
             }
             PeerPath::RaftReadIndex => {

@@ -1,17 +1,17 @@
-//! The messages between members: those of openraft, and those for writes, reads and joining. Types only.
+//! The messages between members: their envelope, and those for snapshots, writes, reads and joining. Types only.
 //!
 //! Every message names the cluster, the sender and the receiver. Otherwise a copied data folder, or a wiped node at its
 //! old address, could be mistaken for the member that was there.
 
 use std::sync::Arc;
 
-use openraft::alias::VoteOf;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::addresses::{KnownAddress, Sender, Start};
+use super::format::values;
 use super::proposal::Proposal;
-use super::types::{LogId, Member, StorageId, Types};
+use super::types::{LogId, Member, StorageId, Vote};
 use crate::replication::outcome::{Unavailable, WriteError, Written};
 use crate::replication::reason::Reason;
 use crate::store::{TransactionOutcome, Value, Version};
@@ -38,7 +38,7 @@ pub struct Message<T> {
     pub sender: Option<Sender>,
     /// The last entry that the receiver has acknowledged to the sender, the leader, in the term of the message. A
     /// member that holds less has lost acknowledged entries.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "values")]
     pub acknowledged: Option<LogId>,
     /// The message itself.
     pub body: T,
@@ -48,7 +48,8 @@ pub struct Message<T> {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct RaftSnapshotPart {
     /// The leader's vote.
-    pub vote: VoteOf<Types>,
+    #[serde(with = "values")]
+    pub vote: Vote,
     /// Identifies this transfer: the same for all its parts, and drawn again for each transfer.
     pub sending: u64,
     /// 0, 1, 2, …
@@ -67,11 +68,13 @@ pub(crate) struct PartRecord(pub String, pub Box<RawValue>);
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SnapshotPartReply {
     /// The receiver's vote once it has installed the snapshot; none before.
-    pub vote: Option<VoteOf<Types>>,
+    #[serde(default, with = "values")]
+    pub vote: Option<Vote>,
 }
 
 /// `POST /raft/write`: writes that another node received, for the leader to carry out.
 #[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct RaftWriteRequest {
     /// The writes, independent of one another.
     pub writes: Vec<ForwardedWrite>,
@@ -85,6 +88,7 @@ pub struct RaftWriteRequest {
 
 /// Whose writes a message carries, and which of its messages this is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct BatchOrigin {
     /// The node that took the writes.
     pub storage_id: StorageId,
@@ -100,6 +104,7 @@ pub struct BatchOrigin {
 
 /// A write of the batch.
 #[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ForwardedWrite {
     /// The write or transaction.
     pub operation: Proposal,

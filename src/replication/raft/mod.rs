@@ -61,6 +61,7 @@ mod entry_rows;
 mod event_log;
 mod features;
 mod folder;
+mod format;
 mod formation;
 mod forwarding;
 mod founding;

@@ -11,10 +11,7 @@ use futures::{FutureExt, Stream};
 use openraft::alias::SnapshotOf;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
-};
+use openraft::raft::{self, SnapshotResponse, StreamAppendResult};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
@@ -22,6 +19,10 @@ use tokio::time::{Instant, sleep};
 
 use super::disk::Disk;
 use super::entry_rows::AppendAck;
+use super::format::rpc::{
+    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
+};
 use super::heartbeat::Heartbeats;
 use super::log::limited;
 use super::message::{PartRecord, RaftSnapshotPart, SnapshotPartReply};
@@ -245,9 +246,10 @@ impl RaftNetworkV2<Types> for MemberLink {
 
     async fn append_entries(
         &mut self,
-        mut rpc: AppendEntriesRequest<Types>,
+        rpc: raft::AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<raft::AppendEntriesResponse<Types>, RPCError<Types>> {
+        let mut rpc = AppendEntriesRequest::from(rpc);
         let (vote, prev) = (rpc.vote, rpc.prev_log_id);
         let committed = rpc.leader_commit.map_or(0, |committed| committed.index);
         // The member has synced this already, so it must still hold it when the message arrives.
@@ -272,7 +274,7 @@ impl RaftNetworkV2<Types> for MemberLink {
                 let answered = AppendAck { through: 0, committed, sent_at: answered_at - took, answered_at };
                 peers.rows.answered(to, answered);
             };
-            return heartbeats.send(post, answered).await.map_err(rpc_error);
+            return heartbeats.send(post, answered).await.map(Into::into).map_err(rpc_error);
         }
         let count = rpc.entries.len();
         // The log has limited them to `BATCH_MAX_BYTES`, but this link may be too slow for messages of that size.
@@ -329,9 +331,9 @@ impl RaftNetworkV2<Types> for MemberLink {
         match result {
             // The rest follows in the next message.
             Ok(AppendEntriesResponse::Success) if sent < count => {
-                Ok(AppendEntriesResponse::PartialSuccess(last))
+                Ok(AppendEntriesResponse::PartialSuccess(last).into())
             }
-            result => result.map_err(rpc_error),
+            result => result.map(Into::into).map_err(rpc_error),
         }
     }
 
@@ -341,31 +343,34 @@ impl RaftNetworkV2<Types> for MemberLink {
         option: RPCOption,
     ) -> BoxFuture<'s, Result<AppendResults<'s>, RPCError<Types>>>
     where
-        S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+        S: Stream<Item = raft::AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
         stream_append_sequential(self, piggyback_commits(input), option)
     }
 
     async fn vote(
         &mut self,
-        rpc: VoteRequest<Types>,
+        rpc: raft::VoteRequest<Types>,
         _option: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+    ) -> Result<raft::VoteResponse<Types>, RPCError<Types>> {
         let (sent_at, time_limit) = (Instant::now(), self.peers.rpc_timeout * VOTE_TIMEOUTS);
-        let vote: Result<VoteResponse<Types>, _> =
-            self.call(PeerPath::RaftVote, rpc, MessageKind::Contact, time_limit).await;
+        let vote: Result<VoteResponse, _> =
+            self.call(PeerPath::RaftVote, VoteRequest::from(rpc), MessageKind::Contact, time_limit).await;
         // A refusal needs no sync, and says nothing of how long a vote takes.
         let is_granted = vote.as_ref().is_ok_and(|vote| vote.vote_granted);
         self.peers.note_vote(self.to, is_granted.then(|| sent_at.elapsed()));
-        vote
+        vote.map(Into::into)
     }
 
     async fn pre_vote(
         &mut self,
-        rpc: VoteRequest<Types>,
+        rpc: raft::VoteRequest<Types>,
         _option: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.call(PeerPath::RaftPreVote, rpc, MessageKind::Contact, self.peers.rpc_timeout).await
+    ) -> Result<raft::VoteResponse<Types>, RPCError<Types>> {
+        let request = VoteRequest::from(rpc);
+        let response: VoteResponse =
+            self.call(PeerPath::RaftPreVote, request, MessageKind::Contact, self.peers.rpc_timeout).await?;
+        Ok(response.into())
     }
 
     async fn full_snapshot(
@@ -390,10 +395,13 @@ impl RaftNetworkV2<Types> for MemberLink {
 
     async fn transfer_leader(
         &mut self,
-        req: TransferLeaderRequest<Types>,
+        req: raft::TransferLeaderRequest<Types>,
         _option: RPCOption,
-    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        self.call(PeerPath::RaftTransfer, req, MessageKind::Contact, self.peers.rpc_timeout).await
+    ) -> Result<raft::TransferLeaderResponse<Types>, RPCError<Types>> {
+        let request = TransferLeaderRequest::from(req);
+        let response: TransferLeaderResponse =
+            self.call(PeerPath::RaftTransfer, request, MessageKind::Contact, self.peers.rpc_timeout).await?;
+        Ok(response.map_err(Into::into))
     }
 
     fn backoff(&self) -> Option<Backoff> {
@@ -562,7 +570,7 @@ mod tests {
             let response = if path == PeerPath::RaftHello {
                 Ok(PeerResponse { mark, result: Ok(encode(&self.introduction)) })
             } else {
-                let message: Message<AppendEntriesRequest<Types>> = serde_json::from_slice(&body).unwrap();
+                let message: Message<AppendEntriesRequest> = serde_json::from_slice(&body).unwrap();
                 *self.entries_received.lock() += message.body.entries.len();
                 Err(CallError::NotThePeer("member 3 answers there".into()))
             };
@@ -587,7 +595,7 @@ mod tests {
                 entries: vec![entry],
                 leader_commit: None,
             };
-            let sent = link.append_entries(rpc, RPCOption::new(Duration::from_millis(50))).await;
+            let sent = link.append_entries(rpc.into(), RPCOption::new(Duration::from_millis(50))).await;
             assert!(matches!(sent, Err(RPCError::Unreachable(_))), "{sent:?}");
         }
         assert_eq!(*successor.entries_received.lock(), 1);

@@ -37,6 +37,7 @@ pub enum Proposal {
 /// In a command `from` says whose write it is: `[origin, start, sequence, settled]`. It holds for the proposals after it
 /// as well, each with the next sequence, until the next `from`; four zeros are no identity.
 #[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(super) struct WireProposal {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) from: Option<[u64; 4]>,
@@ -136,23 +137,40 @@ impl WireProposal {
         }
     }
 
-    pub(super) fn into_proposal(self) -> Result<Proposal, &'static str> {
-        let WireProposal { op, key, value, if_version, ttl_ms, expired, txn, retry, .. } = self;
-        let change = match (op, value, txn) {
-            (Op::Txn, None, Some(transaction)) => return Ok(Proposal::Transaction(transaction)),
-            (Op::Write | Op::WriteOnce, Some(value), None) => Change::Put { value, ttl: ttl_ms },
-            (Op::Delete, None, None) if expired => Change::Delete { reason: DeleteReason::Expired },
-            (Op::Delete, None, None) => Change::DELETE,
-            _ => return Err("a write has a value, a delete has none"),
-        };
-        let key = key.ok_or("a write and a delete have a key")?;
-        match (op, retry) {
-            (Op::WriteOnce, Some(retry)) if if_version.is_none() => {
-                Ok(Proposal::Transaction(Transaction::write_once(key, change, retry).into()))
-            }
-            (Op::Write | Op::Delete, None) => Ok(Proposal::Write(Operation { key, change, if_version })),
-            _ => Err("`retry` belongs to `write_once`, which has no `if_version`"),
+    /// A field that means nothing to this operation. It may to a newer version.
+    fn stray_field(&self) -> Option<&'static str> {
+        let is_put = matches!(self.op, Op::Write | Op::WriteOnce);
+        let fields = [
+            ("key", self.key.is_some(), self.op != Op::Txn),
+            ("value", self.value.is_some(), is_put),
+            ("if_version", self.if_version.is_some(), matches!(self.op, Op::Write | Op::Delete)),
+            ("ttl_ms", self.ttl_ms.is_some(), is_put),
+            ("expired", self.expired, self.op == Op::Delete),
+            ("txn", self.txn.is_some(), self.op == Op::Txn),
+            ("retry", self.retry.is_some(), self.op == Op::WriteOnce),
+        ];
+        fields.into_iter().find_map(|(name, is_set, is_known)| (is_set && !is_known).then_some(name))
+    }
+
+    pub(super) fn into_proposal(self) -> Result<Proposal, String> {
+        if let Some(name) = self.stray_field() {
+            return Err(format!("unknown field `{name}` for this operation"));
         }
+        let WireProposal { op, key, value, if_version, ttl_ms, expired, txn, retry, .. } = self;
+        let change = match op {
+            Op::Txn => return Ok(Proposal::Transaction(txn.ok_or("missing field `txn`")?)),
+            Op::Write | Op::WriteOnce => {
+                Change::Put { value: value.ok_or("missing field `value`")?, ttl: ttl_ms }
+            }
+            Op::Delete if expired => Change::Delete { reason: DeleteReason::Expired },
+            Op::Delete => Change::DELETE,
+        };
+        let key = key.ok_or("missing field `key`")?;
+        if op == Op::WriteOnce {
+            let retry = retry.ok_or("missing field `retry`")?;
+            return Ok(Proposal::Transaction(Transaction::write_once(key, change, retry).into()));
+        }
+        Ok(Proposal::Write(Operation { key, change, if_version }))
     }
 }
 

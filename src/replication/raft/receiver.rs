@@ -8,11 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
+use futures::{FutureExt, TryFutureExt};
 use openraft::alias::SnapshotOf;
 use openraft::errors::RaftError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::oneshot;
@@ -20,6 +19,11 @@ use tokio::time::timeout;
 
 use super::Consensus;
 use super::disk::Disk;
+use super::format::rpc::{
+    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
+};
+use super::format::unknown::explain_refusal;
 use super::log::Log;
 use super::message::{PartRecord, RaftSnapshotPart, SnapshotPartReply};
 use super::peers::{Peers, StopReason};
@@ -81,10 +85,10 @@ impl Receiver {
 
     /// Takes entries.
     pub(super) async fn append(&self, body: &[u8]) -> Result<Bytes, Refusal> {
-        let message = self.peers.receive_whole::<AppendEntriesRequest<Types>>(body)?;
+        let message = self.peers.receive_whole::<AppendEntriesRequest>(body).map_err(explain_refusal)?;
         self.check_reversion(message.acknowledged, message.body.vote).await?;
         self.check_committed(&message.body).await?;
-        let appended = self.core.append_entries(message.body).await;
+        let appended = self.core.append_entries(message.body.into()).await.map(AppendEntriesResponse::from);
         // A higher vote in the answer means that the sender no longer leads, so this was no contact with a leader.
         if let Ok(AppendEntriesResponse::Success | AppendEntriesResponse::Conflict) = &appended {
             self.peers.note_contact();
@@ -123,7 +127,7 @@ impl Receiver {
     /// Refuses the message and stops the node if the leader has other entries where this node knows its own to be committed (R54). No
     /// majority would elect such a leader, unless one of its members had lost what it had acknowledged. Then this node may hold the only copy.
     /// openraft takes for granted that committed entries are equal.
-    async fn check_committed(&self, rpc: &AppendEntriesRequest<Types>) -> Result<(), Refusal> {
+    async fn check_committed(&self, rpc: &AppendEntriesRequest) -> Result<(), Refusal> {
         let Some(committed) = self.log.committed() else { return Ok(()) };
         // Nearly always the message continues the log, at or behind that entry.
         if rpc.prev_log_id.is_some_and(|prev| prev.index > committed.index || prev == committed) {
@@ -155,7 +159,7 @@ impl Receiver {
     /// Handles a heartbeat. The answer says that this node follows that leader now, and nothing about the log. So it
     /// does not wait until earlier entries are on disk, as openraft's own answer does.
     pub(super) async fn heartbeat(&self, body: &[u8]) -> Result<Bytes, Refusal> {
-        let message = self.peers.receive_whole::<AppendEntriesRequest<Types>>(body)?;
+        let message = self.peers.receive_whole::<AppendEntriesRequest>(body)?;
         let rpc = message.body;
         self.check_reversion(message.acknowledged, rpc.vote).await?;
         self.check_committed(&rpc).await?;
@@ -163,7 +167,7 @@ impl Receiver {
             return Err(Refusal::new(RefusalReason::InvalidRequest, "a heartbeat has no entries"));
         }
         let (vote, prev) = (rpc.vote, rpc.prev_log_id);
-        let appended = self.core.append_entries(rpc);
+        let appended = self.core.append_entries(rpc.into()).map_ok(AppendEntriesResponse::from);
         // Asked after the heartbeat was passed on, so openraft has handled the heartbeat before it answers this.
         let is_following = self.core.with_raft_state(move |state| {
             // If the log has become shorter, openraft reports that to the leader.
@@ -188,18 +192,23 @@ impl Receiver {
 
     /// Votes.
     pub(super) async fn vote(&self, body: &[u8]) -> Result<Bytes, Refusal> {
-        answer(self.core.vote(self.peers.receive(body)?).await)
+        let request: VoteRequest = self.peers.receive(body)?;
+        answer(self.core.vote(request.into()).await.map(VoteResponse::from))
     }
 
     /// Answers whether it would vote, without voting.
     pub(super) async fn pre_vote(&self, body: &[u8]) -> Result<Bytes, Refusal> {
-        answer(self.core.pre_vote(self.peers.receive(body)?).await)
+        let request: VoteRequest = self.peers.receive(body)?;
+        answer(self.core.pre_vote(request.into()).await.map(VoteResponse::from))
     }
 
     /// Takes the leadership over.
     pub(super) async fn transfer(&self, body: &[u8]) -> Result<Bytes, Refusal> {
-        let transferred = self.core.handle_transfer_leader(self.peers.receive(body)?).await;
-        answer(transferred.map_err(RaftError::Fatal))
+        let request: TransferLeaderRequest = self.peers.receive(body)?;
+        let transferred = self.core.handle_transfer_leader(request.into()).await;
+        answer(
+            transferred.map(|response| response.map_err(TransferLeaderError::from)).map_err(RaftError::Fatal),
+        )
     }
 
     /// Receives a part of a snapshot, and installs the snapshot after the last part.

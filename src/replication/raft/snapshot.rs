@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 
 use super::dedup::Dedup;
 use super::disk::sync_folder;
+use super::format::unknown::{explain, names_unknown, parse_strictly};
 use super::types::SnapshotMeta;
 use crate::store::{Checksum, NewerFormat, Store, Version};
 use frames::{Frame, FrameReader, FrameWriter};
@@ -347,7 +348,7 @@ impl SnapshotFile {
         let first = frames.read()?;
         let first =
             first.filter(|frame| frame.kind == HEAD).ok_or_else(|| self.damaged(&"it has no head"))?;
-        let head: SnapshotHead = serde_json::from_str(first.text).map_err(|error| self.damaged(&error))?;
+        let head: SnapshotHead = parse_strictly(first.text).map_err(|error| self.unparsable(error))?;
         match head.snapshot {
             LAYOUT => Ok(head),
             other => Err(self.damaged(&format!("its layout is {other}"))),
@@ -374,13 +375,13 @@ impl SnapshotFile {
         let (mut count, mut contents) = (0, Checksum::default());
         while let Some(Frame { kind, text }) = frames.read()? {
             if kind != END {
-                let record = Record::parse(kind, text).map_err(|error| self.damaged(&error))?;
+                let record = Record::parse(kind, text).map_err(|error| self.unparsable(error))?;
                 record.add_to(&mut contents);
                 take(record).map_err(|error| self.damaged(&error))?;
                 count += 1;
                 continue;
             }
-            let end: End = serde_json::from_str(text).map_err(|error| self.damaged(&error))?;
+            let end: End = parse_strictly(text).map_err(|error| self.unparsable(error))?;
             let checksum_before = frames.frames.checksum_before();
             if end != (End { count, contents: contents.finish(), checksum: checksum_before }) {
                 return Err(self.damaged(&"count and checksums do not agree with what is in it"));
@@ -391,6 +392,30 @@ impl SnapshotFile {
             return Ok((head, end));
         }
         Err(self.damaged(&"it has no end"))
+    }
+
+    /// The error for a record that cannot be parsed. A flipped bit makes an unknown field as well, so the checksum decides.
+    fn unparsable(&self, error: String) -> io::Error {
+        if names_unknown(&error) && self.is_intact().unwrap_or(false) {
+            return invalid(format!(
+                "the snapshot {} cannot be read: {}",
+                self.path.display(),
+                explain(error)
+            ));
+        }
+        self.damaged(&error)
+    }
+
+    /// Returns true if the bytes are those that were written, whatever they mean. Blocks.
+    fn is_intact(&self) -> io::Result<bool> {
+        let mut frames = self.frames()?;
+        while let Some(Frame { kind, text }) = frames.read()? {
+            if kind == END {
+                let end: End = serde_json::from_str(text)?;
+                return Ok(end.checksum == frames.frames.checksum_before());
+            }
+        }
+        Ok(false)
     }
 
     fn damaged(&self, what: &dyn Display) -> io::Error {
@@ -463,6 +488,7 @@ mod tests {
 
     use super::super::storage::testing::Folder;
     use super::*;
+    use crate::replication::raft::format::values::Encoded;
     use crate::replication::raft::types::LogId;
     use crate::store::{Change, Entry, Value, json_text};
     use crate::wire::WireEntry;
@@ -647,20 +673,6 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_record_of_an_unknown_kind_is_refused_and_named() {
-        let folder = Folder::new();
-        let mut stage = IncomingSnapshot::begin(folder.path(), 1).unwrap();
-        let head = SnapshotHead::new(meta(1), 1);
-        stage.record(HEAD, &serde_json::to_string(&head).unwrap()).unwrap();
-        stage.record("novelty", "{}").unwrap();
-        let error = stage.finish().unwrap().load().err().unwrap().to_string();
-        assert!(
-            error.contains("\"novelty\"") && error.contains("start the version that wrote it"),
-            "{error}"
-        );
-    }
-
     /// As versions before layout 2 wrote it.
     fn write_layout_1(folder: &Path, count: u64) {
         let (mut file, mut checksum) = (Vec::new(), Checksum::default());
@@ -671,7 +683,7 @@ mod tests {
             checksum.add_bytes(b"\n");
             checksum.finish()
         };
-        let meta = serde_json::to_string(&meta(count)).unwrap();
+        let meta = serde_json::to_string(&meta(count).encode()).unwrap();
         let mut sum = line(&format!(r#"{{"snapshot":1,"meta":{meta},"version":{}}}"#, count + 7));
         for entry in entries(count) {
             sum = line(&serde_json::to_string(&WireEntry::from(entry)).unwrap());

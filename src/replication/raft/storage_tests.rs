@@ -95,7 +95,7 @@ async fn votes_entries_and_commit_are_there_after_reopening() {
     assert_eq!((state.last_purged_log_id, state.last_log_id), (at(5), at(40)));
     let entries = log.try_get_log_entries(0..99).await.unwrap();
     assert_eq!(entries.len(), 35);
-    let text = |entry: &LogEntry| super::types::command_text(&entry.payload).get().to_owned();
+    let text = |entry: &LogEntry| super::format::row::command_text(&entry.payload).get().to_owned();
     assert_eq!(text(&entries[0]), text(&entry(3, 6, vec![write("k", 6)])));
 }
 

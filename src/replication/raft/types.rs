@@ -7,7 +7,6 @@
 use std::fmt;
 use std::sync::Arc;
 
-use openraft::EntryPayload;
 use openraft::impls::leader_id_std;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::value::RawValue;
@@ -41,6 +40,8 @@ pub(crate) type LogId = openraft::alias::LogIdOf<Types>;
 pub(crate) type Vote = openraft::alias::VoteOf<Types>;
 /// An entry of the log.
 pub(crate) type LogEntry = openraft::alias::EntryOf<Types>;
+/// The voters and learners.
+pub(crate) type Membership = openraft::Membership<StorageId, Member>;
 /// The members of the cluster, and the log entry that decided them.
 pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<Types>;
 /// The description of a snapshot.
@@ -172,7 +173,7 @@ impl Command {
         Command { text: text.into(), proposals: proposals.into(), runs: runs.into() }
     }
 
-    fn parse(text: Arc<RawValue>) -> Result<Command, String> {
+    pub(super) fn parse(text: Arc<RawValue>) -> Result<Command, String> {
         let listed = Vec::<WireProposal>::from_json(text.get())?;
         let (mut proposals, mut runs) = (Vec::with_capacity(listed.len()), Vec::new());
         for proposal in listed {
@@ -272,53 +273,15 @@ pub enum Outcome {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcomes(pub Vec<Outcome>);
 
-/// The text of an entry in the database: a JSON array of proposals. It is empty for the blank entry of a new leader,
-/// and a membership is a single operation of its own kind.
-pub(crate) fn command_text(payload: &EntryPayload<Command, StorageId, Member>) -> Arc<RawValue> {
-    #[derive(Serialize)]
-    struct MembershipCommand<'a> {
-        op: &'static str,
-        membership: &'a openraft::Membership<StorageId, Member>,
-    }
-    let made = match payload {
-        EntryPayload::Normal(command) => return command.text().clone(),
-        EntryPayload::Blank => serde_json::value::to_raw_value::<[u8; 0]>(&[]),
-        EntryPayload::Membership(membership) => {
-            serde_json::value::to_raw_value(&[MembershipCommand { op: "membership", membership }])
-        }
-    };
-    #[expect(clippy::expect_used, reason = "string keys, texts and numbers always serialize")]
-    made.expect("memberships serialize").into()
-}
-
-/// The inverse of [`command_text`]. The error says what is wrong with the text.
-pub(crate) fn parse_command(json: Arc<RawValue>) -> Result<EntryPayload<Command, StorageId, Member>, String> {
-    #[derive(Deserialize)]
-    struct ParsedMembership {
-        op: String,
-        membership: Option<openraft::Membership<StorageId, Member>>,
-    }
-    let text = json.get();
-    // This is never a command: a batch without an admitted write is not proposed.
-    if text == "[]" {
-        return Ok(EntryPayload::Blank);
-    }
-    if let Ok([ParsedMembership { op, membership: Some(membership) }]) =
-        serde_json::from_str::<[ParsedMembership; 1]>(text)
-        && op == "membership"
-    {
-        return Ok(EntryPayload::Membership(membership));
-    }
-    Command::parse(json).map(EntryPayload::Normal)
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
+    use openraft::EntryPayload;
     use proptest::prelude::*;
 
     use super::*;
+    use crate::replication::raft::format::row::{command_text, parse_command};
     use crate::replication::raft::proposal::Operation;
     use crate::store::{
         Change, Comparison, Expected, Key, RetryKey, Transaction, TransactionOp, Ttl, Value, json_text,
@@ -416,8 +379,7 @@ mod tests {
     fn every_kind_of_entry_has_its_text() {
         let member =
             Member { node_id: "n".into(), url: "http://a:1".into(), cluster_id: "c".into(), start: 3 };
-        let membership =
-            openraft::Membership::new(vec![BTreeSet::from([7])], BTreeMap::from([(7, member)])).unwrap();
+        let membership = Membership::new(vec![BTreeSet::from([7])], BTreeMap::from([(7, member)])).unwrap();
         let payloads = [
             EntryPayload::Blank,
             EntryPayload::Membership(membership),

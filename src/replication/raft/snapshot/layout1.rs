@@ -18,6 +18,7 @@ use serde_json::value::RawValue;
 use super::record::SnapshotHead;
 use super::{SnapshotContents, invalid};
 use crate::replication::raft::dedup::Dedup;
+use crate::replication::raft::format::values;
 use crate::replication::raft::types::SnapshotMeta;
 use crate::store::{Checksum, Store, Version};
 use crate::wire::WireEntry;
@@ -25,6 +26,7 @@ use crate::wire::WireEntry;
 #[derive(Deserialize)]
 struct OldHead {
     snapshot: u32,
+    #[serde(with = "values")]
     meta: SnapshotMeta,
     version: Version,
 }

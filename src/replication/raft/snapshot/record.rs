@@ -9,13 +9,15 @@
 //!
 //! *A new kind* is a variant of [`Record`], a line in each of its functions, and a place in
 //! [`SnapshotContents`](super::SnapshotContents) that `SnapshotFile::load` puts it into. A reader that does not know a
-//! kind refuses the snapshot: leaving out what it does not understand would make its state differ from the others'.
+//! kind or a field rejects the snapshot: leaving out what it does not understand would make its state differ from the others'.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::LAYOUT;
 use crate::replication::raft::dedup::DedupRecord;
+use crate::replication::raft::format::unknown::{Strict, parse_strictly};
+use crate::replication::raft::format::values;
 use crate::replication::raft::types::{Member, SnapshotMeta};
 use crate::store::{Checksum, Entry, Version};
 use crate::wire::{Compact, WireEntry, encode};
@@ -58,12 +60,9 @@ impl Record {
     /// Reads a record of this kind. The error says what is wrong.
     pub(crate) fn parse(kind: &str, json: &str) -> Result<Record, String> {
         match kind {
-            ENTRY => Entry::try_from(WireEntry::from_json(json)?).map(Record::Entry),
-            WRITES => serde_json::from_str(json).map(Record::Writes).map_err(|error| error.to_string()),
-            unknown => Err(format!(
-                "it holds a record of the kind {unknown:?}, which this version of quorate does not know: start the version \
-                 that wrote it"
-            )),
+            ENTRY => Entry::try_from(Strict::<WireEntry>::from_json(json)?.0).map(Record::Entry),
+            WRITES => parse_strictly(json).map(Record::Writes),
+            unknown => Err(format!("unknown variant `{unknown}` of record")),
         }
     }
 
@@ -85,6 +84,7 @@ pub(crate) struct SnapshotHead {
     #[serde(default)]
     pub cluster_id: Option<String>,
     /// The part of the log that it covers.
+    #[serde(with = "values")]
     pub meta: SnapshotMeta,
     /// The last version that was given.
     pub version: Version,

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use openraft::raft::AppendEntriesResponse;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::super::types::{Types, Vote};
+use super::super::format::rpc::AppendEntriesResponse;
+use super::super::types::Vote;
 use super::played::*;
 use super::{at, put};
 use crate::replication::outcome::{ReadError, ReadOptions, WriteError};
@@ -103,7 +103,7 @@ async fn a_higher_term_turns_a_leader_into_a_follower() {
     let play = Play::leading().await;
     play.peers(|message| match message.path {
         PeerPath::RaftAppend | PeerPath::RaftHeartbeat => {
-            Some(encode(&AppendEntriesResponse::<Types>::HigherVote(Vote::new_committed(7, 3))))
+            Some(encode(&AppendEntriesResponse::HigherVote(Vote::new_committed(7, 3))))
         }
         _ => None,
     });
@@ -201,4 +201,22 @@ async fn a_new_leader_finishes_the_change_of_members_of_the_last_one() {
     play.peers(obedient);
     play.until("it leads", |play| play.role() == Role::Leader && play.applied() == 2).await;
     play.until("the change is finished", |play| play.applied() > 2).await;
+}
+
+/// Its predecessor may have left another change on members that this leader has not reached. Both could then be committed.
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_changes_no_members_before_it_commits_an_entry() {
+    let play = Play::start().await;
+    play.append((2, 1), Some((1, 1)), Vec::new(), Some((1, 1))).await;
+    play.peers(|message| obedient(message).filter(|_| message.path != PeerPath::RaftAppend));
+    play.until("it leads", |play| play.role() == Role::Leader).await;
+    sleep(HEARTBEAT * 2).await;
+    let entries_get_through = async {
+        sleep(ELECTION_MAX).await;
+        assert_eq!(play.log().await.last(), Some(&(2, 2)), "only its blank entry");
+        play.peers(obedient);
+    };
+    let (removed, ()) = tokio::join!(play.raft.remove_member("n3"), entries_get_through);
+    removed.unwrap();
+    play.until("it is removed", |play| play.raft.members().len() == 2).await;
 }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::raft::AppendEntriesResponse::{Conflict, HigherVote, Success};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::super::types::{LogEntry, Types, Vote};
+use super::super::format::rpc::AppendEntriesResponse::{Conflict, HigherVote, Success};
+use super::super::types::{LogEntry, Vote};
 use super::played::*;
 use super::{At, at, entry, put, write};
 use crate::replication::outcome::ReadOptions;
@@ -44,7 +44,7 @@ fn with_log_of_third(log: Arc<Mutex<Vec<At>>>) -> impl FnMut(&SentMessage) -> Op
                 Success
             }
         };
-        Some(encode::<openraft::raft::AppendEntriesResponse<Types>>(&answer))
+        Some(encode(&answer))
     }
 }
 

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
 use super::super::addresses::{Sender, Start};
+use super::super::format::rpc::{AppendEntriesRequest, VoteRequest};
 use super::super::message::{
     HelloReply, HelloRequest, Introduction, JoinReply, JoinRequest, Message, RaftHeader,
 };
-use super::super::types::{LogId, StorageId, Types, Vote};
+use super::super::types::{LogId, StorageId, Vote};
 use super::log_id;
 use super::played::*;
 use crate::address::PeerUrl;
@@ -53,7 +53,7 @@ async fn hello(play: &Play, id: StorageId, at: Sender) -> Result<HelloReply, Ref
 }
 
 fn heartbeat(sender: Option<Sender>, acknowledged: Option<LogId>) -> bytes::Bytes {
-    let body = AppendEntriesRequest::<Types> {
+    let body = AppendEntriesRequest {
         vote: Vote::new_committed(1, 2),
         prev_log_id: None,
         entries: Vec::new(),
@@ -147,7 +147,7 @@ async fn a_copied_member_is_refused_while_the_original_runs() {
     };
     let joined: Result<JoinReply, Refusal> = ask(&play, PeerPath::RaftJoin, join).await;
     assert_eq!(joined.unwrap_err().reason, RefusalReason::Superseded);
-    let vote = VoteRequest::<Types>::new(Vote::new(9, 3), None);
+    let vote = VoteRequest::new(Vote::new(9, 3), None);
     let header = RaftHeader { cluster_id: CLUSTER.into(), from: 3, to: ME };
     let vote = encode(&Message { header, sender: Some(twin), acknowledged: None, body: vote });
     assert!(play.raft.handle(PeerPath::RaftVote, vote).await.is_err(), "it does not vote for a copy");
@@ -213,7 +213,7 @@ async fn another_cluster_is_named_in_health() {
     let play = Play::start().await;
     play.heartbeat(2, 1).await;
     let header = RaftHeader { cluster_id: "another".into(), from: 7, to: ME };
-    let vote = VoteRequest::<Types>::new(Vote::new(9, 7), None);
+    let vote = VoteRequest::new(Vote::new(9, 7), None);
     let answer: Result<(), Refusal> = play.tell_as(header, PeerPath::RaftVote, vote).await;
     assert_eq!(answer.unwrap_err().reason, RefusalReason::WrongCluster);
     let message = play.raft.status().message.unwrap();

@@ -13,6 +13,7 @@ mod routes;
 mod slow_disk;
 mod state_machine;
 mod storage;
+mod unknown_fields;
 mod voting;
 
 use super::proposal::Operation;

@@ -15,7 +15,6 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::Membership;
 use openraft::entry::RaftEntry;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -23,11 +22,12 @@ use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::super::format::rpc::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use super::super::log::Log;
 use super::super::message::{JoinRequest, Message, RaftHeader};
 use super::super::storage::testing::Folder;
 use super::super::storage::{Opened, open};
-use super::super::types::{LogEntry, LogId, Member, StorageId, Types, Vote};
+use super::super::types::{LogEntry, LogId, Member, StorageId, Vote};
 use super::super::{Disk, Environment, Raft, Settings, SimulatedDisk};
 use super::{At, at, log_id};
 use crate::address::PeerUrl;
@@ -125,11 +125,11 @@ impl SentMessage {
         addressee(&self.body)
     }
 
-    pub(super) fn vote(&self) -> VoteRequest<Types> {
+    pub(super) fn vote(&self) -> VoteRequest {
         self.body()
     }
 
-    pub(super) fn append(&self) -> AppendEntriesRequest<Types> {
+    pub(super) fn append(&self) -> AppendEntriesRequest {
         self.body()
     }
 }
@@ -138,16 +138,14 @@ impl SentMessage {
 pub(super) fn obedient(message: &SentMessage) -> Option<Bytes> {
     match message.path {
         PeerPath::RaftPreVote | PeerPath::RaftVote => Some(voted(message.vote().vote, true)),
-        PeerPath::RaftAppend | PeerPath::RaftHeartbeat => {
-            Some(encode(&AppendEntriesResponse::<Types>::Success))
-        }
+        PeerPath::RaftAppend | PeerPath::RaftHeartbeat => Some(encode(&AppendEntriesResponse::Success)),
         _ => None,
     }
 }
 
 /// The answer to a request for a vote.
 pub(super) fn voted(vote: Vote, vote_granted: bool) -> Bytes {
-    encode(&VoteResponse::<Types> { vote, vote_granted, last_log_id: None })
+    encode(&VoteResponse { vote, vote_granted, last_log_id: None })
 }
 
 /// The answers of the peers to the member's messages; `None` is silence.
@@ -397,8 +395,8 @@ impl Play {
         prev: Option<At>,
         entries: Vec<LogEntry>,
         commit: Option<At>,
-    ) -> AppendEntriesResponse<Types> {
-        let request = AppendEntriesRequest::<Types> {
+    ) -> AppendEntriesResponse {
+        let request = AppendEntriesRequest {
             vote: Vote::new_committed(term, leader),
             prev_log_id: prev.map(log_id),
             entries,
@@ -408,8 +406,8 @@ impl Play {
     }
 
     /// A heartbeat of the leader of `term`, which knows that the member's log reaches to `prev`.
-    pub(super) async fn beat(&self, (leader, term): At, prev: Option<At>) -> AppendEntriesResponse<Types> {
-        let request = AppendEntriesRequest::<Types> {
+    pub(super) async fn beat(&self, (leader, term): At, prev: Option<At>) -> AppendEntriesResponse {
+        let request = AppendEntriesRequest {
             vote: Vote::new_committed(term, leader),
             prev_log_id: prev.map(log_id),
             entries: Vec::new(),
@@ -419,13 +417,13 @@ impl Play {
     }
 
     /// A sign of life of the leader of `term`.
-    pub(super) async fn heartbeat(&self, leader: StorageId, term: u64) -> AppendEntriesResponse<Types> {
+    pub(super) async fn heartbeat(&self, leader: StorageId, term: u64) -> AppendEntriesResponse {
         self.append((leader, term), None, Vec::new(), None).await
     }
 
     /// Asks for a vote as a candidate of `term` whose log ends so.
-    pub(super) async fn ask_vote(&self, candidate: StorageId, term: u64, last: At) -> VoteResponse<Types> {
-        let request = VoteRequest::<Types>::new(Vote::new(term, candidate), Some(log_id(last)));
+    pub(super) async fn ask_vote(&self, candidate: StorageId, term: u64, last: At) -> VoteResponse {
+        let request = VoteRequest::new(Vote::new(term, candidate), Some(log_id(last)));
         self.tell(candidate, PeerPath::RaftVote, request).await.unwrap()
     }
 

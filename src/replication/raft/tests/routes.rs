@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::Membership;
-use openraft::raft::{
-    AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
-};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
+use super::super::format::rpc::{
+    AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+};
 use super::super::message::{
     BatchOrigin, ForwardedWrite, InviteReply, InviteRequest, JoinReply, JoinRequest, PartRecord,
     RaftPeekReply, RaftSnapshotPart, RaftWriteRequest, ReadIndexReply, ReadIndexRequest, SnapshotPartReply,
@@ -26,7 +26,7 @@ use super::super::snapshot;
 use super::super::snapshot::frames::Frame;
 use super::super::snapshot::record::Record;
 use super::super::storage::testing::Folder;
-use super::super::types::{SnapshotMeta, StorageId, StoredMembership, Types, Vote};
+use super::super::types::{SnapshotMeta, StorageId, StoredMembership, Vote};
 use super::played::*;
 use super::{entry, log_id, put, write};
 use crate::replication::outcome::{ReadError, ReadOptions};
@@ -89,8 +89,8 @@ async fn pre_vote_promises_a_vote_and_gives_none() {
     let play = Play::start().await;
     refuses_malformed(&play, PeerPath::RaftPreVote).await;
     let before = play.state().await;
-    let request = VoteRequest::<Types>::new(Vote::new(2, 3), Some(log_id((1, 1))));
-    let answer: VoteResponse<Types> = play.tell(3, PeerPath::RaftPreVote, request).await.unwrap();
+    let request = VoteRequest::new(Vote::new(2, 3), Some(log_id((1, 1))));
+    let answer: VoteResponse = play.tell(3, PeerPath::RaftPreVote, request).await.unwrap();
     assert!(answer.vote_granted);
     assert_eq!(play.state().await, before);
 }
@@ -189,9 +189,12 @@ async fn transfer_makes_the_member_stand_at_once() {
     play.append((2, 1), Some((1, 1)), entries, None).await;
     refuses_malformed(&play, PeerPath::RaftTransfer).await;
     play.take_sent();
-    let request =
-        |to, last| TransferLeaderRequest::<Types>::new(Vote::new_committed(1, 2), to, Some(log_id(last)));
-    let answer: TransferLeaderResponse<Types> =
+    let request = |to, last| TransferLeaderRequest {
+        from_leader: Vote::new_committed(1, 2),
+        to_node_id: to,
+        last_log_id: Some(log_id(last)),
+    };
+    let answer: TransferLeaderResponse =
         play.tell(2, PeerPath::RaftTransfer, request(ME, (1, 2))).await.unwrap();
     assert_eq!(answer, Ok(()));
     sleep(ELECTION_MIN / 2).await;
@@ -281,6 +284,26 @@ async fn read_index_comes_from_a_leader_that_a_majority_confirms() {
     let follower = Play::start().await;
     follower.heartbeat(2, 1).await;
     assert_eq!(ask(&follower).await, Err(RefusalReason::Unavailable), "it does not lead");
+}
+
+/// `piggyback` drops appends that openraft takes for sent. A read must neither wait for their responses nor be confirmed by them.
+#[tokio::test(start_paused = true)]
+async fn reads_need_and_get_a_majority_while_commits_are_piggybacked() {
+    const WRITES: usize = 100;
+    let mut play = Play::leading().await;
+    for is_reachable in [true, false] {
+        let mut version = 0;
+        for _ in 0..WRITES {
+            version = play.raft.write(put("k", "1")).await.unwrap().version;
+        }
+        let sent = play.take_sent();
+        let appends = sent.iter().filter(|message| (message.path, message.to) == (PeerPath::RaftAppend, 2));
+        let empty = appends.filter(|message| message.append().entries.is_empty()).count();
+        assert!(empty < WRITES / 2, "{empty} commits had a message of their own");
+        play.peers(move |message| obedient(message).filter(|_| is_reachable));
+        let read = play.raft.read("k", ReadOptions { is_linearizable: true, ..ReadOptions::default() }).await;
+        assert_eq!(read.ok().map(|found| found.version), is_reachable.then_some(version));
+    }
 }
 
 /// A read that took the answer of a round under way could miss what was acknowledged before it began.

@@ -8,6 +8,7 @@ use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, Membership};
 
 use super::super::disk::Disk;
+use super::super::format::values::Encoded;
 use super::super::machine::{Applied, Machine, Reader};
 use super::super::proposal::Operation;
 use super::super::storage::testing::Folder;
@@ -309,8 +310,13 @@ async fn all_members_decide_alike() {
         for (n, desk) in desks.iter_mut().enumerate() {
             // One gets its entries from the wire.
             let entry = entry((1, index), operations.clone());
-            let text = serde_json::to_string(&entry).unwrap();
-            desk.apply_entry(if n == 2 { serde_json::from_str(&text).unwrap() } else { entry }).await;
+            let text = serde_json::to_string(&entry.encode()).unwrap();
+            desk.apply_entry(if n == 2 {
+                Encoded::decode(serde_json::from_str(&text).unwrap()).unwrap()
+            } else {
+                entry
+            })
+            .await;
             outcomes.push(
                 (0..operations.len()).map(|place| desk.reader.outcome(index, place).0).collect::<Vec<_>>(),
             );

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::super::format::rpc::{VoteRequest, VoteResponse};
 use super::super::message::RaftHeader;
-use super::super::types::{Types, Vote};
+use super::super::types::Vote;
 use super::played::*;
 use super::{At, log_id};
 use crate::replication::status::Role;
@@ -20,7 +20,7 @@ async fn voter() -> Play {
     Play::with_log(log_of(&[(1, 1), (2, 2), LAST]), Vote::new_committed(4, 2)).await
 }
 
-fn request(candidate: u64, term: u64, last: At) -> VoteRequest<Types> {
+fn request(candidate: u64, term: u64, last: At) -> VoteRequest {
     VoteRequest::new(Vote::new(term, candidate), Some(log_id(last)))
 }
 
@@ -80,8 +80,8 @@ async fn a_candidate_with_a_shorter_log_is_refused() {
     let play = voter().await;
     let before = play.state().await;
     assert!(!play.ask_vote(3, 9, (4, 2)).await.vote_granted);
-    let empty = VoteRequest::<Types>::new(Vote::new(9, 3), None);
-    let answer: VoteResponse<Types> = play.tell(3, PeerPath::RaftVote, empty).await.unwrap();
+    let empty = VoteRequest::new(Vote::new(9, 3), None);
+    let answer: VoteResponse = play.tell(3, PeerPath::RaftVote, empty).await.unwrap();
     assert!(!answer.vote_granted);
     assert_eq!(play.state().await, before);
 }
@@ -164,7 +164,7 @@ async fn the_one_that_the_leader_hands_over_to_gets_the_vote_at_once() {
     play.heartbeat(2, 4).await;
     let mut request = request(3, 5, LAST);
     request.leadership_transfer = true;
-    let answer: VoteResponse<Types> = play.tell(3, PeerPath::RaftVote, request).await.unwrap();
+    let answer: VoteResponse = play.tell(3, PeerPath::RaftVote, request).await.unwrap();
     assert!(answer.vote_granted);
 }
 
@@ -174,11 +174,11 @@ async fn whether_it_would_vote_binds_a_member_to_nothing() {
     let before = play.state().await;
     for candidate in [3, 2, 3] {
         let request = request(candidate, 5, LAST);
-        let answer: VoteResponse<Types> = play.tell(candidate, PeerPath::RaftPreVote, request).await.unwrap();
+        let answer: VoteResponse = play.tell(candidate, PeerPath::RaftPreVote, request).await.unwrap();
         assert!(answer.vote_granted, "{candidate}");
     }
     let older = request(3, 5, (4, 2));
-    let answer: VoteResponse<Types> = play.tell(3, PeerPath::RaftPreVote, older).await.unwrap();
+    let answer: VoteResponse = play.tell(3, PeerPath::RaftPreVote, older).await.unwrap();
     assert!(!answer.vote_granted);
     assert_eq!(play.state().await, before);
 }
@@ -188,7 +188,7 @@ async fn a_candidate_of_another_cluster_is_refused() {
     let play = voter().await;
     let before = play.state().await;
     let header = RaftHeader { cluster_id: "another".into(), from: 3, to: ME };
-    let answer: Result<VoteResponse<Types>, Refusal> =
+    let answer: Result<VoteResponse, Refusal> =
         play.tell_as(header, PeerPath::RaftVote, request(3, 5, LAST)).await;
     assert_eq!(answer.unwrap_err().reason, RefusalReason::WrongCluster);
     assert_eq!(play.state().await, before);
@@ -200,7 +200,7 @@ async fn a_vote_that_was_asked_of_another_folder_is_refused() {
     let before = play.state().await;
     // The one that stood at this address before it was wiped: it may have voted already.
     let header = RaftHeader { cluster_id: CLUSTER.into(), from: 3, to: 77 };
-    let answer: Result<VoteResponse<Types>, Refusal> =
+    let answer: Result<VoteResponse, Refusal> =
         play.tell_as(header, PeerPath::RaftVote, request(3, 5, LAST)).await;
     assert_eq!(answer.unwrap_err().reason, RefusalReason::WrongCluster);
     assert_eq!(play.state().await, before);
@@ -220,8 +220,7 @@ async fn a_learner_does_not_stand_for_election() {
 async fn a_node_without_a_cluster_neither_votes_nor_stands() {
     let mut play = Play::outside().await;
     let before = play.state().await;
-    let answer: Result<VoteResponse<Types>, Refusal> =
-        play.tell(3, PeerPath::RaftVote, request(3, 5, LAST)).await;
+    let answer: Result<VoteResponse, Refusal> = play.tell(3, PeerPath::RaftVote, request(3, 5, LAST)).await;
     assert_eq!(answer.unwrap_err().reason, RefusalReason::Unavailable);
     sleep(LONG).await;
     let asks = |path| matches!(path, PeerPath::RaftJoin | PeerPath::RaftHello);

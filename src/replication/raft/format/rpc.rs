@@ -1,0 +1,196 @@
+//! The messages of consensus, and their conversions from and to openraft's.
+//!
+//! The conversions name every field and variant, so a release of openraft that changes one fails to compile here instead of changing
+//! the wire format.
+
+use openraft::raft;
+use serde::{Deserialize, Serialize};
+
+use super::super::types::{LogEntry, LogId, StorageId, Types, Vote};
+use super::values;
+
+/// `POST /raft/append`, and without entries `POST /raft/heartbeat`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct AppendEntriesRequest {
+    #[serde(with = "values")]
+    pub vote: Vote,
+    #[serde(default, with = "values")]
+    pub prev_log_id: Option<LogId>,
+    #[serde(with = "values")]
+    pub entries: Vec<LogEntry>,
+    #[serde(default, with = "values")]
+    pub leader_commit: Option<LogId>,
+}
+
+impl From<raft::AppendEntriesRequest<Types>> for AppendEntriesRequest {
+    fn from(request: raft::AppendEntriesRequest<Types>) -> Self {
+        let raft::AppendEntriesRequest { vote, prev_log_id, entries, leader_commit } = request;
+        Self { vote, prev_log_id, entries, leader_commit }
+    }
+}
+
+impl From<AppendEntriesRequest> for raft::AppendEntriesRequest<Types> {
+    fn from(request: AppendEntriesRequest) -> Self {
+        let AppendEntriesRequest { vote, prev_log_id, entries, leader_commit } = request;
+        Self { vote, prev_log_id, entries, leader_commit }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum AppendEntriesResponse {
+    Success,
+    /// The entries up to this one were accepted.
+    PartialSuccess(#[serde(with = "values")] Option<LogId>),
+    /// The receiver's log lacks `prev_log_id`.
+    Conflict,
+    /// The sender no longer leads.
+    HigherVote(#[serde(with = "values")] Vote),
+}
+
+impl From<raft::AppendEntriesResponse<Types>> for AppendEntriesResponse {
+    fn from(response: raft::AppendEntriesResponse<Types>) -> Self {
+        match response {
+            raft::AppendEntriesResponse::Success => Self::Success,
+            raft::AppendEntriesResponse::PartialSuccess(through) => Self::PartialSuccess(through),
+            raft::AppendEntriesResponse::Conflict => Self::Conflict,
+            raft::AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote),
+        }
+    }
+}
+
+impl From<AppendEntriesResponse> for raft::AppendEntriesResponse<Types> {
+    fn from(response: AppendEntriesResponse) -> Self {
+        match response {
+            AppendEntriesResponse::Success => Self::Success,
+            AppendEntriesResponse::PartialSuccess(through) => Self::PartialSuccess(through),
+            AppendEntriesResponse::Conflict => Self::Conflict,
+            AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote),
+        }
+    }
+}
+
+/// `POST /raft/vote` and `POST /raft/pre_vote`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct VoteRequest {
+    #[serde(with = "values")]
+    pub vote: Vote,
+    #[serde(default, with = "values")]
+    pub last_log_id: Option<LogId>,
+    /// The leader asked for this election, so voters do not wait for its lease to end.
+    #[serde(default)]
+    pub leadership_transfer: bool,
+}
+
+#[cfg(test)]
+impl VoteRequest {
+    pub(crate) fn new(vote: Vote, last_log_id: Option<LogId>) -> Self {
+        Self { vote, last_log_id, leadership_transfer: false }
+    }
+}
+
+impl From<raft::VoteRequest<Types>> for VoteRequest {
+    fn from(request: raft::VoteRequest<Types>) -> Self {
+        let raft::VoteRequest { vote, last_log_id, leadership_transfer } = request;
+        Self { vote, last_log_id, leadership_transfer }
+    }
+}
+
+impl From<VoteRequest> for raft::VoteRequest<Types> {
+    fn from(request: VoteRequest) -> Self {
+        let VoteRequest { vote, last_log_id, leadership_transfer } = request;
+        Self { vote, last_log_id, leadership_transfer }
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct VoteResponse {
+    /// The voter's vote after the request.
+    #[serde(with = "values")]
+    pub vote: Vote,
+    pub vote_granted: bool,
+    #[serde(default, with = "values")]
+    pub last_log_id: Option<LogId>,
+}
+
+impl From<raft::VoteResponse<Types>> for VoteResponse {
+    fn from(response: raft::VoteResponse<Types>) -> Self {
+        let raft::VoteResponse { vote, vote_granted, last_log_id } = response;
+        Self { vote, vote_granted, last_log_id }
+    }
+}
+
+impl From<VoteResponse> for raft::VoteResponse<Types> {
+    fn from(response: VoteResponse) -> Self {
+        let VoteResponse { vote, vote_granted, last_log_id } = response;
+        Self { vote, vote_granted, last_log_id }
+    }
+}
+
+/// `POST /raft/transfer`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct TransferLeaderRequest {
+    #[serde(with = "values")]
+    pub from_leader: Vote,
+    pub to_node_id: StorageId,
+    /// The target stands for election once it has synced this entry.
+    #[serde(default, with = "values")]
+    pub last_log_id: Option<LogId>,
+}
+
+impl From<raft::TransferLeaderRequest<Types>> for TransferLeaderRequest {
+    fn from(request: raft::TransferLeaderRequest<Types>) -> Self {
+        Self {
+            from_leader: *request.from_leader(),
+            to_node_id: *request.to_node_id(),
+            last_log_id: request.last_log_id().copied(),
+        }
+    }
+}
+
+impl From<TransferLeaderRequest> for raft::TransferLeaderRequest<Types> {
+    fn from(request: TransferLeaderRequest) -> Self {
+        Self::new(request.from_leader, request.to_node_id, request.last_log_id)
+    }
+}
+
+pub(crate) type TransferLeaderResponse = Result<(), TransferLeaderError>;
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum TransferLeaderError {
+    VoteChanged {
+        #[serde(with = "values")]
+        expected: Vote,
+        #[serde(with = "values")]
+        actual: Vote,
+    },
+    LogNotFlushed {
+        #[serde(default, with = "values")]
+        expected: Option<LogId>,
+        #[serde(default, with = "values")]
+        actual: Option<LogId>,
+    },
+}
+
+impl From<raft::TransferLeaderError<Types>> for TransferLeaderError {
+    fn from(error: raft::TransferLeaderError<Types>) -> Self {
+        match error {
+            raft::TransferLeaderError::VoteChanged { expected, actual } => {
+                Self::VoteChanged { expected, actual }
+            }
+            raft::TransferLeaderError::LogNotFlushed { expected, actual } => {
+                Self::LogNotFlushed { expected, actual }
+            }
+        }
+    }
+}
+
+impl From<TransferLeaderError> for raft::TransferLeaderError<Types> {
+    fn from(error: TransferLeaderError) -> Self {
+        match error {
+            TransferLeaderError::VoteChanged { expected, actual } => Self::VoteChanged { expected, actual },
+            TransferLeaderError::LogNotFlushed { expected, actual } => {
+                Self::LogNotFlushed { expected, actual }
+            }
+        }
+    }
+}
