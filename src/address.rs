@@ -35,7 +35,7 @@ impl PeerUrl {
     }
 
     /// `host:port`: where to connect to.
-    pub(crate) fn authority(&self) -> &str {
+    pub fn authority(&self) -> &str {
         self.0.trim_start_matches("http://")
     }
 

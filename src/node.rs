@@ -117,7 +117,7 @@ impl Node {
     }
 
     /// Completes when the node wants to stop by itself: one of its tasks has failed.
-    pub(crate) async fn failed(&self) {
+    pub async fn failed(&self) {
         tokio::select! {
             () = self.connections.stopping() => {}
             () = self.replication.stopping() => {}

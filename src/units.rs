@@ -18,7 +18,7 @@ const NANOS: [(&str, u64); 9] = [
 ];
 
 /// Reads a duration: a decimal number and one of `ns`, `us`, `ms`, `s`, `m`, `h`. The error says what is wrong.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let text = text.trim();
     let (number, unit) = split_unit(text);
     if number.is_empty() {
@@ -54,7 +54,7 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
 }
 
 /// Writes a duration so that [`parse_duration`] gives back exactly the same one.
-pub(crate) fn format_duration(duration: Duration) -> String {
+pub fn format_duration(duration: Duration) -> String {
     let nanos = duration.as_nanos();
     let (unit, size) = [("s", 1_000_000_000), ("ms", 1_000_000), ("us", 1_000), ("ns", 1)]
         .into_iter()
@@ -69,7 +69,7 @@ pub(crate) fn format_duration(duration: Duration) -> String {
 }
 
 /// Reads a number of bytes: plain, or with `KiB`, `MiB` or `GiB`. The error says what is wrong.
-pub(crate) fn parse_size(text: &str) -> Result<usize, String> {
+pub fn parse_size(text: &str) -> Result<usize, String> {
     let (number, unit) = split_unit(text.trim());
     let shift = match unit.to_ascii_lowercase().as_str() {
         "" | "b" => 0,
@@ -83,7 +83,7 @@ pub(crate) fn parse_size(text: &str) -> Result<usize, String> {
 }
 
 /// Writes a number of bytes so that [`parse_size`] gives back exactly the same one.
-pub(crate) fn format_size(bytes: usize) -> String {
+pub fn format_size(bytes: usize) -> String {
     match bytes {
         0 => "0".into(),
         _ if bytes.is_multiple_of(1 << 30) => format!("{}GiB", bytes >> 30),

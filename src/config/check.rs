@@ -16,7 +16,10 @@ use crate::address::PeerUrl;
 use crate::units::{format_duration, format_size};
 
 /// Followers of one leader, at most.
-pub(crate) const FOLLOWERS_MAX: usize = 64;
+pub const FOLLOWERS_MAX: usize = 64;
+
+/// Connections of a node, at least: other nodes have some open as well, and a cluster must be able to form.
+pub(super) const CONNECTIONS_MIN: usize = 32;
 
 /// Nodes that may be expected, at most.
 pub(super) const EXPECT_NODES_MAX: u64 = FOLLOWERS_MAX as u64 + 1;
@@ -384,8 +387,7 @@ impl Check<'_> {
             max_json_depth: self.number(&MAX_JSON_DEPTH, 1..=10_000),
             max_number_chars: self.number(&MAX_NUMBER_CHARS, 20..=1 << 30),
             header_timeout: self.duration(&HEADER_TIMEOUT, SHORTEST..=HOUR),
-            // Other nodes have some open as well, and a cluster must be able to form.
-            max_connections: self.number(&MAX_CONNECTIONS, 32..=1_000_000),
+            max_connections: self.number(&MAX_CONNECTIONS, CONNECTIONS_MIN..=1_000_000),
             write_timeout: self.duration(&WRITE_TIMEOUT, SHORTEST..=HOUR),
             read_timeout: self.duration(&READ_TIMEOUT, SHORTEST..=HOUR),
             max_tail: self.number(&MAX_TAIL, 1..=1_000_000_000),

@@ -9,7 +9,7 @@ const VALUE_SHOWN_MAX: usize = 80;
 
 /// One wrong setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ConfigError {
+pub struct ConfigError {
     /// The variable.
     pub variable: &'static str,
     /// The value that was given, if it may be shown.
@@ -87,3 +87,15 @@ impl fmt::Display for ConfigErrors {
 }
 
 impl std::error::Error for ConfigErrors {}
+
+/// Every wrong setting, for a program that embeds a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Complaints(pub Vec<ConfigError>);
+
+impl fmt::Display for Complaints {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        ConfigErrors { errors: self.0.clone(), ..ConfigErrors::default() }.fmt(f)
+    }
+}
+
+impl std::error::Error for Complaints {}

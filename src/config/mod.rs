@@ -8,6 +8,7 @@ mod access;
 mod check;
 mod defaults;
 mod errors;
+mod fallback;
 mod in_force;
 mod member;
 mod raw;
@@ -22,9 +23,10 @@ use std::time::Duration;
 
 use crate::address::PeerUrl;
 
-pub(crate) use crate::units::{format_duration, format_size, parse_duration};
-pub(crate) use check::FOLLOWERS_MAX;
+pub use crate::units::{format_duration, format_size, parse_duration, parse_size};
+pub use check::FOLLOWERS_MAX;
 pub(crate) use errors::ConfigErrors;
+pub use errors::{Complaints, ConfigError as Complaint};
 pub(crate) use in_force::InForce;
 use raw::RawConfig;
 pub use raw::{SETTINGS, Setting};
@@ -242,7 +244,7 @@ pub(crate) struct Loaded {
     pub config: Config,
     /// All of them as text, without secrets.
     pub in_force: Vec<InForce>,
-    /// Variables that look like settings and are none.
+    /// Variables that look like settings and are none, and values that were replaced.
     pub warnings: Vec<String>,
 }
 
@@ -262,16 +264,25 @@ impl Loaded {
             }
         }
         vars.extend(overrides.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
-        let raw = read(vars);
-        match check::check(&raw, errors) {
-            Ok(config) => Ok(Loaded { in_force: in_force::in_force(&raw, &config), config, warnings }),
-            Err(mut errors) => {
-                // Often the very reason for an error about a setting that is missing.
-                errors.notes = warnings;
-                errors.wants_json = raw.log_format.as_deref() == Some("json");
-                Err(errors)
-            }
-        }
+        fallback::load(vars, errors, warnings)
+    }
+
+    fn log_warnings(self) -> Config {
+        self.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        self.config
+    }
+}
+
+impl Config {
+    /// The settings in this process's environment, as `quorate serve` reads them. Warnings go to `tracing`.
+    pub fn from_env() -> Result<Config, Complaints> {
+        Loaded::from_env(&[]).map(Loaded::log_warnings).map_err(|wrong| Complaints(wrong.errors))
+    }
+
+    /// The same from names and values. Unknown names are ignored, and of a name given twice the last counts.
+    pub fn from_vars(vars: impl IntoIterator<Item = (String, String)>) -> Result<Config, Complaints> {
+        let loaded = fallback::load(vars.into_iter().collect(), ConfigErrors::default(), Vec::new());
+        loaded.map(Loaded::log_warnings).map_err(|wrong| Complaints(wrong.errors))
     }
 }
 

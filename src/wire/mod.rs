@@ -52,7 +52,7 @@ use serde::de::DeserializeOwned;
 
 pub(crate) use crate::address::PeerUrl;
 use crate::mode::Mode;
-pub use client::{HttpClient, HttpResponse, RequestError};
+pub use client::{HttpClient, HttpResponse, HttpResponse as Answer, RequestError};
 #[cfg(test)]
 pub(crate) use compact::tests::check_reader;
 pub(crate) use compact::{Compact, CompactReader, CompactWriter};
