@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use serde::Serialize;
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
 
 use super::ideal::Uniform;
 use super::load::{RunLength, as_seconds};
@@ -23,7 +24,7 @@ pub(crate) struct Settings {
     /// The number of measurements of every quorum.
     pub repeats: u64,
     /// The length of each.
-    #[serde(flatten)]
+    #[serde(flatten, serialize_with = "both_lengths")]
     pub length: RunLength,
     /// Writes a second of an open loop.
     pub rate_per_s: Option<f64>,
@@ -38,7 +39,7 @@ pub(crate) struct Settings {
     /// The seed of keys and values.
     pub seed: u64,
     /// The delays that the leader injects, if they are known.
-    #[serde(flatten)]
+    #[serde(flatten, serialize_with = "both_delays")]
     pub delay: Option<Uniform>,
     /// The time that a write may take.
     #[serde(rename = "request_timeout_s", serialize_with = "as_seconds")]
@@ -46,4 +47,24 @@ pub(crate) struct Settings {
     /// The time that the followers have to become equal.
     #[serde(rename = "converge_timeout_s", serialize_with = "as_seconds")]
     pub converge_timeout: Duration,
+}
+
+/// The field that does not apply is null, and never missing.
+fn both_lengths<S: Serializer>(length: &RunLength, to: S) -> Result<S::Ok, S::Error> {
+    let (writes, duration_s) = match length {
+        RunLength::Requests(writes) => (Some(writes), None),
+        RunLength::Duration(duration) => (None, Some(duration.as_secs_f64())),
+    };
+    let mut fields = to.serialize_map(Some(2))?;
+    fields.serialize_entry("writes", &writes)?;
+    fields.serialize_entry("duration_s", &duration_s)?;
+    fields.end()
+}
+
+/// Unknown delays are null, and never missing.
+fn both_delays<S: Serializer>(delay: &Option<Uniform>, to: S) -> Result<S::Ok, S::Error> {
+    match delay {
+        Some(delay) => delay.serialize(to),
+        None => to.collect_map([("min_delay_us", ()), ("max_delay_us", ())]),
+    }
 }

@@ -40,13 +40,13 @@ pub(super) struct Target {
     /// Print the node's answer as JSON, as it came
     #[arg(long, global = true)]
     pub(super) json: bool,
-    /// Wait this long for the answer of a node, such as 500ms or 1m [default: 10s; 60s for changes of members]
+    /// Wait this long for the answer of a node, such as 500ms or 1m; a whole number alone is seconds [default: 10s; 60s for changes of members]
     #[arg(long, value_name = "DURATION", global = true, value_parser = parse_timeout)]
     pub(super) timeout: Option<Duration>,
 }
 
 fn parse_timeout(text: &str) -> Result<Duration, String> {
-    match parse_duration(text)? {
+    match text.parse().map(Duration::from_secs).or_else(|_| parse_duration(text))? {
         Duration::ZERO => Err("it must be above 0".into()),
         timeout if timeout > TIMEOUT_MAX => Err("it must be at most 24h".into()),
         timeout => Ok(timeout),
@@ -417,8 +417,9 @@ mod tests {
 
     #[test]
     fn time_outs_are_durations_above_0() {
+        assert_eq!(parse_timeout("5"), Ok(Duration::from_secs(5)));
         assert_eq!(parse_timeout("500ms"), Ok(Duration::from_millis(500)));
-        for wrong in ["0s", "5", "-1s", "25h", "soon"] {
+        for wrong in ["0s", "0.5", "-1s", "25h", "soon"] {
             assert!(parse_timeout(wrong).is_err(), "{wrong} was taken");
         }
     }

@@ -158,7 +158,7 @@ fn values_come_from_the_argument_standard_input_or_a_file() {
         (&["@/no/such/file"], "", "/no/such/file"),
         (&["@"], "", "@FILE"),
         (&[&binary, "--text"], "", "UTF-8"),
-        (&["1", "--timeout", "5"], "", "5s"),
+        (&["1", "--timeout", "0.5"], "", "0.5s"),
         (&["1", "--timeout", "0s"], "", "above 0"),
         (&["1", "--quorum", "0"], "", "--quorum"),
     ] {
