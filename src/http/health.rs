@@ -380,7 +380,13 @@ pub(super) async fn ready(State(api): State<Arc<Api>>, uri: Uri) -> Response {
 }
 
 async fn check_ready(api: &Api, uri: &Uri) -> Result<(), ApiError> {
-    let query = Query::parse(uri.query(), &["sync"])?;
+    // Probes add parameters of their own, such as cache busters. One with a duration may be a mistyped `sync`, and is rejected.
+    let is_meant = |pair: &&str| {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        name == "sync" || parse_duration(value).is_ok_and(|wait| !wait.is_zero())
+    };
+    let meant = Vec::from_iter(uri.query().unwrap_or_default().split('&').filter(is_meant)).join("&");
+    let query = Query::parse(Some(&meant), &["sync"])?;
     let sync = match query.text("sync").map(parse_duration) {
         Some(Ok(sync)) if sync <= SYNC_MAX => Some(sync),
         Some(Ok(_)) => return Err(ApiError::invalid("sync must be 1m at most")),

@@ -24,9 +24,15 @@ pub(super) fn is_foreign(allowed: &[String], headers: &HeaderMap) -> bool {
     if is_own(name) {
         return false;
     }
-    // A browser always sends its languages, and a page cannot keep it from doing so. Programs do not send them.
-    let is_browser = headers.contains_key(ACCEPT_LANGUAGE) || headers.contains_key(ORIGIN);
-    is_browser && !allowed.iter().any(|allowed| allowed.eq_ignore_ascii_case(name))
+    is_browser(headers) && !allowed.iter().any(|allowed| allowed.eq_ignore_ascii_case(name))
+}
+
+/// A browser always sends its languages, and a page cannot keep it from doing so. Node's `fetch` sends them too, with `sec-fetch-mode`
+/// and without `sec-fetch-site`. A page can neither set nor remove `sec-` headers, and its browser sends both to a secure origin and
+/// neither to any other. A preflight may have the mode alone, but it has an `origin`.
+fn is_browser(headers: &HeaderMap) -> bool {
+    let is_node_fetch = headers.contains_key("sec-fetch-mode") && !headers.contains_key("sec-fetch-site");
+    headers.contains_key(ORIGIN) || (headers.contains_key(ACCEPT_LANGUAGE) && !is_node_fetch)
 }
 
 /// The error for a browser that has sent these headers.
@@ -64,12 +70,22 @@ mod tests {
 
     use super::*;
 
-    fn is_allowed(host: &str, header: Option<(&str, &str)>) -> bool {
+    fn is_allowed(host: &str, headers: impl IntoIterator<Item = (&'static str, &'static str)>) -> bool {
         let mut request = Request::builder().header("host", host);
-        if let Some((name, value)) = header {
+        for (name, value) in headers {
             request = request.header(name, value);
         }
         !is_foreign(&["store.example.org".into()], request.body(Body::empty()).unwrap().headers())
+    }
+
+    #[test]
+    fn node_s_fetch_is_told_from_a_page_that_imitates_it() {
+        let (host, languages, mode) =
+            ("kv.example.test", ("accept-language", "*"), ("sec-fetch-mode", "cors"));
+        assert!(is_allowed(host, [languages, mode]));
+        assert!(!is_allowed(host, [languages, ("user-agent", "node")]));
+        assert!(!is_allowed(host, [languages, mode, ("sec-fetch-site", "same-origin")]));
+        assert!(!is_allowed(host, [languages, mode, ("origin", "http://kv.example.test")]));
     }
 
     #[test]

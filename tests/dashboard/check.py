@@ -16,6 +16,7 @@ from pathlib import Path
 from selenium.webdriver.common.keys import Keys
 
 import honesty
+import rebinding
 from cluster import Cluster
 from page import PREDICTION_S, Page, until
 
@@ -553,6 +554,13 @@ def nothing_moves_by_itself_with_reduced_motion(page, cluster):
     assert place() == before, "it moves"
     page.click("#step")
     assert place() != before, "a step does not move it"
+
+
+# ---- Other sites
+
+@check("quorum", "raft")
+def a_page_under_a_foreign_name_cannot_pass_for_a_program(page, cluster):
+    rebinding.check(cluster)
 
 
 def run(program, mode):

@@ -27,11 +27,11 @@ def until(ask, seconds=8, what="it did not happen"):
 class Page:
     """One browser. `with Page(url) as page:` ends it."""
 
-    def __init__(self, url):
+    def __init__(self, url, flags=()):
         self.url = url
         options = webdriver.ChromeOptions()
         options.binary_location = os.environ.get("CHROMIUM") or shutil.which("chromium")
-        for flag in ("--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage"):
+        for flag in ("--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", *flags):
             options.add_argument(flag)
         options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
         service = webdriver.ChromeService(os.environ.get("CHROMEDRIVER") or shutil.which("chromedriver"))
