@@ -16,6 +16,7 @@ use super::error::ApiError;
 use super::json::{self, CommandOp, WriteBody};
 use super::lease::{check_mode, parse_lease};
 use super::query::Query;
+use super::reserved::{check_change, check_lease, check_read};
 use super::retry::retry_key;
 use super::schema::{
     CommandRequest, CommandResponse, DeleteRequest, DeleteResponse, DoneResponse, ErrorResponse,
@@ -154,8 +155,9 @@ pub(super) async fn store(
     retry: Option<Box<RetryKey>>,
 ) -> Result<Response, ApiError> {
     let WriteParameters { quorum, if_version, is_traced, ttl, lease } = options;
-    if lease.is_some() {
+    if let Some(lease) = lease {
         check_mode(api)?;
+        check_lease(api, lease)?;
     }
     let change = match value.clone() {
         Some(value) => Change::Put { value, ttl },
@@ -164,6 +166,7 @@ pub(super) async fn store(
         }
         None => Change::DELETE,
     };
+    check_change(api, &key, &change, retry.as_deref())?;
     let write = Write { key: key.clone(), change, quorum, if_version, is_traced };
     let traced_since = is_traced.then(Instant::now);
     let written = match (&retry, lease) {
@@ -242,6 +245,7 @@ async fn find(api: &Api, uri: &Uri) -> Result<Response, ApiError> {
 
 /// Reads a key, with the guarantees that the query asks for.
 async fn look_up(api: &Api, key: &str, query: &Query<'_>) -> Result<Response, ApiError> {
+    check_read(api, key)?;
     let found = api.replication.read(key, parse_read_options(api, query)?).await?;
     let mut answer = JsonObject::success(key.len() + found.value.as_str().len() + 32)
         .add("key", key)

@@ -112,7 +112,7 @@ fn cut_off(error: ListingCut) -> ApiError {
 
 /// Returns true if an entry belongs in a listing: the keys of probes are shown only to those who ask for them.
 fn is_shown(entry: &Entry, prefix: &str) -> bool {
-    !prefix.is_empty() || !is_internal(&entry.key)
+    !prefix.is_empty() || !is_internal(entry)
 }
 
 /// Reads entries as they were at one moment, so that no transaction is listed in part.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use crate::config::parse_duration;
-use crate::store::{Transaction, is_reserved};
+use crate::store::Transaction;
 use crate::wire::{Cut, Epoch, Fault};
 
 /// The limits of JSON.
@@ -225,7 +225,6 @@ fn optional_duration(name: &str, text: Option<String>) -> Result<Option<Duration
 pub(super) fn check_key(key: &str, bytes_max: usize) -> Result<(), String> {
     match key.len() {
         0 => Err("the key is empty: a key has at least one character".into()),
-        _ if is_reserved(key) => Err(format!("{key:?} is one of the keys that the store itself uses")),
         bytes if bytes > bytes_max => {
             Err(format!("the key has {bytes} bytes, more than the {bytes_max} that MAX_KEY_BYTES allows"))
         }

@@ -15,6 +15,7 @@ use super::client::{WriteParameters, parse_read_options, store, time_left};
 use super::error::{ApiError, Code};
 use super::json::{check_key, parse_value, utf8};
 use super::query::{Query, decode_path};
+use super::reserved::check_read;
 use super::retry::retry_key;
 use super::schema::{DeleteResponse, ErrorResponse, WriteResponse};
 use super::{Api, body};
@@ -57,6 +58,7 @@ pub(super) async fn get(State(api): State<Arc<Api>>, request: Request) -> Respon
 
 async fn read(api: &Api, uri: &Uri, headers: &HeaderMap) -> Result<Response, ApiError> {
     let key = key_of(api, uri)?;
+    check_read(api, &key)?;
     let query = Query::parse(uri.query(), &["quorum", "min_acks", "min_version", "consistency"])?;
     let options = parse_read_options(api, &query)?;
     if headers.contains_key(IF_MATCH) {

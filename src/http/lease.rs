@@ -11,6 +11,7 @@ use super::answer::{JsonObject, mark_replayed};
 use super::error::{ApiError, Code};
 use super::json::parse_text_member;
 use super::query::Query;
+use super::reserved::check_lease;
 use super::retry::retry_key;
 use super::schema::{ErrorResponse, LeaseRequest, LeaseResponse, NewLeaseRequest};
 use super::transaction::transact_once;
@@ -139,6 +140,7 @@ fn check_room(api: &Api, retry: Option<&RetryKey>) -> Result<(), Unavailable> {
 async fn renew(api: &Api, request: Request) -> Result<Response, ApiError> {
     let (lease, retry) = read_request(api, request, "lease").await?;
     let lease = parse_lease(&lease)?;
+    check_lease(api, lease)?;
     let written = transact_once(api, transaction_request(lease.renewal(true), retry)).await?;
     match &written.transaction {
         Some(outcome) if !outcome.succeeded => {
@@ -151,6 +153,7 @@ async fn renew(api: &Api, request: Request) -> Result<Response, ApiError> {
 async fn end(api: &Api, request: Request) -> Result<Response, ApiError> {
     let (lease, retry) = read_request(api, request, "lease").await?;
     let lease = parse_lease(&lease)?;
+    check_lease(api, lease)?;
     let written = transact_once(api, transaction_request(lease.revocation(), retry)).await?;
     match &written.transaction {
         Some(outcome) if outcome.results.iter().all(|result| result.version == 0) => {

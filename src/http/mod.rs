@@ -78,6 +78,7 @@ mod probe;
 mod query;
 mod raw;
 mod relay;
+mod reserved;
 mod retry;
 mod schema;
 mod server;

@@ -6,6 +6,7 @@ use axum::http::{HeaderMap, HeaderName, Method, Uri};
 use super::Api;
 use super::body::is_text;
 use super::error::{ApiError, Code};
+use super::reserved::check_retry;
 use crate::store::{RetryKey, Ttl};
 
 /// The header with a client's name for its request.
@@ -41,8 +42,10 @@ pub(super) fn retry_key(
     let ttl = Ttl::new(api.limits.idempotency_ttl).ok_or_else(|| {
         ApiError::new(Code::Internal, "IDEMPOTENCY_TTL is no time to live; nothing was stored")
     })?;
+    let retry = RetryKey::new(name, &parts, ttl, api.limits.idempotency_max);
+    check_retry(api, &retry)?;
     // In a box: few requests have one, and the future of each would hold room for it.
-    Ok(Some(Box::new(RetryKey::new(name, &parts, ttl, api.limits.idempotency_max))))
+    Ok(Some(Box::new(retry)))
 }
 
 /// Bare and quoted are the same name.

@@ -11,6 +11,7 @@ use super::answer::{JsonObject, mark_replayed};
 use super::error::{ApiError, Code};
 use super::json::parse_transaction;
 use super::query::Query;
+use super::reserved::check_transaction;
 use super::retry::retry_key;
 use super::schema::{ErrorResponse, TransactionBody, TransactionResponse};
 use crate::replication::outcome::{TransactionRequest, Write, WriteError, Written};
@@ -48,6 +49,7 @@ async fn carry_out(api: &Api, request: Request) -> Result<Response, ApiError> {
     let mut transaction = parse_transaction(&body, limits.max_key_bytes, limits.txn_ops_max, api.bounds())?;
     transaction.retry = retry_key(api, (&head.method, &head.uri, &head.headers), &body)?.map(|retry| *retry);
     transaction.reads_versions = false;
+    check_transaction(api, &transaction)?;
     let transaction = Arc::new(transaction);
     let request = TransactionRequest { transaction: transaction.clone(), quorum: query.number("quorum", 1)? };
     let written = transact_once(api, request).await?;

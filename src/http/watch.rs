@@ -237,9 +237,7 @@ fn initial_events(listing: Option<Listing>, filter: Filter) -> impl Stream<Item 
                     (Filter::Key(_), Some(_)) => true,
                     (Filter::Prefix(_), Some(_)) => false,
                 };
-                for entry in
-                    page.iter().filter(|entry| !entry.change.is_delete() && filter.matches(&entry.key))
-                {
+                for entry in page.iter().filter(|entry| !entry.change.is_delete() && filter.matches(entry)) {
                     write_event(&mut text, entry, None);
                 }
                 if is_last {

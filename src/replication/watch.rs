@@ -320,7 +320,7 @@ impl Watch {
         let (mut matched, mut bytes, mut scanned) = (Vec::new(), 0, 0);
         let mut after = through;
         for change in feed.above(self.after)?.take_while(|change| change.entry.version <= through) {
-            if self.filter.matches(&change.entry.key) {
+            if self.filter.matches(&change.entry) {
                 bytes += change.entry.size_bytes();
                 matched.push(change.clone());
             }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Change, Ttl, Value};
 
-/// Keys that begin with this hold what is remembered of requests. Clients cannot use them.
+/// Keys that begin with this hold what is remembered of requests. Clients cannot write them.
 pub(crate) const RETRY_PREFIX: &str = "_quorate/retry/";
 
 /// The record of a request that has written one key: its fingerprint. It goes with the entry of that write, and has its version.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::companion::RETRY_PREFIX;
+use super::reserved::{RecordKind, record_of};
 use super::retry::{RETRY_FLOOR, floor, forgotten_by};
 use super::{Change, DeleteReason, Entry, Key, Store, Ttl, Version, lease_of};
 
@@ -58,7 +59,11 @@ impl Deadlines {
         if let Some((version, ttl)) = store.newest_request() {
             deadlines.note_request(version, ttl, now);
         }
-        deadlines.floor_version = store.get(RETRY_FLOOR).map_or(0, |floor| floor.version);
+        // A legacy key of that name fails the condition of a due floor, and so is not overwritten.
+        let floor = store
+            .get(RETRY_FLOOR)
+            .filter(|held| !held.change.is_delete() && !store.holds_legacy(RETRY_FLOOR));
+        deadlines.floor_version = floor.map_or(0, |floor| floor.version);
         deadlines
     }
 
@@ -72,7 +77,8 @@ impl Deadlines {
         if change.key.starts_with(RETRY_PREFIX) {
             match change.change.ttl() {
                 Some(ttl) => return self.note_request(change.version, ttl, now),
-                None => self.note_floor(change),
+                None if record_of(change) == Some(RecordKind::Floor) => self.note_floor(change),
+                None => {}
             }
             return false;
         }

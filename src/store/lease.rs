@@ -13,7 +13,7 @@ use super::{
     Value, Version,
 };
 
-/// Keys that begin with this are leases, and what ties keys to them. Clients cannot use them.
+/// Keys that begin with this are leases, and what ties keys to them. Clients cannot write them.
 pub(crate) const LEASE_PREFIX: &str = "_quorate/lease/";
 
 /// Names a lease: its time to live in milliseconds, and a number of its own, so that it can be kept alive without being read first.
@@ -126,6 +126,7 @@ impl Store {
     pub(crate) fn add_tied(&self, entries: &mut Vec<Entry>) -> Vec<Key> {
         let ended = entries.last().filter(|entry| entry.change.is_delete()).cloned();
         let ended = ended.and_then(|entry| Some((lease_of(&entry.key)?, entry)));
+        let ended = ended.filter(|(_, entry)| !self.holds_legacy(&entry.key));
         let Some((lease, Entry { version, change, .. })) = ended else { return Vec::new() };
         let Tied { ties, keys } = self.tied_to(lease);
         let keys = keys.into_iter().map(|(key, _)| key).zip(version + 1..);
@@ -196,7 +197,7 @@ mod tests {
     fn a_key_is_tied_until_it_is_written_without_the_lease() {
         let (store, lease) = (Store::new(), LeaseId::new(Ttl::parse("10s").unwrap(), 7));
         let put = |key: Key, version| {
-            let change = Change::put(Value::from_json_text("1"));
+            let change = Change::put(Value::from_json_text("null"));
             assert!(store.apply(&Entry { key, version, change }));
         };
         put(lease.tie("a/b"), 1);

@@ -43,6 +43,7 @@ mod outcome;
 mod pages;
 mod queue;
 mod requests;
+mod reserved;
 mod retry;
 mod transaction;
 mod view;
@@ -62,11 +63,13 @@ pub(crate) use feed::Feed;
 pub use feed::{Purged, Recorded};
 pub(crate) use format::NewerFormat;
 pub use lease::LeaseId;
-pub(crate) use lease::{LEASE_PREFIX, Tied, lease_of};
+pub(crate) use lease::{Tied, lease_of};
 use map::OrderedMap;
 pub use outcome::{TransactionError, TransactionOutcome, TransactionResult};
 pub(crate) use queue::BlockQueue;
 use requests::Requests;
+use reserved::{RecordKind, record_of};
+pub(crate) use reserved::{is_internal, is_reserved};
 pub(crate) use retry::RETRY_FLOOR;
 pub use retry::RetryKey;
 pub(crate) use transaction::Decided;
@@ -75,16 +78,6 @@ pub(crate) use view::{PointInTimeView, ViewError};
 
 /// Keys that a leader writes itself to measure latencies begin with this. `/data` leaves them out unless they are asked for.
 pub(crate) const PROBE_PREFIX: &str = "_quorate/probe/";
-
-/// Returns true if a node itself writes the key. Such keys are shown only to those who ask for them.
-pub(crate) fn is_internal(key: &str) -> bool {
-    key.starts_with(PROBE_PREFIX) || is_reserved(key)
-}
-
-/// Returns true if clients cannot use the key: other keys depend on what it holds.
-pub(crate) fn is_reserved(key: &str) -> bool {
-    key.starts_with(RETRY_PREFIX) || key.starts_with(LEASE_PREFIX)
-}
 
 /// The contents of a key: its newest version, and the change that this made.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,7 +96,7 @@ struct Index {
     tombstones: BTreeMap<Version, Key>,
     /// Keys with a time to live.
     expiring: BTreeMap<Key, (Version, Ttl)>,
-    /// Keys below [`RETRY_PREFIX`], which are not among `keys`.
+    /// The records below [`RETRY_PREFIX`], which are not among `keys`.
     requests: Requests,
     /// The ties between keys and leases.
     ties: BTreeMap<Version, Key>,
@@ -159,8 +152,11 @@ impl Store {
     }
 
     fn held(&self, key: &str) -> Option<Versioned> {
-        if key.starts_with(RETRY_PREFIX) && key != RETRY_FLOOR {
-            return self.find_request(key);
+        if key.starts_with(RETRY_PREFIX)
+            && key != RETRY_FLOOR
+            && let Some(record) = self.find_request(key)
+        {
+            return Some(record);
         }
         self.index.read().keys.get(key).cloned()
     }
@@ -182,9 +178,17 @@ impl Store {
         if self.has_views() {
             self.tell_views(entry);
         }
-        let is_floor = *entry.key == *RETRY_FLOOR;
-        if entry.key.starts_with(RETRY_PREFIX) && !is_floor {
+        let record = record_of(entry);
+        if record == Some(RecordKind::Request) {
             return self.apply_request(entry);
+        }
+        // A record is newer than any legacy key of its name.
+        if record.is_none()
+            && entry.key.starts_with(RETRY_PREFIX)
+            && !entry.change.is_delete()
+            && self.find_request(&entry.key).is_some()
+        {
+            return false;
         }
         let mut index = self.index.write();
         let updated = index.keys.update(&entry.key, |held| match held {
@@ -198,7 +202,7 @@ impl Store {
         let (ttl, replaced_version) = (entry.change.ttl(), replaced.as_ref().map(|old| old.version));
         // In the plain case, a value that stays, nothing else changes.
         let is_plain = !was_tombstone && !entry.change.is_delete() && !did_expire && ttl.is_none();
-        let is_tie = entry.key.starts_with(LEASE_PREFIX);
+        let is_tie = record == Some(RecordKind::Tie);
         if !is_plain || is_tie {
             match ttl {
                 Some(ttl) => drop(index.expiring.insert(entry.key.clone(), (entry.version, ttl))),
@@ -224,7 +228,7 @@ impl Store {
         }
         drop(index);
         self.highest_version.fetch_max(entry.version, Ordering::Relaxed);
-        if is_floor {
+        if record == Some(RecordKind::Floor) {
             self.forget_requests(entry);
         }
         true

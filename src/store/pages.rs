@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use super::requests::RequestCursor;
-use super::retry::RETRY_END;
+use super::retry::{RETRY_END, RETRY_FLOOR};
 use super::{Entry, Key, Store, Version, Versioned};
 
 impl Store {
@@ -30,8 +30,8 @@ impl Store {
         newer.extend(
             index.requests.newer(above).filter(|entry| after.is_none_or(|after| &*entry.key > after)),
         );
-        // Not an unstable order: of two requests with one name, the newer comes first and stays.
-        newer.sort_by(|one, other| one.key.cmp(&other.key));
+        // Of two entries with one key, the newer comes first and stays.
+        newer.sort_by(|one, other| one.key.cmp(&other.key).then(other.version.cmp(&one.version)));
         newer.dedup_by(|older, newer| older.key == newer.key);
         let mut bytes = 0;
         let is_beyond = |entry: &Entry| {
@@ -63,21 +63,24 @@ impl Store {
         };
         let bound = |key| if is_excluded { Bound::Excluded(key) } else { Bound::Included(key) };
         let index = self.index.read();
-        let ordered = |start| index.keys.iter_from(start).map(entry_of);
+        let mut keys = index.keys.iter_from(bound(start)).map(entry_of).peekable();
         // The keys of requests lie between the others. They are put in order only if the page reaches them.
         let mut has_requests = start < RETRY_END;
         let mut last_request: Option<Key> = None;
-        let mut before = ordered(bound(start)).take_while(|entry| *entry.key < *RETRY_END);
-        let mut rest = ordered(if has_requests { Bound::Included(RETRY_END) } else { bound(start) });
         while entries.len() < limit && bytes < bytes_max {
-            let mut next = before.next();
-            if next.is_none() && has_requests {
+            let mut next = None;
+            if has_requests && keys.peek().is_none_or(|entry| *entry.key > *RETRY_FLOOR) {
                 let after = last_request.as_deref().map_or(bound(start), Bound::Excluded);
-                next = index.requests.next(cursor, after);
-                has_requests = next.is_some();
-                last_request = next.as_ref().map(|request| request.key.clone());
+                let request = index.requests.next(cursor, after);
+                has_requests = request.is_some();
+                next = request.filter(|request| keys.peek().is_none_or(|entry| request.key <= entry.key));
             }
-            let next = next.or_else(|| rest.next());
+            if let Some(request) = &next {
+                last_request = Some(request.key.clone());
+                // It is newer than a legacy key of its name.
+                keys.next_if(|entry| entry.key == request.key);
+            }
+            let next = next.or_else(|| keys.next());
             let Some(entry) = next.filter(|entry| entry.key.starts_with(prefix)) else { break };
             if entry.change.is_delete() && !tombstones {
                 continue;

@@ -197,12 +197,15 @@ impl Requests {
         Some(found.map(|(version, outcome)| Versioned { version, change: outcome.change() }))
     }
 
-    /// The next request after `after` as an entry, in the order of their keys.
+    /// The next request after `after` as an entry, in the order of their keys. The cursor stays at it, because a page may end before it.
     pub(super) fn next(&self, cursor: &mut RequestCursor, after: Bound<&str>) -> Option<Entry> {
         loop {
             // One that was forgotten meanwhile is passed over.
-            if let Some(entry) = cursor.0.find_map(|version| Some(self.get(version)?.entry(version))) {
-                return Some(entry);
+            while let Some(&version) = cursor.0.as_slice().first() {
+                match self.get(version).filter(|outcome| is_after(outcome.key(), after)) {
+                    Some(outcome) => return Some(outcome.entry(version)),
+                    None => cursor.0.next(),
+                };
             }
             let requests = self.iter().map(|(version, outcome)| (outcome.key(), Reverse(version)));
             let mut next: Vec<(&str, Reverse<Version>)> =
@@ -261,7 +264,12 @@ impl Store {
             },
         };
         self.highest_version.fetch_max(*version, Ordering::Relaxed);
-        self.index.write().requests.add(*version, outcome)
+        let mut index = self.index.write();
+        // A legacy key of this name was deleted before, but in a snapshot the record hides that tombstone.
+        if index.keys.get(key).is_some_and(|held| !held.change.is_delete()) {
+            index.keys.remove(key);
+        }
+        index.requests.add(*version, outcome)
     }
 
     /// Returns true if a request of this name is remembered.

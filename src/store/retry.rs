@@ -65,7 +65,7 @@ impl RetryKey {
     }
 
     /// The key under which its outcome is remembered.
-    pub(super) fn key(&self) -> String {
+    pub(crate) fn key(&self) -> String {
         [RETRY_PREFIX, &self.name].concat()
     }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::store::{Key, Recorded, Version, is_internal};
+use crate::store::{Entry, Key, Recorded, Version, is_internal};
 
 /// The keys that a watch is for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,11 +22,14 @@ pub enum Filter {
 }
 
 impl Filter {
-    /// Returns true if the watch is for this key. Those of probes are shown only to readers that ask for them.
-    pub(crate) fn matches(&self, key: &str) -> bool {
+    /// Returns true if the watch is for this entry. Those of probes are shown only to readers that ask for them.
+    pub(crate) fn matches(&self, entry: &Entry) -> bool {
+        let key = &*entry.key;
         match self {
             Filter::Key(own) => **own == *key,
-            Filter::Prefix(prefix) => key.starts_with(&**prefix) && (!prefix.is_empty() || !is_internal(key)),
+            Filter::Prefix(prefix) => {
+                key.starts_with(&**prefix) && (!prefix.is_empty() || !is_internal(entry))
+            }
         }
     }
 
@@ -194,7 +197,7 @@ impl Registry {
                 let Some(prefix) = key.get(..*length) else { continue };
                 let Some((text, _)) = self.prefixes.get_key_value(prefix) else { continue };
                 let filter = Filter::Prefix(text.clone());
-                if filter.matches(key)
+                if filter.matches(&change.entry)
                     && let Some(readers) = self.prefixes.get_mut(prefix)
                 {
                     if readers.matched.is_empty() {

@@ -63,7 +63,7 @@ impl Watcher {
                     "a group is split over two batches"
                 );
                 for Recorded { entry, group } in &batch.changes {
-                    assert!(self.filter.matches(&entry.key), "{entry:?} for {:?}", self.filter);
+                    assert!(self.filter.matches(entry), "{entry:?} for {:?}", self.filter);
                     self.seen.push(entry.version);
                     self.last_group = Some(*group);
                 }
@@ -135,7 +135,7 @@ proptest! {
         while watches.hand_out() {}
         for watcher in &mut watchers {
             while watcher.read(&watches) {}
-            let wanted = history.iter().filter(|change| watcher.filter.matches(&change.entry.key));
+            let wanted = history.iter().filter(|change| watcher.filter.matches(&change.entry));
             let wanted: Vec<Version> = wanted.map(|change| change.entry.version).filter(|version| *version > watcher.since).collect();
             prop_assert_eq!(&watcher.seen, &wanted, "{:?} since {}", watcher.filter, watcher.since);
             prop_assert_eq!(watcher.watch.position(), watcher.since.max(history.len() as Version));
