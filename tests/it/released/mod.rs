@@ -1,12 +1,29 @@
 //! Replays `tests/fixtures/released`: programs written against a release keep working, and the data that it stored opens whole.
 
+mod conversations;
 mod difference;
+mod invocations;
+mod legacy_keys;
+mod library_2e27b1b;
+mod library_3ea0dad;
 mod nodes;
 mod stored;
+mod surface;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
+
+use difference::Differences;
+
+/// An entry of `excused.json`.
+#[derive(Deserialize)]
+struct Excuse {
+    saw: String,
+    why: String,
+}
 
 /// The recordings of one release.
 struct Release {
@@ -22,6 +39,27 @@ impl Release {
         let releases: Vec<Release> = releases.filter(|release| release.directory.is_dir()).collect();
         assert!(!releases.is_empty());
         releases
+    }
+
+    /// Fails unless the differences found, by subject, are exactly those that `excused.json` lists as `<area>: <subject>`.
+    fn assert_excused(&self, area: &str, found: impl IntoIterator<Item = (String, Differences)>) {
+        let has_excuses = self.directory.join("excused.json").exists();
+        let excuses: BTreeMap<String, Excuse> =
+            if has_excuses { self.json("excused.json") } else { BTreeMap::new() };
+        let (mut excused, mut seen) = (BTreeSet::new(), BTreeSet::new());
+        for (name, Excuse { saw, why }) in
+            excuses.iter().filter(|(name, _)| name.starts_with(&format!("{area}: ")))
+        {
+            assert!(!why.is_empty(), "{name} has no reason");
+            excused.extend(saw.split("; ").map(|difference| format!("{name}: {difference}")));
+        }
+        let found = Vec::from_iter(found);
+        assert!(!found.is_empty(), "{}: nothing was compared", self.commit);
+        for (subject, differences) in found {
+            seen.extend(differences.iter().map(|difference| format!("{area}: {subject}: {difference}")));
+        }
+        let (broken, unused) = (&seen - &excused, &excused - &seen);
+        assert!(seen == excused, "{}: broken: {broken:#?}\nexcused and not seen: {unused:#?}", self.commit);
     }
 
     fn text(&self, file: &str) -> String {

@@ -147,6 +147,7 @@ pub(super) fn recorded<T: DeserializeOwned>(suffix: &str) -> Vec<(PathBuf, T)> {
     files
 }
 
+/// Shows G18.
 #[test]
 fn data_directories_open_whole() {
     for (archive, mut expected) in recorded::<Expected>(".tar.gz") {

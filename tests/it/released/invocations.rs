@@ -1,0 +1,97 @@
+//! Environments, command lines and requests that worked with 3ea0dad, beyond those in its recorded conversations.
+
+use std::collections::BTreeMap;
+
+use quorate::config::{Config, SETTINGS};
+use serde_json::{Value, json};
+
+use super::Release;
+use super::nodes::{Nodes, quorate};
+use crate::processes::Cluster;
+
+#[test]
+fn a_cluster_starts_with_few_connections_and_the_variables_of_other_programs() {
+    let settings = [
+        ("MAX_CONNECTIONS", "16"),
+        ("LOG_FORMAT", "pretty"),
+        ("ALLOWED_HOSTS", "*"),
+        ("CORS_ORIGINS", "[]"),
+        ("BACKUP_KEEP", "7d"),
+    ];
+    let cluster = Cluster::start(2, 2, &settings);
+    let leader = &cluster.nodes[0];
+    assert_eq!(leader.post("/write", &json!({"key": "k", "value": 1})).unwrap().status, 200);
+    leader.wait_for_log("MAX_CONNECTIONS=16 was raised to 32");
+    for (name, value) in &settings[1..] {
+        leader.wait_for_log(&format!("{name}={value}: "));
+    }
+}
+
+#[test]
+fn a_wrong_value_of_a_later_setting_stops_the_start_only_where_its_default_is_unsafe() {
+    let releases: Vec<BTreeMap<String, Value>> =
+        Release::all().iter().map(|release| release.json("settings.json")).collect();
+    let fatal = |base: &[(&str, &str)]| -> Vec<&str> {
+        let later =
+            SETTINGS.iter().filter(|setting| releases.iter().any(|known| !known.contains_key(setting.name)));
+        let stops = |name: &&str| {
+            let vars = base.iter().copied().chain([(*name, "?")]);
+            Config::from_vars(vars.map(|(name, value)| (name.into(), value.into()))).is_err()
+        };
+        later.map(|setting| setting.name).filter(stops).collect()
+    };
+    assert_eq!(fatal(&[("ROLE", "follower")]), ["IDEMPOTENCY_TTL", "IDEMPOTENCY_MAX"]);
+    assert_eq!(
+        fatal(&[("MODE", "raft"), ("BACKUP_DIR", "b")]),
+        ["EXPECT_NODES", "BACKUP_EVERY", "BACKUP_KEEP", "IDEMPOTENCY_TTL", "IDEMPOTENCY_MAX"]
+    );
+}
+
+#[test]
+fn a_timeout_without_a_unit_is_in_seconds_for_every_command() {
+    let nodes = Nodes::start("quorum", None);
+    let exit = |command: &str, timeout: &str| {
+        let output =
+            quorate().args(command.split(' ')).args(["--url", &nodes.urls[0], "--timeout", timeout]).output();
+        output.unwrap().status.code().unwrap()
+    };
+    for timeout in ["30", "+30", "86400", "30s"] {
+        for command in ["put k 1", "get k", "data", "delete k", "status", "health"] {
+            assert_eq!(exit(command, timeout), 0, "{command} --timeout {timeout}");
+        }
+        assert_eq!(
+            exit("recover --accept-loss 1-0000000000000001", timeout),
+            5,
+            "the leader is not recovering"
+        );
+    }
+    assert_eq!([exit("health", "0"), exit("health", "86401")], [2, 2]);
+}
+
+#[test]
+fn a_readiness_probe_may_add_parameters() {
+    let nodes = Nodes::start("quorum", None);
+    for (query, status) in [
+        ("_=1798190350", 200),
+        ("verbose&from=0", 200),
+        ("_=1&sync=5s", 200),
+        ("_=1&sync=x", 400),
+        ("wait=5s", 400),
+    ] {
+        assert_eq!(nodes.get(0, &format!("/ready?{query}")).status, status, "{query}");
+    }
+}
+
+#[test]
+fn a_bench_of_a_duration_reports_null_writes() {
+    let nodes = Nodes::start("quorum", None);
+    let file = nodes.directory.path().join("results.json");
+    let args = "bench --duration 500ms --repeats 1 --warmup 5 --writers 1 --quorums 1 --min-delay 0.1ms --max-delay 1ms --json";
+    let output =
+        quorate().args(args.split(' ')).arg(&file).args(["--leader", &nodes.urls[0]]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let results: Value = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
+    let fields = ["writes", "duration_s", "min_delay_us", "max_delay_us"]
+        .map(|name| results["settings"].get(name).unwrap());
+    assert_eq!(json!(fields), json!([null, 0.5, 100.0, 1000.0]));
+}
