@@ -7,11 +7,16 @@
 
 use super::lease::LEASE_PREFIX;
 use super::retry::forgotten_by;
-use super::{Entry, LeaseId, PROBE_PREFIX, RETRY_PREFIX, Store, Versioned};
+use super::{Change, Entry, LeaseId, PROBE_PREFIX, RETRY_PREFIX, Store, Versioned};
 
 /// Returns true if clients cannot write the key: other keys may depend on what it holds.
 pub(crate) fn is_reserved(key: &str) -> bool {
     key.starts_with(RETRY_PREFIX) || key.starts_with(LEASE_PREFIX)
+}
+
+/// Returns true if a request that compares, reads or deletes this key can only mean a legacy key. Nodes send such requests for leases and ties.
+pub(crate) fn is_legacy_name(key: &str) -> bool {
+    is_reserved(key) && record_of(&Entry { key: key.into(), version: 0, change: Change::DELETE }).is_none()
 }
 
 /// Returns true if a node itself wrote the entry. Such entries are shown only to those who ask for them.
@@ -63,7 +68,7 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use super::super::retry::floor_at;
-    use super::super::{Change, Ttl, Value};
+    use super::super::{Ttl, Value};
     use super::*;
 
     fn put(name: &str, version: u64, ttl: Option<&str>) -> Entry {

@@ -12,7 +12,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::mode::Mode;
-use crate::store::{Change, Transaction, TransactionOp};
+use crate::store::{Change, Transaction, TransactionOp, is_legacy_name};
 
 /// The header that names the sender's build.
 pub(crate) const BUILD_HEADER: &str = "quorate-build";
@@ -31,6 +31,8 @@ pub(crate) enum Feature {
     Idempotency,
     /// Without it, a follower would record the wrong write quorum for the next leader.
     QuorumChange,
+    /// Without it, a client's key below a reserved prefix may be gone already, and its delete is ignored.
+    LegacyKeys,
 }
 
 impl Feature {
@@ -38,7 +40,18 @@ impl Feature {
     const OF_PROTOCOL_2: &[Feature] =
         &[Feature::Ttl, Feature::Transactions, Feature::Idempotency, Feature::QuorumChange];
     /// The features of this build.
-    const ALL: &[Feature] = Feature::OF_PROTOCOL_2;
+    const ALL: &[Feature] = &[
+        Feature::Ttl,
+        Feature::Transactions,
+        Feature::Idempotency,
+        Feature::QuorumChange,
+        Feature::LegacyKeys,
+    ];
+
+    /// Returns true if a node of protocol 2 lacks it.
+    pub(crate) fn is_after_protocol_2(self) -> bool {
+        !Feature::OF_PROTOCOL_2.contains(&self)
+    }
 
     /// Its name between nodes and in the status.
     pub(crate) fn name(self) -> &'static str {
@@ -47,21 +60,27 @@ impl Feature {
             Feature::Transactions => "transactions",
             Feature::Idempotency => "idempotency",
             Feature::QuorumChange => "quorum_change",
+            Feature::LegacyKeys => "legacy_keys",
         }
     }
 
     /// The features that a write of one key needs.
-    pub(crate) fn of_change(change: &Change) -> &'static [Feature] {
-        if change.ttl().is_some() { &[Feature::Ttl] } else { &[] }
+    pub(crate) fn of_change(key: &str, change: &Change) -> &'static [Feature] {
+        match change {
+            Change::Put { ttl: Some(_), .. } => &[Feature::Ttl],
+            Change::Delete { .. } if is_legacy_name(key) => &[Feature::LegacyKeys],
+            _ => &[],
+        }
     }
 
     /// The features that a transaction needs, whichever branch it takes.
     pub(crate) fn of_transaction(transaction: &Transaction) -> Vec<Feature> {
         let mut features = Vec::from_iter(transaction.retry.is_some().then_some(Feature::Idempotency));
         features.push(Feature::Transactions);
+        features.extend(transaction.keys().any(|key| is_legacy_name(key)).then_some(Feature::LegacyKeys));
         for operation in transaction.then.iter().chain(&transaction.otherwise) {
-            if let TransactionOp::Change { change, .. } = operation {
-                features.extend(Feature::of_change(change));
+            if let TransactionOp::Change { key, change } = operation {
+                features.extend(Feature::of_change(key, change));
             }
         }
         features
@@ -119,7 +138,7 @@ impl Build {
     }
 
     /// The first of these features that it does not have.
-    pub(super) fn lacks<'a>(&self, features: impl IntoIterator<Item = &'a Feature>) -> Option<Feature> {
+    pub(crate) fn lacks<'a>(&self, features: impl IntoIterator<Item = &'a Feature>) -> Option<Feature> {
         features.into_iter().copied().find(|feature| !self.features.contains(feature.name()))
     }
 }

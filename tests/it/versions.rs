@@ -195,6 +195,11 @@ async fn a_node_shows_its_version_and_rejects_a_sender_that_is_too_new() {
 }
 
 fn raft_cluster(proxies: &Proxies, plays: Plays) -> (Members, Vec<Disguise>) {
+    let (members, disguises) = unstarted_raft_cluster(proxies, plays);
+    (members.start(), disguises)
+}
+
+fn unstarted_raft_cluster(proxies: &Proxies, plays: Plays) -> (Members, Vec<Disguise>) {
     // The tests count on one leader throughout.
     let mut members = Members::new(3, &[("ELECTION_TIMEOUT_MIN", "2s"), ("ELECTION_TIMEOUT_MAX", "4s")]);
     let disguises: Vec<_> = members.nodes.iter().map(|node| Disguise::of(node, proxies, plays)).collect();
@@ -202,7 +207,7 @@ fn raft_cluster(proxies: &Proxies, plays: Plays) -> (Members, Vec<Disguise>) {
         node.set("ADVERTISE", &disguise.url);
         node.set("PEERS", if nth == 0 { "" } else { &disguises[0].url });
     }
-    (members.start(), disguises)
+    (members, disguises)
 }
 
 /// Keeps out a write that was applied a dozen times: the leader carried out every retry, and no response counted as its own.
@@ -261,4 +266,46 @@ fn a_feature_waits_until_every_member_has_it() {
     for (method, target, body) in requests {
         assert_eq!(node.text(method, target, Some(body)).0, 200, "{target}");
     }
+}
+
+#[test]
+fn a_legacy_key_is_deleted_only_once_every_node_can() {
+    let (backup, proxies) = (crate::released::backup_with_legacy_keys(), Proxies::new());
+    let delete = json!({"op": "delete", "key": "_quorate/retry/tail-job"});
+    let assert_rejected = |node: &Process| {
+        for (target, body) in [("/delete", &delete), ("/txn", &json!({"then": [delete]}))] {
+            let response = node.post(target, body).unwrap();
+            assert!(
+                response.status == 503 && response.body.to_string().contains("`legacy_keys`"),
+                "{response:?}"
+            );
+        }
+    };
+    let plays = |disguise: &Disguise, plays, leader: &Process| {
+        *disguise.plays.lock() = plays;
+        assert_eq!(leader.text("PUT", "/kv/plain?quorum=2", Some("1")).0, 200);
+    };
+
+    let (mut members, disguises) = unstarted_raft_cluster(&proxies, Plays::Itself);
+    members.nodes[0].set("RESTORE_FROM", backup.path().to_str().unwrap());
+    let members = members.start();
+    let leader = members.leader();
+    let follower = &members.nodes[(leader + 1) % 3];
+    follower.wait_ready();
+    for old in [leader, (leader + 2) % 3] {
+        plays(&disguises[old], Plays::Protocol2, &members.nodes[leader]);
+        assert_rejected(follower);
+        plays(&disguises[old], Plays::Itself, &members.nodes[leader]);
+    }
+    assert_eq!(follower.post("/delete", &delete).unwrap().status, 200);
+    drop(members);
+
+    let (mut cluster, disguise) = quorum_cluster(&proxies, 2, Plays::Protocol2);
+    cluster.kill(&[0, 1, 2]);
+    cluster.nodes[0].set("RESTORE_FROM", backup.path().to_str().unwrap());
+    cluster.restart(&[2, 1, 0]);
+    cluster.wait_whole(0);
+    assert_rejected(&cluster.nodes[0]);
+    plays(&disguise, Plays::Itself, &cluster.nodes[0]);
+    assert_eq!(cluster.nodes[0].post("/delete", &delete).unwrap().status, 200);
 }

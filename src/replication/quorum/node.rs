@@ -110,7 +110,7 @@ impl Quorum {
     pub async fn write(&self, write: Write) -> Result<Written, WriteError> {
         match &*self.0 {
             Side::Leader(shared) => {
-                shared.enable(Feature::of_change(&write.change)).map_err(WriteError::Refused)?;
+                shared.enable(Feature::of_change(&write.key, &write.change)).map_err(WriteError::Refused)?;
                 shared.write(write).await
             }
             Side::Follower(node) => Err(WriteError::NotLeader { leader: node.leader_url() }),
@@ -125,7 +125,7 @@ impl Quorum {
     ) -> Result<Result<Written, WriteError>, Write> {
         match &*self.0 {
             Side::Leader(shared) => {
-                let needed = [&[Feature::Idempotency], Feature::of_change(&write.change)];
+                let needed = [&[Feature::Idempotency], Feature::of_change(&write.key, &write.change)];
                 // As a transaction, it gets the error.
                 if needed.iter().any(|features| shared.enable(features).is_err()) {
                     return Err(write);

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::batch::{Attempted, Delivered, InFlight, Pending, expire, refuse, undecided};
 use super::cluster::{Cluster, LEADER_POLL_INTERVAL, Leader, poll_until};
-use super::features::enable_for;
+use super::features::{enable_for, fit_for_leader};
 use super::forwarding::{Calls, forward};
 use super::leader_rows::record_rows;
 use super::origin::Origin;
@@ -81,7 +81,18 @@ pub(super) async fn deliver(cluster: Arc<Cluster>, origin: Arc<Origin>, batch: V
         let leadership = leader.as_ref().map(Leader::leadership);
         let attempted = match leader {
             Some(leader) if leader.is_self => propose(&cluster, &origin, &leader, batch).await,
-            Some(leader) => forward(&cluster, &origin, leader, batch, &mut calls).await,
+            Some(leader) => {
+                let (fit, held) = fit_for_leader(&cluster, &leader.url, batch).await;
+                let mut attempted = match fit.is_empty() {
+                    true => Attempted::nothing(fit),
+                    false => forward(&cluster, &origin, leader, fit, &mut calls).await,
+                };
+                if !held.is_empty() {
+                    attempted.left.extend(held);
+                    attempted.left.sort_unstable_by_key(|write| write.id.sequence);
+                }
+                attempted
+            }
             None => Attempted::nothing(batch),
         };
         batch = attempted.left;

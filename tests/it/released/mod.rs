@@ -17,6 +17,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use difference::Differences;
+pub(crate) use legacy_keys::backup_with_legacy_keys;
 
 /// An entry of `excused.json`.
 #[derive(Deserialize)]
