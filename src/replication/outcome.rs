@@ -60,7 +60,9 @@ impl TransactionRequest {
     pub(crate) fn refused_unseen(&self, unavailable: Unavailable) -> WriteError {
         match self.transaction.retry {
             None => WriteError::Refused(unavailable),
-            Some(_) => WriteError::Undecided { message: unavailable.message },
+            Some(_) => WriteError::Undecided {
+                message: unavailable.message.replace("nothing was stored", "this attempt was rejected"),
+            },
         }
     }
 }

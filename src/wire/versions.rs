@@ -2,6 +2,8 @@
 //!
 //! One rule keeps a node from misreading a write: *a feature comes into use only if every node has it, and from then on a node without
 //! it is incompatible.* Both halves are decided under one lock, so no older node can slip in between the check and the write.
+//!
+//! The features in use are not stored. A new leader knows only those that it finds in the data ([`Versions::inherit`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

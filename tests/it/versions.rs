@@ -16,6 +16,9 @@ const TOO_NEW: &str = r#"{"version":"9.0.0","protocol":9,"protocol_min":8,"featu
 const WITHOUT_TTL: &str =
     r#"{"version":"0.9.0","protocol":4,"protocol_min":2,"features":["transactions","unknown"]}"#;
 
+/// Among the paths: a snapshot of only what the follower lacks. Protocol 1 would take it for the whole store.
+const ADDITION: &str = "addition";
+
 #[derive(Clone, Copy)]
 enum Plays {
     Itself,
@@ -38,7 +41,10 @@ impl Disguise {
         let (played, seen) = (plays.clone(), paths.clone());
         let rewrite = move |request: &[u8], response: Vec<u8>| {
             let path = str::from_utf8(request).unwrap().split(' ').nth(1).unwrap();
-            seen.lock().push(path.to_owned());
+            let is_addition = str::from_utf8(request).unwrap().contains(r#""onto":"#);
+            seen.lock().extend(
+                [Some(path), is_addition.then_some(ADDITION)].into_iter().flatten().map(String::from),
+            );
             disguised(*played.lock(), path, str::from_utf8(&response).unwrap()).into_bytes()
         };
         Disguise {
@@ -64,6 +70,8 @@ fn disguised(plays: Plays, path: &str, response: &str) -> String {
             String::new()
         }
         (Plays::Build(build), "quorate-build") => format!("quorate-build: {build}\r\n"),
+        // A field that it does not send, hidden under a name of the same length.
+        (Plays::Protocol1, _) => line.replace("forgotten_through", "unknown_to_anyone"),
         _ => line.to_owned(),
     };
     response.split_inclusive("\r\n").map(line).collect()
@@ -124,6 +132,7 @@ fn a_feature_waits_until_every_follower_has_it() {
     let (cluster, disguise) = quorum_cluster(&proxies, 2, Plays::Protocol1);
     cluster.wait_whole(0);
     let leader = &cluster.nodes[0];
+    assert!(!disguise.paths.lock().contains(&ADDITION.into()));
     assert_eq!(leader.get("/read?key=old&quorum=3").unwrap().body["value"], 1);
     assert_eq!(leader.text("PUT", "/kv/plain", Some("1")).0, 200);
     let version = leader.health()["version"].clone();
@@ -307,5 +316,14 @@ fn a_legacy_key_is_deleted_only_once_every_node_can() {
     cluster.wait_whole(0);
     assert_rejected(&cluster.nodes[0]);
     plays(&disguise, Plays::Itself, &cluster.nodes[0]);
-    assert_eq!(cluster.nodes[0].post("/delete", &delete).unwrap().status, 200);
+    assert_eq!(cluster.nodes[0].post("/delete", &json!({"key": "_quorate/retry/"})).unwrap().status, 200);
+    assert_eq!(send(&cluster.nodes[0], "POST", "/delete", "once", &delete.to_string()).status, 200);
+
+    // The next leader must not deny what this one has stored.
+    cluster.kill(&[0]);
+    *disguise.plays.lock() = Plays::Protocol2;
+    cluster.restart(&[0]);
+    cluster.wait_whole(0);
+    let retried = send(&cluster.nodes[0], "POST", "/delete", "once", &delete.to_string());
+    assert!(retried.status == 504 && !retried.body.contains("nothing was stored"), "{retried:?}");
 }

@@ -17,12 +17,13 @@ impl Shared {
         enabled.map_err(|message| Unavailable::new(Reason::FollowersDown, message))
     }
 
-    /// The same for a transaction.
+    /// The same for a transaction, of which an earlier leader may have stored an attempt.
     pub(crate) fn enable_for(&self, request: &TransactionRequest) -> Result<(), WriteError> {
-        self.enable(&Feature::of_transaction(&request.transaction)).map_err(|unavailable| {
+        let transaction = &request.transaction;
+        self.enable(&Feature::of_transaction(transaction)).map_err(|unavailable| {
+            let is_repeat = transaction.retry.as_ref().is_some_and(|retry| self.store.remembers(retry));
             match unavailable.reason {
-                // No earlier attempt can be stored either.
-                Reason::FollowersDown => WriteError::Refused(unavailable),
+                Reason::FollowersDown if !is_repeat => WriteError::Refused(unavailable),
                 _ => request.refused_unseen(unavailable),
             }
         })
