@@ -12,12 +12,16 @@ use super::values;
 /// `POST /raft/append`, and without entries `POST /raft/heartbeat`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct AppendEntriesRequest {
+    /// The leader and its term.
     #[serde(with = "values")]
     pub vote: Vote,
+    /// The entry before `entries`, which the receiver must hold.
     #[serde(default, with = "values")]
     pub prev_log_id: Option<LogId>,
+    /// Consecutive entries; none if only the commit index is news.
     #[serde(with = "values")]
     pub entries: Vec<LogEntry>,
+    /// The last entry that the leader knows to be committed.
     #[serde(default, with = "values")]
     pub leader_commit: Option<LogId>,
 }
@@ -36,8 +40,10 @@ impl From<AppendEntriesRequest> for raft::AppendEntriesRequest<Types> {
     }
 }
 
+/// The response to an append or a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum AppendEntriesResponse {
+    /// All entries are synced. To a heartbeat: the receiver follows this leader.
     Success,
     /// The entries up to this one were accepted.
     PartialSuccess(#[serde(with = "values")] Option<LogId>),
@@ -72,8 +78,10 @@ impl From<AppendEntriesResponse> for raft::AppendEntriesResponse<Types> {
 /// `POST /raft/vote` and `POST /raft/pre_vote`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct VoteRequest {
+    /// The candidate and the term that it stands in.
     #[serde(with = "values")]
     pub vote: Vote,
+    /// The end of the candidate's log. A voter with a later one denies its vote.
     #[serde(default, with = "values")]
     pub last_log_id: Option<LogId>,
     /// The leader asked for this election, so voters do not wait for its lease to end.
@@ -102,12 +110,15 @@ impl From<VoteRequest> for raft::VoteRequest<Types> {
     }
 }
 
+/// The response to a vote or a pre-vote.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct VoteResponse {
     /// The voter's vote after the request.
     #[serde(with = "values")]
     pub vote: Vote,
+    /// The vote is given and synced. To a pre-vote: it would be given.
     pub vote_granted: bool,
+    /// The end of the voter's log.
     #[serde(default, with = "values")]
     pub last_log_id: Option<LogId>,
 }
@@ -129,8 +140,10 @@ impl From<VoteResponse> for raft::VoteResponse<Types> {
 /// `POST /raft/transfer`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct TransferLeaderRequest {
+    /// The leader that steps down.
     #[serde(with = "values")]
     pub from_leader: Vote,
+    /// The member that is to lead.
     pub to_node_id: StorageId,
     /// The target stands for election once it has synced this entry.
     #[serde(default, with = "values")]
@@ -155,17 +168,24 @@ impl From<TransferLeaderRequest> for raft::TransferLeaderRequest<Types> {
 
 pub(crate) type TransferLeaderResponse = Result<(), TransferLeaderError>;
 
+/// Why the target of a transfer does not stand for election.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum TransferLeaderError {
+    /// It no longer follows the sender.
     VoteChanged {
+        /// The sender's vote.
         #[serde(with = "values")]
         expected: Vote,
+        /// The target's vote.
         #[serde(with = "values")]
         actual: Vote,
     },
+    /// It has not synced the leader's log in time.
     LogNotFlushed {
+        /// The leader's last entry.
         #[serde(default, with = "values")]
         expected: Option<LogId>,
+        /// The target's last synced entry.
         #[serde(default, with = "values")]
         actual: Option<LogId>,
     },
