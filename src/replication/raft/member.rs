@@ -13,7 +13,7 @@ use super::disk::{disk_space, folder_bytes};
 use super::format::unknown::explain_refusal;
 use super::leader_rows::{peek_at, probe_reads, recorded_rows};
 use super::membership::{add_member, check_complete, remove_member};
-use super::message::{JoinRequest, RaftWriteRequest, ReadIndexReply, ReadIndexRequest};
+use super::message::{RaftWriteRequest, ReadIndexReply, ReadIndexRequest};
 use super::proposal::{Operation, Proposal};
 use super::reads::{newest_of, peek};
 use super::restart::check_current;
@@ -37,9 +37,7 @@ use crate::replication::status::{ClusterStatus, Role};
 use crate::replication::storage::StorageStatus;
 use crate::replication::watch::WatchPlace;
 use crate::store::{Key, Store, Version};
-use crate::wire::{
-    Build, PeekRequest, PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message,
-};
+use crate::wire::{PeekRequest, PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message};
 
 /// A member. Cheap to clone.
 #[derive(Clone)]
@@ -321,13 +319,7 @@ impl Raft {
                 Ok(encode(&peek(&shared.reader, &request.key)))
             }
             // The next three messages have no header, because the two nodes need not belong to one cluster yet.
-            PeerPath::RaftJoin => {
-                let request: JoinRequest = parse_message(&body)?;
-                if request.start.is_none() {
-                    self.versions().check_sender(&Build::protocol_1())?;
-                }
-                Ok(encode(&shared.admission.receive(request).await?))
-            }
+            PeerPath::RaftJoin => Ok(encode(&shared.admission.receive(parse_message(&body)?).await?)),
             PeerPath::RaftInvite => Ok(encode(&shared.admission.invite(parse_message(&body)?))),
             PeerPath::RaftHello => {
                 Ok(encode(&shared.cluster.peers.answer_hello(parse_message(&body)?).await?))

@@ -21,7 +21,7 @@ use crate::observe::REPEATED;
 use crate::replication::diagnosis::NO_CLUSTER;
 use crate::replication::outcome::MemberInfo;
 use crate::tasks::Tasks;
-use crate::wire::{Refusal, RefusalReason};
+use crate::wire::{Build, Refusal, RefusalReason};
 
 /// Nodes that may wait to join. Further ones are not accepted, and ask again.
 pub(super) const JOIN_QUEUE_MAX: usize = 64;
@@ -70,6 +70,9 @@ impl Admission {
             let who = format!("{} at {}", request.node_id, request.url);
             self.cluster.peers.notice_foreign(Some(other), &who);
             return Err(Refusal::new(RefusalReason::WrongCluster, message));
+        }
+        if request.start.is_none() {
+            peers.versions.check_sender(&Build::protocol_1())?;
         }
         if let (Some(start), Ok(url), Some(_)) =
             (request.start, PeerUrl::parse(&request.url), &request.cluster_id)
