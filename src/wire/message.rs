@@ -300,7 +300,9 @@ pub(crate) enum Success {
 }
 
 /// An entry in a message: `{"key","version","value"}`, or `{"key","version","deleted":true}` for a tombstone.
+/// A node that skipped an unknown field would acknowledge an entry that it does not hold.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(crate) struct WireEntry {
     /// The key.
     pub key: Key,
@@ -427,6 +429,14 @@ mod tests {
             let pulled: Vec<Entry> = pulled.entries.into_iter().map(|entry| entry.try_into().unwrap()).collect();
             prop_assert_eq!(&pulled, &entries);
         }
+    }
+
+    #[test]
+    fn an_entry_with_an_unknown_field_is_rejected() {
+        let error =
+            crate::wire::decode_compact::<WireEntry>(br#"{"key":"k","version":1,"value":1,"novel":1}"#)
+                .unwrap_err();
+        assert!(error.contains("unknown field `novel`"), "{error}");
     }
 
     #[test]

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Deserializer, Serialize, de};
 
-use crate::wire::{Compact, CompactReader, Refusal};
+use crate::wire::Refusal;
 
 /// Returns true if a parse error is about an unknown field or operation. serde_json has one category for all errors of content, so
 /// only the text distinguishes them.
@@ -44,13 +44,6 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Strict<T> {
             Some(path) => Err(de::Error::custom(format!("unknown field `{path}`"))),
             None => Ok(Strict(value)),
         }
-    }
-}
-
-/// The compact form has known fields only.
-impl<T: Compact> Compact for Strict<T> {
-    fn read(reader: &mut CompactReader<'_>) -> Option<Strict<T>> {
-        T::read(reader).map(Strict)
     }
 }
 

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::LAYOUT;
 use crate::replication::raft::dedup::DedupRecord;
-use crate::replication::raft::format::unknown::{Strict, parse_strictly};
+use crate::replication::raft::format::unknown::parse_strictly;
 use crate::replication::raft::format::values;
 use crate::replication::raft::types::{Member, SnapshotMeta};
 use crate::store::{Checksum, Entry, Version};
@@ -60,7 +60,7 @@ impl Record {
     /// Reads a record of this kind. The error says what is wrong.
     pub(crate) fn parse(kind: &str, json: &str) -> Result<Record, String> {
         match kind {
-            ENTRY => Entry::try_from(Strict::<WireEntry>::from_json(json)?.0).map(Record::Entry),
+            ENTRY => Entry::try_from(WireEntry::from_json(json)?).map(Record::Entry),
             WRITES => parse_strictly(json).map(Record::Writes),
             unknown => Err(format!("unknown variant `{unknown}` of record")),
         }
