@@ -6,7 +6,7 @@
 use tokio::time::Instant;
 
 use super::dependency::Dependency;
-use crate::store::{BlockQueue, Group, Version};
+use crate::store::{BlockQueue, Group, RETRY_PREFIX, Version};
 use crate::wire::WireEntry;
 
 /// The memory of an entry beside its JSON: the ring's slot, the allocation, the tally's slot.
@@ -29,6 +29,13 @@ pub(crate) struct BacklogEntry {
     pub depends_on: Box<[Dependency]>,
 }
 
+impl BacklogEntry {
+    /// Returns true if it stores its key and nothing else: no other key of a transaction, and no idempotency record.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.group.is_single() && self.entry.retry.is_none()
+    }
+}
+
 #[cfg(any(test, feature = "internals"))]
 impl BacklogEntry {
     /// An entry that counts as that many bytes, for code that does not look into it.
@@ -45,12 +52,13 @@ pub(crate) struct Backlog {
     entries: BlockQueue<BacklogEntry>,
     bytes: usize,
     bytes_max: usize,
+    last_idempotent: Version,
 }
 
 impl Backlog {
     /// An empty ring whose first entry will be `next`.
     pub(crate) fn new(next: Version, bytes_max: usize) -> Backlog {
-        Backlog { floor: next, entries: BlockQueue::new(), bytes: 0, bytes_max }
+        Backlog { floor: next, entries: BlockQueue::new(), bytes: 0, bytes_max, last_idempotent: 0 }
     }
 
     /// The oldest version held, or the next one if the ring is empty.
@@ -63,6 +71,11 @@ impl Backlog {
         self.bytes
     }
 
+    /// The last version of the newest group that had an idempotency record; 0 if none had.
+    pub(crate) fn last_idempotent(&self) -> Version {
+        self.last_idempotent
+    }
+
     /// The version after the newest.
     pub(crate) fn next(&self) -> Version {
         self.floor + self.entries.len() as u64
@@ -72,6 +85,9 @@ impl Backlog {
     pub(crate) fn append(&mut self, entry: BacklogEntry) {
         self.bytes += entry.bytes + ENTRY_OVERHEAD_BYTES;
         let newest = entry.group;
+        if entry.entry.retry.is_some() || entry.entry.key.starts_with(RETRY_PREFIX) {
+            self.last_idempotent = newest.last;
+        }
         self.entries.push_back(entry);
         // The newest group stays even if it exceeds the limit alone: without it, every follower would need a snapshot.
         while self.bytes > self.bytes_max

@@ -3,6 +3,8 @@
 //! The hand keeps to the promise's terms: nodes lose their memory only while the cluster is whole, and at most W of them
 //! at once. Messages, links and clocks it treats as it likes.
 
+mod overtaking;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

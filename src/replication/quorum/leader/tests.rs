@@ -18,7 +18,7 @@ use crate::replication::outcome::{Found, ReadError, ReadOptions, Write, WriteErr
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::reason::Reason;
 use crate::replication::watch::{Filter, Watched};
-use crate::store::{Change, Entry, Value};
+use crate::store::{Change, DueChange, Entry, LeaseId, RetryKey, Ttl, Value};
 use crate::tasks::Tasks;
 use crate::timer::TokioTimers;
 use crate::wire::{CallError, Faults, Payload, PeerPath, PeerResponse, RefusalReason, Transport};
@@ -430,6 +430,43 @@ fn a_write_built_on_a_transaction_depends_on_it_however_late() {
         (last + 1, vec![Dependency::Version(6)]),
         "nobody knows any more what 6 was built on"
     );
+}
+
+fn newest_dependencies(shared: &Shared) -> Vec<Dependency> {
+    let core = shared.core.lock();
+    let first = core.backlog.get(core.version).unwrap().group.first;
+    core.backlog.get(first).unwrap().depends_on.to_vec()
+}
+
+#[tokio::test(start_paused = true)]
+async fn plain_writes_wait_for_an_idempotent_one_and_not_for_each_other() {
+    let shared = serving(3, 2, 100);
+    shared.core.lock().backlog = Backlog::new(1, 1 << 20);
+    let retry = RetryKey::new("first", &[], Ttl::parse("10m").unwrap(), 10);
+    assert!(shared.write_once(put("a", Some("1")), &retry).await.is_ok());
+    let overwrite = |key| {
+        store(&shared, put(key, Some("2")));
+        newest_dependencies(&shared)
+    };
+    for _ in 0..3 {
+        assert_eq!((overwrite("a"), overwrite("b")), (vec![Dependency::Version(1)], vec![]));
+    }
+    (0..2).for_each(|link| ack(&shared, link, 1));
+    assert_eq!(overwrite("a"), [], "W followers hold the record");
+}
+
+/// Keeps out a key that outlives its lease, because the write that took it off the lease was lost.
+#[tokio::test(start_paused = true)]
+async fn the_expiry_of_a_lease_depends_on_writes_that_left_it() {
+    let shared = serving(3, 2, 100);
+    shared.core.lock().backlog = Backlog::new(1, 1 << 20);
+    let lease = LeaseId::new(Ttl::parse("10s").unwrap(), 7);
+    append(&shared, &[&lease.key(), &lease.tie("a"), "a"]);
+    (0..3).for_each(|link| (1..=3).for_each(|version| ack(&shared, link, version)));
+    store(&shared, put("a", Some("2")));
+    shared.clone().write_due(DueChange { key: lease.key(), change: Change::DELETE, if_version: 1 }).await;
+    assert_eq!(newest_dependencies(&shared), [Dependency::Version(4)]);
+    assert_eq!(shared.store.get("a").unwrap().version, 4);
 }
 
 /// Shows Q14.

@@ -94,6 +94,7 @@ impl Shared {
         let bytes =
             entries.iter().map(json_bytes).chain(companion.iter().map(Companion::json_bytes_max)).sum();
         self.check_admission(&core, (count, bytes), quorum).map_err(WriteError::Refused)?;
+        depends_on.extend(entries.iter().filter_map(|entry| self.overwritten_record(&core, &entry.key)));
         let depends_on = self.missing_somewhere(&core, &depends_on);
         let options = GroupOptions { quorum, depends_on, companion, is_traced: false };
         let stored = self.append(&mut core, entries, options, now);

@@ -80,11 +80,13 @@ impl Shared {
             };
             let comparisons = [(key.clone(), version)].iter().chain(&keys).map(at).collect();
             let keys = keys.into_iter().map(|(key, _)| key);
-            let transaction = Transaction {
-                comparisons,
-                then: [key].into_iter().chain(ties).chain(keys).map(delete).collect(),
-                ..Transaction::default()
-            };
+            // A key that was overwritten has left the lease. Reading it makes the expiry depend on that write.
+            let prefix = lease.tie("");
+            let once_tied = ties.iter().filter_map(|tie| tie.strip_prefix(&*prefix));
+            let mut then: Vec<_> = once_tied.map(|key| TransactionOp::Read { key: key.into() }).collect();
+            then.extend([key].into_iter().chain(ties).chain(keys).map(delete));
+            let transaction =
+                Transaction { comparisons, then, reads_versions: true, ..Transaction::default() };
             let request = TransactionRequest { transaction: transaction.into(), quorum: None };
             let _ = self.transact(request).await;
             return;
@@ -112,15 +114,15 @@ impl Shared {
         }
         let entry = Entry { key: write.key, version: core.version + 1, change: write.change };
         self.check_admission(&core, (1, json_bytes(&entry)), quorum)?;
-        // The write replaces what it was checked against. It can do without it, unless that was a part of a transaction or depended
-        // on other keys itself. Nobody knows any more about an entry that has left the backlog.
+        // The write replaces what it was checked against. It can do without it, unless that was a part of a transaction, has an
+        // idempotency record, or has dependencies itself. Nobody knows any more about an entry that has left the backlog.
         let is_entangled = |version| {
             let entry = core.backlog.get(version);
-            entry.is_none_or(|entry| !entry.group.is_single() || !entry.depends_on.is_empty())
+            entry.is_none_or(|entry| !entry.is_alone() || !entry.depends_on.is_empty())
         };
         let depends_on = match checked {
+            _ if is_blind => self.overwritten_record(&core, &entry.key).into_iter().collect(),
             Dependency::Version(version) if !is_entangled(version) => [].into(),
-            _ if is_blind => [].into(),
             _ => self.missing_somewhere(&core, &[checked]),
         };
         let options = GroupOptions { quorum, depends_on, companion: None, is_traced: write.is_traced };
@@ -159,11 +161,31 @@ impl Shared {
         self.check_admission(&core, (1, json_bytes(&entry) + companion.json_bytes_max()), quorum).ok()?;
         let options = GroupOptions {
             quorum,
-            depends_on: [].into(),
+            depends_on: self.overwritten_record(&core, &write.key).into_iter().collect(),
             companion: Some(companion),
             is_traced: write.is_traced,
         };
         Some(self.append(&mut core, [entry], options, now))
+    }
+
+    /// The dependency that keeps an unconditional write of `key` from overtaking an idempotent one that can still be lost. If only the
+    /// later write survived this leader, a retry of the earlier one would be stored again, on top of it.
+    pub(super) fn overwritten_record(&self, core: &Core, key: &str) -> Option<Dependency> {
+        let stable = self.stable(core);
+        // Spares the lookup of the key while no idempotent request is in flight.
+        if core.backlog.last_idempotent() <= stable {
+            return None;
+        }
+        let version = self.store.get(key)?.version;
+        let replaced = core.backlog.get(version)?;
+        let dependency = match *replaced.depends_on {
+            [] if replaced.is_alone() => return None,
+            // Not the replaced write itself, or all later writes of a busy key would wait for one another.
+            [inherited] if replaced.is_alone() => inherited,
+            _ => Dependency::Version(version),
+        };
+        let (Dependency::Version(needed) | Dependency::Absence(needed)) = dependency;
+        (needed > stable).then_some(dependency)
     }
 
     /// Those dependencies that some follower is not known to hold.
