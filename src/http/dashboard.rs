@@ -57,7 +57,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 #[utoipa::path(get, path = "/", operation_id = "dashboard", tag = "cluster",
     responses((status = 200, description = "A page for people", content_type = "text/html", body = String)))]
 pub(super) async fn page(State(api): State<Arc<Api>>) -> Response {
-    let status = api.replication.status();
+    let status = api.status();
     let verdict = status.verdict();
     // The first word says it: `Healthy.`, `Degraded:`.
     let (first, rest) = verdict.split_once(' ').unwrap_or((&verdict, ""));

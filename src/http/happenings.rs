@@ -31,7 +31,7 @@ pub(super) struct Observed {
 impl Observed {
     /// The state that the node knows now.
     pub(super) fn now(api: &Api) -> Observed {
-        let status = api.replication.status();
+        let status = api.status();
         let faults = if status.role == Role::Leader { api.faults_of(&status) } else { Vec::new() };
         Observed { status, faults, refusal: api.replication.takes_writes().err() }
     }

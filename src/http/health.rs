@@ -176,12 +176,15 @@ struct BackupResponse {
     /// Why the last try failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<String>,
+    /// Backups with writes that the cluster lacks, oldest first. The node is `degraded` until they are moved away.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    lost_writes_in: Vec<String>,
 }
 
 impl BackupResponse {
     fn new(state: FolderState) -> Option<BackupResponse> {
-        let FolderState { newest, current_at, problem, .. } = state;
-        if newest.is_none() && problem.is_none() {
+        let FolderState { newest, current_at, problem, lost, .. } = state;
+        if newest.is_none() && problem.is_none() && lost.is_empty() {
             return None;
         }
         Some(BackupResponse {
@@ -190,6 +193,7 @@ impl BackupResponse {
             age_ms: newest.as_ref().and_then(|newest| newest.made_at.elapsed().ok()).map(millis),
             current_ms: current_at.map(|at| millis(at.elapsed())),
             problem,
+            lost_writes_in: lost.iter().map(|file| file.to_string_lossy().into_owned()).collect(),
         })
     }
 }
@@ -353,7 +357,7 @@ pub(super) fn condition_name(condition: Condition) -> &'static str {
     responses((status = 200, description = "`status` says how it is", body = HealthResponse)))]
 pub(super) async fn health(State(api): State<Arc<Api>>) -> Response {
     let mut body = Vec::with_capacity(1024);
-    let mut answer = HealthResponse::new(api.replication.status(), &api.node_id);
+    let mut answer = HealthResponse::new(api.status(), &api.node_id);
     answer.backup = BackupResponse::new(api.backups.folder_state());
     answer.build = Some(BuildResponse::new(api.replication.versions().own()));
     write_json(&mut body, &answer);

@@ -99,7 +99,7 @@ fn open(api: &Arc<Api>, query: Option<&str>, is_relayed: bool) -> Result<Respons
         ApiError::unavailable(Reason::Overloaded, message)
     })?;
     let retry = stream::iter([Bytes::from_static(b"retry: 1000\n\n")]);
-    let events = match api.replication.status() {
+    let events = match api.status() {
         status if status.role == Role::Leader => {
             stream::iter([status_event(api, &status)]).chain(own_events(api.clone(), permit)).boxed()
         }

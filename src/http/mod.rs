@@ -112,6 +112,7 @@ use crate::config::Limits;
 use crate::observe::{Observer, REPEATED};
 use crate::replication::Replication;
 use crate::replication::backup::Backups;
+use crate::replication::status::ClusterStatus;
 use crate::tasks::Tasks;
 use crate::wire::{Faults, PeerPath, Refusal};
 use error::{ApiError, Code};
@@ -176,6 +177,11 @@ impl Api {
     /// The same for a request whose body is text.
     fn read_text(&self, headers: &HeaderMap, body: Body) -> impl Future<Output = Result<Bytes, ApiError>> {
         body::read_text(headers, body, self.limits.max_body_bytes, self.limits.header_timeout)
+    }
+
+    /// The status of the replication, with what else makes this node `degraded`.
+    fn status(&self) -> ClusterStatus {
+        self.backups.with_warning(self.replication.status())
     }
 
     /// The limits for the JSON of a request.

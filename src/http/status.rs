@@ -245,7 +245,7 @@ impl NodeResponse {
     responses((status = 200, description = "What this node knows", body = StatusResponse)))]
 pub(super) async fn status(State(api): State<Arc<Api>>) -> Response {
     let mut body = Vec::with_capacity(2048);
-    write_json(&mut body, &StatusResponse::new(api.replication.status(), &api));
+    write_json(&mut body, &StatusResponse::new(api.status(), &api));
     json(Body::from(body))
 }
 

@@ -2,7 +2,10 @@
 //!
 //! A backup is written under another name, synced, read back and checked, and only then renamed: a file with a backup's
 //! name is whole. None is written while nothing has changed since the newest one in the folder. All nodes may have the
-//! same settings, and even the same folder; only the one that leads writes.
+//! same settings, and even the same folder; only the one that leads writes. Backups of another history are never
+//! pruned ([`retention`]).
+
+mod retention;
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Write};
@@ -10,36 +13,53 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use crate::config::BackupConfig;
+use crate::observe::REPEATED;
 use crate::replication::Replication;
-use crate::replication::backup::{Backup, Backups, LastBackup};
-use crate::replication::status::Role;
+use crate::replication::backup::{Backup, Backups, LastBackup, Lineage};
+use crate::replication::status::{ModeStatus, Role};
+use crate::store::Version;
 use crate::store::backup::{BackupHead, BackupReader, verify};
 use crate::tasks::spawn_background_thread;
+use retention::Retention;
 
 /// The interval at which a node checks that it leads, and that a backup is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which a node that starts checks whether it has the cluster's data.
+const START_INTERVAL: Duration = Duration::from_millis(20);
 /// The pause after a backup that failed.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 const PREFIX: &str = "quorate-";
 const SUFFIX: &str = ".backup";
 const PART_SUFFIX: &str = ".backup.part";
 
-/// Writes backups until the node stops.
+/// Writes backups until the node stops. `started_at` is the node's version before its first request.
 pub(super) async fn run(
     config: BackupConfig,
     folder: PathBuf,
     replication: Replication,
     backups: Backups,
     node_id: String,
+    started_at: Version,
 ) {
+    if matches!(replication, Replication::Quorum(_)) && replication.role() != Role::Leader {
+        return;
+    }
     backups.note_schedule(config.backup_every);
     let look_every = CHECK_INTERVAL.min(config.backup_every);
     // When the next one is due, since this node leads.
     let mut due = None;
+    let mut retention = classify(&config, &folder, &replication, &backups, started_at).await;
     loop {
+        if let Err(error) = update(&mut retention, Retention::sync).await {
+            tracing::warn!(target: REPEATED, "BACKUP_DIR={}: {error}", folder.display());
+        }
+        if let Some(warning) = backups.note_lost(retention.lost()) {
+            tracing::warn!("{warning}");
+        }
         sleep(look_every).await;
         if replication.role() != Role::Leader {
             // Another node's backups may be in the folder by the time that this one leads again.
@@ -49,10 +69,8 @@ pub(super) async fn run(
         if due.is_some_and(|due| Instant::now() < due) {
             continue;
         }
-        let newest = newest_of(&folder).await;
-        if let Some(BackupFile { path, head, modified }) = &newest {
-            backups.note_newest(LastBackup { file: path.clone(), version: head.version, made_at: *modified });
-        }
+        let newest = retention.newest(list_async(&folder).await.unwrap_or_default());
+        backups.note_newest(newest.as_ref().map(|newest| newest.summary(&folder)));
         if due.is_none()
             && let Some(age) = newest.as_ref().map(BackupFile::age).filter(|age| *age < config.backup_every)
         {
@@ -63,23 +81,93 @@ pub(super) async fn run(
             Ok(saved) => {
                 if let Some(Saved { path, version, count }) = saved {
                     tracing::info!(file = %path.display(), version, keys = count, "backup written");
-                    backups.note_newest(LastBackup { file: path, version, made_at: SystemTime::now() });
+                    backups.note_newest(Some(LastBackup { file: path, version, made_at: SystemTime::now() }));
                 }
                 backups.note_success();
                 due = Some(Instant::now() + config.backup_every);
-                if let Err(error) = prune(&folder, config.backup_keep) {
+                if let Err(error) =
+                    update(&mut retention, move |retention| retention.prune(config.backup_keep)).await
+                {
                     tracing::warn!("BACKUP_DIR={}: old backups are not removed: {error}", folder.display());
                 }
             }
             Err(error) => {
-                let message = format!("BACKUP_DIR={}: no backup was written: {error}", folder.display());
-                if backups.note_failure(&message) {
-                    tracing::warn!("{message}; it will be retried");
-                }
+                note_failure(&backups, &folder, &error);
                 due = Some(Instant::now() + RETRY_AFTER.min(config.backup_every));
             }
         }
     }
+}
+
+fn note_failure(backups: &Backups, folder: &Path, error: &str) {
+    let message = format!("BACKUP_DIR={}: no backup was written: {error}", folder.display());
+    if backups.note_failure(&message) {
+        tracing::warn!("{message}; it will be retried");
+    }
+}
+
+/// Waits until the node has the cluster's data, and compares that with the backups in the directory.
+async fn classify(
+    config: &BackupConfig,
+    folder: &Path,
+    replication: &Replication,
+    backups: &Backups,
+    started_at: Version,
+) -> Retention {
+    let attempt = || async move {
+        // The files first: a backup that another node writes meanwhile is not ahead of the cluster.
+        let files = list_async(folder).await?;
+        if replication.role() == Role::Leader {
+            backups.note_newest(files.last().map(|newest| newest.summary(folder)));
+        }
+        let lineage = loop {
+            match lineage(replication, started_at).await {
+                Some(lineage) => break lineage,
+                None => sleep(START_INTERVAL).await,
+            }
+        };
+        let (folder, restore_from) = (folder.to_owned(), config.restore_from.clone());
+        io::Result::Ok(
+            spawn_blocking(move || Retention::new(folder, &files, lineage, restore_from.as_deref())).await?,
+        )
+    };
+    loop {
+        match attempt().await {
+            Ok(retention) => return retention,
+            Err(error) if replication.role() == Role::Leader => note_failure(backups, folder, &text(error)),
+            Err(_) => {}
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// `None` until the node has the cluster's data.
+async fn lineage(replication: &Replication, started_at: Version) -> Option<Lineage> {
+    if let Replication::Quorum(quorum) = replication {
+        return quorum.lineage();
+    }
+    replication.ready().ok()?;
+    replication.catch_up(Instant::now() + RETRY_AFTER).await.ok()?;
+    let ModeStatus::Member(member) = replication.status().mode else { return None };
+    let version = replication.version();
+    let began_at = match (member.snapshot_index, started_at) {
+        // A restored or recovered cluster begins with a snapshot.
+        (0, _) => 0,
+        (_, 0) => version,
+        _ => started_at,
+    };
+    Some(Lineage { id: member.cluster_id?, parent: None, is_restart: false, began_at, version })
+}
+
+/// Runs a blocking method of `retention` off the runtime.
+async fn update(
+    retention: &mut Retention,
+    work: impl FnOnce(&mut Retention) -> io::Result<()> + Send + 'static,
+) -> io::Result<()> {
+    let mut updated = retention.clone();
+    let (result, updated) = spawn_blocking(move || (work(&mut updated), updated)).await?;
+    *retention = updated;
+    result
 }
 
 struct Saved {
@@ -90,12 +178,21 @@ struct Saved {
 
 /// A backup in the folder.
 struct BackupFile {
-    path: PathBuf,
+    name: String,
     head: BackupHead,
     modified: SystemTime,
 }
 
 impl BackupFile {
+    /// The [`Lineage::id`] of the node that wrote it.
+    fn history(&self) -> &str {
+        self.head.cluster_id.as_deref().or(self.head.epoch.as_deref()).unwrap_or_default()
+    }
+
+    fn summary(&self, folder: &Path) -> LastBackup {
+        LastBackup { file: folder.join(&self.name), version: self.head.version, made_at: self.modified }
+    }
+
     fn age(&self) -> Duration {
         // A clock that was set back: as if it were of now.
         self.modified.elapsed().unwrap_or_default()
@@ -117,7 +214,9 @@ async fn save(
         (head.version, head.mode, &head.cluster_id, &head.epoch)
             == (viewed.view.at(), viewed.mode, &viewed.cluster_id, &viewed.epoch)
     };
-    if newest.is_some_and(|newest| is_same(&newest.head)) {
+    // An empty backup must not become the newest file while somebody looks for the one to restore.
+    let is_empty_after_loss = viewed.view.at() == 0 && !backups.folder_state().lost.is_empty();
+    if is_empty_after_loss || newest.is_some_and(|newest| is_same(&newest.head)) {
         return Ok(None);
     }
     let backup = entered.begin(viewed, node_id);
@@ -137,6 +236,10 @@ fn write(folder: &Path, backup: &Backup) -> Result<Saved, String> {
     let version = backup.version();
     let name = format!("{PREFIX}{}-v{version}", timestamp(SystemTime::now()));
     let (part, path) = (folder.join(format!("{name}{PART_SUFFIX}")), folder.join(format!("{name}{SUFFIX}")));
+    if path.exists() {
+        // It may be of another history, which had the same version.
+        return Err(format!("{} exists already", path.display()));
+    }
     let written = write_part(&part, backup).and_then(|()| {
         let summary = verify(&part).map_err(text)?;
         fs::rename(&part, &path).map_err(text)?;
@@ -156,20 +259,23 @@ fn write_part(part: &Path, backup: &Backup) -> Result<(), String> {
     file.sync_all().map_err(text)
 }
 
-/// The newest backup in the folder whose head can be read.
-async fn newest_of(folder: &Path) -> Option<BackupFile> {
+/// The backups in the directory whose first line can be read, oldest first. Blocks.
+fn list(folder: &Path) -> io::Result<Vec<BackupFile>> {
+    let open = |name: String| {
+        let file = File::open(folder.join(&name)).ok()?;
+        let modified = file.metadata().ok()?.modified().ok()?;
+        let head = BackupReader::open(BufReader::new(file)).ok()?.head().clone();
+        Some(BackupFile { name, head, modified })
+    };
+    match names(folder, SUFFIX) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        names => Ok(names?.into_iter().filter_map(open).collect()),
+    }
+}
+
+async fn list_async(folder: &Path) -> io::Result<Vec<BackupFile>> {
     let folder = folder.to_owned();
-    let finding = tokio::task::spawn_blocking(move || {
-        let names = names(&folder, SUFFIX).ok()?;
-        names.into_iter().rev().find_map(|name| {
-            let path = folder.join(name);
-            let file = File::open(&path).ok()?;
-            let modified = file.metadata().ok()?.modified().ok()?;
-            let head = BackupReader::open(BufReader::new(file)).ok()?.head().clone();
-            Some(BackupFile { path, head, modified })
-        })
-    });
-    finding.await.ok().flatten()
+    spawn_blocking(move || list(&folder)).await?
 }
 
 /// Names of backups in the folder, oldest first: the name begins with the time.
@@ -198,17 +304,6 @@ fn is_ours(stem: &str) -> bool {
             });
         is_time && !version.is_empty() && version.bytes().all(|byte| byte.is_ascii_digit())
     })
-}
-
-/// Removes all but the newest backups, and what was left half-written. Blocks, but not for long.
-fn prune(folder: &Path, keep: usize) -> io::Result<()> {
-    let whole = names(folder, SUFFIX)?;
-    let old = whole.len().saturating_sub(keep);
-    let half = names(folder, PART_SUFFIX)?;
-    for name in whole.iter().take(old).chain(&half) {
-        fs::remove_file(folder.join(name))?;
-    }
-    Ok(())
 }
 
 /// UTC to the second: `20260131T235959Z`.
@@ -247,35 +342,5 @@ mod tests {
         ] {
             assert_eq!(timestamp(UNIX_EPOCH + Duration::from_secs(seconds)), expected);
         }
-    }
-
-    #[test]
-    fn only_own_files_are_removed_and_the_newest_kept() {
-        let folder = std::env::temp_dir().join(format!("quorate-prune-{}", std::process::id()));
-        fs::create_dir_all(&folder).unwrap();
-        let foreign = [
-            "quorate-old.backup",
-            "quorate-20260101T000000Z-v1.backup.gz",
-            "notes.txt",
-            "quorate-2026-v1.backup",
-        ];
-        let own = [
-            "quorate-20260101T000000Z-v9.backup",
-            "quorate-20260102T000000Z-v10.backup",
-            "quorate-20260103T000000Z-v2.backup",
-        ];
-        for name in foreign.iter().chain(&own).chain(&["quorate-20260104T000000Z-v3.backup.part"]) {
-            fs::write(folder.join(name), b"").unwrap();
-        }
-        prune(&folder, 2).unwrap();
-        let mut left: Vec<String> = fs::read_dir(&folder)
-            .unwrap()
-            .map(|entry| entry.unwrap().file_name().into_string().unwrap())
-            .collect();
-        left.sort();
-        let mut expected: Vec<&str> = foreign.iter().chain(&own[1..]).copied().collect();
-        expected.sort_unstable();
-        assert_eq!(left, expected);
-        fs::remove_dir_all(&folder).unwrap();
     }
 }

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::outcome::Unavailable;
+use super::status::{ClusterStatus, Condition};
 use crate::mode::Mode;
 use crate::replication::reason::Reason;
 use crate::store::backup::{self, BackupContents, BackupHead, Stream, StreamError, Summary};
@@ -81,9 +82,35 @@ pub(crate) struct FolderState {
     pub current_at: Option<Instant>,
     /// Why the last try failed.
     pub problem: Option<String>,
+    /// Backups with writes that the cluster lacks, oldest first.
+    pub lost: Vec<PathBuf>,
+}
+
+/// Where the data of a cluster comes from, as far as a node that has just started knows.
+#[derive(Clone, Debug)]
+pub(crate) struct Lineage {
+    /// What its backups are marked with: the cluster id in raft mode, the epoch in quorum mode.
+    pub id: String,
+    /// Quorum mode: the epoch of which this one has every acknowledged write.
+    pub parent: Option<String>,
+    /// Quorum mode: the data came from followers, so what was lost before is still lost.
+    pub is_restart: bool,
+    /// The version with which this history began, or a later one if that is not known.
+    pub began_at: Version,
+    /// The cluster's version now.
+    pub version: Version,
 }
 
 impl FolderState {
+    fn warning(&self) -> Option<String> {
+        Some(format!(
+            "the cluster started empty or older than {} of the backups in BACKUP_DIR (the newest is {}): they are kept; restore one with \
+             RESTORE_FROM, or move them out of the directory to accept the loss",
+            self.lost.len(),
+            self.lost.last()?.display()
+        ))
+    }
+
     /// The time between backups, and how long ago everything was saved. Until this node knows of any backup, that counts from
     /// its start. `None` without `BACKUP_DIR`.
     pub(crate) fn interval_and_age(&self) -> Option<(Duration, Duration)> {
@@ -139,8 +166,27 @@ impl Backups {
     }
 
     /// Records the newest backup in `BACKUP_DIR`.
-    pub(crate) fn note_newest(&self, newest: LastBackup) {
-        self.folder.lock().newest = Some(newest);
+    pub(crate) fn note_newest(&self, newest: Option<LastBackup>) {
+        self.folder.lock().newest = newest;
+    }
+
+    /// Records the backups with writes that the cluster lacks. Returns the warning if it is news.
+    pub(crate) fn note_lost(&self, lost: Vec<PathBuf>) -> Option<String> {
+        let mut folder = self.folder.lock();
+        let is_news = folder.lost != lost;
+        folder.newest.take_if(|newest| lost.contains(&newest.file));
+        folder.lost = lost;
+        folder.warning().filter(|_| is_news)
+    }
+
+    /// Adds the warning about such backups to the status of this node.
+    pub(crate) fn with_warning(&self, mut status: ClusterStatus) -> ClusterStatus {
+        let Some(warning) = self.folder.lock().warning() else { return status };
+        if status.condition == Condition::Healthy {
+            status.condition = Condition::Degraded;
+        }
+        status.message = Some(status.message.map_or_else(String::new, |other| other + "; ") + &warning);
+        status
     }
 
     /// Records that everything is saved.

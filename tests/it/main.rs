@@ -4,6 +4,7 @@
 mod addresses;
 mod api;
 mod backup;
+mod backup_retention;
 mod browsers;
 mod cli;
 mod commands;

@@ -16,7 +16,7 @@ use super::{Environment, LeaderSettings, recovery};
 use crate::config::Limits;
 use crate::mode::Mode;
 use crate::observe::Acknowledgement;
-use crate::replication::backup::Viewed;
+use crate::replication::backup::{Lineage, Viewed};
 use crate::replication::diagnosis::wrong_mode;
 use crate::replication::history::{LogError, LogPage, LogRange};
 use crate::replication::outcome::{
@@ -196,6 +196,14 @@ impl Quorum {
             Side::Follower(node) => node.view(prefix, preserved_bytes_max).await?,
         };
         Ok(Viewed { view, mode: Mode::Quorum, cluster_id: None, epoch: Some(epoch.to_string()) })
+    }
+
+    /// Where the data comes from, at a leader that serves.
+    pub(crate) fn lineage(&self) -> Option<Lineage> {
+        match &*self.0 {
+            Side::Leader(shared) => shared.lineage(),
+            Side::Follower(_) => None,
+        }
     }
 
     /// The time that a key has left on this node, if it expires.

@@ -4,9 +4,11 @@ use tokio::time::Instant;
 
 use super::{Core, Phase, QuorumRequirement, Shared};
 use crate::address::PeerUrl;
+use crate::replication::backup::Lineage;
 use crate::replication::outcome::Unavailable;
 use crate::replication::quorum::recovery::Wait;
 use crate::replication::reason::Reason;
+use crate::store::Version;
 use crate::wire::Epoch;
 
 /// The state that a starting leader has found.
@@ -14,11 +16,39 @@ use crate::wire::Epoch;
 pub(crate) struct Adopted {
     /// The epoch that it is from.
     pub(crate) data_epoch: Epoch,
+    /// It has every version up to this one.
+    pub(crate) through: Version,
+    /// The `MAX_TAIL` of that epoch.
+    pub(crate) max_tail: u64,
     /// The time at which it was found.
     pub(crate) at: Instant,
 }
 
 impl Shared {
+    /// Where the data of this leader comes from; `None` unless it serves.
+    pub(crate) fn lineage(&self) -> Option<Lineage> {
+        let core = self.core.lock();
+        self.check_serving(&core).ok()?;
+        let found = core.adopted.filter(|adopted| adopted.data_epoch != Epoch::ZERO);
+        let parent = found.map(|found| found.data_epoch).filter(|epoch| core.accepted_loss != Some(*epoch));
+        // Every restart skips `MAX_TAIL` versions, so an epoch with fewer was the first of its history.
+        let began_empty = |found: Adopted| {
+            parent.is_some() && core.restored_from.is_none() && found.through < found.max_tail
+        };
+        let began_at = match found {
+            Some(found) if began_empty(found) => 0,
+            Some(found) => found.through,
+            None => self.settings.restore.as_ref().map_or(0, |restore| restore.summary.head.version),
+        };
+        Some(Lineage {
+            id: core.epoch.to_string(),
+            parent: parent.map(|epoch| epoch.to_string()),
+            is_restart: found.is_some(),
+            began_at,
+            version: core.version,
+        })
+    }
+
     /// Returns the reason why a starting leader still waits: answers, and once it has its store, followers of earlier epochs that must
     /// have it too and do not come. `None` if it needs no more than time.
     pub(super) fn waits_for(&self, core: &Core) -> Option<Wait> {

@@ -319,8 +319,12 @@ impl<'a> Recovery<'a> {
             core.restored_from.clone_from(&adoption.restored_from);
         }
         core.waiting_for = None;
-        core.adopted =
-            adoption.map(|adoption| Adopted { data_epoch: adoption.data_epoch, at: Instant::now() });
+        core.adopted = adoption.map(|adoption| Adopted {
+            data_epoch: adoption.data_epoch,
+            through: adoption.applied_through,
+            max_tail: adoption.max_tail,
+            at: Instant::now(),
+        });
         // It serves once enough followers hold this store. Until then one more failure could lose what was found.
         core.phase = Phase::Recovering;
         let links = urls.into_iter().map(LinkHandle::new).collect::<Vec<_>>();

@@ -1,0 +1,321 @@
+//! Which backups in `BACKUP_DIR` may be pruned, and which of them hold writes that the cluster has lost.
+//!
+//! A backup is pruned only if the cluster is known to descend from it. Versions cannot show that: a cluster that starts empty reuses
+//! them, and overtakes the old ones in time. So a node classifies the files once, when it has started, and keeps the result in the
+//! directory ([`Record`]), where later starts and other nodes find it. Without that file fewer backups are recognized as the cluster's own.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::{BackupFile, PART_SUFFIX, list, names};
+use crate::replication::backup::Lineage;
+
+/// Hidden, so that scripts that pick the newest file of the directory still find a backup.
+const RECORD_NAME: &str = ".quorate-history";
+const RECORD_FORMAT: u32 = 1;
+
+/// What the files themselves do not say. It names only files that exist, and is removed when it names none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Record {
+    format: u32,
+    /// The [`Lineage::id`] for which the rest holds.
+    history: String,
+    /// Backups of earlier epochs that this one continues.
+    inherited: BTreeSet<String>,
+    /// Backups with writes that the cluster lacks.
+    lost: BTreeSet<String>,
+    /// Files that could be pruned if they were not the `RESTORE_FROM` of some node.
+    pinned: BTreeSet<String>,
+}
+
+/// One node's classification of the directory. Methods that return an [`io::Result`] block.
+#[derive(Clone)]
+pub(super) struct Retention {
+    directory: PathBuf,
+    record: Record,
+    lineage: Lineage,
+    /// The record of the previous start was taken over or replaced.
+    has_synced: bool,
+}
+
+impl Retention {
+    /// Classifies `files`, which were listed before `lineage` was read. Blocks.
+    pub(super) fn new(
+        directory: PathBuf,
+        files: &[BackupFile],
+        lineage: Lineage,
+        restore_from: Option<&Path>,
+    ) -> Retention {
+        let mut record = Record { format: RECORD_FORMAT, history: lineage.id.clone(), ..Record::default() };
+        for file in files {
+            let held = if file.history() == lineage.id { lineage.version } else { lineage.began_at };
+            if lineage.parent.as_deref() == Some(file.history()) {
+                record.inherited.insert(file.name.clone());
+            } else if file.head.version > held {
+                record.lost.insert(file.name.clone());
+            }
+        }
+        let mut retention = Retention { directory, record, lineage, has_synced: false };
+        if let Some(source) = restore_from.and_then(inode) {
+            let prunable =
+                files.iter().filter(|file| retention.is_prunable(file)).map(|file| file.name.clone());
+            let parts = names(&retention.directory, PART_SUFFIX).unwrap_or_default();
+            let is_source = |name: &String| inode(&retention.directory.join(name)) == Some(source);
+            retention.record.pinned = prunable.chain(parts).filter(is_source).collect();
+        }
+        retention
+    }
+
+    /// Merges what other nodes and earlier starts have recorded, forgets files that are gone, and stores the result.
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        let path = self.directory.join(RECORD_NAME);
+        let stored = read_record(&path);
+        let record = &mut self.record;
+        if let Ok(Some(stored)) = &stored {
+            let is_same = stored.history == record.history;
+            if is_same || self.lineage.parent.as_ref() == Some(&stored.history) {
+                record.inherited.extend(stored.inherited.iter().cloned());
+                record.lost.retain(|name| !stored.inherited.contains(name));
+            }
+            if is_same || (self.lineage.is_restart && !self.has_synced) {
+                record.lost.extend(stored.lost.iter().cloned());
+                record.pinned.extend(stored.pinned.iter().cloned());
+            }
+        }
+        let mut is_empty = true;
+        for names in [&mut record.inherited, &mut record.lost, &mut record.pinned] {
+            names.retain(|name| self.directory.join(name).try_exists().unwrap_or(true));
+            is_empty &= names.is_empty();
+        }
+        match stored? {
+            // A later leader has replaced it.
+            Some(stored) if self.has_synced && stored.history != record.history => {}
+            Some(_) if is_empty => remove(&path)?,
+            stored if !is_empty && stored.as_ref() != Some(record) => write_record(&self.directory, record)?,
+            _ => {}
+        }
+        self.has_synced = true;
+        Ok(())
+    }
+
+    /// The backups with writes that the cluster lacks, oldest first.
+    pub(super) fn lost(&self) -> Vec<PathBuf> {
+        self.record.lost.iter().map(|name| self.directory.join(name)).collect()
+    }
+
+    /// The cluster's newest backup. Until it has one, the newest that it is not behind, such as the one that it was restored from.
+    pub(super) fn newest(&self, files: Vec<BackupFile>) -> Option<BackupFile> {
+        let held = files.into_iter().filter(|file| !self.record.lost.contains(&file.name));
+        held.max_by_key(|file| (self.is_own(file), file.head.version))
+    }
+
+    /// Returns true if the cluster is known to descend from this backup.
+    fn is_own(&self, file: &BackupFile) -> bool {
+        let Record { history, inherited, lost, .. } = &self.record;
+        (file.history() == history || inherited.contains(&file.name)) && !lost.contains(&file.name)
+    }
+
+    /// A backup of version 0 holds nothing, whichever history it is of.
+    fn is_prunable(&self, file: &BackupFile) -> bool {
+        self.is_own(file) || file.head.version == 0
+    }
+
+    /// Removes all but the cluster's newest backups, and what was left half-written.
+    pub(super) fn prune(&mut self, keep: usize) -> io::Result<()> {
+        // A record that cannot be written must not stop this: the disk may be full.
+        let synced = self.sync();
+        read_record(&self.directory.join(RECORD_NAME))?;
+        let mut old = list(&self.directory)?;
+        old.retain(|file| self.is_prunable(file));
+        // Not by the time in the name: the clocks of nodes that share the directory may differ.
+        old.sort_by_key(|file| file.head.version);
+        old.truncate(old.len().saturating_sub(keep));
+        for name in old.into_iter().map(|file| file.name).chain(names(&self.directory, PART_SUFFIX)?) {
+            if !self.record.pinned.contains(&name) {
+                remove(&self.directory.join(name))?;
+            }
+        }
+        synced
+    }
+}
+
+fn write_record(directory: &Path, record: &Record) -> io::Result<()> {
+    // Another node may be writing too.
+    let part = directory.join(format!("{RECORD_NAME}.{:x}", fastrand::u64(..)));
+    let written = fs::File::create_new(&part).and_then(|mut file| {
+        file.write_all(&serde_json::to_vec(record)?)?;
+        file.sync_all()?;
+        fs::rename(&part, directory.join(RECORD_NAME))?;
+        fs::File::open(directory)?.sync_all()
+    });
+    written.map_err(|error| {
+        let _ = fs::remove_file(&part);
+        io::Error::other(format!("{RECORD_NAME} cannot be written: {error}"))
+    })
+}
+
+fn read_record(path: &Path) -> io::Result<Option<Record>> {
+    #[derive(Deserialize)]
+    struct Format {
+        format: u32,
+    }
+    let bytes = match fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        read => read?,
+    };
+    let problem = match (serde_json::from_slice(&bytes), serde_json::from_slice(&bytes)) {
+        (Ok(Format { format }), _) if format > RECORD_FORMAT => {
+            format!("was written by a newer quorate (format {format}; this one knows {RECORD_FORMAT})")
+        }
+        (_, Ok(record)) => return Ok(Some(record)),
+        (_, Err(error)) => format!("is damaged ({error})"),
+    };
+    Err(io::Error::other(format!("{RECORD_NAME} {problem}: no backup is pruned until it is deleted")))
+}
+
+/// Identifies a file however its path is spelled.
+fn inode(path: &Path) -> Option<(u64, u64)> {
+    fs::metadata(path).ok().map(|metadata| (metadata.dev(), metadata.ino()))
+}
+
+/// Another node may have been first.
+fn remove(path: &Path) -> io::Result<()> {
+    fs::remove_file(path)
+        .or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mode::Mode;
+    use crate::store::backup::{BackupHead, written};
+
+    struct TempDir(PathBuf);
+
+    impl TempDir {
+        fn new() -> TempDir {
+            let path = std::env::temp_dir().join(format!("quorate-prune-{:x}", fastrand::u64(..)));
+            fs::create_dir(&path).unwrap();
+            TempDir(path)
+        }
+
+        fn path(&self) -> &Path {
+            &self.0
+        }
+    }
+
+    impl Drop for TempDir {
+        fn drop(&mut self) {
+            let _ = fs::remove_dir_all(&self.0);
+        }
+    }
+
+    fn add(directory: &TempDir, day: u8, history: &str, version: u64) -> PathBuf {
+        let head =
+            BackupHead { epoch: Some(history.into()), ..BackupHead::new(Mode::Quorum, version, "n", 0) };
+        let path = directory.path().join(format!("quorate-202601{day:02}T000000Z-v{version}.backup"));
+        fs::write(&path, written(head, &[])).unwrap();
+        path
+    }
+
+    fn lineage(id: &str, parent: Option<&str>, version: u64) -> Lineage {
+        let parent = parent.map(str::to_owned);
+        Lineage { id: id.into(), is_restart: parent.is_some(), parent, began_at: version, version }
+    }
+
+    fn start(directory: &TempDir, lineage: Lineage, restore_from: Option<&Path>) -> Retention {
+        let files = list(directory.path()).unwrap();
+        let mut retention = Retention::new(directory.path().into(), &files, lineage, restore_from);
+        retention.sync().unwrap();
+        retention
+    }
+
+    fn versions(directory: &TempDir) -> Vec<u64> {
+        list(directory.path()).unwrap().iter().map(|file| file.head.version).collect()
+    }
+
+    #[test]
+    fn only_own_files_are_removed_and_the_newest_kept() {
+        let directory = TempDir::new();
+        let others =
+            ["quorate-old.backup", "quorate-20260101T000000Z-v1.backup.gz", "quorate-2026-v1.backup"];
+        for name in others {
+            fs::rename(add(&directory, 1, "a", 1), directory.path().join(name)).unwrap();
+        }
+        let (newer, part) = ("quorate-20260101T000000Z-v1.backup", "quorate-20260104T000000Z-v3.backup.part");
+        for name in [newer, part] {
+            fs::write(directory.path().join(name), "{\"backup\":2}\n").unwrap();
+        }
+        // The clock was set back after version 2.
+        for (day, history, version) in [(1, "empty", 0), (9, "a", 2), (2, "a", 9), (3, "a", 10)] {
+            add(&directory, day, history, version);
+        }
+        start(&directory, lineage("a", None, 10), None).prune(2).unwrap();
+        assert_eq!(versions(&directory), [9, 10]);
+        assert!(others.iter().chain([&newer]).all(|name| directory.path().join(name).exists()));
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 6);
+    }
+
+    #[test]
+    fn epochs_without_a_backup_pass_theirs_on_and_unknown_ones_are_kept() {
+        let directory = TempDir::new();
+        add(&directory, 1, "unknown", 1);
+        add(&directory, 2, "a", 100);
+        let mut deposed = start(&directory, lineage("b", Some("a"), 99), None);
+        start(&directory, lineage("c", Some("b"), 200), None);
+        deposed.sync().unwrap();
+        let mut last = start(&directory, lineage("d", Some("c"), 300), None);
+        add(&directory, 3, "d", 400);
+        last.prune(1).unwrap();
+        assert_eq!((versions(&directory), last.lost()), (vec![1, 400], vec![]));
+    }
+
+    /// Raft mode: data directories that are put back from old copies keep the cluster's id.
+    #[test]
+    fn a_cluster_that_went_back_keeps_its_later_backups() {
+        let directory = TempDir::new();
+        add(&directory, 1, "a", 3);
+        let later = add(&directory, 2, "a", 9);
+        start(&directory, lineage("a", None, 5), None);
+        add(&directory, 3, "a", 20);
+        let mut restarted = start(&directory, lineage("a", None, 20), None);
+        restarted.prune(1).unwrap();
+        assert_eq!((versions(&directory), restarted.lost()), (vec![9, 20], vec![later]));
+    }
+
+    /// Shows G6.
+    #[test]
+    fn the_restore_file_of_any_node_is_kept_under_any_path() {
+        let (directory, elsewhere) = (TempDir::new(), TempDir::new());
+        let link = elsewhere.path().join("latest");
+        std::os::unix::fs::symlink(add(&directory, 1, "a", 1), &link).unwrap();
+        add(&directory, 2, "a", 2);
+        add(&directory, 3, "a", 3);
+        let mut leader = start(&directory, lineage("a", None, 3), None);
+        start(&directory, lineage("a", None, 3), Some(&link));
+        leader.prune(1).unwrap();
+        assert_eq!(versions(&directory), [1, 3]);
+    }
+
+    #[test]
+    fn format_1_is_read_and_an_unreadable_record_stops_pruning() {
+        let directory = TempDir::new();
+        let [first, ..] = [1, 2, 3].map(|version| add(&directory, 1, "a", version));
+        let (mut retention, path) =
+            (start(&directory, lineage("a", None, 3), None), directory.path().join(RECORD_NAME));
+        for (text, problem) in [(r#"{"format":2}"#, "a newer quorate"), ("{", "damaged")] {
+            fs::write(&path, text).unwrap();
+            assert!(retention.prune(1).unwrap_err().to_string().contains(problem));
+            assert_eq!((versions(&directory), &*fs::read_to_string(&path).unwrap()), (vec![1, 2, 3], text));
+        }
+        let format_1 = r#"{"format":1,"history":"a","inherited":[],"lost":["quorate-20260101T000000Z-v1.backup"],"pinned":[]}"#;
+        fs::write(&path, format_1).unwrap();
+        retention.prune(1).unwrap();
+        assert_eq!((versions(&directory), retention.lost()), (vec![1, 3], vec![first]));
+    }
+}
