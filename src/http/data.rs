@@ -9,7 +9,6 @@ use axum::extract::{Request, State};
 use axum::http::Uri;
 use axum::response::Response;
 use futures::stream;
-use tokio::time::Instant;
 
 use super::Api;
 use super::answer::{JsonObject, json, write_json};
@@ -18,7 +17,7 @@ use super::listing::{Listing, ListingCut, PAGE_BYTES};
 use super::query::Query;
 use super::schema::{DataResponse, ErrorResponse};
 use crate::replication::reason::Reason;
-use crate::store::{Entry, Key, is_internal};
+use crate::store::{Entry, Key, Version, is_internal};
 
 /// Pages of a listing that are read in one go: their texts are shared with the store, not copied.
 const PAGES_AT_ONCE: usize = 16;
@@ -56,9 +55,9 @@ async fn list(api: &Api, uri: &Uri) -> Result<Response, ApiError> {
     let limit = query.number("limit", 1)?.unwrap_or(u64::MAX);
     let prefix = query.text("prefix").unwrap_or_default().to_owned();
     let after: Option<Key> = query.text("after").map(Key::from);
-    let (role, version) = (api.replication.role(), api.replication.version());
     // Opened before the answer begins, because its HTTP status cannot change afterwards.
     let scan = Scan::open(api, prefix, after.as_deref(), limit).await?;
+    let (role, version) = (api.replication.role(), scan.version);
 
     let mut buffer = Vec::with_capacity(1024);
     buffer.extend_from_slice(br#"{"status":"success","node_id":"#);
@@ -88,7 +87,6 @@ async fn count(api: &Api, query: &Query<'_>) -> Result<Response, ApiError> {
         )));
     }
     let prefix = query.text("prefix").unwrap_or_default().to_owned();
-    let version = api.replication.version();
     let mut scan = Scan::open(api, prefix, None, u64::MAX).await?;
     let mut count = 0_usize;
     while scan.next().map_err(cut_off)?.is_some() {
@@ -101,7 +99,7 @@ async fn count(api: &Api, query: &Query<'_>) -> Result<Response, ApiError> {
     Ok(JsonObject::success(96)
         .add("node_id", &*api.node_id)
         .add("role", api.replication.role().as_str())
-        .add("version", &version)
+        .add("version", &scan.version)
         .add("count", &count)
         .finish())
 }
@@ -117,6 +115,8 @@ fn is_shown(entry: &Entry, prefix: &str) -> bool {
 
 /// Reads entries as they were at one moment, so that no transaction is listed in part.
 struct Scan {
+    /// The node's version just before that moment.
+    version: Version,
     prefix: String,
     page: vec::IntoIter<Entry>,
     /// The rest of the listing behind the page, if there is one.
@@ -126,6 +126,7 @@ struct Scan {
 impl Scan {
     /// Begins after the key `after`. Of more than `limit` entries, not all need to be there.
     async fn open(api: &Api, prefix: String, after: Option<&str>, limit: u64) -> Result<Scan, ApiError> {
+        let version = api.replication.version();
         // Most listings are short: a few pages are all of them, or more than was asked for. Nothing can be preserved for long here.
         let view = api.replication.listing(&prefix, after, PAGE_BYTES)?;
         let is_listed = |entry: &&Entry| !entry.change.is_delete() && is_shown(entry, &prefix);
@@ -135,13 +136,14 @@ impl Scan {
             let is_last = page.is_empty();
             entries.extend(page);
             if is_last || entries.iter().filter(is_listed).count() as u64 > limit {
-                return Ok(Scan { prefix, page: entries.into_iter(), rest: None });
+                return Ok(Scan { version, prefix, page: entries.into_iter(), rest: None });
             }
         }
-        drop(view);
-        let turn = api.listings.wait(Instant::now() + api.limits.read_timeout).await?;
+        drop((view, entries));
+        let turn = api.listings.wait(&api.tasks).await?;
+        let version = api.replication.version();
         let view = api.replication.listing(&prefix, after, turn.preserved_bytes_max())?;
-        Ok(Scan { prefix, page: Vec::new().into_iter(), rest: Some(turn.read(view)) })
+        Ok(Scan { version, prefix, page: Vec::new().into_iter(), rest: Some(turn.read(view)) })
     }
 
     /// The next live entry in key order.

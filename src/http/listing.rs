@@ -1,19 +1,22 @@
 //! Many keys as they were at one moment, read page by page while writes go on: what `/data` lists, and what a watch begins with.
 //!
-//! Keys that are overwritten before they were read are preserved for the reader, so only a few listings are read at a time, each within its
-//! part of the memory that the history of watches may take. A listing whose reader has asked for nothing for [`STALL_MAX`] is cut off
-//! when another one needs its place.
+//! Keys that are overwritten before they were read are preserved for the reader. That costs each write a lookup per listing, so only a few
+//! are read at a time, and the others wait in order. Together they may preserve one copy of the store and `WATCH_HISTORY_BYTES`
+//! ([`ViewBudget`]); beyond that the oldest is cut off. So is one whose reader has asked for nothing for [`STALL_MAX`], when another one
+//! needs its slot.
 
+use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use super::error::ApiError;
 use crate::replication::reason::Reason;
-use crate::store::{Entry, PointInTimeView, Version, ViewError};
+use crate::store::{Entry, PointInTimeView, Version, ViewBudget, ViewError};
+use crate::tasks::Tasks;
 
 /// Listings that are read at a time. The others wait for their turn.
 const LISTINGS_MAX: usize = 8;
@@ -32,6 +35,7 @@ pub(super) struct Listings {
     free: Arc<Semaphore>,
     read: Mutex<Vec<Weak<ListingPlace>>>,
     preserved_bytes_max: usize,
+    budget: Arc<Mutex<ViewBudget>>,
 }
 
 /// A place among the listings that are read.
@@ -46,6 +50,19 @@ struct OpenListing {
     view: Arc<PointInTimeView>,
     asked_at: Instant,
     _permit: OwnedSemaphorePermit,
+}
+
+/// Every listing ends here, also when its connection times out, so no cut goes unlogged.
+impl Drop for OpenListing {
+    fn drop(&mut self) {
+        if let Some(failure) = self.view.failure() {
+            tracing::warn!(
+                "a listing is cut off: {failure}; read faster, read pages with `limit`, or raise WATCH_HISTORY_BYTES"
+            );
+        } else if self.asked_at.elapsed() >= STALL_MAX {
+            tracing::warn!("a listing is cut off: its client has read nothing for {STALL_MAX:?}");
+        }
+    }
 }
 
 /// A listing that is read.
@@ -64,29 +81,30 @@ pub(super) enum ListingCut {
 }
 
 impl Listings {
-    /// None is read yet. All together have this much memory for what is preserved for them.
+    /// None is read yet. All together may preserve this much more than the size of the store.
     pub(super) fn new(preserved_bytes: usize) -> Listings {
         Listings {
             free: Arc::new(Semaphore::new(LISTINGS_MAX)),
             read: Mutex::default(),
             preserved_bytes_max: preserved_bytes / LISTINGS_MAX,
+            budget: Arc::new(Mutex::new(ViewBudget::new(preserved_bytes))),
         }
     }
 
-    /// Waits for a place until `deadline`.
-    pub(super) async fn wait(&self, deadline: Instant) -> Result<Turn<'_>, ApiError> {
+    /// Waits for a slot, unless the node stops. `MAX_CONNECTIONS` limits the number of those who wait.
+    pub(super) async fn wait(&self, tasks: &Tasks) -> Result<Turn<'_>, ApiError> {
+        // One future for the whole wait: it holds the position in the queue.
+        let mut acquired = pin!(self.free.clone().acquire_owned());
         loop {
-            if self.free.available_permits() == 0 {
-                self.cut_off_stalled();
-            }
-            let next_look = deadline.min(Instant::now() + CHECK_INTERVAL);
-            match timeout_at(next_look, self.free.clone().acquire_owned()).await {
+            match timeout(CHECK_INTERVAL, &mut acquired).await {
                 Ok(Ok(permit)) => return Ok(Turn { listings: self, permit }),
-                _ if Instant::now() < deadline => {}
+                Err(_) if !tasks.is_stopping() => self.cut_off_stalled(),
                 _ => {
                     return Err(ApiError::unavailable(
                         Reason::Overloaded,
-                        format!("{LISTINGS_MAX} long listings are being read already: try again"),
+                        format!(
+                            "{LISTINGS_MAX} long listings are being read, and this node is stopping: ask another one"
+                        ),
                     ));
                 }
             }
@@ -111,7 +129,7 @@ impl Listings {
 }
 
 impl Turn<'_> {
-    /// Bytes that may be preserved for the view.
+    /// Bytes that may be preserved for the view until it is read.
     pub(super) fn preserved_bytes_max(&self) -> usize {
         self.listings.preserved_bytes_max
     }
@@ -119,6 +137,7 @@ impl Turn<'_> {
     /// Begins to read a view.
     pub(super) fn read(self, view: Arc<PointInTimeView>) -> Listing {
         let at = view.at();
+        view.charge_to(self.listings.budget.clone());
         let open = OpenListing { view, asked_at: Instant::now(), _permit: self.permit };
         let place = Arc::new(ListingPlace(Mutex::new(Some(open))));
         let mut read = self.listings.read.lock();
@@ -157,7 +176,7 @@ mod tests {
         let (listings, store) = (Listings::new(8 << 20), Arc::new(Store::new()));
         store.apply(&Entry { key: "k".into(), version: 1, change: Some(Value::from_json_text("1")).into() });
         let read = async || {
-            let turn = listings.wait(Instant::now() + Duration::from_secs(1)).await.ok()?;
+            let turn = timeout(Duration::from_secs(1), listings.wait(&Tasks::new())).await.ok()?.ok()?;
             let view = store.open_view("", 1, turn.preserved_bytes_max());
             Some(turn.read(view))
         };

@@ -24,7 +24,7 @@ use super::answer::{JsonObject, json, write_json};
 use super::endless;
 use super::error::ApiError;
 use super::json::check_key;
-use super::listing::Listing;
+use super::listing::{Listing, ListingCut};
 use super::query::Query;
 use super::schema::{ErrorResponse, WatchResponse};
 use crate::config::parse_duration;
@@ -132,8 +132,8 @@ async fn open(api: &Arc<Api>, query: Option<&str>, headers: &HeaderMap) -> Resul
     }
     let (listing, after) = match is_initial {
         true => {
+            let turn = api.listings.wait(&api.tasks).await?;
             let deadline = Instant::now() + api.limits.read_timeout;
-            let turn = api.listings.wait(deadline).await?;
             let viewed = api.replication.view(filter.prefix(), turn.preserved_bytes_max()).await?;
             let listing = turn.read(viewed.view);
             let at = listing.at();
@@ -147,7 +147,7 @@ async fn open(api: &Arc<Api>, query: Option<&str>, headers: &HeaderMap) -> Resul
     };
     let watch = place.open(filter.clone(), after)?;
     let retry = stream::iter([Bytes::from_static(b"retry: 1000\n\n")]);
-    let events = retry.chain(initial_events(listing, filter)).chain(events(watch));
+    let events = retry.chain(events(watch, listing.map(|listing| (listing, filter))));
     Ok(endless::answer(events.take_until(api.tasks.stopping())))
 }
 
@@ -218,53 +218,47 @@ fn page_text(api: &Api, watch: &mut Watch, changes: &[Recorded]) -> Bytes {
         .text()
 }
 
-/// The keys that are there, and the event that ends them.
-fn initial_events(listing: Option<Listing>, filter: Filter) -> impl Stream<Item = Bytes> {
-    stream::unfold(listing, move |listing| {
-        let filter = filter.clone();
-        async move {
-            let open = listing.as_ref()?;
-            let mut text = Vec::new();
-            loop {
-                let Ok(page) = open.next_page() else {
-                    // The reader begins again, having no id yet.
-                    text.extend_from_slice(&lagged(0));
-                    return Some((text.into(), None));
-                };
-                let is_last = match (&filter, page.last()) {
-                    (_, None) => true,
-                    // A key comes before all others that begin with it.
-                    (Filter::Key(_), Some(_)) => true,
-                    (Filter::Prefix(_), Some(_)) => false,
-                };
-                for entry in page.iter().filter(|entry| !entry.change.is_delete() && filter.matches(entry)) {
-                    write_event(&mut text, entry, None);
-                }
-                if is_last {
-                    let at = open.at();
-                    text.extend_from_slice(
-                        format!("id: {at}\nevent: synced\ndata: {{\"version\":{at}}}\n\n").as_bytes(),
-                    );
-                    return Some((text.into(), None));
-                }
-                if !text.is_empty() {
-                    return Some((text.into(), listing));
-                }
-                tokio::task::yield_now().await;
-            }
+/// The next of the keys that are there. Returns true with the event that ends them.
+async fn initial_events(listing: &Listing, filter: &Filter) -> Result<(Bytes, bool), ListingCut> {
+    let mut text = Vec::new();
+    loop {
+        let page = listing.next_page()?;
+        // A key comes before all others that begin with it.
+        let is_last = page.is_empty() || matches!(filter, Filter::Key(_));
+        for entry in page.iter().filter(|entry| !entry.change.is_delete() && filter.matches(entry)) {
+            write_event(&mut text, entry, None);
         }
-    })
+        if is_last {
+            let at = listing.at();
+            text.extend_from_slice(
+                format!("id: {at}\nevent: synced\ndata: {{\"version\":{at}}}\n\n").as_bytes(),
+            );
+        }
+        if !text.is_empty() {
+            return Ok((text.into(), is_last));
+        }
+        tokio::task::yield_now().await;
+    }
 }
 
-/// The changes, and signs of life between them, until the reader is too slow.
-fn events(watch: Watch) -> impl Stream<Item = Bytes> {
-    stream::unfold(Some(watch), |watch| async {
-        let mut watch = watch?;
+/// The `initial` keys, then the changes and signs of life between them, until the reader is too slow.
+fn events(watch: Watch, initial: Option<(Listing, Filter)>) -> impl Stream<Item = Bytes> {
+    stream::unfold(Some((watch, initial)), |state| async {
+        let (mut watch, initial) = state?;
+        if let Some((listing, filter)) = &initial {
+            return Some(match initial_events(listing, filter).await {
+                Ok((text, is_last)) => (text, Some((watch, initial.filter(|_| !is_last)))),
+                // No change may follow: the reader begins again only as long as it has no id.
+                Err(_) => (lagged(0).into(), None),
+            });
+        }
         match timeout(KEEP_ALIVE, watch.next()).await {
-            Ok(Watched::Changes(batch)) => Some((batch.encoded(encode), Some(watch))),
+            Ok(Watched::Changes(batch)) => Some((batch.encoded(encode), Some((watch, None)))),
             Ok(Watched::Lagged) => Some((lagged(watch.position()).into(), None)),
             // With an id: a watch of a key that rarely changes would otherwise come back with one that is too old.
-            Err(_) => Some((format!("id: {}\n: keep-alive\n\n", watch.position()).into(), Some(watch))),
+            Err(_) => {
+                Some((format!("id: {}\n: keep-alive\n\n", watch.position()).into(), Some((watch, None))))
+            }
         }
     })
 }

@@ -74,7 +74,7 @@ pub(crate) use retry::RETRY_FLOOR;
 pub use retry::RetryKey;
 pub(crate) use transaction::Decided;
 pub use transaction::{Comparison, Expected, Transaction, TransactionOp};
-pub(crate) use view::{PointInTimeView, ViewError};
+pub(crate) use view::{PointInTimeView, ViewBudget, ViewError};
 
 /// Keys that a leader writes itself to measure latencies begin with this. `/data` leaves them out unless they are asked for.
 pub(crate) const PROBE_PREFIX: &str = "_quorate/probe/";
@@ -92,6 +92,8 @@ pub(crate) struct Versioned {
 #[derive(Default)]
 struct Index {
     keys: OrderedMap<Versioned>,
+    /// The size of the live ones among them, which limits what listings may preserve.
+    bytes: usize,
     /// By version, so that they can be dropped oldest first.
     tombstones: BTreeMap<Version, Key>,
     /// Keys with a time to live.
@@ -196,6 +198,8 @@ impl Store {
             _ => Ok(Versioned { version: entry.version, change: entry.change.clone() }),
         });
         let Ok(replaced) = updated else { return false };
+        index.bytes += view::stored_size(&entry.key, &entry.change);
+        index.bytes -= replaced.as_ref().map_or(0, |old| view::stored_size(&entry.key, &old.change));
         let (was_tombstone, did_expire) = replaced
             .as_ref()
             .map_or((false, false), |old| (old.change.is_delete(), old.change.ttl().is_some()));
@@ -317,6 +321,8 @@ impl Store {
                 false => view.overtaken(entry),
             }
         }
+        // Oldest first, so that a slow reader does not cost a later one its view.
+        views.iter().filter_map(Weak::upgrade).for_each(|view| view.enforce_budget());
     }
 
     /// Forgets tombstones of versions up to `through`, inclusive. Returns how many.

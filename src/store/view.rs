@@ -13,16 +13,22 @@
 //!
 //! Costs nothing for keys that the reader has passed, and one lookup for the others. Pure: no files and no clock.
 
+mod budget;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 use super::requests::RequestCursor;
-use super::{Entry, Key, Store, Version, Versioned};
+use super::{Change, Entry, Key, Store, Version, Versioned};
+pub(crate) use budget::ViewBudget;
 
 /// The memory of a preserved key beside its texts, roughly.
 const PRESERVED_OVERHEAD_BYTES: usize = 64;
+
+/// Preserved contents in one page (one more entry may be added). Without it, a deleted range of any size would be one page.
+const PAGE_PRESERVED_BYTES: usize = 1 << 20;
 
 /// Why a view cannot be read any further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -56,24 +62,53 @@ struct ViewProgress {
     preserved: BTreeMap<Key, Option<Versioned>>,
     preserved_bytes: usize,
     failure: Option<ViewError>,
+    /// Replaces the view's own limit.
+    budget: Option<Arc<Mutex<ViewBudget>>>,
+    /// The largest size that the store was seen to have since the view has a budget.
+    store_bytes: usize,
+}
+
+impl Drop for ViewProgress {
+    fn drop(&mut self) {
+        self.take_preserved(None);
+    }
 }
 
 impl ViewProgress {
     fn preserve(&mut self, key: &Key, held: Option<Versioned>, bytes_max: usize) {
         self.preserved_bytes += size(key, held.as_ref());
-        if let Some(replaced) = self.preserved.insert(key.clone(), held) {
-            self.preserved_bytes -= size(key, replaced.as_ref());
+        if let Some(budget) = &self.budget {
+            budget.lock().add(key, held.as_ref());
         }
-        if self.preserved_bytes > bytes_max {
+        if let Some(replaced) = self.preserved.insert(key.clone(), held) {
+            self.release(key, replaced.as_ref());
+        }
+        if self.budget.is_none() && self.preserved_bytes > bytes_max {
             self.fail(ViewError::Overflowed);
+        }
+    }
+
+    fn release(&mut self, key: &Key, held: Option<&Versioned>) {
+        self.preserved_bytes -= size(key, held);
+        if let Some(budget) = &self.budget {
+            budget.lock().remove(key, held);
         }
     }
 
     /// The view will not be read any more, so nothing is preserved.
     fn fail(&mut self, error: ViewError) {
         self.failure = Some(error);
-        self.preserved = BTreeMap::new();
-        self.preserved_bytes = 0;
+        self.take_preserved(None);
+    }
+
+    /// The key before `last` at which the preserved contents fill a page, if they do.
+    fn full_at(&self, last: Option<&Key>) -> Option<Key> {
+        let mut bytes = 0;
+        let mut before = self.preserved.iter().take_while(|(key, _)| last.is_none_or(|last| *key < last));
+        before.find_map(|(key, held)| {
+            bytes += size(key, held.as_ref());
+            (bytes >= PAGE_PRESERVED_BYTES).then(|| key.clone())
+        })
     }
 
     /// Takes the preserved contents of keys up to `last`, or all of them.
@@ -85,9 +120,14 @@ impl ViewProgress {
                 taken.insert(last.clone(), held);
             }
         }
-        self.preserved_bytes -= taken.iter().map(|(key, held)| size(key, held.as_ref())).sum::<usize>();
+        taken.iter().for_each(|(key, held)| self.release(key, held.as_ref()));
         taken
     }
+}
+
+/// The bytes that a key adds to the size of a store: what preserving it would take.
+pub(super) fn stored_size(key: &Key, change: &Change) -> usize {
+    change.value().map_or(0, |value| size(key, None) + value.as_str().len())
 }
 
 fn size(key: &Key, held: Option<&Versioned>) -> usize {
@@ -110,6 +150,29 @@ impl PointInTimeView {
         let mut progress = self.progress.lock();
         progress.take_preserved(Some(&key));
         progress.read_through = Some(key);
+    }
+
+    /// From now on `budget` limits what is preserved, instead of the view's own limit. To be called once.
+    pub(crate) fn charge_to(&self, budget: Arc<Mutex<ViewBudget>>) {
+        let mut progress = self.progress.lock();
+        progress.preserved.iter().for_each(|(key, held)| budget.lock().add(key, held.as_ref()));
+        progress.store_bytes = self.store.index.read().bytes;
+        progress.budget = Some(budget);
+    }
+
+    /// Fails the view if it holds a part of a budget that is exceeded.
+    pub(super) fn enforce_budget(&self) {
+        let progress = &mut *self.progress.lock();
+        let Some(budget) = progress.budget.as_ref().filter(|_| progress.preserved_bytes > 0) else { return };
+        progress.store_bytes = progress.store_bytes.max(self.store.index.read().bytes);
+        if budget.lock().is_exceeded(progress.store_bytes) {
+            progress.fail(ViewError::Overflowed);
+        }
+    }
+
+    /// Why the view cannot be read any further, if that is so.
+    pub(crate) fn failure(&self) -> Option<ViewError> {
+        self.progress.lock().failure
     }
 
     /// The view holds every entry up to this version and none above.
@@ -177,8 +240,14 @@ impl PointInTimeView {
             }
             let ViewProgress { read_through, requests, .. } = &mut *progress;
             let after = read_through.as_deref();
-            let now = self.store.scan(&self.prefix, after, usize::MAX, bytes_max, true, requests);
-            let last = now.last().map(|entry| entry.key.clone());
+            let mut now = self.store.scan(&self.prefix, after, usize::MAX, bytes_max, true, requests);
+            let mut last = now.last().map(|entry| entry.key.clone());
+            if let Some(full_at) = progress.full_at(last.as_ref()) {
+                now.retain(|entry| entry.key <= full_at);
+                // It may have passed requests that now belong to the next page.
+                progress.requests = RequestCursor::default();
+                last = Some(full_at);
+            }
             let mut page: BTreeMap<Key, Option<Versioned>> = now
                 .into_iter()
                 .map(|Entry { key, version, change }| (key, Some(Versioned { version, change })))

@@ -27,6 +27,7 @@ mod limits;
 #[expect(unreachable_pub, reason = "the simulation has it too")]
 #[path = "../sim/linearizability.rs"]
 mod linearizability;
+mod listings;
 mod live;
 mod load;
 mod lock;
