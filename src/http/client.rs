@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
-use axum::http::Uri;
+use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use serde::Serialize;
 use tokio::time::Instant;
 
 use super::Api;
 use super::answer::{JsonObject, mark_replayed};
+use super::conditions;
 use super::error::ApiError;
 use super::json::{self, CommandOp, WriteBody};
 use super::lease::{check_mode, parse_lease};
@@ -26,7 +27,7 @@ use super::transaction::write_with_more;
 use crate::observe::Acknowledgement;
 use crate::replication::Replication;
 use crate::replication::outcome::{Found, ReadOptions, Write, millis};
-use crate::store::{Change, Key, LeaseId, RetryKey, Ttl, Value, Version};
+use crate::store::{Change, Expected, Key, LeaseId, RetryKey, Ttl, Value, Version};
 
 /// Store a value; answered once the quorum of followers holds it.
 #[utoipa::path(post, path = "/write", tag = "store", request_body = WriteRequest,
@@ -40,6 +41,8 @@ use crate::store::{Change, Key, LeaseId, RetryKey, Ttl, Value, Version};
         ("lease" = Option<String>, Query, description = "Raft mode: delete the key when this lease ends, unless it is written again without it"),
         ("trace" = Option<bool>, Query, description =
             "`true` adds `latency_ms`, and `acknowledged_by`: the followers that had it by then, in the order of their acknowledgements"),
+        ("if-match" = Option<String>, Header, description = "As for PUT /kv/{key}"),
+        ("if-none-match" = Option<String>, Header, description = "As for PUT /kv/{key}"),
         ("idempotency-key" = Option<String>, Header, description =
             "The request may be sent again with this name, and is done once"),
     ),
@@ -72,6 +75,8 @@ pub(super) async fn write_of(api: &Api, request: &mut Request) -> Response {
         ("quorum" = Option<u64>, Query, minimum = 1, description = "As for /write"),
         ("if_version" = Option<u64>, Query, description = "As for /write"),
         ("trace" = Option<bool>, Query, description = "As for /write"),
+        ("if-match" = Option<String>, Header, description = "As for PUT /kv/{key}"),
+        ("if-none-match" = Option<String>, Header, description = "As for PUT /kv/{key}"),
         ("idempotency-key" = Option<String>, Header, description = "As for /write"),
     ),
     responses(
@@ -96,27 +101,30 @@ async fn change(api: &Api, request: &mut Request, is_write: bool) -> Result<Resp
     let body = std::mem::take(request.body_mut());
     let body = api.read_body(request.headers(), body).await?;
     let retry = retry_key(api, (request.method(), request.uri(), request.headers()), &body)?;
-    store_body(api, request.uri().query(), &body, is_write, retry).await
+    store_body(api, request.uri().query(), request.headers(), &body, is_write, retry).await
 }
 
 /// The parameters of a write beside key and value.
 pub(super) struct WriteParameters {
     quorum: Option<u64>,
-    pub(super) if_version: Option<Version>,
+    if_version: Option<Version>,
+    must_exist: bool,
     is_traced: bool,
     ttl: Option<Ttl>,
     lease: Option<LeaseId>,
 }
 
 impl WriteParameters {
-    pub(super) fn parse(query: Option<&str>) -> Result<WriteParameters, ApiError> {
+    pub(super) fn parse(query: Option<&str>, headers: &HeaderMap) -> Result<WriteParameters, ApiError> {
         let query = Query::parse(query, &["quorum", "if_version", "trace", "ttl", "lease"])?;
         if query.text("ttl").is_some() && query.text("lease").is_some() {
             return Err(ApiError::invalid("ttl and lease exclude each other: a lease has a time of its own"));
         }
+        let condition = conditions::of_write(headers, query.number("if_version", 0)?)?;
         Ok(WriteParameters {
             quorum: query.number("quorum", 1)?,
-            if_version: query.number("if_version", 0)?,
+            if_version: if let Some(Expected::Version(version)) = condition { Some(version) } else { None },
+            must_exist: condition == Some(Expected::Exists(true)),
             is_traced: query.flag("trace")?,
             ttl: query.text("ttl").map(Ttl::parse).transpose()?,
             lease: query.text("lease").map(parse_lease).transpose()?,
@@ -128,11 +136,12 @@ impl WriteParameters {
 async fn store_body(
     api: &Api,
     query: Option<&str>,
+    headers: &HeaderMap,
     body: &[u8],
     is_write: bool,
     retry: Option<Box<RetryKey>>,
 ) -> Result<Response, ApiError> {
-    let options = WriteParameters::parse(query)?;
+    let options = WriteParameters::parse(query, headers)?;
     let parsed = WriteBody::parse(body, api.limits.max_key_bytes, api.bounds())?;
     let value = match parsed.value {
         Some(value) if is_write => Some(Value::from_json_text(value.get())),
@@ -154,7 +163,7 @@ pub(super) async fn store(
     options: WriteParameters,
     retry: Option<Box<RetryKey>>,
 ) -> Result<Response, ApiError> {
-    let WriteParameters { quorum, if_version, is_traced, ttl, lease } = options;
+    let WriteParameters { quorum, if_version, must_exist, is_traced, ttl, lease } = options;
     if let Some(lease) = lease {
         check_mode(api)?;
         check_lease(api, lease)?;
@@ -170,8 +179,8 @@ pub(super) async fn store(
     let write = Write { key: key.clone(), change, quorum, if_version, is_traced };
     let traced_since = is_traced.then(Instant::now);
     let written = match (&retry, lease) {
-        (None, None) => api.replication.write(write).await?,
-        _ => Box::pin(write_with_more(api, write, retry, lease)).await?,
+        (None, None) if !must_exist => api.replication.write(write).await?,
+        _ => Box::pin(write_with_more(api, write, retry, lease, must_exist)).await?,
     };
     let size = key.len() + value.as_ref().map_or(0, |value| value.as_str().len());
     let mut answer = JsonObject::success(size + 64).add("key", &*key);
@@ -297,6 +306,8 @@ pub(super) fn parse_read_options(api: &Api, query: &Query<'_>) -> Result<ReadOpt
         ("min_acks" = Option<u64>, Query, minimum = 1, description = "As for /read"),
         ("min_version" = Option<u64>, Query, description = "As for /read"),
         ("consistency" = Option<String>, Query, description = "As for /read"),
+        ("if-match" = Option<String>, Header, description = "As for PUT /kv/{key}"),
+        ("if-none-match" = Option<String>, Header, description = "As for PUT /kv/{key}"),
         ("idempotency-key" = Option<String>, Header, description = "As for /write"),
     ),
     responses(
@@ -323,8 +334,8 @@ async fn carry_out(api: &Api, request: Request) -> Result<Response, ApiError> {
     let query = head.uri.query();
     let retry = retry_key(api, (&head.method, &head.uri, &head.headers), &body)?;
     match json::parse_op(&body, api.bounds())? {
-        CommandOp::Write => store_body(api, query, &body, true, retry).await,
-        CommandOp::Delete => store_body(api, query, &body, false, retry).await,
+        CommandOp::Write => store_body(api, query, &head.headers, &body, true, retry).await,
+        CommandOp::Delete => store_body(api, query, &head.headers, &body, false, retry).await,
         CommandOp::Read => {
             let query = Query::parse(query, &["quorum", "min_acks", "min_version", "consistency"])?;
             let parsed = WriteBody::parse(&body, api.limits.max_key_bytes, api.bounds())?;

@@ -171,7 +171,7 @@ impl ApiError {
         self.reason
     }
 
-    fn with(mut self, name: &str, value: impl Into<Value>) -> ApiError {
+    pub(super) fn with(mut self, name: &str, value: impl Into<Value>) -> ApiError {
         self.details.insert(name.to_owned(), value.into());
         self
     }

@@ -41,6 +41,18 @@ pub(super) struct WriteBody<'a> {
     if_version: Option<IgnoredAny>,
     ttl: Option<IgnoredAny>,
     lease: Option<IgnoredAny>,
+    #[serde(rename = "if")]
+    #[serde(alias = "ifVersion", alias = "IfVersion", alias = "ifversion", alias = "if-version")]
+    #[serde(
+        alias = "if_match",
+        alias = "ifMatch",
+        alias = "IfMatch",
+        alias = "if-match",
+        alias = "If-Match"
+    )]
+    #[serde(alias = "if_none_match", alias = "ifNoneMatch", alias = "IfNoneMatch")]
+    #[serde(alias = "if-none-match", alias = "If-None-Match")]
+    condition: Option<IgnoredAny>,
 }
 
 /// Distinguishes a JSON `null` from a missing value.
@@ -66,6 +78,9 @@ impl<'a> WriteBody<'a> {
                 let place = format!("/write?{name}={example}");
                 return Err(format!("`{name}` belongs in the query, not in the body, as in {place}"));
             }
+        }
+        if parsed.condition.is_some() {
+            return Err("a condition belongs in the query, not in the body, as in /write?if_version=1; /txn takes `if`".into());
         }
         check_key(&parsed.key, key_bytes_max)?;
         Ok(parsed)

@@ -12,6 +12,7 @@ use axum::response::Response;
 
 use super::answer::{json, typed};
 use super::client::{WriteParameters, parse_read_options, store, time_left};
+use super::conditions::{self, TEXT_SUFFIX, Tag};
 use super::error::{ApiError, Code};
 use super::json::{check_key, parse_value, utf8};
 use super::query::{Query, decode_path};
@@ -19,16 +20,13 @@ use super::reserved::check_read;
 use super::retry::retry_key;
 use super::schema::{DeleteResponse, ErrorResponse, WriteResponse};
 use super::{Api, body};
-use crate::store::{Value, Version};
+use crate::store::Value;
 
 /// The part of a path before the key.
 const PREFIX: &str = "/kv/";
 
 /// Milliseconds until the key is deleted.
 pub(super) const EXPIRES_IN: HeaderName = HeaderName::from_static("expires-in-ms");
-
-/// The end of the tag of a bare text, after the version.
-const TEXT_SUFFIX: &str = "-text";
 
 /// The value of a key. `etag` is its version, in quotes.
 #[utoipa::path(get, path = "/kv/{*key}", operation_id = "get_key", tag = "store",
@@ -38,6 +36,7 @@ const TEXT_SUFFIX: &str = "-text";
         ("min_acks" = Option<u64>, Query, minimum = 1, description = "As for /read"),
         ("min_version" = Option<u64>, Query, description = "As for /read"),
         ("consistency" = Option<String>, Query, description = "As for /read"),
+        ("if-match" = Option<String>, Header, description = "412 unless the key is at this version"),
         ("if-none-match" = Option<String>, Header, description = "304 if the key still is at this version"),
     ),
     responses(
@@ -46,6 +45,7 @@ const TEXT_SUFFIX: &str = "-text";
         (status = 304, description = "The key still is at that version"),
         (status = 400, description = "`invalid_request`", body = ErrorResponse),
         (status = 404, description = "`key_not_found`", body = ErrorResponse),
+        (status = 412, description = "`version_mismatch`, with `version`", body = ErrorResponse),
         (status = 421, description = "`not_leader`, with `leader`: only the leader answers min_acks", body = ErrorResponse),
         (status = 503, description = "`unavailable`, with `reason`", body = ErrorResponse),
         (status = 504, description = "`not_enough_acks` or `not_caught_up`", body = ErrorResponse),
@@ -61,13 +61,8 @@ async fn read(api: &Api, uri: &Uri, headers: &HeaderMap) -> Result<Response, Api
     check_read(api, &key)?;
     let query = Query::parse(uri.query(), &["quorum", "min_acks", "min_version", "consistency"])?;
     let options = parse_read_options(api, &query)?;
-    if headers.contains_key(IF_MATCH) {
-        return Err(ApiError::invalid("if-match belongs to PUT and DELETE; a read takes if-none-match"));
-    }
-    let known = match single(headers, IF_NONE_MATCH)? {
-        None => Vec::new(),
-        Some(tags) => parse_tags(tags).ok_or_else(|| unreadable(IF_NONE_MATCH, tags))?,
-    };
+    let (required, known) =
+        (conditions::of_read(headers, IF_MATCH)?, conditions::of_read(headers, IF_NONE_MATCH)?);
     let found = api.replication.read(&key, options).await?;
     let accept: Vec<&str> =
         headers.get_all(ACCEPT).iter().filter_map(|ranges| ranges.to_str().ok()).collect();
@@ -76,8 +71,14 @@ async fn read(api: &Api, uri: &Uri, headers: &HeaderMap) -> Result<Response, Api
     let text = is_text.then(|| serde_json::from_str::<String>(found.value.as_str()).ok()).flatten();
     // The two forms have different bytes, and so different tags.
     let tag = Tag::Version { version: found.version, is_text: text.is_some() };
+    let matches = |tags: Vec<Tag>| tags.contains(&tag) || tags.contains(&Tag::Any);
+    if !required.is_none_or(matches) {
+        let message = format!("if-match does not hold: the key is at version {}", found.version);
+        return Err(ApiError::new(Code::VersionMismatch, message).with("version", found.version));
+    }
+    let is_known = known.is_some_and(matches);
     let mut response = match text {
-        _ if known.contains(&tag) || known.contains(&Tag::Any) => {
+        _ if is_known => {
             let mut response = Response::new(Body::empty());
             *response.status_mut() = StatusCode::NOT_MODIFIED;
             response
@@ -107,7 +108,7 @@ async fn read(api: &Api, uri: &Uri, headers: &HeaderMap) -> Result<Response, Api
         ("ttl" = Option<String>, Query, description = "As for /write"),
         ("lease" = Option<String>, Query, description = "As for /write"),
         ("trace" = Option<bool>, Query, description = "As for /write"),
-        ("if-match" = Option<String>, Header, description = "`\"V\"`: as if_version=V"),
+        ("if-match" = Option<String>, Header, description = "`\"V\"`: as if_version=V; `*`: the key must exist"),
         ("if-none-match" = Option<String>, Header, description = "`*`: as if_version=0, the key must not exist"),
         ("idempotency-key" = Option<String>, Header, description = "As for /write"),
     ),
@@ -142,7 +143,7 @@ async fn write(api: &Api, request: Request) -> Result<Response, ApiError> {
         false => Value::from_json_text(parse_value(&body, api.bounds())?.get()),
     };
     let key = key_of(api, &head.uri)?;
-    store(api, key.into(), Some(value), write_options(&head.uri, &head.headers)?, retry).await
+    store(api, key.into(), Some(value), WriteParameters::parse(head.uri.query(), &head.headers)?, retry).await
 }
 
 /// A text as a JSON string, which may be longer: escapes take up to six times what they stand for.
@@ -188,90 +189,13 @@ pub(super) async fn delete(State(api): State<Arc<Api>>, request: Request) -> Res
 async fn remove(api: &Api, head: &Parts) -> Result<Response, ApiError> {
     let key = key_of(api, &head.uri)?;
     let retry = retry_key(api, (&head.method, &head.uri, &head.headers), &[])?;
-    store(api, key.into(), None, write_options(&head.uri, &head.headers)?, retry).await
+    store(api, key.into(), None, WriteParameters::parse(head.uri.query(), &head.headers)?, retry).await
 }
 
 fn key_of(api: &Api, uri: &Uri) -> Result<String, ApiError> {
     let key = decode_path(uri.path().strip_prefix(PREFIX).unwrap_or_default())?;
     check_key(&key, api.limits.max_key_bytes)?;
     Ok(key)
-}
-
-/// The options of a write from the query and the headers. A condition that cannot be read is an error, like one that contradicts another:
-/// to pass over it would be a lie.
-fn write_options(uri: &Uri, headers: &HeaderMap) -> Result<WriteParameters, ApiError> {
-    let mut options = WriteParameters::parse(uri.query())?;
-    for (name, value) in
-        [(IF_MATCH, single(headers, IF_MATCH)?), (IF_NONE_MATCH, single(headers, IF_NONE_MATCH)?)]
-    {
-        let Some(value) = value else { continue };
-        let version = if_version(&name, value).ok_or_else(|| unreadable(name.clone(), value))?;
-        if options.if_version.is_some_and(|other| other != version) {
-            return Err(ApiError::invalid(format!(
-                "{name}: {value} contradicts another condition of the request"
-            )));
-        }
-        options.if_version = Some(version);
-    }
-    Ok(options)
-}
-
-/// The version at which a key must be. Writes take exactly one, and `if-none-match` only to say that there must be no key.
-fn if_version(name: &HeaderName, value: &str) -> Option<Version> {
-    match (*name == IF_MATCH, value.trim()) {
-        (true, tag) if !tag.starts_with("W/") => match parse_tags(tag)?[..] {
-            [Tag::Version { version, .. }] => Some(version),
-            _ => None,
-        },
-        (false, "*") => Some(0),
-        _ => None,
-    }
-}
-
-fn unreadable(name: HeaderName, value: &str) -> ApiError {
-    ApiError::invalid(format!(
-        "{name}: {value} is not understood: it takes a version in quotes, such as \"7\", as `etag` has it; on PUT \
-         `if-none-match: *` means that the key must not exist"
-    ))
-}
-
-/// The value of a header that may be there once.
-fn single(headers: &HeaderMap, name: HeaderName) -> Result<Option<&str>, ApiError> {
-    let mut values = headers.get_all(&name).iter();
-    let (first, second) = (values.next(), values.next());
-    match (first.map(HeaderValue::to_str), second) {
-        (None, _) => Ok(None),
-        (Some(Ok(value)), None) => Ok(Some(value)),
-        _ => Err(ApiError::invalid(format!("{name}: send it once, and as text"))),
-    }
-}
-
-/// An entity tag of a condition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Tag {
-    /// `*`: whatever is there.
-    Any,
-    /// `"7"`, or `"7-text"` for a bare text; also `W/"7"`, which some proxies make of it.
-    Version { version: Version, is_text: bool },
-    /// A tag that no version has.
-    Foreign,
-}
-
-/// Reads a list of entity tags; `None` if it is none.
-fn parse_tags(text: &str) -> Option<Vec<Tag>> {
-    if text.trim() == "*" {
-        return Some(vec![Tag::Any]);
-    }
-    let tag = |tag: &str| {
-        let tag = tag.trim();
-        let tag = tag.strip_prefix("W/").unwrap_or(tag).strip_prefix('"')?.strip_suffix('"')?;
-        let (version, is_text) =
-            tag.strip_suffix(TEXT_SUFFIX).map_or((tag, false), |version| (version, true));
-        let is_version = !version.is_empty() && version.bytes().all(|byte| byte.is_ascii_digit());
-        let version = version.parse().ok().filter(|_| is_version);
-        Some(version.map_or(Tag::Foreign, |version| Tag::Version { version, is_text }))
-    };
-    text.split(',').map(tag).collect()
 }
 
 /// Returns true if a client would rather have text than JSON. Both are alike to one that does not say.
@@ -317,22 +241,5 @@ mod tests {
         ] {
             assert!(!prefers_text(json), "{json}");
         }
-    }
-
-    #[test]
-    fn conditions_are_read_or_refused() {
-        assert_eq!(if_version(&IF_MATCH, " \"7\" "), Some(7));
-        assert_eq!(if_version(&IF_MATCH, "\"7-text\""), Some(7));
-        assert_eq!(if_version(&IF_NONE_MATCH, "*"), Some(0));
-        for wrong in ["7", "W/\"7\"", "*", "\"7\", \"8\"", "\"seven\"", "\"\"", "\"+7\"", ""] {
-            assert_eq!(if_version(&IF_MATCH, wrong), None, "{wrong}");
-            if wrong != "*" {
-                assert_eq!(if_version(&IF_NONE_MATCH, wrong), None, "{wrong}");
-            }
-        }
-        assert_eq!(
-            parse_tags("W/\"7\", \"x\""),
-            Some(vec![Tag::Version { version: 7, is_text: false }, Tag::Foreign])
-        );
     }
 }

@@ -8,6 +8,7 @@ use axum::response::Response;
 
 use super::Api;
 use super::answer::{JsonObject, mark_replayed};
+use super::conditions;
 use super::error::{ApiError, Code};
 use super::json::parse_text_member;
 use super::query::Query;
@@ -177,6 +178,7 @@ async fn read_request(
     let body = api.read_body(&head.headers, body).await?;
     Query::parse(head.uri.query(), &[])?;
     check_mode(api)?;
+    conditions::check_absent(&head.headers)?;
     let text = parse_text_member(&body, name, api.bounds())?;
     let retry = retry_key(api, (&head.method, &head.uri, &head.headers), &body)?;
     Ok((text, retry.map(|retry| *retry)))

@@ -43,6 +43,7 @@ mod body;
 mod build;
 mod chunks;
 mod client;
+mod conditions;
 mod config;
 mod connection;
 mod connection_watch;

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::Api;
 use super::answer::{JsonObject, mark_replayed};
+use super::conditions;
 use super::error::{ApiError, Code};
 use super::json::parse_transaction;
 use super::query::Query;
@@ -45,6 +46,7 @@ async fn carry_out(api: &Api, request: Request) -> Result<Response, ApiError> {
     let (head, body) = request.into_parts();
     let body = api.read_body(&head.headers, body).await?;
     let query = Query::parse(head.uri.query(), &["quorum"])?;
+    conditions::check_absent(&head.headers)?;
     let limits = &api.limits;
     let mut transaction = parse_transaction(&body, limits.max_key_bytes, limits.txn_ops_max, api.bounds())?;
     transaction.retry = retry_key(api, (&head.method, &head.uri, &head.headers), &body)?.map(|retry| *retry);
@@ -79,22 +81,24 @@ pub(super) async fn transact_once(api: &Api, request: TransactionRequest) -> Res
     result.map_err(|error| ApiError::from_write(error, is_repeatable))
 }
 
-/// Stores a write that belongs to a lease, or that may be sent again. What goes with it is stored in the same step.
+/// Stores a write that belongs to a lease, that may be sent again, or whose key must exist. What goes with it is stored in the same step.
 pub(super) async fn write_with_more(
     api: &Api,
     write: Write,
     retry: Option<Box<RetryKey>>,
     lease: Option<LeaseId>,
+    must_exist: bool,
 ) -> Result<Written, ApiError> {
     let write = match &retry {
-        Some(retry) if lease.is_none() => match api.replication.write_once(write, retry).await {
+        Some(retry) if lease.is_none() && !must_exist => match api.replication.write_once(write, retry).await
+        {
             Ok(result) => return result.map_err(|error| ApiError::from_write(error, true)),
             Err(write) => write,
         },
         _ => write,
     };
     // In a box of its own: nearly all writes with a key are done by now.
-    Box::pin(write_in_transaction(api, write, retry, lease)).await
+    Box::pin(write_in_transaction(api, write, retry, lease, must_exist)).await
 }
 
 async fn write_in_transaction(
@@ -102,6 +106,7 @@ async fn write_in_transaction(
     write: Write,
     retry: Option<Box<RetryKey>>,
     lease: Option<LeaseId>,
+    must_exist: bool,
 ) -> Result<Written, ApiError> {
     let Write { key, change, quorum, if_version, .. } = write;
     let retry = retry.map(|retry| *retry);
@@ -109,7 +114,8 @@ async fn write_in_transaction(
     if let Some(version) = if_version {
         transaction.comparisons.push(Comparison { key: key.clone(), expected: Expected::Version(version) });
     }
-    if change.is_delete() {
+    let is_delete = change.is_delete();
+    if is_delete || must_exist {
         transaction.comparisons.push(Comparison { key: key.clone(), expected: Expected::Exists(true) });
     }
     // What the answer says if a comparison does not hold. Most writes have none, and each member would read this part in vain.
@@ -133,6 +139,7 @@ async fn write_in_transaction(
     let error = match (lease, if_version) {
         (Some(lease), _) if read(1) == 0 => ApiError::no_such_lease(lease),
         (_, Some(wanted)) if wanted != read(0) => WriteError::VersionMismatch { version: read(0) }.into(),
+        _ if !is_delete => WriteError::VersionMismatch { version: 0 }.into(),
         _ => WriteError::KeyNotFound.into(),
     };
     Err(error.replayed(outcome.is_replayed))

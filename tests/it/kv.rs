@@ -101,7 +101,7 @@ fn check_resource(node: &Process, reads: &str) {
         "if-match: 7\r\n",
         "if-match: W/\"7\"\r\n",
         "if-match: \"7\", \"8\"\r\n",
-        "if-match: *\r\n",
+        "if-match: *\r\nif-none-match: *\r\n",
         "if-match: \"7\"\r\nif-match: \"7\"\r\n",
         "if-none-match: \"7\"\r\n",
         "if-match: \"7\"\r\nif-none-match: *\r\n",
@@ -150,6 +150,66 @@ fn check_resource(node: &Process, reads: &str) {
     assert_eq!(ask(addr, "DELETE", path, "", "").status, 404);
     let gone = ask(addr, "PUT", path, &format!("{JSON}if-match: {tag}\r\n"), "1");
     assert_eq!((gone.status, gone.json()["version"].as_u64()), (412, Some(0)), "{}", gone.body);
+}
+
+/// Keeps out a write that dropped its condition and overwrote the key.
+fn check_conditions(node: &Process) {
+    let status = |method, target: &str, header: &str, body: &str| {
+        ask(node.addr(), method, target, &format!("{JSON}{header}\r\n"), body).status
+    };
+    let write = r#"{"op":"write","key":"c","value":1}"#;
+    let mut names = 0..;
+    for (method, target) in [("PUT", "/kv/c"), ("POST", "/write"), ("POST", "/api/command")] {
+        for is_idempotent in [false, true] {
+            for (header, expected) in [
+                ("if-match: *", 412),
+                ("if-none-match: *", 200),
+                ("if-none-match: *", 412),
+                ("if-match: \"999\"", 412),
+                ("if-match: \"foreign\"", 412),
+                ("if-match: 1", 400),
+                ("if-match: *", 200),
+            ] {
+                let name = is_idempotent.then(|| format!("\r\nidempotency-key: {}", names.next().unwrap()));
+                let headers = format!("{header}{}", name.unwrap_or_default());
+                assert_eq!(status(method, target, &headers, write), expected, "{target} {headers}");
+            }
+            for (header, expected) in [("if-match: \"999\"", 412), ("if-match: *", 200), ("if-match: *", 404)]
+            {
+                assert_eq!(status("POST", "/delete", header, write), expected, "{header}");
+            }
+        }
+    }
+    let version = ask(node.addr(), "PUT", "/kv/c", JSON, "1").json()["version"].clone();
+    for field in ["ifVersion", "if-match", "if"] {
+        for target in ["/write", "/delete", "/api/command"] {
+            let body = json!({"op": "write", "key": "c", "value": 2, field: 0});
+            assert_eq!(node.post(target, &body).unwrap().status, 400, "{target} {field}");
+        }
+    }
+    assert_eq!(status("POST", "/txn", "if-match: \"999\"", &format!(r#"{{"then":[{write}]}}"#)), 400);
+    let read = format!("/kv/c?min_version={version}");
+    for (tags, expected) in [
+        (format!("\"x\", \"{version}\""), 200),
+        ("*".into(), 200),
+        (format!("W/\"{version}\""), 412),
+        ("\"999\"".into(), 412),
+    ] {
+        assert_eq!(status("GET", &read, &format!("if-match: {tags}"), ""), expected, "{tags}");
+    }
+    assert_eq!(status("POST", "/write", &format!("if-match: \"{version}-text\""), write), 200);
+}
+
+#[test]
+fn a_condition_is_honoured_or_rejected_on_every_route() {
+    check_conditions(&Cluster::start(1, 1, &[]).nodes[0]);
+    let members = Members::started(3, &[]);
+    let follower = &members.nodes[(members.leader() + 1) % 3];
+    check_conditions(follower);
+    assert_eq!(
+        ask(follower.addr(), "POST", "/lease", &format!("{JSON}if-match: *\r\n"), r#"{"ttl":"1h"}"#).status,
+        400
+    );
 }
 
 #[test]
