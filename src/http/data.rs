@@ -17,7 +17,7 @@ use super::listing::{Listing, ListingCut, PAGE_BYTES};
 use super::query::Query;
 use super::schema::{DataResponse, ErrorResponse};
 use crate::replication::reason::Reason;
-use crate::store::{Entry, Key, Version, is_internal};
+use crate::store::{Entry, Key, Version, is_shown};
 
 /// Pages of a listing that are read in one go: their texts are shared with the store, not copied.
 const PAGES_AT_ONCE: usize = 16;
@@ -106,11 +106,6 @@ async fn count(api: &Api, query: &Query<'_>) -> Result<Response, ApiError> {
 
 fn cut_off(error: ListingCut) -> ApiError {
     ApiError::unavailable(Reason::Overloaded, format!("{error}: try again"))
-}
-
-/// Returns true if an entry belongs in a listing: the keys of probes are shown only to those who ask for them.
-fn is_shown(entry: &Entry, prefix: &str) -> bool {
-    !prefix.is_empty() || !is_internal(entry)
 }
 
 /// Reads entries as they were at one moment, so that no transaction is listed in part.

@@ -69,7 +69,7 @@ pub use outcome::{TransactionError, TransactionOutcome, TransactionResult};
 pub(crate) use queue::BlockQueue;
 use requests::Requests;
 use reserved::{RecordKind, record_of};
-pub(crate) use reserved::{is_internal, is_legacy_name, is_reserved};
+pub(crate) use reserved::{is_legacy_name, is_reserved, is_shown};
 pub(crate) use retry::RETRY_FLOOR;
 pub use retry::RetryKey;
 pub(crate) use transaction::Decided;

@@ -19,8 +19,12 @@ pub(crate) fn is_legacy_name(key: &str) -> bool {
     is_reserved(key) && record_of(&Entry { key: key.into(), version: 0, change: Change::DELETE }).is_none()
 }
 
-/// Returns true if a node itself wrote the entry. Such entries are shown only to those who ask for them.
-pub(crate) fn is_internal(entry: &Entry) -> bool {
+/// Returns true if a listing or watch of `prefix` includes the entry. What a node itself wrote is only for those who ask for it by name.
+pub(crate) fn is_shown(entry: &Entry, prefix: &str) -> bool {
+    !is_internal(entry) || prefix.starts_with("_quorate")
+}
+
+fn is_internal(entry: &Entry) -> bool {
     entry.key.starts_with(PROBE_PREFIX) || record_of(entry).is_some()
 }
 

@@ -213,6 +213,18 @@ fn a_condition_is_honoured_or_rejected_on_every_route() {
 }
 
 #[test]
+fn a_short_prefix_lists_no_internal_record() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let node = &cluster.nodes[0];
+    assert_eq!(crate::retries::send(node, "PUT", "/kv/_queue", "once", "1").status, 200);
+    for (prefix, key) in [("_", "_queue"), ("_qu", "_queue"), ("_quorate/", "_quorate/retry/once")] {
+        let listed = node.get(&format!("/data?prefix={prefix}")).unwrap().body;
+        assert_eq!(Vec::from_iter(listed["data"].as_object().unwrap().keys()), [key]);
+        assert_eq!(node.get(&format!("/data?prefix={prefix}&count_only=true")).unwrap().body["count"], 1);
+    }
+}
+
+#[test]
 fn a_key_is_a_resource_in_quorum_mode() {
     let cluster = Cluster::start(2, 1, &[]);
     check_resource(&cluster.nodes[0], "");

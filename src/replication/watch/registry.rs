@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::store::{Entry, Key, Recorded, Version, is_internal};
+use crate::store::{Entry, Key, Recorded, Version, is_shown};
 
 /// The keys that a watch is for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,9 +27,7 @@ impl Filter {
         let key = &*entry.key;
         match self {
             Filter::Key(own) => **own == *key,
-            Filter::Prefix(prefix) => {
-                key.starts_with(&**prefix) && (!prefix.is_empty() || !is_internal(entry))
-            }
+            Filter::Prefix(prefix) => key.starts_with(&**prefix) && is_shown(entry, prefix),
         }
     }
 
