@@ -28,6 +28,15 @@ fn is_internal(entry: &Entry) -> bool {
     entry.key.starts_with(PROBE_PREFIX) || record_of(entry).is_some()
 }
 
+/// The part of an entry's key that `MAX_KEY_BYTES` limits: the key that a client has named, if any.
+pub(super) fn clients_key(entry: &Entry) -> &str {
+    match record_of(entry) {
+        Some(RecordKind::Tie) => entry.key[LEASE_PREFIX.len()..].split_once('/').map_or("", |(_, key)| key),
+        _ if is_internal(entry) => "",
+        _ => &entry.key,
+    }
+}
+
 /// The kinds of entries that nodes keep below the reserved prefixes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RecordKind {

@@ -666,3 +666,20 @@ fn a_backup_of_a_large_store_costs_little_memory() {
     ));
     assert!(most - before < 64.0, "{before:.1} MB before, {most:.1} MB while it was saved");
 }
+
+/// Keeps out a backup that the settings which made it reject: the keys of records are longer than those of clients.
+#[test]
+fn a_leased_key_of_the_greatest_length_is_restored() {
+    let (folder, key) = (Folder::new(), "k".repeat(16));
+    let file = folder.file("backup");
+    let members = Members::started(1, &[("MAX_KEY_BYTES", "16")]);
+    let lease = members.nodes[0].post("/lease", &json!({"ttl": "1h"})).unwrap().body;
+    let target = format!("/kv/{key}?lease={}", lease["lease"].as_str().unwrap());
+    assert_eq!(crate::retries::send(&members.nodes[0], "PUT", &target, "once", "7").status, 200);
+    save(&members.nodes[0], &file);
+    drop(members);
+    let settings = [("MAX_KEY_BYTES", "16"), ("RESTORE_FROM", file.to_str().unwrap())];
+    let read = |node: &Process| assert_eq!(node.text("GET", &format!("/kv/{key}"), None), (200, "7".into()));
+    read(&Members::started(1, &settings).nodes[0]);
+    read(&Cluster::start(1, 1, &settings).nodes[0]);
+}

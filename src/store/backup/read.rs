@@ -9,6 +9,7 @@ use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
 use super::{BackupError, BackupHead, FORMAT, LINE_BYTES_MAX, Summary, Tail, check_entry, hex, is_plain};
+use crate::store::reserved::clients_key;
 use crate::store::{Change, Entry, Key, Store, Ttl, Value, Version};
 
 /// Reads a backup entry by entry.
@@ -120,7 +121,7 @@ impl<R: BufRead> BackupReader<R> {
         if self.last_key.as_ref().is_some_and(|last| *last >= entry.key) {
             return Err(self.damaged("the keys are not in order, or one is there twice"));
         }
-        self.longest_key_bytes = self.longest_key_bytes.max(entry.key.len());
+        self.longest_key_bytes = self.longest_key_bytes.max(clients_key(&entry).len());
         self.longest_value_bytes = self.longest_value_bytes.max(value_bytes);
         self.last_key = Some(entry.key.clone());
         self.count += 1;
