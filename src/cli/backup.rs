@@ -5,11 +5,13 @@
 //! a node that restores it does.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use tempfile::NamedTempFile;
 
 use super::CliError;
 use super::output::print;
@@ -26,7 +28,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct BackupArgs {
     #[command(subcommand)]
     command: Option<BackupCommand>,
-    /// The file to write
+    /// The file or pipe to write; - for standard output
     #[arg(required = true)]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -44,60 +46,113 @@ enum BackupCommand {
 /// Arguments of `backup verify`.
 #[derive(Args)]
 struct VerifyArgs {
-    /// The file to check
+    /// The file to check; - for standard input
     file: PathBuf,
 }
 
 pub(super) async fn backup(args: BackupArgs) -> Result<(), CliError> {
     let json = args.target.json;
     if let Some(BackupCommand::Verify(VerifyArgs { file })) = args.command {
-        let summary = verify(&file).map_err(|error| failed(&file, &error))?;
+        let summary = verify(if file == Path::new("-") { Path::new("/dev/stdin") } else { &file })
+            .map_err(|error| failed(&file, &error))?;
         return print(&describe(&file, &summary, json));
     }
     let Some(file) = args.file else {
         return Err(CliError::Usage("no file is named: quorate backup FILE".into()));
     };
-    let part = part_of(&file)?;
+    if file.file_name().is_none() {
+        return Err(CliError::Usage(format!("{} names no file", file.display())));
+    }
+    let destination = Destination::of(&file).map_err(|error| failed(&file, &error))?;
     let idle_timeout = args.target.timeout.unwrap_or(IDLE_TIMEOUT);
     // Any node will do: the first one that can.
     let mut outcome = Err(CliError::Usage("no node is named".into()));
     for url in &args.target.urls {
-        outcome = save(url, args.token.get(), idle_timeout, &file, &part).await;
+        outcome = save(url, args.token.get(), idle_timeout, &file, &destination).await;
         if outcome.is_ok() {
             break;
         }
-        // It may never have been made.
-        let _ = fs::remove_file(&part);
     }
-    print(&describe(&file, &outcome?, json))
+    let (part, summary) = outcome?;
+    destination.deliver(part).map_err(|error| failed(&file, &error))?;
+    let description = describe(&file, &summary, json);
+    if let Destination::Stdout = destination {
+        // The backup is delivered, whether or not anybody reads this.
+        let _ = io::stderr().write_all(description.as_bytes());
+        return Ok(());
+    }
+    print(&description)
 }
 
-/// The name under which the file is written: in the same folder, so that it can take the final name in one step.
-fn part_of(file: &Path) -> Result<PathBuf, CliError> {
-    let Some(name) = file.file_name() else {
-        return Err(CliError::Usage(format!("{} names no file", file.display())));
-    };
-    let mut part = name.to_owned();
-    part.push(format!(".part-{}", std::process::id()));
-    Ok(file.with_file_name(part))
+/// Where a checked backup goes.
+enum Destination {
+    /// A regular file, which is replaced atomically.
+    File(PathBuf),
+    /// A pipe or a device.
+    Stream(PathBuf),
+    Stdout,
 }
 
+impl Destination {
+    fn of(path: &Path) -> io::Result<Destination> {
+        let inode = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
+        match fs::metadata(path) {
+            _ if path == Path::new("-") => Ok(Destination::Stdout),
+            Ok(_) if inode(path) == inode(Path::new("/dev/stdout")) => Ok(Destination::Stdout),
+            Ok(found) if found.is_dir() => Err(ErrorKind::IsADirectory.into()),
+            Ok(found) if !found.is_file() => Ok(Destination::Stream(path.to_owned())),
+            // This includes a loop of links.
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+            _ => match fs::read_link(path) {
+                Ok(target) => Destination::of(&directory_of(path).join(target)),
+                Err(_) => Ok(Destination::File(path.to_owned())),
+            },
+        }
+    }
+
+    /// A file that only its owner can read, and that is removed when it is dropped.
+    fn create_part(&self) -> io::Result<NamedTempFile> {
+        match self {
+            // A rename works only within one file system.
+            Destination::File(path) => NamedTempFile::with_prefix_in(".quorate.part-", directory_of(path)),
+            _ => NamedTempFile::new(),
+        }
+    }
+
+    fn deliver(&self, part: NamedTempFile) -> io::Result<()> {
+        let mut checked = part.reopen()?;
+        match self {
+            Destination::File(path) => {
+                part.persist(path)?;
+                File::open(directory_of(path))?.sync_all()
+            }
+            Destination::Stream(path) => {
+                io::copy(&mut checked, &mut File::options().write(true).open(path)?).map(drop)
+            }
+            Destination::Stdout => {
+                io::copy(&mut checked, &mut io::stdout()).and_then(|_| io::stdout().flush())
+            }
+        }
+    }
+}
+
+/// Downloads a backup into a temporary file, and checks it.
 async fn save(
     url: &PeerUrl,
     token: Option<&str>,
     idle_timeout: Duration,
     file: &Path,
-    part: &Path,
-) -> Result<Summary, CliError> {
+    destination: &Destination,
+) -> Result<(NamedTempFile, Summary), CliError> {
     let started = Download::start(&format!("{url}/backup"), token, idle_timeout).await;
     let mut download = match started.map_err(|error| not_answered(url, &error, Effect::Read))? {
         Downloaded::Begun(download) => download,
         Downloaded::Refused(answer) => return Err(refused(&answer, Effect::Read)),
     };
-    let mut output = File::create(part).map_err(|error| failed(part, &error))?;
+    let mut output = destination.create_part().map_err(|error| failed(file, &error))?;
     loop {
         match download.chunk().await {
-            Ok(Some(chunk)) => output.write_all(&chunk).map_err(|error| failed(part, &error))?,
+            Ok(Some(chunk)) => output.write_all(&chunk).map_err(|error| failed(file, &error))?,
             Ok(None) => break,
             Err(error) => {
                 return Err(CliError::Failed(format!(
@@ -108,16 +163,14 @@ async fn save(
             }
         }
     }
-    output.sync_all().map_err(|error| failed(part, &error))?;
+    output.as_file().sync_all().map_err(|error| failed(file, &error))?;
     // The file on disk is checked, not the received bytes.
-    let summary = verify(part).map_err(|error| failed(file, &error))?;
-    fs::rename(part, file).and_then(|()| sync_parent(file)).map_err(|error| failed(file, &error))?;
-    Ok(summary)
+    let summary = verify(output.path()).map_err(|error| failed(file, &error))?;
+    Ok((output, summary))
 }
 
-fn sync_parent(file: &Path) -> io::Result<()> {
-    let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty());
-    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+fn directory_of(file: &Path) -> &Path {
+    file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 fn failed(file: &Path, error: &dyn std::fmt::Display) -> CliError {

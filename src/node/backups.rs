@@ -9,6 +9,7 @@ mod retention;
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -254,7 +255,8 @@ fn write(folder: &Path, backup: &Backup) -> Result<Saved, String> {
 }
 
 fn write_part(part: &Path, backup: &Backup) -> Result<(), String> {
-    let mut file = File::create(part).map_err(text)?;
+    let mut file =
+        File::options().write(true).create(true).truncate(true).mode(0o600).open(part).map_err(text)?;
     backup.read(|chunk| file.write_all(&chunk)).map_err(text)?;
     file.sync_all().map_err(text)
 }

@@ -124,7 +124,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("prometheus_client", &["http::metrics"]),
     ("humantime", &["bench::machine"]),
     ("tracing_subscriber", &["cli::logging"]),
-    ("tempfile", &["cli::cluster", "replication::raft::internals"]),
+    ("tempfile", &["cli::backup", "cli::cluster", "replication::raft::internals"]),
     (
         "rustix",
         &[

@@ -683,3 +683,43 @@ fn a_leased_key_of_the_greatest_length_is_restored() {
     read(&Members::started(1, &settings).nodes[0]);
     read(&Cluster::start(1, 1, &settings).nodes[0]);
 }
+
+#[test]
+fn a_backup_goes_through_links_and_pipes_and_is_private() {
+    use std::os::unix::fs::{FileTypeExt, MetadataExt, symlink};
+    let (folder, scheduled) = (Folder::new(), Folder::new());
+    let cluster = Cluster::start(1, 1, &[("BACKUP_DIR", scheduled.0.to_str().unwrap())]);
+    let node = &cluster.nodes[0];
+    assert_eq!(node.text("PUT", "/kv/k", Some("1")).0, 200);
+    let [file, link, pipe, copy] = ["file", "link", "pipe", "copy"].map(|name| folder.file(name));
+    symlink("file", &link).unwrap();
+    // Its target is missing the first time.
+    for _ in 0..2 {
+        assert_eq!(save(node, &link), 1);
+        assert!(link.is_symlink() && keys_of(&file).len() == 1);
+    }
+    let by_the_clock = until("a scheduled backup", || {
+        node.health()["backup"]["file"].as_str().map(PathBuf::from).ok_or_else(String::new)
+    });
+    for file in [&file, &by_the_clock] {
+        assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o600);
+    }
+
+    assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    let read = pipe.clone();
+    let reader = std::thread::spawn(move || std::fs::read(read).unwrap());
+    save(node, &pipe);
+    assert!(pipe.metadata().unwrap().file_type().is_fifo());
+    let printed = ["-", "/dev/stdout"].map(|name| quorate(&["backup", name, "--url", &node.url()]).stdout);
+    for bytes in printed.into_iter().chain([reader.join().unwrap()]) {
+        std::fs::write(&copy, bytes).unwrap();
+        let mut verify = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let verified = verify
+            .args(["backup", "verify", "-"])
+            .stdin(std::fs::File::open(&copy).unwrap())
+            .output()
+            .unwrap();
+        assert!(verified.status.success(), "{}", text(&verified));
+        assert_eq!(keys_of(&copy), keys_of(&file));
+    }
+}
