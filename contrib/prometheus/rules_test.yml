@@ -114,6 +114,17 @@ tests:
           - { labels: '{alertname="QuorateWritesRefused"}', value: 1 }
           - { labels: '{alertname="QuorateFollowerIncomplete"}', value: 2 }
 
+  - name: writes to /kv are rejected in one cluster, and only reads in another
+    interval: 15s
+    input_series:
+      - { series: 'quorate_writes_unavailable_total{job="quorate", cluster="c", instance="leader"}', values: 0+30x40 }
+      - { series: 'quorate_writes_unavailable_total{job="quorate", cluster="d", instance="f1"}', values: 0x40 }
+      - { series: 'quorate_http_requests_total{job="quorate", cluster="d", instance="f1", route="/kv/{*key}", code="503"}', values: 0+30x40 }
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{ labels: '{alertname="QuorateWritesRefused", cluster="c"}', value: 1 }]
+
   - name: a follower is slow
     interval: 15s
     input_series:

@@ -111,10 +111,11 @@ fn render(
         "The version of the program",
         vec![(version, MetricValue::Info)],
     ));
-    families.push(Family::new(
+    let protocol = api.replication.versions().own().protocol;
+    families.push(Family::gauge(
         "quorate_protocol",
         "The protocol that this node speaks with other nodes",
-        vec![(Labels::new(), MetricValue::Gauge(api.replication.versions().own().protocol.into()))],
+        protocol,
     ));
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Families(families)));
@@ -202,6 +203,11 @@ fn requests(traffic: &Traffic) -> Vec<Family> {
             refusals.collect(),
         ),
         Family::counter(
+            "quorate_writes_unavailable",
+            "Writes, transactions and changes of leases that got 503: nothing was stored",
+            traffic.unavailable_writes(),
+        ),
+        Family::counter(
             "quorate_quorum_timeouts",
             "Writes whose quorum was not reached in time: their outcome is unknown",
             traffic.totals().unknown,
@@ -212,7 +218,9 @@ fn requests(traffic: &Traffic) -> Vec<Family> {
 fn cluster(status: &ClusterStatus, observer: &Observer) -> Vec<Family> {
     let (mut up, mut lag) = (Vec::new(), Vec::new());
     for node in status.followers() {
-        let label = vec![("follower", node.name().to_owned())];
+        // Default names differ only by the port, and Prometheus keeps one of several series with equal labels.
+        let is_unique = status.followers().filter(|other| other.name() == node.name()).count() == 1;
+        let label = vec![("follower", if is_unique { node.name() } else { &node.url }.to_owned())];
         up.push((label.clone(), MetricValue::Gauge(f64::from(u8::from(node.state == NodeState::Up)))));
         lag.extend(node.lag.map(|lag| (label, MetricValue::Gauge(lag as f64))));
     }

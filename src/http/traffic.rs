@@ -123,6 +123,8 @@ struct OutcomeCounts {
     reads: AtomicU64,
     refused: AtomicU64,
     unknown: AtomicU64,
+    /// Those of `refused` that are writes with status 503.
+    unavailable: AtomicU64,
 }
 
 /// The counts of one route.
@@ -216,10 +218,14 @@ impl Traffic {
         let nth = STATUSES.iter().position(|known| *known == status.as_u16()).unwrap_or(STATUSES.len() - 1);
         route.by_status[nth].fetch_add(1, Ordering::Relaxed);
         route.durations.record(took);
-        let OutcomeCounts { writes, reads, refused, unknown } = &shard.outcomes;
+        let OutcomeCounts { writes, reads, refused, unknown, unavailable } = &shard.outcomes;
         let outcome = match (is_write, status.as_u16()) {
             (None, _) => return,
             (Some(true), 200) => writes,
+            (Some(true), 503) => {
+                unavailable.fetch_add(1, Ordering::Relaxed);
+                refused
+            }
             (Some(true), 504) => unknown,
             (Some(false), 200 | 304 | 404) => reads,
             _ => refused,
@@ -251,6 +257,11 @@ impl Traffic {
         })
     }
 
+    /// The writes that got status 503. The counts by route cannot tell them from the reads of `/kv`.
+    pub(super) fn unavailable_writes(&self) -> u64 {
+        self.shards.iter().map(|shard| shard.outcomes.unavailable.load(Ordering::Relaxed)).sum()
+    }
+
     /// The requests that read or change a key, those to `/api/command` left out.
     pub(super) fn totals(&self) -> Totals {
         let sum = |counter: fn(&OutcomeCounts) -> &AtomicU64| {
@@ -268,7 +279,9 @@ impl Traffic {
 /// Returns true for a change of a key, and false for a read of one.
 fn is_write(method: &Method, path: &str) -> Option<bool> {
     match (method, path) {
-        (&Method::POST, "/write" | "/delete") => Some(true),
+        (&Method::POST, "/write" | "/delete" | "/txn" | "/lease" | "/lease/keep_alive" | "/lease/revoke") => {
+            Some(true)
+        }
         (&Method::GET | &Method::HEAD, "/read") => Some(false),
         _ if !path.starts_with("/kv/") => None,
         (&Method::PUT | &Method::DELETE, _) => Some(true),
