@@ -10,8 +10,8 @@ x-member: &member
   image: ${QUORATE_IMAGE:-quorate}
   build: .
   networks: [quorate]
-  # After a crash, not after a stop; and not for ever, for a wrong setting stays wrong.
-  restart: on-failure:10
+  # After a crash or a reboot of the machine, not after a stop.
+  restart: unless-stopped
   # A leader that stops hands the lead over and gives its open requests SHUTDOWN_TIMEOUT, 5 s.
   stop_grace_period: 10s
   # Whether the node works. A member that waits for the others does, and making it anew would help nobody.
