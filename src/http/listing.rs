@@ -14,6 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
 use super::error::ApiError;
+use crate::config::Limits;
 use crate::replication::reason::Reason;
 use crate::store::{Entry, PointInTimeView, Version, ViewBudget, ViewError};
 use crate::tasks::Tasks;
@@ -33,6 +34,9 @@ pub(super) const PAGE_BYTES: usize = 64 << 10;
 /// The places of all listings.
 pub(super) struct Listings {
     free: Arc<Semaphore>,
+    /// For those who wait longer than `read_timeout`. Each holds a connection, and perhaps a watch slot, even if its client has left.
+    long_waits: Semaphore,
+    read_timeout: Duration,
     read: Mutex<Vec<Weak<ListingPlace>>>,
     preserved_bytes_max: usize,
     budget: Arc<Mutex<ViewBudget>>,
@@ -81,9 +85,12 @@ pub(super) enum ListingCut {
 }
 
 impl Listings {
-    /// None is read yet. All together may preserve this much more than the size of the store.
-    pub(super) fn new(preserved_bytes: usize) -> Listings {
+    /// None is read yet.
+    pub(super) fn new(limits: &Limits) -> Listings {
+        let preserved_bytes = limits.watch_history_bytes;
         Listings {
+            long_waits: Semaphore::new(limits.max_connections.min(limits.max_watches).div_ceil(4)),
+            read_timeout: limits.read_timeout,
             free: Arc::new(Semaphore::new(LISTINGS_MAX)),
             read: Mutex::default(),
             preserved_bytes_max: preserved_bytes / LISTINGS_MAX,
@@ -91,24 +98,24 @@ impl Listings {
         }
     }
 
-    /// Waits for a slot, unless the node stops. `MAX_CONNECTIONS` limits the number of those who wait.
+    /// Waits for a slot, unless the node stops or too many have been waiting for long.
     pub(super) async fn wait(&self, tasks: &Tasks) -> Result<Turn<'_>, ApiError> {
         // One future for the whole wait: it holds the position in the queue.
         let mut acquired = pin!(self.free.clone().acquire_owned());
-        loop {
+        let (deadline, mut long_wait) = (Instant::now() + self.read_timeout, None);
+        let problem = loop {
             match timeout(CHECK_INTERVAL, &mut acquired).await {
                 Ok(Ok(permit)) => return Ok(Turn { listings: self, permit }),
                 Err(_) if !tasks.is_stopping() => self.cut_off_stalled(),
-                _ => {
-                    return Err(ApiError::unavailable(
-                        Reason::Overloaded,
-                        format!(
-                            "{LISTINGS_MAX} long listings are being read, and this node is stopping: ask another one"
-                        ),
-                    ));
-                }
+                _ => break "this node is stopping",
             }
-        }
+            if long_wait.is_none() && Instant::now() >= deadline {
+                let Ok(permit) = self.long_waits.try_acquire() else { break "too many others wait" };
+                long_wait = Some(permit);
+            }
+        };
+        let message = format!("{LISTINGS_MAX} long listings are being read, and {problem}: ask another node");
+        Err(ApiError::unavailable(Reason::Overloaded, message))
     }
 
     /// Ends the listing that has not been read for the longest time, if that is too long.
@@ -169,11 +176,23 @@ mod tests {
     use super::*;
     use crate::store::{Store, Value};
 
+    /// Keeps out abandoned requests that take every connection from writers.
+    #[tokio::test(start_paused = true)]
+    async fn only_a_quarter_of_the_connections_wait_for_long() {
+        let limits = Limits { max_connections: 32, ..Limits::default() };
+        let (listings, tasks) = (Listings::new(&limits), Tasks::new());
+        let waits = (0..32).map(|_| timeout(limits.read_timeout * 10, listings.wait(&tasks)));
+        let outcomes = futures::future::join_all(waits).await;
+        let waiting = outcomes.iter().filter(|outcome| outcome.is_err()).count();
+        let rejected = outcomes.iter().filter(|outcome| matches!(outcome, Ok(Err(_)))).count();
+        assert_eq!((waiting, rejected), (8, 16));
+    }
+
     /// Eight clients that had stopped reading kept every watch from beginning with what is there.
     /// Shows G2.
     #[tokio::test(start_paused = true)]
     async fn a_listing_that_is_not_read_gives_its_place_up() {
-        let (listings, store) = (Listings::new(8 << 20), Arc::new(Store::new()));
+        let (listings, store) = (Listings::new(&Limits::default()), Arc::new(Store::new()));
         store.apply(&Entry { key: "k".into(), version: 1, change: Some(Value::from_json_text("1")).into() });
         let read = async || {
             let turn = timeout(Duration::from_secs(1), listings.wait(&Tasks::new())).await.ok()?.ok()?;

@@ -226,7 +226,7 @@ impl Routes {
         let paths: Arc<[String]> =
             openapi.paths.paths.keys().cloned().chain(["/openapi.json".to_owned()]).collect();
         let traffic = Traffic::new(paths.iter().cloned());
-        let listings = Listings::new(setup.limits.watch_history_bytes);
+        let listings = Listings::new(&setup.limits);
         let api = Arc::new(Api {
             setup,
             traffic,
