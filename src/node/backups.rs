@@ -216,7 +216,7 @@ async fn save(
             == (viewed.view.at(), viewed.mode, &viewed.cluster_id, &viewed.epoch)
     };
     // An empty backup must not become the newest file while somebody looks for the one to restore.
-    let is_empty_after_loss = viewed.view.at() == 0 && !backups.folder_state().lost.is_empty();
+    let is_empty_after_loss = viewed.view.store().count() == 0 && !backups.folder_state().lost.is_empty();
     if is_empty_after_loss || newest.is_some_and(|newest| is_same(&newest.head)) {
         return Ok(None);
     }

@@ -140,6 +140,20 @@ fn check_retention(cluster: &mut impl Failures, directory: &TempDir) {
     expect_warning(leader, &[]);
 }
 
+/// A restart of the leader skips versions, so an empty store need not be at version 0.
+#[test]
+fn no_empty_backup_follows_a_loss() {
+    let directory = tempdir().unwrap();
+    let mut cluster = Cluster::start(2, 2, &settings(&directory));
+    let lost = [save(&cluster.nodes[0])];
+    expect_warning(cluster.lose_all(None), &lost);
+    cluster.lose_leader().wait_ready();
+    // Long enough for two backups.
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    let paths = directory.path().read_dir().unwrap().map(|entry| entry.unwrap().path());
+    assert_eq!(paths.max().as_ref(), Some(&lost[0]));
+}
+
 /// Shows G6.
 #[test]
 fn backups_outlive_the_loss_of_a_quorum_cluster() {
