@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 
 use crate::address::PeerUrl;
-use crate::config::{BackupConfig, Config, Limits, MemberConfig, RoleConfig};
+use crate::config::{BackupConfig, Config, Limits, MemberConfig, MemoryConfig, RoleConfig};
 use crate::http::{self, ApiSetup, Routes};
 use crate::mode::Mode;
 use crate::observe::Observer;
@@ -60,8 +60,9 @@ pub enum StartError {
 }
 
 impl Node {
-    /// Binds, builds, starts to serve.
+    /// Binds, builds, starts to serve. `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES` and `IDEMPOTENCY_MAX_BYTES` come from the environment.
     pub async fn start(config: Config) -> Result<Node, StartError> {
+        let memory = MemoryConfig::from_env();
         let address = SocketAddr::new(config.host, config.port);
         let bind = |error| StartError::Bind { address, error };
         let listener = TcpListener::bind(address).await.map_err(bind)?;
@@ -75,6 +76,8 @@ impl Node {
             }
             _ => build_quorum(&config, &context, restore, &replication_tasks),
         };
+        replication.limit_memory(memory);
+        connections.spawn_until_stopped("store warnings", replication.clone().log_store_warnings(memory));
         replication.start_probes(config.observe.probe_reads, config.observe.probe_writes);
         let Config {
             node_id,
@@ -106,6 +109,7 @@ impl Node {
             node_id,
             cluster_token,
             limits: limits.clone(),
+            memory,
             replication,
             backups,
             allowed_hosts,

@@ -66,6 +66,8 @@ pub(super) fn check(raw: &RawConfig, errors: ConfigErrors) -> Result<Config, Con
     let member = check.member(role, &node_id, limits.heartbeat_interval);
     check.expected_nodes(role, &member, host, port, advertise.as_ref());
     let backup = check.backup();
+    // For its errors alone: `Config` has no field for it.
+    check.memory(usize::MAX);
     let config = Config {
         node_id,
         host,

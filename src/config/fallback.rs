@@ -9,10 +9,12 @@ use super::errors::ConfigErrors;
 use super::in_force::in_force;
 use super::raw::names::*;
 use super::raw::{RawConfig, Setting};
-use super::{Loaded, read};
+use super::{Loaded, MemoryConfig, read};
 
 /// The settings whose default is always safe.
-const HARMLESS: [Setting; 16] = [
+const HARMLESS: [Setting; 18] = [
+    MAX_MEMORY_BYTES,
+    MAX_STORE_BYTES,
     LOG_FORMAT,
     ALLOWED_HOSTS,
     CORS_ORIGINS,
@@ -38,11 +40,13 @@ fn has_fallback(name: &str, raw: &RawConfig) -> bool {
         || (is_among(&[EXPECT_NODES]) && MODE.given(raw).map(str::trim) != Some("raft"))
 }
 
-/// Checks the variables. `errors` and `warnings` are those that reading them has given.
+/// Checks the variables. `errors` and `warnings` are those that reading them has given. The system has `available` bytes of memory for
+/// this process.
 pub(super) fn load(
     mut vars: Vec<(String, String)>,
     mut errors: ConfigErrors,
     mut warnings: Vec<String>,
+    available: usize,
 ) -> Result<Loaded, ConfigErrors> {
     let given = read(vars.clone());
     for error in check(&given, errors.clone()).err().unwrap_or_default().errors {
@@ -62,7 +66,12 @@ pub(super) fn load(
     }
     let raw = read(vars);
     match check(&raw, errors) {
-        Ok(config) => Ok(Loaded { in_force: in_force(&raw, &config), config, warnings }),
+        Ok(mut config) => {
+            let memory = MemoryConfig::of(&raw, available);
+            memory.scale(&raw, &mut config);
+            warnings.extend(memory.warning());
+            Ok(Loaded { in_force: in_force(&raw, &config, &memory), config, warnings })
+        }
         // A warning is often the very reason for an error about a setting that is missing.
         Err(errors) => Err(ConfigErrors {
             notes: warnings,

@@ -3,7 +3,7 @@
 
 use super::raw::names::*;
 use super::raw::{RawConfig, SETTINGS, Setting};
-use super::{Config, RoleConfig, format_duration};
+use super::{Config, MemoryConfig, RoleConfig, format_duration, format_size};
 
 /// One setting in force.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,12 +17,12 @@ pub(crate) struct InForce {
 }
 
 /// All settings, in the order of [`SETTINGS`].
-pub(super) fn in_force(raw: &RawConfig, config: &Config) -> Vec<InForce> {
+pub(super) fn in_force(raw: &RawConfig, config: &Config, memory: &MemoryConfig) -> Vec<InForce> {
     let entry = |setting: &Setting| match setting.given(raw).map(str::trim) {
         // A secret.
         Some(_) if setting.name == CLUSTER_TOKEN.name => ("(set, not shown)".to_owned(), false),
         Some(value) => (value.to_owned(), false),
-        None => (default_of(setting, config), true),
+        None => (default_of(setting, config, memory), true),
     };
     let settings = SETTINGS.iter();
     settings
@@ -34,12 +34,27 @@ pub(super) fn in_force(raw: &RawConfig, config: &Config) -> Vec<InForce> {
 }
 
 /// The value that holds for a setting that was not given.
-fn default_of(setting: &Setting, config: &Config) -> String {
+fn default_of(setting: &Setting, config: &Config, memory: &MemoryConfig) -> String {
     let member = match &config.role {
         RoleConfig::Member(member) => Some(member),
         _ => None,
     };
+    let scaled = [
+        (MAX_MEMORY_BYTES, Some(memory.memory_bytes)),
+        (MAX_STORE_BYTES, Some(memory.store_bytes)),
+        (IDEMPOTENCY_MAX_BYTES, Some(memory.idempotency_bytes)),
+        (BACKLOG_MAX_BYTES, Some(config.limits.backlog_max_bytes)),
+        (WATCH_HISTORY_BYTES, Some(config.limits.watch_history_bytes)),
+        (WATCH_BUFFER_BYTES, Some(config.limits.watch_buffer_bytes)),
+        (BACKUP_BUFFER_BYTES, Some(config.backup.backup_buffer_bytes)),
+        (UNSYNCED_MAX_BYTES, member.map(|member| member.unsynced_max_bytes)),
+        (SNAPSHOT_EVERY_BYTES, member.map(|member| member.snapshot_every_bytes as usize)),
+    ];
+    if let Some((_, Some(bytes))) = scaled.iter().find(|(other, _)| other.name == setting.name) {
+        return format_size(*bytes);
+    }
     match (setting.name, member) {
+        (name, _) if name == MAX_CONNECTIONS.name => config.limits.max_connections.to_string(),
         (name, _) if name == NODE_ID.name => config.node_id.clone(),
         (name, _) if name == ADVERTISE.name => "(the address it listens on)".to_owned(),
         (name, _) if name == HEARTBEAT_INTERVAL.name => format_duration(config.limits.heartbeat_interval),

@@ -11,7 +11,9 @@ mod errors;
 mod fallback;
 mod in_force;
 mod member;
+mod memory;
 mod raw;
+mod system;
 #[cfg(test)]
 mod tests;
 mod unknown;
@@ -28,8 +30,10 @@ pub use check::FOLLOWERS_MAX;
 pub(crate) use errors::ConfigErrors;
 pub use errors::{Complaints, ConfigError as Complaint};
 pub(crate) use in_force::InForce;
+pub(crate) use memory::MemoryConfig;
 use raw::RawConfig;
 pub use raw::{SETTINGS, Setting};
+pub(crate) use system::available_memory;
 
 /// A node's settings, checked.
 #[derive(Clone, Debug)]
@@ -264,7 +268,7 @@ impl Loaded {
             }
         }
         vars.extend(overrides.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
-        fallback::load(vars, errors, warnings)
+        fallback::load(vars, errors, warnings, available_memory())
     }
 
     fn log_warnings(self) -> Config {
@@ -280,9 +284,27 @@ impl Config {
     }
 
     /// The same from names and values. Unknown names are ignored, and of a name given twice the last counts.
+    ///
+    /// A `Config` does not hold `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES` and `IDEMPOTENCY_MAX_BYTES`: a node takes them from the environment
+    /// of its process. Here they only scale the defaults of buffers, and give a warning.
     pub fn from_vars(vars: impl IntoIterator<Item = (String, String)>) -> Result<Config, Complaints> {
-        let loaded = fallback::load(vars.into_iter().collect(), ConfigErrors::default(), Vec::new());
+        let vars: Vec<(String, String)> = vars.into_iter().collect();
+        let raw = read(vars.clone());
+        let misplaced = MemoryConfig::SETTINGS.iter().filter(|setting| setting.given(&raw).is_some());
+        let warn =
+            |setting: &Setting| format!("{} is enforced only if it is set in the environment", setting.name);
+        let loaded =
+            fallback::load(vars, ConfigErrors::default(), misplaced.map(warn).collect(), available_memory());
         loaded.map(Loaded::log_warnings).map_err(|wrong| Complaints(wrong.errors))
+    }
+}
+
+impl MemoryConfig {
+    /// The limits in this process's environment, for a node that is started with a [`Config`] alone.
+    pub(crate) fn from_env() -> MemoryConfig {
+        let value = |name: &str| Some((name.to_owned(), std::env::var_os(name)?.into_string().ok()?));
+        let vars = MemoryConfig::SETTINGS.iter().filter_map(|setting| value(setting.name));
+        MemoryConfig::of(&read(vars), available_memory())
     }
 }
 

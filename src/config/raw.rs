@@ -86,6 +86,8 @@ settings! {
     worker_threads WORKER_THREADS = "1", "1", "threads of the runtime";
     log LOG = "info", "info", "what is logged: error, warn, info, debug, trace, or target=level, separated by commas";
     log_format LOG_FORMAT = "text", "json", "how the log is written: text, or json: one JSON object a line";
+    max_memory_bytes MAX_MEMORY_BYTES = "", "1GiB", "memory that this node may use, to which the store and the buffers are scaled; the least of cgroup, rlimit and RAM if not set";
+    max_store_bytes MAX_STORE_BYTES = "", "256MiB", "size of the store above which the leader rejects writes that grow it; a quarter of MAX_MEMORY_BYTES if not set";
     max_key_bytes MAX_KEY_BYTES = "1024", "1024", "longest key";
     max_body_bytes MAX_BODY_BYTES = "1MiB", "1MiB", "largest request body of a client";
     max_peer_body_bytes MAX_PEER_BODY_BYTES = "64MiB", "64MiB", "largest request body of a peer";
@@ -105,6 +107,7 @@ settings! {
     txn_ops_max TXN_OPS_MAX = "128", "128", "comparisons of a transaction, and operations in each of its branches";
     idempotency_ttl IDEMPOTENCY_TTL = "10m", "10m", "how long the outcome of a request with an Idempotency-Key is remembered";
     idempotency_max IDEMPOTENCY_MAX = "65536", "65536", "such outcomes that are remembered; of more, the oldest are forgotten";
+    idempotency_max_bytes IDEMPOTENCY_MAX_BYTES = "256MiB", "256MiB", "bytes of such outcomes; beyond it the oldest are forgotten";
     leases_max LEASES_MAX = "65536", "65536", "raft mode: leases at a time";
     shutdown_timeout SHUTDOWN_TIMEOUT = "5s", "5s", "time for open requests to finish when the node stops";
     predict_rows PREDICT_ROWS = "4096", "4096", "leader: sampled writes that predictions are made from; 0 records none";

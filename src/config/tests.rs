@@ -322,7 +322,7 @@ fn the_settings_in_force_have_every_name_and_no_secret() {
     let vars = [("ROLE", "follower"), ("PORT", "7"), ("CLUSTER_TOKEN", "hunter2"), ("MIN_DELAY", "0")];
     let raw = read(vars.map(|(name, value)| (name.to_owned(), value.to_owned())));
     let config = check::check(&raw, ConfigErrors::default()).unwrap();
-    let all = in_force::in_force(&raw, &config);
+    let all = in_force::in_force(&raw, &config, &MemoryConfig::of(&raw, 1 << 40));
     assert_eq!(
         all.iter().map(|one| one.name).collect::<Vec<_>>(),
         SETTINGS.iter().map(|setting| setting.name).collect::<Vec<_>>()

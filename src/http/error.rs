@@ -74,6 +74,7 @@ codes! {
     ExpectationFailed, EXPECTATION_FAILED, "expectation_failed";
     NotSupported, NOT_IMPLEMENTED, "not_supported";
     VersionNotSupported, HTTP_VERSION_NOT_SUPPORTED, "http_version_not_supported";
+    StoreFull, INSUFFICIENT_STORAGE, "store_full";
 }
 
 impl Code {
@@ -196,6 +197,7 @@ impl ApiError {
                 ApiError::new(Code::KeyNotFound, "there is no such key; nothing was stored")
             }
             WriteError::RetryKeyReused => ApiError::new(Code::IdempotencyKeyReused, error.to_string()),
+            WriteError::Refused(full) if full.is_store_full() => ApiError::new(Code::StoreFull, full.message),
             WriteError::Refused(unavailable) => unavailable.into(),
             WriteError::Unknown { version, acks, quorum } => ApiError::new(
                 Code::QuorumTimeout,

@@ -40,6 +40,7 @@
 mod answer;
 mod backup;
 mod body;
+mod body_budget;
 mod build;
 mod chunks;
 mod client;
@@ -109,13 +110,14 @@ use utoipa::openapi::path::PathItem;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use crate::config::Limits;
+use crate::config::{Limits, MemoryConfig};
 use crate::observe::{Observer, REPEATED};
 use crate::replication::Replication;
 use crate::replication::backup::Backups;
 use crate::replication::status::ClusterStatus;
 use crate::tasks::Tasks;
 use crate::wire::{Faults, PeerPath, Refusal};
+use body_budget::BodyBudget;
 use error::{ApiError, Code};
 use gate::{Denial, Gate, GateDecision};
 use listing::Listings;
@@ -132,6 +134,8 @@ pub(crate) struct ApiSetup {
     pub cluster_token: Option<String>,
     /// Sizes and times of requests.
     pub limits: Limits,
+    /// The limits on memory.
+    pub memory: MemoryConfig,
     /// The mode that carries out the requests.
     pub replication: Replication,
     /// The places of backups.
@@ -155,6 +159,7 @@ pub(crate) struct Api {
     live: Live,
     /// The long listings that are read.
     listings: Listings,
+    bodies: BodyBudget,
     /// One: the thread that asks the system about the data folder.
     storage_readings: Arc<Semaphore>,
     /// The threads that may serve a leader's messages.
@@ -172,17 +177,22 @@ impl Deref for Api {
 impl Api {
     /// Reads the body of a client's request.
     fn read_body(&self, headers: &HeaderMap, body: Body) -> impl Future<Output = Result<Bytes, ApiError>> {
-        body::read(headers, body, self.limits.max_body_bytes, self.limits.header_timeout)
+        self.bodies.read(headers, body, |body| {
+            body::read(headers, body, self.limits.max_body_bytes, self.limits.header_timeout)
+        })
     }
 
     /// The same for a request whose body is text.
     fn read_text(&self, headers: &HeaderMap, body: Body) -> impl Future<Output = Result<Bytes, ApiError>> {
-        body::read_text(headers, body, self.limits.max_body_bytes, self.limits.header_timeout)
+        self.bodies.read(headers, body, |body| {
+            body::read_text(headers, body, self.limits.max_body_bytes, self.limits.header_timeout)
+        })
     }
 
     /// The status of the replication, with what else makes this node `degraded`.
     fn status(&self) -> ClusterStatus {
-        self.backups.with_warning(self.replication.status())
+        self.backups
+            .with_warning(self.replication.with_store_warning(self.replication.status(), &self.memory))
     }
 
     /// The limits for the JSON of a request.
@@ -227,11 +237,13 @@ impl Routes {
             openapi.paths.paths.keys().cloned().chain(["/openapi.json".to_owned()]).collect();
         let traffic = Traffic::new(paths.iter().cloned());
         let listings = Listings::new(&setup.limits);
+        let bodies = BodyBudget::new(setup.memory.bodies_bytes(), &setup.limits);
         let api = Arc::new(Api {
             setup,
             traffic,
             live: Live::new(),
             listings,
+            bodies,
             storage_readings: Arc::new(Semaphore::new(1)),
             message_threads: Semaphore::new(messages::MESSAGE_THREADS_MAX),
         });

@@ -12,9 +12,9 @@ use crate::replication::reason::Reason;
 use crate::wire::PeerPath;
 
 /// All statuses that a node answers with; the most frequent ones first, because they are searched from the front.
-const STATUSES: [u16; 24] = [
+const STATUSES: [u16; 25] = [
     200, 404, 503, 504, 412, 400, 401, 403, 405, 408, 409, 410, 413, 414, 415, 417, 421, 422, 431, 304, 500,
-    501, 505, 0,
+    501, 505, 507, 0,
 ];
 
 /// The place of a route in the table.

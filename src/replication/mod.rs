@@ -11,6 +11,7 @@
 //! other.
 
 pub mod backup;
+pub(crate) mod capacity;
 mod coalesce;
 mod diagnosis;
 mod expiry;

@@ -56,13 +56,13 @@ pub struct TransactionRequest {
 
 impl TransactionRequest {
     /// Why it was refused before anybody looked up whether it had been carried out already. An earlier attempt of a request that may be
-    /// sent again may be stored, so nobody can say that it is not.
+    /// sent again may be stored, so nobody can say that it is not. A leader finds the store full only after it has looked.
     pub(crate) fn refused_unseen(&self, unavailable: Unavailable) -> WriteError {
         match self.transaction.retry {
-            None => WriteError::Refused(unavailable),
-            Some(_) => WriteError::Undecided {
+            Some(_) if !unavailable.is_store_full() => WriteError::Undecided {
                 message: unavailable.message.replace("nothing was stored", "this attempt was rejected"),
             },
+            _ => WriteError::Refused(unavailable),
         }
     }
 }
@@ -204,7 +204,21 @@ pub struct Unavailable {
     pub message: String,
 }
 
+/// Begins the message of a write that is rejected because the store is full, and is what identifies it, also between nodes. [`Reason`]
+/// and [`WriteError`] are exhaustive in the released library, and a member of 2e27b1b passes this form on as 503 `overloaded`.
+const STORE_FULL: &str = "the store is full: ";
+
 impl Unavailable {
+    /// A write would grow the store beyond `MAX_STORE_BYTES`.
+    pub(crate) fn store_full(details: &str) -> Unavailable {
+        Unavailable::new(Reason::Overloaded, [STORE_FULL, details].concat())
+    }
+
+    /// Returns true if it was made by [`Unavailable::store_full`], here or at the leader.
+    pub(crate) fn is_store_full(&self) -> bool {
+        self.reason == Reason::Overloaded && self.message.starts_with(STORE_FULL)
+    }
+
     /// A reason and its explanation.
     pub(crate) fn new(reason: Reason, message: impl Into<String>) -> Unavailable {
         Unavailable { reason, message: message.into() }

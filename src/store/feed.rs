@@ -60,6 +60,11 @@ impl Feed {
         Feed { changes: BlockQueue::new(), floor, stable: 0, bytes: 0, bytes_max }
     }
 
+    /// Bytes that it keeps.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Bytes that it keeps, at most.
     pub(crate) fn bytes_max(&self) -> usize {
         self.bytes_max

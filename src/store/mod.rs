@@ -32,6 +32,7 @@ mod companion;
 mod entry;
 mod expiry;
 mod feed;
+mod footprint;
 mod format;
 mod json_equality;
 #[cfg(test)]
@@ -61,6 +62,7 @@ pub use entry::{Change, DeleteReason, Entry, Group, Key, Ttl, Value, Version, js
 pub(crate) use expiry::{Deadlines, DueChange};
 pub(crate) use feed::Feed;
 pub use feed::{Purged, Recorded};
+pub(crate) use footprint::{Footprint, data_bytes, growth};
 pub(crate) use format::NewerFormat;
 pub use lease::LeaseId;
 pub(crate) use lease::{Tied, lease_of};
@@ -94,6 +96,8 @@ struct Index {
     keys: OrderedMap<Versioned>,
     /// The size of the live ones among them, which limits what listings may preserve.
     bytes: usize,
+    /// The memory of all of them.
+    footprint: Footprint,
     /// By version, so that they can be dropped oldest first.
     tombstones: BTreeMap<Version, Key>,
     /// Keys with a time to live.
@@ -200,6 +204,7 @@ impl Store {
         let Ok(replaced) = updated else { return false };
         index.bytes += view::stored_size(&entry.key, &entry.change);
         index.bytes -= replaced.as_ref().map_or(0, |old| view::stored_size(&entry.key, &old.change));
+        index.footprint.replace(&entry.key, replaced.as_ref().map(|old| &old.change), Some(&entry.change));
         let (was_tombstone, did_expire) = replaced
             .as_ref()
             .map_or((false, false), |old| (old.change.is_delete(), old.change.ttl().is_some()));
@@ -340,6 +345,7 @@ impl Store {
             // Only if the tombstone is still what the key holds: a newer write has taken it off the list otherwise.
             if index.keys.get(key).is_some_and(|held| held.version == *version) {
                 index.keys.remove(key);
+                index.footprint.replace(key, Some(&Change::DELETE), None);
             }
         }
         self.tombstone_count.store(index.tombstones.len(), Ordering::Relaxed);

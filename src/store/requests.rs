@@ -13,6 +13,7 @@ use std::ops::{Bound, Range};
 use std::sync::atomic::Ordering;
 
 use super::companion::{Companion, RETRY_PREFIX};
+use super::footprint::text_bytes;
 use super::retry::{FORGOTTEN_SHARE, forgotten_by};
 use super::{Change, Entry, Key, RetryKey, Store, Ttl, Version, Versioned};
 
@@ -21,6 +22,9 @@ const SORTED_KEYS: usize = 8_192;
 
 /// Versions of a block, whether a request was remembered with each of them or not.
 const BLOCK_VERSIONS: Version = 128;
+
+/// The memory of a record beside its key and its response: its slots in a block and in the index of keys, and its numbers.
+const RECORD_BYTES: usize = 128;
 
 /// The outcome of a request, as it is remembered. The record of one that has written one key, and done nothing else, is a text of `Text`;
 /// any other is an entry in a box, because they are few.
@@ -51,6 +55,14 @@ impl<'a> OutcomeRef<'a> {
             Outcome::Write(companion) => Some(companion.ttl()),
             Outcome::Other(other) => other.1.ttl(),
         }
+    }
+
+    fn bytes(&self) -> usize {
+        let response = match self {
+            Outcome::Write(_) => None,
+            Outcome::Other(other) => other.1.value(),
+        };
+        RECORD_BYTES + self.key().len() + response.map_or(0, |value| text_bytes(value.as_str()))
     }
 
     fn entry(&self, version: Version) -> Entry {
@@ -110,6 +122,7 @@ pub(super) struct Requests {
     /// By their versions, divided by [`BLOCK_VERSIONS`].
     blocks: BTreeMap<Version, Block>,
     count: usize,
+    bytes: usize,
     /// Those up to this version are forgotten.
     floor: Version,
     /// The newest version of each, by the hash of its key. Made for the first question.
@@ -125,6 +138,11 @@ impl Requests {
     /// Their number. Whoever reuses a name counts twice until the older request is forgotten.
     pub(super) fn len(&self) -> usize {
         self.count
+    }
+
+    /// The memory that they take.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// All of them, in the order of their versions.
@@ -145,10 +163,12 @@ impl Requests {
             Outcome::Write(companion) => self.hasher.hash_one(companion.key()),
             Outcome::Other(other) => self.hasher.hash_one(&*other.0),
         });
-        if !self.blocks.entry(version / BLOCK_VERSIONS).or_default().add(version, outcome) {
+        let block = self.blocks.entry(version / BLOCK_VERSIONS).or_default();
+        if !block.add(version, outcome) {
             return false;
         }
         self.count += 1;
+        self.bytes += block.get(version).map_or(0, |outcome| outcome.bytes());
         if let (Some(by_key), Some(hash)) = (&mut self.by_key, hash) {
             let newest = by_key.entry(hash).or_default();
             *newest = version.max(*newest);
@@ -171,6 +191,7 @@ impl Requests {
                 }
             }
             self.count -= count;
+            self.bytes -= block.iter().take(count).map(|(_, outcome)| outcome.bytes()).sum::<usize>();
             if count < block.outcomes.len() {
                 block.outcomes.drain(..count);
                 break;
@@ -311,6 +332,21 @@ impl Store {
         // More than needed, because each time costs an entry.
         let last = (surplus + max / FORGOTTEN_SHARE).min(requests.len()).checked_sub(1)?;
         requests.iter().nth(last).map(|(version, _)| version)
+    }
+
+    /// The number of the newest requests that fit into `bytes_max` with some room to spare, at least 1. `None` if all of them fit.
+    pub(crate) fn requests_within(&self, bytes_max: usize) -> Option<usize> {
+        let requests = &self.index.read().requests;
+        if requests.bytes <= bytes_max {
+            return None;
+        }
+        let mut excess = requests.bytes - (bytes_max - bytes_max / FORGOTTEN_SHARE);
+        let oldest = requests.iter().take_while(|(_, outcome)| {
+            let is_needed = excess > 0;
+            excess = excess.saturating_sub(outcome.bytes());
+            is_needed
+        });
+        Some((requests.len() - oldest.count()).max(1))
     }
 
     /// The version of the newest request that is remembered, and the longest time for which any of them is.

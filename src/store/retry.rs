@@ -74,6 +74,11 @@ impl RetryKey {
         self.remembered_max
     }
 
+    /// Lets no more than `count` requests be remembered.
+    pub(crate) fn remember_at_most(&mut self, count: usize) {
+        self.remembered_max = self.remembered_max.min(count);
+    }
+
     /// Bytes of its JSON, at most.
     pub(super) fn size_bytes(&self) -> usize {
         self.name.len() * 2 + 192

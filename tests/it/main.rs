@@ -16,6 +16,7 @@ mod expiry;
 mod faults;
 mod fencing;
 mod forgetful_disk;
+mod full_store;
 mod harness;
 mod heads;
 mod histories;

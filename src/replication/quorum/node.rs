@@ -13,10 +13,11 @@ use super::delay::DelayRange;
 use super::follower::FollowerNode;
 use super::leader::Shared;
 use super::{Environment, LeaderSettings, recovery};
-use crate::config::Limits;
+use crate::config::{Limits, MemoryConfig};
 use crate::mode::Mode;
 use crate::observe::Acknowledgement;
 use crate::replication::backup::{Lineage, Viewed};
+use crate::replication::capacity::MemoryUse;
 use crate::replication::diagnosis::wrong_mode;
 use crate::replication::history::{LogError, LogPage, LogRange};
 use crate::replication::outcome::{
@@ -50,6 +51,21 @@ impl Quorum {
         let expire = expiring.run(|| Some(0), move |due| deletes.clone().write_due(due));
         shared.env.tasks.spawn_until_stopped("expiry", expire);
         Quorum(Arc::new(Side::Leader(shared)))
+    }
+
+    /// Sets the limits on memory, if this node leads.
+    pub(crate) fn limit_memory(&self, memory: MemoryConfig) {
+        if let Side::Leader(shared) = &*self.0 {
+            shared.limit_memory(memory);
+        }
+    }
+
+    /// What fills this node's memory.
+    pub(crate) fn memory_use(&self) -> MemoryUse {
+        match &*self.0 {
+            Side::Leader(shared) => shared.memory_use(),
+            Side::Follower(node) => node.memory_use(),
+        }
     }
 
     /// Starts the probes, if this node leads: that many reads at followers, and writes, a second.

@@ -13,7 +13,7 @@
 //! never reported as refused: if its outcome is not learnt in time, it is unknown.
 
 use std::cell::OnceCell;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -22,6 +22,7 @@ use openraft::errors::{ClientWriteError, RaftError};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::batch::{Attempted, Delivered, InFlight, Pending, expire, refuse, undecided};
+use super::capacity::Capacity;
 use super::cluster::{Cluster, LEADER_POLL_INTERVAL, Leader, poll_until};
 use super::features::{enable_for, fit_for_leader};
 use super::forwarding::{Calls, forward};
@@ -35,7 +36,12 @@ use crate::replication::reason::Reason;
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Delivers a batch to the leader, and gives every waiting write its outcome.
-pub(super) async fn deliver(cluster: Arc<Cluster>, origin: Arc<Origin>, batch: Vec<Pending>) {
+pub(super) async fn deliver(
+    cluster: Arc<Cluster>,
+    origin: Arc<Origin>,
+    capacity: Arc<OnceLock<Capacity>>,
+    batch: Vec<Pending>,
+) {
     let own = batch.iter().filter(|pending| pending.forwarded.is_none()).count();
     // This value must live until the function returns: once it is dropped, the state machine may forget the outcomes.
     let open = origin.open_batch(own);
@@ -80,7 +86,9 @@ pub(super) async fn deliver(cluster: Arc<Cluster>, origin: Arc<Origin>, batch: V
         }
         let leadership = leader.as_ref().map(Leader::leadership);
         let attempted = match leader {
-            Some(leader) if leader.is_self => propose(&cluster, &origin, &leader, batch).await,
+            Some(leader) if leader.is_self => {
+                propose(&cluster, &origin, capacity.get(), &leader, batch).await
+            }
             Some(leader) => {
                 let (fit, held) = fit_for_leader(&cluster, &leader.url, batch).await;
                 let mut attempted = match fit.is_empty() {
@@ -123,13 +131,23 @@ pub(super) async fn deliver(cluster: Arc<Cluster>, origin: Arc<Origin>, batch: V
 }
 
 /// Appends a batch as the leader. Returns the writes without a known outcome.
-async fn propose(cluster: &Cluster, origin: &Origin, leader: &Leader, batch: Vec<InFlight>) -> Attempted {
+async fn propose(
+    cluster: &Cluster,
+    origin: &Origin,
+    capacity: Option<&Capacity>,
+    leader: &Leader,
+    batch: Vec<InFlight>,
+) -> Attempted {
     if let Err(refusal) = cluster.check_quorum() {
         let refused = |write| refuse(write, WriteError::Refused(refusal.clone()));
         return Attempted::nothing(batch.into_iter().filter_map(refused).collect());
     }
+    let (batch, mut left) = match capacity {
+        Some(capacity) => capacity.admit(cluster, batch).await,
+        None => (batch, Vec::new()),
+    };
     // A quorum that cannot be reached is refused before anything is stored.
-    let (mut left, mut admitted) = (Vec::new(), Vec::with_capacity(batch.len()));
+    let mut admitted = Vec::with_capacity(batch.len());
     let (mut quorums, up) = (Vec::with_capacity(batch.len()), OnceCell::new());
     for write in batch {
         let enabled = enable_for(cluster, &write.pending.proposal);

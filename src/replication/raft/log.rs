@@ -131,6 +131,11 @@ impl Log {
         }
     }
 
+    /// Bytes of the entries in memory.
+    pub(crate) fn cache_bytes(&self) -> usize {
+        self.0.state.lock().cache_bytes
+    }
+
     /// The index of the first entry in memory, or the one after the last, if there is none.
     pub(crate) fn first_cached(&self) -> u64 {
         let (_, end) = self.ends();

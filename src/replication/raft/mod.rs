@@ -51,6 +51,7 @@
 
 mod addresses;
 mod batch;
+mod capacity;
 mod cluster;
 mod compaction;
 pub(crate) mod dedup;

@@ -9,7 +9,7 @@
 //! A lone write leaves at once. While all places are taken, further writes wait and leave together, so batches grow
 //! with the load. `delivery.rs` describes how a batch gets to the leader, and what happens when its outcome is unknown.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -21,6 +21,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use super::batch::{BATCH_WRITES_MAX, Delivered, Failed, Pending, undecided};
+use super::capacity::Capacity;
 use super::cluster::Cluster;
 use super::delivery::deliver;
 use super::message::{RaftWriteRequest, WriteReply, WriteResult};
@@ -48,6 +49,7 @@ pub(super) struct Writes {
     queue: mpsc::Sender<Pending>,
     /// The messages with writes that this node has received as the leader.
     attempts: Arc<Mutex<Attempts>>,
+    capacity: Arc<OnceLock<Capacity>>,
 }
 
 impl Writes {
@@ -62,9 +64,21 @@ impl Writes {
     ) -> Writes {
         let (queue, waiting) = mpsc::channel(WRITE_QUEUE_MAX);
         let origin = Arc::new(Origin::new(cluster.peers.storage_id, start));
-        let batches = Batches { cluster: cluster.clone(), origin, waiting, bytes_max: batch_bytes_max };
+        let capacity = Arc::new(OnceLock::new());
+        let batches = Batches {
+            cluster: cluster.clone(),
+            origin,
+            capacity: capacity.clone(),
+            waiting,
+            bytes_max: batch_bytes_max,
+        };
         tasks.spawn_until_stopped("write batches", batches.run());
-        Writes { cluster, queue, attempts: Arc::new(Mutex::new(Attempts::since(last_term))) }
+        Writes { cluster, queue, attempts: Arc::new(Mutex::new(Attempts::since(last_term))), capacity }
+    }
+
+    /// Sets the limits on memory. Until then there are none.
+    pub(super) fn limit(&self, capacity: Capacity) {
+        self.capacity.get_or_init(|| capacity);
     }
 
     /// Carries out a write or a transaction, here or at the leader, and waits for its quorum until `deadline`.
@@ -200,6 +214,7 @@ fn fit_into_a_reply(results: &mut [WriteResult], bytes_max: usize) {
 struct Batches {
     cluster: Arc<Cluster>,
     origin: Arc<Origin>,
+    capacity: Arc<OnceLock<Capacity>>,
     waiting: mpsc::Receiver<Pending>,
     bytes_max: usize,
 }
@@ -256,7 +271,7 @@ impl Batches {
     }
 
     fn deliver(&self, batch: Vec<Pending>) -> BoxFuture<'static, ()> {
-        Box::pin(deliver(self.cluster.clone(), self.origin.clone(), batch))
+        Box::pin(deliver(self.cluster.clone(), self.origin.clone(), self.capacity.clone(), batch))
     }
 
     /// Takes the waiting writes, up to the limits.

@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::state::{FORMER, Follower};
 use crate::config::Limits;
+use crate::replication::capacity::MemoryUse;
 use crate::replication::diagnosis::wrong_mode;
 use crate::replication::expiry::Expirations;
 use crate::replication::outcome::{Found, ReadError, ReadOptions, Unavailable, check_read_quorum, millis};
@@ -143,6 +144,12 @@ impl FollowerNode {
         // Another thread may have stored the version that was read, and not recorded its deadline yet.
         let _between_messages = self.core.lock();
         self.expirations.left(key)
+    }
+
+    /// What fills this node's memory.
+    pub(crate) fn memory_use(&self) -> MemoryUse {
+        let store = self.complete_store().map(|(store, _)| store.footprint()).unwrap_or_default();
+        MemoryUse { store, watch_history: self.watches.feed().bytes(), log: 0 }
     }
 
     /// Takes a place for a watch.

@@ -5,6 +5,7 @@
 //! ([`super::link`]) are woken and send the entry, while the client waits on its tally.
 
 mod acks;
+mod capacity;
 mod features;
 mod loss;
 mod precondition;
@@ -30,7 +31,7 @@ use super::recovery::Additions;
 use super::tally::Tally;
 use super::{Environment, LeaderSettings};
 use crate::address::PeerUrl;
-use crate::config::FOLLOWERS_MAX;
+use crate::config::{FOLLOWERS_MAX, MemoryConfig};
 use crate::observe::Sampler;
 use crate::replication::expiry::Expirations;
 use crate::replication::outcome::Unavailable;
@@ -125,6 +126,8 @@ pub(super) struct Shared {
     pub(super) incarnation: Incarnation,
     pub(super) core: Mutex<Core>,
     pub(super) store: Arc<Store>,
+    /// The limits on memory, once they are set.
+    memory: OnceLock<MemoryConfig>,
     /// The current followers, and the W that this leader began with.
     pub(super) membership: Membership,
     /// True while the phase is `Serving`, for reads, which then take no lock. It changes together with the phase.
@@ -214,6 +217,7 @@ impl Shared {
             incarnation,
             core: Mutex::new(core),
             store: Arc::new(Store::new()),
+            memory: OnceLock::new(),
             is_serving: AtomicBool::new(false),
             write_quorum: AtomicUsize::new(membership.write_quorum),
             quorum_turn: tokio::sync::Mutex::default(),

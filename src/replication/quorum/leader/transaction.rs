@@ -29,6 +29,8 @@ enum CarriedOutKind {
     Replayed { depends_on: Vec<Dependency> },
     /// It has written nothing. Its answer depends on these, and on followers that confirm this leader in `round`.
     ReadOnly { depends_on: Vec<Dependency>, round: u64 },
+    /// It is idempotent and does not fit. If followers do not confirm this leader in `round`, another one may have stored it.
+    Full { full: Unavailable, round: u64 },
 }
 
 impl Shared {
@@ -57,6 +59,14 @@ impl Shared {
                 self.wait_held(&depends_on, round, quorum, deadline).await.map_err(not_settled)?;
                 Written::here(outcome.version, quorum, quorum)
             }
+            CarriedOutKind::Full { full, round } => {
+                return Err(match self.wait_held(&[], round, self.write_quorum(), deadline).await {
+                    Ok(()) => WriteError::Refused(full),
+                    Err(_) => WriteError::Undecided {
+                        message: "the store is full, and too few followers have confirmed this leader".into(),
+                    },
+                });
+            }
         };
         Ok(Written { transaction: Some(Arc::new(outcome)), ..written })
     }
@@ -72,7 +82,7 @@ impl Shared {
             depends_on.push(Dependency::new(held.as_ref(), forgotten));
             held
         };
-        let decided = request.transaction.decide(core.version, held, |max| self.store.surplus_requests(max));
+        let decided = request.transaction.decide(core.version, held, |max| self.surplus_requests(max));
         let Decided { outcome, bookkeeping, entries, companion } = decided?;
         if outcome.is_replayed {
             return Ok(CarriedOut { outcome, quorum, kind: CarriedOutKind::Replayed { depends_on } });
@@ -94,6 +104,13 @@ impl Shared {
         let bytes =
             entries.iter().map(json_bytes).chain(companion.iter().map(Companion::json_bytes_max)).sum();
         self.check_admission(&core, (count, bytes), quorum).map_err(WriteError::Refused)?;
+        if let Err(full) = self.check_capacity(&entries) {
+            if request.transaction.retry.is_none() {
+                return Err(WriteError::Refused(full));
+            }
+            let round = self.ask_confirmation(&mut core);
+            return Ok(CarriedOut { outcome, quorum, kind: CarriedOutKind::Full { full, round } });
+        }
         depends_on.extend(entries.iter().filter_map(|entry| self.overwritten_record(&core, &entry.key)));
         let depends_on = self.missing_somewhere(&core, &depends_on);
         let options = GroupOptions { quorum, depends_on, companion, is_traced: false };

@@ -1,5 +1,6 @@
 //! A write at the leader: stored in one step under the lock, answered once its quorum holds it.
 
+use std::slice;
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
@@ -114,6 +115,7 @@ impl Shared {
         }
         let entry = Entry { key: write.key, version: core.version + 1, change: write.change };
         self.check_admission(&core, (1, json_bytes(&entry)), quorum)?;
+        self.check_capacity(slice::from_ref(&entry))?;
         // The write replaces what it was checked against. It can do without it, unless that was a part of a transaction, has an
         // idempotency record, or has dependencies itself. Nobody knows any more about an entry that has left the backlog.
         let is_entangled = |version| {
@@ -152,13 +154,14 @@ impl Shared {
         let mut core = self.core.lock();
         self.check_serving(&core).ok()?;
         let is_new = self.store.get(companion.key()).is_none();
-        if !is_new || self.store.surplus_requests(retry.remembered_max()).is_some() {
+        if !is_new || self.surplus_requests(retry.remembered_max()).is_some() {
             return None;
         }
         let quorum = self.quorum_of(write.quorum);
         let version = core.version + 1;
         let entry = Entry { key: write.key.clone(), version, change: write.change.clone() };
         self.check_admission(&core, (1, json_bytes(&entry) + companion.json_bytes_max()), quorum).ok()?;
+        self.check_capacity(slice::from_ref(&entry)).ok()?;
         let options = GroupOptions {
             quorum,
             depends_on: self.overwritten_record(&core, &write.key).into_iter().collect(),

@@ -1,0 +1,104 @@
+//! Keeps the store within `MAX_STORE_BYTES`, and says what fills a node's memory. For both modes.
+//!
+//! Only the leader rejects, and before a write has a version or a place in the log. Replicas store whatever they are sent, so they
+//! cannot diverge over different limits or releases, and a store that is already too large still loads.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::Replication;
+use super::outcome::Unavailable;
+use super::status::{ClusterStatus, Condition};
+use crate::config::MemoryConfig;
+use crate::store::Footprint;
+use crate::units::format_size;
+
+/// The share of `MAX_STORE_BYTES` from which a node warns.
+const WARNING_PERCENT: usize = 80;
+/// Time between two looks at the store for the log.
+const WARNING_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Bytes of a node's memory by what holds them. Buffers share values with the store, so the sum may be more than is in use.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MemoryUse {
+    /// The store that the node serves.
+    pub store: Footprint,
+    /// Changes kept for watches that resume.
+    pub watch_history: usize,
+    /// The backlog of a leader in quorum mode, or the cache of the log in raft mode.
+    pub log: usize,
+}
+
+/// Rejects a write that would grow a store of `used` bytes beyond its limit.
+pub(super) fn check_growth(used: usize, growth: isize, memory: &MemoryConfig) -> Result<(), Unavailable> {
+    if growth <= 0 || used.saturating_add_signed(growth) <= memory.store_bytes {
+        return Ok(());
+    }
+    Err(Unavailable::store_full(&format!(
+        "it holds {used} bytes, this write would add {growth}, and the leader's MAX_STORE_BYTES is {}; nothing was stored: \
+         delete keys, or raise the limit on all nodes",
+        format_size(memory.store_bytes)
+    )))
+}
+
+impl Replication {
+    /// Sets the limits that this node enforces while it leads. To be called once, before any write; until then there are none.
+    pub(crate) fn limit_memory(&self, memory: MemoryConfig) {
+        match self {
+            Replication::Quorum(quorum) => quorum.limit_memory(memory),
+            Replication::Raft(raft) => raft.limit_memory(memory),
+        }
+    }
+
+    /// What fills this node's memory.
+    pub(crate) fn memory_use(&self) -> MemoryUse {
+        match self {
+            Replication::Quorum(quorum) => quorum.memory_use(),
+            Replication::Raft(raft) => raft.memory_use(),
+        }
+    }
+
+    /// A warning if this node's store is nearly full.
+    fn store_warning(&self, memory: &MemoryConfig) -> Option<String> {
+        let percent = self.memory_use().store.data * 100 / memory.store_bytes;
+        (percent >= WARNING_PERCENT).then(|| {
+            format!(
+                "the store takes {percent} % of MAX_STORE_BYTES ({}), beyond which a leader rejects writes: delete keys, or raise the \
+                 limit on all nodes",
+                format_size(memory.store_bytes)
+            )
+        })
+    }
+
+    /// The same status, which is `degraded` if the store is nearly full.
+    pub(crate) fn with_store_warning(
+        &self,
+        mut status: ClusterStatus,
+        memory: &MemoryConfig,
+    ) -> ClusterStatus {
+        let Some(warning) = self.store_warning(memory) else { return status };
+        if status.condition == Condition::Healthy {
+            status.condition = Condition::Degraded;
+        }
+        status.message = Some(status.message.map_or_else(String::new, |other| other + "; ") + &warning);
+        status
+    }
+
+    /// Logs when the store becomes nearly full, and when that is over. Never ends.
+    pub(crate) async fn log_store_warnings(self, memory: MemoryConfig) {
+        let mut has_warned = false;
+        loop {
+            let warning = self.store_warning(&memory);
+            match (&warning, has_warned) {
+                (Some(warning), false) => tracing::warn!("{warning}"),
+                (None, true) => {
+                    tracing::info!("the store is below {WARNING_PERCENT} % of MAX_STORE_BYTES again")
+                }
+                _ => {}
+            }
+            has_warned = warning.is_some();
+            sleep(WARNING_INTERVAL).await;
+        }
+    }
+}
