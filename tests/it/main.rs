@@ -38,6 +38,7 @@ mod malformed;
 mod messages;
 mod openapi;
 mod operator;
+mod partitions;
 mod pipelining;
 mod processes;
 mod proxy;
