@@ -1,13 +1,15 @@
 //! `/metrics`: what Prometheus collects. All values are read from where they are kept anyway when somebody asks: no code has to
 //! register a metric or write to one.
 
+mod format;
+
 use std::fmt;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::extract::State;
+use axum::http::HeaderMap;
 use axum::response::Response;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::encode;
@@ -18,7 +20,6 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::Api;
-use super::answer::typed;
 use super::error::{ApiError, Code};
 use super::predict::{self, PredictionResponse};
 use super::schema::ErrorResponse;
@@ -60,17 +61,19 @@ struct Family {
 #[derive(Debug)]
 struct Families(Vec<Family>);
 
-/// Metrics of this node in the format of OpenMetrics.
+/// Metrics of this node in Prometheus's text format, or as OpenMetrics if `Accept` names it.
 #[utoipa::path(get, path = "/metrics", tag = "cluster",
     responses(
-        (status = 200, description = "Metrics as text", content_type = "application/openmetrics-text", body = String),
+        (status = 200, description = "Metrics as text",
+            content((String = "text/plain"), (String = "application/openmetrics-text"))),
         (status = 500, description = "`internal`: they cannot be written", body = ErrorResponse),
     ))]
-pub(super) async fn metrics(State(api): State<Arc<Api>>) -> Response {
+pub(super) async fn metrics(State(api): State<Arc<Api>>, headers: HeaderMap) -> Response {
     // A leader adds what it predicts. That takes milliseconds, and not on this thread.
     let prediction = predict::for_page(&api).await;
     let storage = read_storage(&api).await;
-    api.answer(render(&api, prediction.map(PredictionResponse::into_content), storage))
+    let text = render(&api, prediction.map(PredictionResponse::into_content), storage);
+    api.answer(text.map(|text| format::negotiate(&headers, text)))
 }
 
 /// Asks the system about the data folder. A disk may hang: then its metrics are left out, and one thread at most waits for it.
@@ -94,7 +97,7 @@ fn render(
     api: &Api,
     prediction: Option<Prediction>,
     storage_status: Option<StorageStatus>,
-) -> Result<Response, ApiError> {
+) -> Result<String, ApiError> {
     let status = api.replication.status();
     let mut families = requests(&api.traffic);
     families.extend(cluster(&status, &api.observer));
@@ -121,7 +124,7 @@ fn render(
     registry.register_collector(Box::new(Families(families)));
     let mut text = String::with_capacity(16 << 10);
     encode(&mut text, &registry).map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
-    Ok(typed(Body::from(text), "application/openmetrics-text; version=1.0.0; charset=utf-8"))
+    Ok(text)
 }
 
 impl Collector for Families {

@@ -20,7 +20,7 @@ const OF_OTHER_KINDS: [(&str, &str); 7] = [
     ("/predict/rows", "application/x-ndjson"),
     ("/api/events", "text/event-stream"),
     ("/watch", "text/event-stream"),
-    ("/metrics", "application/openmetrics-text"),
+    ("/metrics", "text/plain"),
     ("/", "text/html"),
     ("/dashboard/page.js", "text/javascript"),
 ];

@@ -140,15 +140,7 @@ def metrics_follow_the_conventions(prometheus, clusters):
     for cluster in clusters.values():
         for node in cluster.nodes:
             with urllib.request.urlopen(f"{node.url}/metrics") as answer:
-                promtool("check", "metrics", stdin=in_older_format(answer.read().decode()))
-
-
-def in_older_format(metrics):
-    """What promtool reads: there, suffixes belong to the names of counters, and no metric is an `info`."""
-    for name, kind in re.findall(r"^# TYPE (\w+) (counter|info)$", metrics, re.MULTILINE):
-        suffix = {"counter": "total", "info": "info"}[kind]
-        metrics = re.sub(rf"^(# \w+ {name}) ", rf"\1_{suffix} ", metrics, flags=re.MULTILINE)
-    return metrics.replace(" info\n", " gauge\n").replace("# EOF\n", "")
+                promtool("check", "metrics", stdin=answer.read().decode())
 
 
 @check
