@@ -146,8 +146,7 @@ async fn fetch(
     }
     let page = serde_json::from_slice(&answer.body).map_err(|error| not_understood(&answer, &error))?;
     // The pages that follow are asked of the node that answered first, as long as it is there.
-    target.urls.retain(|other| *other != url);
-    target.urls.insert(0, url);
+    target.prefer(&url);
     Ok((answer, page))
 }
 

@@ -173,6 +173,14 @@ impl Target {
         HttpClient::new(self.timeout.unwrap_or(TIMEOUT_DEFAULT), token).map_err(CliError::Usage)
     }
 
+    /// Asks this node first from now on, and those last that came before it: they could not do it.
+    pub(super) fn prefer(&mut self, url: &PeerUrl) {
+        match self.urls.iter().position(|known| known == url) {
+            Some(place) => self.urls.rotate_left(place),
+            None => self.urls.insert(0, url.clone()),
+        }
+    }
+
     /// Sends a request to the first node that can do it, and returns that node with its answer, whatever that says.
     pub(super) async fn send(
         &self,
@@ -188,6 +196,9 @@ impl Target {
         let mut unknown = None;
         for (nth, url) in self.urls.iter().enumerate() {
             let reason = match request.send(&client, url).await {
+                Ok(answer) if unknown.is_some() && !covers_earlier_attempts(&answer) => {
+                    format!("{url} has responded with {} {}", answer.status, printable(&error_code(&answer)))
+                }
                 Ok(answer) if has_stored_nothing(&answer) && self.urls.len() > 1 => {
                     let reason = refused(&answer, effect).message().to_owned();
                     answered = Some((url.clone(), answer));
@@ -294,6 +305,11 @@ impl ErrorBody {
 fn has_stored_nothing(answer: &HttpResponse) -> bool {
     let is_from_node = || ErrorBody::of(answer).is_some_and(|body| body.node_id.is_some());
     matches!(answer.status, 421 | 503) && is_from_node()
+}
+
+/// Returns true if the response holds for earlier attempts with the same `Idempotency-Key` too.
+fn covers_earlier_attempts(answer: &HttpResponse) -> bool {
+    is_success(answer) || matches!(answer.status, 404 | 412 | 422 | 504) && ErrorBody::of(answer).is_some()
 }
 
 /// The leader to which a node that does not lead sends the request.

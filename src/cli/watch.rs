@@ -1,4 +1,4 @@
-//! `quorate watch`: every change of some keys, a line each. Resumes by itself when its node is lost.
+//! `quorate watch`: every change of some keys, a line each. Resumes by itself when its node is lost, silent or cut off.
 //!
 //! It asks for one answer at a time, each from the version of the last one on, so any node can give the next.
 
@@ -10,16 +10,17 @@ use serde_json::value::RawValue;
 
 use super::CliError;
 use super::output::{emit, remark, shown_json, shown_key};
-use super::target::{
-    Effect, NodeRequest, QueryParams, TIMEOUT_DEFAULT, Target, is_success, not_understood, refused,
-};
+use super::target::{Effect, QueryParams, TIMEOUT_DEFAULT, Target, is_success, not_understood, refused};
 use crate::units::format_duration;
-use crate::wire::PeerUrl;
+use crate::wire::{HttpResponse, PeerUrl};
 
 /// The status of a node that does not keep the changes any more.
 const GONE: u16 = 410;
 /// The pause before the nodes are asked again after none could answer.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// The longest time for which a node is asked to wait for a change.
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Arguments of `watch`.
 #[derive(Args)]
@@ -63,100 +64,124 @@ impl WatchedChange {
     }
 }
 
-/// Waits until a key is deleted after `version`. Returns earlier if no node can tell.
-pub(super) async fn wait_for_delete(target: &Target, key: &str, version: u64) {
-    let wait = poll_wait(target);
-    let mut from = version;
-    loop {
-        let query =
-            QueryParams::default().with("key", Some(key)).with("from", Some(from)).with("wait", Some(&wait));
-        let answer = target.get("/watch", query).await.ok().filter(is_success);
-        let Some(page) = answer.and_then(|answer| serde_json::from_slice::<WatchPage>(&answer.body).ok())
-        else {
-            return tokio::time::sleep(RETRY_PAUSE).await;
-        };
-        let is_delete = |event: &RawValue| {
-            serde_json::from_str::<WatchedChange>(event.get()).is_ok_and(|change| change.event == "delete")
-        };
-        if page.events.iter().any(|event| is_delete(event)) {
-            return;
+/// The changes of some keys, from whichever node has them.
+struct Changes<'a> {
+    target: Target,
+    key: Option<&'a str>,
+    prefix: Option<&'a str>,
+    /// All changes up to this version are delivered. `None` until a node has said which version is the present one.
+    position: Option<u64>,
+}
+
+impl Changes<'_> {
+    /// The next changes; none if there were none for a while. Fails once no node could deliver them.
+    async fn next(&mut self) -> Result<Vec<Box<RawValue>>, CliError> {
+        let mut failure = CliError::Usage("--url names no node".into());
+        let mut purged = None;
+        let urls = self.target.urls.clone();
+        for (nth, url) in urls.iter().enumerate() {
+            failure = match self.poll(url).await {
+                Ok(answer) if is_success(&answer) => {
+                    let page: WatchPage = serde_json::from_slice(&answer.body)
+                        .map_err(|error| not_understood(&answer, &error))?;
+                    self.target.prefer(url);
+                    // Only ever forward: this node may be behind the last one.
+                    self.position = self.position.max(Some(page.version));
+                    return Ok(page.events);
+                }
+                // One that was restarted has forgotten what another one still has.
+                Ok(answer) if answer.status == GONE => purged.insert(refused(&answer, Effect::Read)).clone(),
+                // Also of a gateway before a node that is down.
+                Ok(answer) if matches!(answer.status, 502..=504) => {
+                    CliError::Unavailable(format!("{url}: {}", refused(&answer, Effect::Read).message()))
+                }
+                Ok(answer) => return Err(refused(&answer, Effect::Read)),
+                Err(error) if matches!(failure, CliError::Unavailable(_)) && nth + 1 == urls.len() => {
+                    // One that has responded says more than one that was not there.
+                    failure.map(|message| format!("{message}\n{}", error.message()))
+                }
+                Err(error) => error,
+            };
+            if let Some(next) = urls.get(nth + 1) {
+                remark(&format!("{}; trying {next}", failure.message().lines().next().unwrap_or_default()));
+            }
         }
-        from = from.max(page.version);
+        let Some(purged) = purged else { return Err(failure) };
+        Err(purged.map(|message| {
+            format!(
+                "{message}\nThe changes after version {} cannot be delivered: `quorate data` prints what is there, and \
+                 `quorate watch` what changes from now on",
+                self.position.unwrap_or_default()
+            )
+        }))
+    }
+
+    async fn poll(&self, url: &PeerUrl) -> Result<HttpResponse, CliError> {
+        let wait = match self.position {
+            // The response must come before the timeout of the request.
+            Some(_) => (self.target.timeout.unwrap_or(TIMEOUT_DEFAULT) / 2).min(WAIT_MAX),
+            // If the node were lost during this wait, the next one would begin later, and skip changes.
+            None => Duration::ZERO,
+        };
+        let query = QueryParams::default()
+            .with("key", self.key)
+            .with("prefix", self.prefix)
+            .with("from", self.position)
+            .with("wait", Some(format_duration(wait)));
+        Target { urls: vec![url.clone()], ..self.target.clone() }.get("/watch", query).await
     }
 }
 
-/// The time that a node may wait for a change: its answer must come before the time-out of the request.
-fn poll_wait(target: &Target) -> String {
-    format_duration(target.timeout.unwrap_or(TIMEOUT_DEFAULT) / 2)
-}
-
-/// Puts the node first that is at `url`.
-fn begin_with(urls: &mut [PeerUrl], url: &PeerUrl) {
-    let place = urls.iter().position(|known| known == url).unwrap_or(0);
-    urls.rotate_left(place);
+/// Waits until a key is deleted after `version`. Returns earlier if no node can tell.
+pub(super) async fn wait_for_delete(target: &Target, key: &str, version: u64) {
+    let mut changes =
+        Changes { target: target.clone(), key: Some(key), prefix: None, position: Some(version) };
+    let is_delete = |event: &RawValue| {
+        serde_json::from_str::<WatchedChange>(event.get()).is_ok_and(|change| change.event == "delete")
+    };
+    while let Ok(events) = changes.next().await {
+        if events.iter().any(|event| is_delete(event)) {
+            return;
+        }
+    }
+    tokio::time::sleep(RETRY_PAUSE).await;
 }
 
 pub(super) async fn watch(args: WatchArgs) -> Result<(), CliError> {
-    let WatchArgs { key, prefix, mut from, mut target } = args;
-    let wait = poll_wait(&target);
+    let WatchArgs { key, prefix, from, target } = args;
+    let is_json = target.json;
+    let mut changes = Changes { target, key: key.as_deref(), prefix: prefix.as_deref(), position: from };
     let mut is_waiting_for_nodes = false;
-    // Nodes in a row that do not keep the changes any more.
-    let mut purged_count = 0;
     loop {
-        let query = QueryParams::default()
-            .with("key", key.as_ref())
-            .with("prefix", prefix.as_ref())
-            .with("from", from)
-            .with("wait", Some(&wait));
-        let answer = match target.send(None, &NodeRequest::Get { path: "/watch", query }).await {
-            Ok((url, answer)) if is_success(&answer) => {
-                // The next answer comes from that node, too: others may be down, or behind it.
-                begin_with(&mut target.urls, &url);
-                answer
-            }
-            // One that was restarted has forgotten what another one still has.
-            Ok((url, answer)) if answer.status == GONE && purged_count + 1 < target.urls.len() => {
-                purged_count += 1;
-                begin_with(&mut target.urls, &url);
-                target.urls.rotate_left(1);
-                continue;
-            }
-            Ok((_, answer)) if answer.status == GONE => {
-                let hint =
-                    "Here: `quorate data` prints what is there, and `quorate watch` what changes from now on";
-                return Err(refused(&answer, Effect::Read).map(|message| format!("{message}\n{hint}")));
-            }
-            outcome => {
-                let failure =
-                    outcome.map_or_else(|failure| failure, |(_, answer)| refused(&answer, Effect::Read));
-                let is_passing = matches!(failure, CliError::Unavailable(_) | CliError::NoConnection(_));
-                // At first it is more likely a mistake than a loss.
-                if !is_passing || from.is_none() {
-                    return Err(failure);
-                }
+        let events = match changes.next().await {
+            Ok(events) => events,
+            // At first it is more likely a mistake than a loss.
+            Err(failure @ (CliError::Unavailable(_) | CliError::NoConnection(_)))
+                if changes.position.is_some() =>
+            {
                 if !std::mem::replace(&mut is_waiting_for_nodes, true) {
                     remark(&format!("{}\nTrying again until a node answers", failure.message()));
                 }
                 tokio::time::sleep(RETRY_PAUSE).await;
                 continue;
             }
+            Err(failure) => return Err(failure),
         };
-        (is_waiting_for_nodes, purged_count) = (false, 0);
-        let read = |error| not_understood(&answer, &error);
-        let page: WatchPage = serde_json::from_slice(&answer.body).map_err(read)?;
+        is_waiting_for_nodes = false;
         let mut text = String::new();
-        for event in &page.events {
-            if target.json {
+        for event in &events {
+            if is_json {
                 text.push_str(&shown_json(event.get()));
                 text.push('\n');
             } else {
-                text.push_str(&serde_json::from_str::<WatchedChange>(event.get()).map_err(read)?.show());
+                let change = serde_json::from_str::<WatchedChange>(event.get());
+                let unreadable =
+                    |error| CliError::Failed(format!("the event is not one of a quorate node: {error}"));
+                text.push_str(&change.map_err(unreadable)?.show());
             }
         }
         if emit(&text)?.is_break() {
             return Ok(());
         }
-        // Only ever forward: another node may be behind the last one.
-        from = Some(from.map_or(page.version, |from| from.max(page.version)));
     }
 }

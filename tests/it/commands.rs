@@ -280,9 +280,12 @@ fn the_next_url_is_tried_only_if_nothing_was_stored() {
     let closing = listener(FakeResponse::Close);
     fails(put(&[&closing, leader]), 6, "may have been made");
     // With a name it is. A node that has not done it says nothing of the one that may have.
-    for other in [follower, dead] {
-        let urls = [closing.as_str(), other].join(",");
-        fails(run(&["put", "k", "1", "--retry-key", "r", "--url", &urls], &[]), 6, "may have been made");
+    let too_large = r#"{"error":"too_large","message":"nothing was stored","node_id":"n"}"#;
+    for other in [follower, dead, &listener(FakeResponse::With(413, too_large))] {
+        let urls = [closing.as_str(), other, dead].join(",");
+        let ended = run(&["put", "k", "1", "--retry-key", "r", "--url", &urls], &[]);
+        assert!(!ended.2.contains("nothing was stored"), "{}", ended.2);
+        fails(ended, 6, "may have been made");
     }
     let (code, stdout, _) = run(&["get", "k", "--url", &closing, "--url", leader, "--json"], &[]);
     assert_eq!(code, 0);
