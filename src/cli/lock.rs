@@ -16,21 +16,19 @@
 //!
 //! Every request may be repeated, since each names the version that it replaces, and the key says whose it is.
 
+mod guard;
+mod tree;
+
 use std::ffi::OsString;
-use std::future::pending;
-use std::os::unix::process::ExitStatusExt;
-use std::pin::pin;
-use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use clap::Args;
+use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::child::ProcessGroup;
 use super::output::remark;
-use super::signals::StopSignals;
 use super::target::{
     Effect, NodeRequest, QueryParams, TIMEOUT_DEFAULT, Target, is_success, not_understood, refused,
 };
@@ -38,18 +36,24 @@ use super::{CliError, watch};
 use crate::node::host_name;
 use crate::units::{format_duration, parse_duration};
 use crate::wire::{HttpResponse, PeerUrl};
+use guard::GuardedCommand;
+pub(super) use guard::guard;
 
 /// The pause after a request that no node could do.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Requests to give the lock back, at most. Without one that succeeds it expires.
 const RELEASE_TRIES: usize = 3;
-/// The signals that a terminal sends to the command as well.
-const TERMINAL_SIGNALS: [&str; 3] = ["SIGINT", "SIGQUIT", "SIGHUP"];
+/// SIGKILL comes this share of `--ttl` before the lock may expire: finding and killing the processes takes time.
+const KILL_AHEAD_SHARE: u32 = 20;
+
+/// Reasons why a lock is lost.
+const STOPPED: &str = "this process was stopped for longer than --ttl";
+const GONE: &str = "it has expired, or was deleted";
 
 /// The part of `--help` about the exit codes of `lock`.
 pub(super) const LOCK_EXIT_CODES: &str = "\
-Exit codes: that of the command, 128 + N if signal N has ended it, 126 or 127 if it cannot be run; without the lock \
-4 not free in time, and as for other commands 2 usage, 5 unavailable, 7 no connection";
+Exit codes: that of the command, 128 + N if signal N has ended it, 126 or 127 if it cannot be run; 6 instead of 0 if the \
+lock was lost meanwhile; without the lock 4 not free in time, and as for other commands 2 usage, 5 unavailable, 7 no connection";
 
 /// Arguments of `lock`.
 #[derive(Args)]
@@ -58,7 +62,7 @@ pub(super) struct LockArgs {
     name: String,
     /// For how long nobody else gets the lock after its holder has vanished, from 1s on
     ///
-    /// If no node answers for two thirds of that time, the command gets SIGTERM, and SIGKILL at its end.
+    /// If no node answers for two thirds of that time, the command gets SIGTERM, and SIGKILL just before its end.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
     ttl: Duration,
     /// Wait this long for the lock, 0 for one try [default: as long as it takes]
@@ -122,20 +126,21 @@ pub(super) async fn lock(args: LockArgs) -> Result<(), CliError> {
     let deadline = wait.map(|wait| Instant::now() + wait);
     let mut lock = Lock::new(name, ttl, holder, target);
     lock.acquire(deadline).await?;
-    let (status, is_lost) = match lock.start(&command) {
-        Ok((child, signals)) => lock.run(child, signals).await,
+    let mut processes = match GuardedCommand::start(&command, lock.token()) {
+        Ok(processes) => processes,
         Err(error) => {
             lock.release().await;
             return Err(error);
         }
     };
-    if !is_lost {
-        lock.release().await;
-    }
-    let status = status.map_err(|error| CliError::Failed(format!("cannot wait for the command: {error}")))?;
-    match status.code().or_else(|| Some(128 + status.signal()?)).and_then(|code| u8::try_from(code).ok()) {
-        Some(0) => Ok(()),
-        code => Err(CliError::CommandEnded(code.unwrap_or(1), String::new())),
+    match lock.run(&mut processes).await {
+        (0, None) => Ok(()),
+        (0, Some(reason)) => Err(CliError::UnknownOutcome(format!(
+            "the command has exited with 0, but the lock {} was lost: {reason}\nIt may have stopped early, or run \
+             next to another holder: check its work",
+            lock.name
+        ))),
+        (code, _) => Err(CliError::CommandEnded(code, String::new())),
     }
 }
 
@@ -214,79 +219,34 @@ impl Lock {
 
     /// Waits until the key is deleted after `version`, or may have been.
     async fn wait_until_free(&self, version: u64, deadline: Option<Instant>) {
+        // Not for ever: a node that is cut off may see no delete, and not say so. It cannot hide that from a write.
+        let recheck_at = Instant::now() + self.ttl;
         let freed = watch::wait_for_delete(&self.target, &self.name, version);
-        match deadline {
-            Some(deadline) => drop(timeout_at(deadline, freed).await),
-            None => freed.await,
-        }
+        let _ = timeout_at(deadline.map_or(recheck_at, |deadline| deadline.min(recheck_at)), freed).await;
     }
 
-    /// Starts the command.
-    fn start(&self, command: &[OsString]) -> Result<(ProcessGroup, StopSignals), CliError> {
-        let failed = |error| CliError::Failed(format!("cannot start the command: {error}"));
-        // Caught first: a signal between the two would leave the command to itself.
-        let signals = StopSignals::catch()?;
-        let mut started = Command::new(std::env::current_exe().map_err(failed)?);
-        started
-            .args(["exec", "--die-with-parent", &std::process::id().to_string(), "--"])
-            .args(command)
-            .env("QUORATE_FENCING_TOKEN", self.version.to_string());
-        Ok((ProcessGroup::spawn(started).map_err(failed)?, signals))
-    }
-
-    /// Keeps the lock until the command ends, or ends the command if that fails. Returns how it ended, and whether the
-    /// lock was lost.
-    async fn run(
-        &mut self,
-        mut processes: ProcessGroup,
-        mut signals: StopSignals,
-    ) -> (std::io::Result<ExitStatus>, bool) {
-        let name = self.name.clone();
-        let mut kept = pin!(self.keep());
-        let (mut expires_at, mut is_stopped) = (None, false);
-        loop {
-            let expired = async {
-                match expires_at {
-                    Some(at) => sleep_until(at).await,
-                    None => pending().await,
-                }
-            };
-            let ended = async {
-                match is_stopped {
-                    // What a command leaves behind on purpose does not need the lock. What it could not finish may.
-                    false => processes.wait().await,
-                    true => processes.wait_for_all().await,
-                }
-            };
-            let event = tokio::select! {
-                biased;
-                status = ended => return (status, expires_at.is_some()),
-                lost = &mut kept, if expires_at.is_none() => LockEvent::Lost(lost),
-                () = expired => LockEvent::Expired,
-                signal = signals.next() => LockEvent::Signal(signal),
-            };
-            match event {
-                LockEvent::Lost(lost) => {
-                    processes.terminate();
-                    remark(&format!(
-                        "the lock {name} is lost, and its command gets SIGTERM: {}",
-                        lost.reason
-                    ));
-                    (expires_at, is_stopped) = (Some(lost.expires_at), true);
-                }
-                LockEvent::Expired => {
-                    processes.kill();
-                    remark("the command has not ended in time: it gets SIGKILL");
-                    return (processes.wait().await, true);
-                }
-                LockEvent::Signal(signal) => {
-                    if processes.is_own() || !TERMINAL_SIGNALS.contains(&signal) {
-                        processes.terminate();
-                    }
-                    is_stopped = true;
-                }
+    /// Keeps the lock until the command ends and releases it, or ends the command if that fails. Returns the command's exit code,
+    /// and why the lock was lost, if it was.
+    async fn run(&mut self, processes: &mut GuardedCommand) -> (u8, Option<String>) {
+        let ended = tokio::select! {
+            biased;
+            code = processes.wait() => Ok(code),
+            lost = self.keep() => Err(lost),
+        };
+        let Lost { reason, expires_at } = match ended {
+            Ok(code) => return (code, self.release().await.map(str::to_owned)),
+            Err(lost) => lost,
+        };
+        processes.signal(Signal::TERM);
+        remark(&format!("the lock {} is lost, and its command gets SIGTERM: {reason}", self.name));
+        let code = match timeout_at(expires_at - self.ttl / KILL_AHEAD_SHARE, processes.wait()).await {
+            Ok(code) => code,
+            Err(_) => {
+                remark("the command has not ended in time: it gets SIGKILL");
+                processes.kill().await
             }
-        }
+        };
+        (code, Some(reason))
     }
 
     /// Writes the lock again and again. Returns once it is lost, or cannot be kept.
@@ -298,9 +258,7 @@ impl Lock {
             let (give_up_at, expires_at) = (self.written_at + self.ttl * 2 / 3, self.written_at + self.ttl);
             let reason = match timeout_at(give_up_at, self.renew(&mut problem)).await {
                 Ok(Ok(())) => continue,
-                Ok(Err(_)) | Err(_) if woken_at >= expires_at => {
-                    "this process was stopped for longer than --ttl".to_owned()
-                }
+                Ok(Err(_)) | Err(_) if woken_at >= expires_at => STOPPED.to_owned(),
                 Ok(Err(reason)) => reason,
                 Err(_) if problem.is_empty() => "no node has answered in time".to_owned(),
                 Err(_) => std::mem::take(&mut problem),
@@ -320,7 +278,7 @@ impl Lock {
                     return Ok(());
                 }
                 Ok(Claim::Held(version)) => self.version = version,
-                Ok(Claim::Free) => return Err("it has expired, or was deleted".into()),
+                Ok(Claim::Free) => return Err(GONE.into()),
                 Ok(Claim::Taken { holder, .. }) => {
                     return Err(format!("{} has it", holder.as_deref().unwrap_or("somebody else")));
                 }
@@ -333,17 +291,26 @@ impl Lock {
         }
     }
 
-    /// Releases the lock.
-    pub(super) async fn release(&mut self) {
+    /// Releases the lock. Returns why it was lost, if it turns out that it was.
+    pub(super) async fn release(&mut self) -> Option<&'static str> {
+        let overdue = (self.written_at.elapsed() >= self.ttl).then_some(STOPPED);
+        let mut may_be_released = false;
         for _ in 0..RELEASE_TRIES {
             match self.delete(self.version).await {
-                Ok(Claim::Done(_) | Claim::Free | Claim::Taken { .. }) => return,
+                Ok(Claim::Done(_)) => return None,
+                Ok(Claim::Free | Claim::Taken { .. }) => {
+                    return overdue.or((!may_be_released).then_some(GONE));
+                }
                 // The last renewal was done, and its answer was not waited for.
                 Ok(Claim::Held(version)) => self.version = version,
-                Err(_) => self.target.urls.rotate_left(1),
+                Err(error) => {
+                    may_be_released |= matches!(error, CliError::UnknownOutcome(_));
+                    self.target.urls.rotate_left(1);
+                }
             }
         }
         remark(&format!("{} was not given back: it expires within {}", self.name, format_duration(self.ttl)));
+        overdue
     }
 
     /// Writes the lock for its whole time, if its key is at `version`; 0: if there is none.
@@ -372,13 +339,14 @@ impl Lock {
             read.map(|at| at.version).map_err(|error| not_understood(answer, &error))
         };
         if is_success(&answer) {
-            // Asked first from now on.
-            self.target.urls.retain(|known| *known != url);
-            self.target.urls.insert(0, url);
+            self.target.prefer(&url);
             return version(&answer).map(Claim::Done);
         }
         match refused(&answer, Effect::Change) {
-            CliError::ConditionFailed(_) => self.find_holder(url, version(&answer)?).await,
+            CliError::ConditionFailed(_) => {
+                self.target.prefer(&url);
+                self.find_holder(url, version(&answer)?).await
+            }
             CliError::NoSuchKey(_) => Ok(Claim::Free),
             error => Err(error),
         }
@@ -416,13 +384,6 @@ impl Lock {
             holding => Claim::Taken { version: found.version, holder: holding.map(|holding| holding.holder) },
         })
     }
-}
-
-/// The events that may end the command's lock.
-enum LockEvent {
-    Lost(Lost),
-    Expired,
-    Signal(&'static str),
 }
 
 /// The end of a lock.

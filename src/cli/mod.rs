@@ -99,6 +99,9 @@ enum CliCommand {
     /// Become another program that ends with the parent of this one
     #[command(hide = true)]
     Exec(child::ExecArgs),
+    /// Run another program, and kill all of its processes when the parent of this one ends
+    #[command(hide = true)]
+    Guard(child::ExecArgs),
     /// Print what every quorum would cost and buy, as a running cluster shows it or from a file of rows
     #[command(after_help = EXIT_CODES_SHORT)]
     Predict(predict::PredictArgs),
@@ -116,7 +119,9 @@ enum CliCommand {
 
 /// Runs the command.
 pub fn run(cli: Cli) -> Result<(), CliError> {
-    let outcome = signals::survive_full_files().and_then(|()| run_command(cli.command));
+    let outcome = signals::survive_full_files()
+        .and_then(|()| signals::stay_stoppable_as_process_1())
+        .and_then(|()| run_command(cli.command));
     // Another thread writes them.
     logging::flush_plain_lines();
     outcome
@@ -149,6 +154,7 @@ fn run_command(command: CliCommand) -> Result<(), CliError> {
         CliCommand::Lock(args) => block_on(lock::lock(args)),
         CliCommand::Elect(args) => block_on(elect::elect(args)),
         CliCommand::Exec(args) => child::exec(args),
+        CliCommand::Guard(args) => block_on(lock::guard(args)),
         CliCommand::Predict(args) => block_on(predict::run(args)),
         CliCommand::Members(args) => block_on(members::members(args)),
         CliCommand::Transfer(args) => block_on(members::transfer(args)),

@@ -1,5 +1,8 @@
 //! `quorate lock` and `quorate elect`: of several processes one has the lock, whatever happens to nodes and holders.
 
+mod command;
+mod failover;
+
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, ChildStderr, ChildStdout, Command, Stdio};
@@ -182,7 +185,7 @@ fn a_command_ends_with_all_that_it_has_started() {
     let cluster = Cluster::start(2, 1, &[]);
     let journal = Journal::new();
     let script = format!("sleep 60 & {}wait", journal.append("$!"));
-    // Without a terminal: at one, its signals reach all of them.
+    // Without a terminal.
     let mut command = Command::new("setsid");
     command.args([env!("CARGO_BIN_EXE_quorate"), "lock", "job", "--url", &cluster.nodes[0].url(), "--"]);
     command.args(["sh", "-c", &script]).stderr(Stdio::piped());

@@ -13,12 +13,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 pub(crate) use args::BenchArgs;
 
 use super::cluster::{ClusterOptions, LocalCluster, Ports, Temporary};
 use super::output::shell_word;
+use super::signals::StopSignals;
 use super::{CliError, print};
 use crate::bench::ideal::Uniform;
 use crate::bench::load::RunLength;
@@ -44,20 +44,20 @@ pub(crate) async fn run(args: BenchArgs) -> Result<(), CliError> {
 async fn bench(args: BenchArgs, text: &mut String) -> Result<(), CliError> {
     let plan = args.check().map_err(CliError::Usage)?;
     let output = ReportOutput::open(args.json.as_deref(), args.report.as_deref()).map_err(CliError::Usage)?;
-    let mut interrupt = Interrupt::listen()?;
+    let mut interrupt = StopSignals::catch()?;
     // Outlives the nodes that write there.
     let data = (args.mode == Mode::Raft).then(|| Temporary::new("bench")).transpose()?;
     let cluster = match plan.target {
         MeasuredCluster::Own { followers } => Some(tokio::select! {
             cluster = start(plan.delay, followers, data.as_ref()) => cluster?,
-            () = interrupt.happens() => return Err(interrupted()),
+            _ = interrupt.next() => return Err(interrupted()),
         }),
         MeasuredCluster::Foreign { .. } => None,
     };
     let mut report = None;
     let outcome = tokio::select! {
         outcome = measure_all(&args, &plan, cluster.as_ref(), &mut report) => outcome,
-        () = interrupt.happens() => Err(interrupted()),
+        _ = interrupt.next() => Err(interrupted()),
     };
     if let Some(cluster) = cluster {
         cluster.stop().await;
@@ -194,29 +194,4 @@ impl Drop for Bar {
 
 fn interrupted() -> CliError {
     CliError::Failed("interrupted".into())
-}
-
-/// Ctrl-C, or what a service manager sends.
-struct Interrupt {
-    ctrl_c: Signal,
-    terminate: Signal,
-}
-
-impl Interrupt {
-    fn listen() -> Result<Interrupt, CliError> {
-        let listen = |kind| {
-            signal(kind).map_err(|error| CliError::Failed(format!("cannot listen for signals: {error}")))
-        };
-        Ok(Interrupt {
-            ctrl_c: listen(SignalKind::interrupt())?,
-            terminate: listen(SignalKind::terminate())?,
-        })
-    }
-
-    async fn happens(&mut self) {
-        tokio::select! {
-            _ = self.ctrl_c.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
-    }
 }

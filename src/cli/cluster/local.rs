@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::ports::Ports;
-use crate::cli::child::terminate;
+use crate::cli::child::{own_program, terminate};
 use crate::cli::logging::plain_line;
 use crate::cli::serve::PORT_TAKEN;
 use crate::config::{SETTINGS, format_duration};
@@ -150,8 +150,7 @@ impl LocalCluster {
             nodes: Vec::new(),
             readers: JoinSet::new(),
         };
-        let executable =
-            std::env::current_exe().map_err(|error| format!("cannot find this executable: {error}"))?;
+        let executable = own_program();
         for (nth, (url, port)) in urls.iter().zip(ports).enumerate() {
             let id = match (&options.raft_data, nth) {
                 (Some(_), nth) => format!("node{}", nth + 1),
