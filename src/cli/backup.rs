@@ -14,7 +14,7 @@ use clap::{Args, Subcommand};
 use tempfile::NamedTempFile;
 
 use super::CliError;
-use super::output::print;
+use super::output::{print, remark};
 use super::target::{Effect, Target, Token, not_answered, refused};
 use crate::store::backup::{Summary, verify};
 use crate::wire::{Download, Downloaded, PeerUrl};
@@ -31,6 +31,9 @@ pub(super) struct BackupArgs {
     /// The file or pipe to write; - for standard output
     #[arg(required = true)]
     file: Option<PathBuf>,
+    /// Save the node's own copy even if it may lack acknowledged writes, as that of a survivor without a quorum does
+    #[arg(long)]
+    allow_stale: bool,
     #[command(flatten)]
     token: Token,
     #[command(flatten)]
@@ -67,10 +70,14 @@ pub(super) async fn backup(args: BackupArgs) -> Result<(), CliError> {
     let idle_timeout = args.target.timeout.unwrap_or(IDLE_TIMEOUT);
     // Any node will do: the first one that can.
     let mut outcome = Err(CliError::Usage("no node is named".into()));
-    for url in &args.target.urls {
-        outcome = save(url, args.token.get(), idle_timeout, &file, &destination).await;
-        if outcome.is_ok() {
-            break;
+    for (nth, url) in args.target.urls.iter().enumerate() {
+        outcome = match begin(url, args.token.get(), idle_timeout, args.allow_stale).await {
+            Ok(download) => save(url, download, &file, &destination).await,
+            Err(error) => Err(error),
+        };
+        match (&outcome, args.target.urls.get(nth + 1)) {
+            (Err(error), Some(next)) => remark(&format!("{}; trying {next}", error.message())),
+            _ => break,
         }
     }
     let (part, summary) = outcome?;
@@ -136,19 +143,45 @@ impl Destination {
     }
 }
 
-/// Downloads a backup into a temporary file, and checks it.
-async fn save(
+/// Asks a node for its backup.
+async fn begin(
     url: &PeerUrl,
     token: Option<&str>,
     idle_timeout: Duration,
+    allow_stale: bool,
+) -> Result<Download, CliError> {
+    let get = async |target: &str| {
+        let started = Download::start(&format!("{url}{target}"), token, idle_timeout).await;
+        started.map_err(|error| not_answered(url, &error, Effect::Read))
+    };
+    let started = match get(if allow_stale { "/backup" } else { "/backup?fresh=true" }).await? {
+        // A node of 0.1.0 does not know `fresh`.
+        Downloaded::Refused(answer) if answer.status == 400 && !allow_stale => {
+            match get("/ready?sync=5s").await? {
+                Downloaded::Begun(_) => get("/backup").await?,
+                not_ready @ Downloaded::Refused(_) => not_ready,
+            }
+        }
+        started => started,
+    };
+    match started {
+        Downloaded::Begun(download) => Ok(download),
+        Downloaded::Refused(answer) if answer.status == 503 && !allow_stale => {
+            let hint =
+                "No backup was written. Ask another node, or save this one's own copy with --allow-stale";
+            Err(refused(&answer, Effect::Read).map(|message| format!("{message}\n{hint}")))
+        }
+        Downloaded::Refused(answer) => Err(refused(&answer, Effect::Read)),
+    }
+}
+
+/// Downloads a backup into a temporary file, and checks it.
+async fn save(
+    url: &PeerUrl,
+    mut download: Download,
     file: &Path,
     destination: &Destination,
 ) -> Result<(NamedTempFile, Summary), CliError> {
-    let started = Download::start(&format!("{url}/backup"), token, idle_timeout).await;
-    let mut download = match started.map_err(|error| not_answered(url, &error, Effect::Read))? {
-        Downloaded::Begun(download) => download,
-        Downloaded::Refused(answer) => return Err(refused(&answer, Effect::Read)),
-    };
     let mut output = destination.create_part().map_err(|error| failed(file, &error))?;
     loop {
         match download.chunk().await {

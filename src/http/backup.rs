@@ -19,17 +19,20 @@ use super::query::Query;
 use super::schema::ErrorResponse;
 use super::{Api, body};
 use crate::replication::backup::Backup;
+use crate::replication::backup::freshness::confirm_fresh;
 use crate::tasks::spawn_background_thread;
 
 /// One state of this node's store, as a file: see docs/operations.md, "Back up".
 #[utoipa::path(get, path = "/backup", tag = "cluster", security((), ("cluster_token" = [])),
+    params(("fresh" = Option<bool>, Query, description =
+        "`true`: it has every write that was acknowledged before the request, or is rejected. Otherwise it is this node's own copy, which may be stale")),
     responses(
         (status = 200, description = "Lines of JSON: a head, a line for each key, a tail with count and SHA-256. Without its tail it is not whole",
             content_type = "application/x-ndjson", body = String),
         (status = 400, description = "`invalid_request`", body = ErrorResponse),
         (status = 401, description = "`unauthorized`: CLUSTER_TOKEN is set and was not sent", body = ErrorResponse),
         (status = 503, description =
-            "`unavailable`, with `reason`: `overloaded` (BACKUPS_MAX), `incomplete`, `recovering`, `not_caught_up`", body = ErrorResponse),
+            "`unavailable`, with `reason`: `overloaded` (BACKUPS_MAX), `incomplete`, `recovering`, `not_caught_up` (also if `fresh` is not confirmed)", body = ErrorResponse),
     ))]
 pub(super) async fn backup(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(begin(&api, request).await)
@@ -38,8 +41,11 @@ pub(super) async fn backup(State(api): State<Arc<Api>>, request: Request) -> Res
 async fn begin(api: &Api, request: Request) -> Result<Response, ApiError> {
     let (head, body) = request.into_parts();
     body::discard(&head.headers, body, api.limits.header_timeout).await;
-    Query::parse(head.uri.query(), &[])?;
+    let is_fresh = Query::parse(head.uri.query(), &["fresh"])?.flag("fresh")?;
     let backup = api.backups.enter()?;
+    if is_fresh {
+        confirm_fresh(&api.replication, api.limits.read_timeout).await?;
+    }
     let viewed = api.replication.view("", api.backups.limits().preserved_bytes_max()).await?;
     let backup = backup.begin(viewed, &api.node_id);
     let name = format!("attachment; filename=\"quorate-{}.backup\"", backup.version());

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep};
 use crate::config::BackupConfig;
 use crate::observe::REPEATED;
 use crate::replication::Replication;
+use crate::replication::backup::freshness::confirm_fresh;
 use crate::replication::backup::{Backup, Backups, LastBackup, Lineage};
 use crate::replication::status::{ModeStatus, Role};
 use crate::store::Version;
@@ -33,6 +34,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const START_INTERVAL: Duration = Duration::from_millis(20);
 /// The pause after a backup that failed.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// The time in which a quorum must confirm that this node has every acknowledged write.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 const PREFIX: &str = "quorate-";
 const SUFFIX: &str = ".backup";
 const PART_SUFFIX: &str = ".backup.part";
@@ -78,7 +81,7 @@ pub(super) async fn run(
             due = Some(Instant::now() + (config.backup_every - age));
             continue;
         }
-        match save(&folder, &replication, &backups, &node_id, newest.as_ref()).await {
+        match save_fresh(&folder, &replication, &backups, &node_id, newest.as_ref()).await {
             Ok(saved) => {
                 if let Some(Saved { path, version, count }) = saved {
                     tracing::info!(file = %path.display(), version, keys = count, "backup written");
@@ -198,6 +201,27 @@ impl BackupFile {
         // A clock that was set back: as if it were of now.
         self.modified.elapsed().unwrap_or_default()
     }
+}
+
+/// [`save`], which fails unless a quorum confirms this leader: one that was cut off may have been replaced.
+async fn save_fresh(
+    folder: &Path,
+    replication: &Replication,
+    backups: &Backups,
+    node_id: &str,
+    newest: Option<&BackupFile>,
+) -> Result<Option<Saved>, String> {
+    let Err(stale) = confirm_fresh(replication, CONFIRM_TIMEOUT).await else {
+        return save(folder, replication, backups, node_id, newest).await;
+    };
+    // Without its followers, a leader in quorum mode may have the last copy of its writes.
+    if matches!(replication, Replication::Quorum(_))
+        && newest.is_none_or(|newest| newest.head.version < replication.version())
+        && let Some(Saved { path, version, .. }) = save(folder, replication, backups, node_id, newest).await?
+    {
+        tracing::warn!(file = %path.display(), version, "backup written without a quorum: it may be stale");
+    }
+    Err(stale.message)
 }
 
 /// Writes a backup, unless `newest` holds the same.

@@ -8,6 +8,8 @@
 //! again and again (`REST_MAX`). The pause gets shorter as more values are preserved for it, because a backup that is too
 //! slow is cut off.
 
+pub(crate) mod freshness;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

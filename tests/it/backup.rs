@@ -723,3 +723,61 @@ fn a_backup_goes_through_links_and_pipes_and_is_private() {
         assert_eq!(keys_of(&copy), keys_of(&file));
     }
 }
+
+/// Checks that a node without a quorum is saved only on request.
+fn check_stale_backup(node: &Process, folder: &Folder) {
+    let file = folder.file("stale.backup");
+    let args = ["backup", file.to_str().unwrap(), "--url", &node.url()];
+    let rejected = quorate(&args);
+    assert_eq!(rejected.status.code(), Some(5), "{}", text(&rejected));
+    assert!(text(&rejected).contains("may be stale") && text(&rejected).contains("--allow-stale"));
+    assert!(!file.exists());
+    let saved = quorate(&[&args[..], &["--allow-stale"]].concat());
+    assert!(saved.status.success(), "{}", text(&saved));
+    assert_eq!(keys_of(&file).len(), 1);
+    std::fs::remove_file(file).unwrap();
+}
+
+/// Keeps out exit code 0 for the backup of a node that may lack acknowledged writes. Shows G7.
+#[test]
+fn a_node_without_a_quorum_is_saved_only_on_request() {
+    let folder = Folder::new();
+    let quick = ("READ_TIMEOUT", "1s");
+    let write = |node: &Process| {
+        assert_eq!(node.post("/write?quorum=2", &json!({"key": "k", "value": [1]})).unwrap().status, 200);
+    };
+    let cluster = Cluster::start(2, 1, &[quick]);
+    write(&cluster.nodes[0]);
+    cluster.nodes[0].freeze();
+    check_stale_backup(&cluster.nodes[1], &folder);
+    cluster.nodes[0].thaw();
+    cluster.nodes[1..].iter().for_each(Process::freeze);
+    check_stale_backup(&cluster.nodes[0], &folder);
+    drop(cluster);
+
+    let mut members = Members::started(3, &[quick]);
+    let leader = members.leader();
+    write(&members.nodes[leader]);
+    members.kill(&[(leader + 1) % 3, (leader + 2) % 3]);
+    check_stale_backup(&members.nodes[leader], &folder);
+}
+
+/// Keeps out a leader without a quorum that reported its backups as current.
+#[test]
+fn a_scheduled_backup_without_a_quorum_is_kept_and_reported() {
+    let folder = Folder::new();
+    let saved = folder.file("saved");
+    let settings = [("BACKUP_DIR", saved.to_str().unwrap()), ("BACKUP_EVERY", "1s"), ("READ_TIMEOUT", "1s")];
+    let mut cluster = Cluster::start(1, 1, &settings);
+    let written = cluster.nodes[0].post("/write", &json!({"key": "k", "value": [1]})).unwrap();
+    cluster.kill(&[1]);
+    until("it is reported", || {
+        let backup = cluster.nodes[0].health()["backup"].clone();
+        let is_reported = backup["problem"].as_str().is_some_and(|problem| problem.contains("may be stale"));
+        if is_reported && backup["version"] == written.body["version"] {
+            Ok(())
+        } else {
+            Err(backup.to_string())
+        }
+    });
+}
