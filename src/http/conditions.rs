@@ -14,6 +14,7 @@ pub(super) fn of_write(
     headers: &HeaderMap,
     if_version: Option<Version>,
 ) -> Result<Option<Expected>, ApiError> {
+    check_supported(headers)?;
     let mut condition = if_version.map(Expected::Version);
     for name in [IF_MATCH, IF_NONE_MATCH] {
         let Some(value) = single(headers, name.clone())? else { continue };
@@ -41,9 +42,25 @@ pub(super) fn of_write(
 
 /// Rejects the headers on a route that has no single key for them to apply to.
 pub(super) fn check_absent(headers: &HeaderMap) -> Result<(), ApiError> {
+    check_supported(headers)?;
     match [IF_MATCH, IF_NONE_MATCH].into_iter().find(|name| headers.contains_key(name)) {
         Some(name) => Err(ApiError::invalid(format!(
             "{name} applies to one key, and this route takes none: use `if` of a transaction; nothing was stored"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Rejects conditions that a change cannot be checked against: keys have no dates, and `if-version` is no header.
+fn check_supported(headers: &HeaderMap) -> Result<(), ApiError> {
+    let is_unsupported = |name: &&HeaderName| match name.as_str() {
+        // `if-match` takes its place (RFC 9110, 13.1.4).
+        "if-unmodified-since" => !headers.contains_key(IF_MATCH),
+        name => matches!(name, "if" | "if-version" | "if_version"),
+    };
+    match headers.keys().find(is_unsupported) {
+        Some(name) => Err(ApiError::invalid(format!(
+            "the header {name} is not supported: send if-match with the key's etag; nothing was stored"
         ))),
         None => Ok(()),
     }

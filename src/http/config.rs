@@ -10,7 +10,7 @@ use super::error::ApiError;
 use super::json::{ConfigChange, parse_config};
 use super::query::Query;
 use super::schema::{ConfigRequest, ConfigResponse, ErrorResponse};
-use super::{Api, body};
+use super::{Api, body, conditions};
 use crate::config::format_duration;
 use crate::replication::Replication;
 use crate::replication::quorum::Quorum;
@@ -77,6 +77,7 @@ async fn apply(api: &Api, request: Request) -> Result<Response, ApiError> {
     let (head, body) = request.into_parts();
     let body = api.read_body(&head.headers, body).await?;
     Query::parse(head.uri.query(), &[])?;
+    conditions::check_absent(&head.headers)?;
     let quorum = api.changeable()?;
     let ConfigChange { write_quorum, min_delay, max_delay } = parse_config(&body, api.bounds())?;
     let delays = || {

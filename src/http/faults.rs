@@ -16,7 +16,7 @@ use super::error::{ApiError, Code};
 use super::json::parse_fault;
 use super::query::Query;
 use super::schema::{DoneResponse, ErrorResponse, FaultRequest};
-use super::{Api, body};
+use super::{Api, body, conditions};
 use crate::address::PeerUrl;
 use crate::replication::status::ClusterStatus;
 use crate::wire::{Cut, Fault, Faults};
@@ -148,6 +148,7 @@ async fn set_fault(
     let (head, body) = request.into_parts();
     let body = api.read_body(&head.headers, body).await?;
     Query::parse(head.uri.query(), &[])?;
+    conditions::check_absent(&head.headers)?;
     let faults = api.faults()?;
     let Path(node_id) = node_id.map_err(|error| ApiError::invalid(error.body_text()))?;
     let url = api.other_node(&node_id)?;
@@ -177,6 +178,7 @@ pub(super) async fn remove(
     body::discard(&head.headers, body, api.limits.header_timeout).await;
     let removed = || {
         Query::parse(head.uri.query(), &[])?;
+        conditions::check_absent(&head.headers)?;
         let faults = api.faults()?;
         let Path(node_id) = node_id.map_err(|error| ApiError::invalid(error.body_text()))?;
         faults.set(&api.other_node(&node_id)?, None);
@@ -200,6 +202,7 @@ pub(super) async fn clear(State(api): State<Arc<Api>>, request: Request) -> Resp
     body::discard(&head.headers, body, api.limits.header_timeout).await;
     let cleared = || {
         Query::parse(head.uri.query(), &[])?;
+        conditions::check_absent(&head.headers)?;
         api.faults()?.clear();
         tracing::info!("all faults that were set by hand are removed");
         Ok(done(&api))

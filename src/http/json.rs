@@ -5,16 +5,20 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use memchr::memchr2;
-use serde::de::IgnoredAny;
+use serde::de::{self, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use crate::config::parse_duration;
 use crate::store::Transaction;
 use crate::wire::{Cut, Epoch, Fault};
+
+/// How a condition is sent.
+const CONDITION_PLACE: &str = "/write?if_version=1; /txn takes other conditions";
 
 /// The limits of JSON.
 #[derive(Clone, Copy)]
@@ -26,38 +30,77 @@ pub(super) struct Bounds {
 }
 
 /// The body of `/write` (with a value) and `/delete` (without).
-#[derive(Deserialize, Debug)]
-#[serde(expecting = "an object with \"key\"")]
+#[derive(Debug)]
 pub(super) struct WriteBody<'a> {
     /// The key, unescaped.
-    #[serde(borrow)]
     pub(super) key: Cow<'a, str>,
     /// The value's text as it was sent.
-    #[serde(borrow, default, deserialize_with = "present")]
     pub(super) value: Option<&'a RawValue>,
-    // These belong in the query. Other members nobody knows are ignored, but to ignore a condition or a guarantee
-    // that was asked for would be a lie.
-    quorum: Option<IgnoredAny>,
-    if_version: Option<IgnoredAny>,
-    ttl: Option<IgnoredAny>,
-    lease: Option<IgnoredAny>,
-    #[serde(rename = "if")]
-    #[serde(alias = "ifVersion", alias = "IfVersion", alias = "ifversion", alias = "if-version")]
-    #[serde(
-        alias = "if_match",
-        alias = "ifMatch",
-        alias = "IfMatch",
-        alias = "if-match",
-        alias = "If-Match"
-    )]
-    #[serde(alias = "if_none_match", alias = "ifNoneMatch", alias = "IfNoneMatch")]
-    #[serde(alias = "if-none-match", alias = "If-None-Match")]
-    condition: Option<IgnoredAny>,
+    /// The error for the first other field that must not be ignored.
+    misplaced: Option<String>,
 }
 
-/// Distinguishes a JSON `null` from a missing value.
-fn present<'de: 'a, 'a, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'a RawValue>, D::Error> {
-    <&'a RawValue>::deserialize(deserializer).map(Some)
+/// A string that is copied only if it has escapes.
+#[derive(Deserialize)]
+struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
+
+// Not derived, because that would hide the names of unknown fields.
+impl<'de> Deserialize<'de> for WriteBody<'de> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(WriteBodyVisitor)
+    }
+}
+
+struct WriteBodyVisitor;
+
+impl<'de> Visitor<'de> for WriteBodyVisitor {
+    type Value = WriteBody<'de>;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object with \"key\"")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<WriteBody<'de>, A::Error> {
+        let (mut key, mut value, mut misplaced) = (None, None, None);
+        while let Some(Text(name)) = fields.next_key()? {
+            match &*name {
+                "key" if key.is_some() => return Err(de::Error::duplicate_field("key")),
+                "value" if value.is_some() => return Err(de::Error::duplicate_field("value")),
+                "key" => key = Some(fields.next_value::<Text<'_>>()?.0),
+                "value" => value = Some(fields.next_value()?),
+                _ if fields.next_value::<Option<IgnoredAny>>()?.is_none() => {}
+                other => misplaced = misplaced.or_else(|| check_field(other).err()),
+            }
+        }
+        Ok(WriteBody { key: key.ok_or_else(|| de::Error::missing_field("key"))?, value, misplaced })
+    }
+}
+
+/// Unknown fields are ignored, but not one that asks for a condition or a guarantee, however it is spelt.
+fn check_field(name: &str) -> Result<(), String> {
+    let plain = name.replace(['_', '-'], "").to_ascii_lowercase();
+    // `if_exists` and `ifExists`, but not `iface`.
+    let is_if = plain.starts_with("if") && !name.chars().nth(2).is_some_and(|next| next.is_ascii_lowercase());
+    let place = match &*plain {
+        "quorum" => "/write?quorum=1",
+        "ttl" => "/write?ttl=30s",
+        "lease" => "/write?lease=ID",
+        "consistency" | "minversion" | "minacks" => "/read?key=k&min_version=1",
+        "idempotencykey" => {
+            return Err(format!("`{name}` belongs in the header idempotency-key, not in the body"));
+        }
+        "ifversion" | "ifmatch" | "ifnonematch" | "expectedversion" | "prevversion" | "prevvalue"
+        | "prevexist" => CONDITION_PLACE,
+        _ if is_if => CONDITION_PLACE,
+        _ => return Ok(()),
+    };
+    Err(format!("`{name}` belongs in the query, not in the body, as in {place}"))
+}
+
+/// The same for a body that is otherwise ignored, whatever it is.
+pub(super) fn check_ignored(body: &[u8]) -> Result<(), String> {
+    let fields: BTreeMap<String, Option<IgnoredAny>> = serde_json::from_slice(body).unwrap_or_default();
+    fields.iter().filter(|(_, value)| value.is_some()).try_for_each(|(name, _)| check_field(name))
 }
 
 impl<'a> WriteBody<'a> {
@@ -68,19 +111,8 @@ impl<'a> WriteBody<'a> {
         bounds: Bounds,
     ) -> Result<WriteBody<'a>, String> {
         let parsed: WriteBody<'a> = object(body, bounds)?;
-        for (name, example, is_there) in [
-            ("quorum", "1", parsed.quorum.is_some()),
-            ("if_version", "1", parsed.if_version.is_some()),
-            ("ttl", "30s", parsed.ttl.is_some()),
-            ("lease", "ID", parsed.lease.is_some()),
-        ] {
-            if is_there {
-                let place = format!("/write?{name}={example}");
-                return Err(format!("`{name}` belongs in the query, not in the body, as in {place}"));
-            }
-        }
-        if parsed.condition.is_some() {
-            return Err("a condition belongs in the query, not in the body, as in /write?if_version=1; /txn takes `if`".into());
+        if let Some(problem) = parsed.misplaced {
+            return Err(problem);
         }
         check_key(&parsed.key, key_bytes_max)?;
         Ok(parsed)

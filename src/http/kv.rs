@@ -14,7 +14,7 @@ use super::answer::{json, typed};
 use super::client::{WriteParameters, parse_read_options, store, time_left};
 use super::conditions::{self, TEXT_SUFFIX, Tag};
 use super::error::{ApiError, Code};
-use super::json::{check_key, parse_value, utf8};
+use super::json::{check_ignored, check_key, parse_value, utf8};
 use super::query::{Query, decode_path};
 use super::reserved::check_read;
 use super::retry::retry_key;
@@ -173,6 +173,9 @@ fn text_value(body: &[u8], bytes_max: usize) -> Result<Value, ApiError> {
         (status = 200, description = "On the leader and on the quorum", body = DeleteResponse),
         (status = 400, description = "`invalid_request`: nothing was stored", body = ErrorResponse),
         (status = 404, description = "`key_not_found`: nothing was stored", body = ErrorResponse),
+        (status = 408, description = "`request_timeout`: the body did not arrive; nothing was stored", body = ErrorResponse),
+        (status = 413, description = "`too_large`: nothing was stored", body = ErrorResponse),
+        (status = 415, description = "`unsupported_media_type`: nothing was stored", body = ErrorResponse),
         (status = 412, description = "`version_mismatch`, with `version`: nothing was stored", body = ErrorResponse),
         (status = 421, description = "`not_leader`, with `leader`: nothing was stored", body = ErrorResponse),
         (status = 422, description = "`idempotency_key_reused`: another request had that idempotency-key; nothing was stored", body = ErrorResponse),
@@ -182,11 +185,12 @@ fn text_value(body: &[u8], bytes_max: usize) -> Result<Value, ApiError> {
     ))]
 pub(super) async fn delete(State(api): State<Arc<Api>>, request: Request) -> Response {
     let (head, body) = request.into_parts();
-    body::discard(&head.headers, body, api.limits.header_timeout).await;
-    api.answer(remove(&api, &head).await)
+    api.answer(remove(&api, &head, body).await)
 }
 
-async fn remove(api: &Api, head: &Parts) -> Result<Response, ApiError> {
+async fn remove(api: &Api, head: &Parts, body: Body) -> Result<Response, ApiError> {
+    // A body means nothing here, but may hold a condition.
+    check_ignored(&api.read_text(&head.headers, body).await?)?;
     let key = key_of(api, &head.uri)?;
     let retry = retry_key(api, (&head.method, &head.uri, &head.headers), &[])?;
     store(api, key.into(), None, WriteParameters::parse(head.uri.query(), &head.headers)?, retry).await

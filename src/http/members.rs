@@ -14,7 +14,7 @@ use super::error::ApiError;
 use super::json::parse_text_member;
 use super::query::Query;
 use super::schema::{DoneResponse, ErrorResponse, LeaderRequest, MemberRequest};
-use super::{Api, body};
+use super::{Api, body, conditions};
 use crate::replication::outcome::MemberInfo;
 
 /// The members of a raft cluster.
@@ -94,6 +94,7 @@ async fn add_member(api: &Api, request: Request) -> Result<Response, ApiError> {
     let (head, body) = request.into_parts();
     let body = api.read_body(&head.headers, body).await?;
     Query::parse(head.uri.query(), &[])?;
+    conditions::check_absent(&head.headers)?;
     let url = parse_text_member(&body, "url", api.bounds())?;
     let member = api.replication.add_member(&url).await?.into();
     let mut body = Vec::with_capacity(256);
@@ -129,6 +130,7 @@ async fn remove_member(api: &Api, node_id: &str, request: Request) -> Result<Res
     let (head, body) = request.into_parts();
     body::discard(&head.headers, body, api.limits.header_timeout).await;
     Query::parse(head.uri.query(), &[])?;
+    conditions::check_absent(&head.headers)?;
     api.replication.remove_member(node_id).await?;
     Ok(JsonObject::success(32).add("node_id", &*api.node_id).finish())
 }
@@ -156,6 +158,7 @@ async fn transfer_lead(api: &Api, request: Request) -> Result<Response, ApiError
     let (head, body) = request.into_parts();
     let body = api.read_body(&head.headers, body).await?;
     Query::parse(head.uri.query(), &[])?;
+    conditions::check_absent(&head.headers)?;
     let to = parse_text_member(&body, "to", api.bounds())?;
     api.replication.transfer_lead(&to).await?;
     Ok(JsonObject::success(32).add("node_id", &*api.node_id).finish())

@@ -181,12 +181,22 @@ fn check_conditions(node: &Process) {
         }
     }
     let version = ask(node.addr(), "PUT", "/kv/c", JSON, "1").json()["version"].clone();
-    for field in ["ifVersion", "if-match", "if"] {
+    for field in ["ifVersion", "if-match", "if", "IF_VERSION", "ifNotExists", "expected_version", "TTL"] {
         for target in ["/write", "/delete", "/api/command"] {
             let body = json!({"op": "write", "key": "c", "value": 2, field: 0});
             assert_eq!(node.post(target, &body).unwrap().status, 400, "{target} {field}");
         }
+        assert_eq!(node.text("DELETE", "/kv/c", Some(&json!({field: 0}).to_string())).0, 400, "{field}");
     }
+    for header in ["if-version: 999", "if-unmodified-since: Thu, 01 Jan 2015 00:00:00 GMT"] {
+        for (method, target) in [("PUT", "/kv/c"), ("DELETE", "/kv/c"), ("POST", "/write")] {
+            assert_eq!(status(method, target, header, write), 400, "{method} {target} {header}");
+        }
+    }
+    assert_eq!(
+        node.post("/write", &json!({"key": "d", "value": 1, "iface": 0, "if": null})).unwrap().status,
+        200
+    );
     assert_eq!(status("POST", "/txn", "if-match: \"999\"", &format!(r#"{{"then":[{write}]}}"#)), 400);
     let read = format!("/kv/c?min_version={version}");
     for (tags, expected) in [
@@ -210,6 +220,14 @@ fn a_condition_is_honoured_or_rejected_on_every_route() {
         ask(follower.addr(), "POST", "/lease", &format!("{JSON}if-match: *\r\n"), r#"{"ttl":"1h"}"#).status,
         400
     );
+    let transfer = ask(
+        follower.addr(),
+        "POST",
+        "/cluster/leader",
+        &format!("{JSON}if-match: \"1\"\r\n"),
+        r#"{"to":"n0"}"#,
+    );
+    assert!(transfer.status == 400 && transfer.body.contains("if-match"), "{}", transfer.body);
 }
 
 #[test]
