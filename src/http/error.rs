@@ -227,7 +227,8 @@ impl ApiError {
             WriteError::Undecided { message } => ApiError::new(
                 Code::QuorumTimeout,
                 format!(
-                    "it is not known whether the write was committed, now or later: {message}. {}",
+                    "it is not known whether the write was committed, now or later: {}. {}",
+                    of_last_attempt(&message),
                     if is_repeatable { SEND_AGAIN } else { "Read it before you send it again" }
                 ),
             ),
@@ -298,6 +299,12 @@ impl From<WriteError> for ApiError {
     }
 }
 
+/// The cause of an unknown outcome may quote a rejection, also one of another node. That holds for one attempt, not for the request.
+fn of_last_attempt(cause: &str) -> String {
+    let denials = ["nothing was stored", "nothing was changed", "nothing was done"];
+    denials.iter().fold(cause.to_owned(), |cause, denial| cause.replace(denial, "this attempt was rejected"))
+}
+
 impl From<MemberError> for ApiError {
     fn from(error: MemberError) -> ApiError {
         match error {
@@ -308,7 +315,10 @@ impl From<MemberError> for ApiError {
             MemberError::Invalid(message) => ApiError::invalid(message),
             MemberError::Failed(message) => ApiError::new(
                 Code::QuorumTimeout,
-                format!("it is not known whether the members were changed: {message}; see /cluster/members"),
+                format!(
+                    "it is not known whether the members were changed: {}; see /cluster/members",
+                    of_last_attempt(&message)
+                ),
             ),
             MemberError::AlreadyMember(_) => ApiError::new(Code::AlreadyMember, error.to_string()),
             MemberError::WrongCluster(_) => ApiError::new(Code::WrongCluster, error.to_string()),

@@ -59,9 +59,7 @@ impl TransactionRequest {
     /// sent again may be stored, so nobody can say that it is not. A leader finds the store full only after it has looked.
     pub(crate) fn refused_unseen(&self, unavailable: Unavailable) -> WriteError {
         match self.transaction.retry {
-            Some(_) if !unavailable.is_store_full() => WriteError::Undecided {
-                message: unavailable.message.replace("nothing was stored", "this attempt was rejected"),
-            },
+            Some(_) if !unavailable.is_store_full() => WriteError::Undecided { message: unavailable.message },
             _ => WriteError::Refused(unavailable),
         }
     }
