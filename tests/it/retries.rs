@@ -1,5 +1,6 @@
 //! Requests that are sent again with an `Idempotency-Key`, over real sockets, in both modes.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -8,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Raw, read_answer};
 use crate::processes::{Cluster, Process, until};
+use crate::proxy::Proxies;
 use crate::raft::Members;
 
 /// Sends a request by a name, on a connection of its own.
@@ -307,4 +309,76 @@ fn a_counter_counts_each_request_once_while_leaders_die() {
     assert!(counted > 20, "{counted}");
     let data = members.converged(&[0, 1, 2]);
     assert_eq!(data.keys().filter(|key| key.starts_with("count-")).count() as u64, counted);
+}
+
+/// Keeps out a log that showed these writes as transactions without a key.
+#[test]
+fn the_raft_log_shows_an_idempotent_or_leased_write_as_a_write() {
+    let members = Members::started(1, &[]);
+    let node = &members.nodes[0];
+    let lease = node.post("/lease", &json!({"ttl": "1h"})).unwrap().body["lease"].clone();
+    let from = node.get("/api/logs").unwrap().body["next"].clone();
+    let leased = format!("/kv/l?lease={}", lease.as_str().unwrap());
+    let two = r#"{"then":[{"op":"write","key":"a","value":1},{"op":"delete","key":"l"}]}"#;
+    let responses = [
+        ("PUT", "/kv/k", "first", "1"),
+        ("PUT", "/kv/k", "first", "1"),
+        ("PUT", "/kv/k?if_version=0", "late", "2"),
+        ("PUT", &leased, "leased", "3"),
+        ("DELETE", "/kv/k", "delete", ""),
+        ("POST", "/txn", "two", two),
+    ]
+    .map(|(method, target, name, body)| send(node, method, target, name, body).json());
+    let version = |nth: usize| &responses[nth]["version"];
+    let log = node.get(&format!("/api/logs?from={from}")).unwrap().body;
+    let lines = log["entries"].as_array().unwrap().iter();
+    let lines: Vec<_> = lines
+        .map(|line| json!(["op", "key", "version", "refused", "repeated"].map(|field| &line[field])))
+        .collect();
+    let expected = [
+        json!(["write", "k", version(0), null, null]),
+        json!(["write", "k", null, null, true]),
+        json!(["write", "k", null, true, null]),
+        json!(["write", "l", version(3), null, null]),
+        json!(["delete", "k", version(4), null, null]),
+        json!(["txn", null, version(5), null, null]),
+    ];
+    assert_eq!(lines, expected);
+    assert_eq!(log["entries"][3]["value"], 3);
+}
+
+/// Keeps out a 504 that quoted the "nothing was stored" of one attempt. Shows G8.
+#[test]
+fn an_unknown_outcome_never_says_that_nothing_was_stored() {
+    // Each forwarded write is applied, and its response is that of a second copy which the leader has rejected.
+    let reject = |request: &[u8], response: Vec<u8>| {
+        if !request.starts_with(b"POST /raft/write ") {
+            return response;
+        }
+        let body = r#"{"status":"error","error":"request_timeout","message":"too slow; nothing was stored"}"#;
+        let response = String::from_utf8(response).unwrap();
+        let marks: String =
+            response.split_inclusive("\r\n").filter(|line| line.starts_with("quorate-")).collect();
+        format!("HTTP/1.1 408 Request Timeout\r\n{marks}content-length: {}\r\n\r\n{body}", body.len())
+            .into_bytes()
+    };
+    let proxies = Proxies::new();
+    let settings = [("ELECTION_TIMEOUT_MIN", "2s"), ("ELECTION_TIMEOUT_MAX", "4s"), ("WRITE_TIMEOUT", "1s")];
+    let mut members = Members::new(2, &settings);
+    for node in &mut members.nodes {
+        let proxy = proxies.rewriting(node.addr(), Arc::new(reject));
+        node.set("ADVERTISE", &format!("http://{proxy}"));
+    }
+    let mut members = members.start();
+    let leader = members.leader();
+    let check = |node: &Process| {
+        until("the cause is quoted", || {
+            let response = send(node, "PUT", "/kv/k", "once", "1");
+            assert!(response.status == 504 && !response.body.contains("nothing was stored"), "{response:?}");
+            if response.body.contains("this attempt was rejected") { Ok(()) } else { Err(response.body) }
+        });
+    };
+    check(&members.nodes[1 - leader]);
+    members.kill(&[leader]);
+    check(&members.nodes[1 - leader]);
 }

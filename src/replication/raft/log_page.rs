@@ -13,6 +13,7 @@ use super::types::{LogEntry, StorageId};
 use crate::replication::history::{
     LOG_PAGE_BYTES, LogError, LogLine, LogMember, LogOp, LogPage, LogRange, TermOrEpoch,
 };
+use crate::store::{Change, Key, Transaction, TransactionOp};
 
 /// Entries asked of the log at first; twice as many each time, up to [`ENTRIES_MAX`].
 const ENTRIES_FIRST: u64 = 16;
@@ -158,19 +159,35 @@ impl PageBuilder<'_> {
             EntryPayload::Normal(command) => {
                 let proposals = command.proposals().iter().enumerate();
                 let line_of = |(place, proposal): (usize, &Proposal)| {
-                    let (outcome, group) = self.shared.reader.outcome(index, place);
-                    let op = match proposal {
-                        Proposal::Write(Operation { key, change, .. }) => {
-                            LogOp::Change { key: key.clone(), value: change.value().cloned(), outcome }
-                        }
-                        Proposal::Transaction(transaction) => {
-                            LogOp::Transaction { transaction: transaction.clone(), outcome }
-                        }
+                    let reader = &self.shared.reader;
+                    let (key, change) = match proposal {
+                        Proposal::Write(Operation { key, change, .. }) => (key, change),
+                        Proposal::Transaction(transaction) => match single_change(transaction) {
+                            Some(change) => change,
+                            None => {
+                                let (outcome, group) = reader.outcome(index, place);
+                                return line(
+                                    LogOp::Transaction { transaction: transaction.clone(), outcome },
+                                    group,
+                                );
+                            }
+                        },
                     };
-                    line(op, group)
+                    let (outcome, group) = reader.write_outcome(index, place);
+                    line(LogOp::Change { key: key.clone(), value: change.value().cloned(), outcome }, group)
                 };
                 proposals.map(line_of).collect()
             }
         }
+    }
+}
+
+/// The write or delete that a client has asked for, if it became a transaction only for its idempotency key, lease or `if-match: *`.
+fn single_change(transaction: &Transaction) -> Option<(&Key, &Change)> {
+    // Only those read versions, and the tie to a lease comes before the key.
+    let is_single = transaction.reads_versions || transaction.as_write_once().is_some();
+    match transaction.then.last() {
+        Some(TransactionOp::Change { key, change }) if is_single => Some((key, change)),
+        _ => None,
     }
 }

@@ -48,7 +48,9 @@ enum ExceptionKind {
     /// An earlier entry has applied it, or it was dropped.
     Repeated,
     /// A transaction, which may have been given several versions or none.
-    Transaction,
+    Transaction {
+        succeeded: bool,
+    },
 }
 
 impl EntryOutcomes {
@@ -87,7 +89,7 @@ impl RecentOutcomes {
                 }
                 Outcome::Transaction(outcome) => {
                     last = outcome.version;
-                    ExceptionKind::Transaction
+                    ExceptionKind::Transaction { succeeded: outcome.succeeded }
                 }
             };
             let given = u32::try_from(last - before).unwrap_or(u32::MAX);
@@ -108,6 +110,15 @@ impl RecentOutcomes {
     /// The outcome of the operation at `place`, counted from 0, of the entry of `index`, and the versions that it was given, if they are
     /// several.
     pub(super) fn of(&self, index: u64, place: usize) -> (OpOutcome, Option<Group>) {
+        self.find(index, place, false)
+    }
+
+    /// The same for a transaction that stands for one write, which is rejected if a comparison does not hold.
+    pub(super) fn of_write(&self, index: u64, place: usize) -> (OpOutcome, Option<Group>) {
+        self.find(index, place, true)
+    }
+
+    fn find(&self, index: u64, place: usize, is_write: bool) -> (OpOutcome, Option<Group>) {
         let nth = index.checked_sub(self.first).and_then(|nth| usize::try_from(nth).ok());
         let entry = nth.and_then(|nth| self.entries.get(nth));
         let place = u32::try_from(place).ok();
@@ -118,7 +129,8 @@ impl RecentOutcomes {
         match exception.map(|at| entry.exceptions[at].kind) {
             Ok(ExceptionKind::Refused) => (OpOutcome::Refused, None),
             Ok(ExceptionKind::Repeated) => (OpOutcome::Repeated, None),
-            Ok(ExceptionKind::Transaction) | Err(_) => {
+            Ok(ExceptionKind::Transaction { succeeded: false }) if is_write => (OpOutcome::Refused, None),
+            Ok(ExceptionKind::Transaction { .. }) | Err(_) => {
                 let group =
                     Group { first: entry.version_after(place) + 1, last: entry.version_after(place + 1) };
                 (OpOutcome::Done(group.last), Some(group).filter(|group| group.first < group.last))

@@ -51,6 +51,11 @@ impl Reader {
         self.recent.lock().of(index, place)
     }
 
+    /// The same for a write or delete, which may be in the log as a transaction.
+    pub(crate) fn write_outcome(&self, index: u64, place: usize) -> (OpOutcome, Option<Group>) {
+        self.recent.lock().of_write(index, place)
+    }
+
     /// Waits until `is_enough`.
     pub(crate) async fn wait_until(&self, is_enough: impl Fn(Applied) -> bool + Send) {
         let mut applied = self.applied.clone();
