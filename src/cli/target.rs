@@ -343,7 +343,7 @@ pub(super) fn refused(answer: &HttpResponse, effect: Effect) -> CliError {
         412 => CliError::ConditionFailed(text),
         421 => CliError::Unavailable(text),
         501 if is_from_node => CliError::Failed(text),
-        503 if is_from_node => CliError::Unavailable(text),
+        503 | 507 if is_from_node => CliError::Unavailable(text),
         503 | 504 if effect == Effect::Read => CliError::Unavailable(text),
         // Also of a gateway: what it has forwarded may have been carried out.
         500.. if effect == Effect::Change => CliError::UnknownOutcome(text),

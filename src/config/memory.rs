@@ -18,6 +18,8 @@ const BUFFER_SHARE: usize = 8;
 const BUFFER_BYTES_MIN: usize = 4 << 20;
 /// Memory for each connection that is allowed.
 const CONNECTION_BYTES: usize = 128 << 10;
+/// No node runs in less.
+const MEMORY_BYTES_MIN: usize = 16 << 20;
 /// The largest value of these settings.
 const BYTES_MAX: usize = 1 << 50;
 
@@ -92,8 +94,8 @@ impl MemoryConfig {
 impl Check<'_> {
     pub(super) fn memory(&mut self, available: usize) -> MemoryConfig {
         // Without a default in the table, a size that is missing or wrong is read as 0.
-        let memory_bytes = match self.size(&MAX_MEMORY_BYTES, 16 << 20..=BYTES_MAX) {
-            0 => whole_mib(available).clamp(16 << 20, BYTES_MAX),
+        let memory_bytes = match self.size(&MAX_MEMORY_BYTES, MEMORY_BYTES_MIN..=BYTES_MAX) {
+            0 => usable(available),
             given => given,
         };
         let store_bytes = match self.size(&MAX_STORE_BYTES, 1 << 10..=BYTES_MAX) {
@@ -108,6 +110,11 @@ impl Check<'_> {
         }
         memory
     }
+}
+
+/// The valid `MAX_MEMORY_BYTES` that is nearest to this much memory.
+pub(super) fn usable(available: usize) -> usize {
+    whole_mib(available).clamp(MEMORY_BYTES_MIN, BYTES_MAX)
 }
 
 fn whole_mib(bytes: usize) -> usize {

@@ -33,7 +33,8 @@ pub(crate) use in_force::InForce;
 pub(crate) use memory::MemoryConfig;
 use raw::RawConfig;
 pub use raw::{SETTINGS, Setting};
-pub(crate) use system::available_memory;
+use system::available_memory;
+pub(crate) use system::memory_of_each;
 
 /// A node's settings, checked.
 #[derive(Clone, Debug)]

@@ -5,8 +5,10 @@ use std::sync::LazyLock;
 use rustix::process::{Resource, getrlimit};
 use sysinfo::{MemoryRefreshKind, ProcessRefreshKind, ProcessesToUpdate, System};
 
+use super::memory::usable;
+
 /// The least of the RAM, the limits of this process's cgroup and its parents (v1 or v2), and its resource limits. Swap does not count.
-pub(crate) fn available_memory() -> usize {
+pub(super) fn available_memory() -> usize {
     static BYTES: LazyLock<usize> = LazyLock::new(|| {
         let mut system = System::new().ok();
         let (ram, cgroup) = (system.as_mut().and_then(ram), system.as_mut().and_then(cgroup_limit));
@@ -15,6 +17,11 @@ pub(crate) fn available_memory() -> usize {
         least.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX)
     });
     *BYTES
+}
+
+/// The `MAX_MEMORY_BYTES` of each of that many nodes which this process starts.
+pub(crate) fn memory_of_each(nodes: usize) -> usize {
+    usable(available_memory() / nodes)
 }
 
 fn ram(system: &mut System) -> Option<u64> {

@@ -59,6 +59,7 @@ use crate::store::{Change, Expected, Key, LeaseId, RetryKey, Ttl, Value, Version
         (status = 501, description = "`not_supported`: quorum mode has no leases; nothing was stored", body = ErrorResponse),
         (status = 503, description = "`unavailable`, with `reason`: nothing was stored, anywhere", body = ErrorResponse),
         (status = 504, description = "`quorum_timeout`, with `version`, `acks`, `quorum`: stored on the leader, and maybe elsewhere", body = ErrorResponse),
+        (status = 507, description = "`store_full`: it would grow the store beyond MAX_STORE_BYTES; nothing was stored", body = ErrorResponse),
     ))]
 pub(super) async fn write(State(api): State<Arc<Api>>, mut request: Request) -> Response {
     write_of(&api, &mut request).await
@@ -323,6 +324,7 @@ pub(super) fn parse_read_options(api: &Api, query: &Query<'_>) -> Result<ReadOpt
         (status = 501, description = "`not_supported`: quorum mode has no leases; nothing was stored", body = ErrorResponse),
         (status = 503, description = "`unavailable`, with `reason`: nothing was stored, anywhere", body = ErrorResponse),
         (status = 504, description = "As /write, /delete or /read answer", body = ErrorResponse),
+        (status = 507, description = "`store_full`: it would grow the store beyond MAX_STORE_BYTES; nothing was stored", body = ErrorResponse),
     ))]
 pub(super) async fn command(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(carry_out(&api, request).await)

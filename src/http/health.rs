@@ -41,6 +41,9 @@ pub(super) struct HealthResponse {
     /// The newest backup in `BACKUP_DIR`, on a node that leads and has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     backup: Option<BackupResponse>,
+    /// The size of this node's store, and its limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    store: Option<StoreResponse>,
     #[serde(flatten)]
     detail: DetailResponse,
     /// The version of this node.
@@ -163,6 +166,15 @@ impl From<Role> for MemberRole {
 /// The longest time that `/ready` waits.
 const SYNC_MAX: Duration = Duration::from_mins(1);
 
+/// The size of a node's store. From 80 % of the limit on, the node is `degraded`.
+#[derive(Serialize, ToSchema)]
+struct StoreResponse {
+    /// The estimated memory of its keys and values.
+    bytes: usize,
+    /// This node's `MAX_STORE_BYTES`. The leader's is enforced.
+    max_bytes: usize,
+}
+
 /// The newest backup in `BACKUP_DIR`, as the node that leads knows it.
 #[derive(Serialize, ToSchema)]
 struct BackupResponse {
@@ -260,6 +272,7 @@ impl HealthResponse {
             epoch,
             message: status.message.clone(),
             backup: None,
+            store: None,
             build: None,
             detail: DetailResponse::new(status),
         }
@@ -359,6 +372,8 @@ pub(super) async fn health(State(api): State<Arc<Api>>) -> Response {
     let mut body = Vec::with_capacity(1024);
     let mut answer = HealthResponse::new(api.status(), &api.node_id);
     answer.backup = BackupResponse::new(api.backups.folder_state());
+    let bytes = api.replication.memory_use().store.data;
+    answer.store = Some(StoreResponse { bytes, max_bytes: api.memory.store_bytes });
     answer.build = Some(BuildResponse::new(api.replication.versions().own()));
     write_json(&mut body, &answer);
     json(Body::from(body))

@@ -125,6 +125,7 @@ async fn read(api: &Api, uri: &Uri, headers: &HeaderMap) -> Result<Response, Api
         (status = 501, description = "`not_supported`: quorum mode has no leases; nothing was stored", body = ErrorResponse),
         (status = 503, description = "`unavailable`, with `reason`: nothing was stored, anywhere", body = ErrorResponse),
         (status = 504, description = "`quorum_timeout`: the write may be stored", body = ErrorResponse),
+        (status = 507, description = "`store_full`: it would grow the store beyond MAX_STORE_BYTES; nothing was stored", body = ErrorResponse),
     ))]
 pub(super) async fn put(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(write(&api, request).await)

@@ -3,6 +3,8 @@
 
 mod format;
 
+mod memory;
+
 use std::fmt;
 use std::sync::Arc;
 use std::thread;
@@ -101,6 +103,7 @@ fn render(
     let status = api.replication.status();
     let mut families = requests(&api.traffic);
     families.extend(cluster(&status, &api.observer));
+    families.extend(memory::families(api));
     families.extend(latencies(&api.observer));
     families.extend(storage_status.into_iter().flat_map(storage));
     // Only the leader writes backups, and looks at those that are there.

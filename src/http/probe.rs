@@ -28,6 +28,7 @@ use crate::replication::status::Role;
         (status = 421, description = "`not_leader`, with `leader`: nothing was written", body = ErrorResponse),
         (status = 503, description = "`unavailable`, with `reason`: nothing was written", body = ErrorResponse),
         (status = 504, description = "`quorum_timeout`: the write did not reach its quorum in time", body = ErrorResponse),
+        (status = 507, description = "`store_full`: it would grow the store beyond MAX_STORE_BYTES; nothing was stored", body = ErrorResponse),
     ))]
 pub(super) async fn probe(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(answer_probe(&api, request).await)

@@ -37,6 +37,7 @@ use crate::store::{
         (status = 422, description = "`idempotency_key_reused`: another request had that idempotency-key; nothing was stored", body = ErrorResponse),
         (status = 503, description = "`unavailable`, with `reason`: nothing was stored, anywhere", body = ErrorResponse),
         (status = 504, description = "`quorum_timeout`: all of it may be stored, or nothing", body = ErrorResponse),
+        (status = 507, description = "`store_full`: it would grow the store beyond MAX_STORE_BYTES; nothing was stored", body = ErrorResponse),
     ))]
 pub(super) async fn transact(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(carry_out(&api, request).await)

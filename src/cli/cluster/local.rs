@@ -26,7 +26,7 @@ use super::ports::Ports;
 use crate::cli::child::{own_program, terminate};
 use crate::cli::logging::plain_line;
 use crate::cli::serve::PORT_TAKEN;
-use crate::config::{SETTINGS, format_duration};
+use crate::config::{SETTINGS, format_duration, format_size, memory_of_each};
 use crate::wire::{HttpClient, PeerUrl};
 
 /// Time for all nodes to be ready.
@@ -182,6 +182,8 @@ impl LocalCluster {
             ("PORT", port.to_string()),
             ("CLUSTER_TOKEN", self.cluster_token.clone()),
             ("LOG", options.log.clone()),
+            // Each would otherwise count on all of the machine's memory.
+            ("MAX_MEMORY_BYTES", format_size(memory_of_each(options.followers + 1))),
         ];
         if let Some(data) = &options.raft_data {
             let others: Vec<&str> = self.followers.iter().map(PeerUrl::as_str).collect();

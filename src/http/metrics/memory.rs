@@ -1,0 +1,40 @@
+//! The metrics of what fills a node's memory.
+
+use super::{Family, MetricValue};
+use crate::http::Api;
+use crate::replication::capacity::MemoryUse;
+
+pub(super) fn families(api: &Api) -> [Family; 5] {
+    let MemoryUse { store, watch_history, log } = api.replication.memory_use();
+    let parts = [
+        ("data", store.data),
+        ("tombstones", store.tombstones),
+        ("idempotency", store.idempotency),
+        ("watch_history", watch_history),
+        ("log", log),
+        ("request_bodies", api.bodies.used_bytes()),
+    ];
+    let sample =
+        |(part, bytes): (&str, usize)| (vec![("part", part.to_owned())], MetricValue::Gauge(bytes as f64));
+    let responses = api.traffic.by_route().flat_map(|route| route.by_status);
+    let rejected = responses.filter(|(status, _)| *status == 507).map(|(_, count)| count).sum();
+    [
+        Family::counter("quorate_writes_store_full", "Writes that got 507: nothing was stored", rejected),
+        Family::gauge("quorate_store_bytes", "Estimated memory of the keys and values", store.data as f64),
+        Family::gauge(
+            "quorate_store_max_bytes",
+            "MAX_STORE_BYTES, above which a leader rejects writes that grow the store",
+            api.memory.store_bytes as f64,
+        ),
+        Family::gauge(
+            "quorate_memory_max_bytes",
+            "Memory that this node may use: MAX_MEMORY_BYTES, or what the system allows",
+            api.memory.memory_bytes as f64,
+        ),
+        Family::new(
+            "quorate_memory_bytes",
+            "Estimated memory by what holds it; the watch history and the log share values with the data",
+            parts.map(sample).into(),
+        ),
+    ]
+}
