@@ -23,6 +23,7 @@ mod histories;
 #[path = "../json_text.rs"]
 mod json_text;
 mod kv;
+mod large;
 mod leases;
 mod lesson;
 mod limits;
@@ -45,6 +46,7 @@ mod proxy;
 mod raft;
 mod reasons;
 mod released;
+mod removals;
 mod repeats;
 mod retries;
 mod shutdown;

@@ -1,0 +1,1 @@
+//! Ordinary requests of unusual size, with the real binary.

@@ -1,0 +1,1 @@
+//! A member that an operator has removed stays removed.
