@@ -336,8 +336,13 @@ async fn carry_out(api: &Api, request: Request) -> Result<Response, ApiError> {
     let query = head.uri.query();
     let retry = retry_key(api, (&head.method, &head.uri, &head.headers), &body)?;
     match json::parse_op(&body, api.bounds())? {
-        CommandOp::Write => store_body(api, query, &head.headers, &body, true, retry).await,
-        CommandOp::Delete => store_body(api, query, &head.headers, &body, false, retry).await,
+        op @ (CommandOp::Write | CommandOp::Delete) => {
+            let stored = store_body(api, query, &head.headers, &body, op == CommandOp::Write, retry).await;
+            if stored.as_ref().is_err_and(|error| error.reason().is_some()) {
+                api.traffic.count_unavailable_command();
+            }
+            stored
+        }
         CommandOp::Read => {
             let query = Query::parse(query, &["quorum", "min_acks", "min_version", "consistency"])?;
             let parsed = WriteBody::parse(&body, api.limits.max_key_bytes, api.bounds())?;

@@ -123,7 +123,7 @@ struct OutcomeCounts {
     reads: AtomicU64,
     refused: AtomicU64,
     unknown: AtomicU64,
-    /// Those of `refused` that are writes with status 503.
+    /// Writes with status 503.
     unavailable: AtomicU64,
 }
 
@@ -231,6 +231,11 @@ impl Traffic {
             _ => refused,
         };
         outcome.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts a write to `/api/command` that got 503. Only its body tells it from a read.
+    pub(super) fn count_unavailable_command(&self) {
+        self.shards[SHARD.with(|shard| *shard)].outcomes.unavailable.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Counts a request that was refused for this reason.

@@ -27,13 +27,15 @@ fn rejected_writes_are_counted_and_rejected_reads_are_not() {
         ("POST", "/txn", r#"{"then":[{"op":"write","key":"k","value":1}]}"#),
         ("PUT", "/kv/k", "1"),
         ("DELETE", "/kv/k", ""),
+        ("POST", "/api/command", r#"{"op":"write","key":"k","value":1}"#),
+        ("POST", "/api/command", r#"{"op":"read","key":"k"}"#),
         ("GET", "/kv/k", ""),
     ] {
         assert_eq!(leader.text(method, target, Some(body)).0, 503, "{method} {target}");
     }
     let (_, metrics) = leader.text("GET", "/metrics", None);
     let count = metrics.lines().find_map(|line| line.strip_prefix("quorate_writes_unavailable_total "));
-    assert_eq!(count.unwrap().parse(), Ok(4.0));
+    assert_eq!(count.unwrap().parse(), Ok(5.0));
 }
 
 /// Keeps out a text that `promtool check metrics` cannot read.
