@@ -11,6 +11,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics, ServerState};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Consensus;
@@ -50,6 +51,10 @@ pub(super) struct Cluster {
     pub(super) is_barred: AtomicBool,
     /// Leaders after the first one that this member knew: see [`super::event_log`].
     pub(super) leader_changes: AtomicU64,
+    /// Notified when a call to the leader has failed or is overdue: see [`super::network`].
+    pub(super) leader_doubted: Notify,
+    /// The last leader that this member heard but could not call, and when.
+    pub(super) unreachable_leader: Mutex<Option<(StorageId, Instant)>>,
 }
 
 /// The leader of a term.
@@ -88,6 +93,8 @@ impl Cluster {
             leads: Mutex::default(),
             is_barred: AtomicBool::new(false),
             leader_changes: AtomicU64::new(0),
+            leader_doubted: Notify::new(),
+            unreachable_leader: Mutex::default(),
         }
     }
 
@@ -150,6 +157,7 @@ impl Cluster {
             return Ok(());
         }
         match metrics.last_quorum_acked {
+            None if self.peers.is_muted_in(metrics.current_term) => Err(no_quorum()),
             // Just elected, by a majority.
             None => Ok(()),
             Some(acked) if acked.elapsed() <= self.settings.contact_timeout() => Ok(()),

@@ -106,13 +106,21 @@ pub(super) async fn forward(
         let reply = peers.send(leader.storage_id, &leader.url, PeerPath::RaftWrite, request, remaining).await;
         Answered { attempt, sent, reply }
     }));
-    let mut is_late = pin!(sleep(repeat_after));
+    let mut is_late = pin!(async {
+        let doubt_after = cluster.peers.rpc_timeout / 2;
+        sleep(doubt_after).await;
+        cluster.leader_doubted.notify_one();
+        sleep(repeat_after - doubt_after).await;
+    });
     // The connection to a frozen leader stays open, so a new leader may be the first sign that no answer will come.
     let mut is_replaced = pin!(poll_until(|| cluster.leadership() != Some(leadership)));
     loop {
         tokio::select! {
             biased;
             Some(answered) = calls.next() => {
+                if answered.reply.is_err() {
+                    cluster.leader_doubted.notify_one();
+                }
                 if answered.attempt == attempt {
                     return take_answer(answered, batch, &url);
                 }

@@ -291,7 +291,7 @@ impl Raft {
             PeerPath::RaftAppend => shared.receiver.append(&body).await,
             PeerPath::RaftHeartbeat => shared.receiver.heartbeat(&body).await,
             PeerPath::RaftVote => shared.receiver.vote(&body).await,
-            PeerPath::RaftPreVote => shared.receiver.pre_vote(&body).await,
+            PeerPath::RaftPreVote => shared.receiver.pre_vote(&shared.cluster, &body).await,
             PeerPath::RaftTransfer => shared.receiver.transfer(&body).await,
             PeerPath::RaftSnapshot => shared.receiver.snapshot(&body).await,
             PeerPath::RaftWrite => {

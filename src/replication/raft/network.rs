@@ -1,4 +1,24 @@
-//! openraft's messages over [`Peers`]: entries, votes, snapshots, transfers of the leadership; and their receiving end.
+//! openraft's messages over [`Peers`]: entries, votes, snapshots, transfers of the leadership.
+//!
+//! # Partial and one-way partitions
+//!
+//! A member that hears a leader votes for nobody else, so that a member that is cut off cannot depose a working leader. But being
+//! heard does not make a leader useful, and one that is not would block every election for as long as the partition lasts:
+//!
+//! ```text
+//!  no majority responds to it: `mute`        no majority can call it: `takeover`
+//!
+//!   leader ◀──▶ b ◀──▶ c                      leader ──▶ b
+//!               ▲      ▲                         │       ▲
+//!               └▶ d ◀─┘     e is down           └─▶ c ◀─┘
+//! ```
+//!
+//! Both are detected with probes (`probe`), which are sent only after other messages have gone without a response. Safety depends on
+//! neither: Raft tolerates lost messages and elections at any time, and no read relies on a lease.
+
+mod mute;
+mod probe;
+mod takeover;
 
 use std::future::Future;
 use std::io;
@@ -33,6 +53,10 @@ use super::snapshot::{Frames, SnapshotFile};
 use super::types::{Member, StorageId, Types, Vote};
 use crate::observe::REPEATED;
 use crate::wire::{CallError, Pace, PeerPath};
+
+pub(super) use mute::mute_without_majority;
+pub(super) use probe::is_probe;
+pub(super) use takeover::{agrees_to_takeover, is_passed_over, replace_unreachable_leader};
 
 /// Bytes of records in one part of a snapshot, about (a single record may be larger).
 const PART_BYTES: usize = 1 << 20;
@@ -121,6 +145,11 @@ fn rpc_error(error: CallError) -> RPCError<Types> {
         | CallError::NotThePeer(_) => RPCError::Unreachable(Unreachable::new(&error)),
         CallError::Garbled(_) => RPCError::Network(NetworkError::new(&error)),
     }
+}
+
+/// The error of a heartbeat or append that a muted leader holds back ([`mute`]).
+fn held_back() -> CallError {
+    CallError::NotSent("no majority responds to this leader".into())
 }
 
 impl MemberLink {
@@ -259,6 +288,10 @@ impl RaftNetworkV2<Types> for MemberLink {
             let post = || {
                 let (peers, url, rpc) = (peers.clone(), url.clone(), rpc.clone());
                 async move {
+                    // Checked for each copy: they are sent for as long as a response is missing.
+                    if peers.is_muted_in(vote.leader_id.term) {
+                        return Err(held_back());
+                    }
                     let (path, timeout) = (PeerPath::RaftHeartbeat, peers.rpc_timeout);
                     let result = peers.send_timed(to, &url, path, rpc, acknowledged, |_| timeout).await;
                     peers.problems.record(to, MessageKind::Contact, &result, timeout);
@@ -275,6 +308,9 @@ impl RaftNetworkV2<Types> for MemberLink {
                 peers.rows.answered(to, answered);
             };
             return heartbeats.send(post, answered).await.map(Into::into).map_err(rpc_error);
+        }
+        if self.peers.is_muted_in(vote.leader_id.term) {
+            return Err(rpc_error(held_back()));
         }
         let count = rpc.entries.len();
         // The log has limited them to `BATCH_MAX_BYTES`, but this link may be too slow for messages of that size.

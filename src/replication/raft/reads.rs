@@ -103,7 +103,10 @@ async fn request_read_index(cluster: &Cluster, deadline: Instant) -> ReadIndexRe
         return match said {
             Ok(ReadIndexReply { index }) => Ok(index),
             // The question changes nothing, so it can be asked again after any error.
-            Err(error) => Err(no_leader(&format!("the leader at {} gave no answer ({error})", leader.url))),
+            Err(error) => {
+                cluster.leader_doubted.notify_one();
+                Err(no_leader(&format!("the leader at {} gave no answer ({error})", leader.url)))
+            }
         };
     }
     // Allows two round trips, because a heartbeat may be under way. openraft itself waits as long as its lease.

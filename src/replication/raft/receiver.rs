@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, Shared};
 use futures::{FutureExt, TryFutureExt};
 use openraft::alias::SnapshotOf;
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -18,6 +19,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::Consensus;
+use super::cluster::Cluster;
 use super::disk::Disk;
 use super::format::rpc::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
@@ -26,6 +28,7 @@ use super::format::rpc::{
 use super::format::unknown::explain_refusal;
 use super::log::Log;
 use super::message::{PartRecord, RaftSnapshotPart, SnapshotPartReply};
+use super::network::{agrees_to_takeover, is_passed_over, is_probe};
 use super::peers::{Peers, StopReason};
 use super::snapshot::IncomingSnapshot;
 use super::types::{LogId, Types, Vote};
@@ -196,10 +199,20 @@ impl Receiver {
         answer(self.core.vote(request.into()).await.map(VoteResponse::from))
     }
 
-    /// Answers whether it would vote, without voting.
-    pub(super) async fn pre_vote(&self, body: &[u8]) -> Result<Bytes, Refusal> {
+    /// Responds whether it would vote, without voting.
+    pub(super) async fn pre_vote(&self, cluster: &Cluster, body: &[u8]) -> Result<Bytes, Refusal> {
         let request: VoteRequest = self.peers.receive(body)?;
-        answer(self.core.pre_vote(request.into()).await.map(VoteResponse::from))
+        let candidate = request.vote.leader_id.voted_for;
+        // A probe bypasses openraft, which handles nothing while it waits for the sync of a vote.
+        let vote_granted = if is_probe(&request) || is_passed_over(cluster, candidate) {
+            false
+        } else if request.leadership_transfer {
+            agrees_to_takeover(cluster, candidate).await
+        } else {
+            return answer(self.core.pre_vote(request.into()).await.map(VoteResponse::from));
+        };
+        let vote = self.core.metrics().borrow_watched().vote;
+        Ok(encode(&VoteResponse { vote, vote_granted, last_log_id: None }))
     }
 
     /// Takes the leadership over.

@@ -68,7 +68,7 @@ impl Cluster {
     }
 
     /// Returns true if this member must never stand for election again.
-    fn is_barred(&self) -> bool {
+    pub(super) fn is_barred(&self) -> bool {
         self.is_barred.load(Ordering::SeqCst)
     }
 }

@@ -5,7 +5,7 @@
 //! | `write batches`, `read rounds`, `joins` | started by their own files |
 //! | `watches` | hands changes to those who watch |
 //! | `expiry` | deletes keys whose time to live is over, while this member leads |
-//! | `timing`, `introductions`, `addresses`, `join`, `event log`, `restart`, `disk watch`, `compaction` | [`spawn_background`] |
+//! | `timing`, `introductions`, `addresses`, `join`, `event log`, `restart`, `disk watch`, `mute`, `takeover`, `compaction` | [`spawn_background`] |
 //! | `raft` | waits for the end of the node, or for what ends it, and closes the database ([`run_until_stopped`]) |
 
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use super::log::{Log, MESSAGE_ENTRIES_MAX};
 use super::machine::Machine;
 use super::membership::{Admission, join, track_addresses};
 use super::message::Willing;
-use super::network::Network;
+use super::network::{Network, mute_without_majority, replace_unreachable_leader};
 use super::peers::{OwnNode, Peers};
 use super::proposal::Operation;
 use super::reads::Reads;
@@ -280,7 +280,7 @@ fn spawn_background(shared: &MemberShared, tasks: &Tasks) {
     let (cluster, database) = (&shared.cluster, &shared.database);
     let (reads, reader, log) = (shared.reads.clone(), shared.reader.clone(), shared.log.clone());
     let (introductions, url) = (cluster.peers.clone(), cluster.peers.at.url.to_string());
-    let background: [(&'static str, BoxFuture<'static, ()>); 9] = [
+    let background: [(&'static str, BoxFuture<'static, ()>); 11] = [
         ("timing", Box::pin(warn_of_timing(cluster.clone(), database.clone()))),
         ("introductions", Box::pin(async move { introductions.verify_senders().await })),
         ("addresses", Box::pin(track_addresses(cluster.clone()))),
@@ -288,6 +288,8 @@ fn spawn_background(shared: &MemberShared, tasks: &Tasks) {
         ("event log", Box::pin(event_log::run(cluster.clone()))),
         ("restart", Box::pin(become_current(cluster.clone(), reads, reader))),
         ("slow elections", Box::pin(slow_elections::run(cluster.clone(), database.clone()))),
+        ("mute", Box::pin(mute_without_majority(cluster.clone()))),
+        ("takeover", Box::pin(replace_unreachable_leader(cluster.clone()))),
         ("disk watch", Box::pin(watch_disk(cluster.clone()))),
         (
             "compaction",

@@ -5,7 +5,7 @@ mod hello;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
@@ -74,6 +74,8 @@ pub(super) struct Peers {
     pub rows: EntryRows,
     /// See [`Peers::is_current`].
     is_current: AtomicBool,
+    /// See [`Peers::mute_in`]; 0 is no term.
+    muted_term: AtomicU64,
     /// Members that sent messages from addresses that are not verified yet.
     unverified: Mutex<BTreeMap<StorageId, Sender>>,
     /// Notifies that there is one more of them.
@@ -177,6 +179,7 @@ impl Peers {
             outgoing: OutgoingSnapshots::default(),
             rows,
             is_current: AtomicBool::new(false),
+            muted_term: AtomicU64::new(0),
             unverified: Mutex::default(),
             has_unverified: Notify::new(),
             stop_reason: watch::Sender::new(None),
@@ -393,6 +396,16 @@ impl Peers {
         let received = self.answered.read().get(&member).map(|(at, _)| at.elapsed());
         // openraft also counts answers to entries, so its time may be the shorter one.
         Some(received.map_or(sent, |received| received.min(sent)))
+    }
+
+    /// Holds back the heartbeats and entries that this node sends as the leader of `term`; with `None`, sends them again.
+    pub(super) fn mute_in(&self, term: Option<u64>) {
+        self.muted_term.store(term.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    /// Returns true if they are held back in this term.
+    pub(super) fn is_muted_in(&self, term: u64) -> bool {
+        term > 0 && self.muted_term.load(Ordering::Relaxed) == term
     }
 
     /// The leader has been heard from.

@@ -3,6 +3,7 @@
 //! A test has one real member at most, and plays the others ([`played`]): it sees what the member
 //! says, answers as it likes, and speaks to it as its peers would. Whole clusters are the simulation's part.
 
+mod connectivity;
 mod elections;
 mod forwarding;
 mod heartbeats;
