@@ -15,6 +15,7 @@ mod folder;
 mod json_text;
 mod linearizability;
 mod network;
+mod partition;
 mod past;
 mod quorum;
 mod raft;

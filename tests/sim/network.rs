@@ -81,6 +81,8 @@ struct State<Node> {
     rng: fastrand::Rng,
     nodes: BTreeMap<PeerUrl, Node>,
     cut: BTreeSet<(PeerUrl, PeerUrl)>,
+    /// By caller and callee.
+    cut_calls: BTreeMap<(PeerUrl, PeerUrl), Cut>,
     paused: BTreeSet<PeerUrl>,
     weather: Weather,
     way: Way,
@@ -142,6 +144,7 @@ impl<Node: Addressee> Network<Node> {
             rng: fastrand::Rng::with_seed(seed),
             nodes: BTreeMap::new(),
             cut: BTreeSet::new(),
+            cut_calls: BTreeMap::new(),
             paused: BTreeSet::new(),
             weather: Weather::default(),
             way: Way::default(),
@@ -215,8 +218,15 @@ impl<Node: Addressee> Network<Node> {
         self.state.lock().cut.insert((a.clone(), b.clone()));
     }
 
+    /// Cuts the requests of `caller` to `callee` or their responses, and not the calls of `callee`: as a firewall or `/faults` does.
+    pub fn cut_calls(&self, caller: &PeerUrl, callee: &PeerUrl, cut: Cut) {
+        self.state.lock().cut_calls.insert((caller.clone(), callee.clone()), cut);
+    }
+
     pub fn mend(&self) {
-        self.state.lock().cut.clear();
+        let mut state = self.state.lock();
+        state.cut.clear();
+        state.cut_calls.clear();
     }
 
     pub fn pause(&self, url: &PeerUrl) {
@@ -232,7 +242,7 @@ impl<Node: Addressee> Network<Node> {
         let mut state = self.state.lock();
         let is_cut = |from: &PeerUrl, to: &PeerUrl| state.cut.contains(&(from.clone(), to.clone()));
         let cut = match (is_cut(from, to), is_cut(to, from)) {
-            (false, false) => Cut::None,
+            (false, false) => state.cut_calls.get(&(from.clone(), to.clone())).copied().unwrap_or_default(),
             (true, false) => Cut::To,
             (false, true) => Cut::From,
             (true, true) => Cut::Both,

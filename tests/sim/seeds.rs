@@ -16,7 +16,7 @@ pub struct Outcome {
 }
 
 /// Runs one simulated cluster to its end.
-pub fn run<F: Future<Output = Outcome>>(seed: u64, cluster: F) -> Outcome {
+pub fn run<F: Future>(seed: u64, cluster: F) -> F::Output {
     // Chance that nobody hands in as an argument: openraft draws its time-outs from the thread's generator.
     fastrand::seed(seed);
     let runtime = tokio::runtime::Builder::new_current_thread()

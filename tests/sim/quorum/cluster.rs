@@ -4,6 +4,8 @@
 //! at once. Messages, links and clocks it treats as it likes.
 
 mod overtaking;
+mod partial;
+mod swaps;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -446,9 +448,11 @@ impl Sim {
                 usurped.or_else(|| inner.leader.clone())
             };
             match leader {
+                Some(leader) if rng.u8(..6) == 0 => self.swap(&mut rng, &leader, &mut known).await,
                 Some(leader) if rng.u8(..10) < 5 => self.write_any(&mut rng, &leader, &mut known).await,
                 Some(leader) if rng.u8(..5) == 0 => {
-                    self.transact(&mut rng, &leader, &mut known).await;
+                    let compared = rng.bool().then(|| rng.usize(..KEYS));
+                    self.transact(&mut rng, &leader, &mut known, compared).await;
                     self.build_on(&mut rng, &leader, &mut known).await;
                 }
                 leader => self.read(&mut rng, leader.as_ref(), &known).await,
@@ -547,12 +551,18 @@ impl Sim {
         }
     }
 
-    /// Changes several keys in one step, or reads if one is not at the version that was expected.
-    async fn transact(&self, rng: &mut fastrand::Rng, leader: &LeaderHandle, known: &mut [Version; KEYS]) {
+    /// Changes several keys in one step, or reads if the `compared` one is not at the version that was expected.
+    async fn transact(
+        &self,
+        rng: &mut fastrand::Rng,
+        leader: &LeaderHandle,
+        known: &mut [Version; KEYS],
+        compared: Option<usize>,
+    ) {
         let mut keys: Vec<usize> = (0..KEYS).collect();
         rng.shuffle(&mut keys);
         // It may be one of those that are changed.
-        let condition = rng.bool().then(|| rng.usize(..KEYS)).map(|key| (key, known[key]));
+        let condition = compared.map(|key| (key, known[key]));
         let read = rng.bool().then(|| rng.usize(..KEYS));
         keys.truncate(rng.usize(1..=3));
         let is_retried = rng.bool();
@@ -811,13 +821,14 @@ impl Sim {
         loop {
             let wait = self.inner.lock().rng.u64(10..250);
             sleep(Duration::from_millis(wait)).await;
-            let choice = self.inner.lock().rng.u8(..14);
+            let choice = self.inner.lock().rng.u8(..15);
             match choice {
                 0..=2 => self.change_weather(),
                 3 | 4 => self.cut_links().await,
                 5 => self.pause_somebody().await,
                 6 => self.usurp().await,
                 7 | 8 => self.change_quorum().await,
+                9 => self.cut_partially().await,
                 _ => self.lose_memory().await,
             }
         }

@@ -12,7 +12,7 @@ use crate::seeds::{self, Outcome};
 
 const SEEDS: u64 = 1_000;
 
-const MUST_HAPPEN: [&str; 39] = [
+const MUST_HAPPEN: [&str; 41] = [
     "clusters that begin with a backup",
     "long way",
     "loss",
@@ -23,6 +23,8 @@ const MUST_HAPPEN: [&str; 39] = [
     "gateway's answer",
     "gateway's repetition",
     "partition",
+    "W followers go on in a partial partition",
+    "conditions on unacknowledged versions",
     "pause",
     "follower restart",
     "leader restart",

@@ -5,6 +5,9 @@
 //! Processes, messages, links and disks it treats as it likes. A crash takes what a member had in memory, and what its
 //! disk had not done yet.
 
+mod partial;
+mod swaps;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -451,6 +454,15 @@ impl Sim {
         members.len() == self.places.len() && voters == running && running.len() == self.places.len()
     }
 
+    /// Whether all members know that, too. A change of members that not all know to be over rests on the old ones, who may be gone.
+    fn is_whole_everywhere(&self) -> bool {
+        let sees_all = |place: &Place| {
+            let members = place.member().map(|member| member.raft.members()).unwrap_or_default();
+            members.len() == self.places.len() && members.iter().all(|member| member.is_voter)
+        };
+        self.is_whole() && self.places.iter().all(sees_all)
+    }
+
     async fn form(&self) {
         if self.plan.has_past {
             self.begin_with_backup();
@@ -510,8 +522,12 @@ impl Sim {
             let nth = rng.usize(..self.places.len());
             if let Some(member) = self.places[nth].member() {
                 let key = rng.usize(..KEYS);
-                match rng.u8(..12) {
-                    10 => self.transact(&mut rng, nth, &member, &mut known).await,
+                match rng.u8(..14) {
+                    12 | 13 => self.swap(&mut rng, nth, &member, &mut known).await,
+                    10 => {
+                        let compared = rng.bool().then(|| rng.usize(..KEYS));
+                        self.transact(&mut rng, nth, &member, &mut known, compared).await;
+                    }
                     11 => self.list(&member),
                     0..=4 => {
                         let is_delete = rng.u8(..5) == 0;
@@ -606,18 +622,19 @@ impl Sim {
         (0..judged).for_each(|_| self.network.count("transactions in order"));
     }
 
-    /// Changes several keys in one step, or reads if one is not at the version that was expected.
+    /// Changes several keys in one step, or reads if the `compared` one is not at the version that was expected.
     async fn transact(
         &self,
         rng: &mut fastrand::Rng,
         nth: usize,
         member: &Member,
         known: &mut [Version; KEYS],
+        compared: Option<Key>,
     ) {
         let mut keys: Vec<Key> = (0..KEYS).collect();
         rng.shuffle(&mut keys);
         // It may be one of those that are changed.
-        let condition = rng.bool().then(|| rng.usize(..KEYS)).map(|key| (key, known[key]));
+        let condition = compared.map(|key| (key, known[key]));
         let read = rng.bool().then(|| rng.usize(..KEYS));
         keys.truncate(rng.usize(1..=3));
         let is_retried = rng.bool();
@@ -894,7 +911,7 @@ impl Sim {
             // Nobody leads now.
             (Some(_), None) => return false,
         }
-        match (self.draw(|rng| rng.u8(..21)), leader) {
+        match (self.draw(|rng| rng.u8(..24)), leader) {
             (0..=2, _) => self.change_weather(),
             (3, _) => self.cut_links(true).await,
             (4, _) => self.cut_links(false).await,
@@ -910,6 +927,7 @@ impl Sim {
             (17 | 18, _) => self.move_some(leader).await,
             (19, _) => self.move_all().await,
             (20, _) => self.exchange_addresses().await,
+            (21.., _) => self.cut_partially().await,
             _ => {}
         }
         false
@@ -954,12 +972,7 @@ impl Sim {
     /// come back with a term that unseats who leads by then. The majority goes on meanwhile.
     async fn cut_off(&self, leader: usize) {
         let count = self.places.len();
-        // A change of members that not all know to be over rests on the old ones, who may be gone.
-        let sees_all = |nth: usize| {
-            let members = self.places[nth].member().map(|member| member.raft.members()).unwrap_or_default();
-            members.len() == count && members.iter().all(|member| member.is_voter)
-        };
-        let is_whole = self.is_whole() && (0..count).all(sees_all);
+        let is_whole = self.is_whole_everywhere();
         let mut nodes: Vec<usize> = (0..count).filter(|nth| *nth != leader).collect();
         let (size, has_leader) = self.draw(|rng| {
             rng.shuffle(&mut nodes);
@@ -990,7 +1003,7 @@ impl Sim {
             self.network.count("minority asked");
         }
         if is_whole {
-            self.goes_on(majority).await;
+            self.goes_on(majority, 1).await;
         }
         assert_eq!(before, term(), "seed {}: a minority has gone on to another term", self.plan.seed);
         self.network.mend();
@@ -1000,7 +1013,8 @@ impl Sim {
     /// A majority takes a write, in any weather. Not with any disk: what is asked of a slow one, in batches as small as some
     /// seeds have them, may be more than it can do. Where a message holds one entry, or the way is long or slow, the clients may send more
     /// than the members can pass on. Then a write takes longer than `WRITE_TIMEOUT`, but writes are committed all the same.
-    async fn goes_on(&self, majority: &[usize]) {
+    /// Each attempt is made at that many `writers` at once.
+    async fn goes_on(&self, majority: &[usize], writers: usize) {
         self.heal_disks();
         let deadline = Instant::now() + GOING_ON + self.plan.ways() * 4;
         let committed = || {
@@ -1010,9 +1024,12 @@ impl Sim {
         let is_narrow = self.plan.way != Way::default() || self.plan.batch_max_bytes <= 1_000;
         loop {
             let before = committed();
-            let (nth, key) = self.draw(|rng| (majority[rng.usize(..majority.len())], rng.usize(..KEYS)));
-            let member = self.places[nth].member().expect("nobody is down");
-            if self.write(nth, &member, key).await.is_some() {
+            let (asked, key) = self.draw(|rng| (rng.choose_multiple(majority, writers), rng.usize(..KEYS)));
+            let writes = asked.into_iter().map(async |nth| {
+                let member = self.places[*nth].member().expect("nobody is down");
+                self.write(*nth, &member, key).await
+            });
+            if futures::future::join_all(writes).await.iter().any(Option::is_some) {
                 self.network.count("majority goes on");
                 return;
             }

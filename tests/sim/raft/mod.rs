@@ -11,7 +11,7 @@ use crate::seeds::{self, Outcome};
 
 const SEEDS: u64 = 300;
 
-const MUST_HAPPEN: [&str; 62] = [
+const MUST_HAPPEN: [&str; 64] = [
     "clusters that begin with a backup",
     "long way",
     "large message on a slow link",
@@ -28,6 +28,8 @@ const MUST_HAPPEN: [&str; 62] = [
     "followers cut off",
     "minority asked",
     "majority goes on",
+    "majority goes on in a partial partition",
+    "conditions on unacknowledged versions",
     "pause",
     "slow disk",
     "follower restart",

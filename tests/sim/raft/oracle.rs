@@ -89,6 +89,13 @@ impl Oracle {
         }
     }
 
+    /// Whether the writer of this version has been told of it.
+    pub fn is_acknowledged(&self, key: Key, version: Version) -> bool {
+        self.histories.get(&key).into_iter().flatten().any(
+            |operation| matches!(operation.action, Action::Change { version: told, .. } if told == Some(version)),
+        )
+    }
+
     /// Judges everything. `last` is the last version given, `data` what all nodes hold at the end.
     pub fn judge(&self, last: Version, data: &BTreeMap<Key, (Version, Value)>) {
         for (key, history) in &self.histories {
