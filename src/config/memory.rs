@@ -1,6 +1,6 @@
 //! How a node divides its memory between the store and its buffers. Pure.
 //!
-//! The store gets a quarter. A follower that receives a snapshot holds a second store beside its own, and a listing or a raft snapshot may
+//! The store gets a quarter of what the process itself leaves. A follower that receives a snapshot holds a second store beside its own, and a listing or a raft snapshot may
 //! preserve as much again of overwritten values. The rest is for the buffers, the connections and the allocator.
 
 use super::errors::ConfigErrors;
@@ -10,7 +10,9 @@ use super::values::Check;
 use super::{Config, RoleConfig};
 use crate::units::format_size;
 
-/// The default store is one part in that many of the memory.
+/// Memory that does not depend on the store: the program, its tables and threads. An idle raft member has some 45 MiB on its heap.
+const PROCESS_BYTES: usize = 64 << 20;
+/// The default store is one part in that many of the rest.
 const STORE_SHARE: usize = 4;
 /// Each buffer is one part in that many of the store.
 const BUFFER_SHARE: usize = 8;
@@ -45,7 +47,7 @@ impl MemoryConfig {
 
     /// The size of one buffer. A store that was given more than its share leaves no more for buffers.
     fn buffer_bytes(&self) -> usize {
-        let store_bytes = self.store_bytes.min(self.memory_bytes / STORE_SHARE);
+        let store_bytes = self.store_bytes.min(default_store_bytes(self.memory_bytes));
         whole_mib(store_bytes / BUFFER_SHARE).max(BUFFER_BYTES_MIN)
     }
 
@@ -99,7 +101,7 @@ impl Check<'_> {
             given => given,
         };
         let store_bytes = match self.size(&MAX_STORE_BYTES, 1 << 10..=BYTES_MAX) {
-            0 => whole_mib(memory_bytes / STORE_SHARE),
+            0 => default_store_bytes(memory_bytes),
             given => given,
         };
         let idempotency_bytes = self.size(&IDEMPOTENCY_MAX_BYTES, 64 << 10..=BYTES_MAX);
@@ -115,6 +117,12 @@ impl Check<'_> {
 /// The valid `MAX_MEMORY_BYTES` that is nearest to this much memory.
 pub(super) fn usable(available: usize) -> usize {
     whole_mib(available).clamp(MEMORY_BYTES_MIN, BYTES_MAX)
+}
+
+fn default_store_bytes(memory_bytes: usize) -> usize {
+    // A quorum node needs much less than `PROCESS_BYTES`, so even the least memory has a store.
+    let rest = memory_bytes.saturating_sub(PROCESS_BYTES).max(memory_bytes / STORE_SHARE);
+    whole_mib(rest / STORE_SHARE)
 }
 
 fn whole_mib(bytes: usize) -> usize {

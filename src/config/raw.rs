@@ -87,7 +87,7 @@ settings! {
     log LOG = "info", "info", "what is logged: error, warn, info, debug, trace, or target=level, separated by commas";
     log_format LOG_FORMAT = "text", "json", "how the log is written: text, or json: one JSON object a line";
     max_memory_bytes MAX_MEMORY_BYTES = "", "1GiB", "memory that this node may use, to which the store and the buffers are scaled; the least of cgroup, rlimit and RAM if not set";
-    max_store_bytes MAX_STORE_BYTES = "", "256MiB", "size of the store above which the leader rejects writes that grow it; a quarter of MAX_MEMORY_BYTES if not set";
+    max_store_bytes MAX_STORE_BYTES = "", "256MiB", "size of the store above which the leader rejects writes that grow it; if not set, a quarter of MAX_MEMORY_BYTES less 16MiB";
     max_key_bytes MAX_KEY_BYTES = "1024", "1024", "longest key";
     max_body_bytes MAX_BODY_BYTES = "1MiB", "1MiB", "largest request body of a client";
     max_peer_body_bytes MAX_PEER_BODY_BYTES = "64MiB", "64MiB", "largest request body of a peer";

@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep_until};
 use super::connection_watch::{ConnectionWatch, KEEP_ALIVE};
 use super::gate::Principal;
 use super::guard::{Guard, GuardMemory, RefusedRequest};
+use super::head::HEAD_BYTES_MAX;
 use super::messages::{FirstMessage, MessageResponse};
 use super::places::Place;
 use super::{Routes, endless, messages};
@@ -129,6 +130,8 @@ async fn drive(
     });
     let mut connection = http1::Builder::new()
         .header_read_timeout(None)
+        // A connection keeps the buffer that a large body has grown, by default 400 kB. It only has to hold the largest head.
+        .max_buf_size(HEAD_BYTES_MAX + 1024)
         // A client may close its sending side once its request is sent (`nc` does), and still wants the answer.
         .half_close(true)
         .serve_connection(io, service);

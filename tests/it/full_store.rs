@@ -10,7 +10,8 @@ use crate::raft::Members;
 use crate::retries::send;
 
 const LIMIT_BYTES: u64 = 32 << 10;
-const SETTINGS: &[(&str, &str)] = &[("MAX_STORE_BYTES", "32KiB"), ("WRITE_TIMEOUT", "20s")];
+const SETTINGS: &[(&str, &str)] =
+    &[("MAX_STORE_BYTES", "32KiB"), ("CLUSTER_TOKEN", ""), ("WRITE_TIMEOUT", "20s")];
 
 fn metric(node: &Process, name: &str) -> u64 {
     let (_, metrics) = node.text("GET", "/metrics", None);
@@ -126,6 +127,7 @@ fn wait_equal(cluster: &Cluster) {
     });
 }
 
+/// Shows G19.
 #[test]
 fn a_full_store_rejects_only_growth_in_quorum_mode() {
     let mut cluster = Cluster::start(2, 1, SETTINGS);
@@ -147,6 +149,7 @@ fn a_full_store_rejects_only_growth_in_quorum_mode() {
     assert_eq!(status(leader, "POST", "/predict/probe", &probe), 507);
 }
 
+/// Shows G19.
 #[test]
 fn a_full_store_rejects_only_growth_in_raft_mode() {
     let mut members = Members::started(3, &[SETTINGS, CALM].concat());
@@ -220,6 +223,7 @@ fn idempotency_records_are_bounded_in_bytes_in_quorum_mode() {
     check_records_are_bounded(&cluster, &cluster.nodes[0]);
 }
 
+/// Shows G19.
 #[test]
 fn idempotency_records_are_bounded_in_bytes_in_raft_mode() {
     let mut members = Members::new(2, &[&[("WRITE_TIMEOUT", "20s")], CALM].concat());
@@ -230,6 +234,7 @@ fn idempotency_records_are_bounded_in_bytes_in_raft_mode() {
 }
 
 /// The earlier attempt is in the leader's log, but not applied, when the retry is judged.
+/// Shows G19.
 #[test]
 fn a_retry_gets_no_507_while_its_first_attempt_may_be_stored() {
     let members =
@@ -305,11 +310,11 @@ fn defaults_scale_to_the_memory_and_given_settings_stay() {
         "IDEMPOTENCY_MAX_BYTES",
         "MAX_CONNECTIONS",
     ];
-    let small = "64MiB 8MiB 8MiB 256KiB 8MiB 8MiB 8MiB 16MiB 2048";
+    let small = "48MiB 6MiB 6MiB 192KiB 6MiB 6MiB 6MiB 16MiB 2048";
     assert_eq!(settings("", &[("MAX_MEMORY_BYTES", "256MiB")], &names), small);
     assert_eq!(settings("ulimit -d 262144;", &[], &names), small);
-    let large = "2GiB 64MiB 64MiB 1MiB 48MiB 64MiB 64MiB 256MiB 10000";
+    let large = "2032MiB 64MiB 64MiB 1MiB 48MiB 64MiB 64MiB 256MiB 10000";
     assert_eq!(settings("", &[("MAX_MEMORY_BYTES", "8GiB")], &names), large);
     let given = [("MAX_MEMORY_BYTES", "256MiB"), ("BACKLOG_MAX_BYTES", "64MiB"), ("MAX_BODY_BYTES", "16MiB")];
-    assert_eq!(settings("", &given, &names[..3]), "64MiB 64MiB 64MiB");
+    assert_eq!(settings("", &given, &names[..3]), "48MiB 64MiB 64MiB");
 }
