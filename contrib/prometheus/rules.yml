@@ -51,6 +51,26 @@ groups:
             None of them was stored. The label `reason` of quorate_refusals_total says why; docs/http-api.md explains each reason.
             If nodes are lost, see docs/operations.md#replace.
 
+      - alert: QuorateStoreFull
+        expr: sum by (job, cluster) (rate(quorate_writes_store_full_total[2m])) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The store of cluster {{ $labels.cluster }} is full: {{ $value | humanize }} writes per second get 507"
+          description: >-
+            None of them was stored. Reads and deletes go on. Delete keys, or raise MAX_STORE_BYTES: docs/operations.md#full-store.
+
+      # Each node by its own limit: a follower with less memory than its leader is not protected by the leader's.
+      - alert: QuorateStoreNearlyFull
+        expr: quorate_store_bytes / quorate_store_max_bytes >= 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The store of node {{ $labels.instance }} of cluster {{ $labels.cluster }} is {{ $value | humanizePercentage }} full"
+          description: >-
+            At MAX_STORE_BYTES the leader rejects writes that grow the store. Delete keys, or raise the limit:
+            docs/operations.md#full-store.
+
       - alert: QuorateQuorumTimeouts
         expr: sum by (job, cluster) (rate(quorate_quorum_timeouts_total[5m])) > 0
         for: 2m

@@ -198,6 +198,23 @@ tests:
         eval_time: 15m
         exp_samples: [{ labels: '{alertname="QuorateDiskFull", instance="n1"}', value: 1 }]
 
+  - name: the store fills up, and then rejects writes
+    interval: 15s
+    input_series:
+      - { series: 'quorate_store_max_bytes{job="quorate", cluster="c", instance="n1"}', values: 1000x80 }
+      - { series: 'quorate_store_bytes{job="quorate", cluster="c", instance="n1"}', values: 790x20 810x39 1000x20 }
+      - { series: 'quorate_writes_store_full_total{job="quorate", cluster="c", instance="n1"}', values: 0x60 10+10x20 }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 5m, exp_samples: [] }
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 14m
+        exp_samples: [{ labels: '{alertname="QuorateStoreNearlyFull", instance="n1"}', value: 1 }]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 19m
+        exp_samples:
+          - { labels: '{alertname="QuorateStoreNearlyFull"}', value: 1 }
+          - { labels: '{alertname="QuorateStoreFull"}', value: 1 }
+
   - name: backups fail
     interval: 15s
     input_series:

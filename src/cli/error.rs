@@ -11,7 +11,7 @@ Exit codes:
   2  usage: arguments, settings or the request itself are wrong
   3  no such key, or no such member
   4  condition failed: the key is not at the version that --if-version names, or a comparison of a transaction does not hold
-  5  unavailable, or the node is not the leader: nothing was stored
+  5  unavailable, the store is full, or the node is not the leader: nothing was stored
   6  unknown outcome: the change may have been made, or may still be made
   7  no connection to a node, or no answer to a request that changes nothing";
 
@@ -31,7 +31,7 @@ pub enum CliError {
     NoSuchKey(String),
     /// The key is at another version than the condition names. Nothing was stored.
     ConditionFailed(String),
-    /// The cluster cannot do it now, or this node is not the leader. Nothing was stored.
+    /// The cluster cannot do it now, its store is full, or this node is not the leader. Nothing was stored.
     Unavailable(String),
     /// A change whose outcome is not known.
     UnknownOutcome(String),
