@@ -14,10 +14,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{BackupFile, PART_SUFFIX, list, names};
 use crate::replication::backup::Lineage;
+use crate::store::Checksum;
 
 /// Hidden, so that scripts that pick the newest file of the directory still find a backup.
 const RECORD_NAME: &str = ".quorate-history";
-const RECORD_FORMAT: u32 = 1;
+/// Format 1 has no checksum.
+const RECORD_FORMAT: u32 = 2;
 
 /// What the files themselves do not say. It names only files that exist, and is removed when it names none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +33,22 @@ struct Record {
     lost: BTreeSet<String>,
     /// Files that could be pruned if they were not the `RESTORE_FROM` of some node.
     pinned: BTreeSet<String>,
+}
+
+/// The contents of the file. A changed name in it would let a backup be pruned that must be kept.
+#[derive(Serialize, Deserialize)]
+struct CheckedRecord {
+    #[serde(flatten)]
+    record: Record,
+    checksum: Option<u32>,
+}
+
+impl CheckedRecord {
+    fn new(record: Record) -> io::Result<CheckedRecord> {
+        let mut checksum = Checksum::default();
+        checksum.add_bytes(&serde_json::to_vec(&record)?);
+        Ok(CheckedRecord { record, checksum: Some(checksum.finish()) })
+    }
 }
 
 /// One node's classification of the directory. Methods that return an [`io::Result`] block.
@@ -148,7 +166,7 @@ fn write_record(directory: &Path, record: &Record) -> io::Result<()> {
     // Another node may be writing too.
     let part = directory.join(format!("{RECORD_NAME}.{:x}", fastrand::u64(..)));
     let written = fs::File::create_new(&part).and_then(|mut file| {
-        file.write_all(&serde_json::to_vec(record)?)?;
+        file.write_all(&serde_json::to_vec(&CheckedRecord::new(record.clone())?)?)?;
         file.sync_all()?;
         fs::rename(&part, directory.join(RECORD_NAME))?;
         fs::File::open(directory)?.sync_all()
@@ -172,7 +190,11 @@ fn read_record(path: &Path) -> io::Result<Option<Record>> {
         (Ok(Format { format }), _) if format > RECORD_FORMAT => {
             format!("was written by a newer quorate (format {format}; this one knows {RECORD_FORMAT})")
         }
-        (_, Ok(record)) => return Ok(Some(record)),
+        (_, Ok(CheckedRecord { record, checksum: None })) if record.format == 1 => return Ok(Some(record)),
+        (_, Ok(CheckedRecord { record, checksum })) => match CheckedRecord::new(record)? {
+            expected if expected.checksum == checksum => return Ok(Some(expected.record)),
+            _ => "is damaged (it does not match its checksum)".to_owned(),
+        },
         (_, Err(error)) => format!("is damaged ({error})"),
     };
     Err(io::Error::other(format!("{RECORD_NAME} {problem}: no backup is pruned until it is deleted")))
@@ -302,13 +324,32 @@ mod tests {
         assert_eq!(versions(&directory), [1, 3]);
     }
 
+    /// Keeps out a backup that is pruned because its name in the record has changed.
+    #[test]
+    fn format_2_is_read_and_any_flipped_bit_in_it_stops_pruning() {
+        let directory = TempDir::new();
+        let [first, ..] = [1, 2, 3].map(|version| add(&directory, 1, "a", version));
+        let (mut retention, path) =
+            (start(&directory, lineage("a", None, 3), None), directory.path().join(RECORD_NAME));
+        let format_2 = br#"{"format":2,"history":"a","inherited":[],"lost":["quorate-20260101T000000Z-v1.backup"],"pinned":[],"checksum":2992617312}"#;
+        for bit in 0..format_2.len() * 8 {
+            let mut flipped = *format_2;
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            fs::write(&path, flipped).unwrap();
+            assert!(retention.prune(1).unwrap_err().to_string().contains(RECORD_NAME), "bit {bit}");
+        }
+        fs::write(&path, format_2).unwrap();
+        retention.prune(1).unwrap();
+        assert_eq!((versions(&directory), retention.lost()), (vec![1, 3], vec![first]));
+    }
+
     #[test]
     fn format_1_is_read_and_an_unreadable_record_stops_pruning() {
         let directory = TempDir::new();
         let [first, ..] = [1, 2, 3].map(|version| add(&directory, 1, "a", version));
         let (mut retention, path) =
             (start(&directory, lineage("a", None, 3), None), directory.path().join(RECORD_NAME));
-        for (text, problem) in [(r#"{"format":2}"#, "a newer quorate"), ("{", "damaged")] {
+        for (text, problem) in [(r#"{"format":3}"#, "a newer quorate"), ("{", "damaged")] {
             fs::write(&path, text).unwrap();
             assert!(retention.prune(1).unwrap_err().to_string().contains(problem));
             assert_eq!((versions(&directory), &*fs::read_to_string(&path).unwrap()), (vec![1, 2, 3], text));
