@@ -1,14 +1,22 @@
-//! Power cuts at any moment, and syncs that fail.
+//! Power cuts at any moment, syncs that fail, and damaged files.
+
+mod damage;
+mod flips;
+mod migration;
 
 use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde_json::json;
 
 use crate::json_text;
-use crate::processes::{Answer, Client, Data, Process, Silence, TIME_LIMIT, knob, say, until};
+use crate::processes::{
+    Answer, Client, Data, PROGRAM, Process, Silence, TIME_LIMIT, TOKEN, knob, say, until,
+};
 use crate::raft::Members;
 
 /// Lives of a node in the normal run.
@@ -24,6 +32,36 @@ const KEYS: u64 = 5;
 const HANG: Duration = Duration::from_secs(4);
 /// Memory that a node may take meanwhile.
 const HANG_GROWTH_MB: f64 = 64.0;
+
+/// The contents of files, by name.
+pub(crate) type Files = BTreeMap<String, Vec<u8>>;
+
+pub(crate) fn files_in(directory: &Path) -> Files {
+    let entries = std::fs::read_dir(directory).unwrap().map(Result::unwrap);
+    entries
+        .map(|file| (file.file_name().into_string().unwrap(), std::fs::read(file.path()).unwrap()))
+        .collect()
+}
+
+/// Replaces all files in a directory.
+fn put_files(directory: &Path, files: &Files) {
+    std::fs::read_dir(directory)
+        .unwrap()
+        .for_each(|file| std::fs::remove_file(file.unwrap().path()).unwrap());
+    files.iter().for_each(|(name, bytes)| std::fs::write(directory.join(name), bytes).unwrap());
+}
+
+pub(crate) fn stop(node: &mut Process) {
+    node.terminate();
+    assert!(node.exit().success());
+}
+
+pub(crate) fn save_backup(node: &Process, file: &Path) {
+    let mut backup = Command::new(PROGRAM);
+    backup.arg("backup").arg(file).args(["--url", &node.url()]).env_clear().env("CLUSTER_TOKEN", TOKEN);
+    let output = backup.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
 
 /// What the client of a node that loses its power again and again was told, and must find.
 #[derive(Default)]

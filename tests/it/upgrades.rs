@@ -1,6 +1,7 @@
 //! Clusters of the released binaries, upgraded node by node under load. `scripts/upgrade_test.sh` builds the binaries and runs these.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,6 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::disks::{files_in, save_backup, stop};
 use crate::processes::{Client, Cluster, PROGRAM, Process, Silence, TIME_LIMIT, say, text_knob, until};
 use crate::raft::Members;
 use crate::retries::send;
@@ -109,8 +111,7 @@ fn write(writer: usize, addr: SocketAddr, told: &Mutex<Told>, is_over: &AtomicBo
 }
 
 fn replace(node: &mut Process, program: &str) {
-    node.terminate();
-    assert!(node.exit().success());
+    stop(node);
     node.program = program.into();
     node.start();
 }
@@ -183,22 +184,59 @@ fn quorum_mode_is_upgraded_from_2e27b1b_and_rolled_back() {
 
 #[test]
 #[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
-fn raft_mode_is_upgraded_from_2e27b1b_and_rolled_back() {
+fn raft_mode_is_upgraded_from_2e27b1b_and_rolled_back_through_a_backup() {
     for is_leader_first in [true, false] {
         let mut members = raft_cluster("2e27b1b");
         assert_applied_once(&members.nodes[0]);
-        let writers = Writers::start(&members.nodes);
-        for program in [PROGRAM, &released("2e27b1b")] {
-            let order = order(3, members.leader(), is_leader_first);
-            roll(&mut members, &writers, &order, program, |cluster, node| {
-                cluster.nodes[node].wait_ready();
-                assert_applied_once(&cluster.nodes[node]);
-            });
-        }
+        let (writers, order) = (Writers::start(&members.nodes), order(3, members.leader(), is_leader_first));
+        roll(&mut members, &writers, &order, PROGRAM, |cluster, node| {
+            cluster.nodes[node].wait_ready();
+            assert_applied_once(&cluster.nodes[node]);
+        });
         assert_consecutive(
             &writers.check(&members, &format!("raft, 2e27b1b, leader first: {is_leader_first}")),
         );
+
+        let (data, backup) = (members.converged(&members.all()), members.folder().join("rollback.backup"));
+        save_backup(&members.nodes[members.leader()], &backup);
+        members.kill(&[0, 1, 2]);
+        for node in members.all() {
+            fs::remove_dir_all(members.folder().join(format!("n{node}"))).unwrap();
+            members.nodes[node].program = released("2e27b1b");
+        }
+        members.nodes[0].set("RESTORE_FROM", backup.to_str().unwrap());
+        let members = members.start();
+        assert_eq!(members.converged(&members.all()), data);
+        assert_applied_once(&members.nodes[0]);
     }
+}
+
+/// 2e27b1b cannot open a migrated directory, so the member is replaced.
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn an_unfinished_raft_upgrade_from_2e27b1b_is_rolled_back_member_by_member() {
+    let mut members = raft_cluster("2e27b1b");
+    assert_applied_once(&members.nodes[0]);
+    let writers = Writers::start(&members.nodes);
+    roll(&mut members, &writers, &[1, 2], PROGRAM, |cluster, node| cluster.nodes[node].wait_ready());
+    for nth in [1, 2] {
+        let directory = members.folder().join(format!("n{nth}"));
+        let node = &mut members.nodes[nth];
+        stop(node);
+        let migrated = files_in(&directory);
+        node.program = released("2e27b1b");
+        node.start();
+        assert!(!node.exit().success());
+        node.wait_for_log("its layout is 2");
+        assert!(files_in(&directory) == migrated, "2e27b1b has changed a file");
+        fs::remove_dir_all(directory).unwrap();
+        node.start();
+        node.wait_ready();
+        members.wait_voters(3);
+        writers.wait_for_progress();
+    }
+    assert_applied_once(&members.nodes[1]);
+    assert_consecutive(&writers.check(&members, "raft, 2e27b1b, rolled back"));
 }
 
 #[test]

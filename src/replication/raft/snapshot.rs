@@ -100,8 +100,12 @@ impl SnapshotStore {
             let next_page = || pages.next().unwrap_or_default().into_iter().map(Record::Entry).collect();
             in_use.write(head.meta, head.version, Throttle::Off, next_page)?;
         } else {
-            // The head is enough here: openraft installs this snapshot when it starts, and that checks the whole file.
-            *in_use.held.lock() = Some((file.head()?, file));
+            let head = file.head()?;
+            // The head decides which entries of the log are dropped, before openraft loads the file. The checksum alone is quick.
+            if !file.is_intact().unwrap_or(false) {
+                file.verify()?;
+            }
+            *in_use.held.lock() = Some((head, file));
         }
         Ok(in_use)
     }
@@ -368,6 +372,11 @@ impl SnapshotFile {
         Ok(SnapshotContents { head, store, dedup })
     }
 
+    /// Checks all of it, and keeps nothing. Blocks.
+    pub(crate) fn verify(&self) -> io::Result<()> {
+        self.read(|_| Ok(())).map(drop)
+    }
+
     /// Reads and checks the whole file, and passes on the records between head and end.
     fn read(&self, mut take: impl FnMut(Record) -> Result<(), String>) -> io::Result<(SnapshotHead, End)> {
         let mut frames = self.frames()?;
@@ -419,7 +428,14 @@ impl SnapshotFile {
     }
 
     fn damaged(&self, what: &dyn Display) -> io::Error {
-        invalid(format!("the snapshot {} is damaged: {what}", self.path.display()))
+        let advice = match self.path.ends_with(FILE) {
+            true => {
+                "; if the node does not start, remove this member from the cluster, and let the node join again with an empty \
+                 folder. If no other member has the data, restore a backup"
+            }
+            false => "",
+        };
+        invalid(format!("the snapshot {} is damaged: {what}{advice}", self.path.display()))
     }
 }
 

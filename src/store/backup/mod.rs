@@ -110,13 +110,15 @@ pub(crate) enum BackupError {
     #[error("{0}")]
     Io(#[from] std::io::Error),
     /// It does not begin as a backup does.
-    #[error("it is no backup: its first line is not a head like {{\"backup\":1,…}}")]
+    #[error(
+        "it is no backup: its first line is not a head like {{\"backup\":1,…}}; check the path, or use another backup"
+    )]
     NotABackup,
     /// A newer program wrote it.
     #[error("{0}: a newer quorate wrote it; use that one to read it")]
     Newer(String),
     /// It is not what was written.
-    #[error("it is damaged: line {line}: {what}")]
+    #[error("it is damaged: line {line}: {what}; use another backup")]
     Damaged {
         /// The line.
         line: u64,

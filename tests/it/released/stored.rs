@@ -1,7 +1,7 @@
 //! Recorded data directories, backups and prediction rows hold all that `expected.json` says.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -147,20 +147,32 @@ pub(super) fn recorded<T: DeserializeOwned>(suffix: &str) -> Vec<(PathBuf, T)> {
     files
 }
 
+fn assert_opens_whole(archive: &Path, mut expected: Expected) {
+    println!("{}", archive.display());
+    let mut nodes = Nodes::open(archive, &[]);
+    expected.check(&nodes, "raft");
+    expected.write(&nodes, "written-later");
+    // Opening may have rewritten files.
+    nodes.kill_and_restart();
+    expected.check(&nodes, "raft");
+    expected.revoke_leases(&nodes);
+    expected.check(&nodes, "raft");
+}
+
 /// Shows G18.
 #[test]
 fn data_directories_open_whole() {
-    for (archive, mut expected) in recorded::<Expected>(".tar.gz") {
-        println!("{}", archive.display());
-        let mut nodes = Nodes::open(&archive, &[]);
-        expected.check(&nodes, "raft");
-        expected.write(&nodes, "written-later");
-        // Opening may have rewritten files.
-        nodes.kill_and_restart();
-        expected.check(&nodes, "raft");
-        expected.revoke_leases(&nodes);
-        expected.check(&nodes, "raft");
+    for (archive, expected) in recorded::<Expected>(".tar.gz") {
+        assert_opens_whole(&archive, expected);
     }
+}
+
+/// Shows R61.
+#[test]
+fn data_directories_of_layout_2_open_whole() {
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/formats/sqlite-2");
+    let expected = std::fs::read(fixture.with_extension("json")).unwrap();
+    assert_opens_whole(&fixture.with_extension("tar.gz"), serde_json::from_slice(&expected).unwrap());
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! The high-water mark: the log and the vote that this node has acknowledged, kept outside of the database.
+//! The high-water mark: the log, the vote and the revision of `node_state` that this node has acknowledged, kept outside of the database.
 //!
-//! SQLite accepts too much. If the end of its write-ahead log is missing, because a disk lied about a flush or a folder
-//! was copied without that file, it opens without an error and without the last transactions. A node that then votes or
+//! SQLite accepts too much. If the end of its write-ahead log is missing, because a disk lied about a flush, a bit has flipped
+//! or a folder was copied without that file, it opens without an error and without the last transactions. A node that then votes or
 //! acknowledges entries has forgotten what it promised, and the cluster may lose acknowledged writes. Therefore the
 //! acknowledged state is written here after every commit, before the acknowledgement is sent, and a database that is
 //! behind it is not opened.
@@ -28,8 +28,8 @@ use super::super::disk::sync_folder;
 use super::{LogPosition, VoteRecord};
 use crate::store::{Checksum, NewerFormat};
 
-/// The format of a slot.
-const FORMAT: u32 = 1;
+/// The format of a slot. Format 1 has neither `format` nor `revision`.
+const FORMAT: u32 = 2;
 
 /// The bytes of a slot: the smallest unit that disks write.
 const SLOT_BYTES: usize = 512;
@@ -41,12 +41,21 @@ pub(crate) struct DurableState {
     pub last: Option<LogPosition>,
     /// The vote, if there was one.
     pub vote: Option<VoteRecord>,
+    /// The revision of `node_state`. Zero is left out, so that the checksums of format 1 hold.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub revision: u64,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 impl DurableState {
-    /// Returns true if this log and vote contain everything that `self` has acknowledged.
+    /// Returns true if `database` contains everything that `self` has acknowledged.
     pub(crate) fn is_held_by(&self, database: &DurableState) -> bool {
-        self.last <= database.last && self.vote.map(VoteRecord::rank) <= database.vote.map(VoteRecord::rank)
+        self.last <= database.last
+            && self.vote.map(VoteRecord::rank) <= database.vote.map(VoteRecord::rank)
+            && self.revision <= database.revision
     }
 }
 
@@ -58,15 +67,18 @@ impl fmt::Display for DurableState {
         }
         match self.vote {
             Some(VoteRecord { term, voted_for, .. }) => {
-                write!(f, " and a vote for {voted_for} in term {term}")
+                write!(f, ", a vote for {voted_for} in term {term}")?;
             }
-            None => f.write_str(" and no vote"),
+            None => f.write_str(", no vote")?,
         }
+        write!(f, " and revision {} of node_state", self.revision)
     }
 }
 
 #[derive(Serialize, Deserialize)]
 struct MarkSlot {
+    #[serde(default)]
+    format: u32,
     sequence: u64,
     #[serde(flatten)]
     acknowledged: DurableState,
@@ -74,6 +86,12 @@ struct MarkSlot {
 }
 
 impl MarkSlot {
+    /// `None` unless it matches its checksum.
+    fn parse(bytes: &[u8]) -> Option<MarkSlot> {
+        let slot: MarkSlot = serde_json::from_slice(bytes).ok()?;
+        (MarkSlot::checksum(slot.sequence, &slot.acknowledged) == slot.checksum).then_some(slot)
+    }
+
     fn checksum(sequence: u64, acknowledged: &DurableState) -> u32 {
         let mut checksum = Checksum::default();
         // Numbers and options of numbers always serialize.
@@ -120,7 +138,11 @@ impl HighWaterMark {
     pub(crate) fn check_format(path: &Path) -> io::Result<()> {
         let check = |slot| NewerFormat::check_json("the mark file", slot, FORMAT);
         let slots = fs::read(path)?;
-        Ok(slots.split(|byte| *byte == b'\n').try_for_each(check)?)
+        // A slot that matches this format's checksum is not newer, whatever has become of its number.
+        Ok(slots
+            .split(|byte| *byte == b'\n')
+            .filter(|slot| MarkSlot::parse(slot).is_none())
+            .try_for_each(check)?)
     }
 
     /// Opens the file; `None` in place of a mark if neither slot can be read.
@@ -147,7 +169,8 @@ impl HighWaterMark {
     /// Writes this mark. It is on disk after [`HighWaterMark::sync`].
     pub(crate) fn write(&mut self, acknowledged: DurableState) -> io::Result<()> {
         let sequence = self.sequence + 1;
-        let slot = MarkSlot { sequence, acknowledged, checksum: MarkSlot::checksum(sequence, &acknowledged) };
+        let checksum = MarkSlot::checksum(sequence, &acknowledged);
+        let slot = MarkSlot { format: FORMAT, sequence, acknowledged, checksum };
         let mut bytes = serde_json::to_vec(&slot)?;
         assert!(bytes.len() < SLOT_BYTES, "R3: {} bytes do not fit into a slot", bytes.len());
         // The whole slot is written, so that no rest of a longer text stays behind this one.
@@ -171,8 +194,7 @@ impl HighWaterMark {
 fn read_slot(file: &File, slot: u64) -> Option<MarkSlot> {
     let mut bytes = [0; SLOT_BYTES];
     file.read_exact_at(&mut bytes, slot * SLOT_BYTES as u64).ok()?;
-    let slot: MarkSlot = serde_json::from_slice(bytes.trim_ascii_end()).ok()?;
-    (MarkSlot::checksum(slot.sequence, &slot.acknowledged) == slot.checksum).then_some(slot)
+    MarkSlot::parse(&bytes)
 }
 
 #[cfg(test)]
@@ -182,7 +204,7 @@ mod tests {
 
     fn acknowledged(term: u64, index: u64) -> DurableState {
         let vote = VoteRecord { term, voted_for: 7, committed: index.is_multiple_of(2) };
-        DurableState { last: Some(LogPosition { term, index }), vote: Some(vote) }
+        DurableState { last: Some(LogPosition { term, index }), vote: Some(vote), revision: term }
     }
 
     #[test]
@@ -231,6 +253,7 @@ mod tests {
             acknowledged(2, 9),
             DurableState { last: None, ..mark },
             DurableState { vote: None, ..mark },
+            DurableState { revision: 2, ..mark },
             DurableState { vote: Some(VoteRecord { term: 3, voted_for: 7, committed: false }), ..mark },
         ] {
             assert!(!mark.is_held_by(&behind), "{behind:?}");

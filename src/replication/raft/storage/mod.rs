@@ -12,12 +12,17 @@
 //! callers. All of them share one sync. *Order.* The inbox orders all writes and reads, so a read sees everything that
 //! was queued before it. *No retry.* A failed write or sync is not retried, because the kernel may have dropped the
 //! pages and would then report success. From then on the database answers every request with that error, and the node
-//! stops.
+//! stops. *No wrong data.* Every row has a checksum, which is checked at the start and at every read. Damage fails the
+//! database in the same way.
 //!
 //! It handles rows, positions and votes as plain numbers and texts, and knows neither openraft nor what a command
 //! means. People can read the file with `sqlite3` while the node is stopped. A running node locks it.
 
+mod entries;
+mod error;
 mod high_water_mark;
+mod layout;
+mod node_state;
 mod open;
 mod records;
 mod request;
@@ -41,8 +46,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 
+pub use error::OpenError;
 pub(crate) use high_water_mark::{DurableState, HighWaterMark};
-pub use open::{OpenError, Opened, exists, open};
+pub use open::{Opened, exists, open};
 pub(crate) use records::{Facts, FoundedOn, Founding, Identity, LogPosition, LogRow, VoteRecord};
 pub(crate) use request::Done;
 use request::Request;
@@ -52,6 +58,15 @@ pub(crate) use writer::CommitStats;
 use writer::Writer;
 
 use super::disk::Disk;
+
+/// The database within the folder.
+const DATABASE_FILE: &str = "raft.sqlite";
+
+/// The index of the entry that was last appended to an empty log. Until a purge, only this shows that the first row is missing.
+const FIRST_INDEX: &str = "first_index";
+
+/// The number of the last start in the identities of writes.
+const WRITE_START: &str = "write_start";
 
 /// Facts about the node itself.
 const WAS_MEMBER: &str = "was_member";
@@ -203,7 +218,8 @@ impl Database {
         self.sync(|done| Request::Remember { what: RESTORES_NOTHING, done }).await
     }
 
-    /// The entries of these indexes, as far as they are there, until they reach `bytes_max`: at least one, if there is one.
+    /// The entries of these indexes, as far as they are there, until they reach `bytes_max`: at least one, if there is one. A read
+    /// that fails, for a damaged row for example, fails the database.
     pub async fn read(&self, indexes: Range<u64>, bytes_max: usize) -> io::Result<Vec<LogRow>> {
         let (reply, answer) = oneshot::channel();
         self.send(Request::Read { indexes, bytes_max, reply });

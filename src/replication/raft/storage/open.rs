@@ -2,94 +2,25 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use rusqlite::config::DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
-use rusqlite::{Connection, ErrorCode, OptionalExtension, TransactionBehavior};
+use rusqlite::{Connection, MAIN_DB, TransactionBehavior};
 
 use super::super::disk::{Disk, sync_folder};
 use super::super::snapshot;
+use super::error::{Fault, OpenError};
+use super::layout::{LAYOUT, check_tables, create_tables};
+use super::node_state::NodeState;
 use super::writer::Writer;
-use super::{Database, DurableState, Facts, HighWaterMark, Identity};
+use super::{DATABASE_FILE, Database, Facts, HighWaterMark, Identity, STARTS, WRITE_START};
 use crate::config::Synchronous;
 use crate::store::NewerFormat;
 
-/// The database within the folder.
-const DATABASE_FILE: &str = "raft.sqlite";
 const WAL_FILE: &str = "raft.sqlite-wal";
 const MARK_FILE: &str = "mark";
 const LOCK_FILE: &str = "lock";
-/// The layout of tables and files that this program reads and writes. Every layout keeps its number in `node_state`.
-const LAYOUT: u32 = 1;
-
-/// Why a folder of data cannot be used. Every message names the folder and what to do.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenError {
-    /// It cannot be made, read or written, or a newer version wrote it. Its contents may be sound.
-    #[error("the data folder {} cannot be used: {error}{}", .folder.display(), advice(.error))]
-    Folder {
-        /// The folder.
-        folder: PathBuf,
-        /// The system's error.
-        error: io::Error,
-    },
-    /// Its permissions forbid writing.
-    #[error("the data folder {} is read-only: a node has to write there; check DATA_DIR and its permissions", .folder.display())]
-    ReadOnly {
-        /// The folder.
-        folder: PathBuf,
-    },
-    /// Another process has it.
-    #[error("the data folder {} is in use by another process: give each node a DATA_DIR of its own", .folder.display())]
-    InUse {
-        /// The folder.
-        folder: PathBuf,
-    },
-    /// Its contents cannot be understood.
-    #[error(
-        "the data folder {} is damaged: {what}; do not mend it by hand: remove this member from the cluster, and let \
-         the node join again with an empty folder", .folder.display()
-    )]
-    Damaged {
-        /// The folder.
-        folder: PathBuf,
-        /// The damage.
-        what: String,
-    },
-    /// The database lacks state that the node has acknowledged.
-    #[error(
-        "the data folder {} has lost its newest entries: {what}; a node that went on would have forgotten what it \
-         promised. Was {DATABASE_FILE} put back from a copy, or left without {DATABASE_FILE}-wal? Remove this member \
-         from the cluster, and let the node join again with an empty folder", .folder.display()
-    )]
-    Behind {
-        /// The folder.
-        folder: PathBuf,
-        /// The acknowledged state, and the state that was found.
-        what: String,
-    },
-    /// Other members have found that the node holds less than it has acknowledged, or does not know of one of its own
-    /// starts.
-    #[error(
-        "the data folder {} is an older copy: other members know more of this one than it does itself, so it has forgotten \
-         what it promised, and must not vote again. Remove this member from the cluster, and let the node join again with an empty folder",
-        .folder.display()
-    )]
-    Reverted {
-        /// The folder.
-        folder: PathBuf,
-    },
-}
-
-fn advice(error: &io::Error) -> &'static str {
-    match error.get_ref() {
-        Some(cause) if cause.is::<NewerFormat>() => "",
-        _ => {
-            "; check DATA_DIR, its owner and its permissions, those of its files, and the free space and inodes of its disk"
-        }
-    }
-}
 
 /// A database that has been opened, and what it held.
 pub struct Opened {
@@ -111,16 +42,47 @@ pub fn exists(folder: &Path) -> bool {
     folder.join(DATABASE_FILE).try_exists().unwrap_or(true)
 }
 
-/// Opens the folder, or makes it with the id `storage_id` if there is none or it is empty. Blocks.
+/// Opens the folder, or makes it with the id `storage_id` if there is none or it is empty. Checks every row, and migrates an older
+/// layout. Blocks.
 pub fn open(
     folder: &Path,
     storage_id: u64,
     synchronous: Synchronous,
     disk: &Disk,
 ) -> Result<Opened, OpenError> {
+    let (mut writer, identity, facts, start) = load(folder, storage_id, synchronous)?;
+    let migrates = writer.state.is_layout_1;
+    // On disk before another node learns of this start: otherwise the next one could have the same numbers.
+    let is_start_counted = match writer.save_state() {
+        Ok(()) => synchronous == Synchronous::Full,
+        // A full disk is no reason not to start.
+        Err(Fault::Failed(error)) if !migrates => {
+            tracing::warn!("the number of this start cannot be written to {}: {error}", folder.display());
+            false
+        }
+        Err(fault) => return Err(fault.in_folder(folder)),
+    };
+    if migrates {
+        tracing::info!(folder = %folder.display(), "{DATABASE_FILE} was migrated to layout {LAYOUT}");
+    }
+    let database = start_thread(folder, writer, disk)?;
+    Ok(Opened { database, identity, facts, start, is_start_counted })
+}
+
+fn start_thread(folder: &Path, writer: Writer, disk: &Disk) -> Result<Database, OpenError> {
+    Database::start(folder.to_owned(), writer, disk)
+        .map_err(|error| OpenError::Folder { folder: folder.to_owned(), error })
+}
+
+/// Locks and checks the folder. The numbers of this start, of which [`Opened::start`] is returned, wait for the first transaction.
+fn load(
+    folder: &Path,
+    storage_id: u64,
+    synchronous: Synchronous,
+) -> Result<(Writer, Identity, Facts, u64), OpenError> {
     let system = |error| OpenError::Folder { folder: folder.to_owned(), error };
     let damaged = |what: String| OpenError::Damaged { folder: folder.to_owned(), what };
-    let failed = |error| database_error(folder, &error);
+    let failed = |fault: Fault| fault.in_folder(folder);
     create_folder(folder).map_err(system)?;
     let permissions = fs::metadata(folder).map_err(system)?.permissions();
     if permissions.readonly() {
@@ -141,11 +103,11 @@ pub fn open(
     }
     let mut connection = connect(folder).map_err(failed)?;
     // A database without a number is new or damaged, which `prepare` finds out.
-    if let Some(found) = layout(&connection).ok().and_then(|layout| layout.parse().ok()) {
+    if let Some(found) = NodeState::foreign_layout(&connection) {
         NewerFormat::check(DATABASE_FILE, found, LAYOUT).map_err(|newer| system(newer.into()))?;
     }
-    prepare(&mut connection, storage_id, has_mark, synchronous).map_err(failed)?;
-    let mut writer = Writer::new(connection, folder.to_owned(), lock);
+    let state = prepare(&mut connection, storage_id, has_mark, synchronous).map_err(failed)?;
+    let mut writer = Writer::new(connection, state, folder.to_owned(), lock);
     let (identity, facts) = writer.load().map_err(failed)?;
     let there = writer.acknowledged();
     // The mark is created after the database, and before anything is acknowledged.
@@ -153,7 +115,7 @@ pub fn open(
         true => HighWaterMark::open(&mark)
             .map_err(system)?
             .ok_or_else(|| damaged(format!("{MARK_FILE} is unreadable")))?,
-        false if there == DurableState::default() => {
+        false if there.last.is_none() && there.vote.is_none() => {
             HighWaterMark::create(folder, MARK_FILE).map_err(system)?
         }
         false => return Err(damaged(format!("{MARK_FILE} is missing beside {DATABASE_FILE}"))),
@@ -165,17 +127,11 @@ pub fn open(
     if identity.is_reverted {
         return Err(OpenError::Reverted { folder: folder.to_owned() });
     }
-    // Only now: a folder that is refused stays as it is.
-    let start = next_start(&writer.connection).map_err(failed)?;
     writer.set_mark(mark, synchronous);
-    let counted = writer.count_start(identity.start);
-    if let Err(error) = &counted {
-        // A full disk is no reason not to start.
-        tracing::warn!("the number of this start cannot be written to {}: {error}", folder.display());
-    }
-    let database = Database::start(folder.to_owned(), writer, disk).map_err(system)?;
-    let is_start_counted = counted.is_ok() && synchronous == Synchronous::Full;
-    Ok(Opened { database, identity, facts, start, is_start_counted })
+    let start = next_start(writer.state.number(WRITE_START).unwrap_or_default());
+    writer.state.put(WRITE_START, start);
+    writer.state.put(STARTS, identity.start);
+    Ok((writer, identity, facts, start))
 }
 
 /// For a test: a database that may not grow beyond that many pages.
@@ -223,7 +179,7 @@ fn check_access(folder: &Path) -> io::Result<()> {
 }
 
 /// Opens the database in such a way that reading and closing it changes no file.
-fn connect(folder: &Path) -> rusqlite::Result<Connection> {
+fn connect(folder: &Path) -> Result<Connection, Fault> {
     let has_wal = folder.join(WAL_FILE).exists();
     let connection = Connection::open(folder.join(DATABASE_FILE))?;
     // Closing moves the write-ahead log into the database and removes it. That is wanted only for the empty one that a read creates.
@@ -233,77 +189,41 @@ fn connect(folder: &Path) -> rusqlite::Result<Connection> {
     Ok(connection)
 }
 
-fn layout(connection: &Connection) -> rusqlite::Result<String> {
-    connection.query_row("SELECT value FROM node_state WHERE key = 'layout'", [], |row| row.get(0))
-}
-
 /// Checks the database and makes it ready for writes. A new one gets its tables.
 fn prepare(
     connection: &mut Connection,
     storage_id: u64,
     has_mark: bool,
     synchronous: Synchronous,
-) -> rusqlite::Result<()> {
+) -> Result<NodeState, Fault> {
     connection.pragma_update(None, "journal_mode", "WAL")?;
     connection.pragma_update(None, "synchronous", synchronous.as_str())?;
     let tables: u32 = connection.query_row("SELECT count(*) FROM sqlite_schema", [], |row| row.get(0))?;
     // An empty database beside a mark has lost what it held: it gets no new tables, and is refused below.
     if tables == 0 && !has_mark {
         let transaction = connection.transaction_with_behavior(TransactionBehavior::Exclusive)?;
-        transaction.execute_batch(
-            "CREATE TABLE logs (
-                 index_ INTEGER PRIMARY KEY,
-                 term INTEGER NOT NULL,
-                 command TEXT NOT NULL,
-                 timestamp REAL NOT NULL
-             );
-             CREATE TABLE node_state (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;",
-        )?;
-        let put = "INSERT INTO node_state (key, value) VALUES (?1, ?2)";
-        transaction.execute(put, ["layout", &LAYOUT.to_string()])?;
-        transaction.execute(put, ["storage_id", &storage_id.to_string()])?;
+        create_tables(&transaction)?;
+        let mut state = NodeState::default();
+        state.note("storage_id", storage_id);
+        state.save(&transaction)?;
         transaction.commit()?;
     }
-    let sound: String = connection.query_row("PRAGMA quick_check(1)", [], |row| row.get(0))?;
-    let wrong = |what: String| {
-        rusqlite::Error::SqliteFailure(rusqlite::ffi::Error::new(rusqlite::ffi::SQLITE_CORRUPT), Some(what))
-    };
-    match (sound.as_str(), layout(connection)?) {
-        ("ok", layout) if layout.parse() == Ok(LAYOUT) => {
-            connection.set_db_config(SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, false).map(drop)
-        }
-        ("ok", other) => Err(wrong(format!("{other:?} is not the number of a layout"))),
-        (problem, _) => Err(wrong(problem.to_owned())),
+    let soundness: String = connection.query_row("PRAGMA quick_check(1)", [], |row| row.get(0))?;
+    if soundness != "ok" {
+        return Err(Fault::Damaged(soundness));
     }
+    // The file itself can be written: `check_access` has tried.
+    if connection.is_readonly(MAIN_DB)? {
+        return Err(Fault::Damaged("its header forbids writing".into()));
+    }
+    let state = NodeState::load(connection)?;
+    check_tables(connection, state.is_layout_1)?;
+    Ok(state)
 }
 
-/// Takes the number of this start for the identities of writes, which is on disk before a write bears it. The clock keeps it
-/// above those that a folder put back from a copy has forgotten; a mere count would be below them.
-fn next_start(connection: &Connection) -> rusqlite::Result<u64> {
-    let last: Option<String> = connection
-        .query_row("SELECT value FROM node_state WHERE key = 'write_start'", [], |row| row.get(0))
-        .optional()?;
-    let last = last.and_then(|last| last.parse().ok()).unwrap_or(0u64);
+/// The number of this start in the identities of writes. The clock keeps it above those that a folder put back from a copy has
+/// forgotten, or a full disk did not take; a mere count would be below them.
+fn next_start(last: u64) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
-    let start = u64::try_from(now).unwrap_or(u64::MAX).max(last + 1);
-    let put = "INSERT INTO node_state (key, value) VALUES ('write_start', ?1)
-               ON CONFLICT (key) DO UPDATE SET value = excluded.value";
-    // A full disk is no reason not to start: the clock will have gone on by the next one.
-    if let Err(error) = connection.execute(put, [start.to_string()]) {
-        tracing::warn!("the number of this start cannot be written: {error}");
-    }
-    Ok(start)
-}
-
-/// Only an error about the contents means damage. The advice for that, to start empty, would destroy a sound copy.
-fn database_error(folder: &Path, error: &rusqlite::Error) -> OpenError {
-    let (folder, what) = (folder.to_owned(), format!("{DATABASE_FILE}: {error}"));
-    match error.sqlite_error_code() {
-        Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => OpenError::InUse { folder },
-        // `Unknown` is a missing table or column, `None` a missing row or a value of the wrong type.
-        Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase | ErrorCode::Unknown) | None => {
-            OpenError::Damaged { folder, what }
-        }
-        Some(_) => OpenError::Folder { folder, error: io::Error::other(what) },
-    }
+    u64::try_from(now).unwrap_or(u64::MAX).max(last + 1)
 }

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::store::Checksum;
+
 /// A place in the log. Ordered by term, then by index, as logs are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogPosition {
@@ -107,6 +109,11 @@ pub(super) fn read_position(row: &rusqlite::Row<'_>) -> rusqlite::Result<LogPosi
     Ok(LogPosition { term: term.cast_unsigned(), index: index.cast_unsigned() })
 }
 
-pub(super) fn text(error: impl std::fmt::Display) -> String {
-    error.to_string()
+/// The checksum of a row of the log.
+pub(super) fn checksum(position: LogPosition, command: &[u8]) -> u32 {
+    let mut checksum = Checksum::default();
+    checksum.add_bytes(&position.index.to_le_bytes());
+    checksum.add_bytes(&position.term.to_le_bytes());
+    checksum.add_bytes(command);
+    checksum.finish()
 }

@@ -1,5 +1,7 @@
 //! The database on a real disk: order, group commit, reopening, and every way in which a folder can be wrong.
 
+mod damage;
+
 use std::fs;
 use std::path::Path;
 
@@ -283,7 +285,8 @@ async fn a_newer_format_is_called_newer_and_left_untouched() {
     database.close();
     drop(database);
     let newer = rusqlite::Connection::open(folder.path().join("raft.sqlite")).unwrap();
-    let migration = "PRAGMA locking_mode = EXCLUSIVE; DROP TABLE logs; UPDATE node_state SET value = '7' WHERE key = 'layout'";
+    let migration = "PRAGMA locking_mode = EXCLUSIVE; DROP TABLE logs; \
+                     UPDATE node_state SET value = '7' WHERE key IN ('layout', 'checksum')";
     newer.execute_batch(migration).unwrap();
     // The number is still in the write-ahead log, and then in the database.
     check(&cut_power(folder.path()), "raft.sqlite");

@@ -7,13 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rusqlite::config::DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
 use rusqlite::{Connection, OptionalExtension};
 use tokio::time::Instant;
 
-use super::records::{read_position, text};
+use super::error::Fault;
+use super::layout::add_checksums;
+use super::node_state::NodeState;
+use super::records::{checksum, read_position};
 use super::request::{Done, Request};
 use super::{
-    DurableState, Facts, FoundedOn, HighWaterMark, IS_REVERTED, Identity, LogPosition, LogRow,
+    DurableState, FIRST_INDEX, Facts, FoundedOn, HighWaterMark, IS_REVERTED, Identity, LogPosition, LogRow,
     MARK_SYNC_EVERY, MARK_SYNC_REST, MARK_SYNC_REST_MAX, RECOVERED_FROM, RESTORED_FROM, RESTORES_NOTHING,
     STARTS, UNFINISHED, VoteRecord, WAS_MEMBER, WAS_REMOVED,
 };
@@ -62,7 +66,10 @@ pub(super) struct Writer {
     /// Set before anything is written.
     mark: Option<HighWaterMark>,
     folder: PathBuf,
+    pub(super) state: NodeState,
     pub(super) facts: Facts,
+    /// No transaction was begun yet, so the files are as they were found.
+    is_untouched: bool,
     /// The index of the lowest row, below `purged` while purged rows are still being deleted.
     pub(super) first_row: Option<u64>,
     /// The commit index that is not written yet. Other threads set it, without waking this one.
@@ -80,12 +87,19 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(connection: Connection, folder: PathBuf, lock: std::fs::File) -> Writer {
+    pub(super) fn new(
+        connection: Connection,
+        state: NodeState,
+        folder: PathBuf,
+        lock: std::fs::File,
+    ) -> Writer {
         Writer {
             connection,
             mark: None,
             folder,
+            state,
             facts: Facts::default(),
+            is_untouched: true,
             first_row: None,
             committed: Arc::default(),
             committed_written: Instant::now(),
@@ -98,55 +112,59 @@ impl Writer {
         }
     }
 
-    /// Reads what the database holds.
-    pub(super) fn load(&mut self) -> rusqlite::Result<(Identity, Facts)> {
-        let number = |key: &str| -> rusqlite::Result<Option<u64>> {
-            Ok(self.fact(key)?.and_then(|text| text.parse().ok()))
+    /// Reads what the database holds, and checks every entry.
+    pub(super) fn load(&mut self) -> Result<(Identity, Facts), Fault> {
+        let state = &self.state;
+        let text = |key: &str| state.get(key).map(str::to_owned);
+        let position = |term: &str, index: &str| {
+            state.number(term).zip(state.number(index)).map(|(term, index)| LogPosition { term, index })
         };
-        let position = |term: &str, index: &str| -> rusqlite::Result<Option<LogPosition>> {
-            Ok(number(term)?.zip(number(index)?).map(|(term, index)| LogPosition { term, index }))
-        };
-        let is_true =
-            |key: &str| -> rusqlite::Result<bool> { Ok(self.fact(key)?.is_some_and(|text| text == "true")) };
-        let vote = number("current_term")?.zip(number("voted_for")?);
-        let committed = is_true("vote_committed")?;
-        let purged = position("purged_term", "purged_index")?;
+        let is_true = |key: &str| state.get(key) == Some("true");
+        let vote = state.number("current_term").zip(state.number("voted_for"));
+        let committed = is_true("vote_committed");
+        let purged = position("purged_term", "purged_index");
         let row = |order: &str| {
             let sql = format!("SELECT term, index_ FROM logs ORDER BY index_ {order} LIMIT 1");
             self.connection.query_row(&sql, [], read_position).optional()
         };
-        // The size is in the head of a row, so the content is not read.
-        let sizes = "SELECT ifnull(sum(octet_length(command)), 0) FROM logs";
         let facts = Facts {
             vote: vote.map(|(term, voted_for)| VoteRecord { term, voted_for, committed }),
-            committed: position("commit_term", "commit_index")?,
+            committed: position("commit_term", "commit_index"),
             purged,
             last: row("DESC")?
                 .filter(|last| purged.is_none_or(|purged| last.index > purged.index))
                 .or(purged),
-            bytes: self.connection.query_row(sizes, [], |row| row.get::<_, i64>(0))?.cast_unsigned(),
+            bytes: 0,
         };
         let first_row = row("ASC")?.map(|first| first.index);
         let identity = Identity {
-            storage_id: number("storage_id")?.unwrap_or_default(),
-            cluster_id: self.fact("cluster_id")?,
-            was_member: is_true(WAS_MEMBER)?,
-            restores_nothing: is_true(RESTORES_NOTHING)?,
-            was_removed: is_true(WAS_REMOVED)?,
-            is_reverted: is_true(IS_REVERTED)?,
-            start: number(STARTS)?.unwrap_or_default().saturating_add(1),
-            origin: match (self.fact(RESTORED_FROM)?, self.fact(RECOVERED_FROM)?) {
+            storage_id: state.number("storage_id").unwrap_or_default(),
+            cluster_id: text("cluster_id"),
+            was_member: is_true(WAS_MEMBER),
+            restores_nothing: is_true(RESTORES_NOTHING),
+            was_removed: is_true(WAS_REMOVED),
+            is_reverted: is_true(IS_REVERTED),
+            start: state.number(STARTS).unwrap_or_default().saturating_add(1),
+            origin: match (text(RESTORED_FROM), text(RECOVERED_FROM)) {
                 (_, Some(cluster_id)) => Some(FoundedOn::RecoveredFrom(cluster_id)),
                 (Some(sha256), None) => Some(FoundedOn::RestoredFrom(sha256)),
                 (None, None) => None,
             },
             // A founding that cannot be parsed is unfinished as well.
-            unfinished: self
-                .fact(UNFINISHED)?
+            unfinished: text(UNFINISHED)
                 .filter(|text| !text.is_empty())
                 .map(|text| serde_json::from_str(&text).unwrap_or(FoundedOn::RestoredFrom(text))),
         };
         (self.facts, self.first_row) = (facts, first_row);
+        if let Some(first) = first_row.filter(|_| self.state.is_layout_1 && purged.is_none()) {
+            self.state.note(FIRST_INDEX, first);
+        }
+        let mut bytes = 0;
+        self.scan(0..u64::MAX, usize::MAX, |_, command| {
+            bytes += command.len() as u64;
+            Ok(())
+        })?;
+        self.facts.bytes = bytes;
         // Earlier versions may have written it before its entry was here.
         if let Some(committed) = facts.committed
             && !self.holds(committed)?
@@ -156,14 +174,45 @@ impl Writer {
         Ok((identity, self.facts))
     }
 
-    /// Records that this is start `start`. On disk before another node learns of that start: otherwise the next one could
-    /// have the same number.
-    pub(super) fn count_start(&self, start: u64) -> Result<(), String> {
-        self.put(STARTS, &start.to_string())
+    /// Commits the changes of `node_state` in a transaction of their own. If that fails, they go with the next one.
+    pub(super) fn save_state(&mut self) -> Result<(), Fault> {
+        let saved = self.begin().and_then(|()| self.commit());
+        if !self.connection.is_autocommit() {
+            self.execute("ROLLBACK")?;
+        }
+        saved?;
+        self.raise_mark()
+    }
+
+    /// Begins a transaction. The first one migrates a database of layout 1, so a crash leaves either layout whole.
+    fn begin(&mut self) -> Result<(), Fault> {
+        if std::mem::take(&mut self.is_untouched) {
+            self.connection.set_db_config(SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, false)?;
+        }
+        self.execute("BEGIN IMMEDIATE")?;
+        if self.state.is_layout_1 {
+            let mut checksums = Vec::new();
+            self.scan(0..u64::MAX, usize::MAX, |position, command| {
+                checksums.push((position.index, checksum(position, command)));
+                Ok(())
+            })?;
+            add_checksums(&self.connection, &checksums)?;
+            (self.state.is_layout_1, self.state.is_changed) = (false, true);
+        }
+        Ok(())
+    }
+
+    fn commit(&mut self) -> Result<(), Fault> {
+        if self.state.is_changed {
+            self.state.save(&self.connection)?;
+        }
+        self.execute("COMMIT")?;
+        self.state.is_changed = false;
+        Ok(())
     }
 
     pub(super) fn acknowledged(&self) -> DurableState {
-        DurableState { last: self.facts.last, vote: self.facts.vote }
+        DurableState { last: self.facts.last, vote: self.facts.vote, revision: self.state.revision() }
     }
 
     /// The mark, which is synced if everything is.
@@ -190,22 +239,19 @@ impl Writer {
         let (mut waiting, mut reads) = (Vec::new(), Vec::new());
         let has_writes = group.iter().any(Request::is_write);
         let is_idle = group.is_empty();
-        let has_leftovers = self.has_purged_rows() || (is_last && self.committed.lock().is_some());
-        let result = match self.failure.clone() {
+        let has_leftovers =
+            (self.has_purged_rows() && !self.is_untouched) || (is_last && self.committed.lock().is_some());
+        let result = if self.failure.is_some() {
             // After a failed write it is not known what is on disk. Nothing more is accepted.
-            Some(reason) => {
-                refuse(group.drain(..), &mut waiting, &mut reads);
-                Err(reason)
-            }
-            None if has_writes || has_leftovers => {
-                self.transact(group, begun, is_last, &mut waiting, &mut reads)
-            }
-            None => self.without_transaction(group, &mut reads),
+            refuse(group.drain(..), &mut waiting, &mut reads);
+            Ok(())
+        } else if has_writes || has_leftovers {
+            self.transact(group, begun, is_last, &mut waiting, &mut reads)
+        } else {
+            self.apply_all(Ok(()), group, &mut waiting, &mut reads)
         };
-        if let Err(reason) = &result
-            && self.failure.is_none()
-        {
-            self.fail(reason);
+        if let Err(fault) = result {
+            self.fail(fault);
         }
         assert!(group.is_empty(), "R1: a request is neither carried out nor refused");
         let error = || self.failure.clone().map_or(Ok(()), |reason| Err(io::Error::other(reason)));
@@ -215,7 +261,7 @@ impl Writer {
         }
         for (reply, rows) in reads {
             // A caller whose time is over needs no answer.
-            let _ = reply.send(error().and(rows));
+            let _ = reply.send(error().map(|()| rows));
         }
         // The mark is synced after the answers, because a sync before them costs a quarter of a lone write's time. The next transaction
         // waits for it all the same, and on a slow disk it would wait each time.
@@ -224,39 +270,37 @@ impl Writer {
             && since_sync >= (self.mark_sync_took * MARK_SYNC_REST).min(MARK_SYNC_REST_MAX);
         if self.failure.is_none()
             && (is_due || is_last)
-            && let Err(reason) = self.sync_mark()
+            && let Err(fault) = self.sync_mark()
         {
-            self.fail(&reason);
+            self.fail(fault);
         }
     }
 
-    fn fail(&mut self, reason: &str) {
-        let folder = self.folder.display();
-        let reason = format!("the database in {folder} can no longer be written: {reason}");
+    fn fail(&mut self, fault: Fault) {
+        let reason = match fault {
+            Fault::Damaged(_) => fault.in_folder(&self.folder).to_string(),
+            _ => format!("the database in {} can no longer be written: {fault}", self.folder.display()),
+        };
         tracing::error!("{reason}");
         self.failure = Some(reason);
     }
 
-    /// Requests that write nothing.
-    fn without_transaction(
+    /// Carries out the requests as long as nothing has failed, and refuses the rest.
+    fn apply_all(
         &mut self,
+        mut outcome: Result<(), Fault>,
         group: &mut Vec<Request>,
+        waiting: &mut Vec<Done>,
         reads: &mut Vec<FinishedRead>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Fault> {
         for request in group.drain(..) {
-            match request {
-                Request::Read { indexes, bytes_max, reply } => {
-                    reads.push((reply, self.read(indexes, bytes_max)));
-                }
-                #[cfg(test)]
-                Request::LimitPages { pages_max, done } => {
-                    self.connection.pragma_update(None, "max_page_count", pages_max).map_err(text)?;
-                    let _ = done.send(());
-                }
-                _ => {}
+            if outcome.is_ok() {
+                outcome = self.apply(request, waiting, reads);
+            } else {
+                refuse(std::iter::once(request), waiting, reads);
             }
         }
-        Ok(())
+        outcome
     }
 
     fn transact(
@@ -266,29 +310,20 @@ impl Writer {
         is_last: bool,
         waiting: &mut Vec<Done>,
         reads: &mut Vec<FinishedRead>,
-    ) -> Result<(), String> {
-        let (mut appends, mut has_voted, mut is_founded) = (0, false, false);
+    ) -> Result<(), Fault> {
+        let appends = group.iter().filter(|request| matches!(request, Request::Append { .. })).count() as u64;
+        let has_voted = group.iter().any(|request| matches!(request, Request::Vote { .. }));
+        let is_founded = group.iter().any(|request| matches!(request, Request::Found { .. }));
         // There is no ROLLBACK: nothing is executed after a failure, and SQLite drops an unfinished transaction by itself.
-        let mut outcome = self.execute("BEGIN IMMEDIATE");
-        let mut requests = group.drain(..);
-        for request in requests.by_ref() {
-            if outcome.is_ok() {
-                appends += u64::from(matches!(request, Request::Append { .. }));
-                has_voted |= matches!(request, Request::Vote { .. });
-                is_founded |= matches!(request, Request::Found { .. });
-                outcome = self.apply(request, waiting, reads);
-            } else {
-                refuse(std::iter::once(request), waiting, reads);
-            }
-        }
-        drop(requests);
+        let opened = self.begin();
+        let outcome = self.apply_all(opened, group, waiting, reads);
         // The high-water mark never claims more than the database holds: it is lowered before a shorter log is
         // committed, and raised after a longer one is. A vote is synced with it before anybody learns of the vote.
         outcome
             .and_then(|()| self.write_committed(is_last))
             .and_then(|()| self.delete_purged_rows())
             .and_then(|()| self.lower_mark())
-            .and_then(|()| self.execute("COMMIT"))
+            .and_then(|()| self.commit())
             .and_then(|()| self.raise_mark())
             .and_then(|()| if has_voted || is_founded { self.sync_mark() } else { Ok(()) })?;
         let mut stats = self.stats.lock();
@@ -298,17 +333,17 @@ impl Writer {
         Ok(())
     }
 
-    /// Puts a request into the open transaction.
+    /// Carries out a request: a write within the open transaction.
     fn apply(
         &mut self,
         request: Request,
         waiting: &mut Vec<Done>,
         reads: &mut Vec<FinishedRead>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Fault> {
         match request {
             Request::Append { rows, done } => {
                 waiting.push(done);
-                self.insert(&rows)
+                self.insert(&rows)?;
             }
             Request::Vote { vote, done } => {
                 waiting.push(done);
@@ -317,46 +352,48 @@ impl Writer {
                     before <= Some(vote.rank()),
                     "R1: the vote {vote:?} is below the one on disk, {before:?}"
                 );
-                self.facts.vote = Some(vote);
-                self.put("current_term", &vote.term.to_string())?;
-                self.put("voted_for", &vote.voted_for.to_string())?;
-                self.put("vote_committed", if vote.committed { "true" } else { "false" })
+                self.set_vote(vote);
             }
             Request::JoinCluster { cluster_id, done } => {
                 waiting.push(done);
-                self.put("cluster_id", &cluster_id)
+                self.state.put("cluster_id", cluster_id);
             }
             Request::BeginFounding { origin, done } => {
                 waiting.push(done);
-                self.put(UNFINISHED, &serde_json::to_string(&origin).map_err(text)?)
+                self.state.put(UNFINISHED, serde_json::to_string(&origin).map_err(io::Error::from)?);
             }
             Request::Found { founding, done } => {
                 waiting.push(done);
-                self.found(&founding)
+                self.found(&founding);
             }
             Request::Remember { what, done } => {
                 waiting.push(done);
-                self.put(what, "true")
+                self.state.put(what, true);
             }
             Request::Truncate { after } => {
                 self.stats.lock().truncations += 1;
-                self.truncate(after)
+                self.truncate(after)?;
             }
             Request::Purge { through } => self.purge(through),
             Request::Read { indexes, bytes_max, reply } => {
-                let rows = self.read(indexes, bytes_max);
-                reads.push((reply, rows));
-                Ok(())
+                let mut rows = self.read(indexes, bytes_max);
+                // After an error the caller gets the failure in place of these rows.
+                reads.push((reply, rows.as_mut().map(std::mem::take).unwrap_or_default()));
+                rows?;
             }
             #[cfg(test)]
-            Request::LimitPages { .. } => Err("only by itself".to_owned()),
-            Request::Stop => Ok(()),
+            Request::LimitPages { pages_max, done } => {
+                self.connection.pragma_update(None, "max_page_count", pages_max)?;
+                let _ = done.send(());
+            }
+            Request::Stop => {}
         }
+        Ok(())
     }
 
     /// Writes the commit index at intervals. It is a hint that lets a starting node apply at once what its leader would
     /// otherwise have to confirm, and it costs a page of its own.
-    fn write_committed(&mut self, is_last: bool) -> Result<(), String> {
+    fn write_committed(&mut self, is_last: bool) -> Result<(), Fault> {
         if !is_last && self.committed_written.elapsed() < COMMITTED_EVERY {
             return Ok(());
         }
@@ -364,20 +401,19 @@ impl Writer {
         let known = *self.committed.lock();
         // The commit index may be known before its entry is here, while another leader's entry is still in its place. A
         // node that started from that would apply the wrong entry.
-        let Some(LogPosition { term, index }) = known else { return Ok(()) };
-        if !self.holds(LogPosition { term, index }).map_err(text)? {
+        let Some(committed) = known else { return Ok(()) };
+        if !self.holds(committed)? {
             return Ok(());
         }
         // A newer index that came meanwhile stays for a later transaction.
-        self.committed.lock().take_if(|committed| Some(*committed) == known);
+        self.committed.lock().take_if(|newest| *newest == committed);
         self.committed_written = Instant::now();
-        self.facts.committed = Some(LogPosition { term, index });
-        self.put("commit_term", &term.to_string())?;
-        self.put("commit_index", &index.to_string())
+        self.set_committed(committed);
+        Ok(())
     }
 
     /// The high-water mark goes down before a truncation of the log is on disk.
-    fn lower_mark(&mut self) -> Result<(), String> {
+    fn lower_mark(&mut self) -> Result<(), Fault> {
         let last = self.facts.last;
         let Some(mark) = &mut self.mark else { return Ok(()) };
         let acknowledged = mark.acknowledged();
@@ -385,23 +421,23 @@ impl Writer {
             return Ok(());
         }
         // The mark keeps its vote for now, because a vote of this transaction is not on disk yet.
-        mark.write(DurableState { last, ..acknowledged }).map_err(text)?;
+        mark.write(DurableState { last, ..acknowledged })?;
         self.sync_mark()
     }
 
     /// Records what is on disk now in the high-water mark, before it is acknowledged.
-    fn raise_mark(&mut self) -> Result<(), String> {
+    fn raise_mark(&mut self) -> Result<(), Fault> {
         let now = self.acknowledged();
         let Some(mark) = &mut self.mark else { return Ok(()) };
-        if mark.acknowledged() == now { Ok(()) } else { mark.write(now).map_err(text) }
+        if mark.acknowledged() == now { Ok(()) } else { Ok(mark.write(now)?) }
     }
 
-    fn sync_mark(&mut self) -> Result<(), String> {
+    fn sync_mark(&mut self) -> Result<(), Fault> {
         if self.synchronous == Synchronous::Full
             && let Some(mark) = self.mark.as_mut().filter(|mark| !mark.is_synced())
         {
             let begun = Instant::now();
-            mark.sync().map_err(text)?;
+            mark.sync()?;
             self.mark_synced = Instant::now();
             self.mark_sync_took = self.mark_synced - begun;
         }
@@ -409,7 +445,7 @@ impl Writer {
     }
 }
 
-type FinishedRead = (tokio::sync::oneshot::Sender<io::Result<Vec<LogRow>>>, io::Result<Vec<LogRow>>);
+type FinishedRead = (tokio::sync::oneshot::Sender<io::Result<Vec<LogRow>>>, Vec<LogRow>);
 
 /// Requests that are no longer carried out. Only their callers need an answer.
 fn refuse(requests: impl Iterator<Item = Request>, waiting: &mut Vec<Done>, reads: &mut Vec<FinishedRead>) {
@@ -422,7 +458,7 @@ fn refuse(requests: impl Iterator<Item = Request>, waiting: &mut Vec<Done>, read
             | Request::Found { done, .. }
             | Request::Remember { done, .. } => waiting.push(done),
             // The caller never sees this empty answer: `carry_out` replaces it with the failure.
-            Request::Read { reply, .. } => reads.push((reply, Ok(Vec::new()))),
+            Request::Read { reply, .. } => reads.push((reply, Vec::new())),
             _ => {}
         }
     }
