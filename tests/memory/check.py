@@ -184,9 +184,7 @@ def fill_and_empty(mode, nodes, load):
     status, backup = leader.get("/backup")
     assert status == 200 and backup.count(b"\n") > len(stored) * load.keys
     assert json.loads(follower.get("/data?keys_only=true")[1])["count"] == len(stored) * load.keys
-    say(
-        f"{mode}: while full, overwrites, a backup and a listing succeed, and a frozen and a restarted follower catch up"
-    )
+    say(f"{mode}: when full, overwrites, backups and listings succeed; a frozen and a killed follower catch up")
 
     assert load.send(leader, load.deletes, stored[:100]) == stored[:100]
     assert load.send(leader, load.writes, stored[:8]) == stored[:8]

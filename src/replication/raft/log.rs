@@ -10,6 +10,7 @@ use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
+use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
@@ -236,24 +237,29 @@ impl CachedLog {
     }
 }
 
+fn indexes(range: &impl RangeBounds<u64>) -> Range<u64> {
+    let start = match range.start_bound() {
+        Bound::Included(start) => *start,
+        Bound::Excluded(start) => start.saturating_add(1),
+        Bound::Unbounded => 0,
+    };
+    let end = match range.end_bound() {
+        Bound::Included(end) => end.saturating_add(1),
+        Bound::Excluded(end) => *end,
+        Bound::Unbounded => u64::MAX,
+    };
+    start..end
+}
+
 impl RaftLogReader<Types> for Log {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + Send>(
         &mut self,
         range: RB,
     ) -> Result<Vec<LogEntry>, io::Error> {
-        let mut next = match range.start_bound() {
-            Bound::Included(start) => *start,
-            Bound::Excluded(start) => start.saturating_add(1),
-            Bound::Unbounded => 0,
-        };
-        let end = match range.end_bound() {
-            Bound::Included(end) => end.saturating_add(1),
-            Bound::Excluded(end) => *end,
-            Bound::Unbounded => u64::MAX,
-        };
+        let Range { start: mut next, end } = indexes(&range);
         let mut entries: Vec<LogEntry> = Vec::new();
         while next < end {
-            // There is no limit, because openraft applies committed entries from here and requires all of the range.
+            // There is no limit, because openraft requires all of the range.
             let part = self.entries(next, end, usize::MAX).await?;
             match part.last() {
                 Some(last) => next = last.log_id.index + 1,
@@ -268,6 +274,29 @@ impl RaftLogReader<Types> for Log {
             entries.extend(part);
         }
         Ok(entries)
+    }
+
+    /// For the state machine. In parts, because one that has fallen behind may have more to apply than fits into memory.
+    async fn entries_stream<RB>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = Result<LogEntry, io::Error>> + Send
+    where
+        RB: RangeBounds<u64> + Clone + Debug + Send,
+    {
+        let Range { start, end } = indexes(&range);
+        let parts = stream::try_unfold((self.clone(), start), move |(log, next)| async move {
+            if next >= end {
+                return Ok(None);
+            }
+            let part = log.entries(next, end, log.0.read_bytes_max).await?;
+            if part.first().is_none_or(|first| first.log_id.index != next) {
+                return Err(io::Error::other(format!("entry {next} is committed, but not in the log")));
+            }
+            let next = next + part.len() as u64;
+            Ok(Some((stream::iter(part).map(Ok::<LogEntry, io::Error>), (log, next))))
+        });
+        parts.try_flatten().boxed()
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
