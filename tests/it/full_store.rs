@@ -139,7 +139,7 @@ fn a_full_store_rejects_only_growth_in_quorum_mode() {
         cluster.kill(&[node]);
         cluster.nodes[node].set("MAX_STORE_BYTES", "1KiB");
         cluster.restart(&[node]);
-        cluster.wait_whole(0);
+        cluster.nodes.iter().for_each(Process::wait_ready);
         wait_equal(&cluster);
     }
     let leader = &cluster.nodes[0];

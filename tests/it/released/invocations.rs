@@ -40,10 +40,20 @@ fn a_wrong_value_of_a_later_setting_stops_the_start_only_where_its_default_is_un
         };
         later.map(|setting| setting.name).filter(stops).collect()
     };
-    assert_eq!(fatal(&[("ROLE", "follower")]), ["IDEMPOTENCY_TTL", "IDEMPOTENCY_MAX"]);
+    assert_eq!(
+        fatal(&[("ROLE", "follower")]),
+        ["IDEMPOTENCY_TTL", "IDEMPOTENCY_MAX", "IDEMPOTENCY_MAX_BYTES"]
+    );
     assert_eq!(
         fatal(&[("MODE", "raft"), ("BACKUP_DIR", "b")]),
-        ["EXPECT_NODES", "BACKUP_EVERY", "BACKUP_KEEP", "IDEMPOTENCY_TTL", "IDEMPOTENCY_MAX"]
+        [
+            "EXPECT_NODES",
+            "BACKUP_EVERY",
+            "BACKUP_KEEP",
+            "IDEMPOTENCY_TTL",
+            "IDEMPOTENCY_MAX",
+            "IDEMPOTENCY_MAX_BYTES"
+        ]
     );
 }
 
