@@ -107,7 +107,7 @@ pub(super) async fn forward(
         Answered { attempt, sent, reply }
     }));
     let mut is_late = pin!(async {
-        let doubt_after = cluster.peers.rpc_timeout / 2;
+        let doubt_after = cluster.peers.rpc_timeout / 4;
         sleep(doubt_after).await;
         cluster.leader_doubted.notify_one();
         sleep(repeat_after - doubt_after).await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::super::cluster::Cluster;
 use super::super::format::rpc::{VoteRequest, VoteResponse};
@@ -46,14 +46,14 @@ pub(super) async fn probe(cluster: &Cluster, to: StorageId) -> Option<u64> {
     Some(pre_vote(cluster, to, request, cluster.peers.rpc_timeout).await?.vote.leader_id.term)
 }
 
-/// Returns true as soon as the member responds to one of [`PROBES_LOST_MAX`] probes.
+/// Returns true as soon as the member responds to one of [`PROBES_LOST_MAX`] probes, within the timeout of one message.
 pub(super) async fn responds(cluster: &Cluster, member: StorageId) -> bool {
     let nth_probe = |nth| async move {
         sleep(probe_interval(cluster) * nth).await;
         probe(cluster, member).await.is_some()
     };
     let probes: FuturesUnordered<_> = (0..PROBES_LOST_MAX).map(nth_probe).collect();
-    probes.any(std::future::ready).await
+    timeout(cluster.peers.rpc_timeout, probes.any(std::future::ready)).await == Ok(true)
 }
 
 /// The voters other than this node.

@@ -2,8 +2,8 @@
 //! It could lead for ever, and no write at those members would succeed.
 //!
 //! A member whose forwarded write or read gets no response probes the leader. If that fails although heartbeats still arrive, it sends the
-//! voters a pre-vote marked as a transfer of the leadership. A voter agrees if it has no leader that it can call, and can call the
-//! candidate. With a majority the candidate starts an election as if the leader had asked for it. So the new leader is connected with a
+//! voters a pre-vote marked as a transfer of the leadership. A voter agrees if it has no leader that it hears and can call, and can call
+//! the candidate. With a majority the candidate starts an election as if the leader had asked for it. So the new leader is connected with a
 //! majority in both directions, and is not replaced in turn.
 
 use std::collections::BTreeSet;
@@ -15,14 +15,14 @@ use futures::stream::FuturesUnordered;
 use openraft::raft::TransferLeaderRequest;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::super::cluster::{Cluster, Leader};
+use super::super::cluster::{Cluster, Leader, poll_until};
 use super::super::format::rpc::VoteRequest;
 use super::super::types::{StorageId, Vote};
 use super::probe::{is_majority_with, other_voters, pre_vote, probe_interval, responds};
 use crate::observe::REPEATED;
 
 /// The response of a voter has this many times as long as others, because it probes first.
-const AGREEMENT_TIMEOUTS: u32 = 3;
+const AGREEMENT_TIMEOUTS: u32 = 2;
 
 /// An unreachable leader gets no pre-vote for this many times the timeout of a message: long enough for another member to be elected.
 const PASSED_OVER_TIMEOUTS: u32 = 3;
@@ -32,7 +32,12 @@ pub(in super::super) async fn replace_unreachable_leader(cluster: Arc<Cluster>) 
     loop {
         cluster.leader_doubted.notified().await;
         if let Some(leader) = cluster.leader().filter(|leader| !leader.is_self) {
-            take_over_if_agreed(&cluster, &leader).await;
+            tokio::select! {
+                biased;
+                // Its successor may need the same check, which must not wait for voters that are down.
+                () = poll_until(|| cluster.leadership() != Some(leader.leadership())) => {}
+                () = take_over_if_agreed(&cluster, &leader) => {}
+            }
         }
         sleep(probe_interval(&cluster)).await;
     }
@@ -50,7 +55,7 @@ async fn take_over_if_agreed(cluster: &Cluster, leader: &Leader) {
     let Ok(((), true)) = try_join(unreachable, agreed).await else { return };
     // Members whose writes failed at the same moment would split the vote.
     sleep(cluster.settings.member.election_timeout_min.mul_f64(fastrand::f64())).await;
-    if may_stand() && cluster.leadership() == Some(leader.leadership()) {
+    if may_stand() {
         tracing::warn!(
             leader = leader.node_id,
             "a majority cannot call the leader: this member stands for election"
@@ -65,24 +70,25 @@ async fn take_over_if_agreed(cluster: &Cluster, leader: &Leader) {
 /// Returns true if the leader is heard, but responds to no probe. One that is not heard is left to the usual election.
 async fn is_unreachable(cluster: &Cluster, leader: &Leader) -> bool {
     let begun = Instant::now();
-    if responds(cluster, leader.storage_id).await {
+    if responds(cluster, leader.storage_id).await || !is_still_heard(cluster, leader, begun).await {
         return false;
     }
-    // Probes of a leader that was just killed fail at once, while its last heartbeat is still recent.
+    tracing::warn!(
+        target: REPEATED,
+        "the leader {} reaches this member, but cannot be called at {}: check the firewall and its ADVERTISE",
+        leader.node_id,
+        leader.url
+    );
+    *cluster.unreachable_leader.lock() = Some((leader.storage_id, Instant::now()));
+    true
+}
+
+/// Waits until a leader that was killed or cut off before `begun` has been silent for longer than its lease. Returns true if this one has not.
+async fn is_still_heard(cluster: &Cluster, leader: &Leader, begun: Instant) -> bool {
     sleep_until(begun + cluster.peers.rpc_timeout).await;
     let lease = cluster.settings.member.election_timeout_max;
-    let is_heard = cluster.leadership() == Some(leader.leadership())
-        && cluster.peers.time_since_contact().is_some_and(|since| since < lease);
-    if is_heard {
-        tracing::warn!(
-            target: REPEATED,
-            "the leader {} reaches this member, but cannot be called at {}: check the firewall and its ADVERTISE",
-            leader.node_id,
-            leader.url
-        );
-        *cluster.unreachable_leader.lock() = Some((leader.storage_id, Instant::now()));
-    }
-    is_heard
+    cluster.leadership() == Some(leader.leadership())
+        && cluster.peers.time_since_contact().is_some_and(|since| since < lease)
 }
 
 async fn majority_agrees(cluster: &Cluster, leader: &Leader) -> bool {
@@ -105,12 +111,16 @@ async fn majority_agrees(cluster: &Cluster, leader: &Leader) -> bool {
     false
 }
 
-/// Returns true if this member has no leader that it can call, and can call `candidate`. The logs are compared in the election: a
+/// Returns true if this member has no leader that it both hears and can call, and can call `candidate`. The logs are compared in the election: a
 /// candidate that loses it has still ended the leader's term.
 pub(in super::super) async fn agrees_to_takeover(cluster: &Cluster, candidate: StorageId) -> bool {
+    let begun = Instant::now();
     let lacks_leader = async {
         match cluster.leader() {
-            Some(leader) => !leader.is_self && is_unreachable(cluster, &leader).await,
+            Some(leader) if leader.is_self => false,
+            Some(leader) => {
+                is_unreachable(cluster, &leader).await || !is_still_heard(cluster, &leader, begun).await
+            }
             None => true,
         }
     };

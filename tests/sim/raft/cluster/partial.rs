@@ -154,7 +154,9 @@ async fn run(seed: u64, verbose: bool) -> (Outcome, Duration) {
     let mut order: Vec<usize> = (0..sim.places.len()).collect();
     order.sort_by_key(|nth| (*nth != leader, Some(*nth) == learner));
     let urls: Vec<PeerUrl> = order.iter().map(|nth| sim.places[*nth].url()).collect();
-    let (partition, majority) = sim.draw(|rng| shape.draw(rng, voters));
+    let (partition, mut majority) = sim.draw(|rng| shape.draw(rng, voters));
+    // Once it votes, a majority needs one more member.
+    majority.extend(learner.map(|_| voters));
     sim.trace(format!("{shape:?} of {order:?}: {partition:?}"));
     partition.begin(&sim.network, &urls);
     let begun = Instant::now();
