@@ -124,16 +124,22 @@ async fn classify(
         if replication.role() == Role::Leader {
             backups.note_newest(files.last().map(|newest| newest.summary(folder)));
         }
-        let lineage = loop {
+        let mut lineage = loop {
             match lineage(replication, started_at).await {
                 Some(lineage) => break lineage,
                 None => sleep(START_INTERVAL).await,
             }
         };
         let (folder, restore_from) = (folder.to_owned(), config.restore_from.clone());
-        io::Result::Ok(
-            spawn_blocking(move || Retention::new(folder, &files, lineage, restore_from.as_deref())).await?,
-        )
+        let classify = move || {
+            // A restore skips versions, so the node's own says nothing about what the cluster began with.
+            let source = restore_from.as_ref().and_then(|path| read_head(File::open(path).ok()?));
+            if let Some(source) = source.filter(|_| !lineage.is_restart) {
+                lineage.began_at = lineage.began_at.min(source.version);
+            }
+            Retention::new(folder, &files, lineage, restore_from.as_deref())
+        };
+        io::Result::Ok(spawn_blocking(classify).await?)
     };
     loop {
         match attempt().await {
@@ -285,13 +291,17 @@ fn write_part(part: &Path, backup: &Backup) -> Result<(), String> {
     file.sync_all().map_err(text)
 }
 
+/// Blocks.
+fn read_head(backup: File) -> Option<BackupHead> {
+    Some(BackupReader::open(BufReader::new(backup)).ok()?.head().clone())
+}
+
 /// The backups in the directory whose first line can be read, oldest first. Blocks.
 fn list(folder: &Path) -> io::Result<Vec<BackupFile>> {
     let open = |name: String| {
         let file = File::open(folder.join(&name)).ok()?;
         let modified = file.metadata().ok()?.modified().ok()?;
-        let head = BackupReader::open(BufReader::new(file)).ok()?.head().clone();
-        Some(BackupFile { name, head, modified })
+        Some(BackupFile { name, head: read_head(file)?, modified })
     };
     match names(folder, SUFFIX) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),

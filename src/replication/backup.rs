@@ -316,6 +316,13 @@ pub(crate) enum BackupCut {
     Taker(#[from] io::Error),
 }
 
+/// The version after which a cluster continues that has lost an unknown number of writes: the time in microseconds. No cluster has had more
+/// writes than that, so no watch position, entity tag or fencing token of the lost history is given out again. It stays below 2^53, and
+/// so exact in every JSON parser, until the year 2255.
+pub(crate) fn version_after_loss(unix_ms: u64) -> Version {
+    unix_ms.saturating_mul(1_000)
+}
+
 /// A backup that a cluster begins with. The file was read and checked to its end.
 #[derive(Clone, Debug)]
 pub struct Restore {

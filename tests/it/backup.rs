@@ -166,7 +166,7 @@ fn save_amid_writes(
     (backups.pop().unwrap().2, told)
 }
 
-/// Writes go on from the version of the backup.
+/// Writes go on from this version.
 fn check_next_version(node: &Process, version: u64) {
     let answer = node.post("/write", &json!({"key": "next", "value": [1]})).unwrap();
     assert_eq!((answer.status, answer.body["version"].as_u64()), (200, Some(version + 1)), "{answer:?}");
@@ -230,9 +230,10 @@ fn a_busy_quorum_cluster_is_saved_at_any_node_and_restored() {
     members.nodes[0].set("RESTORE_FROM", &name);
     let members = members.start();
     let copy = folder.file("raft.backup");
-    assert_eq!(save(&members.nodes[1], &copy), version);
+    let later = save(&members.nodes[1], &copy);
+    assert!(later > version, "each restore begins a history of its own");
     assert_eq!(keys_of(&copy), keys_of(&file));
-    check_next_version(&members.nodes[1], version);
+    check_next_version(&members.nodes[1], later);
 }
 
 fn damaged(file: &Path, folder: &Folder) -> PathBuf {
@@ -293,7 +294,7 @@ fn a_busy_raft_cluster_is_saved_at_any_member_and_restored() {
     restored.nodes[0].start();
     restored.wait_whole(0);
     let copy = folder.file("quorum.backup");
-    assert_eq!(save(&restored.nodes[2], &copy), version);
+    assert!(save(&restored.nodes[2], &copy) > version, "each restore begins a history of its own");
     assert_eq!(keys_of(&copy), keys_of(&file));
 }
 

@@ -36,7 +36,7 @@ use super::storage::{
 };
 use super::types::{LogEntry, LogId, Member, STORAGE_ID_MAX, StorageId};
 use crate::config::Synchronous;
-use crate::replication::backup::Restore;
+use crate::replication::backup::{Restore, version_after_loss};
 use crate::store::Version;
 use crate::timer::unix_ms;
 
@@ -128,7 +128,12 @@ pub(super) async fn restore(
         founder.disk.work(move || loading.load().map_err(std::io::Error::other)).await.map_err(text)?;
     let mut machine = Machine::new(founder.folder, founder.disk.clone()).map_err(text)?;
     let (version, keys) = (contents.summary.head.version, contents.summary.count);
-    machine.begin_with(contents.store, version);
+    let now_ms = match founder.disk {
+        Disk::Threads => unix_ms(),
+        // A simulation must repeat exactly.
+        Disk::Simulated(_) => 0,
+    };
+    machine.begin_with(contents.store, version.max(version_after_loss(now_ms)));
     let founding = write_snapshot(&founder, machine, None, facts.vote, origin).await?;
     database.found(founding.clone()).await.map_err(text)?;
     tracing::info!(
@@ -336,9 +341,8 @@ async fn recover_opened(
     let origin = FoundedOn::RecoveredFrom(old_id);
     database.begin_founding(origin.clone()).await.map_err(|error| failed(text(error)))?;
     let last = LogId::new_term_index(survivor.last.term, survivor.last.index);
-    // The lost members may have given versions above this one's, and clients may remember them, as fencing tokens for example. Nobody
-    // knows how many, so versions go on from the time in microseconds, as after an accepted loss in quorum mode.
-    machine.skip_versions(unix_ms().saturating_mul(1_000));
+    // The lost members may have given versions above this one's, and clients may remember them, as fencing tokens for example.
+    machine.skip_versions(version_after_loss(unix_ms()));
     let founding = write_snapshot(&founder, machine, Some(last), facts.vote, origin).await.map_err(failed)?;
     database.found(founding).await.map_err(|error| failed(text(error)))?;
     Ok(RecoveryOutcome::Recovered { survivor, cluster_id })
@@ -622,7 +626,8 @@ mod tests {
         let mut machine = Machine::new(folder.path(), Disk::Threads).unwrap();
         let held = machine.get_current_snapshot().await.unwrap().unwrap();
         machine.install_snapshot(&held.meta, held.snapshot).await.unwrap();
-        assert_eq!((machine.reader().applied().version, machine.reader().store().count()), (5, 5));
+        assert!(machine.reader().applied().version > 1_700_000_000_000_000);
+        assert_eq!(machine.reader().store().count(), 5);
 
         let occupied = member().await;
         let (database, identity, facts) = opened(&occupied);

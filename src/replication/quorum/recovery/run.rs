@@ -23,6 +23,7 @@ use super::addition::Additions;
 use super::decide::{Adoption, Decision, PromiseResponse, decide};
 use crate::address::PeerUrl;
 use crate::observe::REPEATED;
+use crate::replication::backup::version_after_loss;
 use crate::replication::diagnosis::{diagnose, diagnose_refusal, needs_operator};
 use crate::replication::quorum::backlog::Backlog;
 use crate::replication::quorum::leader::{Adopted, LinkHandle, Phase, QuorumRequirement, Shared};
@@ -242,7 +243,7 @@ impl<'a> Recovery<'a> {
                 {
                     let mut core = self.shared.core.lock();
                     core.restored_from = Some(sha256);
-                    core.version = head.version;
+                    core.version = head.version.max(version_after_loss((self.shared.env.unix_ms)()));
                 }
                 for entry in contents.store.snapshot_page(None, usize::MAX) {
                     self.shared.store.apply(&entry);
@@ -286,7 +287,7 @@ impl<'a> Recovery<'a> {
     /// Puts the first version in place, now that the store is filled, and starts the links.
     fn begin(self, adoption: Option<&Adoption>) {
         let shared = self.shared;
-        // 0, or that of a backup.
+        // 0, unless a backup was restored.
         let restored = shared.core.lock().version;
         let version = first_version(adoption, (shared.env.unix_ms)()).max(restored);
         let highest = shared.store.highest_version();
@@ -380,15 +381,15 @@ impl<'a> Recovery<'a> {
 }
 
 /// The last version taken for assigned. A first start begins at 1; another skips all that the last leader may have
-/// assigned above what was found. After an accepted loss nobody knows how many that were, so it goes on from the
-/// time in microseconds: no cluster has had more writes than there were microseconds since 1970.
+/// assigned above what was found, and one more: watches resume from this version, so it must not be one that a listing of
+/// the last leader may have shown. After an accepted loss nobody knows how many were assigned.
 fn first_version(adoption: Option<&Adoption>, unix_ms: u64) -> Version {
     match adoption {
         None => 0,
         Some(adoption) if adoption.loss_accepted => {
-            (adoption.applied_through + adoption.max_tail).max(unix_ms.saturating_mul(1_000))
+            (adoption.applied_through + adoption.max_tail + 1).max(version_after_loss(unix_ms))
         }
-        Some(adoption) => adoption.applied_through + adoption.max_tail,
+        Some(adoption) => adoption.applied_through + adoption.max_tail + 1,
     }
 }
 

@@ -44,7 +44,7 @@ async fn versions_that_may_have_been_assigned_are_skipped() {
     let shared = recovering(3, 2, 10);
     recovery(&shared).begin(Some(&adoption(vec![membership(0..3, 2)], false)));
     let core = shared.core.lock();
-    assert_eq!((core.version, core.backlog.next(), core.tally.span().0), (90, 91, 91));
+    assert_eq!((core.version, core.backlog.next(), core.tally.span().0), (91, 92, 92));
     assert_eq!(first_version(None, 1_000), 0, "a first start begins at 1");
     assert_eq!(
         first_version(Some(&adoption(vec![], true)), 1_000),
