@@ -30,16 +30,21 @@ quorate_print() {
 # The keys that begin with a text, and then every change of them: a line each, for ever. Whenever that begins again, because the node no
 # longer has the changes since it was asked last, the keys before `synced` are all that there are.
 quorate_watch() {
-  local last= id event data line
+  local last= id event data line pending
   while true; do
-    id=$last event= data=
+    id=$last event= data= pending=
     while IFS= read -r line; do
       case $line in
         'id: '*) id=${line#id: } ;;
         'event: '*) event=${line#event: } ;;
         'data: '*) data+=${line#data: } ;;
         '')
-          case $event in put | delete | synced) printf '{"event":"%s",%s\n' "$event" "${data#\{}" ;; esac
+          case $event in put | delete | synced) pending+="{\"event\":\"$event\",${data#\{}"$'\n' ;; esac
+          # A listing has no id until it is complete. One that is cut off is not printed, and begins again.
+          if [ -n "$id" ]; then
+            printf %s "$pending"
+            pending=
+          fi
           last=$id event= data=
           ;;
         'status: 410') last= id= ;;

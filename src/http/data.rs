@@ -110,7 +110,7 @@ fn cut_off(error: ListingCut) -> ApiError {
 
 /// Reads entries as they were at one moment, so that no transaction is listed in part.
 struct Scan {
-    /// The node's version just before that moment.
+    /// The node's version just before that moment. Every change up to it is in the listing, so a watch resumes from it.
     version: Version,
     prefix: String,
     page: vec::IntoIter<Entry>,

@@ -30,7 +30,7 @@ pub(super) fn is_foreign(allowed: &[String], headers: &HeaderMap) -> bool {
 /// A browser always sends its languages, and a page cannot keep it from doing so. Node's `fetch` sends them too, with `sec-fetch-mode`
 /// and without `sec-fetch-site`. A page can neither set nor remove `sec-` headers, and its browser sends both to a secure origin and
 /// neither to any other. A preflight may have the mode alone, but it has an `origin`.
-fn is_browser(headers: &HeaderMap) -> bool {
+pub(super) fn is_browser(headers: &HeaderMap) -> bool {
     let is_node_fetch = headers.contains_key("sec-fetch-mode") && !headers.contains_key("sec-fetch-site");
     headers.contains_key(ORIGIN) || (headers.contains_key(ACCEPT_LANGUAGE) && !is_node_fetch)
 }

@@ -21,13 +21,13 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
-use super::endless;
 use super::error::ApiError;
 use super::happenings::Observed;
 use super::query::Query;
 use super::schema::ErrorResponse;
 use super::traffic::Totals;
-use super::{Api, predict, status};
+use super::watch::event_source;
+use super::{Api, endless, predict, status};
 use crate::observe::rows::Row;
 use crate::replication::history::LogRange;
 use crate::replication::reason::Reason;
@@ -80,14 +80,15 @@ impl Live {
 /// The events of the cluster, as server-sent events.
 #[utoipa::path(get, path = "/api/events", tag = "cluster",
     responses(
-        (status = 200, description = "Events without end: status, rates, predict, flight, log, event, lagged",
+        (status = 200, description = "Events without end: status, rates, predict, flight, log, event, lagged, unavailable",
             content_type = "text/event-stream", body = String),
         (status = 400, description = "`invalid_request`", body = ErrorResponse),
         (status = 503, description = "`unavailable`: 32 streams are open already", body = ErrorResponse),
     ))]
 pub(super) async fn events(State(api): State<Arc<Api>>, request: Request) -> Response {
-    let opened = open(&api, request.uri().query(), request.headers().contains_key(RELAYED));
-    api.answer(opened)
+    let (head, _) = request.into_parts();
+    let opened = open(&api, head.uri.query(), head.headers.contains_key(RELAYED));
+    event_source::keep_retrying(&head.headers, api.answer(opened)).await
 }
 
 fn open(api: &Arc<Api>, query: Option<&str>, is_relayed: bool) -> Result<Response, ApiError> {
@@ -98,7 +99,7 @@ fn open(api: &Arc<Api>, query: Option<&str>, is_relayed: bool) -> Result<Respons
             format!("{STREAMS_MAX} streams of events are open already: close one, or ask another node");
         ApiError::unavailable(Reason::Overloaded, message)
     })?;
-    let retry = stream::iter([Bytes::from_static(b"retry: 1000\n\n")]);
+    let retry = stream::iter([Bytes::from(event_source::preamble(None))]);
     let events = match api.status() {
         status if status.role == Role::Leader => {
             stream::iter([status_event(api, &status)]).chain(own_events(api.clone(), permit)).boxed()

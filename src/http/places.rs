@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::extract::Request;
+use axum::http::Method;
 use axum::response::Response;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
@@ -16,6 +17,7 @@ use tokio::time::{Instant, timeout};
 
 use super::crowd::{Crowd, IDLE_MIN};
 use super::error::ApiError;
+use super::watch::event_source;
 use super::{Routes, body};
 use crate::replication::reason::Reason;
 
@@ -117,7 +119,11 @@ impl Routes {
         let failure = ApiError::unavailable(Reason::Overloaded, message);
         let (head, body) = request.into_parts();
         let failure = body::refuse(&head.headers, body, CROWDED_DISCARD_MAX, failure).await;
-        self.0.api.answer(Err(failure.closing()))
+        let response = self.0.api.answer(Err(failure.closing()));
+        match head.method == Method::GET && event_source::STREAM_PATHS.contains(&head.uri.path()) {
+            true => Box::pin(event_source::keep_retrying(&head.headers, response)).await,
+            false => response,
+        }
     }
 }
 

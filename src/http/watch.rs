@@ -6,7 +6,10 @@
 //! ```
 //!
 //! Keys that are there already are read from a view of the store at one version, and sent once that version is final. So a client that begins, and
-//! one that comes back with the last `id` that it has, both know all of it, and nothing that is taken back later.
+//! one that comes back with the last `id` that it has, both know all of it, and nothing that is taken back later. The listing has no
+//! `id`, so a client that reconnects in the middle of it gets all of it again. Any other stream begins with one.
+
+pub(super) mod event_source;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -17,16 +20,16 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName};
 use axum::response::Response;
 use futures::stream::{self, Stream, StreamExt};
+use serde_json::json;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::Api;
 use super::answer::{JsonObject, json, write_json};
-use super::endless;
-use super::error::ApiError;
+use super::error::{ApiError, Code};
 use super::json::check_key;
 use super::listing::{Listing, ListingCut};
 use super::query::Query;
 use super::schema::{ErrorResponse, WatchResponse};
+use super::{Api, endless};
 use crate::config::parse_duration;
 use crate::replication::reason::Reason;
 use crate::replication::watch::{Filter, Watch, Watched};
@@ -40,6 +43,9 @@ const SIGN_OF_LIFE: &[u8] = b" ";
 
 /// The longest time that a request may wait for a change.
 const WAIT_MAX: Duration = Duration::from_mins(10);
+
+/// The longest time for which a request waits to learn whether the cluster has reached its position.
+const POSITION_CHECK_MAX: Duration = Duration::from_secs(1);
 
 /// The header in which a browser says how far it is.
 pub(super) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
@@ -58,15 +64,16 @@ pub(super) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event
     ),
     responses(
         (status = 200, description =
-            "Events without end: put, delete, synced, lagged. With `wait` the changes so far, and the version to go on from",
+            "Events without end: put, delete, synced, lagged, unavailable. With `wait` the changes so far, and the version to go on from",
             content((String = "text/event-stream"), (WatchResponse = "application/json"))),
         (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 410, description = "`purged`, with `first`: the changes after that version are not kept any more", body = ErrorResponse),
+        (status = 410, description = "`purged`, with `first`: the changes after that version are not kept any more, or it is of another history", body = ErrorResponse),
         (status = 503, description = "`unavailable`, with `reason`", body = ErrorResponse),
     ))]
 pub(super) async fn watch(State(api): State<Arc<Api>>, request: Request) -> Response {
-    let opened = open(&api, request.uri().query(), request.headers()).await;
-    api.answer(opened)
+    let (head, _) = request.into_parts();
+    let opened = open(&api, head.uri.query(), &head.headers).await;
+    event_source::keep_retrying(&head.headers, api.answer(opened)).await
 }
 
 /// The changes that a request asks for.
@@ -127,28 +134,51 @@ async fn open(api: &Arc<Api>, query: Option<&str>, headers: &HeaderMap) -> Resul
     let WatchRequest { filter, after, is_initial, wait } =
         WatchRequest::parse(query, headers, api.limits.max_key_bytes)?;
     let place = api.replication.enter_watch()?;
-    if let Some(wait) = wait {
-        return poll(api, place.open(filter, after)?, wait).await;
-    }
-    let (listing, after) = match is_initial {
+    let ends = wait.map(|wait| Instant::now() + wait);
+    let listing = match is_initial {
         true => {
             let turn = api.listings.wait(&api.tasks).await?;
             let deadline = Instant::now() + api.limits.read_timeout;
             let viewed = api.replication.view(filter.prefix(), turn.preserved_bytes_max()).await?;
             let listing = turn.read(viewed.view);
-            let at = listing.at();
             // What is not final yet may still vanish.
-            if !place.wait_until_final(at, deadline).await {
-                return Err(not_final(at));
+            if !place.wait_until_final(listing.at(), deadline).await {
+                return Err(not_final(listing.at()));
             }
-            (Some(listing), Some(at))
+            Some(listing)
         }
-        false => (None, after),
+        false => None,
     };
-    let watch = place.open(filter.clone(), after)?;
-    let retry = stream::iter([Bytes::from_static(b"retry: 1000\n\n")]);
-    let events = retry.chain(events(watch, listing.map(|listing| (listing, filter))));
-    Ok(endless::answer(events.take_until(api.tasks.stopping())))
+    let mut watch = place.open(filter.clone(), listing.as_ref().map(Listing::at).or(after))?;
+    if let Some(after) = after {
+        check_position(api, &watch, after).await?;
+    }
+    if let Some(ends) = ends {
+        return poll(api, watch, ends).await;
+    }
+    let preamble = event_source::preamble(listing.is_none().then(|| watch.position()));
+    let events = events(watch, listing.map(|listing| (listing, filter)));
+    Ok(endless::answer(stream::iter([Bytes::from(preamble)]).chain(events).take_until(api.tasks.stopping())))
+}
+
+/// Rejects a position that the cluster has not reached. It is of another history, and the watch would skip the changes up to it.
+async fn check_position(api: &Api, watch: &Watch, after: Version) -> Result<(), ApiError> {
+    // The next version is accepted, for clients that take `from` to be inclusive.
+    let is_ahead = || after > api.replication.version().saturating_add(1);
+    if !is_ahead() {
+        return Ok(());
+    }
+    // This node may merely lag. If it cannot catch up to tell, the watch waits.
+    let caught_up = Box::pin(api.replication.catch_up(Instant::now() + POSITION_CHECK_MAX)).await;
+    if caught_up.is_err() || !is_ahead() {
+        return Ok(());
+    }
+    let message = format!(
+        "the cluster is at version {}, so {after} is of another history, such as one that was lost: watch with initial=true, \
+         which begins with what is there",
+        api.replication.version()
+    );
+    Err(ApiError::new(Code::Purged, message).with("first", watch.purged().first))
 }
 
 fn not_final(version: Version) -> ApiError {
@@ -159,8 +189,7 @@ fn not_final(version: Version) -> ApiError {
 }
 
 /// Waits for the next changes, and answers with them.
-async fn poll(api: &Arc<Api>, mut watch: Watch, wait: Duration) -> Result<Response, ApiError> {
-    let ends = Instant::now() + wait;
+async fn poll(api: &Arc<Api>, mut watch: Watch, ends: Instant) -> Result<Response, ApiError> {
     Ok(match next_page(api, &mut watch, ends).await? {
         Some(page) => json(page.into()),
         None => slow_answer(api.clone(), watch, ends),
@@ -177,7 +206,10 @@ async fn next_page(api: &Api, watch: &mut Watch, ends: Instant) -> Result<Option
     };
     match watched {
         Some(Watched::Changes(batch)) => Ok(Some(page_text(api, watch, &batch.changes))),
-        Some(Watched::Lagged) => Err(watch.purged().into()),
+        Some(Watched::Lagged) => Err(match watch.interruption() {
+            Some(cause) => cause.clone().into(),
+            None => watch.purged().into(),
+        }),
         None if ends <= sign_at => Ok(Some(page_text(api, watch, &[]))),
         None => Ok(None),
     }
@@ -241,7 +273,7 @@ async fn initial_events(listing: &Listing, filter: &Filter) -> Result<(Bytes, bo
     }
 }
 
-/// The `initial` keys, then the changes and signs of life between them, until the reader is too slow.
+/// The `initial` keys, then the changes and signs of life between them, until the reader is too slow or this node is out of touch.
 fn events(watch: Watch, initial: Option<(Listing, Filter)>) -> impl Stream<Item = Bytes> {
     stream::unfold(Some((watch, initial)), |state| async {
         let (mut watch, initial) = state?;
@@ -254,7 +286,7 @@ fn events(watch: Watch, initial: Option<(Listing, Filter)>) -> impl Stream<Item 
         }
         match timeout(KEEP_ALIVE, watch.next()).await {
             Ok(Watched::Changes(batch)) => Some((batch.encoded(encode), Some((watch, None)))),
-            Ok(Watched::Lagged) => Some((lagged(watch.position()).into(), None)),
+            Ok(Watched::Lagged) => Some((last_event(&mut watch).into(), None)),
             // With an id: a watch of a key that rarely changes would otherwise come back with one that is too old.
             Err(_) => {
                 Some((format!("id: {}\n: keep-alive\n\n", watch.position()).into(), Some((watch, None))))
@@ -263,8 +295,16 @@ fn events(watch: Watch, initial: Option<(Listing, Filter)>) -> impl Stream<Item 
     })
 }
 
-fn lagged(last: Version) -> Vec<u8> {
-    format!("event: lagged\ndata: {{\"last\":{last}}}\n\n").into_bytes()
+/// The event that says why a watch has ended.
+fn last_event(watch: &mut Watch) -> String {
+    let last = watch.position();
+    let Some(cause) = watch.interruption() else { return lagged(last) };
+    let data = json!({"last": last, "reason": cause.reason.code(), "message": cause.message});
+    event_source::unavailable(&data.to_string())
+}
+
+fn lagged(last: Version) -> String {
+    format!("event: lagged\ndata: {{\"last\":{last}}}\n\n")
 }
 
 fn encode(changes: &[Recorded]) -> Bytes {

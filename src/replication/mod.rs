@@ -180,11 +180,15 @@ impl Replication {
         }
     }
 
-    /// Starts the probes: `reads_per_s` reads at followers and, in quorum mode, `writes_per_s` writes a second; 0: none.
+    /// Starts the probes: `reads_per_s` reads at followers and, in quorum mode, `writes_per_s` writes a second; 0: none. A raft
+    /// member also begins to probe its contact with a leader.
     pub(crate) fn start_probes(&self, reads_per_s: u32, writes_per_s: u32) {
         match self {
             Replication::Quorum(quorum) => quorum.start_probes(reads_per_s, writes_per_s),
-            Replication::Raft(raft) => raft.start_probes(reads_per_s),
+            Replication::Raft(raft) => {
+                raft.start_probes(reads_per_s);
+                raft.start_contact_probe();
+            }
         }
     }
 

@@ -13,8 +13,9 @@
 //! takes the second one alone, and for a moment.
 //!
 //! A watch that does not read is cut off once its mailbox is full, and learns that it has lagged. Its reader comes back with the last
-//! version that it has, and gets the rest from the feed.
+//! version that it has, and gets the rest from the feed. A node that is out of touch with a leader ends all its watches (`contact`).
 
+mod contact;
 mod registry;
 
 use std::sync::Arc;
@@ -28,6 +29,7 @@ use super::outcome::Unavailable;
 use super::reason::Reason;
 use crate::config::Limits;
 use crate::store::{Feed, Purged, Recorded, Version};
+pub(crate) use contact::ContactMonitor;
 pub use registry::{ChangeBatch, Filter};
 use registry::{Letter, Mailbox, Registry};
 
@@ -105,8 +107,27 @@ impl Watches {
 
     /// The store was replaced, and this feed is that of the new one. Watches that are not as far lose what lies between.
     pub(crate) fn replace(&self, feed: Feed) {
+        let mut registry = self.0.registry.lock();
+        if feed.position() < registry.dispatched {
+            // Versions may have gone back, as when a follower joins another cluster. The dispatcher would skip all up to the old ones.
+            registry.dispatched = feed.position();
+            registry.lose(Version::MAX);
+        }
         *self.feed() = feed;
+        drop(registry);
         self.0.advanced.notify_one();
+    }
+
+    /// Ends every watch after the changes that it was handed, and rejects new ones until [`Watches::resume`].
+    pub(crate) fn interrupt(&self, cause: &Unavailable) {
+        let message = format!(
+            "this node cannot deliver changes: {cause}; resume the watch at another node, or try again"
+        );
+        self.0.registry.lock().interrupt(Arc::new(Unavailable::new(cause.reason, message)));
+    }
+
+    fn resume(&self) {
+        self.0.registry.lock().interruption = None;
     }
 
     /// The dispatcher: hands out changes as they become final, until the node stops.
@@ -146,6 +167,9 @@ impl Watches {
 
     /// Takes a place for a watch. From now on changes must be [advanced](Watches::advance).
     pub(crate) fn enter(&self) -> Result<WatchPlace, Unavailable> {
+        if let Some(cause) = &self.0.registry.lock().interruption {
+            return Err(Unavailable::clone(cause));
+        }
         let place = WatchPlace(self.clone());
         if self.0.open.fetch_add(1, Ordering::Relaxed) >= self.0.watches_max {
             let message = format!(
@@ -175,7 +199,7 @@ fn take_groups<'a>(changes: impl Iterator<Item = &'a Recorded>, count: usize) ->
 pub enum Watched {
     /// The next changes.
     Changes(Arc<ChangeBatch>),
-    /// Changes are missing here: the reader was too slow, or this node's store was replaced. The watch is over.
+    /// Changes are missing here: the reader was too slow, this node's store was replaced, or it is out of touch with a leader. The watch is over.
     Lagged,
 }
 
@@ -188,6 +212,7 @@ pub struct Watch {
     /// Its reader has every change up to this version.
     after: Version,
     phase: WatchPhase,
+    interruption: Option<Arc<Unavailable>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -233,7 +258,8 @@ impl WatchPlace {
         registry.last_id += 1;
         let (id, after) = (registry.last_id, after.unwrap_or_else(|| feed.position()));
         drop((registry, feed));
-        Ok(Watch { place: self, filter, id, mailbox: Arc::default(), after, phase: WatchPhase::CatchingUp })
+        let phase = WatchPhase::CatchingUp;
+        Ok(Watch { place: self, filter, id, mailbox: Arc::default(), after, phase, interruption: None })
     }
 }
 
@@ -256,6 +282,11 @@ impl Watch {
                 WatchPhase::Lagged => return Watched::Lagged,
             }
         }
+    }
+
+    /// After [`Watched::Lagged`]: why this node cannot go on, if the watch has not ended for lack of changes that were dropped.
+    pub(crate) fn interruption(&self) -> Option<&Unavailable> {
+        self.interruption.as_deref()
     }
 
     /// From where on changes are kept.
@@ -284,6 +315,12 @@ impl Watch {
                 Letter::Lost(through) if through <= self.after => continue,
                 Letter::Lost(_) => {
                     drop(state);
+                    self.leave(WatchPhase::Lagged);
+                    return None;
+                }
+                Letter::Interrupted(cause) => {
+                    drop(state);
+                    self.interruption = Some(cause);
                     self.leave(WatchPhase::Lagged);
                     return None;
                 }

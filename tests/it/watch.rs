@@ -1,5 +1,9 @@
 //! Watches over real sockets, in both modes: what readers see when they begin, come back, are slow, or lose their node.
 
+mod contact;
+mod histories;
+mod resuming;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -97,7 +101,9 @@ impl Iterator for Events {
 
     /// The next event with data.
     fn next(&mut self) -> Option<Event> {
+        let begun = Instant::now();
         loop {
+            assert!(begun.elapsed() < TIME_LIMIT, "only keep-alives come");
             let Some(end) = self.text.find("\n\n") else {
                 if self.read_chunk() {
                     continue;
@@ -119,6 +125,25 @@ impl Iterator for Events {
             }
         }
     }
+}
+
+/// Settings with which anybody may set faults and take backups.
+const FAULTS: [(&str, &str); 2] = [("ALLOW_FAULTS", "1"), ("CLUSTER_TOKEN", "")];
+
+fn set_fault(from: &Process, to: &Process, fault: &str) {
+    let target = format!("/faults/{}", to.health()["node_id"].as_str().unwrap());
+    let (status, body) = from.text("PUT", &target, Some(fault));
+    assert_eq!(status, 200, "{body}");
+}
+
+/// Sends a request with these header lines. Returns the status and the whole response.
+fn request(node: &Process, method: &str, target: &str, headers: &str) -> (u16, String) {
+    let mut stream = TcpStream::connect(node.addr()).unwrap();
+    stream.set_read_timeout(Some(TIME_LIMIT)).unwrap();
+    stream.write_all(format!("{method} {target} HTTP/1.0\r\n{headers}\r\n").as_bytes()).unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    (response[9..12].parse().unwrap(), response)
 }
 
 fn store(node: &Process, target: &str, body: &Value) -> u64 {
@@ -306,7 +331,7 @@ fn check_keep_alive(reader: &Process, writer: &Process) {
             assert!(events.read_chunk(), "{}", events.text);
         }
         assert!(begun.elapsed() >= Duration::from_secs(15), "{:?}", begun.elapsed());
-        assert_eq!(events.text, format!("retry: 1000\n\nid: {version}\n: keep-alive\n\n"));
+        assert_eq!(events.text, format!("id: 0\nretry: 1000\n\nid: {version}\n: keep-alive\n\n"));
         let (status, text) = waiting.join().unwrap();
         assert_eq!((status, &text[..3]), (200, " {\""));
         assert_eq!(serde_json::from_str::<Value>(&text).unwrap()["events"], json!([]));

@@ -42,7 +42,7 @@ function showContact(isLive) {
 setInterval(() => {
   if (document.hidden) return;
   if (Date.now() - Math.max(heardAt, openedAt) > SILENCE_MAX_MS) showContact(false);
-  // The browser reconnects after a lost connection, but not after an answer like 503.
+  // The browser reconnects after a lost connection, but not after an error status, such as a proxy's 502.
   if (source.readyState === EventSource.CLOSED && Date.now() - openedAt > 1000) open();
 }, 500);
 document.addEventListener("visibilitychange", () => (document.hidden ? source.close() : open()));

@@ -28,6 +28,7 @@ use crate::replication::rows::{NotLeading, RecordedRows};
 use crate::replication::status::{ClusterStatus, Role};
 use crate::replication::watch::WatchPlace;
 use crate::store::{Key, RetryKey, Store, Version};
+use crate::tasks::Tasks;
 use crate::wire::{
     Epoch, Feature, PeekRequest, PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message,
 };
@@ -50,7 +51,20 @@ impl Quorum {
         let (expiring, deletes) = (shared.expirations.clone(), shared.clone());
         let expire = expiring.run(|| Some(0), move |due| deletes.clone().write_due(due));
         shared.env.tasks.spawn_until_stopped("expiry", expire);
-        Quorum(Arc::new(Side::Leader(shared)))
+        let tasks = shared.env.tasks.clone();
+        Quorum::start(Side::Leader(shared), &tasks)
+    }
+
+    fn start(side: Side, tasks: &Tasks) -> Quorum {
+        let side = Arc::new(side);
+        let quorum = Quorum(side.clone());
+        tasks.spawn_until_stopped("watch contact", async move {
+            match &*side {
+                Side::Leader(shared) => shared.monitor_contact().await,
+                Side::Follower(node) => node.monitor_contact().await,
+            }
+        });
+        quorum
     }
 
     /// Sets the limits on memory, if this node leads.
@@ -119,7 +133,8 @@ impl Quorum {
 
     /// A blank follower. It waits for a leader.
     pub fn follower(limits: Limits, env: Environment) -> Quorum {
-        Quorum(Arc::new(Side::Follower(Box::new(FollowerNode::new(limits, env)))))
+        let tasks = env.tasks.clone();
+        Quorum::start(Side::Follower(Box::new(FollowerNode::new(limits, env))), &tasks)
     }
 
     /// Stores a write and waits for its quorum.

@@ -54,6 +54,7 @@ mod batch;
 mod capacity;
 mod cluster;
 mod compaction;
+mod contact;
 pub(crate) mod dedup;
 mod delivery;
 mod disk;

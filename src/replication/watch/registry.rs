@@ -10,6 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::replication::outcome::Unavailable;
 use crate::store::{Entry, Key, Recorded, Version, is_shown};
 
 /// The keys that a watch is for.
@@ -86,6 +87,8 @@ pub(super) enum Letter {
     Changes(Arc<ChangeBatch>),
     /// Changes up to this version may be missing here.
     Lost(Version),
+    /// This node does not learn of further changes.
+    Interrupted(Arc<Unavailable>),
 }
 
 impl Mailbox {
@@ -107,8 +110,8 @@ impl Mailbox {
         self.arrived.notify_one();
     }
 
-    fn lose(&self, through: Version) {
-        self.state.lock().letters.push_back(Letter::Lost(through));
+    fn send(&self, letter: Letter) {
+        self.state.lock().letters.push_back(letter);
         self.arrived.notify_one();
     }
 }
@@ -127,6 +130,8 @@ pub(super) struct Registry {
     /// Every change up to this version was handed out.
     pub(super) dispatched: Version,
     pub(super) last_id: u64,
+    /// Why no watch is served now. Every mailbox in the registry has been told.
+    pub(super) interruption: Option<Arc<Unavailable>>,
     keys: HashMap<Key, Readers>,
     prefixes: HashMap<Key, Readers>,
     /// The lengths of the prefixes, and how many have each.
@@ -141,11 +146,25 @@ impl Registry {
 
     /// Notifies all watches that changes up to this version are gone.
     pub(super) fn lose(&self, through: Version) {
-        let all = self.keys.values().chain(self.prefixes.values());
-        all.flat_map(|readers| readers.mailboxes.values()).for_each(|mailbox| mailbox.lose(through));
+        self.mailboxes().for_each(|mailbox| mailbox.send(Letter::Lost(through)));
+    }
+
+    /// Ends all watches, and those that are added while the interruption lasts.
+    pub(super) fn interrupt(&mut self, cause: Arc<Unavailable>) {
+        if self.interruption.is_none() {
+            self.mailboxes().for_each(|mailbox| mailbox.send(Letter::Interrupted(cause.clone())));
+        }
+        self.interruption = Some(cause);
+    }
+
+    fn mailboxes(&self) -> impl Iterator<Item = &Arc<Mailbox>> {
+        self.keys.values().chain(self.prefixes.values()).flat_map(|readers| readers.mailboxes.values())
     }
 
     pub(super) fn add(&mut self, filter: &Filter, id: u64, mailbox: Arc<Mailbox>) {
+        if let Some(cause) = &self.interruption {
+            mailbox.send(Letter::Interrupted(cause.clone()));
+        }
         let readers = match filter {
             Filter::Key(key) => self.keys.entry(key.clone()).or_default(),
             Filter::Prefix(prefix) => {

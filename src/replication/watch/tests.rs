@@ -162,6 +162,24 @@ fn a_watch_that_catches_up_gets_groups_whole() {
     assert_eq!(watcher.seen, [last - 2, last - 1, last], "the page would end within the group");
 }
 
+/// Keeps out a follower whose watches stay silent after it has joined a cluster with lower versions.
+#[test]
+fn watches_follow_versions_that_go_back() {
+    let watches = watches(1_000, 1_000);
+    watches.replace(watches.new_feed(100));
+    let mut old = Watcher::open(&watches, Filter::Key("a".into()), None);
+    assert!(old.watch.next().now_or_never().is_none());
+    watches.replace(watches.new_feed(5));
+    assert!(matches!(old.watch.next().now_or_never(), Some(Watched::Lagged)));
+    let mut new = Watcher::open(&watches, Filter::Key("a".into()), None);
+    new.read(&watches);
+    watches.feed().record(change("a", 6), Group::single(6));
+    watches.advance(6);
+    watches.hand_out();
+    new.read(&watches);
+    assert_eq!(new.seen, [6]);
+}
+
 #[test]
 fn watches_beyond_the_limit_are_refused() {
     let watches = watches(100, 100);

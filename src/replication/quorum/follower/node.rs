@@ -3,6 +3,8 @@
 //! It receives the messages of a leader, reads from the last complete store, and reports its status. The pure state
 //! decides what a message changes.
 
+mod contact;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,8 +29,8 @@ use crate::replication::watch::{WatchPlace, Watches};
 use crate::store::{PointInTimeView, Store, Version};
 use crate::tasks::spawn_background_thread;
 use crate::wire::{
-    Addressee, Epoch, Incarnation, PeekReply, PeekRequest, PeerPath, Refusal, RefusalReason, ReplicateReply,
-    Versions, call, encode, parse_compact, parse_message,
+    Addressee, Epoch, HeartbeatRequest, Incarnation, PeekReply, PeekRequest, PeerPath, Refusal,
+    RefusalReason, ReplicateReply, Versions, call, encode, parse_compact, parse_message,
 };
 
 /// A follower's pure state behind its lock, and the reads that wait on it.
@@ -46,6 +48,8 @@ pub(crate) struct FollowerNode {
 struct FollowerCore {
     follower: Follower,
     last_contact: Option<Instant>,
+    /// The version up to which everything is final, according to the last heartbeat.
+    stable: Version,
 }
 
 impl FollowerNode {
@@ -60,7 +64,7 @@ impl FollowerNode {
             limits,
             env,
             incarnation,
-            core: Mutex::new(FollowerCore { follower, last_contact: None }),
+            core: Mutex::new(FollowerCore { follower, last_contact: None, stable: 0 }),
             changed: Notify::new(),
             waiting_reads,
             watches,
@@ -283,8 +287,10 @@ impl FollowerNode {
                 Ok(ReplicateReply { applied_in_us, ..reply }.to_json())
             }
             PeerPath::Heartbeat => {
-                let request = parse_message(body)?;
+                let request: HeartbeatRequest = parse_message(body)?;
+                let stable = request.stable;
                 let reply = self.contact(|follower| follower.heartbeat(request))?;
+                self.core.lock().stable = stable;
                 Ok(encode(&reply))
             }
             PeerPath::Promise => {

@@ -151,8 +151,9 @@ impl Shared {
             tracing::error!(own = %core.epoch, %by, "deposed: another leader has a higher epoch");
             core.phase = Phase::Deposed(by);
             self.is_serving.store(false, Ordering::Release);
-            // Whoever watches is told that he lags, comes back, is refused here, and goes to another node.
-            self.watches.replace(self.watches.new_feed(core.version + 1));
+            if let Err(deposed) = self.check_serving(&core) {
+                self.watches.interrupt(&deposed);
+            }
         }
         drop(core);
         self.links().iter().for_each(LinkHandle::wake_all);

@@ -6,6 +6,7 @@
 
 mod acks;
 mod capacity;
+mod contact;
 mod features;
 mod loss;
 mod precondition;

@@ -1,0 +1,63 @@
+//! Whether this follower still learns of every final change, which its watches depend on.
+
+use super::FollowerNode;
+use crate::replication::outcome::Unavailable;
+use crate::replication::reason::Reason;
+use crate::replication::watch::ContactMonitor;
+use crate::store::Version;
+use crate::wire::{Addressee, CallError, PeekReply, PeekRequest, PeerPath, RefusalReason, call};
+
+impl FollowerNode {
+    /// Ends the watches whenever this follower is out of touch, until the node stops.
+    pub(crate) async fn monitor_contact(&self) {
+        let mut monitor = ContactMonitor::new(self.watches.clone(), self.limits.down_after());
+        let mut applied = 0;
+        loop {
+            let (before, has_readers) =
+                (std::mem::replace(&mut applied, self.version()), monitor.has_readers());
+            let check = async {
+                // Until then it accepts no watch anyway.
+                if self.complete_store().is_err() {
+                    return Ok(());
+                }
+                self.check_messages(before)?;
+                // The question costs a heartbeat to every follower.
+                if has_readers && applied == before { self.check_leader().await } else { Ok(()) }
+            };
+            monitor.observe(check).await;
+        }
+    }
+
+    /// Checks that heartbeats arrive, and entries if there are any. At the last check it held everything up to `before`.
+    fn check_messages(&self, before: Version) -> Result<(), Unavailable> {
+        self.ready()?;
+        let core = self.core.lock();
+        if core.last_contact.is_none_or(|at| at.elapsed() > self.limits.down_after()) {
+            return Err(Unavailable::new(Reason::NoLeader, "it gets no message from the leader"));
+        }
+        if core.follower.applied_through() == before && before < core.stable {
+            return Err(Unavailable::new(
+                Reason::NotCaughtUp,
+                "it gets the leader's heartbeats, but no entries",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Checks that the leader has its quorum: without one, it may have been replaced unnoticed.
+    async fn check_leader(&self) -> Result<(), Unavailable> {
+        let Some(leader) = self.core.lock().follower.leader().cloned() else { return Ok(()) };
+        let request = PeekRequest { key: String::new() };
+        let time_limit = self.limits.read_timeout + self.limits.down_after();
+        let transport = &*self.env.transport;
+        let reply: Result<PeekReply, _> =
+            call(transport, &leader, Addressee::Anyone, PeerPath::Peek, &request, time_limit).await;
+        match reply {
+            Err(CallError::Refused(refusal)) if refusal.reason == RefusalReason::Unavailable => {
+                Err(Unavailable::new(Reason::FollowersDown, format!("its leader says: {}", refusal.message)))
+            }
+            // Replication works even if followers cannot connect to the leader, so watches must too.
+            _ => Ok(()),
+        }
+    }
+}
