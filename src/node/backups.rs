@@ -230,7 +230,7 @@ async fn save_fresh(
     Err(stale.message)
 }
 
-/// Writes a backup, unless `newest` holds the same.
+/// Writes a backup, unless `newest` holds the same and is sound.
 async fn save(
     folder: &Path,
     replication: &Replication,
@@ -247,18 +247,28 @@ async fn save(
     };
     // An empty backup must not become the newest file while somebody looks for the one to restore.
     let is_empty_after_loss = viewed.view.store().count() == 0 && !backups.folder_state().lost.is_empty();
-    if is_empty_after_loss || newest.is_some_and(|newest| is_same(&newest.head)) {
+    if is_empty_after_loss {
         return Ok(None);
     }
+    let same = newest.filter(|newest| is_same(&newest.head)).map(|newest| folder.join(&newest.name));
     let backup = entered.begin(viewed, node_id);
     let folder = folder.to_owned();
     let (done, written) = oneshot::channel();
     let work = move || {
+        let saved =
+            if same.is_some_and(|same| is_sound(&same)) { None } else { Some(write(&folder, &backup)) };
         // Nobody waits for it any more if the node stops.
-        let _ = done.send(write(&folder, &backup));
+        let _ = done.send(saved);
     };
     spawn_background_thread("backup", work).map_err(text)?;
-    written.await.map_err(text)?.map(Some)
+    written.await.map_err(text)?.transpose()
+}
+
+/// Checks the backup that a cluster without writes would otherwise rely on for ever. Blocks.
+fn is_sound(path: &Path) -> bool {
+    verify(path)
+        .inspect_err(|error| tracing::warn!("{} is replaced by a new backup: {error}", path.display()))
+        .is_ok()
 }
 
 /// Blocks.
@@ -296,12 +306,14 @@ fn read_head(backup: File) -> Option<BackupHead> {
     Some(BackupReader::open(BufReader::new(backup)).ok()?.head().clone())
 }
 
-/// The backups in the directory whose first line can be read, oldest first. Blocks.
+/// The backups in the directory whose first line can be read and agrees with their name, oldest first. Blocks.
 fn list(folder: &Path) -> io::Result<Vec<BackupFile>> {
     let open = |name: String| {
         let file = File::open(folder.join(&name)).ok()?;
         let modified = file.metadata().ok()?.modified().ok()?;
-        Some(BackupFile { name, head: read_head(file)?, modified })
+        let head = read_head(file)?;
+        // Only the tail has a checksum. With a changed version, a file would be kept in place of newer ones.
+        name.ends_with(&format!("-v{}{SUFFIX}", head.version)).then_some(BackupFile { name, head, modified })
     };
     match names(folder, SUFFIX) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),

@@ -5,6 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
 
+use quorate::replication::backup::Restore;
 use serde_json::json;
 
 use super::{files_in, save_backup, stop};
@@ -166,4 +167,25 @@ fn a_changed_backup_is_restored_in_neither_mode() {
     assert_rejected(&mut cluster.nodes[0]);
     drop(cluster);
     assert_rejected(&mut Members::new(1, &[]).nodes[0]);
+}
+
+/// Keeps out a cluster without writes whose only backup is damaged, and a changed version that outranks every later backup.
+#[test]
+fn a_damaged_backup_in_the_backup_directory_is_replaced() {
+    let directory = tempfile::tempdir().unwrap();
+    let settings =
+        [("BACKUP_DIR", directory.path().to_str().unwrap()), ("BACKUP_EVERY", "1s"), ("BACKUP_KEEP", "1")];
+    let cluster = Cluster::start(1, 1, &settings);
+    write_balance(&cluster.nodes[0]);
+    let sound_backup = || {
+        until("a sound backup is the newest", || {
+            let backup = &cluster.nodes[0].health()["backup"];
+            let file =
+                backup["file"].as_str().filter(|_| backup["version"] == 1).ok_or(backup.to_string())?;
+            Restore::open(Path::new(file), 1 << 10, 1 << 20).map(|restore| restore.path)
+        })
+    };
+    change_balance(&sound_backup());
+    overwrite(&sound_backup(), "\"version\":1,\"node_id\"", "\"version\":9,\"node_id\"");
+    sound_backup();
 }
