@@ -138,7 +138,7 @@ fn a_damaged_snapshot_stops_the_start_and_costs_no_entry() {
     assert_eq!(node.text("PUT", "/kv/last", Some("1")).0, 200);
     stop(node);
     let sound = fs::read(&snapshot).unwrap();
-    for (from, to) in [("[1000]", "[9000]"), ("\"term\":1", "\"term\":9")] {
+    for (from, to) in [("[1000]", "[9000]"), ("\"leader_id\":1,", "\"leader_id\":9,")] {
         overwrite(&snapshot, from, to);
         node.start();
         assert_stops(node, &[&format!("{} is damaged", snapshot.display()), "join again"]);
