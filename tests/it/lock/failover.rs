@@ -6,6 +6,7 @@ use std::process::Stdio;
 use serde_json::json;
 
 use super::{Candidate, Journal, end, start};
+use crate::backup::save;
 use crate::cli::{pid_of, quorate};
 use crate::processes::{Cluster, Process, until};
 use crate::raft::Members;
@@ -90,4 +91,28 @@ fn waiters_leave_a_follower_that_is_cut_off() {
         let path = format!("/faults/{}", cluster.nodes[1].health()["node_id"].as_str().unwrap());
         assert_eq!(cluster.nodes[0].text("PUT", &path, Some(r#"{"cut":"both"}"#)).0, 200);
     });
+}
+
+/// Keeps out a watch that skipped the changes of a restored cluster.
+#[test]
+fn a_watch_ends_when_its_cluster_is_restored() {
+    let mut members = Members::started(1, &[]);
+    let put = |node: &Process| assert_eq!(node.text("PUT", "/kv/k", Some("1")).0, 200);
+    let file = members.folder().join("old.backup");
+    put(&members.nodes[0]);
+    save(&members.nodes[0], &file);
+    (2..=13).for_each(|_| put(&members.nodes[0]));
+    let mut watcher = quorate(&["watch", "--from", "12", "--url", &members.nodes[0].url()], &[]);
+    let mut watcher = watcher.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut changes = BufReader::new(watcher.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert_eq!(changes.next().as_deref(), Some("13\tput\tk\t1"));
+    members.kill(&[0]);
+    std::fs::remove_dir_all(members.folder().join("n0")).unwrap();
+    members.nodes[0].set("RESTORE_FROM", file.to_str().unwrap());
+    members.restart(&[0]);
+    members.wait_voters(1);
+    (0..20).for_each(|_| put(&members.nodes[0]));
+    let (code, said) = end(watcher);
+    assert!(code == 1 && said.contains("after version 13 cannot be delivered"), "{code}: {said}");
+    assert_eq!(changes.next(), None);
 }
