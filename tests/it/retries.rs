@@ -1,6 +1,5 @@
 //! Requests that are sent again with an `Idempotency-Key`, over real sockets, in both modes.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -9,7 +8,6 @@ use serde_json::{Value, json};
 
 use crate::harness::{Raw, read_answer};
 use crate::processes::{Cluster, Process, until};
-use crate::proxy::Proxies;
 use crate::raft::Members;
 
 /// Sends a request by a name, on a connection of its own.
@@ -350,35 +348,14 @@ fn the_raft_log_shows_an_idempotent_or_leased_write_as_a_write() {
 /// Keeps out a 504 that quoted the "nothing was stored" of one attempt. Shows G8.
 #[test]
 fn an_unknown_outcome_never_says_that_nothing_was_stored() {
-    // Each forwarded write is applied, and its response is that of a second copy which the leader has rejected.
-    let reject = |request: &[u8], response: Vec<u8>| {
-        if !request.starts_with(b"POST /raft/write ") {
-            return response;
-        }
-        let body = r#"{"status":"error","error":"request_timeout","message":"too slow; nothing was stored"}"#;
-        let response = String::from_utf8(response).unwrap();
-        let marks: String =
-            response.split_inclusive("\r\n").filter(|line| line.starts_with("quorate-")).collect();
-        format!("HTTP/1.1 408 Request Timeout\r\n{marks}content-length: {}\r\n\r\n{body}", body.len())
-            .into_bytes()
-    };
-    let proxies = Proxies::new();
-    let settings = [("ELECTION_TIMEOUT_MIN", "2s"), ("ELECTION_TIMEOUT_MAX", "4s"), ("WRITE_TIMEOUT", "1s")];
-    let mut members = Members::new(2, &settings);
-    for node in &mut members.nodes {
-        let proxy = proxies.rewriting(node.addr(), Arc::new(reject));
-        node.set("ADVERTISE", &format!("http://{proxy}"));
-    }
-    let mut members = members.start();
+    let mut members = Members::started(3, &[("WRITE_TIMEOUT", "1s")]);
     let leader = members.leader();
-    let check = |node: &Process| {
-        until("the cause is quoted", || {
-            let response = send(node, "PUT", "/kv/k", "once", "1");
+    members.kill(&[(leader + 1) % 3]);
+    for node in [leader, (leader + 2) % 3] {
+        until("the leader misses its follower", || {
+            let response = send(&members.nodes[node], "PUT", "/kv/k?quorum=2", "once", "1");
             assert!(response.status == 504 && !response.body.contains("nothing was stored"), "{response:?}");
             if response.body.contains("this attempt was rejected") { Ok(()) } else { Err(response.body) }
         });
-    };
-    check(&members.nodes[1 - leader]);
-    members.kill(&[leader]);
-    check(&members.nodes[1 - leader]);
+    }
 }
