@@ -739,7 +739,8 @@ fn check_stale_backup(node: &Process, folder: &Folder) {
     std::fs::remove_file(file).unwrap();
 }
 
-/// Keeps out exit code 0 for the backup of a node that may lack acknowledged writes. Shows G7.
+/// Keeps out exit code 0 for the backup of a node that may lack acknowledged writes.
+/// Shows G7.
 #[test]
 fn a_node_without_a_quorum_is_saved_only_on_request() {
     let folder = Folder::new();

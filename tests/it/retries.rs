@@ -345,7 +345,8 @@ fn the_raft_log_shows_an_idempotent_or_leased_write_as_a_write() {
     assert_eq!(log["entries"][3]["value"], 3);
 }
 
-/// Keeps out a 504 that quoted the "nothing was stored" of one attempt. Shows G8.
+/// Keeps out a 504 that quoted the "nothing was stored" of one attempt.
+/// Shows G8.
 #[test]
 fn an_unknown_outcome_never_says_that_nothing_was_stored() {
     let mut members = Members::started(3, &[("WRITE_TIMEOUT", "1s")]);
