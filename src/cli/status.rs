@@ -42,6 +42,20 @@ struct HealthFields {
     followers: Vec<FollowerFields>,
     recovery: Option<RecoveryFields>,
     build: Option<BuildFields>,
+    state_hash: StateHashFields,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct StateHashFields {
+    mismatches: Vec<MismatchFields>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct MismatchFields {
+    node_id: String,
+    url: String,
 }
 
 #[derive(Deserialize, Default)]
@@ -84,7 +98,10 @@ pub(super) async fn status(args: StatusArgs) -> Result<(), CliError> {
             }
             Err(error) => {
                 let reason = error.message().lines().next().unwrap_or_default();
-                health.message = Some(format!("its leader does not answer: {reason}"));
+                // What to do about a mismatch stays true without the leader.
+                let own = health.message.take().filter(|_| !health.state_hash.mismatches.is_empty());
+                let own = own.map(|own| format!("; {own}")).unwrap_or_default();
+                health.message = Some(format!("its leader does not answer: {reason}{own}"));
             }
         }
     }
@@ -126,17 +143,26 @@ fn parse(answer: &HttpResponse) -> Result<HealthFields, CliError> {
 fn describe(url: &PeerUrl, health: &HealthFields, own: &[Option<HealthFields>]) -> String {
     let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".into());
     let number = |number: Option<u64>| number.map_or_else(|| "-".into(), |number| number.to_string());
+    // Names may repeat, and the asked node may be known under another address than the one that was used.
+    let mismatches = &health.state_hash.mismatches;
+    let is_followers = |url: &String| health.followers.iter().any(|follower| follower.url == *url);
+    let differs = mismatches
+        .iter()
+        .any(|node| Some(&node.node_id) == health.node_id.as_ref() && !is_followers(&node.url));
     let mut rows = vec![["NODE", "ROLE", "STATE", "VERSION", "LAG", "URL"].map(String::from)];
     rows.push([
         or_dash(&health.node_id),
         or_dash(&health.role),
-        or_dash(&health.status),
+        or_dash(&health.status) + if differs { ", differs" } else { "" },
         number(health.version),
         "-".into(),
         url.to_string(),
     ]);
     for (follower, own) in health.followers.iter().zip(own) {
         let state = match own {
+            _ if mismatches.iter().any(|node| node.url == follower.url) => {
+                format!("{}, differs", or_dash(&follower.state))
+            }
             Some(own) if own.status.as_deref().is_some_and(|status| status != "healthy") => {
                 format!("{}, {}", or_dash(&follower.state), or_dash(&own.status))
             }
@@ -174,6 +200,12 @@ fn describe(url: &PeerUrl, health: &HealthFields, own: &[Option<HealthFields>]) 
     }
     if let Some(message) = &health.message {
         text.push_str(&format!("\n{}: {message}\n", or_dash(&health.node_id)));
+    }
+    // A leader that starts knows of no mismatch, and may wait for the very follower that does.
+    for own in
+        own.iter().flatten().filter(|own| mismatches.is_empty() && !own.state_hash.mismatches.is_empty())
+    {
+        text.extend(own.message.iter().map(|message| format!("\n{}: {message}\n", or_dash(&own.node_id))));
     }
     if let Some(RecoveryFields { epoch, overdue, message }) = &health.recovery {
         // The node's own message says it too, with a few words before it.

@@ -17,6 +17,7 @@ use super::build::BuildResponse;
 use super::error::ApiError;
 use super::query::Query;
 use super::schema::{ErrorResponse, ReadyResponse};
+use super::state_hash::StateHashResponse;
 use crate::config::parse_duration;
 use crate::replication::backup::FolderState;
 use crate::replication::outcome::millis;
@@ -44,6 +45,9 @@ pub(super) struct HealthResponse {
     /// The size of this node's store, and its limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     store: Option<StoreResponse>,
+    /// What the comparisons of the nodes' states have found.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    state_hash: Option<StateHashResponse>,
     #[serde(flatten)]
     detail: DetailResponse,
     /// The version of this node.
@@ -272,6 +276,7 @@ impl HealthResponse {
             epoch,
             message: status.message.clone(),
             backup: None,
+            state_hash: None,
             store: None,
             build: None,
             detail: DetailResponse::new(status),
@@ -374,6 +379,7 @@ pub(super) async fn health(State(api): State<Arc<Api>>) -> Response {
     answer.backup = BackupResponse::new(api.backups.folder_state());
     let bytes = api.replication.memory_use().store.data;
     answer.store = Some(StoreResponse { bytes, max_bytes: api.memory.store_bytes });
+    answer.state_hash = Some(api.replication.hash_check().findings().into());
     answer.build = Some(BuildResponse::new(api.replication.versions().own()));
     write_json(&mut body, &answer);
     json(Body::from(body))

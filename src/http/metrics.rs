@@ -28,6 +28,7 @@ use super::schema::ErrorResponse;
 use super::traffic::Traffic;
 use crate::observe::predict::Prediction;
 use crate::observe::{BucketCounts, DurationBuckets, Observer};
+use crate::replication::hash_check::Findings;
 use crate::replication::status::{ClusterStatus, MemberStatus, ModeStatus, NodeState, Role};
 use crate::replication::storage::StorageStatus;
 
@@ -104,6 +105,7 @@ fn render(
     let mut families = requests(&api.traffic);
     families.extend(cluster(&status, &api.observer));
     families.extend(memory::families(api));
+    families.extend(state_hashes(&api.replication.hash_check().findings()));
     families.extend(latencies(&api.observer));
     families.extend(storage_status.into_iter().flat_map(storage));
     // Only the leader writes backups, and looks at those that are there.
@@ -324,6 +326,27 @@ fn storage(storage: StorageStatus) -> Vec<Family> {
                 "quorate_disk_available_bytes",
                 "What this node may still use of the disk with DATA_DIR",
                 disk.available as f64,
+            ),
+        ]
+    }));
+    families
+}
+
+fn state_hashes(findings: &Findings) -> Vec<Family> {
+    let help = "Nodes whose data differs from that of others, as far as this node knows";
+    let mut families =
+        vec![Family::gauge("quorate_state_mismatches", help, findings.mismatches.len() as f64)];
+    families.extend(findings.agreement.iter().flat_map(|agreement| {
+        [
+            Family::gauge(
+                "quorate_state_agreed_version",
+                "The last version at which this node was compared with others, and all had the same data",
+                agreement.version as f64,
+            ),
+            Family::gauge(
+                "quorate_state_agreed_age_seconds",
+                "Seconds since this node was compared with others, and all had the same data",
+                agreement.at.elapsed().as_secs_f64(),
             ),
         ]
     }));

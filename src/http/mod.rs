@@ -84,6 +84,7 @@ mod reserved;
 mod retry;
 mod schema;
 mod server;
+mod state_hash;
 mod status;
 mod traffic;
 mod transaction;

@@ -15,6 +15,7 @@ pub(crate) mod capacity;
 mod coalesce;
 mod diagnosis;
 mod expiry;
+pub(crate) mod hash_check;
 pub mod history;
 pub mod outcome;
 mod prober;
@@ -38,6 +39,7 @@ use crate::observe::Acknowledgement;
 use crate::store::{Key, PointInTimeView, RetryKey, Store, Version};
 use crate::wire::{Epoch, PeerMark, PeerPath, Refusal, Versions};
 use backup::Viewed;
+use hash_check::HashCheck;
 use history::{LogError, LogPage, LogRange};
 use outcome::{
     Found, MemberError, MemberInfo, ReadError, ReadOptions, TransactionRequest, Unavailable, Write,
@@ -161,7 +163,15 @@ impl Replication {
                 None => conflict,
             });
         }
-        status
+        self.hash_check().with_warning(status)
+    }
+
+    /// This node's part in the comparison of state hashes.
+    pub(crate) fn hash_check(&self) -> &HashCheck {
+        match self {
+            Replication::Quorum(quorum) => quorum.hash_check(),
+            Replication::Raft(raft) => raft.hash_check(),
+        }
     }
 
     /// The versions of this node and its peers.

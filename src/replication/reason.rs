@@ -60,7 +60,7 @@ reasons! {
     Unsettled, "unsettled", Nowhere, "a condition fails on a version that too few followers hold yet: ask again";
     TailFull, "tail_full", Nowhere, "W followers are `MAX_TAIL` versions behind";
     Overloaded, "overloaded", Nowhere, "a limit is reached: too many writes, reads, watches, streams, backups or leases, or followers or a disk that are behind";
-    Incomplete, "incomplete", Nowhere, "this follower was never complete since its start, or this member has joined and not caught up yet: it cannot tell what exists";
+    Incomplete, "incomplete", Nowhere, "this follower was never complete since its start, or this member has joined and not caught up yet: it cannot tell what exists. Or its data differs from that of a majority";
     QuorumNotReached, "quorum_not_reached", NotAWrite, "a read of several nodes: too few answered, in quorum mode complete ones of the newest epoch";
     NoLeader, "no_leader", Nowhere, "no leader is known, or it does not answer, or only it can do this";
     NoQuorum, "no_quorum", Nowhere, "raft mode: a majority of the members cannot be reached";

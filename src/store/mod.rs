@@ -46,6 +46,7 @@ mod queue;
 mod requests;
 mod reserved;
 mod retry;
+mod state_hash;
 mod transaction;
 mod view;
 
@@ -74,6 +75,8 @@ use reserved::{RecordKind, record_of};
 pub(crate) use reserved::{is_legacy_name, is_reserved, is_shown};
 pub(crate) use retry::RETRY_FLOOR;
 pub use retry::RetryKey;
+pub(crate) use state_hash::HashProgress;
+use state_hash::Hashing;
 pub(crate) use transaction::Decided;
 pub use transaction::{Comparison, Expected, Transaction, TransactionOp};
 pub(crate) use view::{PointInTimeView, ViewBudget, ViewError};
@@ -106,6 +109,8 @@ struct Index {
     requests: Requests,
     /// The ties between keys and leases.
     ties: BTreeMap<Version, Key>,
+    /// The hash of the state that is being computed. Its scan shares the index with readers.
+    hashing: Mutex<Hashing>,
 }
 
 /// The map. Shared by reference; every method takes `&self`.
@@ -197,6 +202,7 @@ impl Store {
             return false;
         }
         let mut index = self.index.write();
+        index.hash_replaced(entry);
         let updated = index.keys.update(&entry.key, |held| match held {
             Some(held) if held.version >= entry.version => Err(()),
             _ => Ok(Versioned { version: entry.version, change: entry.change.clone() }),
@@ -235,8 +241,9 @@ impl Store {
             self.tombstone_count.store(index.tombstones.len(), Ordering::Relaxed);
             self.tie_count.store(index.ties.len(), Ordering::Relaxed);
         }
-        drop(index);
+        // Under the lock: a hash that begins must know of every entry that it has not recorded.
         self.highest_version.fetch_max(entry.version, Ordering::Relaxed);
+        drop(index);
         if record == Some(RecordKind::Floor) {
             self.forget_requests(entry);
         }

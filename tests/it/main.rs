@@ -51,6 +51,7 @@ mod repeats;
 mod retries;
 mod shutdown;
 mod slow_links;
+mod state_hash;
 mod tour;
 mod transactions;
 mod upgrades;

@@ -11,6 +11,7 @@
 
 mod expiry;
 mod folder;
+mod hashes;
 #[path = "../json_text.rs"]
 mod json_text;
 mod linearizability;

@@ -318,6 +318,9 @@ impl<Node: Addressee> Network<Node> {
         body: Bytes,
         answer: oneshot::Sender<Result<PeerResponse, CallError>>,
     ) {
+        if let Some(verdict) = crate::hashes::verdict_in(path, &body) {
+            self.count(verdict);
+        }
         let fate = self.fate(&from, &to);
         let lose = |answer: oneshot::Sender<_>| {
             if fate.reset {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use crate::hashes;
 use crate::network::Counts;
 
 /// What one seed gave.
@@ -41,7 +42,7 @@ pub fn run_all(
     run_seed: impl Fn(u64, bool) -> Outcome + Send + Sync + std::panic::RefUnwindSafe,
 ) {
     if let Some(seed) = knob("SIM_SEED") {
-        let outcome = run_seed(seed, true);
+        let outcome = hashes::judged(run_seed(seed, true));
         println!("{:?}", outcome.counts);
         return;
     }
@@ -59,7 +60,7 @@ pub fn run_all(
                     if seed >= end || failed.lock().len() >= 5 {
                         return;
                     }
-                    match std::panic::catch_unwind(|| run_seed(seed, false)) {
+                    match std::panic::catch_unwind(|| hashes::judged(run_seed(seed, false))) {
                         Ok(outcome) => counts.lock().merge(&outcome.counts),
                         Err(_) => failed.lock().push(seed),
                     }

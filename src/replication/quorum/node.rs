@@ -3,6 +3,8 @@
 //! Every call goes to the one or the other. What a leader does with reads and with questions about itself is here as
 //! well; the follower's side of it is in [`follower`](super::follower).
 
+mod hash_check;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +21,7 @@ use crate::observe::Acknowledgement;
 use crate::replication::backup::{Lineage, Viewed};
 use crate::replication::capacity::MemoryUse;
 use crate::replication::diagnosis::wrong_mode;
+use crate::replication::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
 use crate::replication::history::{LogError, LogPage, LogRange};
 use crate::replication::outcome::{
     Found, Page, ReadError, ReadOptions, TransactionRequest, Unavailable, Write, WriteError, Written,
@@ -30,7 +33,7 @@ use crate::replication::watch::WatchPlace;
 use crate::store::{Key, RetryKey, Store, Version};
 use crate::tasks::Tasks;
 use crate::wire::{
-    Epoch, Feature, PeekRequest, PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message,
+    Epoch, Feature, PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message,
 };
 
 /// A node of quorum mode. Cheap to clone.
@@ -58,6 +61,7 @@ impl Quorum {
     fn start(side: Side, tasks: &Tasks) -> Quorum {
         let side = Arc::new(side);
         let quorum = Quorum(side.clone());
+        tasks.spawn_until_stopped("hash check", compare_states(side.clone()));
         tasks.spawn_until_stopped("watch contact", async move {
             match &*side {
                 Side::Leader(shared) => shared.monitor_contact().await,
@@ -261,6 +265,11 @@ impl Quorum {
         }
     }
 
+    /// This node's part in the comparison of state hashes.
+    pub(crate) fn hash_check(&self) -> &HashCheck {
+        self.0.hash_check()
+    }
+
     /// The versions of this node and its peers.
     pub(crate) fn versions(&self) -> Versions {
         match &*self.0 {
@@ -343,7 +352,7 @@ impl Quorum {
         match &*self.0 {
             Side::Leader(shared) => match path {
                 PeerPath::Peek => {
-                    let request: PeekRequest = parse_message(&body)?;
+                    let request: PeekOrHash = parse_message(&body)?;
                     // In a box: its future would make that of every message larger, and futures are copied.
                     Box::pin(shared.peek(&request.key)).await.map(|reply| encode(&reply))
                 }

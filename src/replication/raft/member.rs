@@ -27,6 +27,7 @@ use crate::mode::Mode;
 use crate::observe::Acknowledgement;
 use crate::replication::backup::Viewed;
 use crate::replication::diagnosis::wrong_mode;
+use crate::replication::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
 use crate::replication::outcome::{
     Found, MemberError, MemberInfo, Page, ReadError, ReadOptions, TransactionRequest, Unavailable, Write,
     WriteError, Written,
@@ -37,7 +38,7 @@ use crate::replication::status::{ClusterStatus, Role};
 use crate::replication::storage::StorageStatus;
 use crate::replication::watch::WatchPlace;
 use crate::store::{Key, Store, Version};
-use crate::wire::{PeekRequest, PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message};
+use crate::wire::{PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message};
 
 /// A member. Cheap to clone.
 #[derive(Clone)]
@@ -46,7 +47,14 @@ pub struct Raft(pub(super) Arc<MemberShared>);
 impl Raft {
     /// Opens the folder of data and starts. A node that belongs to no cluster yet then forms one, or joins one.
     pub async fn start(settings: Settings, env: Environment) -> Result<Raft, StartError> {
-        Ok(Raft(Arc::new(start(settings, env).await?)))
+        let shared = Arc::new(start(settings, env).await?);
+        shared.tasks.spawn_until_stopped("hash check", compare_states(shared.clone()));
+        Ok(Raft(shared))
+    }
+
+    /// This member's part in the comparison of state hashes.
+    pub(crate) fn hash_check(&self) -> &HashCheck {
+        self.0.hash_check()
     }
 
     /// Carries out a write, here or at the leader.
@@ -297,6 +305,8 @@ impl Raft {
             PeerPath::RaftWrite => {
                 let request: RaftWriteRequest =
                     shared.cluster.peers.receive(&body).map_err(explain_refusal)?;
+                // The outcomes would come from its own state. The sender tries again at the next leader.
+                self.hash_check().check_trusted_by_peers()?;
                 Ok(encode(&shared.writes.forwarded(request).await))
             }
             PeerPath::RaftReadIndex => {
@@ -313,7 +323,10 @@ impl Raft {
                 Ok(encode(&ReadIndexReply { index }))
             }
             PeerPath::RaftPeek => {
-                let request: PeekRequest = shared.cluster.peers.receive(&body)?;
+                let request: PeekOrHash = shared.cluster.peers.receive(&body)?;
+                if let Some(request) = request.state_hash {
+                    return Ok(encode(&self.hash_check().handle(shared.held(), request)));
+                }
                 let refused = |error: Unavailable| Refusal::new(RefusalReason::Unavailable, error.message);
                 check_current(&shared.cluster.peers).map_err(refused)?;
                 Ok(encode(&peek(&shared.reader, &request.key)))

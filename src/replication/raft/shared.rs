@@ -1,5 +1,7 @@
 //! What a member consists of.
 
+mod hash_check;
+
 use std::sync::Arc;
 
 use super::cluster::Cluster;

@@ -2,6 +2,7 @@
 
 mod conversations;
 mod difference;
+mod edited;
 mod invocations;
 mod legacy_keys;
 mod library_2e27b1b;

@@ -39,7 +39,7 @@ impl Response {
 
 /// Three running nodes. The fields are dropped in this order: the processes end before their directory and addresses are released.
 pub(super) struct Nodes {
-    cluster: Cluster,
+    pub(super) cluster: Cluster,
     pub(super) urls: Vec<String>,
     pub(super) directory: TempDir,
     _addresses: Option<File>,
@@ -86,6 +86,13 @@ impl Nodes {
 
     /// The raft cluster whose data directories are in `archive`, at the addresses that they remember.
     pub(super) fn open(archive: &Path, settings: &[(&str, &str)]) -> Nodes {
+        let mut nodes = Nodes::unpack(archive, settings);
+        nodes.run();
+        nodes
+    }
+
+    /// The same, not started.
+    pub(super) fn unpack(archive: &Path, settings: &[(&str, &str)]) -> Nodes {
         // A file lock, because the tests of another checkout need the same addresses.
         let lock = std::env::temp_dir().join("quorate-recorded-addresses.lock");
         let addresses = File::open(&lock).or_else(|_| File::create(&lock)).unwrap();
@@ -100,7 +107,6 @@ impl Nodes {
             settings.iter().for_each(|(name, value)| node.set(name, value));
             *url = format!("http://{RECORDED_HOST}:{port}");
         }
-        nodes.run();
         nodes
     }
 

@@ -12,7 +12,8 @@ use crate::seeds::{self, Outcome};
 
 const SEEDS: u64 = 1_000;
 
-const MUST_HAPPEN: [&str; 41] = [
+const MUST_HAPPEN: [&str; 42] = [
+    "state hashes agreed",
     "clusters that begin with a backup",
     "long way",
     "loss",

@@ -11,7 +11,8 @@ use crate::seeds::{self, Outcome};
 
 const SEEDS: u64 = 300;
 
-const MUST_HAPPEN: [&str; 64] = [
+const MUST_HAPPEN: [&str; 65] = [
+    "state hashes agreed",
     "clusters that begin with a backup",
     "long way",
     "large message on a slow link",

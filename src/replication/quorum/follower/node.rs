@@ -16,9 +16,11 @@ use tokio::time::{Instant, timeout_at};
 
 use super::state::{FORMER, Follower};
 use crate::config::Limits;
+use crate::mode::Mode;
 use crate::replication::capacity::MemoryUse;
 use crate::replication::diagnosis::wrong_mode;
 use crate::replication::expiry::Expirations;
+use crate::replication::hash_check::{HashCheck, Held, PeekOrHash};
 use crate::replication::outcome::{Found, ReadError, ReadOptions, Unavailable, check_read_quorum, millis};
 use crate::replication::quorum::Environment;
 use crate::replication::quorum::read_quorum::{KnownNodes, read_quorum};
@@ -43,6 +45,8 @@ pub(crate) struct FollowerNode {
     waiting_reads: WaitingReads,
     watches: Watches,
     expirations: Expirations,
+    /// Its part in the comparison of state hashes.
+    pub(crate) hash_check: HashCheck,
 }
 
 struct FollowerCore {
@@ -69,6 +73,7 @@ impl FollowerNode {
             waiting_reads,
             watches,
             expirations,
+            hash_check: HashCheck::new(Mode::Quorum),
         }
     }
 
@@ -84,8 +89,16 @@ impl FollowerNode {
         self.core.lock().follower.leader().map(ToString::to_string)
     }
 
+    /// The last complete store, even if a majority contradicts it.
+    pub(crate) fn held(&self) -> Option<Held> {
+        let core = self.core.lock();
+        let (store, epoch, through) = core.follower.complete()?;
+        Some(Held { store: store.clone(), through, epoch: Some(epoch) })
+    }
+
     /// The last complete store and the version up to which it holds everything.
     pub(crate) fn complete_store(&self) -> Result<(Arc<Store>, Version), Unavailable> {
+        self.hash_check.check_trusted()?;
         let core = self.core.lock();
         match core.follower.complete() {
             // The caller reads without the lock, and its clone outlives a snapshot that replaces the store meanwhile.
@@ -169,6 +182,7 @@ impl FollowerNode {
 
     /// Checks that this follower holds a whole store of the epoch that it follows.
     pub(crate) fn ready(&self) -> Result<(), Unavailable> {
+        self.hash_check.check_trusted()?;
         let core = self.core.lock();
         if core.follower.is_former() && core.follower.is_current() {
             return Err(Unavailable::new(
@@ -310,11 +324,16 @@ impl FollowerNode {
             }
             PeerPath::Pull => {
                 let request = parse_message(body)?;
+                self.hash_check.check_trusted_by_peers()?;
                 let reply = self.core.lock().follower.pull(&request, self.limits.batch_max_bytes)?;
                 Ok(reply.to_json())
             }
             PeerPath::Peek => {
-                let request: PeekRequest = parse_message(body)?;
+                let request: PeekOrHash = parse_message(body)?;
+                if let Some(request) = request.state_hash {
+                    return Ok(encode(&self.hash_check.handle(self.held(), request)));
+                }
+                self.hash_check.check_trusted_by_peers()?;
                 // Not through `contact`: any node may ask, so this is no sign of life of the leader.
                 let reply = self.core.lock().follower.peek(&request.key)?;
                 Ok(encode(&reply))

@@ -33,8 +33,10 @@ use super::tally::Tally;
 use super::{Environment, LeaderSettings};
 use crate::address::PeerUrl;
 use crate::config::{FOLLOWERS_MAX, MemoryConfig};
+use crate::mode::Mode;
 use crate::observe::Sampler;
 use crate::replication::expiry::Expirations;
+use crate::replication::hash_check::HashCheck;
 use crate::replication::outcome::Unavailable;
 use crate::replication::reason::Reason;
 use crate::replication::waiting::WaitingReads;
@@ -144,6 +146,7 @@ pub(super) struct Shared {
     pub(super) waiting_reads: WaitingReads,
     pub(super) watches: Watches,
     pub(super) expirations: Expirations,
+    pub(super) hash_check: HashCheck,
     /// An operator has accepted a loss.
     pub(super) accepted: Notify,
 }
@@ -213,6 +216,7 @@ impl Shared {
             waiting_reads: WaitingReads::new(settings.limits.max_waiting_reads),
             watches: Watches::new(&settings.limits),
             expirations: Expirations::default(),
+            hash_check: HashCheck::new(Mode::Quorum),
             settings,
             env,
             incarnation,
@@ -306,7 +310,7 @@ impl Shared {
     /// Refuses unless the leader serves.
     pub(super) fn check_serving(&self, core: &Core) -> Result<(), Unavailable> {
         match &core.phase {
-            Phase::Serving => Ok(()),
+            Phase::Serving => self.hash_check.check_trusted(),
             Phase::Recovering => Err(Unavailable::new(Reason::Recovering, self.recovery_message(core))),
             Phase::Deposed(by) => Err(Unavailable::new(
                 Reason::Deposed,

@@ -16,7 +16,7 @@ use crate::wire::{PeekReply, Refusal, RefusalReason, Success, follower_list_id};
 impl Shared {
     /// Reads a key from the leader's store, whether the write was acknowledged or not.
     pub(crate) fn read_own_copy(&self, key: &str) -> Result<Found, ReadError> {
-        if !self.is_serving.load(Ordering::Acquire) {
+        if !self.is_serving.load(Ordering::Acquire) || self.hash_check.is_outvoted() {
             self.check_serving(&self.core.lock()).map_err(ReadError::Unavailable)?;
         }
         Found::live(self.store.get(key)).ok_or(ReadError::KeyNotFound)

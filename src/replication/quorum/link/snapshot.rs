@@ -94,6 +94,9 @@ impl Link {
     }
 
     async fn send_snapshot(&self, sending: &Sending) -> Result<(), &'static str> {
+        if self.shared.hash_check.is_outvoted() {
+            return Err("a majority contradicts this leader's data");
+        }
         let begin = SnapshotPart::Begin {
             through: sending.through,
             memberships: sending.memberships.clone(),

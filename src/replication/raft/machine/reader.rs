@@ -34,6 +34,13 @@ impl Reader {
         self.store.read().clone()
     }
 
+    /// The store, and the version of the last entry applied to it.
+    pub(crate) fn store_and_version(&self) -> (Arc<Store>, Version) {
+        // A snapshot replaces first the one and then the other.
+        let _turn = self.turn.lock();
+        (self.store(), self.applied().version)
+    }
+
     /// Opens a view of the store at the version of the last entry applied.
     pub(crate) fn open_view(&self, prefix: &str, preserved_bytes_max: usize) -> Arc<PointInTimeView> {
         // Taken between two entries, so that the store and its version belong together.

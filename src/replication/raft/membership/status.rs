@@ -18,9 +18,10 @@ pub(in super::super) fn check_status(peers: &Peers) -> Result<(), Unavailable> {
     Err(Unavailable::new(Reason::NoCluster, format!("{NO_CLUSTER}: {what}")))
 }
 
-/// Refuses on a node that has never caught up with its cluster: it may lack any key.
+/// Refuses on a node that has never caught up with its cluster, or that a majority contradicts: any key may be missing or wrong.
 pub(in super::super) fn check_complete(peers: &Peers) -> Result<(), Unavailable> {
     check_status(peers)?;
+    peers.hash_check.check_trusted()?;
     if peers.was_member() {
         return Ok(());
     }

@@ -19,6 +19,8 @@ use super::outgoing::OutgoingSnapshots;
 use super::problems::Problems;
 use super::types::{LogId, StorageId, Vote};
 use crate::address::PeerUrl;
+use crate::mode::Mode;
+use crate::replication::hash_check::HashCheck;
 use crate::wire::{Refusal, RefusalReason, Transport, Versions};
 
 /// Round trips remembered of each member.
@@ -56,6 +58,8 @@ pub(super) struct Peers {
     pub rpc_timeout: Duration,
     /// The versions of the other members, and the features in use.
     pub versions: Versions,
+    /// This node's part in the comparison of state hashes.
+    pub hash_check: HashCheck,
     transport: Arc<dyn Transport>,
     /// The cluster, once this node belongs to one.
     cluster_id: RwLock<Option<String>>,
@@ -169,6 +173,7 @@ impl Peers {
             vote_times: Mutex::default(),
             rpc_timeout,
             versions: transport.versions(),
+            hash_check: HashCheck::new(Mode::Raft),
             transport,
             cluster_id: RwLock::new(cluster_id),
             answered: RwLock::default(),

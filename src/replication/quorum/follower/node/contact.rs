@@ -17,7 +17,7 @@ impl FollowerNode {
                 (std::mem::replace(&mut applied, self.version()), monitor.has_readers());
             let check = async {
                 // Until then it accepts no watch anyway.
-                if self.complete_store().is_err() {
+                if self.held().is_none() {
                     return Ok(());
                 }
                 self.check_messages(before)?;

@@ -13,6 +13,7 @@ use tokio::task::yield_now;
 
 use super::{Adoption, Recovery};
 use crate::address::PeerUrl;
+use crate::observe::REPEATED;
 use crate::store::{Store, Version};
 use crate::wire::{
     Addressee, CallError, Header, Incarnation, PeerPath, PullReply, PullRequest, decode_compact, encode,
@@ -31,7 +32,12 @@ impl Recovery<'_> {
         let above_base = adoption.others.iter().map(|url| (url, adoption.applied_through));
         let pulls = adoption.base.iter().map(|base| (base, 0)).chain(above_base).map(async |(url, above)| {
             self.pull_from(url, above).await.map_err(|error| {
-                tracing::debug!(follower = %url, %error, "pull failed");
+                match &error {
+                    CallError::Refused(refusal) => {
+                        tracing::warn!(target: REPEATED, follower = %url, problem = refusal.message, "pull rejected");
+                    }
+                    _ => tracing::debug!(follower = %url, %error, "pull failed"),
+                }
                 url.clone()
             })
         });
