@@ -1,4 +1,4 @@
-# Recording and alert rules for clusters of both modes. Critical: clients cannot write. Warning: they still can.
+# Recording and alert rules for clusters of both modes. Critical: clients cannot write, or data is wrong. Warning: neither.
 # rules_test.yml shows when each alert fires.
 
 groups:
@@ -70,6 +70,15 @@ groups:
           description: >-
             At MAX_STORE_BYTES the leader rejects writes that grow the store. Delete keys, or raise the limit:
             docs/operations.md#full-store.
+
+      # Without `for`: one comparison is proof.
+      - alert: QuorateStateMismatch
+        expr: max by (job, cluster) (quorate_state_mismatches) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The data of {{ $value }} nodes of cluster {{ $labels.cluster }} differs from that of others"
+          description: >-
+            Clients may have read wrong data. `quorate status` names the nodes and says what to do: docs/operations.md#state-mismatch.
 
       - alert: QuorateQuorumTimeouts
         expr: sum by (job, cluster) (rate(quorate_quorum_timeouts_total[5m])) > 0

@@ -215,6 +215,20 @@ tests:
           - { labels: '{alertname="QuorateStoreNearlyFull"}', value: 1 }
           - { labels: '{alertname="QuorateStoreFull"}', value: 1 }
 
+  - name: the data of a node differs until it is repaired
+    interval: 15s
+    input_series:
+      - { series: 'quorate_state_mismatches{job="quorate", cluster="c", instance="n1"}', values: 0x20 1x20 0x20 }
+      - { series: 'quorate_state_mismatches{job="quorate", cluster="c", instance="n2"}', values: 0x20 1x20 0x20 }
+      - { series: 'quorate_state_mismatches{job="quorate", cluster="other", instance="n1"}', values: 0x62 }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 5m, exp_samples: [] }
+      - expr: ALERTS
+        eval_time: 5m30s
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateStateMismatch", alertstate="firing", severity="critical", job="quorate", cluster="c"}', value: 1 }
+      - { expr: ALERTS, eval_time: 12m, exp_samples: [] }
+
   - name: backups fail
     interval: 15s
     input_series:
