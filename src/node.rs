@@ -25,6 +25,9 @@ use crate::tasks::Tasks;
 use crate::timer::{ExactTimers, unix_ms};
 use crate::wire::{Faults, FaultyTransport, HttpTransport, Transport, Versions};
 
+/// A response of a peer may always be this large: the outcome of a forwarded transaction has up to 1 MiB of values, however small its request.
+const PEER_RESPONSE_BYTES_MIN: usize = 2 << 20;
+
 /// The time that the replication's own tasks have to end. No client waits for them any more.
 const REPLICATION_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -180,7 +183,7 @@ impl NodeContext {
         let mode = if matches!(config.role, RoleConfig::Member(_)) { Mode::Raft } else { Mode::Quorum };
         let transport = HttpTransport::new(
             config.cluster_token.as_deref(),
-            config.limits.max_peer_body_bytes,
+            config.limits.max_peer_body_bytes.max(PEER_RESPONSE_BYTES_MIN),
             Versions::new(mode),
         );
         let transport: Arc<dyn Transport> = Arc::new(transport.map_err(StartError::Client)?);

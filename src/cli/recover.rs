@@ -43,7 +43,9 @@ pub(super) async fn recover(args: RecoverArgs) -> Result<(), CliError> {
 async fn recover_folder(folder: &Path, accept_loss: Option<&str>, json: bool) -> Result<(), CliError> {
     let recovery = raft::recover(folder, accept_loss).await.map_err(|error| match error {
         RecoverError::NoData(_) | RecoverError::Refused(_) => CliError::Usage(error.to_string()),
-        RecoverError::Open(_) | RecoverError::Failed { .. } => CliError::Failed(error.to_string()),
+        RecoverError::Open(_) | RecoverError::Unreadable { .. } | RecoverError::Failed { .. } => {
+            CliError::Failed(error.to_string())
+        }
     })?;
     print(&match json {
         true => format!("{}\n", as_json(&recovery)),

@@ -21,6 +21,9 @@ use crate::replication::outcome::{TransactionRequest, Unavailable, Written};
 use crate::replication::reason::Reason;
 use crate::store::{Key, LeaseId, RetryKey, Transaction, Ttl};
 
+/// Keys of a lease that are collected before other requests get their turn.
+const KEYS_AT_ONCE: usize = 1_024;
+
 /// Begin a lease: keys that are written with it are deleted in one step when it ends.
 #[utoipa::path(post, path = "/lease", operation_id = "grant_lease", tag = "store", request_body = NewLeaseRequest,
     params(("idempotency-key" = Option<String>, Header, description = "As for /write")),
@@ -34,6 +37,7 @@ use crate::store::{Key, LeaseId, RetryKey, Transaction, Ttl};
         (status = 501, description = "`not_supported`: quorum mode has no leases", body = ErrorResponse),
         (status = 503, description = "`unavailable`, with `reason`", body = ErrorResponse),
         (status = 504, description = "`quorum_timeout`: it may have begun, and then ends by itself", body = ErrorResponse),
+        (status = 507, description = "`store_full`: it would grow the store beyond MAX_STORE_BYTES; nothing was stored", body = ErrorResponse),
     ))]
 pub(super) async fn grant(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(grant_lease(&api, request).await)
@@ -88,7 +92,7 @@ pub(super) async fn revoke(State(api): State<Arc<Api>>, request: Request) -> Res
         (status = 503, description = "`unavailable`, with `reason`", body = ErrorResponse),
     ))]
 pub(super) async fn get(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(describe(&api, request.uri().query()))
+    api.answer(describe(&api, request.uri().query()).await)
 }
 
 /// Refuses leases in quorum mode.
@@ -129,7 +133,7 @@ async fn grant_lease(api: &Api, request: Request) -> Result<Response, ApiError> 
 /// Checks that one more lease may begin. A request that is remembered begins none.
 fn check_room(api: &Api, retry: Option<&RetryKey>) -> Result<(), Unavailable> {
     let (store, leases_max) = (api.replication.own_store()?, api.limits.leases_max);
-    if store.count_leases(leases_max) < leases_max || retry.is_some_and(|retry| store.remembers(retry)) {
+    if store.count_leases() < leases_max || retry.is_some_and(|retry| store.remembers(retry)) {
         return Ok(());
     }
     let message = format!(
@@ -192,7 +196,7 @@ fn answer(api: &Api, lease: LeaseId, written: &Written) -> Response {
     response
 }
 
-fn describe(api: &Api, query: Option<&str>) -> Result<Response, ApiError> {
+async fn describe(api: &Api, query: Option<&str>) -> Result<Response, ApiError> {
     let query = Query::parse(query, &["lease"])?;
     let lease = query.text("lease").ok_or_else(|| ApiError::invalid("the parameter `lease` is missing"))?;
     check_mode(api)?;
@@ -201,7 +205,15 @@ fn describe(api: &Api, query: Option<&str>) -> Result<Response, ApiError> {
     let Some(left) = api.replication.time_left(&lease.key()) else {
         return Err(ApiError::no_such_lease(lease));
     };
-    let keys: Vec<Key> = store.tied_to(lease).keys.into_iter().map(|(key, _)| key).collect();
+    let mut keys: Vec<Key> = Vec::new();
+    for page in store.tied_to(lease, KEYS_AT_ONCE, usize::MAX) {
+        keys.extend(page.keys.into_iter().map(|(key, _)| key));
+        tokio::task::yield_now().await;
+    }
+    // It may have ended meanwhile, and then some of its keys are missing.
+    if store.get(&lease.key()).is_none_or(|held| held.change.is_delete()) {
+        return Err(ApiError::no_such_lease(lease));
+    }
     let millis = |time: Duration| time.as_millis() as u64;
     Ok(JsonObject::success(128)
         .add("lease", &lease.to_string())

@@ -7,19 +7,40 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures::stream::{self, StreamExt};
+use futures::FutureExt;
+use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep_until};
+use tokio::task::yield_now;
+use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::store::{Deadlines, DueChange, Entry, RETRY_PREFIX, Store, Ttl, Version};
+use crate::store::{Ages, Deadlines, DueChange, Entry, RETRY_PREFIX, Store, Ttl, Version};
 
-/// The time after which a key that could not be deleted is due again, and the interval at which a node checks that it leads.
+/// The time after which a key that could not be deleted is due again.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// Keys that are taken at a time.
-const DUE_MAX: usize = 1_024;
-/// Deletes under way at a time: clients' writes share the leader with them.
-const DELETES_MAX: usize = 128;
+/// The interval at which a node with deadlines checks who leads.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Leases are spared that much longer than an outage was seen to last, because it is noticed late.
+const GRACE_MARGIN: Duration = Duration::from_millis(500);
+/// Deletes in flight while they keep up: clients' writes share the leader with them.
+const DELETES_ON_TIME: usize = 128;
+/// Deletes in flight once they are [`LATE`]. With distant followers, this many per round trip is the rate of expiry.
+pub(crate) const DELETES_MAX: usize = 4_096;
+/// How long the next key must have been due for that.
+const LATE: Duration = Duration::from_millis(50);
+/// Deadlines that are corrected before other tasks get their turn.
+const CORRECTED_AT_ONCE: usize = 1_024;
+
+/// The leader that accepts writes, as far as a node can tell.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Leadership {
+    /// This node.
+    Own,
+    /// Another node.
+    Other,
+    /// There is none.
+    Vacant,
+}
 
 /// The keys of a node that expire. Cheap to clone.
 #[derive(Clone, Default)]
@@ -59,17 +80,37 @@ impl Expirations {
         }
     }
 
-    /// The store was replaced by this one: the time of all its keys begins now.
-    pub(crate) fn begin(&self, store: &Store, now: Instant) {
-        let deadlines = Deadlines::of(store, now);
+    /// The store was replaced by this one. The time of keys whose age is not known begins now.
+    pub(crate) fn begin(&self, store: &Store, ages: Ages, now: Instant) {
+        let deadlines = Deadlines::of(store, ages, now);
         self.0.count.store(deadlines.len(), Ordering::Relaxed);
         *self.0.deadlines.lock() = deadlines;
         self.0.changed.notify_one();
     }
 
+    /// The ages of the keys that expire.
+    pub(crate) fn ages(&self) -> Ages {
+        self.0.deadlines.lock().ages().clone()
+    }
+
+    /// Brings deadlines forward by what is known elsewhere of the versions up to `through`; those of leases only with `of_leases`.
+    pub(crate) async fn learn(&self, ages: &Ages, through: Version, of_leases: bool) {
+        let mut next = self.0.deadlines.lock().learn(ages, through, of_leases, Instant::now());
+        while let Some(from) = next {
+            next = self.0.deadlines.lock().correct(from, CORRECTED_AT_ONCE);
+            self.0.changed.notify_one();
+            yield_now().await;
+        }
+    }
+
+    /// Returns true if any key will expire.
+    pub(crate) fn has_keys(&self) -> bool {
+        self.0.count.load(Ordering::Relaxed) > 0
+    }
+
     /// Returns true if no key and no idempotency record will expire.
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.deadlines.lock().next_at().is_none()
+        !self.has_keys() && self.0.deadlines.lock().next_at().is_none()
     }
 
     /// The time that a key has left on this node, if it expires.
@@ -77,45 +118,57 @@ impl Expirations {
         self.0.deadlines.lock().left(key, Instant::now())
     }
 
-    /// Makes the changes that are due with `write`, as long as `leads` names a term. Never ends.
+    /// Makes the changes that are due with `write`, up to `deletes_max` at a time, while this node leads. Never ends.
     pub(crate) async fn run<Written: Future<Output = ()>>(
         self,
-        leads: impl Fn() -> Option<u64>,
+        leadership: impl Fn() -> Leadership,
+        deletes_max: usize,
         write: impl Fn(DueChange) -> Written,
     ) {
-        let mut led = None;
+        let (deadlines, write) = (&self.0.deadlines, &write);
+        let apply = |due: DueChange| async move {
+            write(due.clone()).await;
+            if deadlines.lock().is_outstanding(&due) {
+                sleep(RETRY_AFTER).await;
+                deadlines.lock().put_back(due);
+            }
+        };
+        let mut in_flight = FuturesUnordered::new();
+        let (mut led, mut saw_leader_at) = (false, Instant::now());
         loop {
-            let (term, now) = (leads(), Instant::now());
-            if term != led {
-                led = term;
-                if term.is_some() {
-                    self.0.deadlines.lock().restart_leases(now);
-                }
+            let (leadership, now) = (leadership(), Instant::now());
+            let (leads, outage) = (leadership == Leadership::Own, now - saw_leader_at);
+            // A leader that was frozen notices only that it has not looked for long.
+            if leads && (!led || outage > GRACE_MARGIN) {
+                deadlines.lock().spare_leases(now, outage + GRACE_MARGIN);
             }
-            let due = match led {
-                Some(_) => self.0.deadlines.lock().take_due(now, DUE_MAX, now + RETRY_AFTER),
-                None => Vec::new(),
-            };
-            if !due.is_empty() {
-                stream::iter(due).for_each_concurrent(DELETES_MAX, &write).await;
-                // Deletes that are refused at once never wait, and nothing else would run.
-                tokio::task::yield_now().await;
-                continue;
+            led = leads;
+            if leadership != Leadership::Vacant {
+                saw_leader_at = now;
             }
-            let next_at = self.0.deadlines.lock().next_at();
-            // Not much later, so that this node notices when it leads. It has nothing to do before that.
-            let look_at = now + RETRY_AFTER;
-            let next_look = async {
-                match next_at {
-                    Some(at) if led.is_some() => sleep_until(at.min(look_at)).await,
-                    Some(_) => sleep_until(look_at).await,
-                    None => std::future::pending().await,
-                }
-            };
+            if leads {
+                let mut deadlines = deadlines.lock();
+                let is_late = deadlines.next_at().is_some_and(|at| at + LATE <= now);
+                let window = if is_late { deletes_max } else { deletes_max.min(DELETES_ON_TIME) };
+                let due = deadlines.take_due(now, window.saturating_sub(in_flight.len()), now + RETRY_AFTER);
+                in_flight.extend(due.into_iter().map(apply));
+            }
+            // What is due and was not taken waits for a delete in flight.
+            let next_at = deadlines.lock().next_at().filter(|at| leads && *at > now);
+            let is_idle = self.is_empty();
+            let look_at = next_at.map_or(now + CHECK_INTERVAL, |at| at.min(now + CHECK_INTERVAL));
             tokio::select! {
                 biased;
+                Some(()) = in_flight.next(), if !in_flight.is_empty() => {
+                    while let Some(Some(())) = in_flight.next().now_or_never() {}
+                    // Deletes that complete at once never wait, and nothing else would run.
+                    yield_now().await;
+                }
                 () = self.0.changed.notified() => {}
-                () = next_look => {}
+                () = sleep_until(look_at), if !is_idle => {}
+            }
+            if is_idle {
+                saw_leader_at = Instant::now();
             }
         }
     }

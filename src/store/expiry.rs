@@ -2,17 +2,19 @@
 //!
 //! A key with a time to live is deleted by its leader, with a delete like any other, so replicas agree without looking at a clock. Every
 //! node keeps the deadlines, counted from when it stored the write itself: the next leader needs them. That is never before the
-//! leader stored it, so no key expires early.
+//! leader stored it, so no key expires early. A node that has stored a write late corrects its deadline by the [`Ages`] that it learns.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::ops::Bound;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::companion::RETRY_PREFIX;
+use super::lease::LEASE_PREFIX;
 use super::reserved::{RecordKind, record_of};
 use super::retry::{RETRY_FLOOR, floor, forgotten_by};
-use super::{Change, DeleteReason, Entry, Key, Store, Ttl, Version, lease_of};
+use super::{Ages, Change, DeleteReason, Entry, Key, Store, Ttl, Version};
 
 /// Requests are remembered up to one part in that many longer than they have to be.
 const REQUESTS_SHARE: u32 = 64;
@@ -20,12 +22,31 @@ const REQUESTS_SHARE: u32 = 64;
 /// The deadlines of all keys that have one.
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
-    by_key: HashMap<Key, (Instant, Version), ahash::RandomState>,
-    in_order: BTreeMap<(Instant, Version), Key>,
+    by_key: HashMap<Key, Deadline, ahash::RandomState>,
+    /// Apart from the other keys, so that a lock is not held longer because many of these are due. Neither has what was taken.
+    leases: BTreeMap<(Instant, Version), Key>,
+    keys: BTreeMap<(Instant, Version), Key>,
+    ages: Ages,
+    /// The start of a grace period for leases, and its length.
+    grace: Option<(Instant, Duration)>,
     /// In the order of their versions. The times of later ones may be earlier, if `IDEMPOTENCY_TTL` has changed: they wait.
     requests: VecDeque<DueRequests>,
     /// The version of the floor, which forgets them.
     floor_version: Version,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Deadline {
+    at: Instant,
+    version: Version,
+    ttl: Ttl,
+}
+
+/// The position of [`Deadlines::correct`].
+#[derive(Clone, Copy)]
+pub(crate) struct Correction {
+    is_at_leases: bool,
+    after: Bound<(Instant, Version)>,
 }
 
 /// Requests that are forgotten together.
@@ -50,11 +71,16 @@ pub(crate) struct DueChange {
 }
 
 impl Deadlines {
-    /// The deadlines of a store that is complete at `now`.
-    pub(crate) fn of(store: &Store, now: Instant) -> Deadlines {
+    /// The deadlines of a store that is complete at `now`, and whose versions have these ages.
+    pub(crate) fn of(store: &Store, mut ages: Ages, now: Instant) -> Deadlines {
         let mut deadlines = Deadlines::default();
+        ages.note(store.highest_version(), now);
         for (key, version, ttl) in store.expiring() {
-            deadlines.set(key, version, now + ttl.duration());
+            let at = ages.written_by(version).unwrap_or(now) + ttl.duration();
+            deadlines.set(key, Deadline { at, version, ttl });
+        }
+        if !deadlines.by_key.is_empty() {
+            deadlines.ages = ages;
         }
         if let Some((version, ttl)) = store.newest_request() {
             deadlines.note_request(version, ttl, now);
@@ -83,9 +109,15 @@ impl Deadlines {
             return false;
         }
         self.clear(&change.key);
-        let Some(ttl) = change.change.ttl() else { return false };
+        let Some(ttl) = change.change.ttl() else {
+            if self.by_key.is_empty() {
+                self.ages = Ages::default();
+            }
+            return false;
+        };
         let at = now + ttl.duration();
-        self.set(change.key.clone(), change.version, at);
+        self.ages.note(change.version, now);
+        self.set(change.key.clone(), Deadline { at, version: change.version, ttl });
         self.next_at() == Some(at)
     }
 
@@ -113,52 +145,112 @@ impl Deadlines {
         while self.requests.pop_front_if(|due| due.through <= through).is_some() {}
     }
 
-    fn set(&mut self, key: Key, version: Version, at: Instant) {
-        self.in_order.insert((at, version), key.clone());
-        self.by_key.insert(key, (at, version));
+    fn order_of(&mut self, key: &str) -> &mut BTreeMap<(Instant, Version), Key> {
+        if key.starts_with(LEASE_PREFIX) { &mut self.leases } else { &mut self.keys }
+    }
+
+    fn set(&mut self, key: Key, deadline: Deadline) {
+        self.order_of(&key).insert((deadline.at, deadline.version), key.clone());
+        self.by_key.insert(key, deadline);
     }
 
     fn clear(&mut self, key: &str) {
-        if let Some(deadline) = self.by_key.remove(key) {
-            self.in_order.remove(&deadline);
+        if let Some(Deadline { at, version, .. }) = self.by_key.remove(key) {
+            self.order_of(key).remove(&(at, version));
         }
     }
 
-    /// The time of all leases begins again: while there was no leader, their clients could not keep them alive.
-    pub(crate) fn restart_leases(&mut self, now: Instant) {
-        let leases = self
-            .by_key
-            .iter()
-            .filter_map(|(key, (_, version))| Some((key.clone(), *version, lease_of(key)?)));
-        for (key, version, lease) in leases.collect::<Vec<_>>() {
-            self.clear(&key);
-            self.set(key, version, now + lease.ttl().duration());
+    /// The ages of the versions that expire.
+    pub(crate) fn ages(&self) -> &Ages {
+        &self.ages
+    }
+
+    /// Adds what is known elsewhere of the versions up to `through`. If that is news, returns where to begin to [correct](Self::correct)
+    /// the deadlines.
+    pub(crate) fn learn(
+        &mut self,
+        ages: &Ages,
+        through: Version,
+        of_leases: bool,
+        now: Instant,
+    ) -> Option<Correction> {
+        self.ages.is_behind(ages, now).then(|| {
+            self.ages.merge(ages, through, now);
+            Correction { is_at_leases: of_leases, after: Bound::Unbounded }
+        })
+    }
+
+    /// Brings the next `count` deadlines forward to what the ages say. Returns where to continue.
+    pub(crate) fn correct(&mut self, from: Correction, count: usize) -> Option<Correction> {
+        let order = if from.is_at_leases { &self.leases } else { &self.keys };
+        let next = order.range((from.after, Bound::Unbounded)).take(count);
+        let next: Vec<_> = next.map(|(position, key)| (*position, key.clone())).collect();
+        let Some(&(last, _)) = next.last() else {
+            return from.is_at_leases.then_some(Correction { is_at_leases: false, after: Bound::Unbounded });
+        };
+        for ((_, version), key) in next {
+            if let Some((&deadline, written)) = self.by_key.get(&key).zip(self.ages.written_by(version))
+                && written + deadline.ttl.duration() < deadline.at
+            {
+                self.clear(&key);
+                self.set(key, Deadline { at: written + deadline.ttl.duration(), ..deadline });
+            }
         }
+        Some(Correction { after: Bound::Excluded(last), ..from })
+    }
+
+    /// Lets no lease end for this time, or for its TTL if that is shorter: its client could not keep it alive without a leader.
+    pub(crate) fn spare_leases(&mut self, now: Instant, time: Duration) {
+        self.grace = Some((now, time));
     }
 
     /// The time at which the next key expires, or the next requests are forgotten.
     pub(crate) fn next_at(&self) -> Option<Instant> {
-        let key = self.in_order.first_key_value().map(|((at, _), _)| *at);
-        key.into_iter().chain(self.requests.front().map(|due| due.at)).min()
+        let keys =
+            [&self.leases, &self.keys].into_iter().filter_map(|order| Some(order.first_key_value()?.0.0));
+        keys.chain(self.requests.front().map(|due| due.at)).min()
     }
 
     /// The time that a key has left, if it expires.
     pub(crate) fn left(&self, key: &str, now: Instant) -> Option<Duration> {
-        self.by_key.get(key).map(|(at, _)| at.saturating_duration_since(now))
+        self.by_key.get(key).map(|deadline| deadline.at.saturating_duration_since(now))
     }
 
-    /// Deletes up to `count` keys that have expired by `now`, and forgets requests. They are due again at `retry_at`, unless the changes are
-    /// made until then.
+    /// Deletes up to `count` keys that have expired by `now`, leases first. They are not due again unless they are [put back](Self::put_back).
+    /// Also forgets requests, which are due again at `retry_at`.
     pub(crate) fn take_due(&mut self, now: Instant, count: usize, retry_at: Instant) -> Vec<DueChange> {
-        let due = self.in_order.iter().take_while(|((at, _), _)| *at <= now).take(count);
-        let due: Vec<(Key, Version)> = due.map(|((_, version), key)| (key.clone(), *version)).collect();
-        for (key, version) in &due {
-            self.clear(key);
-            self.set(key.clone(), *version, retry_at);
+        let pop_due = |order: &mut BTreeMap<(Instant, Version), Key>| {
+            order.first_entry().filter(|first| first.key().0 <= now).map(|first| first.remove())
+        };
+        let mut due = Vec::new();
+        while due.len() < count
+            && let Some(key) = pop_due(&mut self.leases).or_else(|| pop_due(&mut self.keys))
+        {
+            let deadline = self.by_key[&key];
+            let grace = self.grace.filter(|_| key.starts_with(LEASE_PREFIX));
+            match grace.map(|(since, time)| since + time.min(deadline.ttl.duration())) {
+                Some(at) if at > now => self.set(key, Deadline { at, ..deadline }),
+                _ => {
+                    let change = Change::Delete { reason: DeleteReason::Expired };
+                    due.push(DueChange { key, change, if_version: deadline.version });
+                }
+            }
         }
-        let expired = Change::Delete { reason: DeleteReason::Expired };
-        let delete = |(key, version)| DueChange { key, change: expired.clone(), if_version: version };
-        due.into_iter().map(delete).chain(self.take_due_requests(now, retry_at)).collect()
+        due.extend(self.take_due_requests(now, retry_at));
+        due
+    }
+
+    /// Returns true if a key that was taken is neither deleted nor written again.
+    pub(crate) fn is_outstanding(&self, taken: &DueChange) -> bool {
+        self.by_key.get(&taken.key).is_some_and(|deadline| deadline.version == taken.if_version)
+    }
+
+    /// Makes a key due again that was taken and could not be deleted.
+    pub(crate) fn put_back(&mut self, taken: DueChange) {
+        if self.is_outstanding(&taken) {
+            let deadline = self.by_key[&taken.key];
+            self.set(taken.key, deadline);
+        }
     }
 
     fn take_due_requests(&mut self, now: Instant, retry_at: Instant) -> Option<DueChange> {
@@ -214,22 +306,76 @@ mod tests {
         let due = deadlines.take_due(at(99_000), 9, at(100_000));
         assert_eq!((due.len(), due[0].if_version), (1, 101));
         assert_eq!(due[0].change, floor(100));
-        let again = Deadlines::of(&store, at(99_000));
+        let again = Deadlines::of(&store, Ages::default(), at(99_000));
         assert_eq!((again.next_at(), again.floor_version), (Some(at(99_000 + 64_000)), 101));
     }
 
+    fn renewal(seconds: u64, version: Version) -> Entry {
+        let lease = LeaseId::new(Ttl::new(Duration::from_secs(seconds)).unwrap(), 7);
+        let change = Change::Put { value: Value::from_json_text("null"), ttl: Some(lease.ttl()) };
+        Entry { key: lease.key(), version, change }
+    }
+
+    fn versions(due: &[DueChange]) -> Vec<Version> {
+        due.iter().map(|due| due.if_version).collect()
+    }
+
+    /// Keeps out a lease that ends because there was no leader to renew it, and one that every new leader starts over.
     /// Shows G15.
     #[test]
-    fn a_new_leader_gives_leases_their_whole_time_again() {
-        let (start, lease) = (Instant::now(), LeaseId::new(Ttl::new(Duration::from_secs(5)).unwrap(), 7));
+    fn after_an_outage_leases_are_spared_for_as_long_as_it_lasted() {
+        let (start, mut deadlines) = (Instant::now(), Deadlines::default());
         let at = |seconds| start + Duration::from_secs(seconds);
-        let mut deadlines = Deadlines::default();
-        let renewed = Change::Put { value: Value::from_json_text("null"), ttl: Some(lease.ttl()) };
-        deadlines.note(&Entry { key: lease.key(), version: 1, change: renewed }, start);
-        deadlines.note(&put(1, 2, Some(5)), start);
-        deadlines.restart_leases(at(7));
-        assert_eq!(keys(deadlines.take_due(at(11), 9, at(99))), [("k1".into(), 2)] as [(Key, Version); 1]);
-        assert_eq!(keys(deadlines.take_due(at(12), 9, at(99))), [(lease.key(), 1)]);
+        for entry in [renewal(2, 1), renewal(5, 2), renewal(20, 3), put(1, 4, Some(5))] {
+            deadlines.note(&entry, start);
+        }
+        deadlines.spare_leases(at(7), Duration::from_secs(4));
+        for (second, due) in
+            [(7, &[4][..]), (8, &[]), (9, &[1]), (10, &[]), (11, &[2]), (19, &[]), (20, &[3])]
+        {
+            assert_eq!(versions(&deadlines.take_due(at(second), 9, at(99))), due, "at {second} s");
+        }
+    }
+
+    #[test]
+    fn leases_come_first_and_what_failed_comes_again() {
+        let (start, mut deadlines) = (Instant::now(), Deadlines::default());
+        let now = start + Duration::from_secs(9);
+        for entry in [put(1, 1, Some(1)), put(2, 2, Some(1)), renewal(5, 3)] {
+            deadlines.note(&entry, start);
+        }
+        let taken = deadlines.take_due(now, 9, now);
+        assert_eq!((versions(&taken), deadlines.next_at()), (vec![3, 1, 2], None));
+        deadlines.note(&put(1, 4, None), now);
+        taken.into_iter().for_each(|due| deadlines.put_back(due));
+        assert_eq!(versions(&deadlines.take_due(now, 9, now)), [3, 2]);
+    }
+
+    /// Keeps out a TTL that starts over on a node that has stored its key late.
+    /// Shows G15.
+    #[test]
+    fn learnt_ages_bring_deadlines_forward() {
+        let (start, store, mut first) = (Instant::now(), Store::new(), Deadlines::default());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let entries = [put(1, 1, Some(10)), renewal(10, 2), put(2, 3, Some(10))];
+        for entry in &entries {
+            store.apply(entry);
+            first.note(entry, at(entry.version));
+        }
+        let left = |deadlines: &Deadlines| {
+            entries.each_ref().map(|entry| deadlines.left(&entry.key, at(8)).unwrap().as_secs())
+        };
+        assert_eq!(left(&Deadlines::of(&store, first.ages().clone(), at(8))), [3, 4, 5]);
+        for (through, of_leases, expected) in
+            [(3, true, [3, 4, 5]), (3, false, [3, 10, 5]), (2, true, [3, 4, 10])]
+        {
+            let mut restarted = Deadlines::of(&store, Ages::default(), at(8));
+            let mut next = restarted.learn(first.ages(), through, of_leases, at(8));
+            while let Some(from) = next {
+                next = restarted.correct(from, 1);
+            }
+            assert_eq!(left(&restarted), expected);
+        }
     }
 
     proptest! {
@@ -249,7 +395,7 @@ mod tests {
                 due.sort();
                 let expected = newest.iter_mut().filter(|(_, (_, at))| at.is_some_and(|at| at <= now));
                 let expected: Vec<(Key, Version)> = expected.map(|(key, (version, at))| {
-                    *at = Some(retry_at);
+                    *at = None;
                     (key.clone(), *version)
                 }).collect();
                 prop_assert_eq!(due, expected);
@@ -257,8 +403,8 @@ mod tests {
                 prop_assert!(store.apply(&entry));
                 deadlines.note(&entry, now);
                 newest.insert(entry.key.clone(), (version, ttl_s.map(|seconds| now + Duration::from_secs(seconds))));
-                let expiring = newest.values().filter(|(_, at)| at.is_some()).count();
-                prop_assert_eq!((deadlines.len(), Deadlines::of(&store, now).len()), (expiring, expiring));
+                let expiring = store.page("", None, 9).iter().filter(|entry| entry.change.ttl().is_some()).count();
+                prop_assert_eq!((deadlines.len(), Deadlines::of(&store, Ages::default(), now).len()), (expiring, expiring));
                 prop_assert_eq!(deadlines.next_at(), newest.values().filter_map(|(_, at)| *at).min());
             }
         }

@@ -3,14 +3,17 @@
 //! A lease is a key with a time to live below [`LEASE_PREFIX`], and keeping it alive is writing it again. What ties a key to it is
 //! another one, written right before that key in the same group: so the key is still tied exactly if its version is the next one.
 //! Whoever deletes the lease deletes what is tied to it.
+//!
+//! A lease may have more keys than can be removed between two heartbeats. So its end hides them all at once ([`Store::hide_keys_of`]), and they
+//! are removed page by page afterwards, before the next write.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{
-    Change, Comparison, Entry, Expected, Key, Store, Transaction, TransactionOp, TransactionOutcome, Ttl,
-    Value, Version,
+    Change, Comparison, Entry, Expected, Index, Key, Store, Transaction, TransactionOp, TransactionOutcome,
+    Ttl, Value, Version, Versioned,
 };
 
 /// Keys that begin with this are leases, and what ties keys to them. Clients cannot write them.
@@ -114,6 +117,23 @@ pub(crate) struct Tied {
     pub keys: Vec<(Key, Version)>,
 }
 
+/// A lease that has ended, and whose keys are being removed.
+pub(super) struct EndedLease {
+    /// What its ties begin with.
+    prefix: Key,
+    /// The version of its end.
+    pub version: Version,
+}
+
+impl Index {
+    /// Returns true if this is a key or a tie of a lease that has ended by `as_of`.
+    pub(super) fn has_ended(&self, key: &str, held: &Versioned, as_of: Version) -> bool {
+        let Some(ended) = self.ended.as_ref().filter(|ended| ended.version <= as_of) else { return false };
+        let tie = held.version.checked_sub(1).and_then(|version| self.ties.get(&version));
+        key.starts_with(&*ended.prefix) || tie.and_then(|tie| tie.strip_prefix(&*ended.prefix)) == Some(key)
+    }
+}
+
 impl Store {
     /// Removes what tied a key to a lease. That is no write of its own: members of which one lacks it must give the same versions.
     pub(crate) fn remove_tie(&self, tie: Key, version: Version) {
@@ -121,33 +141,21 @@ impl Store {
         self.drop_tombstones(version);
     }
 
-    /// Adds the deletes of a lease's keys, if the last of these changes deletes a lease. Clients cannot delete one together with other keys.
-    /// Returns what has tied keys to it.
-    pub(crate) fn add_tied(&self, entries: &mut Vec<Entry>) -> Vec<Key> {
-        let ended = entries.last().filter(|entry| entry.change.is_delete()).cloned();
-        let ended = ended.and_then(|entry| Some((lease_of(&entry.key)?, entry)));
-        let ended = ended.filter(|(_, entry)| !self.holds_legacy(&entry.key));
-        let Some((lease, Entry { version, change, .. })) = ended else { return Vec::new() };
-        let Tied { ties, keys } = self.tied_to(lease);
-        let keys = keys.into_iter().map(|(key, _)| key).zip(version + 1..);
-        entries.extend(keys.map(|(key, version)| Entry { key, version, change: change.clone() }));
-        ties
+    /// The lease that this entry ends, if it ends one.
+    pub(crate) fn lease_ended_by(&self, entry: &Entry) -> Option<LeaseId> {
+        let lease = entry.change.is_delete().then(|| lease_of(&entry.key))??;
+        (!self.holds_legacy(&entry.key)).then_some(lease)
     }
 
-    /// The keys of a lease.
-    pub(crate) fn tied_to(&self, lease: LeaseId) -> Tied {
-        let prefix = lease.tie("");
-        let mut tied = Tied::default();
-        for tie in self.page(&prefix, None, usize::MAX) {
-            let key = tie.key.strip_prefix(&*prefix).unwrap_or_default();
-            let is_tied =
-                self.get(key).is_some_and(|held| held.version == tie.version + 1 && !held.change.is_delete());
-            if is_tied {
-                tied.keys.push((key.into(), tie.version + 1));
-            }
-            tied.ties.push(tie.key);
-        }
-        tied
+    /// Hides the keys and ties of a lease whose delete was just applied as `version`, within the same group. Until
+    /// [`Store::stop_hiding`], nothing may be applied but their removal: each key before its tie.
+    pub(crate) fn hide_keys_of(&self, lease: LeaseId, version: Version) {
+        self.index.write().ended = Some(EndedLease { prefix: lease.tie(""), version });
+    }
+
+    /// The hidden keys are removed.
+    pub(crate) fn stop_hiding(&self) {
+        self.index.write().ended = None;
     }
 
     /// The tie between a key and a lease, if there is one. A reader may ask while a group is being applied.
@@ -155,7 +163,7 @@ impl Store {
         if self.tie_count.load(Ordering::Relaxed) == 0 {
             return None;
         }
-        let held = self.held(key)?;
+        let held = self.held(key, 0)?;
         // Nobody else writes the store meanwhile.
         let tie = self.index.read().ties.get(&held.version.checked_sub(1)?)?.clone();
         // The version before that of a key may belong to another key.
@@ -163,9 +171,9 @@ impl Store {
         (tied == key).then_some(tie)
     }
 
-    /// The number of leases, up to `max`.
-    pub(crate) fn count_leases(&self, max: usize) -> usize {
-        self.count_expiring(LEASE_PREFIX, max)
+    /// The number of leases.
+    pub(crate) fn count_leases(&self) -> usize {
+        self.index.read().lease_count
     }
 }
 
@@ -204,12 +212,33 @@ mod tests {
         put("a/b".into(), 2);
         put(lease.tie("c"), 3);
         put("c".into(), 4);
-        assert_eq!(store.tied_to(lease).keys, [("a/b".into(), 2), ("c".into(), 4)] as [(Key, Version); 2]);
+        let pages = |lease, count_max| store.tied_to(lease, count_max, usize::MAX).collect::<Vec<_>>();
+        assert_eq!(pages(lease, 9)[0].keys, [("a/b".into(), 2), ("c".into(), 4)] as [(Key, Version); 2]);
         assert_eq!((store.tie_of("c"), store.tie_of("d")), (Some(lease.tie("c")), None));
         put("c".into(), 5);
-        let tied = store.tied_to(lease);
-        assert_eq!((tied.keys, tied.ties.len()), (vec![("a/b".into(), 2)], 2));
+        let first = Tied { ties: vec![lease.tie("a/b")], keys: vec![("a/b".into(), 2)] };
+        assert_eq!(pages(lease, 1), [first, Tied { ties: vec![lease.tie("c")], keys: Vec::new() }]);
         assert_eq!(store.tie_of("c"), None);
-        assert_eq!(store.tied_to(LeaseId::new(lease.ttl(), 8)), Tied::default());
+        assert_eq!(pages(LeaseId::new(lease.ttl(), 8), 9), []);
+    }
+
+    #[test]
+    fn leases_are_counted_through_renewals_and_ends() {
+        let (store, ttl) = (Store::new(), Ttl::parse("10s").unwrap());
+        let renewed = Change::Put { value: Value::from_json_text("1"), ttl: Some(ttl) };
+        let [one, other] = [1, 2].map(|number| LeaseId::new(ttl, number).key());
+        let steps = [
+            (&one, &renewed, 1),
+            (&other, &renewed, 2),
+            (&one, &renewed, 2),
+            (&"k".into(), &renewed, 2),
+            (&"k".into(), &Change::DELETE, 2),
+            (&one, &Change::DELETE, 1),
+            (&one, &Change::DELETE, 1),
+        ];
+        for (version, (key, change, count)) in (1..).zip(steps) {
+            store.apply(&Entry { key: key.clone(), version, change: change.clone() });
+            assert_eq!(store.count_leases(), count, "at version {version}");
+        }
     }
 }

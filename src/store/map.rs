@@ -30,6 +30,11 @@ const LEAF_KEYS_MAX: usize = 62;
 /// Slots that a leaf adds when all of its own are in use.
 const LEAF_GROWTH: usize = 4;
 
+/// A value that listings may leave out. A leaf counts the others, so that a listing skips long runs of these without looking at them.
+pub(super) trait Listed {
+    fn is_listed(&self, key: &Key) -> bool;
+}
+
 /// The map.
 pub(super) struct OrderedMap<V> {
     /// No leaf is empty, unless the map is.
@@ -43,16 +48,18 @@ struct Leaf<V> {
     slots: Vec<(Key, V)>,
     /// In the order of `slots`.
     fingerprints: [u8; LEAF_KEYS_MAX],
+    /// The number of slots that are [`Listed`].
+    listed: u8,
 }
 
 impl<V> Default for OrderedMap<V> {
     fn default() -> OrderedMap<V> {
-        let first = Leaf { slots: Vec::new(), fingerprints: [0; LEAF_KEYS_MAX] };
+        let first = Leaf { slots: Vec::new(), fingerprints: [0; LEAF_KEYS_MAX], listed: 0 };
         OrderedMap { root: Branch::new(Branch::new(first)), len: 0, hasher: ahash::RandomState::default() }
     }
 }
 
-impl<V> OrderedMap<V> {
+impl<V: Listed> OrderedMap<V> {
     pub(super) fn len(&self) -> usize {
         self.len
     }
@@ -75,6 +82,7 @@ impl<V> OrderedMap<V> {
         if let Some(at) = leaf.find(key, fingerprint) {
             let held = &mut leaf.slots[at].1;
             let new = update(Some(held))?;
+            leaf.listed = leaf.listed + u8::from(new.is_listed(key)) - u8::from(held.is_listed(key));
             return Ok(Some(std::mem::replace(held, new)));
         }
         leaf.insert(key.clone(), fingerprint, update(None)?);
@@ -104,6 +112,15 @@ impl<V> OrderedMap<V> {
 
     /// The keys from `start` on, in order, with their values.
     pub(super) fn iter_from(&self, start: Bound<&str>) -> impl Iterator<Item = &(Key, V)> + use<'_, V> {
+        self.scan_from(start, false)
+    }
+
+    /// The same. With `only_listed` it may skip values that are not [`Listed`].
+    pub(super) fn scan_from(
+        &self,
+        start: Bound<&str>,
+        only_listed: bool,
+    ) -> impl Iterator<Item = &(Key, V)> + use<'_, V> {
         let (start, is_excluded) = match start {
             Bound::Included(start) => (start, false),
             Bound::Excluded(start) => (start, true),
@@ -113,6 +130,7 @@ impl<V> OrderedMap<V> {
         let (first, later) = branch.find(start);
         let skipped = first.slots.partition_point(|(key, _)| &**key < start || is_excluded && key == start);
         let later = later.iter().chain(later_branches.iter().flat_map(Branch::children));
+        let later = later.filter(move |leaf| !only_listed || leaf.listed > 0);
         first.slots[skipped..].iter().chain(later.flat_map(|leaf| &leaf.slots))
     }
 
@@ -121,7 +139,7 @@ impl<V> OrderedMap<V> {
     }
 }
 
-impl<V> Leaf<V> {
+impl<V: Listed> Leaf<V> {
     fn find(&self, key: &str, fingerprint: u8) -> Option<usize> {
         let fingerprints = &self.fingerprints[..self.slots.len()];
         memchr::memchr_iter(fingerprint, fingerprints).find(|at| self.slots[*at].0 == key)
@@ -137,6 +155,7 @@ impl<V> Leaf<V> {
         if len == self.slots.capacity() {
             self.slots.reserve_exact(LEAF_GROWTH);
         }
+        self.listed += u8::from(value.is_listed(&key));
         self.slots.insert(at, (key, value));
         self.fingerprints.copy_within(at..len, at + 1);
         self.fingerprints[at] = fingerprint;
@@ -144,7 +163,8 @@ impl<V> Leaf<V> {
 
     fn remove(&mut self, at: usize) -> V {
         self.fingerprints.copy_within(at + 1.., at);
-        let (_, value) = self.slots.remove(at);
+        let (key, value) = self.slots.remove(at);
+        self.listed -= u8::from(value.is_listed(&key));
         if self.slots.len() + LEAF_GROWTH < self.slots.capacity() / 2 {
             self.slots.shrink_to_fit();
         }
@@ -155,7 +175,10 @@ impl<V> Leaf<V> {
     fn split(&mut self) -> (Key, Leaf<V>) {
         const HALF: usize = LEAF_KEYS_MAX / 2;
         let bound = separator(&self.slots[HALF - 1].0, &self.slots[HALF].0).into();
-        let mut upper = Leaf { slots: split_exactly(&mut self.slots, HALF), fingerprints: self.fingerprints };
+        let slots = split_exactly(&mut self.slots, HALF);
+        let listed = slots.iter().map(|(key, value)| u8::from(value.is_listed(key))).sum();
+        self.listed -= listed;
+        let mut upper = Leaf { slots, fingerprints: self.fingerprints, listed };
         upper.fingerprints.rotate_left(HALF);
         (bound, upper)
     }
@@ -173,6 +196,24 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    impl Listed for usize {
+        fn is_listed(&self, _: &Key) -> bool {
+            self % 50 == 1
+        }
+    }
+
+    /// Keeps out a first page that takes as long as there are tombstones before it.
+    #[test]
+    fn a_listing_does_not_look_at_long_runs_of_what_it_leaves_out() {
+        let mut map = OrderedMap::default();
+        let keys: Vec<Key> = (0..10_000).map(|nth| format!("{nth:05}").into()).collect();
+        keys.iter().for_each(|key| _ = insert(&mut map, key, 1));
+        keys[..9_999].iter().for_each(|key| _ = insert(&mut map, key, 0));
+        let seen: Vec<_> = map.scan_from(Bound::Unbounded, true).collect();
+        assert!(seen.len() < 2 * LEAF_KEYS_MAX, "{}", seen.len());
+        assert_eq!(seen.last(), Some(&&(keys[9_999].clone(), 1)));
+    }
 
     fn insert(map: &mut OrderedMap<usize>, key: &Key, value: usize) -> Option<usize> {
         map.update(key, |_| Ok::<_, ()>(value)).unwrap()
@@ -211,6 +252,9 @@ mod tests {
                 let expected = model.range::<str, _>((start, Bound::Unbounded)).take(70);
                 prop_assert!(map.iter_from(start).map(|(key, value)| (key, value)).take(70).eq(expected));
             }
+            let is_listed = |(key, value): &(Key, usize)| value.is_listed(key);
+            let listed = map.scan_from(Bound::Unbounded, true).cloned().filter(is_listed);
+            prop_assert!(listed.eq(model.clone().into_iter().filter(is_listed)));
             prop_assert!(map.iter_from(Bound::Unbounded).cloned().eq(model));
         }
     }

@@ -25,6 +25,7 @@
 //! Pages are not a snapshot: an entry written while a client reads page after page may be missing, and each key appears
 //! at some version that it had during the scan. [`PointInTimeView`] shows one state.
 
+mod ages;
 pub(crate) mod backup;
 mod branch;
 mod checksum;
@@ -51,12 +52,12 @@ mod transaction;
 mod view;
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+pub(crate) use ages::{AgeReport, Ages};
 pub(crate) use checksum::Checksum;
 pub(crate) use companion::{Companion, RETRY_PREFIX};
 pub use entry::{Change, DeleteReason, Entry, Group, Key, Ttl, Value, Version, json_len, present};
@@ -65,13 +66,16 @@ pub(crate) use feed::Feed;
 pub use feed::{Purged, Recorded};
 pub(crate) use footprint::{Footprint, data_bytes, growth};
 pub(crate) use format::NewerFormat;
+pub(crate) use json_equality::Skips;
+use lease::EndedLease;
 pub use lease::LeaseId;
 pub(crate) use lease::{Tied, lease_of};
 use map::OrderedMap;
 pub use outcome::{TransactionError, TransactionOutcome, TransactionResult};
+use pages::Scanned;
 pub(crate) use queue::BlockQueue;
 use requests::Requests;
-use reserved::{RecordKind, record_of};
+use reserved::{RecordKind, record_of, shows_records};
 pub(crate) use reserved::{is_legacy_name, is_reserved, is_shown};
 pub(crate) use retry::RETRY_FLOOR;
 pub use retry::RetryKey;
@@ -111,6 +115,9 @@ struct Index {
     ties: BTreeMap<Version, Key>,
     /// The hash of the state that is being computed. Its scan shares the index with readers.
     hashing: Mutex<Hashing>,
+    /// The leases among `expiring`.
+    lease_count: usize,
+    ended: Option<EndedLease>,
 }
 
 /// The map. Shared by reference; every method takes `&self`.
@@ -132,6 +139,8 @@ pub(crate) struct Store {
     is_in_group: AtomicBool,
     /// Held to write while a group is applied, and to read for a page. Taken before the locks of views.
     group_turn: RwLock<()>,
+    /// For comparisons with its values.
+    pub skips: Skips,
 }
 
 /// While this lives, a group is being applied.
@@ -159,17 +168,19 @@ impl Store {
         if self.is_in_group.load(Ordering::Acquire) {
             drop(self.group_turn.read());
         }
-        self.held(key)
+        self.held(key, Version::MAX)
     }
 
-    fn held(&self, key: &str) -> Option<Versioned> {
+    /// Without the keys of a lease that has ended by `as_of`.
+    fn held(&self, key: &str, as_of: Version) -> Option<Versioned> {
         if key.starts_with(RETRY_PREFIX)
             && key != RETRY_FLOOR
             && let Some(record) = self.find_request(key)
         {
             return Some(record);
         }
-        self.index.read().keys.get(key).cloned()
+        let index = self.index.read();
+        index.keys.get(key).filter(|held| !index.has_ended(key, held, as_of)).cloned()
     }
 
     /// Begins a group: what is applied until the guard is dropped becomes visible at once. The writer must not read meanwhile.
@@ -224,6 +235,9 @@ impl Store {
                 None if did_expire => drop(index.expiring.remove(&entry.key)),
                 None => {}
             }
+            if record == Some(RecordKind::Lease) {
+                index.lease_count = index.lease_count + usize::from(ttl.is_some()) - usize::from(did_expire);
+            }
             if let Some(old) = replaced.filter(|_| was_tombstone) {
                 index.tombstones.remove(&old.version);
             }
@@ -259,13 +273,6 @@ impl Store {
         self.highest_version.store(0, Ordering::Relaxed);
     }
 
-    /// The number of keys with a prefix that have a time to live, up to `max`.
-    fn count_expiring(&self, prefix: &str, max: usize) -> usize {
-        let index = self.index.read();
-        let from = (Bound::Included(prefix), Bound::Unbounded);
-        index.expiring.range::<str, _>(from).take_while(|(key, _)| key.starts_with(prefix)).take(max).count()
-    }
-
     /// The highest version applied. Versions below it may not have arrived yet.
     pub(crate) fn highest_version(&self) -> Version {
         self.highest_version.load(Ordering::Relaxed)
@@ -281,7 +288,17 @@ impl Store {
         at: Version,
         preserved_bytes_max: usize,
     ) -> Arc<PointInTimeView> {
-        let view = Arc::new(PointInTimeView::new(self.clone(), prefix.into(), at, preserved_bytes_max));
+        self.add_view(PointInTimeView::new(
+            self.clone(),
+            prefix.into(),
+            at,
+            Scanned::Live,
+            preserved_bytes_max,
+        ))
+    }
+
+    fn add_view(&self, view: PointInTimeView) -> Arc<PointInTimeView> {
+        let view = Arc::new(view);
         let mut views = self.views.lock();
         views.push(Arc::downgrade(&view));
         self.view_count.store(views.len(), Ordering::Relaxed);
@@ -297,8 +314,10 @@ impl Store {
         preserved_bytes_max: usize,
     ) -> Arc<PointInTimeView> {
         let _whole = self.between_groups();
+        let entries = if shows_records(prefix) { Scanned::Live } else { Scanned::Listed };
         // Every version is above 0, and so younger than the view.
-        let view = self.open_view(prefix, 0, preserved_bytes_max);
+        let view =
+            self.add_view(PointInTimeView::new(self.clone(), prefix.into(), 0, entries, preserved_bytes_max));
         if let Some(after) = after {
             view.begin_after(after.into());
         }
@@ -325,9 +344,11 @@ impl Store {
         if views.is_empty() {
             return;
         }
-        let held = self.held(&entry.key);
+        let held = self.held(&entry.key, 0);
+        // A view that was opened after the end of a lease has never had the keys that are being removed.
+        let ended = self.index.read().ended.as_ref().map_or(Version::MAX, |ended| ended.version);
         let is_newer = held.as_ref().is_none_or(|held| held.version < entry.version);
-        for view in views.iter().filter_map(Weak::upgrade) {
+        for view in views.iter().filter_map(Weak::upgrade).filter(|view| view.opened_at < ended) {
             match is_newer {
                 true => view.before_apply(entry, held.as_ref()),
                 false => view.overtaken(entry),

@@ -21,7 +21,11 @@ pub(crate) fn is_legacy_name(key: &str) -> bool {
 
 /// Returns true if a listing or watch of `prefix` includes the entry. What a node itself wrote is only for those who ask for it by name.
 pub(crate) fn is_shown(entry: &Entry, prefix: &str) -> bool {
-    !is_internal(entry) || prefix.starts_with("_quorate")
+    !is_internal(entry) || shows_records(prefix)
+}
+
+pub(super) fn shows_records(prefix: &str) -> bool {
+    prefix.starts_with("_quorate")
 }
 
 fn is_internal(entry: &Entry) -> bool {

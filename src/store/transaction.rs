@@ -3,12 +3,14 @@
 //! [`Transaction::decide`] says what a transaction does to a store. Whoever orders the writes calls it and applies the entries that it
 //! returns as one group ([`Store::begin_group`](super::Store::begin_group)), so that nobody sees a part of them.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::outcome::{TransactionError, TransactionOutcome, TransactionResult};
 use super::retry::floor_at;
 use super::{
-    Change, Companion, Entry, Key, RetryKey, Ttl, Value, Version, Versioned, json_equality, json_len,
+    Change, Companion, Entry, Key, RetryKey, Skips, Ttl, Value, Version, Versioned, json_equality, json_len,
 };
 
 /// Bytes of the values that a transaction may read: its outcome is one message.
@@ -151,6 +153,7 @@ impl Transaction {
     pub(crate) fn decide(
         &self,
         last: Version,
+        skips: &Skips,
         mut held: impl FnMut(&str) -> Option<Versioned>,
         surplus_requests: impl FnOnce(usize) -> Option<Version>,
     ) -> Result<Decided, TransactionError> {
@@ -168,7 +171,7 @@ impl Transaction {
         let succeeded = self.comparisons.iter().fold(true, |holds, Comparison { key, expected }| {
             let held = live(key);
             // Values are compared only if it still matters: all other writes wait meanwhile.
-            holds && expected.matches(held.as_ref())
+            holds && expected.matches(held.as_ref(), skips)
         });
         let writes_one_key = match &*self.then {
             [TransactionOp::Change { key, change }] if succeeded => {
@@ -178,11 +181,12 @@ impl Transaction {
         };
         let last = last + bookkeeping.len() as u64 + u64::from(retry.is_some() && !writes_one_key);
         let (mut version, mut entries) = (last, Vec::<Entry>::new());
-        let mut results = Vec::new();
-        for operation in self.branch(succeeded) {
+        let (mut results, mut written) = (Vec::new(), BTreeMap::<&Key, usize>::new());
+        let branch = self.branch(succeeded);
+        for operation in branch {
             let key = operation.key();
             // Asked only where it matters, for a write does not depend on the one that it replaces.
-            let mut now = || match entries.iter().find(|written| written.key == *key) {
+            let mut now = || match written.get(key).map(|at| &entries[*at]) {
                 Some(Entry { change, .. }) if change.is_delete() => None,
                 Some(Entry { version, change, .. }) => {
                     Some(Versioned { version: *version, change: change.clone() })
@@ -202,6 +206,10 @@ impl Transaction {
                 }
                 TransactionOp::Change { change, .. } => {
                     version += 1;
+                    // Most branches have one operation, and then allocate nothing here.
+                    if branch.len() > 1 {
+                        written.entry(key).or_insert(entries.len());
+                    }
                     entries.push(Entry { key: key.clone(), version, change: change.clone() });
                     TransactionResult { version, value: None }
                 }
@@ -266,14 +274,13 @@ impl Transaction {
 }
 
 impl Expected {
-    fn matches(&self, held: Option<&Versioned>) -> bool {
+    fn matches(&self, held: Option<&Versioned>, skips: &Skips) -> bool {
         match (self, held) {
             (Expected::Version(version), held) => *version == held.map_or(0, |held| held.version),
             (Expected::Exists(exists), held) => *exists == held.is_some(),
-            (Expected::Value(expected), Some(held)) => held
-                .change
-                .value()
-                .is_some_and(|value| json_equality::says_the_same(value.as_str(), expected.as_str())),
+            (Expected::Value(expected), Some(held)) => held.change.value().is_some_and(|value| {
+                json_equality::says_the_same(value.as_str(), held.version, expected.as_str(), skips)
+            }),
             (Expected::Value(_), None) => false,
         }
     }
@@ -448,7 +455,7 @@ mod tests {
             (r#"{"key":"a","version":2},{"key":"a","exists":true}"#, false),
         ] {
             let text = format!(r#"{{"if":[{comparisons}],"then":[],"else":[{{"op":"read","key":"a"}}]}}"#);
-            let outcome = parse(&text).unwrap().decide(4, held, |_| None).unwrap().outcome;
+            let outcome = parse(&text).unwrap().decide(4, &Skips::default(), held, |_| None).unwrap().outcome;
             assert_eq!((outcome.succeeded, outcome.results.len()), (holds, usize::from(!holds)), "{text}");
             assert_eq!(outcome.version, 4, "nothing was written");
         }
@@ -458,7 +465,8 @@ mod tests {
     fn operations_see_what_those_before_them_did() {
         let text = r#"{"then":[{"op":"read","key":"a"},{"op":"delete","key":"a"},{"op":"read","key":"a"},
             {"op":"delete","key":"gone"},{"op":"write","key":"b","value":null,"ttl":"1m"},{"op":"read","key":"b"}]}"#;
-        let Decided { outcome, entries, .. } = parse(text).unwrap().decide(4, held, |_| None).unwrap();
+        let Decided { outcome, entries, .. } =
+            parse(text).unwrap().decide(4, &Skips::default(), held, |_| None).unwrap();
         let results: Vec<(Version, Option<&str>)> =
             outcome.results.iter().map(|r| (r.version, r.value.as_ref().map(Value::as_str))).collect();
         let read = [(3, Some("{\"n\": 1}")), (5, None), (0, None), (0, None), (6, None), (6, Some("null"))];
@@ -478,7 +486,7 @@ mod tests {
             let held = |key: &str| {
                 (key == "a").then(|| Versioned { version: 3, change: Change::put(value.clone()) })
             };
-            let outcome = transaction.decide(4, held, |_| None).unwrap().outcome;
+            let outcome = transaction.decide(4, &Skips::default(), held, |_| None).unwrap().outcome;
             let remembered = Arc::new(outcome.clone()).remembered();
             assert!(remembered.read_bytes() <= REMEMBERED_BYTES_MAX);
             assert_eq!(transaction.with_values(&remembered, held).as_ref(), Some(&outcome));
@@ -494,7 +502,12 @@ mod tests {
         last: &mut Version,
         transaction: &Transaction,
     ) -> Result<TransactionOutcome, TransactionError> {
-        let decided = transaction.decide(*last, |key| store.get(key), |max| store.surplus_requests(max))?;
+        let decided = transaction.decide(
+            *last,
+            &store.skips,
+            |key| store.get(key),
+            |max| store.surplus_requests(max),
+        )?;
         for entry in decided.bookkeeping.iter().chain(&decided.entries) {
             *last += 1;
             assert_eq!(entry.version, *last, "versions are consecutive");
@@ -540,10 +553,18 @@ mod tests {
         let value = Value::from_json_text(&"1".repeat(READ_BYTES_MAX / 2 + 1));
         let held = |_: &str| Some(Versioned { version: 3, change: Change::put(value.clone()) });
         let read = r#"{"op":"read","key":"a"}"#;
-        assert!(parse(&format!(r#"{{"then":[{read}]}}"#)).unwrap().decide(4, held, |_| None).is_ok());
+        assert!(
+            parse(&format!(r#"{{"then":[{read}]}}"#))
+                .unwrap()
+                .decide(4, &Skips::default(), held, |_| None)
+                .is_ok()
+        );
         let twice =
             parse(&format!(r#"{{"then":[{{"op":"write","key":"b","value":1}},{read},{read}]}}"#)).unwrap();
-        assert_eq!(twice.decide(4, held, |_| None).err(), Some(TransactionError::ReadTooLarge));
+        assert_eq!(
+            twice.decide(4, &Skips::default(), held, |_| None).err(),
+            Some(TransactionError::ReadTooLarge)
+        );
     }
 
     #[test]

@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::pages::{Scanned, Scope};
 use super::requests::RequestCursor;
 use super::{Change, Entry, Key, Store, Version, Versioned};
 pub(crate) use budget::ViewBudget;
@@ -47,6 +48,9 @@ pub(crate) struct PointInTimeView {
     /// Only keys that begin with this are in it.
     prefix: Key,
     at: Version,
+    /// The highest version in the store when the view was opened.
+    pub(super) opened_at: Version,
+    entries: Scanned,
     preserved_bytes_max: usize,
     progress: Mutex<ViewProgress>,
 }
@@ -140,9 +144,19 @@ impl PointInTimeView {
         store: Arc<Store>,
         prefix: Key,
         at: Version,
+        entries: Scanned,
         preserved_bytes_max: usize,
     ) -> PointInTimeView {
-        PointInTimeView { store, prefix, at, preserved_bytes_max, progress: Mutex::default() }
+        let opened_at = store.highest_version();
+        PointInTimeView {
+            store,
+            prefix,
+            at,
+            opened_at,
+            entries,
+            preserved_bytes_max,
+            progress: Mutex::default(),
+        }
     }
 
     /// Leaves out the keys up to `key`. To be called before anything is read.
@@ -226,7 +240,7 @@ impl PointInTimeView {
         }
     }
 
-    /// The next entries of the view in key order, tombstones included, until they reach `bytes_max`; empty after the last.
+    /// The next entries of the view in key order, until they reach `bytes_max`; empty after the last. Some may be tombstones.
     pub(crate) fn next_page(&self, bytes_max: usize) -> Result<Vec<Entry>, ViewError> {
         // In the order in which a writer takes these locks.
         let _whole = self.store.between_groups();
@@ -240,7 +254,8 @@ impl PointInTimeView {
             }
             let ViewProgress { read_through, requests, .. } = &mut *progress;
             let after = read_through.as_deref();
-            let mut now = self.store.scan(&self.prefix, after, usize::MAX, bytes_max, true, requests);
+            let scope = Scope { prefix: &self.prefix, entries: self.entries, as_of: self.opened_at };
+            let mut now = self.store.scan(scope, after, usize::MAX, bytes_max, requests);
             let mut last = now.last().map(|entry| entry.key.clone());
             if let Some(full_at) = progress.full_at(last.as_ref()) {
                 now.retain(|entry| entry.key <= full_at);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Epoch, Incarnation};
 use crate::address::PeerUrl;
 use crate::store::{
-    Change, Checksum, Companion, DeleteReason, Entry, Group, Key, Ttl, Value, Version, json_len,
+    AgeReport, Change, Checksum, Companion, DeleteReason, Entry, Group, Key, Ttl, Value, Version, json_len,
 };
 
 /// The receiver, and the epoch of the sender. A lower epoch or another incarnation is refused and changes nothing.
@@ -81,6 +81,9 @@ pub(crate) struct PromiseReply {
     pub promised: Epoch,
     /// Its last complete state; `None` from a blank follower.
     pub complete: Option<CompleteState>,
+    /// Of the keys that expire in that state. Older versions do not send it.
+    #[serde(default, skip_serializing_if = "AgeReport::is_empty")]
+    pub ages: AgeReport,
 }
 
 /// The last complete state of a follower.
@@ -211,6 +214,9 @@ pub(crate) enum SnapshotPart {
         /// No tombstone above this version is missing in them. `None` from leaders of earlier versions.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         forgotten_through: Option<Version>,
+        /// Of the keys that expire. Older versions do not send it.
+        #[serde(default, skip_serializing_if = "AgeReport::is_empty")]
+        ages: AgeReport,
     },
 }
 

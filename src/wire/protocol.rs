@@ -33,6 +33,8 @@ pub(crate) enum Feature {
     QuorumChange,
     /// Without it, a client's key below a reserved prefix may be gone already, and its delete is ignored.
     LegacyKeys,
+    /// Without it, a member cannot read a snapshot that lists removed nodes.
+    Removals,
 }
 
 impl Feature {
@@ -46,6 +48,7 @@ impl Feature {
         Feature::Idempotency,
         Feature::QuorumChange,
         Feature::LegacyKeys,
+        Feature::Removals,
     ];
 
     /// Returns true if a node of protocol 2 lacks it.
@@ -61,6 +64,7 @@ impl Feature {
             Feature::Idempotency => "idempotency",
             Feature::QuorumChange => "quorum_change",
             Feature::LegacyKeys => "legacy_keys",
+            Feature::Removals => "removals",
         }
     }
 

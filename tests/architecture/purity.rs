@@ -69,6 +69,7 @@ const PURE: &[&str] = &[
     "replication/raft/types.rs",
     "replication/raft/voters.rs",
     "replication/verdict.rs",
+    "store/ages.rs",
     "store/backup/mod.rs",
     "store/backup/write.rs",
     "store/branch.rs",

@@ -13,6 +13,16 @@ use crate::json_text;
 /// What the names of these keys begin with.
 pub const PREFIX: &str = "expires";
 
+/// The keys of [`burst`].
+pub const BURST_KEYS: usize = 25_600;
+
+/// Writes many keys that are all due at the same moment.
+pub fn burst(ttl: Duration) -> Transaction {
+    let change = Change::Put { value: Value::from_json_text("1"), ttl: Ttl::new(ttl) };
+    let write = |nth| TransactionOp::Change { key: format!("burst{nth}").into(), change: change.clone() };
+    Transaction { then: (0..BURST_KEYS).map(write).collect(), ..Transaction::default() }
+}
+
 /// Writes a key of its own, and looks for it some time later. `number` is written nowhere else. `write` says whether the write was
 /// acknowledged, `read` whether the key is there, if it can say so with certainty. Returns what happened, to be counted.
 pub async fn try_one(

@@ -23,11 +23,14 @@ pub(crate) struct PeekOrHash {
     /// Makes it a request of the check instead.
     #[serde(default)]
     pub state_hash: Option<HashRequest>,
+    /// Raft mode: makes it a question for the ages of the keys that expire instead.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub wants_ages: bool,
 }
 
 impl From<HashRequest> for PeekOrHash {
     fn from(request: HashRequest) -> PeekOrHash {
-        PeekOrHash { key: String::new(), state_hash: Some(request) }
+        PeekOrHash { key: String::new(), state_hash: Some(request), wants_ages: false }
     }
 }
 

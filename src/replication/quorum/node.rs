@@ -21,6 +21,7 @@ use crate::observe::Acknowledgement;
 use crate::replication::backup::{Lineage, Viewed};
 use crate::replication::capacity::MemoryUse;
 use crate::replication::diagnosis::wrong_mode;
+use crate::replication::expiry::Leadership;
 use crate::replication::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
 use crate::replication::history::{LogError, LogPage, LogRange};
 use crate::replication::outcome::{
@@ -52,7 +53,8 @@ impl Quorum {
         shared.env.tasks.spawn_until_stopped("recovery", recovery::recover(shared.clone()));
         shared.env.tasks.spawn_until_stopped("watches", shared.watches.clone().dispatch());
         let (expiring, deletes) = (shared.expirations.clone(), shared.clone());
-        let expire = expiring.run(|| Some(0), move |due| deletes.clone().write_due(due));
+        let expire =
+            expiring.run(|| Leadership::Own, shared.deletes_max(), move |due| deletes.clone().write_due(due));
         shared.env.tasks.spawn_until_stopped("expiry", expire);
         let tasks = shared.env.tasks.clone();
         Quorum::start(Side::Leader(shared), &tasks)

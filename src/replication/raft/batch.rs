@@ -13,7 +13,7 @@ use crate::replication::reason::Reason;
 use crate::wire::TraceContext;
 
 /// Writes in one entry of the log, at most.
-pub(super) const BATCH_WRITES_MAX: usize = 1024;
+pub(super) const BATCH_WRITES_MAX: usize = 2048;
 
 /// A write that waits for its outcome.
 pub(super) struct Pending {

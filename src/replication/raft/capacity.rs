@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use tokio::time::{Instant, timeout_at};
 
-use super::Raft;
 use super::batch::{InFlight, refuse};
 use super::cluster::Cluster;
 use super::log::Log;
@@ -17,32 +16,16 @@ use super::machine::Reader;
 use super::proposal::{Operation, Proposal};
 use super::reads::Reads;
 use crate::config::MemoryConfig;
-use crate::replication::capacity::{MemoryUse, check_growth};
+use crate::replication::capacity::check_growth;
 use crate::replication::outcome::{Unavailable, WriteError};
-use crate::store::{Entry, Key, Store, TransactionOp, Version, Versioned, data_bytes, growth};
+use crate::store::{Entry, Key, Skips, Store, TransactionOp, Version, Versioned, data_bytes, growth};
 
 /// A member's limits, and its access to what they are checked against.
 pub(super) struct Capacity {
-    memory: MemoryConfig,
-    reader: Reader,
-    reads: Reads,
-    log: Log,
-}
-
-impl Raft {
-    /// Sets the limits that this member enforces while it leads.
-    pub(crate) fn limit_memory(&self, memory: MemoryConfig) {
-        let shared = &*self.0;
-        let (reader, reads, log) = (shared.reader.clone(), shared.reads.clone(), shared.log.clone());
-        shared.writes.limit(Capacity { memory, reader, reads, log });
-    }
-
-    /// What fills this member's memory.
-    pub(crate) fn memory_use(&self) -> MemoryUse {
-        let store = self.0.reader.store().footprint();
-        let watch_history = self.0.watches.feed().bytes();
-        MemoryUse { store, watch_history, log: self.0.log.cache_bytes() }
-    }
+    pub memory: MemoryConfig,
+    pub reader: Reader,
+    pub reads: Reads,
+    pub log: Log,
 }
 
 impl Capacity {
@@ -151,7 +134,10 @@ impl Rehearsal<'_> {
                     return Ok(());
                 }
                 // One that is invalid, or a replay, changes nothing. The state machine gives it its outcome.
-                let Ok(decided) = transaction.decide(self.version, |key| self.held(key), |_| None) else {
+                // Not the store's skips: the versions of a rehearsal may come to name other values.
+                let Ok(decided) =
+                    transaction.decide(self.version, &Skips::default(), |key| self.held(key), |_| None)
+                else {
                     return Ok(());
                 };
                 (decided.bookkeeping.into_iter().chain(decided.entries).collect(), request)

@@ -324,6 +324,7 @@ impl Cluster {
             url: url.to_string(),
             cluster_id: cluster_id.to_owned(),
             start: start.number,
+            ..Member::default()
         }
     }
 

@@ -43,7 +43,18 @@ pub(super) async fn run(cluster: Arc<Cluster>, log: Log, folder: PathBuf) {
             entries: begun.entries.saturating_add(between.entries),
             bytes: begun.bytes.saturating_add(between.bytes),
         };
-        log.grown_to(due).await;
+        tokio::select! {
+            biased;
+            () = log.grown_to(due) => {}
+            () = cluster.peers.outgoing.unreadable.notified() => {
+                // The state in memory is sound. The new file replaces the damaged one even if it covers no more, which openraft's
+                // metrics do not show, so nothing waits for it: the next transfer that fails asks again.
+                if cluster.core.trigger().snapshot().await.is_err() {
+                    return;
+                }
+                continue;
+            }
+        }
         // Read before the snapshot is taken: what is appended meanwhile may not be in it, and counts toward the next one.
         begun = log.appended();
         if take_snapshot(&cluster).await.is_none() {

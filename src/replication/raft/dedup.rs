@@ -26,8 +26,11 @@ use crate::store::{Checksum, Value};
 /// Outcomes remembered for one origin, at most. `origin.rs` keeps the distance between the oldest write that an origin
 /// waits for and its newest below this.
 pub(super) const WINDOW_MAX: u64 = 65_536;
-/// Outcomes in one record of a snapshot, at most. One of a transaction may have 4 KiB, and a record must fit into the smallest message.
-const RECORD_OUTCOMES_MAX: usize = 64;
+/// A record of a snapshot ends once its outcomes have this many bytes. With its last outcome, which may have read 4 KiB, it must fit into
+/// the room that the smallest message has beside a batch and an entry.
+const RECORD_BYTES_MAX: usize = 8 << 10;
+/// Bytes of the JSON of an outcome, or of one result of a transaction without its value, at most.
+const OUTCOME_BYTES: usize = 96;
 
 /// The writes that are remembered, of all origins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -105,21 +108,25 @@ impl Dedup {
 
     /// Everything as records of a snapshot.
     pub(crate) fn records(&self) -> Vec<DedupRecord> {
-        let record = |(origin, window): (&StorageId, &Window)| {
-            let outcomes: Vec<Option<Outcome>> = window.outcomes.iter().cloned().collect();
-            let (origin, start, settled) = (*origin, window.start, window.settled);
-            let first = DedupRecord { origin, start, settled, skipped: 0, outcomes: Vec::new() };
-            let parts = outcomes.chunks(RECORD_OUTCOMES_MAX).enumerate().map(move |(nth, part)| {
-                DedupRecord { skipped: nth * RECORD_OUTCOMES_MAX, outcomes: part.to_vec(), ..first.clone() }
-            });
-            let parts: Vec<DedupRecord> = parts.collect();
+        let mut records = Vec::new();
+        for (&origin, &Window { start, settled, ref outcomes }) in &self.0 {
             // `start` and `settled` are kept even without outcomes, because late repeats are recognized by them.
-            if parts.is_empty() {
-                return vec![DedupRecord { origin, start, settled, skipped: 0, outcomes: Vec::new() }];
+            let empty = |skipped| DedupRecord { origin, start, settled, skipped, outcomes: Vec::new() };
+            let (mut record, mut bytes) = (empty(0), 0);
+            for (place, outcome) in outcomes.iter().enumerate() {
+                if bytes >= RECORD_BYTES_MAX {
+                    records.push(std::mem::replace(&mut record, empty(place)));
+                    bytes = 0;
+                }
+                bytes += OUTCOME_BYTES;
+                if let Some(Outcome::Transaction(outcome)) = outcome {
+                    bytes += outcome.read_bytes() + outcome.results.len() * OUTCOME_BYTES;
+                }
+                record.outcomes.push(outcome.clone());
             }
-            parts
-        };
-        self.0.iter().flat_map(record).collect()
+            records.push(record);
+        }
+        records
     }
 
     /// Restores the next record of a snapshot. Fails if it does not continue the previous ones.
@@ -285,12 +292,35 @@ mod tests {
         assert_eq!(apply(&mut dedup, id(1, 11), 0, 0), Verdict::Repeated(Outcome::Done(11)));
         assert_eq!(reloaded(&dedup), dedup);
         let records = dedup.records();
-        assert!(records.iter().all(|record| record.outcomes.len() <= RECORD_OUTCOMES_MAX));
+        assert!(
+            records.iter().all(|record| serde_json::to_string(record).unwrap().len() <= RECORD_BYTES_MAX)
+        );
         let mut loaded = Dedup::default();
         loaded.restore(records[0].clone()).unwrap();
         assert!(loaded.restore(records[2].clone()).is_err(), "one is missing");
         assert_eq!(apply(&mut dedup, id(1, u64::MAX), 0, 0), Verdict::New);
         assert!(dedup.0[&ME].outcomes.len() as u64 <= WINDOW_MAX);
+    }
+
+    /// Keeps out a snapshot that no member accepts, because one record is larger than a message.
+    #[test]
+    fn records_of_large_outcomes_are_small() {
+        let read =
+            TransactionResult { version: u64::MAX, value: Some(Value::from_json_text(&"1".repeat(4_096))) };
+        let deleted = TransactionResult { version: u64::MAX, value: None };
+        for results in [vec![read], vec![deleted; 1_024]] {
+            let mut dedup = Dedup::default();
+            let outcome =
+                Outcome::Transaction(TransactionOutcome { results, ..TransactionOutcome::default() }.into());
+            for sequence in 1..=50 {
+                assert_eq!(dedup.judge(id(1, sequence), 0, |_| true), Verdict::New);
+                dedup.remember(id(1, sequence), outcome.clone());
+            }
+            assert!(
+                dedup.records().iter().all(|record| serde_json::to_string(record).unwrap().len() < 48 << 10)
+            );
+            assert_eq!(reloaded(&dedup), dedup);
+        }
     }
 
     proptest! {

@@ -131,8 +131,13 @@ mod tests {
     }
 
     fn head(cluster_id: &str, index: u64) -> SnapshotHead {
-        let member =
-            Member { node_id: "n".into(), url: "http://a:1".into(), cluster_id: cluster_id.into(), start: 0 };
+        let member = Member {
+            node_id: "n".into(),
+            url: "http://a:1".into(),
+            cluster_id: cluster_id.into(),
+            start: 0,
+            ..Member::default()
+        };
         let membership = Membership::new(vec![BTreeSet::from([7])], BTreeMap::from([(7, member)])).unwrap();
         let at = |index| Some(LogId::new_term_index(1, index));
         let last_membership = StoredMembership::new(at(0), membership);

@@ -32,10 +32,10 @@ use super::log::Log;
 use super::machine::Machine;
 use super::snapshot::{self, SnapshotStore};
 use super::storage::{
-    Database, Facts, FoundedOn, Founding, Identity, LogPosition, OpenError, Opened, VoteRecord, exists, open,
+    Database, Facts, FoundedOn, Founding, Identity, LogPosition, OpenError, Opened, VoteRecord, exists,
+    open_unchanged,
 };
 use super::types::{LogEntry, LogId, Member, STORAGE_ID_MAX, StorageId};
-use crate::config::Synchronous;
 use crate::replication::backup::{Restore, version_after_loss};
 use crate::store::Version;
 use crate::timer::unix_ms;
@@ -247,6 +247,14 @@ pub(crate) enum RecoverError {
     /// The accepted cluster id is not that of the folder.
     #[error("{0}: nothing was changed")]
     Refused(String),
+    /// Its snapshot or its log cannot be read.
+    #[error("{} cannot be recovered, and nothing was changed: {error}", .folder.display())]
+    Unreadable {
+        /// The folder.
+        folder: PathBuf,
+        /// The error of the read.
+        error: String,
+    },
     /// It was begun and did not end.
     #[error("the recovery of {} did not end: {error}; run the same command again", .folder.display())]
     Failed {
@@ -269,7 +277,7 @@ pub(crate) async fn recover(
     let disk = Disk::Threads;
     // A folder that was being created when its node died gets this id, and a node that starts on it later keeps it.
     let storage_id = fastrand::u64(1..STORAGE_ID_MAX);
-    let Opened { database, identity, facts, .. } = open(folder, storage_id, Synchronous::Full, &disk)?;
+    let Opened { database, identity, facts, .. } = open_unchanged(folder, storage_id, &disk)?;
     let database = Arc::new(database);
     let recovered = recover_opened(folder, &disk, &database, &identity, &facts, accept_loss).await;
     let closing = database.clone();
@@ -321,15 +329,17 @@ async fn recover_opened(
         )));
     }
     let failed = |error: String| RecoverError::Failed { folder: folder.to_owned(), error };
+    let unreadable = |error: String| RecoverError::Unreadable { folder: folder.to_owned(), error };
     // Without its snapshot, a purged log yields only the last writes. The snapshot of a recovery that did not end covers
     // everything already, and names the new cluster.
     if identity.unfinished.is_none() {
         let path = folder.to_owned();
         let head = disk.work(move || Ok(SnapshotStore::open(&path)?.head())).await;
-        check_snapshot(identity, facts, head.map_err(|error| failed(text(error)))?.as_ref())
+        check_snapshot(identity, facts, head.map_err(|error| unreadable(text(error)))?.as_ref())
             .map_err(refused)?;
     }
-    let (mut machine, mut survivor) = read(folder, disk, database, identity, facts).await.map_err(failed)?;
+    let (mut machine, mut survivor) =
+        read(folder, disk, database, identity, facts).await.map_err(unreadable)?;
     // If an earlier attempt was interrupted, its snapshot names the cluster that it was about to found.
     survivor.member.cluster_id.clone_from(&old_id);
     if accept_loss.is_none() {
@@ -418,10 +428,11 @@ fn text(error: impl std::fmt::Display) -> String {
 #[cfg(test)]
 mod tests {
     use super::super::proposal::Operation;
-    use super::super::storage::LogRow;
     use super::super::storage::testing::Folder;
+    use super::super::storage::{LogRow, open};
     use super::super::types::Command;
     use super::*;
+    use crate::config::Synchronous;
     use crate::mode::Mode;
     use crate::store::backup::{BackupHead, written};
     use crate::store::{Entry as StoreEntry, Value};
@@ -435,8 +446,13 @@ mod tests {
     }
 
     fn founder(folder: &Folder) -> Founder<'_> {
-        let member =
-            Member { node_id: "n".into(), url: "http://n:1".into(), cluster_id: "new".into(), start: 1 };
+        let member = Member {
+            node_id: "n".into(),
+            url: "http://n:1".into(),
+            cluster_id: "new".into(),
+            start: 1,
+            ..Member::default()
+        };
         Founder { folder: folder.path(), disk: &Disk::Threads, storage_id: 7, forms: true, member }
     }
 

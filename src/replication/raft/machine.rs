@@ -8,6 +8,7 @@
 //! and applies the committed entries after it. Knows nothing of networks and clients.
 
 mod builder;
+mod lease_end;
 mod reader;
 
 use std::io;
@@ -37,7 +38,7 @@ use crate::config::Limits;
 use crate::replication::expiry::Expirations;
 use crate::replication::watch::Watches;
 use crate::store::{
-    Companion, Decided, Entry, Group, Store, Transaction, TransactionOutcome, Version, lease_of,
+    Ages, Companion, Decided, Entry, Group, Store, Transaction, TransactionOutcome, Version, lease_of,
 };
 
 type Snapshot = openraft::alias::SnapshotOf<Types, SnapshotFile>;
@@ -59,8 +60,8 @@ pub(crate) struct Machine {
     expirations: Expirations,
     /// Bytes of the commands that were applied since the last snapshot began.
     log_growth: Arc<AtomicU64>,
-    /// Held while an entry is applied, or a snapshot installed: a view is opened between them.
-    turn: Arc<Mutex<()>>,
+    /// The version of the store. Held while a group is applied, or a snapshot installed: a view is opened between them.
+    turn: Arc<Mutex<Version>>,
 }
 
 impl Machine {
@@ -128,16 +129,16 @@ impl Machine {
             self.last_applied.is_none() && self.version == 0,
             "G6: a backup is restored over existing data"
         );
-        self.expirations.begin(&store, Instant::now());
+        self.expirations.begin(&store, Ages::default(), Instant::now());
         *self.store.write() = Arc::new(store);
-        self.version = version;
+        self.skip_versions(version);
         self.watches.replace(self.watches.new_feed(version));
         self.advance();
     }
 
     /// Gives no version up to this one any more.
     pub(super) fn skip_versions(&mut self, through: Version) {
-        self.version = self.version.max(through);
+        self.atomically(|machine| machine.version = machine.version.max(through));
     }
 
     /// For those who read.
@@ -151,7 +152,7 @@ impl Machine {
     }
 
     /// Returns the outcomes, and the places of those that are of earlier entries.
-    fn apply_command(&mut self, command: &Command) -> (Outcomes, Vec<u32>) {
+    async fn apply_command(&mut self, command: &Command) -> (Outcomes, Vec<u32>) {
         self.log_growth.fetch_add(command.text().get().len() as u64, Ordering::Relaxed);
         let store = self.store.read().clone();
         let (now, mut outcomes, mut repeats) = (Instant::now(), Vec::new(), Vec::new());
@@ -160,18 +161,18 @@ impl Machine {
             if known.is_some() {
                 repeats.push(place);
             }
-            outcomes.push(known.unwrap_or_else(|| {
-                let outcome = match proposal {
-                    Proposal::Write(operation) => self.write(&store, operation, now),
-                    Proposal::Transaction(transaction) => self.transact(&store, transaction, now),
-                };
-                // Also when nothing was written: a repeat must get the same answer, even if the condition would hold by
-                // then.
-                if let Some((id, _)) = id {
-                    self.dedup.remember(id, remembered(&outcome));
-                }
-                outcome
-            }));
+            let is_new = known.is_none();
+            let outcome = match (known, proposal) {
+                (Some(outcome), _) => outcome,
+                (None, Proposal::Write(operation)) => self.write(&store, operation, now).await,
+                (None, Proposal::Transaction(transaction)) => self.transact(&store, transaction, now).await,
+            };
+            // Also when nothing was written: a repeat must get the same answer, even if the condition would hold by
+            // then.
+            if let Some((id, _)) = id.filter(|_| is_new) {
+                self.dedup.remember(id, remembered(&outcome));
+            }
+            outcomes.push(outcome);
         }
         (Outcomes(outcomes), repeats)
     }
@@ -194,7 +195,7 @@ impl Machine {
         }
     }
 
-    fn write(&mut self, store: &Store, operation: &Operation, now: Instant) -> Outcome {
+    async fn write(&mut self, store: &Store, operation: &Operation, now: Instant) -> Outcome {
         // A blind write does not depend on what its key holds, and a lookup in a large store misses the processor's cache.
         let is_blind = operation.if_version.is_none() && !operation.change.is_delete();
         let held = if is_blind { None } else { store.get(&operation.key) };
@@ -202,47 +203,73 @@ impl Machine {
         let Outcome::Done(version) = outcome else { return outcome };
         let entry = Entry { key: operation.key.clone(), version, change: operation.change.clone() };
         if entry.change.is_delete() && lease_of(&entry.key).is_some() {
-            let version = self.put_group(store, vec![entry], None, now);
+            let version = self.put_group(store, vec![entry], None, now).await;
             let outcome = TransactionOutcome { succeeded: true, version, ..TransactionOutcome::default() };
             return Outcome::Transaction(Arc::new(outcome));
         }
-        self.put(store, entry, Group::single(version), now);
+        self.atomically(|machine| machine.put(store, entry, Group::single(version), now));
         outcome
     }
 
-    fn transact(&mut self, store: &Store, transaction: &Transaction, now: Instant) -> Outcome {
-        let decided =
-            transaction.decide(self.version, |key| store.get(key), |max| store.surplus_requests(max));
+    async fn transact(&mut self, store: &Store, transaction: &Transaction, now: Instant) -> Outcome {
+        let decided = transaction.decide(
+            self.version,
+            &store.skips,
+            |key| store.get(key),
+            |max| store.surplus_requests(max),
+        );
         let Decided { mut outcome, mut bookkeeping, entries, companion } = match decided {
             Ok(decided) => decided,
             Err(error) => return Outcome::Refused(error),
         };
         if !outcome.is_replayed {
             bookkeeping.extend(entries);
-            outcome.version = self.put_group(store, bookkeeping, companion, now);
+            outcome.version = self.put_group(store, bookkeeping, companion, now).await;
         }
         Outcome::Transaction(Arc::new(outcome))
     }
 
     /// Applies changes in one step. A lease that is deleted takes its keys along, in the same step. Returns the last version.
-    fn put_group(
+    async fn put_group(
         &mut self,
         store: &Store,
-        mut entries: Vec<Entry>,
+        entries: Vec<Entry>,
         companion: Option<Companion>,
         now: Instant,
     ) -> Version {
-        let ties = store.add_tied(&mut entries);
+        // Clients cannot delete a lease together with other keys.
+        if let Some(lease) = entries.last().and_then(|last| store.lease_ended_by(last)) {
+            return Box::pin(self.end_lease(store, lease, (entries, companion), now)).await;
+        }
         let group = Group { first: self.version + 1, last: self.version + entries.len() as u64 };
-        let _whole = (entries.len() > 1).then(|| store.begin_group());
+        self.atomically(|machine| {
+            let _whole = (entries.len() > 1).then(|| store.begin_group());
+            machine.put_all(store, entries, companion, group, now);
+        });
+        group.last
+    }
+
+    /// Changes the store and its version so that no view is opened in between.
+    fn atomically(&mut self, change: impl FnOnce(&mut Machine)) {
+        let turn = self.turn.clone();
+        let mut version = turn.lock();
+        change(self);
+        *version = self.version;
+    }
+
+    fn put_all(
+        &mut self,
+        store: &Store,
+        entries: Vec<Entry>,
+        companion: Option<Companion>,
+        group: Group,
+        now: Instant,
+    ) {
         entries.into_iter().for_each(|entry| self.put(store, entry, group, now));
-        // What ties a key goes with it, but earlier versions left some behind.
-        ties.into_iter().for_each(|tie| store.remove_tie(tie, group.last));
         if let Some(companion) = companion {
             self.expirations.note_request(group.last, companion.ttl(), now);
             store.remember(companion, group.last);
         }
-        group.last
     }
 
     fn put(&mut self, store: &Store, entry: Entry, group: Group, now: Instant) {
@@ -316,9 +343,6 @@ impl RaftStateMachine<Types> for Machine {
         Strm: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + Send,
     {
         while let Some((entry, responder)) = entries.try_next().await? {
-            // The lock is taken for each entry and not for the whole batch, so that a view can be opened in between.
-            let turn = self.turn.clone();
-            let turn = turn.lock();
             let log_id = entry.log_id;
             assert!(
                 self.last_applied < Some(log_id),
@@ -329,7 +353,7 @@ impl RaftStateMachine<Types> for Machine {
             let before = self.version;
             let (outcomes, repeats) = match entry.payload {
                 EntryPayload::Blank => Default::default(),
-                EntryPayload::Normal(command) => self.apply_command(&command),
+                EntryPayload::Normal(command) => self.apply_command(&command).await,
                 EntryPayload::Membership(membership) => {
                     // Every member forgets a removed origin at this place in the log, so all of them drop its late repeats alike.
                     self.dedup.retain_members(|node| membership.get_node(&node).is_some());
@@ -342,7 +366,6 @@ impl RaftStateMachine<Types> for Machine {
             self.recent.lock().push(entry.log_id.index, before, &outcomes.0, &repeats);
             // Readers first: a client that gets its answer may read at once.
             self.advance();
-            drop(turn);
             if let Some(responder) = responder {
                 responder.send(outcomes);
             }
@@ -382,10 +405,11 @@ impl RaftStateMachine<Types> for Machine {
         };
         let contents = self.disk.work(load).await.map_err(|error| self.snapshots.named(&error))?;
         let turn = self.turn.clone();
-        let _turn = turn.lock();
+        let mut version = turn.lock();
+        *version = contents.head.version;
         let highest = contents.store.highest_version();
         assert!(highest <= contents.head.version, "R5: a snapshot holds version {highest}, above its own");
-        self.expirations.begin(&contents.store, Instant::now());
+        self.expirations.begin(&contents.store, self.expirations.ages(), Instant::now());
         *self.store.write() = Arc::new(contents.store);
         self.version = contents.head.version;
         self.watches.replace(self.watches.new_feed(self.version));

@@ -9,6 +9,8 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, timeout_at};
 
 use super::Environment;
+use super::ages::AgesReply;
+use super::capacity::Capacity;
 use super::disk::{disk_space, folder_bytes};
 use super::format::unknown::explain_refusal;
 use super::leader_rows::{peek_at, probe_reads, recorded_rows};
@@ -23,9 +25,11 @@ use super::start::{StartError, start};
 use super::status::role_in;
 use super::storage::CommitStats;
 use super::transfer::{step_down, transfer_to};
+use crate::config::MemoryConfig;
 use crate::mode::Mode;
 use crate::observe::Acknowledgement;
 use crate::replication::backup::Viewed;
+use crate::replication::capacity::MemoryUse;
 use crate::replication::diagnosis::wrong_mode;
 use crate::replication::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
 use crate::replication::outcome::{
@@ -55,6 +59,20 @@ impl Raft {
     /// This member's part in the comparison of state hashes.
     pub(crate) fn hash_check(&self) -> &HashCheck {
         self.0.hash_check()
+    }
+
+    /// Sets the limits that this member enforces while it leads.
+    pub(crate) fn limit_memory(&self, memory: MemoryConfig) {
+        let shared = &*self.0;
+        let (reader, reads, log) = (shared.reader.clone(), shared.reads.clone(), shared.log.clone());
+        shared.writes.limit(Capacity { memory, reader, reads, log });
+    }
+
+    /// What fills this member's memory.
+    pub(crate) fn memory_use(&self) -> MemoryUse {
+        let store = self.0.reader.store().footprint();
+        let watch_history = self.0.watches.feed().bytes();
+        MemoryUse { store, watch_history, log: self.0.log.cache_bytes() }
     }
 
     /// Carries out a write, here or at the leader.
@@ -329,7 +347,10 @@ impl Raft {
                 }
                 let refused = |error: Unavailable| Refusal::new(RefusalReason::Unavailable, error.message);
                 check_current(&shared.cluster.peers).map_err(refused)?;
-                Ok(encode(&peek(&shared.reader, &request.key)))
+                Ok(match request.wants_ages {
+                    true => encode(&AgesReply { ages: shared.expirations.ages().report(Instant::now()) }),
+                    false => encode(&peek(&shared.reader, &request.key)),
+                })
             }
             // The next three messages have no header, because the two nodes need not belong to one cluster yet.
             PeerPath::RaftJoin => Ok(encode(&shared.admission.receive(parse_message(&body)?).await?)),

@@ -50,6 +50,7 @@
 //! started through [`crate::tasks::Tasks`]. Members trust each other.
 
 mod addresses;
+mod ages;
 mod batch;
 mod capacity;
 mod cluster;

@@ -52,7 +52,7 @@ use super::problems::MessageKind;
 use super::snapshot::{Frames, SnapshotFile};
 use super::types::{Member, StorageId, Types, Vote};
 use crate::observe::REPEATED;
-use crate::wire::{CallError, Pace, PeerPath};
+use crate::wire::{CallError, Pace, PeerPath, RefusalReason};
 
 pub(super) use mute::mute_without_majority;
 pub(super) use probe::is_probe;
@@ -225,7 +225,8 @@ impl MemberLink {
     ) -> Result<SnapshotResponse<Types>, CallError> {
         // It is this node's own file, and nothing the other member could mend.
         let unreadable = |error: io::Error| {
-            tracing::error!(target: REPEATED, "the snapshot cannot be sent: {error}");
+            tracing::error!(target: REPEATED, "the snapshot cannot be sent, and is written again: {error}");
+            self.peers.outgoing.unreadable.notify_one();
             CallError::NotSent(format!("this node cannot read its own snapshot: {error}"))
         };
         self.check_addressee().await?;
@@ -242,13 +243,21 @@ impl MemberLink {
             frames = rest;
             let is_last = part.is_empty();
             let part = RaftSnapshotPart { vote, sending, number, records: part, is_last };
-            let mut reply = self.send_part(&part, &mut pace).await?;
+            let mut reply = self.send_part(&part, &mut pace).await;
             // Installing a large snapshot takes minutes on a slow disk. The receiver answers as long as it is at work.
-            while is_last && reply.vote.is_none() {
+            while is_last && reply.as_ref().is_ok_and(|reply| reply.vote.is_none()) {
                 sleep(RETRY_MAX).await;
-                reply = self.send_part(&part, &mut pace).await?;
+                reply = self.send_part(&part, &mut pace).await;
             }
-            if let Some(vote) = reply.vote {
+            // The receiver has checked the checksums, and cannot know whose disk is at fault.
+            if let Err(CallError::Refused(refusal)) = &reply
+                && is_last
+                && refusal.reason == RefusalReason::SnapshotDiscarded
+            {
+                let file = file.clone();
+                self.disk.work(move || file.verify()).await.map_err(unreadable)?;
+            }
+            if let Some(vote) = reply?.vote {
                 return Ok(SnapshotResponse::new(vote));
             }
             number += 1;
@@ -560,8 +569,13 @@ mod tests {
             heartbeat_interval: Duration::from_millis(50),
             append_timeout: Duration::from_millis(250),
         };
-        let member =
-            Member { node_id: "n2".into(), url: "http://n2:1".into(), cluster_id: "far".into(), start: 0 };
+        let member = Member {
+            node_id: "n2".into(),
+            url: "http://n2:1".into(),
+            cluster_id: "far".into(),
+            start: 0,
+            ..Member::default()
+        };
         network.new_client(2, &member).await
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// The time that the leader has to continue with the log after a snapshot was received.
@@ -12,7 +13,11 @@ const CONTINUE_MAX: Duration = Duration::from_secs(2);
 
 /// The snapshots on their way, by the numbers of their transfers.
 #[derive(Default)]
-pub(super) struct OutgoingSnapshots(Mutex<Transfers>);
+pub(super) struct OutgoingSnapshots {
+    transfers: Mutex<Transfers>,
+    /// Notified when the snapshot in use cannot be sent because its file is damaged. `compaction` then writes another.
+    pub(super) unreadable: Notify,
+}
 
 #[derive(Default)]
 struct Transfers {
@@ -30,7 +35,7 @@ pub(super) struct OutgoingSnapshot<'a> {
 impl OutgoingSnapshots {
     /// A snapshot that ends with the entry `through` is being sent.
     pub(super) fn begin(&self, through: u64) -> OutgoingSnapshot<'_> {
-        let mut transfers = self.0.lock();
+        let mut transfers = self.transfers.lock();
         transfers.last += 1;
         let number = transfers.last;
         transfers.under_way.insert(number, (through, None));
@@ -39,7 +44,7 @@ impl OutgoingSnapshots {
 
     /// The last entry of the oldest one: the log after it is still needed.
     pub(super) fn oldest(&self) -> Option<u64> {
-        let mut transfers = self.0.lock();
+        let mut transfers = self.transfers.lock();
         transfers.under_way.retain(|_, (_, ended)| ended.is_none_or(|ended| ended.elapsed() < CONTINUE_MAX));
         transfers.under_way.values().map(|(through, _)| *through).min()
     }
@@ -47,7 +52,7 @@ impl OutgoingSnapshots {
 
 impl Drop for OutgoingSnapshot<'_> {
     fn drop(&mut self) {
-        if let Some((_, ended)) = self.all.0.lock().under_way.get_mut(&self.number) {
+        if let Some((_, ended)) = self.all.transfers.lock().under_way.get_mut(&self.number) {
             *ended = Some(Instant::now());
         }
     }

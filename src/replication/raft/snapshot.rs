@@ -31,8 +31,11 @@ use frames::{Frame, FrameReader, FrameWriter};
 use record::{END, End, HEAD, Record, SnapshotHead};
 pub(crate) use throttle::Throttle;
 
-/// The file layout that this program writes. It also reads [`layout1`].
+/// The file layout that this program writes as long as it suffices, so that members of 2e27b1b can be sent the file. It also reads
+/// [`layout1`].
 const LAYOUT: u32 = 2;
+/// The same layout, in which the members list removed nodes.
+const LAYOUT_WITH_REMOVALS: u32 = 3;
 /// The snapshot in use.
 const FILE: &str = "snapshot";
 /// The one being written.
@@ -344,7 +347,7 @@ impl SnapshotFile {
         let number = start
             .split_once(r#"{"snapshot":"#)
             .and_then(|(_, rest)| rest.split([',', '}']).next()?.parse().ok());
-        Ok(NewerFormat::check("the snapshot", number.unwrap_or(0), LAYOUT)?)
+        Ok(NewerFormat::check("the snapshot", number.unwrap_or(0), LAYOUT_WITH_REMOVALS)?)
     }
 
     fn read_head(&self, frames: &mut Frames) -> io::Result<SnapshotHead> {
@@ -354,7 +357,7 @@ impl SnapshotFile {
             first.filter(|frame| frame.kind == HEAD).ok_or_else(|| self.damaged(&"it has no head"))?;
         let head: SnapshotHead = parse_strictly(first.text).map_err(|error| self.unparsable(error))?;
         match head.snapshot {
-            LAYOUT => Ok(head),
+            LAYOUT | LAYOUT_WITH_REMOVALS => Ok(head),
             other => Err(self.damaged(&format!("its layout is {other}"))),
         }
     }
@@ -508,6 +511,20 @@ mod tests {
     use crate::replication::raft::types::LogId;
     use crate::store::{Change, Entry, Value, json_text};
     use crate::wire::WireEntry;
+
+    #[test]
+    fn layout_3_is_read_with_its_removals() {
+        let folder = Folder::new();
+        fs::write(folder.path().join(FILE), include_bytes!("../../../tests/fixtures/formats/snapshot-3"))
+            .unwrap();
+        let (_, file) = SnapshotStore::open(folder.path()).unwrap().get().unwrap();
+        let SnapshotContents { head, store, .. } = file.load().unwrap();
+        let removed: Vec<_> =
+            head.meta.last_membership.nodes().map(|(_, member)| member.removed.clone()).collect();
+        assert_eq!(removed, [[264_681_571_058_671]]);
+        assert_eq!(store.get("k").unwrap().change, Change::put(Value::from_json_text("\"kept\"")));
+        assert_eq!(SnapshotHead::new(head.meta.clone(), head.version), head);
+    }
 
     fn entries(count: u64) -> Vec<Entry> {
         let value = |n: u64| Some(Value::from_json_text(&json_text::carrying(n)));

@@ -5,6 +5,7 @@
 //! | `write batches`, `read rounds`, `joins` | started by their own files |
 //! | `watches` | hands changes to those who watch |
 //! | `expiry` | deletes keys whose time to live is over, while this member leads |
+//! | `ages` | saves and exchanges the ages of those keys |
 //! | `timing`, `introductions`, `addresses`, `join`, `event log`, `restart`, `disk watch`, `mute`, `takeover`, `compaction` | [`spawn_background`] |
 //! | `raft` | waits for the end of the node, or for what ends it, and closes the database ([`run_until_stopped`]) |
 
@@ -42,9 +43,10 @@ use super::timing::sync_time;
 use super::transfer::step_down;
 use super::types::{Member, STORAGE_ID_MAX, StorageId};
 use super::writes::Writes;
-use super::{Consensus, Environment, slow_elections};
+use super::{Consensus, Environment, ages, slow_elections};
 use crate::config::Synchronous;
 use crate::replication::backup::Restore;
+use crate::replication::expiry::{DELETES_MAX, Leadership};
 use crate::replication::outcome::millis;
 use crate::replication::waiting::WaitingReads;
 use crate::replication::watch::Watches;
@@ -163,6 +165,9 @@ pub(super) async fn start(settings: Settings, env: Environment) -> Result<Member
     };
     spawn_background(&shared, &env.tasks);
     env.tasks.spawn_until_stopped("expiry", write_due(&shared));
+    let ages =
+        ages::run(cluster.clone(), shared.reader.clone(), shared.expirations.clone(), env.disk.clone());
+    env.tasks.spawn_until_stopped("ages", ages);
     env.tasks.spawn("raft", run_until_stopped(cluster, database, env.clone()));
     Ok(shared)
 }
@@ -179,12 +184,12 @@ fn write_due(shared: &MemberShared) -> impl Future<Output = ()> + Send + 'static
             let _ = writes.write(operation.into(), None, Instant::now() + write_timeout, false).await;
         }
     };
-    // Without a majority nobody can keep a lease alive, so such a time does not count, whether another leader follows or not.
-    let leads = move || {
-        let (term, leader) = cluster.leadership().filter(|_| cluster.check_quorum().is_ok())?;
-        (leader == cluster.peers.storage_id).then_some(term)
+    let leadership = move || match cluster.leadership() {
+        Some((_, leader)) if leader != cluster.peers.storage_id => Leadership::Other,
+        Some(_) if cluster.check_quorum().is_ok() => Leadership::Own,
+        _ => Leadership::Vacant,
     };
-    shared.expirations.clone().run(leads, write)
+    shared.expirations.clone().run(leadership, DELETES_MAX, write)
 }
 
 /// The contents of the folder.
@@ -216,6 +221,7 @@ async fn load(
         url: env.advertise.to_string(),
         cluster_id: new_cluster_id.to_owned(),
         start: identity.start,
+        ..Member::default()
     };
     let forms = settings.member.bootstrap || settings.member.peers.is_empty();
     let founder = Founder { folder, disk: &env.disk, storage_id: identity.storage_id, forms, member };

@@ -59,6 +59,10 @@ pub struct Member {
     /// The number of the start in which it announced that address; 0 in what older versions wrote.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub start: u64,
+    /// The nodes that an operator has removed from the cluster, oldest first. openraft's membership has no place for them but its members,
+    /// so each of these has the whole list.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed: Vec<StorageId>,
 }
 
 impl Member {
@@ -377,8 +381,13 @@ mod tests {
 
     #[test]
     fn every_kind_of_entry_has_its_text() {
-        let member =
-            Member { node_id: "n".into(), url: "http://a:1".into(), cluster_id: "c".into(), start: 3 };
+        let member = Member {
+            node_id: "n".into(),
+            url: "http://a:1".into(),
+            cluster_id: "c".into(),
+            start: 3,
+            removed: vec![9],
+        };
         let membership = Membership::new(vec![BTreeSet::from([7])], BTreeMap::from([(7, member)])).unwrap();
         let payloads = [
             EntryPayload::Blank,

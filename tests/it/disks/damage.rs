@@ -46,7 +46,7 @@ fn assert_not_recovered(directory: &Path, cluster_id: &str, file: &str) {
         let error = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(1), "{error}");
         assert!(error.contains("is damaged") && error.contains(file), "{error}");
-        assert!(error.contains("restore a backup"), "{error}");
+        assert!(error.contains("restore a backup") && !error.contains("same command"), "{error}");
     }
 }
 
@@ -126,6 +126,22 @@ fn with_snapshot() -> Members {
     node.start();
     assert_balance(node);
     members
+}
+
+/// Keeps out a leader that sends the same damaged snapshot for ever, and cannot start again.
+/// Shows R60.
+#[test]
+fn a_snapshot_that_is_damaged_when_it_is_sent_is_written_again() {
+    // The receiver notices the first change, and the sender the second.
+    for (from, to) in [("[1000]", "[9000]"), ("[1000]", "{1000]")] {
+        let mut members = with_snapshot();
+        overwrite(&members.folder().join("n0/snapshot"), from, to);
+        members.restart(&[1]);
+        assert_balance(&members.nodes[1]);
+        members.kill(&[0, 1]);
+        members.restart(&[0, 1]);
+        members.nodes.iter().for_each(assert_balance);
+    }
 }
 
 /// Keeps out a log that is dropped because it contradicts a snapshot whose first record is damaged.

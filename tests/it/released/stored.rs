@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -11,6 +12,7 @@ use serde_json::{Value, json};
 use super::difference::{Differences, differences};
 use super::nodes::{Headers, MODES, Nodes, encoded, quorate};
 use super::{Release, names_in};
+use crate::disks::files_in;
 
 /// What the clients of a release were told.
 #[derive(Clone, Deserialize)]
@@ -173,6 +175,31 @@ fn data_directories_of_layout_2_open_whole() {
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/formats/sqlite-2");
     let expected = std::fs::read(fixture.with_extension("json")).unwrap();
     assert_opens_whole(&fixture.with_extension("tar.gz"), serde_json::from_slice(&expected).unwrap());
+}
+
+/// Keeps out a look at a directory after which its own release can no longer open it.
+/// Shows R61.
+#[test]
+fn examining_a_data_directory_migrates_no_database() {
+    for (archive, _) in recorded::<Expected>(".tar.gz") {
+        let unpacked = tempfile::tempdir().unwrap();
+        assert!(
+            Command::new("tar").arg("-xzf").arg(&archive).current_dir(&unpacked).status().unwrap().success()
+        );
+        let directory = unpacked.path().join("n1");
+        let database = || {
+            let mut files = files_in(&directory);
+            files.retain(|name, _| name.starts_with("raft.sqlite") || name == "mark");
+            files
+        };
+        let before = database();
+        for (accepted, code) in [(&[][..], 0), (&["--accept-loss", "another"], 2)] {
+            let output =
+                quorate().args(["recover", "--data-dir"]).arg(&directory).args(accepted).output().unwrap();
+            assert_eq!(output.status.code(), Some(code), "{output:?}");
+            assert!(database() == before, "{}: a file has changed", archive.display());
+        }
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! The hand keeps to the promise's terms: nodes lose their memory only while the cluster is whole, and at most W of them
 //! at once. Messages, links and clocks it treats as it likes.
 
+mod deadlines;
 mod overtaking;
 mod partial;
 mod swaps;
@@ -83,6 +84,7 @@ pub struct Plan {
     /// Leaders come back with other settings.
     pub settings_change: Option<SettingsChange>,
     pub backlog_max_bytes: usize,
+    pub batch_max_bytes: usize,
     pub max_tail: u64,
     pub way: Way,
     /// The longest delay that the leader injects.
@@ -105,6 +107,7 @@ impl Plan {
             settings_change: [Some(SettingsChange::List), Some(SettingsChange::Sizes), None]
                 [rng.usize(..8).min(2)],
             backlog_max_bytes: [2_500, 6_000, 1 << 20][rng.usize(..3)],
+            batch_max_bytes: limits().batch_max_bytes,
             max_tail: [8, 30, 1_000][rng.usize(..3)],
             // Heartbeats are a fifth of the default apart here: as if it were 150 to 400 ms.
             way: Way::draw(&mut rng, 30..80),
@@ -397,6 +400,7 @@ impl Sim {
             },
             limits: Limits {
                 max_tail: self.plan.max_tail,
+                batch_max_bytes: self.plan.batch_max_bytes,
                 backlog_max_bytes: self.plan.backlog_max_bytes,
                 ..limits()
             },

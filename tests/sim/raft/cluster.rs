@@ -8,6 +8,8 @@
 mod partial;
 mod swaps;
 
+mod deadlines;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;

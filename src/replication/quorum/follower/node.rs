@@ -31,7 +31,7 @@ use crate::replication::watch::{WatchPlace, Watches};
 use crate::store::{PointInTimeView, Store, Version};
 use crate::tasks::spawn_background_thread;
 use crate::wire::{
-    Addressee, Epoch, HeartbeatRequest, Incarnation, PeekReply, PeekRequest, PeerPath, Refusal,
+    Addressee, Epoch, HeartbeatRequest, Incarnation, PeekReply, PeekRequest, PeerPath, PromiseReply, Refusal,
     RefusalReason, ReplicateReply, Versions, call, encode, parse_compact, parse_message,
 };
 
@@ -310,7 +310,7 @@ impl FollowerNode {
             PeerPath::Promise => {
                 let request = parse_message(body)?;
                 let reply = self.contact(|follower| follower.promise(request))?;
-                Ok(encode(&reply))
+                Ok(encode(&PromiseReply { ages: self.expirations.ages().report(Instant::now()), ..reply }))
             }
             PeerPath::Snapshot => {
                 let request = parse_compact(body)?;

@@ -17,7 +17,7 @@ use crate::address::PeerUrl;
 use crate::replication::expiry::Expirations;
 use crate::replication::quorum::version_set::VersionSet;
 use crate::replication::watch::Watches;
-use crate::store::{Companion, Entry, Group, PointInTimeView, Store, Version};
+use crate::store::{AgeReport, Companion, Entry, Group, PointInTimeView, Store, Version};
 use crate::wire::{
     CompleteState, Epoch, Header, HeartbeatReply, HeartbeatRequest, HeldState, Incarnation, Membership,
     PromiseReply, PromiseRequest, Refusal, RefusalReason, ReplicateReply, ReplicateRequest, Success,
@@ -195,6 +195,7 @@ impl Follower {
             node_id: self.node_id.clone(),
             incarnation: self.incarnation,
             promised: self.promised,
+            ages: AgeReport::default(),
             complete: self.complete.as_ref().map(|complete| CompleteState {
                 data_epoch: complete.epoch,
                 memberships: complete.memberships.clone(),

@@ -7,6 +7,7 @@
 mod acks;
 mod capacity;
 mod contact;
+mod expiry;
 mod features;
 mod loss;
 mod precondition;

@@ -82,7 +82,9 @@ impl Shared {
             depends_on.push(Dependency::new(held.as_ref(), forgotten));
             held
         };
-        let decided = request.transaction.decide(core.version, held, |max| self.surplus_requests(max));
+        let decided = request
+            .transaction
+            .decide(core.version, &self.store.skips, held, |max| self.surplus_requests(max));
         let Decided { outcome, bookkeeping, entries, companion } = decided?;
         if outcome.is_replayed {
             return Ok(CarriedOut { outcome, quorum, kind: CarriedOutKind::Replayed { depends_on } });

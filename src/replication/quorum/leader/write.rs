@@ -1,8 +1,6 @@
 //! A write at the leader: stored in one step under the lock, answered once its quorum holds it.
 
 use std::slice;
-use std::sync::Arc;
-
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
@@ -12,15 +10,12 @@ use super::{Core, Shared};
 use crate::address::PeerUrl;
 use crate::mode::Mode;
 use crate::observe::NewRow;
-use crate::replication::outcome::{TransactionRequest, Unavailable, Write, WriteError, Written};
+use crate::replication::outcome::{Unavailable, Write, WriteError, Written};
 use crate::replication::quorum::backlog::BacklogEntry;
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::reason::Reason;
-use crate::store::{
-    Companion, Comparison, DueChange, Entry, Expected, Group, Key, RetryKey, Tied, Transaction,
-    TransactionOp, Version, lease_of,
-};
+use crate::store::{Companion, Entry, Group, Key, RetryKey, Version};
 use crate::wire::WireEntry;
 
 impl Shared {
@@ -65,36 +60,6 @@ impl Shared {
                 Err(WriteError::Unknown { version, acks, quorum })
             }
         }
-    }
-
-    /// Makes a change that time has made necessary, unless its key was written again.
-    pub(crate) async fn write_due(self: Arc<Self>, due: DueChange) {
-        let DueChange { key, change, if_version: version } = due;
-        // This mode grants no leases, but a backup of raft mode may hold some.
-        if let Some(lease) = lease_of(&key) {
-            let Tied { ties, keys } = self.store.tied_to(lease);
-            let delete = |key| TransactionOp::Change { key, change: change.clone() };
-            // They were found without the lock. If one of them was written since, the lease is due again soon.
-            let at = |(key, version): &(Key, Version)| Comparison {
-                key: key.clone(),
-                expected: Expected::Version(*version),
-            };
-            let comparisons = [(key.clone(), version)].iter().chain(&keys).map(at).collect();
-            let keys = keys.into_iter().map(|(key, _)| key);
-            // A key that was overwritten has left the lease. Reading it makes the expiry depend on that write.
-            let prefix = lease.tie("");
-            let once_tied = ties.iter().filter_map(|tie| tie.strip_prefix(&*prefix));
-            let mut then: Vec<_> = once_tied.map(|key| TransactionOp::Read { key: key.into() }).collect();
-            then.extend([key].into_iter().chain(ties).chain(keys).map(delete));
-            let transaction =
-                Transaction { comparisons, then, reads_versions: true, ..Transaction::default() };
-            let request = TransactionRequest { transaction: transaction.into(), quorum: None };
-            let _ = self.transact(request).await;
-            return;
-        }
-        let write = Write { key, change, quorum: None, if_version: Some(version), is_traced: false };
-        // A change that is refused is tried again, and one whose outcome is unknown is stored here.
-        let _ = self.write(write).await;
     }
 
     /// Makes all changes of one write at the leader, under the lock.

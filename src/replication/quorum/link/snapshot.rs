@@ -122,6 +122,7 @@ impl Link {
         let end = SnapshotPart::End {
             count,
             checksum,
+            ages: self.shared.expirations.ages().report(Instant::now()),
             forgotten_through: {
                 let at_start = self.shared.core.lock().additions.forgotten_through;
                 at_start.map(|at_start| at_start.max(self.shared.store.forgotten_through()))

@@ -4,6 +4,7 @@ use futures::FutureExt;
 
 use super::*;
 use crate::replication::quorum::leader::tests::{ack, incarnation, put, serving, store};
+use crate::store::AgeReport;
 use crate::wire::{PromiseReply, Success};
 
 #[test]
@@ -12,6 +13,7 @@ fn two_addresses_of_one_node_are_one_follower() {
     shared.forget(&mut shared.core.lock(), 1);
     let link = Link { shared: shared.clone(), index: 1 };
     let reply = |n| PromiseReply {
+        ages: AgeReport::default(),
         status: Success::Success,
         node_id: "f".into(),
         incarnation: incarnation(n),
@@ -37,6 +39,7 @@ fn a_promise_of_a_new_start_forgets_the_acknowledgements() {
     ack(&shared, 1, version);
     let promised = shared.core.lock().epoch;
     link.promised(&PromiseReply {
+        ages: AgeReport::default(),
         status: Success::Success,
         node_id: "f".into(),
         incarnation: incarnation(9),

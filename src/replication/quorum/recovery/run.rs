@@ -30,8 +30,8 @@ use crate::replication::quorum::leader::{Adopted, LinkHandle, Phase, QuorumRequi
 use crate::replication::quorum::link;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::quorum::tally::Tally;
-use crate::store::Version;
 use crate::store::backup::Summary;
+use crate::store::{Ages, Version};
 use crate::wire::{Addressee, CallError, Epoch, Membership, PeerPath, PromiseReply, PromiseRequest, call};
 
 /// Times that a leader that starts outbids a higher epoch before it takes itself for deposed.
@@ -55,6 +55,8 @@ struct Recovery<'a> {
     epoch: Epoch,
     asked: BTreeSet<PeerUrl>,
     answers: BTreeMap<PeerUrl, PromiseResponse>,
+    /// What each of them knows of the keys that expire.
+    ages: BTreeMap<PeerUrl, Ages>,
     outbids: u32,
     /// A page of a very large store takes long: the deadline of one is multiplied with this.
     pull_timeout_factor: u32,
@@ -72,6 +74,7 @@ impl<'a> Recovery<'a> {
             epoch,
             asked,
             answers: BTreeMap::new(),
+            ages: BTreeMap::new(),
             outbids: 0,
             pull_timeout_factor: 1,
             promise_timeout_factor: 1,
@@ -166,6 +169,7 @@ impl<'a> Recovery<'a> {
                     progress.promised(incarnation, reply.node_id);
                     progress.record_contact(Instant::now());
                 });
+                self.ages.insert(url.clone(), Ages::of(&reply.ages, Instant::now()));
                 self.answers.insert(url, PromiseResponse { incarnation, complete: reply.complete });
                 let new: Vec<PeerUrl> = named.difference(&self.asked).cloned().collect();
                 self.asked.extend(new.iter().cloned());
@@ -306,7 +310,11 @@ impl<'a> Recovery<'a> {
         core.backlog = Backlog::new(version + 1, shared.settings.limits.backlog_max_bytes);
         core.tally = Tally::new(version + 1, shared.settings.tally_slots());
         shared.watches.replace(shared.watches.new_feed(version));
-        shared.expirations.begin(&shared.store, Instant::now());
+        // Only of the followers whose data was adopted: the others may be of another history.
+        let sources = adoption.iter().flat_map(|adoption| adoption.base.iter().chain(&adoption.others));
+        let (mut ages, now) = (Ages::default(), Instant::now());
+        sources.filter_map(|url| self.ages.get(url)).for_each(|known| ages.merge(known, version, now));
+        shared.expirations.begin(&shared.store, ages, now);
         shared.inherit_features();
         // A follower that answered counts as up until the link finds otherwise. Everything else is determined again.
         core.progress.resize(urls.len(), Progress::new(shared.settings.limits.max_missed_heartbeats));

@@ -32,6 +32,7 @@ fn membership() -> Membership {
         url: format!("http://n{id}:1"),
         cluster_id: "c".into(),
         start: id - 7,
+        ..Member::default()
     };
     let nodes = BTreeMap::from([7, 8, 9].map(|id| (id, member(id))));
     Membership::new(vec![BTreeSet::from([7]), BTreeSet::from([7, 8])], nodes).unwrap()

@@ -25,7 +25,7 @@ pub(crate) struct Reader {
     pub(super) store: Arc<RwLock<Arc<Store>>>,
     pub(super) applied: runtime::WatchReceiver<Applied>,
     pub(super) recent: Arc<Mutex<RecentOutcomes>>,
-    pub(super) turn: Arc<Mutex<()>>,
+    pub(super) turn: Arc<Mutex<Version>>,
 }
 
 impl Reader {
@@ -41,11 +41,11 @@ impl Reader {
         (self.store(), self.applied().version)
     }
 
-    /// Opens a view of the store at the version of the last entry applied.
+    /// Opens a view of the store at the last version applied.
     pub(crate) fn open_view(&self, prefix: &str, preserved_bytes_max: usize) -> Arc<PointInTimeView> {
-        // Taken between two entries, so that the store and its version belong together.
-        let _turn = self.turn.lock();
-        self.store().open_view(prefix, self.applied().version, preserved_bytes_max)
+        // Taken between two groups, so that the store and its version belong together.
+        let version = self.turn.lock();
+        self.store().open_view(prefix, *version, preserved_bytes_max)
     }
 
     /// The last entry that is certainly applied to the store.

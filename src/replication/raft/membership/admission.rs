@@ -81,6 +81,11 @@ impl Admission {
             // the address.
             self.cluster.peers.meet(request.storage_id, &Sender { url, start }).await?;
         }
+        let removed = format!("{} was removed from cluster {cluster_id}", request.node_id);
+        let removed = Refusal::new(RefusalReason::Removed, removed);
+        if changes::is_removed_for_good(&self.cluster, request.storage_id) {
+            return Err(removed);
+        }
         check_name(&self.cluster, &request.node_id, request.storage_id, &request.url).map_err(|twin| {
             let message = format!("{twin}: choose another NODE_ID, or remove that member first");
             Refusal::new(RefusalReason::InvalidRequest, message)
@@ -89,8 +94,7 @@ impl Admission {
         let was_member = request.was_member || self.cluster.peers.has_voted(request.storage_id);
         let request = JoinRequest { was_member, ..request };
         if request.was_member && is_removed(&self.cluster, request.storage_id).await {
-            let message = format!("{} was removed from cluster {cluster_id}", request.node_id);
-            return Err(Refusal::new(RefusalReason::Removed, message));
+            return Err(removed);
         }
         let (leader, is_next) = (self.cluster.leader(), self.cluster.is_member(request.storage_id));
         let is_accepted = leader.as_ref().is_some_and(|leader| leader.is_self)
@@ -101,7 +105,7 @@ impl Admission {
             node_id: leader.node_id,
             url: leader.url,
             cluster_id: cluster_id.clone(),
-            start: 0,
+            ..Member::default()
         });
         Ok(JoinReply { cluster_id, is_accepted, is_next, leader })
     }
@@ -170,7 +174,8 @@ async fn admit(cluster: &Cluster, request: JoinRequest) -> Result<(), String> {
         return Ok(());
     }
     let cluster_id = cluster.peers.cluster_id().unwrap_or_default();
-    let member = Member { node_id, url, cluster_id, start: start.map_or(0, |start| start.number) };
+    let start = start.map_or(0, |start| start.number);
+    let member = Member { node_id, url, cluster_id, start, ..Member::default() };
     changes::record(cluster, storage_id, &member).await?;
     if cluster.is_voter(storage_id) {
         return Ok(());

@@ -4,32 +4,83 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::errors::{ChangeMembershipError, ClientWriteError, PreconditionFailed, RaftError};
 use openraft::raft::Precondition;
 use openraft::{ChangeMembers, ServerState};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::super::cluster::Cluster;
-use super::super::types::{LogId, Member, StorageId, Types};
+use super::super::types::{LogId, Member, StorageId, StoredMembership, Types};
+use crate::wire::Feature;
 
 /// The time that a change may take, with those before it.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause before a change is retried that was blocked by another one.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// Removals that are remembered. A voter knows from its own directory that it has been one, so this matters for learners.
+const REMOVALS_MAX: usize = 64;
+
+/// A change, decided by the members as they are when its turn has come.
+type MemberChange = ChangeMembers<StorageId, Member>;
 
 /// Makes a learner a voter.
 pub(super) async fn promote(cluster: &Cluster, storage_id: StorageId) -> Result<(), String> {
-    change(cluster, ChangeMembers::AddVoterIds(BTreeSet::from([storage_id])), true, || true).await
+    change(cluster, true, |_| Some(ChangeMembers::AddVoterIds(BTreeSet::from([storage_id])))).await
 }
 
-/// Removes a member, whether it votes or not.
+/// Removes a member, whether it votes or not. A learner may join again.
 pub(super) async fn remove(cluster: &Cluster, storage_id: StorageId) -> Result<(), String> {
-    let ids = BTreeSet::from([storage_id]);
-    match cluster.is_voter(storage_id) {
-        // A voter that is no longer a member is no learner either.
-        true => change(cluster, ChangeMembers::RemoveVoters(ids), false, || true).await,
-        false => change(cluster, ChangeMembers::RemoveNodes(ids), true, || true).await,
+    // A voter that is no longer a member is no learner either.
+    change(cluster, false, |members| Some(removal(members, storage_id))).await
+}
+
+/// Removes a member, and records that in the same entry, so that no leader admits it again.
+pub(super) async fn remove_for_good(cluster: &Cluster, storage_id: StorageId) -> Result<(), String> {
+    // Such a member could not read the snapshots from then on.
+    let is_too_old = |(id, _): (&StorageId, &Member)| {
+        let build = cluster.peers.addresses.find(*id).and_then(|url| cluster.peers.versions.of(&url));
+        *id != storage_id && build.is_some_and(|build| build.lacks(&[Feature::Removals]).is_some())
+    };
+    let recorded = |members: &StoredMembership| {
+        if members.nodes().any(is_too_old) {
+            tracing::warn!(
+                "the removal is not recorded, because a member runs an older version: stop the removed node"
+            );
+            return Some(removal(members, storage_id));
+        }
+        let mut removed = removed_from(members).to_vec();
+        removed.push(storage_id);
+        removed.drain(..removed.len().saturating_sub(REMOVALS_MAX));
+        let knowing = |(id, member): (&StorageId, &Member)| {
+            (*id, Member { removed: removed.clone(), ..member.clone() })
+        };
+        let knowing = ChangeMembers::SetNodes(members.nodes().map(knowing).collect());
+        Some(ChangeMembers::Batch(vec![knowing, removal(members, storage_id)]))
+    };
+    change(cluster, false, recorded).await
+}
+
+fn removal(members: &StoredMembership, storage_id: StorageId) -> MemberChange {
+    match members.voter_ids().any(|voter| voter == storage_id) {
+        true => ChangeMembers::RemoveVoters(BTreeSet::from([storage_id])),
+        false => ChangeMembers::RemoveNodes(BTreeSet::from([storage_id])),
     }
+}
+
+/// The nodes that were [removed for good](remove_for_good). A leader of 2e27b1b leaves the list out of the members that it records.
+fn removed_from(members: &StoredMembership) -> &[StorageId] {
+    members
+        .nodes()
+        .map(|(_, member)| &*member.removed)
+        .max_by_key(|removed| removed.len())
+        .unwrap_or_default()
+}
+
+/// Returns true if the removal of this node is recorded and committed.
+pub(super) fn is_removed_for_good(cluster: &Cluster, storage_id: StorageId) -> bool {
+    let metrics = cluster.core.metrics();
+    let members = &metrics.borrow_watched().committed_membership_config;
+    removed_from(members).contains(&storage_id) && members.get_node(&storage_id).is_none()
 }
 
 /// Records a member's name and address, or adds it as a learner. Does nothing where the list has that already.
@@ -47,10 +98,16 @@ pub(super) async fn record(cluster: &Cluster, storage_id: StorageId, member: &Me
         ),
         None => tracing::info!(member = member.node_id, url = member.url, "a learner was added"),
     }
-    let changes = ChangeMembers::SetNodes(BTreeMap::from([(storage_id, member.clone())]));
-    // A member may be removed while this change waits, and must not come back through it.
-    let is_wanted = || known.is_none() || cluster.is_member(storage_id);
-    change(cluster, changes, true, is_wanted).await
+    change(cluster, true, |members| {
+        let removed = removed_from(members).to_vec();
+        // A member may be removed while this change waits, and must not come back through it.
+        let is_wanted =
+            members.get_node(&storage_id).is_some() || known.is_none() && !removed.contains(&storage_id);
+        is_wanted.then(|| {
+            ChangeMembers::SetNodes(BTreeMap::from([(storage_id, Member { removed, ..member.clone() })]))
+        })
+    })
+    .await
 }
 
 /// Finishes a change that an earlier leader began and did not complete. Until then the old and the new voters both have
@@ -68,7 +125,7 @@ pub(super) async fn finish(cluster: &Cluster, seen: Option<LogId>) -> Result<Opt
         tracing::info!("finishing a change of members that an earlier leader began");
         // openraft applies a change to the new voters of an unfinished one, so an empty change leaves only those.
         // This adds no member. A voter that the change removes does not stay as a learner.
-        change(cluster, ChangeMembers::AddVoterIds(BTreeSet::new()), false, || true).await?;
+        change(cluster, false, |_| Some(ChangeMembers::AddVoterIds(BTreeSet::new()))).await?;
     }
     Ok(unfinished)
 }
@@ -76,22 +133,23 @@ pub(super) async fn finish(cluster: &Cluster, seen: Option<LogId>) -> Result<Opt
 /// Makes a change when its turn has come, if it is still wanted then. With `retain`, voters that are removed stay as learners.
 async fn change(
     cluster: &Cluster,
-    changes: ChangeMembers<StorageId, Member>,
     retain: bool,
-    is_wanted: impl Fn() -> bool,
+    wanted: impl Fn(&StoredMembership) -> Option<MemberChange>,
 ) -> Result<(), String> {
     let deadline = Instant::now() + CHANGE_TIMEOUT;
     loop {
         let same_term = timeout_at(deadline, turn(cluster)).await.map_err(|_| {
             "another change of members, or this leader's first entry, is not committed yet".to_owned()
         })?;
-        if !is_wanted() {
-            return Ok(());
-        }
+        let members = cluster.core.metrics().borrow_watched().membership_config.clone();
+        let Some(changes) = wanted(&members) else { return Ok(()) };
+        let same_members = Precondition::LastMembershipLogId { last_membership_log_id: *members.log_id() };
         let same_term = same_term.ok_or("this node no longer leads")?;
-        let changed =
-            timeout_at(deadline, cluster.core.change_membership_if(changes.clone(), retain, [same_term]))
-                .await;
+        let changed = timeout_at(
+            deadline,
+            cluster.core.change_membership_if(changes, retain, [same_term, same_members]),
+        )
+        .await;
         match changed.map_err(|_| format!("it is not committed within {CHANGE_TIMEOUT:?}"))? {
             Ok(_) => return Ok(()),
             Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))) => {
@@ -105,6 +163,9 @@ async fn change(
                 }
                 sleep(RETRY_PAUSE).await;
             }
+            Err(RaftError::APIError(ClientWriteError::PreconditionFailed(
+                PreconditionFailed::LastMembershipLogIdMismatch { .. },
+            ))) if Instant::now() <= deadline => sleep(RETRY_PAUSE).await,
             Err(error) => return Err(error.to_string()),
         }
     }

@@ -40,6 +40,9 @@ pub(in super::super) async fn add_member(cluster: &Cluster, url: &str) -> Result
             return Err(MemberError::AlreadyMember(node_id));
         }
         None if was_member && !cluster.is_member(storage_id) => return Err(MemberError::Removed(node_id)),
+        None if changes::is_removed_for_good(cluster, storage_id) => {
+            return Err(MemberError::Removed(node_id));
+        }
         None => {}
     }
     // Admission checks the name as well, but the operator would then see only a timeout.
@@ -103,7 +106,7 @@ pub(in super::super) async fn remove_member(cluster: &Cluster, node_id: &str) ->
     if member.is_voter && cluster.members().iter().filter(|member| member.is_voter).count() == 1 {
         return Err(MemberError::Invalid("it is the last member that votes: stop it instead".into()));
     }
-    changes::remove(cluster, member.storage_id).await.map_err(MemberError::Failed)
+    changes::remove_for_good(cluster, member.storage_id).await.map_err(MemberError::Failed)
 }
 
 /// Finds the member of this name, or storage id. Fails on a node that does not lead.

@@ -14,7 +14,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::LAYOUT;
+use super::{LAYOUT, LAYOUT_WITH_REMOVALS};
 use crate::replication::raft::dedup::DedupRecord;
 use crate::replication::raft::format::unknown::parse_strictly;
 use crate::replication::raft::format::values;
@@ -96,7 +96,9 @@ impl SnapshotHead {
         let of_members =
             |(_, member): (_, &Member)| Some(member.cluster_id.clone()).filter(|id| !id.is_empty());
         let cluster_id = meta.last_membership.nodes().find_map(of_members);
-        SnapshotHead { snapshot: LAYOUT, cluster_id, meta, version }
+        let has_removals = meta.last_membership.nodes().any(|(_, member)| !member.removed.is_empty());
+        let snapshot = if has_removals { LAYOUT_WITH_REMOVALS } else { LAYOUT };
+        SnapshotHead { snapshot, cluster_id, meta, version }
     }
 }
 

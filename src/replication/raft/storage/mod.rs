@@ -48,6 +48,7 @@ use tokio::sync::{Notify, oneshot, watch};
 
 pub use error::OpenError;
 pub(crate) use high_water_mark::{DurableState, HighWaterMark};
+pub(crate) use open::open_unchanged;
 pub use open::{Opened, exists, open};
 pub(crate) use records::{Facts, FoundedOn, Founding, Identity, LogPosition, LogRow, VoteRecord};
 pub(crate) use request::Done;

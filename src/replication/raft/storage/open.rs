@@ -69,6 +69,13 @@ pub fn open(
     Ok(Opened { database, identity, facts, start, is_start_counted })
 }
 
+/// The same, but the database stays as it is until the first write, so the release that wrote it can still open it. Blocks.
+pub(crate) fn open_unchanged(folder: &Path, storage_id: u64, disk: &Disk) -> Result<Opened, OpenError> {
+    let (writer, identity, facts, start) = load(folder, storage_id, Synchronous::Full)?;
+    let database = start_thread(folder, writer, disk)?;
+    Ok(Opened { database, identity, facts, start, is_start_counted: false })
+}
+
 fn start_thread(folder: &Path, writer: Writer, disk: &Disk) -> Result<Database, OpenError> {
     Database::start(folder.to_owned(), writer, disk)
         .map_err(|error| OpenError::Folder { folder: folder.to_owned(), error })

@@ -77,8 +77,13 @@ pub(super) fn join_request() -> JoinRequest {
 }
 
 pub(super) fn members(ids: impl IntoIterator<Item = StorageId>) -> BTreeMap<StorageId, Member> {
-    let member =
-        |id| Member { node_id: format!("n{id}"), url: url(id), cluster_id: CLUSTER.into(), start: 0 };
+    let member = |id| Member {
+        node_id: format!("n{id}"),
+        url: url(id),
+        cluster_id: CLUSTER.into(),
+        start: 0,
+        ..Member::default()
+    };
     ids.into_iter().map(|id| (id, member(id))).collect()
 }
 

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{Complete, Follower};
 use crate::replication::quorum::version_set::VersionSet;
-use crate::store::{Checksum, Feed, Key, Store};
+use crate::store::{Ages, Checksum, Feed, Key, Store};
 use crate::wire::{
     Membership, Refusal, RefusalReason, SnapshotPart, SnapshotReply, SnapshotRequest, Success,
 };
@@ -97,7 +97,7 @@ impl Follower {
                     }
                 }
             }
-            SnapshotPart::End { count, checksum, forgotten_through } => {
+            SnapshotPart::End { count, checksum, forgotten_through, ages } => {
                 // The leader repeats an end whose answer was lost. If that were refused, it would send the whole
                 // snapshot again.
                 if self.installed_snapshot != number {
@@ -141,7 +141,8 @@ impl Follower {
                     replaced = before.filter(|_| !stage.is_addition);
                     self.watches.replace(stage.feed);
                     if let Some(complete) = &self.complete {
-                        self.expirations.begin(&complete.store, now);
+                        // Its own ages may be of another history.
+                        self.expirations.begin(&complete.store, Ages::of(&ages, now), now);
                     }
                     self.installed_snapshot = number;
                 }

@@ -143,6 +143,7 @@ fn end(pages: &[Vec<Entry>]) -> SnapshotPart {
         count: pages.iter().map(|page| page.len() as u64).sum(),
         checksum: checksum.finish(),
         forgotten_through: Some(0),
+        ages: AgeReport::default(),
     }
 }
 

@@ -3,6 +3,7 @@
 use super::*;
 use crate::replication::quorum::leader::tests::{incarnation, recovering, url};
 use crate::replication::status::NodeState;
+use crate::store::AgeReport;
 use crate::wire::{Refusal, RefusalReason, Success};
 
 fn membership(followers: impl IntoIterator<Item = usize>, write_quorum: usize) -> Membership {
@@ -105,6 +106,7 @@ async fn a_recovering_leader_reports_its_followers() {
 
     let epoch = recovery.epoch;
     let promise = |n| PromiseReply {
+        ages: AgeReport::default(),
         status: Success::Success,
         node_id: format!("f{n}"),
         incarnation: incarnation(n),

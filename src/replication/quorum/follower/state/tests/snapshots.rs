@@ -173,7 +173,8 @@ fn an_inconsistent_snapshot_keeps_the_old_store() {
         let mut follower = staging();
         let before = whole(&follower);
         part(&mut follower, header(2), 4, page(1, &pages[1])).unwrap();
-        let end = || SnapshotPart::End { count, checksum, forgotten_through: None };
+        let end =
+            || SnapshotPart::End { count, checksum, forgotten_through: None, ages: AgeReport::default() };
         let refusal = part(&mut follower, header(2), 4, end()).unwrap_err();
         assert_eq!(refusal.reason, RefusalReason::SnapshotDiscarded);
         assert_eq!(whole(&follower), Whole { stage: None, ..before });
@@ -242,8 +243,13 @@ fn the_old_store_is_served_while_a_snapshot_arrives() {
         assert_eq!((follower.applied_through(), follower.is_current()), (5, false), "{when}");
     };
     check(&follower, "while staging");
-    part(&mut follower, header(2), 4, SnapshotPart::End { count: 7, checksum: 7, forgotten_through: None })
-        .unwrap_err();
+    part(
+        &mut follower,
+        header(2),
+        4,
+        SnapshotPart::End { count: 7, checksum: 7, forgotten_through: None, ages: AgeReport::default() },
+    )
+    .unwrap_err();
     check(&follower, "after it was discarded");
 }
 

@@ -1,0 +1,119 @@
+//! The end of a lease: atomic for readers, however many keys it has, and in pages for the runtime, which also sends the heartbeats.
+
+use tokio::task::yield_now;
+use tokio::time::Instant;
+
+use super::Machine;
+use crate::store::{Companion, Entry, Group, LeaseId, Store, Tied, Version};
+
+/// Keys that are counted or removed before other tasks get their turn: about a millisecond.
+const PAGE_KEYS: usize = 512;
+
+impl Machine {
+    /// Applies a group whose last entry deletes `lease`, and deletes its keys in the same group. Returns the last version.
+    pub(super) async fn end_lease(
+        &mut self,
+        store: &Store,
+        lease: LeaseId,
+        (entries, companion): (Vec<Entry>, Option<Companion>),
+        now: Instant,
+    ) -> Version {
+        let Some(Entry { mut version, change, .. }) = entries.last().cloned() else { return self.version };
+        let mut group = Group { first: self.version + 1, last: version };
+        for Tied { ties, keys } in store.tied_to(lease, PAGE_KEYS, usize::MAX) {
+            group.last += keys.len() as u64;
+            pause_after(ties.len()).await;
+        }
+        self.atomically(|machine| {
+            let _whole = store.begin_group();
+            machine.put_all(store, entries, companion, group, now);
+            store.hide_keys_of(lease, version);
+            machine.version = group.last;
+        });
+        for Tied { ties, keys } in store.tied_to(lease, PAGE_KEYS, usize::MAX) {
+            for (key, _) in keys {
+                version += 1;
+                let entry = Entry { key, version, change: change.clone() };
+                store.apply(&entry);
+                self.expirations.note(&entry, now);
+                self.watches.feed().record(entry, group);
+            }
+            store.drop_tombstones(version);
+            let count = ties.len();
+            // Also the ties without a key, which earlier versions left behind.
+            ties.into_iter().for_each(|tie| store.remove_tie(tie, group.last));
+            pause_after(count).await;
+        }
+        assert_eq!(version, group.last, "R6: a lease had other keys than were counted");
+        store.stop_hiding();
+        version
+    }
+}
+
+async fn pause_after(ties: usize) {
+    if ties == PAGE_KEYS {
+        yield_now().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::sync::Arc;
+
+    use futures::poll;
+
+    use super::*;
+    use crate::replication::raft::disk::Disk;
+    use crate::replication::raft::storage::testing::Folder;
+    use crate::store::{Change, Key, PointInTimeView, Transaction, Ttl, Value};
+
+    fn live_keys(view: &PointInTimeView) -> usize {
+        let pages =
+            std::iter::from_fn(|| Some(view.next_page(4 << 10).unwrap()).filter(|page| !page.is_empty()));
+        pages.flatten().filter(|entry| !entry.change.is_delete()).count()
+    }
+
+    /// Keeps out a revocation that holds up the heartbeats, and one of which readers see a part.
+    #[tokio::test]
+    async fn a_large_lease_ends_atomically_while_other_tasks_run() {
+        const KEYS: usize = 5 * PAGE_KEYS + 7;
+        let directory = Folder::new();
+        let mut machine = Machine::new(directory.path(), Disk::Threads).unwrap();
+        let (reader, now) = (machine.reader(), Instant::now());
+        let (store, key) = (reader.store(), |nth: usize| Key::from(format!("k{nth:05}")));
+        let [ending, staying] = [1, 2].map(|number| LeaseId::new(Ttl::new(Ttl::MAX).unwrap(), number));
+        for (lease, keys) in [(ending, 0..KEYS), (staying, KEYS..KEYS + 1)] {
+            machine.transact(&store, &lease.grant(), now).await;
+            for nth in keys {
+                let mut write = Transaction::default();
+                write.change_with(lease, key(nth), Change::put(Value::from_json_text("1")));
+                machine.transact(&store, &write, now).await;
+            }
+        }
+        let (before, revocation) = (machine.version, ending.revocation());
+        // The keys that each must show, with their ties and leases if it has no prefix.
+        let mut views: Vec<(Arc<PointInTimeView>, usize)> = Vec::new();
+        let mut pauses = [0, 0];
+        {
+            let mut revoking = pin!(machine.transact(&store, &revocation, now));
+            while poll!(&mut revoking).is_pending() {
+                let has_ended = store.get(&ending.key()).is_none();
+                let left = if has_ended { 1 } else { KEYS + 1 };
+                pauses[usize::from(has_ended)] += 1;
+                assert_eq!((0..=KEYS).filter_map(|nth| store.get(&key(nth))).count(), left);
+                assert_eq!(store.page("k", None, usize::MAX).len(), left);
+                let view = reader.open_view("", usize::MAX);
+                assert_eq!(view.at(), if has_ended { before + 1 + KEYS as u64 } else { before });
+                views.push((view, 2 * left + if has_ended { 1 } else { 2 }));
+                views.push((store.open_listing("", None, usize::MAX), left));
+                // One of the oldest is read now, the others when all is over.
+                let (view, expected) = views.remove(0);
+                assert_eq!(live_keys(&view), expected);
+            }
+        }
+        assert_eq!(pauses, [5, 5]);
+        views.iter().for_each(|(view, expected)| assert_eq!(live_keys(view), *expected));
+        assert_eq!((store.count(), store.tombstones(), machine.version), (3, 0, before + 1 + KEYS as u64));
+    }
+}

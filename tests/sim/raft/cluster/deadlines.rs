@@ -1,0 +1,154 @@
+//! Expiry is on time: when many keys are due at once, and while members restart, are replaced and take turns to lead.
+
+use std::time::Duration;
+
+use quorate::replication::outcome::TransactionRequest;
+use quorate::store::{Change, LeaseId, Transaction, TransactionOp, Ttl, Value};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{CONVERGENCE, Plan, Sim};
+use crate::expiry::{BURST_KEYS, burst};
+use crate::network::Way;
+use crate::seeds::{self, Outcome};
+
+impl Sim {
+    async fn calm(seed: u64, way: Way) -> Sim {
+        let plan =
+            Plan { members: 3, batch_max_bytes: 1 << 20, has_past: false, way, ..Plan::from_seed(seed) };
+        let sim = Sim::new(plan);
+        sim.network.set_way(way);
+        sim.form().await;
+        sim
+    }
+
+    async fn commit(&self, transaction: Transaction) {
+        let leader = self.leader().and_then(|nth| self.places[nth].member()).expect("a leader");
+        let request = TransactionRequest { transaction: transaction.into(), quorum: None };
+        leader.raft.transact(request).await.expect("it is calm");
+    }
+
+    /// The keys with a prefix at the leader, once there is one that serves.
+    async fn count_keys(&self, prefix: &str) -> usize {
+        let count = || {
+            let leader = self.places[self.leader()?].member()?;
+            Some(leader.raft.page(prefix, None, usize::MAX).ok()?.entries.len())
+        };
+        self.wait_for("a leader serves", CONVERGENCE, || count().is_some()).await;
+        count().unwrap_or_default()
+    }
+
+    /// Writes the key `leased` with a new lease.
+    async fn write_leased(&self, ttl: Duration) {
+        let lease = LeaseId::new(Ttl::new(ttl).expect("in range"), 7);
+        let mut write = lease.renewal(false);
+        write.change_with(lease, "leased".into(), Change::put(Value::from_json_text("1")));
+        write.comparisons.clear();
+        self.commit(write).await;
+    }
+
+    async fn end(self) -> Outcome {
+        self.stop().await;
+        Outcome { counts: self.network.counts(), trace: Vec::new() }
+    }
+}
+
+/// Keeps out 128 deletes per round trip, and a lock that waits behind them.
+/// Shows G15.
+#[test]
+fn a_burst_of_raft_keys_expires_within_a_second_and_leases_first() {
+    seeds::run(1, async {
+        let sim = Sim::calm(1, Way { round_trip: Duration::from_millis(20), bytes_per_second: 0 }).await;
+        let ttl = Duration::from_secs(3);
+        sim.commit(burst(ttl)).await;
+        let due_at = Instant::now() + ttl;
+        sim.write_leased(ttl).await;
+        sleep_until(due_at - Duration::from_millis(100)).await;
+        assert_eq!(sim.count_keys("burst").await, BURST_KEYS);
+        sleep_until(due_at + Duration::from_millis(200)).await;
+        assert!(sim.count_keys("leased").await == 0 && sim.count_keys("burst").await > 0);
+        sleep_until(due_at + Duration::from_secs(1)).await;
+        assert_eq!(sim.count_keys("burst").await, 0);
+        sim.end().await
+    });
+}
+
+async fn outlive(seed: u64) -> Outcome {
+    let sim = Sim::calm(seed, Way::default()).await;
+    let (ttl, begun) = (Duration::from_secs(12), Instant::now());
+    let change = Change::Put { value: Value::from_json_text("1"), ttl: Ttl::new(ttl) };
+    let then = vec![TransactionOp::Change { key: "l".into(), change }];
+    sim.commit(Transaction { then, ..Transaction::default() }).await;
+    sim.write_leased(ttl).await;
+    // A look at the clock and a retry, and the time that nobody could count.
+    let mut late_max = Duration::from_secs(1);
+    loop {
+        for _ in 0..20 {
+            let left = sim.count_keys("l").await;
+            assert!(left == 2 || begun.elapsed() >= ttl, "seed {seed}: expired after {:?}", begun.elapsed());
+            if left == 0 {
+                return sim.end().await;
+            }
+            assert!(
+                begun.elapsed() <= ttl + late_max,
+                "seed {seed}: {left} left after {:?}",
+                begun.elapsed()
+            );
+            sleep(Duration::from_millis(100)).await;
+        }
+        let (leader, failed_at) = (sim.leader().expect("it has just served"), Instant::now());
+        match seed % 4 {
+            0 => sim.hand_over(leader).await,
+            1 => sim.restart(&[leader], "leader restart").await,
+            2 => sim.restart(&[0, 1, 2], "restart of all").await,
+            _ => {
+                sim.replace_somebody(false).await;
+                sim.wait_for("it has joined", CONVERGENCE, || sim.is_whole()).await;
+                sleep(Duration::from_millis(600)).await;
+                sim.hand_over(leader).await;
+            }
+        }
+        sim.count_keys("l").await;
+        match seed % 4 {
+            // Since the last save, and while all were down.
+            2 => late_max += Duration::from_millis(500) + failed_at.elapsed(),
+            _ if begun.elapsed() >= ttl => late_max += failed_at.elapsed() * 2,
+            _ => {}
+        }
+        assert!(late_max < ttl, "seed {seed}: so much time that a TTL could start over");
+    }
+}
+
+/// Keeps out a TTL or a lease that starts over at each restart or election, and so never ends.
+/// Shows G15.
+#[test]
+fn the_time_left_outlives_restarts_elections_and_members() {
+    let must_happen = ["lead handed over", "leader restart", "restart of all", "member wiped"];
+    seeds::run_all("raft", 12, &must_happen, |seed, _| seeds::run(seed, outlive(seed)));
+}
+
+/// Its client could not renew it meanwhile.
+/// Shows G15.
+#[test]
+fn a_lease_can_be_renewed_after_an_outage_longer_than_its_ttl() {
+    seeds::run_all("raft", 6, &[], |seed, _| {
+        seeds::run(seed, async move {
+            let (sim, ttl) = (Sim::calm(seed, Way::default()).await, Duration::from_secs(6));
+            sim.write_leased(ttl).await;
+            sleep(Duration::from_secs(1)).await;
+            let victims = [seed as usize % 3, (seed as usize + 1) % 3];
+            for nth in victims {
+                sim.kill(nth).await;
+            }
+            sleep(ttl * 3).await;
+            for nth in victims {
+                sim.start(nth, false).await;
+            }
+            sim.count_keys("leased").await;
+            sleep(ttl / 2).await;
+            assert_eq!(sim.count_keys("leased").await, 1, "seed {seed}");
+            sleep(ttl / 2 + Duration::from_secs(1)).await;
+            assert_eq!(sim.count_keys("leased").await, 0, "seed {seed}");
+            sim.end().await
+        })
+    });
+}
