@@ -253,7 +253,7 @@ mod tests {
                 prop_assert!(map.iter_from(start).map(|(key, value)| (key, value)).take(70).eq(expected));
             }
             let is_listed = |(key, value): &(Key, usize)| value.is_listed(key);
-            let listed = map.scan_from(Bound::Unbounded, true).cloned().filter(is_listed);
+            let listed = map.scan_from(Bound::Unbounded, true).filter(|slot| is_listed(slot)).cloned();
             prop_assert!(listed.eq(model.clone().into_iter().filter(is_listed)));
             prop_assert!(map.iter_from(Bound::Unbounded).cloned().eq(model));
         }

@@ -129,10 +129,12 @@ impl Index {
                 replaced.push(Replaced { key_hash, version, by, hash: hash() });
             }
             // An entry up to `at` that arrives now is a duplicate, and replaces nothing.
-            Hashing::Scanning { at, read_through, sum } if by == entry.version && spans(at) => {
-                if read_through.as_ref().is_none_or(|read| entry.key > *read) {
-                    *sum = sum.wrapping_add(hash());
-                }
+            Hashing::Scanning { at, read_through, sum }
+                if by == entry.version
+                    && spans(at)
+                    && read_through.as_ref().is_none_or(|read| entry.key > *read) =>
+            {
+                *sum = sum.wrapping_add(hash());
             }
             _ => {}
         }

@@ -13,10 +13,10 @@ pub fn verdict_in(path: PeerPath, body: &[u8]) -> Option<&'static str> {
     if !matches!(path, PeerPath::Peek | PeerPath::RaftPeek) {
         return None;
     }
-    let message: Value = serde_json::from_slice(body).unwrap();
+    let message: Value = serde_json::from_slice(body).expect("a message is JSON");
     let mismatches =
         message.get("body").unwrap_or(&message).pointer("/state_hash/step/verdict/verdict/mismatches")?;
-    Some(if mismatches.as_array().unwrap().is_empty() { AGREED } else { DIFFERED })
+    Some(if mismatches.as_array().expect("a list").is_empty() { AGREED } else { DIFFERED })
 }
 
 /// Passes on the outcome of a seed in which no comparison found a difference.
