@@ -36,8 +36,8 @@ const CORRECTED_AT_ONCE: usize = 1_024;
 pub(crate) enum Leadership {
     /// This node.
     Own,
-    /// Another node.
-    Other,
+    /// Another node, which has been silent for this time.
+    Other(Duration),
     /// There is none.
     Vacant,
 }
@@ -134,18 +134,26 @@ impl Expirations {
             }
         };
         let mut in_flight = FuturesUnordered::new();
-        let (mut led, mut saw_leader_at) = (false, Instant::now());
+        let (mut last, mut saw_leader_at) = (Leadership::Vacant, Instant::now());
         loop {
             let (leadership, now) = (leadership(), Instant::now());
             let (leads, outage) = (leadership == Leadership::Own, now - saw_leader_at);
-            // A leader that was frozen notices only that it has not looked for long.
-            if leads && (!led || outage > GRACE_MARGIN) {
+            let has_ended_outage = match leadership {
+                // A leader that was frozen notices only that it has not looked for long.
+                Leadership::Own => last != Leadership::Own || outage > GRACE_MARGIN,
+                // This node may lead before the grace period is over.
+                Leadership::Other(_) => last == Leadership::Vacant,
+                Leadership::Vacant => false,
+            };
+            if has_ended_outage {
                 deadlines.lock().spare_leases(now, outage + GRACE_MARGIN);
             }
-            led = leads;
-            if leadership != Leadership::Vacant {
-                saw_leader_at = now;
-            }
+            last = leadership;
+            saw_leader_at = match leadership {
+                Leadership::Own => now,
+                Leadership::Other(silent) => saw_leader_at.max(now - silent),
+                Leadership::Vacant => saw_leader_at,
+            };
             if leads {
                 let mut deadlines = deadlines.lock();
                 let is_late = deadlines.next_at().is_some_and(|at| at + LATE <= now);

@@ -27,8 +27,10 @@ pub(crate) struct Deadlines {
     leases: BTreeMap<(Instant, Version), Key>,
     keys: BTreeMap<(Instant, Version), Key>,
     ages: Ages,
-    /// The start of a grace period for leases, and its length.
-    grace: Option<(Instant, Duration)>,
+    /// Ages were learnt by which only the other keys were corrected.
+    are_leases_uncorrected: bool,
+    /// The grace periods for leases that are not over: the start of each, and its length.
+    graces: Vec<(Instant, Duration)>,
     /// In the order of their versions. The times of later ones may be earlier, if `IDEMPOTENCY_TTL` has changed: they wait.
     requests: VecDeque<DueRequests>,
     /// The version of the floor, which forgets them.
@@ -174,10 +176,13 @@ impl Deadlines {
         of_leases: bool,
         now: Instant,
     ) -> Option<Correction> {
-        self.ages.is_behind(ages, now).then(|| {
+        let is_news = self.ages.is_behind(ages, now);
+        if is_news {
             self.ages.merge(ages, through, now);
-            Correction { is_at_leases: of_leases, after: Bound::Unbounded }
-        })
+            self.are_leases_uncorrected = true;
+        }
+        let is_at_leases = of_leases && std::mem::take(&mut self.are_leases_uncorrected);
+        (is_news || is_at_leases).then_some(Correction { is_at_leases, after: Bound::Unbounded })
     }
 
     /// Brings the next `count` deadlines forward to what the ages say. Returns where to continue.
@@ -201,7 +206,8 @@ impl Deadlines {
 
     /// Lets no lease end for this time, or for its TTL if that is shorter: its client could not keep it alive without a leader.
     pub(crate) fn spare_leases(&mut self, now: Instant, time: Duration) {
-        self.grace = Some((now, time));
+        self.graces.retain(|(since, time)| *since + *time > now);
+        self.graces.push((now, time));
     }
 
     /// The time at which the next key expires, or the next requests are forgotten.
@@ -227,8 +233,8 @@ impl Deadlines {
             && let Some(key) = pop_due(&mut self.leases).or_else(|| pop_due(&mut self.keys))
         {
             let deadline = self.by_key[&key];
-            let grace = self.grace.filter(|_| key.starts_with(LEASE_PREFIX));
-            match grace.map(|(since, time)| since + time.min(deadline.ttl.duration())) {
+            let graces = self.graces.iter().filter(|_| key.starts_with(LEASE_PREFIX));
+            match graces.map(|&(since, time)| since + time.min(deadline.ttl.duration())).max() {
                 Some(at) if at > now => self.set(key, Deadline { at, ..deadline }),
                 _ => {
                     let change = Change::Delete { reason: DeleteReason::Expired };
@@ -330,6 +336,8 @@ mod tests {
             deadlines.note(&entry, start);
         }
         deadlines.spare_leases(at(7), Duration::from_secs(4));
+        // A change of the leader right after it does not cut that short.
+        deadlines.spare_leases(at(7), Duration::from_millis(500));
         for (second, due) in
             [(7, &[4][..]), (8, &[]), (9, &[1]), (10, &[]), (11, &[2]), (19, &[]), (20, &[3])]
         {
@@ -375,6 +383,8 @@ mod tests {
                 next = restarted.correct(from, 1);
             }
             assert_eq!(left(&restarted), expected);
+            let is_due_later = restarted.learn(first.ages(), through, true, at(8)).is_some();
+            assert!(is_due_later || of_leases, "leases that were left out are never corrected");
         }
     }
 

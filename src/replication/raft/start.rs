@@ -185,7 +185,9 @@ fn write_due(shared: &MemberShared) -> impl Future<Output = ()> + Send + 'static
         }
     };
     let leadership = move || match cluster.leadership() {
-        Some((_, leader)) if leader != cluster.peers.storage_id => Leadership::Other,
+        Some((_, leader)) if leader != cluster.peers.storage_id => {
+            Leadership::Other(cluster.peers.time_since_contact().unwrap_or_default())
+        }
         Some(_) if cluster.check_quorum().is_ok() => Leadership::Own,
         _ => Leadership::Vacant,
     };
