@@ -19,7 +19,7 @@ use crate::config::Limits;
 use crate::replication::outcome::WriteError;
 use crate::replication::reason::Reason;
 
-/// A body up to this size takes no share: a delete or a keep-alive never waits behind uploads.
+/// A body whose announced length is up to this takes no share: a delete or a keep-alive never waits behind uploads.
 const SMALL_BYTES_MAX: usize = 8 << 10;
 
 /// One permit for each byte.

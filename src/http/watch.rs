@@ -19,9 +19,10 @@ use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName};
 use axum::response::Response;
+use futures::future::{Either, pending};
 use futures::stream::{self, Stream, StreamExt};
 use serde_json::json;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::answer::{JsonObject, json, write_json};
 use super::error::{ApiError, Code};
@@ -31,6 +32,7 @@ use super::query::Query;
 use super::schema::{ErrorResponse, WatchResponse};
 use super::{Api, endless};
 use crate::config::parse_duration;
+use crate::replication::Replication;
 use crate::replication::reason::Reason;
 use crate::replication::watch::{Filter, Watch, Watched};
 use crate::store::{Change, DeleteReason, Entry, Group, Recorded, Version};
@@ -150,35 +152,55 @@ async fn open(api: &Arc<Api>, query: Option<&str>, headers: &HeaderMap) -> Resul
         false => None,
     };
     let mut watch = place.open(filter.clone(), listing.as_ref().map(Listing::at).or(after))?;
+    let mut doubt = None;
     if let Some(after) = after {
-        check_position(api, &watch, after).await?;
+        match is_of_another_history(&api.replication, after).await {
+            Some(true) => return Err(another_history(api, &watch, after)),
+            Some(false) => {}
+            None => doubt = Some(Box::pin(turns_out_foreign(api.replication.clone(), after))),
+        }
     }
     if let Some(ends) = ends {
         return poll(api, watch, ends).await;
     }
     let preamble = event_source::preamble(listing.is_none().then(|| watch.position()));
     let events = events(watch, listing.map(|listing| (listing, filter)));
+    // Its client resumes from the same position, and gets the 410.
+    let events = events.take_until(doubt.map_or_else(|| Either::Left(pending()), Either::Right));
     Ok(endless::answer(stream::iter([Bytes::from(preamble)]).chain(events).take_until(api.tasks.stopping())))
 }
 
-/// Rejects a position that the cluster has not reached. It is of another history, and the watch would skip the changes up to it.
-async fn check_position(api: &Api, watch: &Watch, after: Version) -> Result<(), ApiError> {
+/// Returns true if the cluster has not reached a position, so that a watch would skip the changes up to it. `None` if this node may merely
+/// lag, and cannot catch up to tell.
+async fn is_of_another_history(replication: &Replication, after: Version) -> Option<bool> {
     // The next version is accepted, for clients that take `from` to be inclusive.
-    let is_ahead = || after > api.replication.version().saturating_add(1);
+    let is_ahead = || after > replication.version().saturating_add(1);
     if !is_ahead() {
-        return Ok(());
+        return Some(false);
     }
-    // This node may merely lag. If it cannot catch up to tell, the watch waits.
-    let caught_up = Box::pin(api.replication.catch_up(Instant::now() + POSITION_CHECK_MAX)).await;
-    if caught_up.is_err() || !is_ahead() {
-        return Ok(());
+    Box::pin(replication.catch_up(Instant::now() + POSITION_CHECK_MAX)).await.ok()?;
+    Some(is_ahead())
+}
+
+/// Completes if a position that could not be checked turns out to be of another history.
+async fn turns_out_foreign(replication: Replication, after: Version) {
+    loop {
+        sleep(POSITION_CHECK_MAX / 4).await;
+        match is_of_another_history(&replication, after).await {
+            Some(true) => return,
+            Some(false) => pending().await,
+            None => {}
+        }
     }
+}
+
+fn another_history(api: &Api, watch: &Watch, after: Version) -> ApiError {
     let message = format!(
         "the cluster is at version {}, so {after} is of another history, such as one that was lost: watch with initial=true, \
          which begins with what is there",
         api.replication.version()
     );
-    Err(ApiError::new(Code::Purged, message).with("first", watch.purged().first))
+    ApiError::new(Code::Purged, message).with("first", watch.purged().first)
 }
 
 fn not_final(version: Version) -> ApiError {

@@ -234,6 +234,10 @@ impl MemberLink {
         let mut frames = file.frames().map_err(unreadable)?;
         let mut pace = self.pace;
         loop {
+            // With the receiver, the wrong data could be that of a majority.
+            if self.peers.hash_check.is_outvoted() {
+                return Err(CallError::NotSent("a majority contradicts this leader's data".to_owned()));
+            }
             let bytes_max = self.part_bytes_max;
             let read = move || {
                 let part = next_part(&mut frames, bytes_max);

@@ -165,3 +165,17 @@ fn a_position_ahead_of_a_lagging_node_waits_in_both_modes() {
     let leader = members.leader();
     check_positions_ahead(&members.nodes[leader], &members.nodes[(leader + 1) % 3]);
 }
+
+/// Keeps out a watch that skips changes for good because its node could not ask the leader at first.
+#[test]
+fn a_position_that_cannot_be_checked_at_once_is_checked_later() {
+    let settings = [FAULTS[0], FAULTS[1], ("MAX_MISSED_HEARTBEATS", "100")];
+    let cluster = Cluster::start(1, 1, &settings);
+    let (leader, follower) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let version = put(leader, "k", 0);
+    leader.freeze();
+    let mut events = Events::open(follower, "key=k", Some(version + 9));
+    leader.thaw();
+    assert_eq!(events.next(), None);
+    expect_gone(follower, version + 9);
+}
