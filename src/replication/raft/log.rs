@@ -286,7 +286,8 @@ impl RaftLogReader<Types> for Log {
     {
         let Range { start, end } = indexes(&range);
         let parts = stream::try_unfold((self.clone(), start), move |(log, next)| async move {
-            if next >= end {
+            // openraft may ask for more than there is.
+            if next >= end.min(log.ends().1) {
                 return Ok(None);
             }
             let part = log.entries(next, end, log.0.read_bytes_max).await?;

@@ -71,7 +71,7 @@ mod tests {
     fn live_keys(view: &PointInTimeView) -> usize {
         let pages =
             std::iter::from_fn(|| Some(view.next_page(4 << 10).unwrap()).filter(|page| !page.is_empty()));
-        pages.flatten().filter(|entry| !entry.change.is_delete()).count()
+        pages.flatten().filter(|entry| !entry.change.is_delete() && entry.key.starts_with('k')).count()
     }
 
     /// Keeps out a revocation that holds up the heartbeats, and one of which readers see a part.
@@ -92,7 +92,7 @@ mod tests {
             }
         }
         let (before, revocation) = (machine.version, ending.revocation());
-        // The keys that each must show, with their ties and leases if it has no prefix.
+        // With the number of keys that each must show.
         let mut views: Vec<(Arc<PointInTimeView>, usize)> = Vec::new();
         let mut pauses = [0, 0];
         {
@@ -103,9 +103,11 @@ mod tests {
                 pauses[usize::from(has_ended)] += 1;
                 assert_eq!((0..=KEYS).filter_map(|nth| store.get(&key(nth))).count(), left);
                 assert_eq!(store.page("k", None, usize::MAX).len(), left);
+                let records = store.page("_quorate/", None, usize::MAX).len();
+                assert_eq!(records, left + if has_ended { 1 } else { 2 }, "ties and leases");
                 let view = reader.open_view("", usize::MAX);
                 assert_eq!(view.at(), if has_ended { before + 1 + KEYS as u64 } else { before });
-                views.push((view, 2 * left + if has_ended { 1 } else { 2 }));
+                views.push((view, left));
                 views.push((store.open_listing("", None, usize::MAX), left));
                 // One of the oldest is read now, the others when all is over.
                 let (view, expected) = views.remove(0);
