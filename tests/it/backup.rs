@@ -181,7 +181,7 @@ fn unstarted_quorum(followers: usize) -> Cluster {
     cluster
 }
 
-/// Shows R51, G6, G7.
+/// Shows G6, G7.
 #[test]
 fn a_busy_quorum_cluster_is_saved_at_any_node_and_restored() {
     let folder = Folder::new();
@@ -245,7 +245,7 @@ fn damaged(file: &Path, folder: &Folder) -> PathBuf {
     bad
 }
 
-/// Shows R51.
+/// Shows G7.
 #[test]
 fn a_busy_raft_cluster_is_saved_at_any_member_and_restored() {
     let folder = Folder::new();
@@ -329,7 +329,7 @@ fn a_node_that_lost_its_disk_restores_nothing_beside_its_cluster() {
     assert_eq!(members.nodes[0].log().matches("RESTORE_FROM is not used").count(), 2);
 }
 
-/// Shows R52.
+/// Shows G6.
 #[test]
 fn two_hundred_damaged_files_are_refused() {
     let folder = Folder::new();
@@ -441,7 +441,7 @@ fn recover(folder: &Path, more: &[&str]) -> Output {
     quorate(&[&["recover", "--data-dir", &*name, "--json"], more].concat())
 }
 
-/// Shows R53.
+/// Shows R52.
 #[test]
 fn a_lost_quorum_is_recovered_from_the_better_survivor() {
     let mut members = Members::started(5, &[("SNAPSHOT_EVERY", "100")]);

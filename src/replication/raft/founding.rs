@@ -502,7 +502,7 @@ mod tests {
         database.close();
     }
 
-    /// Shows R53.
+    /// Shows R52, R53.
     #[tokio::test]
     async fn an_interrupted_founding_is_done_again() {
         for interrupted_after in 0..3 {

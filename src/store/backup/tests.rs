@@ -80,7 +80,7 @@ proptest! {
     }
 }
 
-/// Shows R52, G6.
+/// Shows G6.
 #[test]
 fn every_damaged_byte_and_every_cut_is_refused() {
     let entries = [entry("a", 2, "{\"b\": [1.0, \"x\"]}"), entry("k", 7, "[\n1\r]"), entry("ü\n", 3, "null")];
@@ -100,7 +100,7 @@ fn every_damaged_byte_and_every_cut_is_refused() {
     assert!(refused > 200);
 }
 
-/// Shows R52.
+/// Shows G6.
 #[test]
 fn moved_repeated_and_missing_lines_are_refused() {
     let entries: Vec<Entry> = (1..9).map(|n| entry(&format!("k{n}"), n, "1")).collect();

@@ -19,6 +19,8 @@ async fn keep_leading(play: &Play) -> ! {
 
 /// Keeps out: a follower dropped the answer to an earlier message once it had sent the write again, so a client whose
 /// leader took longer than half of `WRITE_TIMEOUT` was told that the outcome is unknown.
+///
+/// Shows R51.
 #[tokio::test(start_paused = true)]
 async fn a_late_answer_counts_although_the_write_was_sent_again() {
     let play = Play::start().await;
