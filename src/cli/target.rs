@@ -3,6 +3,7 @@
 //! Several nodes are asked in turn, but only after a node that has certainly stored nothing: no connection, another
 //! leader, `unavailable`, or no answer to a request that changes nothing. No redirect is followed silently. This file
 //! knows the statuses and errors of the HTTP contract, but no types of the server.
+//! A request with an `Idempotency-Key` also moves on after an unknown outcome.
 
 use std::time::Duration;
 

@@ -78,7 +78,7 @@ pub struct ObserveConfig {
     pub predict_rows: usize,
     /// `PROBE_READS`.
     pub probe_reads: u32,
-    /// `PROBE_WRITES`.
+    /// `PROBE_WRITES`. A rate and not a share of the writes, so that an idle cluster is measured too.
     pub probe_writes: u32,
 }
 

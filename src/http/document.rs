@@ -1,4 +1,5 @@
 //! The parts of `/openapi.json` that belong to no single route, and its final form.
+//! It is the same on every node, so unlike other responses it has no `node_id`.
 
 use std::collections::BTreeMap;
 

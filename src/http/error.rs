@@ -43,6 +43,7 @@ codes! {
     Unauthorized, UNAUTHORIZED, "unauthorized";
     KeyNotFound, NOT_FOUND, "key_not_found";
     LeaseNotFound, NOT_FOUND, "lease_not_found";
+    // A code of its own, so that no client takes an unknown route for a missing key.
     NotFound, NOT_FOUND, "not_found";
     MethodNotAllowed, METHOD_NOT_ALLOWED, "method_not_allowed";
     RequestTimeout, REQUEST_TIMEOUT, "request_timeout";

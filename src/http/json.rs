@@ -2,6 +2,7 @@
 //!
 //! `serde_json` accepts some texts that other JSON readers cannot read: a raw value may nest 100,000 brackets, contain
 //! half of a surrogate pair, or have a number of a million digits. So one scan over the text looks for these first.
+//! `1e999` is valid JSON and is stored as sent, although a reader that uses floats gets infinity or an error.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

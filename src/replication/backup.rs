@@ -34,6 +34,7 @@ pub(crate) const STALL_MAX: Duration = Duration::from_secs(30);
 const CHUNK_BYTES: usize = 32 << 10;
 /// Bytes that are read without a pause: in about 0.02 ms. If it took longer, writes would wait. When a thread of the runtime
 /// wakes on the processor of a backup, Linux lets the backup run on until it pauses, up to 3 ms, whatever its priority.
+/// `SCHED_IDLE` would prevent that, but would starve the backup on a busy machine.
 const PART_BYTES: usize = 8 << 10;
 /// The longest pause after a part, in multiples of the time that it took. So a backup gets slower on a busy machine.
 const REST_MAX: u32 = 4;

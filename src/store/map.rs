@@ -12,6 +12,7 @@
 //!
 //! A `BTreeMap` leaves its nodes half empty when keys arrive in order, and a hash table is half empty after it has grown and needs
 //! an ordered index beside it. Here a leaf is allocated only slightly larger than it has to be.
+//! The price is one lock for all keys: a read waits while an entry is applied, and a write while a page is read.
 //!
 //! A binary search in a leaf of a large map would miss the processor's cache at every step. So a leaf has one byte of each key's hash,
 //! and a lookup compares only the keys whose byte matches (the *fingerprints* of Oukid et al., *FPTree*, SIGMOD 2016). Leaves are not

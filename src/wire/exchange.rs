@@ -2,7 +2,7 @@
 //!
 //! The task that sends a message writes it, and reads the answer, by itself. A client made for every server and every use, such as hyper's,
 //! hands each part of them back and forth between a task and its connection: that was a third of what a leader computed for a lone
-//! write (docs/architecture/7-decisions.md).
+//! write. reqwest's pool, tasks and URL parsing cost more still.
 //!
 //! The answer may come from a gateway, so it may have any framing that HTTP allows. It may also come before the message has left as a whole,
 //! because the peer refuses it: then it counts, and the connection ends.

@@ -3,6 +3,7 @@
 //! A client names it in the header `traceparent`. It stays with the task that handles the request: only the log and what is
 //! forwarded to other nodes need it, and everything between them would have to pass it on. No node is a part of the trace
 //! itself, so it is passed on as it came.
+//! Spans would need a collector, with its protocol, crates and settings; the id suffices to find the log lines.
 
 use std::str::from_utf8;
 

@@ -78,6 +78,7 @@ impl Axis {
     }
 
     /// Shares of writes, the fastest first: from none to all.
+    /// It is the x axis, as in HdrHistogram's plots, so that the curves end apart, at their names.
     pub(super) fn shares(label: &str) -> Axis {
         let ticks = (0..=5u32).map(|fifths| (f64::from(fifths) / 5.0, format!("{} %", fifths * 20)));
         Axis { label: label.to_owned(), low: 0.0, high: 1.0, ticks: ticks.collect(), scale: Scale::Linear }

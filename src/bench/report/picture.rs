@@ -4,6 +4,7 @@
 //! search for it. A picture must be readable on white paper without colours, so series differ in their markers and in how dark
 //! they are as well; and on a telephone, 400 pixels wide, so the letters are large. They come from the reader's own
 //! sans-serif font.
+//! Only plotters' SVG backend is built, so the program contains no font or bitmap code.
 
 use std::ops::Range;
 

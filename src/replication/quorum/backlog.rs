@@ -105,6 +105,7 @@ impl Backlog {
 
     /// Returns true if there is room for that many more entries, which have that many bytes, or only entries up to `stable`
     /// would go for them.
+    /// Dropping later ones would make every follower need a snapshot at once, and stop all writes.
     pub(crate) fn has_room(&self, (count, bytes): (usize, usize), stable: Version) -> bool {
         let bytes = bytes + count * ENTRY_OVERHEAD_BYTES;
         let mut excess = (self.bytes + bytes).saturating_sub(self.bytes_max);

@@ -6,6 +6,7 @@
 //!
 //! Holding the empty append back delays the moment at which the member applies the write, and so reads and watches there. It is
 //! therefore held only after several were overtaken in a row, and briefly. Safety is not involved: Raft tolerates late and lost appends.
+//! The last write of such a series is applied up to 2 ms later.
 
 use std::time::Duration;
 

@@ -86,7 +86,7 @@ impl Receiver {
         Receiver { core, peers, log, incoming: Mutex::default(), folder, disk, tasks }
     }
 
-    /// Takes entries.
+    /// Takes entries. A stale term gets 200 with the newer vote, not 409, because its sender must learn that term.
     pub(super) async fn append(&self, body: &[u8]) -> Result<Bytes, Refusal> {
         let message = self.peers.receive_whole::<AppendEntriesRequest>(body).map_err(explain_refusal)?;
         self.check_reversion(message.acknowledged, message.body.vote).await?;

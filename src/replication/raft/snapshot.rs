@@ -197,6 +197,7 @@ impl SnapshotStore {
     }
 
     /// Puts a verified snapshot in place, unless a newer one is there. Returns whether it did. Blocks.
+    /// A newer one may have been received while this one was written, and the log purged up to it.
     pub(crate) fn put(&self, meta: SnapshotMeta, file: &SnapshotFile) -> io::Result<bool> {
         // This lock is held over the rename and the sync. `held` is not, because async tasks lock it.
         let _turn = self.turn.lock();

@@ -145,6 +145,7 @@ impl Shared {
     }
 
     /// Somebody has promised a higher epoch.
+    /// This is final: leaders that restart to depose each other are worse than waiting for an operator.
     pub(crate) fn deposed(&self, by: Epoch) {
         let mut core = self.core.lock();
         if !matches!(core.phase, Phase::Deposed(_)) {

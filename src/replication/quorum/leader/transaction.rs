@@ -1,6 +1,7 @@
 //! A transaction at the leader: decided and stored in one step under the lock, answered once its quorum holds it.
 //!
 //! It may depend on writes that no quorum holds yet. They must not be lost while it survives, so no follower gets it before them.
+//! Waiting for their quorum before storing it would let one busy key starve every transaction that reads it.
 
 use std::sync::Arc;
 

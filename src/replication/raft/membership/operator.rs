@@ -21,6 +21,7 @@ const ADD_MEMBER_TIMEOUT: Duration = Duration::from_secs(15);
 const INVITE_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Invites the node at `url`, and waits until it has a vote.
+/// It joins as one with `PEERS` does, through the same checks, so an unreachable or foreign node changes nothing.
 pub(in super::super) async fn add_member(cluster: &Cluster, url: &str) -> Result<MemberInfo, MemberError> {
     let url = PeerUrl::parse(url).map_err(MemberError::Invalid)?.to_string();
     let Some(leader) = cluster.leader().filter(|leader| leader.is_self) else {

@@ -51,6 +51,7 @@ pub struct Identity {
     /// The cluster it belongs to, once it belongs to one.
     pub cluster_id: Option<String>,
     /// It has voted there.
+    /// The cluster id does not show that: a joining node learns it before the log names that node.
     pub was_member: bool,
     /// It has joined a cluster instead of restoring the backup that it was to begin with.
     pub restores_nothing: bool,

@@ -432,6 +432,7 @@ impl Writer {
         if mark.acknowledged() == now { Ok(()) } else { Ok(mark.write(now)?) }
     }
 
+    /// A weaker `SYNCHRONOUS` skips this sync too. A mark that survives a power cut still reveals a loss.
     fn sync_mark(&mut self) -> Result<(), Fault> {
         if self.synchronous == Synchronous::Full
             && let Some(mark) = self.mark.as_mut().filter(|mark| !mark.is_synced())
