@@ -276,6 +276,7 @@ impl Machine {
         assert_eq!(entry.version, self.version + 1, "R6: a version is skipped or given twice");
         self.version = entry.version;
         // What tied the key to a lease goes with the old value. It would stay as long as the lease lives, for every key that ever had it.
+        // Its removal is no write of a client, and gets no version of its own.
         if let Some(tie) = store.tie_of(&entry.key) {
             store.remove_tie(tie, entry.version);
         }
