@@ -807,7 +807,9 @@ impl Sim {
         } else {
             inner.oracle.shown(key, shown);
             // A version that no quorum of W held may vanish with its leader; a settled one may not.
-            if let (Some(wanted), Some((version, _))) = (options.min_version.filter(|v| *v <= floor), shown) {
+            if let (Some(wanted), Some((version, _))) =
+                (options.min_version.filter(|v| *v <= floor && inner.oracle.is_final(*v)), shown)
+            {
                 assert!(version >= wanted, "key {key}: {version} shown, min_version was {wanted}");
             }
         }

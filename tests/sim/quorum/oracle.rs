@@ -130,6 +130,11 @@ impl Oracle {
         self.settled.get(&key).copied().unwrap_or(0)
     }
 
+    /// Whether a version is known to be there for good. One below the floor need not be: it may have been lost with an earlier leader.
+    pub fn is_final(&self, version: Version) -> bool {
+        self.versions.get(&version).is_some_and(|id| self.ops[*id as usize].final_version == Some(version))
+    }
+
     fn settle(&mut self, key: usize, version: Version) {
         let settled = self.settled.entry(key).or_default();
         *settled = (*settled).max(version);
