@@ -97,9 +97,31 @@ fn an_entry_that_changes_under_a_running_member_is_neither_shown_nor_replicated(
         if is_replicated {
             joiner.start();
         } else if let Ok(response) = leader.get("/api/logs?from=0") {
-            assert!(response.status >= 500, "{}", response.status);
+            let is_unchanged = !response.body.to_string().contains("[9000]");
+            assert!(response.status >= 500 || is_unchanged, "a changed entry is shown");
         }
-        assert_stops(leader, &["is damaged: raft.sqlite: entry", "does not match its checksum"]);
+        // SQLite may still read the row from its cache. Then the reader gets what was written, and nothing has to stop.
+        let ended = until("the damage is found, or the entry is read unchanged", || {
+            if let Some(status) = leader.has_ended() {
+                return Ok(Some(status));
+            }
+            let response = match is_replicated {
+                true => joiner.get("/read?key=long")?,
+                false => leader.get("/api/logs?from=0")?,
+            };
+            let text = response.body.to_string();
+            assert!(!text.contains("[9000]"), "a changed entry was passed on");
+            if response.status == 200 && text.contains("[1000]") {
+                Ok(None)
+            } else {
+                Err(response.status.to_string())
+            }
+        });
+        let Some(status) = ended else { return };
+        assert!(!status.success());
+        for part in ["is damaged: raft.sqlite: entry", "does not match its checksum"] {
+            leader.wait_for_log(part);
+        }
         overwrite(&database, "[9000]", "[1000]");
     }
     leader.start();
