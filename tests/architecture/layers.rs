@@ -138,7 +138,7 @@ const HOMES: &[(&str, &[&str])] = &[
             "bench::cost",
             "config::system",
             "http::metrics",
-            "replication::raft::disk",
+            "replication::raft::storage::disk",
             "timer",
             "tasks",
         ],

@@ -36,7 +36,7 @@
 //!    outcome is unknown is sent again until `WRITE_TIMEOUT` (`delivery`), and is never reported as refused.
 //! 5. *A read joins only a confirmation round that began after the read arrived* (`reads`).
 //! 6. *Identity.* Every message between members names its cluster and its receiver, and is refused by any other node
-//!    ([`message::RaftHeader`]). Only nodes that greet, join or invite one another cannot know these yet.
+//!    ([`network::message::RaftHeader`]). Only nodes that greet, join or invite one another cannot know these yet.
 //!
 //! # Modules
 //!
@@ -49,64 +49,23 @@
 //! All data is in memory as well as on disk. openraft starts tasks of its own, which end with [`Raft`] but are not
 //! started through [`crate::tasks::Tasks`]. Members trust each other.
 
-mod addresses;
-mod ages;
-mod batch;
-mod capacity;
+mod background;
 mod cluster;
-mod compaction;
-mod contact;
-pub(crate) mod dedup;
-mod delivery;
-mod disk;
-mod disk_watch;
-mod entry_rows;
-mod event_log;
-mod features;
-mod folder;
 mod format;
-mod formation;
-mod forwarding;
-mod founding;
-mod heartbeat;
 #[cfg(feature = "internals")]
 pub(crate) mod internals;
-mod introductions;
-mod leader_rows;
-pub(crate) mod log;
-mod log_page;
 pub(crate) mod machine;
-mod member;
 mod membership;
-pub mod message;
 mod network;
-mod origin;
-mod outcomes;
-mod outgoing;
-mod peers;
-mod piggyback;
-mod problems;
-mod proposal;
-mod reads;
-mod receiver;
-mod restart;
-mod runtime;
-mod settings;
-mod shared;
-mod slow_elections;
+mod node;
+mod read;
+mod recovery;
 pub(crate) mod snapshot;
-mod start;
-mod status;
 pub mod storage;
 #[cfg(test)]
-mod storage_tests;
-#[cfg(test)]
 mod tests;
-mod timing;
-mod transfer;
 pub(crate) mod types;
-mod voters;
-mod writes;
+mod write;
 
 use std::sync::Arc;
 
@@ -115,12 +74,13 @@ use crate::observe::Observer;
 use crate::tasks::Tasks;
 use crate::wire::Transport;
 
-pub use disk::{Disk, SimulatedDisk};
-pub(crate) use founding::{RecoverError, RecoveryOutcome, Survivor, recover};
-pub use member::Raft;
-pub use proposal::Proposal;
-pub use settings::Settings;
-pub(crate) use start::StartError;
+pub use network::message;
+pub use node::Raft;
+pub(crate) use node::start::StartError;
+pub(crate) use recovery::restore::{RecoverError, RecoveryOutcome, Survivor, recover};
+pub use storage::disk::{Disk, SimulatedDisk};
+pub use types::proposal::Proposal;
+pub use types::settings::Settings;
 
 /// Consensus.
 type Consensus = openraft::Raft<types::Types, machine::Machine>;

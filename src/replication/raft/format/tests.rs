@@ -7,11 +7,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use super::super::message::{Message, RaftSnapshotPart, SnapshotPartReply};
 use super::super::snapshot::record::SnapshotHead;
 use super::super::types::{LogId, Member, Membership, Types, Vote};
 use super::row::{command_text, parse_command};
 use super::rpc::*;
+use crate::replication::raft::network::message::{Message, RaftSnapshotPart, SnapshotPartReply};
 
 const LEADER: &str = r#"{"leader_id":{"term":3,"voted_for":7},"committed":true}"#;
 const CANDIDATE: &str = r#"{"leader_id":{"term":4,"voted_for":8},"committed":false}"#;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use openraft::storage::RaftSnapshotBuilder;
 
 use super::{Snapshot, log_synced};
-use crate::replication::raft::dedup::Dedup;
-use crate::replication::raft::disk::Disk;
 use crate::replication::raft::snapshot::record::Record;
 use crate::replication::raft::snapshot::{SnapshotFile, SnapshotStore, Throttle};
 use crate::replication::raft::storage::Database;
+use crate::replication::raft::storage::disk::Disk;
+use crate::replication::raft::types::dedup::Dedup;
 use crate::replication::raft::types::{SnapshotMeta, Types};
 use crate::store::{PointInTimeView, Version};
 

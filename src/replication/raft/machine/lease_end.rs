@@ -64,7 +64,7 @@ mod tests {
     use futures::poll;
 
     use super::*;
-    use crate::replication::raft::disk::Disk;
+    use crate::replication::raft::storage::disk::Disk;
     use crate::replication::raft::storage::testing::Folder;
     use crate::store::{Change, Key, PointInTimeView, Transaction, Ttl, Value};
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::{Mutex, RwLock};
 
+use super::outcomes::RecentOutcomes;
 use crate::replication::history::OpOutcome;
-use crate::replication::raft::outcomes::RecentOutcomes;
-use crate::replication::raft::runtime;
+use crate::replication::raft::types::runtime;
 use crate::store::{Group, PointInTimeView, Store, Version};
 
 /// The end of the part of the log that a node has applied.

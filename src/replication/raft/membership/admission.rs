@@ -10,9 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
-use super::super::addresses::Sender;
 use super::super::cluster::Cluster;
-use super::super::message::{InviteReply, InviteRequest, JoinReply, JoinRequest};
 use super::super::types::{Member, StorageId};
 use super::changes;
 use super::upkeep::{Upkeep, remove_replaced};
@@ -20,6 +18,8 @@ use crate::address::PeerUrl;
 use crate::observe::REPEATED;
 use crate::replication::diagnosis::NO_CLUSTER;
 use crate::replication::outcome::MemberInfo;
+use crate::replication::raft::network::addresses::Sender;
+use crate::replication::raft::network::message::{InviteReply, InviteRequest, JoinReply, JoinRequest};
 use crate::tasks::Tasks;
 use crate::wire::{Build, Refusal, RefusalReason};
 

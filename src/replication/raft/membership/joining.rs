@@ -12,15 +12,15 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::super::cluster::Cluster;
-use super::super::formation::form_if_first;
-use super::super::introductions::greet_all;
-use super::super::message::{JoinReply, JoinRequest};
 use super::super::storage::Database;
 use super::super::types::StorageId;
-use super::super::voters::has_vote;
+use super::bootstrap::form_if_first;
+use super::discovery::greet_all;
 use super::status::removed;
 use crate::observe::REPEATED;
 use crate::replication::diagnosis::diagnose;
+use crate::replication::raft::cluster::voters::has_vote;
+use crate::replication::raft::network::message::{JoinReply, JoinRequest};
 use crate::wire::{CallError, PeerPath, RefusalReason};
 
 /// The pause between the requests of a node that wants to join.

@@ -31,10 +31,13 @@
 //! for the majority.
 
 mod admission;
+pub(crate) mod bootstrap;
 mod changes;
+pub(crate) mod discovery;
 mod joining;
 mod operator;
 mod status;
+pub(crate) mod transfer;
 mod upkeep;
 
 pub(super) use admission::Admission;

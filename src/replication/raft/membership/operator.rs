@@ -6,12 +6,12 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::super::cluster::Cluster;
-use super::super::message::{InviteReply, InviteRequest};
-use super::super::voters::has_vote;
 use super::admission::check_name;
 use super::changes;
 use crate::address::PeerUrl;
 use crate::replication::outcome::{MemberError, MemberInfo, Unavailable};
+use crate::replication::raft::cluster::voters::has_vote;
+use crate::replication::raft::network::message::{InviteReply, InviteRequest};
 use crate::replication::reason::Reason;
 use crate::wire::{CallError, PeerPath};
 

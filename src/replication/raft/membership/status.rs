@@ -1,8 +1,8 @@
 //! The check that a node belongs to its cluster, before it serves anything.
 
-use super::super::peers::{MembershipStatus, Peers};
 use crate::replication::diagnosis::NO_CLUSTER;
 use crate::replication::outcome::Unavailable;
+use crate::replication::raft::network::peers::{MembershipStatus, Peers};
 use crate::replication::reason::Reason;
 
 /// Refuses on a node that does not belong to a cluster, or was removed from it.

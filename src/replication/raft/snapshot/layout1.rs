@@ -17,9 +17,9 @@ use serde_json::value::RawValue;
 
 use super::record::SnapshotHead;
 use super::{SnapshotContents, invalid};
-use crate::replication::raft::dedup::Dedup;
 use crate::replication::raft::format::values;
 use crate::replication::raft::types::SnapshotMeta;
+use crate::replication::raft::types::dedup::Dedup;
 use crate::store::{Checksum, Store, Version};
 use crate::wire::WireEntry;
 

@@ -15,9 +15,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{LAYOUT, LAYOUT_WITH_REMOVALS};
-use crate::replication::raft::dedup::DedupRecord;
 use crate::replication::raft::format::unknown::parse_strictly;
 use crate::replication::raft::format::values;
+use crate::replication::raft::types::dedup::DedupRecord;
 use crate::replication::raft::types::{Member, SnapshotMeta};
 use crate::store::{Checksum, Entry, Version};
 use crate::wire::{Compact, WireEntry, encode};

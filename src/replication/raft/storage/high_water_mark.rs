@@ -24,7 +24,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::super::disk::sync_folder;
+use super::disk::sync_folder;
 use super::{LogPosition, VoteRecord};
 use crate::store::{Checksum, NewerFormat};
 

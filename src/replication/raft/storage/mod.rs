@@ -18,10 +18,12 @@
 //! It handles rows, positions and votes as plain numbers and texts, and knows neither openraft nor what a command
 //! means. People can read the file with `sqlite3` while the node is stopped. A running node locks it.
 
+pub(crate) mod disk;
 mod entries;
 mod error;
 mod high_water_mark;
 mod layout;
+pub(crate) mod log;
 mod node_state;
 mod open;
 mod records;
@@ -58,7 +60,7 @@ use worker::Work;
 pub(crate) use writer::CommitStats;
 use writer::Writer;
 
-use super::disk::Disk;
+use disk::Disk;
 
 /// The database within the folder.
 const DATABASE_FILE: &str = "raft.sqlite";

@@ -8,8 +8,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use rusqlite::config::DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
 use rusqlite::{Connection, MAIN_DB, TransactionBehavior};
 
-use super::super::disk::{Disk, sync_folder};
 use super::super::snapshot;
+use super::disk::{Disk, sync_folder};
 use super::error::{Fault, OpenError};
 use super::layout::{LAYOUT, check_tables, create_tables};
 use super::node_state::NodeState;

@@ -8,7 +8,7 @@ use std::path::Path;
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep};
 
-use super::super::disk::SimulatedDisk;
+use super::disk::SimulatedDisk;
 use super::testing::Folder;
 use super::*;
 use crate::config::Synchronous;

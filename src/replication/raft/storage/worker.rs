@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::super::disk::SimulatedDisk;
+use super::disk::SimulatedDisk;
 use super::request::Request;
 use super::writer::Writer;
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::super::message::{RaftWriteRequest, WriteReply, WriteResult};
 use super::played::*;
 use super::put;
+use crate::replication::raft::network::message::{RaftWriteRequest, WriteReply, WriteResult};
 use crate::wire::{PeerPath, encode};
 
 /// Beats as member 2, which led the last term.

@@ -8,15 +8,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
-use super::super::addresses::{Sender, Start};
 use super::super::format::rpc::{AppendEntriesRequest, VoteRequest};
-use super::super::message::{
-    HelloReply, HelloRequest, Introduction, JoinReply, JoinRequest, Message, RaftHeader,
-};
 use super::super::types::{LogId, StorageId, Vote};
 use super::log_id;
 use super::played::*;
 use crate::address::PeerUrl;
+use crate::replication::raft::network::addresses::{Sender, Start};
+use crate::replication::raft::network::message::{
+    HelloReply, HelloRequest, Introduction, JoinReply, JoinRequest, Message, RaftHeader,
+};
 use crate::wire::{PeerPath, Refusal, RefusalReason, encode};
 
 /// Longer than a learner may be silent.

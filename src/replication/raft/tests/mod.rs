@@ -8,6 +8,8 @@ mod elections;
 mod forwarding;
 mod heartbeats;
 mod identity;
+#[cfg(test)]
+mod openraft_suite;
 mod played;
 mod restart;
 mod routes;
@@ -17,7 +19,7 @@ mod storage;
 mod unknown_fields;
 mod voting;
 
-use super::proposal::Operation;
+use super::types::proposal::Operation;
 use super::types::{Command, LogEntry, LogId};
 use crate::replication::outcome::Write;
 use crate::store::{Change, Value};

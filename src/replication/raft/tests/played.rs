@@ -23,8 +23,6 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::super::format::rpc::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
-use super::super::log::Log;
-use super::super::message::{JoinRequest, Message, RaftHeader};
 use super::super::storage::testing::Folder;
 use super::super::storage::{Opened, open};
 use super::super::types::{LogEntry, LogId, Member, StorageId, Vote};
@@ -33,6 +31,8 @@ use super::{At, at, log_id};
 use crate::address::PeerUrl;
 use crate::config::{Limits, MemberConfig, Synchronous};
 use crate::observe::Observer;
+use crate::replication::raft::network::message::{JoinRequest, Message, RaftHeader};
+use crate::replication::raft::storage::log::Log;
 use crate::replication::status::{MemberStatus, ModeStatus, NodeStatus, Role};
 use crate::store;
 use crate::tasks::Tasks;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::super::message::ReadIndexReply;
 use super::played::*;
 use super::{entry, write};
 use crate::replication::outcome::{ReadError, ReadOptions};
+use crate::replication::raft::network::message::ReadIndexReply;
 use crate::replication::reason::Reason;
 use crate::wire::{PeekRequest, PeerPath, RefusalReason, encode};
 

@@ -16,12 +16,6 @@ use tokio::time::{Instant, sleep};
 use super::super::format::rpc::{
     AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use super::super::message::{
-    BatchOrigin, ForwardedWrite, InviteReply, InviteRequest, JoinReply, JoinRequest, PartRecord,
-    RaftPeekReply, RaftSnapshotPart, RaftWriteRequest, ReadIndexReply, ReadIndexRequest, SnapshotPartReply,
-    WriteReply, WriteResult,
-};
-use super::super::proposal::Operation;
 use super::super::snapshot;
 use super::super::snapshot::frames::Frame;
 use super::super::snapshot::record::Record;
@@ -30,6 +24,12 @@ use super::super::types::{SnapshotMeta, StorageId, StoredMembership, Vote};
 use super::played::*;
 use super::{entry, log_id, put, write};
 use crate::replication::outcome::{ReadError, ReadOptions};
+use crate::replication::raft::network::message::{
+    BatchOrigin, ForwardedWrite, InviteReply, InviteRequest, JoinReply, JoinRequest, PartRecord,
+    RaftPeekReply, RaftSnapshotPart, RaftWriteRequest, ReadIndexReply, ReadIndexRequest, SnapshotPartReply,
+    WriteReply, WriteResult,
+};
+use crate::replication::raft::types::proposal::Operation;
 use crate::replication::reason::Reason;
 use crate::replication::status::Role;
 use crate::store;

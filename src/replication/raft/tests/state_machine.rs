@@ -7,15 +7,15 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, Membership};
 
-use super::super::disk::Disk;
 use super::super::format::values::Encoded;
 use super::super::machine::{Applied, Machine, Reader};
-use super::super::proposal::Operation;
 use super::super::storage::testing::Folder;
 use super::super::types::{Command, Identified, LogEntry, WriteId};
 use super::played::members;
 use super::{at, entry, log_id, write};
 use crate::replication::history::OpOutcome;
+use crate::replication::raft::storage::disk::Disk;
+use crate::replication::raft::types::proposal::Operation;
 use crate::store;
 
 /// A machine, and what it has applied.

@@ -14,8 +14,6 @@ use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage, RaftSnapshotBu
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 
-use super::super::disk::{Disk, SimulatedDisk};
-use super::super::log::Log;
 use super::super::machine::Machine;
 use super::super::snapshot;
 use super::super::storage::testing::Folder;
@@ -23,6 +21,8 @@ use super::super::storage::{Database, Facts, LogPosition, LogRow, OpenError, Ope
 use super::super::types::{LogEntry, SnapshotMeta, Types};
 use super::{At, at, entry, log_id, write};
 use crate::config::Synchronous;
+use crate::replication::raft::storage::disk::{Disk, SimulatedDisk};
+use crate::replication::raft::storage::log::Log;
 use crate::tasks::Tasks;
 
 fn position((term, index): At) -> LogPosition {

@@ -5,10 +5,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::super::format::rpc::{VoteRequest, VoteResponse};
-use super::super::message::RaftHeader;
 use super::super::types::Vote;
 use super::played::*;
 use super::{At, log_id};
+use crate::replication::raft::network::message::RaftHeader;
 use crate::replication::status::Role;
 use crate::wire::{PeerPath, Refusal, RefusalReason};
 

@@ -1,0 +1,437 @@
+//! The state machine: applies committed commands, in order, to the [`Store`].
+//!
+//! Every node must decide alike on the version of each write (1, 2, 3, … across all keys), on `if_version`, on deletes
+//! of missing keys, and on repeated writes ([`Dedup`]). A refused write gets no version. All nodes apply the same
+//! commands in the same order, so a delete needs no tombstone.
+//!
+//! The state is in memory. The disk has the log and, from time to time, a snapshot. A starting node loads the snapshot
+//! and applies the committed entries after it. Knows nothing of networks and clients.
+
+mod builder;
+mod lease_end;
+pub(crate) mod outcomes;
+mod reader;
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use builder::Builder;
+use futures::{Stream, TryStreamExt};
+use openraft::EntryPayload;
+use openraft::async_runtime::WatchSender;
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use parking_lot::{Mutex, RwLock};
+pub(crate) use reader::{Applied, Reader};
+use tokio::time::Instant;
+
+use super::snapshot::record::SnapshotHead;
+use super::snapshot::{SnapshotFile, SnapshotStore, Throttle};
+use super::storage::Database;
+use super::storage::disk::Disk;
+use super::types::dedup::{Dedup, Verdict};
+use super::types::proposal::{Operation, Proposal};
+use super::types::runtime;
+use super::types::{Command, LogId, Outcome, Outcomes, SnapshotMeta, StoredMembership, Types, WriteId};
+use crate::config::Limits;
+use crate::replication::expiry::Expirations;
+use crate::replication::watch::Watches;
+use crate::store::{
+    Ages, Companion, Decided, Entry, Group, Store, Transaction, TransactionOutcome, Version, lease_of,
+};
+use outcomes::RecentOutcomes;
+
+type Snapshot = openraft::alias::SnapshotOf<Types, SnapshotFile>;
+
+/// The machine.
+pub(crate) struct Machine {
+    disk: Disk,
+    store: Arc<RwLock<Arc<Store>>>,
+    applied: runtime::WatchSender<Applied>,
+    version: Version,
+    last_applied: Option<LogId>,
+    membership: StoredMembership,
+    dedup: Dedup,
+    snapshots: SnapshotStore,
+    /// The log's database, which a snapshot waits for before it takes its place.
+    database: Option<Arc<Database>>,
+    recent: Arc<Mutex<RecentOutcomes>>,
+    watches: Watches,
+    expirations: Expirations,
+    /// Bytes of the commands that were applied since the last snapshot began.
+    log_growth: Arc<AtomicU64>,
+    /// The version of the store. Held while a group is applied, or a snapshot installed: a view is opened between them.
+    turn: Arc<Mutex<Version>>,
+}
+
+impl Machine {
+    /// An empty machine whose snapshots are in `folder`. openraft loads the saved snapshot into it.
+    pub(crate) fn new(folder: &Path, disk: Disk) -> io::Result<Machine> {
+        Ok(Machine {
+            disk,
+            store: Arc::new(RwLock::new(Arc::new(Store::new()))),
+            applied: runtime::channel(Applied::default()).0,
+            version: 0,
+            last_applied: None,
+            membership: StoredMembership::default(),
+            dedup: Dedup::default(),
+            snapshots: SnapshotStore::open(folder)?,
+            database: None,
+            recent: Arc::default(),
+            watches: Watches::new(&Limits::default()),
+            expirations: Expirations::default(),
+            log_growth: Arc::default(),
+            turn: Arc::default(),
+        })
+    }
+
+    /// The same machine, whose snapshots wait for what the log has handed to `database`.
+    ///
+    /// A snapshot may end within a tail that was truncated, or contain entries that are not on disk yet. The log's
+    /// requests are only queued. If the snapshot were in place before they are carried out, a node that dies in between
+    /// would find a log that conflicts with its snapshot.
+    #[must_use]
+    pub(crate) fn ordered_after(mut self, database: Arc<Database>) -> Machine {
+        self.database = Some(database);
+        self
+    }
+
+    /// The same machine, which tells these watches of its changes.
+    #[must_use]
+    pub(crate) fn watched_by(mut self, watches: Watches) -> Machine {
+        self.watches = watches;
+        self
+    }
+
+    /// Its keys that expire.
+    pub(crate) fn expirations(&self) -> Expirations {
+        self.expirations.clone()
+    }
+
+    /// The watches.
+    pub(crate) fn watches(&self) -> Watches {
+        self.watches.clone()
+    }
+
+    /// The snapshots.
+    pub(crate) fn snapshots(&self) -> SnapshotStore {
+        self.snapshots.clone()
+    }
+
+    /// The head of the snapshot in use, if there is one.
+    pub(crate) fn snapshot_head(&self) -> Option<SnapshotHead> {
+        self.snapshots.head()
+    }
+
+    /// Loads the contents of a backup, before anything was applied.
+    pub(crate) fn begin_with(&mut self, store: Store, version: Version) {
+        assert!(
+            self.last_applied.is_none() && self.version == 0,
+            "G6: a backup is restored over existing data"
+        );
+        self.expirations.begin(&store, Ages::default(), Instant::now());
+        *self.store.write() = Arc::new(store);
+        self.skip_versions(version);
+        self.watches.replace(self.watches.new_feed(version));
+        self.advance();
+    }
+
+    /// Gives no version up to this one any more.
+    pub(super) fn skip_versions(&mut self, through: Version) {
+        self.atomically(|machine| machine.version = machine.version.max(through));
+    }
+
+    /// For those who read.
+    pub(crate) fn reader(&self) -> Reader {
+        Reader {
+            store: self.store.clone(),
+            applied: self.applied.subscribe(),
+            recent: self.recent.clone(),
+            turn: self.turn.clone(),
+        }
+    }
+
+    /// Returns the outcomes, and the places of those that are of earlier entries.
+    async fn apply_command(&mut self, command: &Command) -> (Outcomes, Vec<u32>) {
+        self.log_growth.fetch_add(command.text().get().len() as u64, Ordering::Relaxed);
+        let store = self.store.read().clone();
+        let (now, mut outcomes, mut repeats) = (Instant::now(), Vec::new(), Vec::new());
+        for (place, (proposal, id)) in (0..).zip(command.identified_proposals()) {
+            let known = id.and_then(|(id, settled)| self.known_outcome(id, settled, proposal, &store));
+            if known.is_some() {
+                repeats.push(place);
+            }
+            let is_new = known.is_none();
+            let outcome = match (known, proposal) {
+                (Some(outcome), _) => outcome,
+                (None, Proposal::Write(operation)) => self.write(&store, operation, now).await,
+                (None, Proposal::Transaction(transaction)) => self.transact(&store, transaction, now).await,
+            };
+            // Also when nothing was written: a repeat must get the same answer, even if the condition would hold by
+            // then.
+            if let Some((id, _)) = id.filter(|_| is_new) {
+                self.dedup.remember(id, remembered(&outcome));
+            }
+            outcomes.push(outcome);
+        }
+        (Outcomes(outcomes), repeats)
+    }
+
+    /// The outcome of a proposal that an earlier entry has applied, or that nobody waits for any more.
+    fn known_outcome(
+        &mut self,
+        id: WriteId,
+        settled: u64,
+        proposal: &Proposal,
+        store: &Store,
+    ) -> Option<Outcome> {
+        // This is the membership at this place in the log, so that every member judges the write alike.
+        let membership = &self.membership;
+        let is_member = |node| membership.membership().get_node(&node).is_some();
+        match self.dedup.judge(id, settled, is_member) {
+            Verdict::New => None,
+            Verdict::Repeated(outcome) => Some(repeated(outcome, proposal, store)),
+            Verdict::Dropped => Some(Outcome::Dropped),
+        }
+    }
+
+    async fn write(&mut self, store: &Store, operation: &Operation, now: Instant) -> Outcome {
+        // A blind write does not depend on what its key holds, and a lookup in a large store misses the processor's cache.
+        let is_blind = operation.if_version.is_none() && !operation.change.is_delete();
+        let held = if is_blind { None } else { store.get(&operation.key) };
+        let outcome = decide(operation, held.map(|held| held.version), self.version);
+        let Outcome::Done(version) = outcome else { return outcome };
+        let entry = Entry { key: operation.key.clone(), version, change: operation.change.clone() };
+        if entry.change.is_delete() && lease_of(&entry.key).is_some() {
+            let version = self.put_group(store, vec![entry], None, now).await;
+            let outcome = TransactionOutcome { succeeded: true, version, ..TransactionOutcome::default() };
+            return Outcome::Transaction(Arc::new(outcome));
+        }
+        self.atomically(|machine| machine.put(store, entry, Group::single(version), now));
+        outcome
+    }
+
+    async fn transact(&mut self, store: &Store, transaction: &Transaction, now: Instant) -> Outcome {
+        let decided = transaction.decide(
+            self.version,
+            &store.skips,
+            |key| store.get(key),
+            |max| store.surplus_requests(max),
+        );
+        let Decided { mut outcome, mut bookkeeping, entries, companion } = match decided {
+            Ok(decided) => decided,
+            Err(error) => return Outcome::Refused(error),
+        };
+        if !outcome.is_replayed {
+            bookkeeping.extend(entries);
+            outcome.version = self.put_group(store, bookkeeping, companion, now).await;
+        }
+        Outcome::Transaction(Arc::new(outcome))
+    }
+
+    /// Applies changes in one step. A lease that is deleted takes its keys along, in the same step. Returns the last version.
+    async fn put_group(
+        &mut self,
+        store: &Store,
+        entries: Vec<Entry>,
+        companion: Option<Companion>,
+        now: Instant,
+    ) -> Version {
+        // Clients cannot delete a lease together with other keys.
+        if let Some(lease) = entries.last().and_then(|last| store.lease_ended_by(last)) {
+            return Box::pin(self.end_lease(store, lease, (entries, companion), now)).await;
+        }
+        let group = Group { first: self.version + 1, last: self.version + entries.len() as u64 };
+        self.atomically(|machine| {
+            let _whole = (entries.len() > 1).then(|| store.begin_group());
+            machine.put_all(store, entries, companion, group, now);
+        });
+        group.last
+    }
+
+    /// Changes the store and its version so that no view is opened in between.
+    fn atomically(&mut self, change: impl FnOnce(&mut Machine)) {
+        let turn = self.turn.clone();
+        let mut version = turn.lock();
+        change(self);
+        *version = self.version;
+    }
+
+    fn put_all(
+        &mut self,
+        store: &Store,
+        entries: Vec<Entry>,
+        companion: Option<Companion>,
+        group: Group,
+        now: Instant,
+    ) {
+        entries.into_iter().for_each(|entry| self.put(store, entry, group, now));
+        if let Some(companion) = companion {
+            self.expirations.note_request(group.last, companion.ttl(), now);
+            store.remember(companion, group.last);
+        }
+    }
+
+    fn put(&mut self, store: &Store, entry: Entry, group: Group, now: Instant) {
+        assert_eq!(entry.version, self.version + 1, "R6: a version is skipped or given twice");
+        self.version = entry.version;
+        // What tied the key to a lease goes with the old value. It would stay as long as the lease lives, for every key that ever had it.
+        // Its removal is no write of a client, and gets no version of its own.
+        if let Some(tie) = store.tie_of(&entry.key) {
+            store.remove_tie(tie, entry.version);
+        }
+        store.apply(&entry);
+        if entry.change.is_delete() {
+            // The log is applied in order, so no older write of this key can arrive later.
+            store.drop_tombstones(entry.version);
+        }
+        self.expirations.note(&entry, now);
+        self.watches.feed().record(entry, group);
+    }
+
+    fn advance(&mut self) {
+        // Only committed entries are applied, in order: all that was recorded is final.
+        self.watches.advance(self.version);
+        let index = self.last_applied.map_or(0, |log_id| log_id.index);
+        // Also while nobody reads.
+        self.applied.send_if_modified(|applied| {
+            *applied = Applied { index, version: self.version };
+            true
+        });
+    }
+}
+
+/// Returns the outcome of an operation on a key that is at version `held`, if it exists. `last` is the last assigned
+/// version.
+fn decide(operation: &Operation, held: Option<Version>, last: Version) -> Outcome {
+    match operation.if_version {
+        Some(expected) if expected != held.unwrap_or(0) => Outcome::Mismatch(held.unwrap_or(0)),
+        _ if operation.change.is_delete() && held.is_none() => Outcome::NotFound,
+        _ => Outcome::Done(last + 1),
+    }
+}
+
+/// Returns the part of an outcome that is remembered: without the values that a transaction has read, if they are large.
+fn remembered(outcome: &Outcome) -> Outcome {
+    match outcome {
+        Outcome::Transaction(outcome) => Outcome::Transaction(outcome.remembered()),
+        outcome => outcome.clone(),
+    }
+}
+
+/// The outcome of a proposal that was applied before. If a transaction has read large values that were overwritten since, its outcome
+/// is lost.
+fn repeated(outcome: Outcome, proposal: &Proposal, store: &Store) -> Outcome {
+    match (outcome, proposal) {
+        (Outcome::Transaction(outcome), Proposal::Transaction(transaction)) => {
+            let outcome = transaction.with_values(&outcome, |key| store.get(key));
+            outcome.map_or(Outcome::Dropped, |outcome| Outcome::Transaction(Arc::new(outcome)))
+        }
+        (outcome, _) => outcome,
+    }
+}
+
+impl RaftStateMachine<Types> for Machine {
+    type SnapshotData = SnapshotFile;
+    type SnapshotBuilder = Builder;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
+        Ok((self.last_applied, self.membership.clone()))
+    }
+
+    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
+    where
+        Strm: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + Send,
+    {
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let log_id = entry.log_id;
+            assert!(
+                self.last_applied < Some(log_id),
+                "R6: {log_id} is applied after {:?}",
+                self.last_applied
+            );
+            self.last_applied = Some(log_id);
+            let before = self.version;
+            let (outcomes, repeats) = match entry.payload {
+                EntryPayload::Blank => Default::default(),
+                EntryPayload::Normal(command) => self.apply_command(&command).await,
+                EntryPayload::Membership(membership) => {
+                    // Every member forgets a removed origin at this place in the log, so all of them drop its late repeats alike.
+                    self.dedup.retain_members(|node| membership.get_node(&node).is_some());
+                    self.membership = StoredMembership::new(Some(entry.log_id), membership);
+                    Default::default()
+                }
+            };
+            assert!(self.version >= before, "R6: versions go back");
+            // This comes before `advance`, because readers may ask for the outcomes of any entry that counts as applied.
+            self.recent.lock().push(entry.log_id.index, before, &outcomes.0, &repeats);
+            // Readers first: a client that gets its answer may read at once.
+            self.advance();
+            if let Some(responder) = responder {
+                responder.send(outcomes);
+            }
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Builder {
+        // openraft applies no entry meanwhile, so the view, the version and the outcomes belong together.
+        let view = self.store.read().open_view("", self.version, usize::MAX);
+        self.log_growth = Arc::default();
+        Builder {
+            snapshots: self.snapshots.clone(),
+            database: self.database.clone(),
+            disk: self.disk.clone(),
+            meta: SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() },
+            version: self.version,
+            dedup: self.dedup.clone(),
+            view,
+            throttle: Throttle::on(self.log_growth.clone()),
+        }
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: SnapshotFile,
+    ) -> Result<(), io::Error> {
+        // The truncation of a conflicting tail may still be queued. It must be on disk before the snapshot is in place.
+        log_synced(self.database.as_deref()).await?;
+        let (snapshots, covers) = (self.snapshots.clone(), meta.clone());
+        let load = move || {
+            // The snapshot is checked before it replaces the current state.
+            let contents = snapshot.load()?;
+            snapshots.put(covers, &snapshot)?;
+            Ok::<_, io::Error>(contents)
+        };
+        let contents = self.disk.work(load).await.map_err(|error| self.snapshots.named(&error))?;
+        let turn = self.turn.clone();
+        let mut version = turn.lock();
+        *version = contents.head.version;
+        let highest = contents.store.highest_version();
+        assert!(highest <= contents.head.version, "R5: a snapshot holds version {highest}, above its own");
+        self.expirations.begin(&contents.store, self.expirations.ages(), Instant::now());
+        *self.store.write() = Arc::new(contents.store);
+        self.version = contents.head.version;
+        self.watches.replace(self.watches.new_feed(self.version));
+        self.dedup = contents.dedup;
+        self.last_applied = meta.last_log_id;
+        self.membership = meta.last_membership.clone();
+        // This comes last, because a reader that sees the new position reads the store at once.
+        self.advance();
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
+        Ok(self.snapshots.get().map(|(meta, snapshot)| Snapshot { meta, snapshot }))
+    }
+}
+
+/// Waits until everything that was appended to the log is on disk.
+async fn log_synced(database: Option<&Database>) -> io::Result<()> {
+    match database {
+        Some(database) => database.flush().await,
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,106 @@
+//! Nodes introduce themselves: which node is at an address, which one has moved, and which of two processes runs on a
+//! copied folder.
+//!
+//! A node greets every node that it can find when it starts, and repeats this while it knows no leader. So members that
+//! all came back at other addresses find each other through `PEERS` alone, before there is a leader. Each greeted node
+//! answers with the addresses that it knows.
+//!
+//! A copied data folder makes two processes with one storage id. Both would vote as one member, so one of them has to
+//! stop. A node that learns of another address for a member asks at the old one first. If the member still answers
+//! there, the new process is refused as *superseded*, and stops. If it does not answer, because it was cut off, the new
+//! process counts, and the old one is refused and stops when it comes back. The membership is not changed for a process
+//! that is refused.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::join_all;
+
+use crate::replication::diagnosis::diagnose;
+use crate::replication::raft::cluster::Cluster;
+use crate::replication::raft::types::StorageId;
+
+/// Why a member is missing although a node answers at its address: the member lost its data, or has moved.
+const ANOTHER_ANSWERS: &str = "another node answers there: its DATA_DIR was emptied, or it has moved";
+
+/// The members that answered a greeting, and the addresses that did not.
+#[derive(Default)]
+pub(crate) struct Greeted {
+    /// Members that answered.
+    answered: BTreeSet<StorageId>,
+    /// Why an address gave no answer.
+    failures: BTreeMap<String, String>,
+}
+
+/// Members that do not answer.
+pub(crate) struct Missing {
+    /// Their storage ids.
+    pub ids: Vec<StorageId>,
+    /// Names, addresses and reasons, as a sentence.
+    pub text: String,
+}
+
+/// Introduces this node to every node it knows of: the members, the nodes of `PEERS`, and the one that invited it.
+pub(crate) async fn greet_all(cluster: &Cluster) -> Greeted {
+    let peers = &cluster.peers;
+    let own = peers.at.url.as_str();
+    let members = cluster.members();
+    // Both the address in the book and that in the log: of a member that has moved, only one is right.
+    let learnt = members.iter().filter_map(|member| peers.addresses.find(member.storage_id));
+    let learnt = learnt.map(|url| url.to_string());
+    let recorded = members.iter().map(|member| member.url.clone());
+    let named = cluster.settings.member.peers.iter().map(ToString::to_string);
+    let all = named.chain(peers.status().invited_by).chain(learnt).chain(recorded);
+    let all: BTreeSet<String> = all.filter(|url| url != own).collect();
+    // All are asked at once, because each address that does not answer takes a whole timeout.
+    let answers = join_all(all.into_iter().map(async |url| {
+        let answer = peers.greet(&url, false).await;
+        (url, answer)
+    }));
+    let mut greeted = Greeted::default();
+    for (url, answer) in answers.await {
+        match answer {
+            Ok(reply) => {
+                peers.take_answer(&reply);
+                greeted.answered.insert(reply.from.storage_id);
+            }
+            Err(error) => {
+                greeted.failures.insert(url, diagnose(&error));
+            }
+        }
+    }
+    greeted
+}
+
+impl Greeted {
+    /// The members that did not answer; `None` if all did.
+    pub(crate) fn missing(&self, cluster: &Cluster) -> Option<Missing> {
+        let peers = &cluster.peers;
+        let others = cluster.members();
+        let others: Vec<_> = others.iter().filter(|member| member.storage_id != peers.storage_id).collect();
+        let missing = others.iter().filter(|member| !self.answered.contains(&member.storage_id));
+        let ids: Vec<StorageId> = missing.clone().map(|member| member.storage_id).collect();
+        let missing: Vec<String> = missing
+            .map(|member| {
+                let at =
+                    peers.addresses.find(member.storage_id).map_or(member.url.clone(), |url| url.to_string());
+                let why = self.failures.get(&at).map_or(ANOTHER_ANSWERS, String::as_str);
+                format!("{} at {at} ({why})", member.node_id)
+            })
+            .collect();
+        (!ids.is_empty()).then(|| {
+            let is_emptied = missing.iter().any(|who| who.contains(ANOTHER_ANSWERS));
+            let if_lost = match is_emptied {
+                true => "; if the data of more than half of the members is lost for good, see `quorate recover --help`",
+                false => "",
+            };
+            let text = format!(
+                "{} of {} other members do not answer or refuse this node: {}; if they have other addresses now, name one \
+                 that is up in PEERS{if_lost}",
+                missing.len(),
+                others.len(),
+                missing.join(", ")
+            );
+            Missing { ids, text }
+        })
+    }
+}

@@ -1,0 +1,369 @@
+//! A member of a raft cluster, as the rest of the program uses it.
+
+pub(crate) mod log_page;
+pub(crate) mod shared;
+pub(crate) mod start;
+pub(crate) mod status;
+
+use std::cell::OnceCell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::{Instant, timeout_at};
+
+use super::Environment;
+use super::background::ages::AgesReply;
+use super::format::unknown::explain_refusal;
+use super::membership::transfer::{step_down, transfer_to};
+use super::membership::{add_member, check_complete, remove_member};
+use super::network::message::{RaftWriteRequest, ReadIndexReply, ReadIndexRequest};
+use super::read::barrier::check_current;
+use super::read::{newest_of, peek};
+use super::storage::CommitStats;
+use super::storage::disk::{disk_space, folder_bytes};
+use super::types::proposal::{Operation, Proposal};
+use super::types::settings::Settings;
+use super::write::capacity::Capacity;
+use super::write::sampling::{peek_at, probe_reads, recorded_rows};
+use crate::config::MemoryConfig;
+use crate::mode::Mode;
+use crate::observe::Acknowledgement;
+use crate::replication::backup::Viewed;
+use crate::replication::capacity::MemoryUse;
+use crate::replication::diagnosis::wrong_mode;
+use crate::replication::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
+use crate::replication::outcome::{
+    Found, MemberError, MemberInfo, Page, ReadError, ReadOptions, TransactionRequest, Unavailable, Write,
+    WriteError, Written,
+};
+use crate::replication::reason::Reason;
+use crate::replication::rows::{NotLeading, RecordedRows};
+use crate::replication::status::{ClusterStatus, Role};
+use crate::replication::storage::StorageStatus;
+use crate::replication::watch::WatchPlace;
+use crate::store::{Key, Store, Version};
+use crate::wire::{PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message};
+use shared::MemberShared;
+use start::{StartError, start};
+use status::role_in;
+
+/// A member. Cheap to clone.
+#[derive(Clone)]
+pub struct Raft(pub(super) Arc<MemberShared>);
+
+impl Raft {
+    /// Opens the folder of data and starts. A node that belongs to no cluster yet then forms one, or joins one.
+    pub async fn start(settings: Settings, env: Environment) -> Result<Raft, StartError> {
+        let shared = Arc::new(start(settings, env).await?);
+        shared.tasks.spawn_until_stopped("hash check", compare_states(shared.clone()));
+        Ok(Raft(shared))
+    }
+
+    /// This member's part in the comparison of state hashes.
+    pub(crate) fn hash_check(&self) -> &HashCheck {
+        self.0.hash_check()
+    }
+
+    /// Sets the limits that this member enforces while it leads.
+    pub(crate) fn limit_memory(&self, memory: MemoryConfig) {
+        let shared = &*self.0;
+        let (reader, reads, log) = (shared.reader.clone(), shared.reads.clone(), shared.log.clone());
+        shared.writes.limit(Capacity { memory, reader, reads, log });
+    }
+
+    /// What fills this member's memory.
+    pub(crate) fn memory_use(&self) -> MemoryUse {
+        let store = self.0.reader.store().footprint();
+        let watch_history = self.0.watches.feed().bytes();
+        MemoryUse { store, watch_history, log: self.0.log.cache_bytes() }
+    }
+
+    /// Carries out a write, here or at the leader.
+    pub async fn write(&self, write: Write) -> Result<Written, WriteError> {
+        let shared = &*self.0;
+        // A learner that is removed may come back under the same id, and what it has sent before would count as new.
+        check_complete(&shared.cluster.peers).map_err(WriteError::Refused)?;
+        let Write { key, change, quorum, if_version, is_traced } = write;
+        let deadline = Instant::now() + shared.cluster.settings.limits.write_timeout;
+        let operation = Operation { key, change, if_version };
+        let written = shared.writes.write(operation.into(), quorum, deadline, is_traced).await?;
+        let peers = &shared.cluster.peers;
+        // This write is newer than all that the node had shown before it was started.
+        if !peers.is_current() && self.version() >= written.version {
+            peers.set_current();
+        }
+        Ok(written)
+    }
+
+    /// Carries out a transaction, here or at the leader.
+    pub async fn transact(&self, request: TransactionRequest) -> Result<Written, WriteError> {
+        let shared = &*self.0;
+        check_complete(&shared.cluster.peers).map_err(|refused| request.refused_unseen(refused))?;
+        let deadline = Instant::now() + shared.cluster.settings.limits.write_timeout;
+        let proposal = Proposal::Transaction(request.transaction.clone());
+        let result = shared.writes.write(proposal, request.quorum, deadline, false).await;
+        result.map_err(|error| match error {
+            // What was done before is looked up when the log is applied.
+            WriteError::Refused(unavailable) => request.refused_unseen(unavailable),
+            error => error,
+        })
+    }
+
+    /// Reads a key from this node's store.
+    pub(crate) fn read_own_copy(&self, key: &str) -> Result<Found, ReadError> {
+        check_current(&self.0.cluster.peers).map_err(ReadError::Unavailable)?;
+        Found::live(self.0.reader.store().get(key)).ok_or(ReadError::KeyNotFound)
+    }
+
+    /// Reads a key: this node's own copy, or with the guarantees asked for.
+    pub async fn read(&self, key: &str, options: ReadOptions) -> Result<Found, ReadError> {
+        let shared = &*self.0;
+        if options.min_acks.is_some() {
+            let message = "min_acks belongs to MODE=quorum; in raft mode ask with consistency=linearizable";
+            return Err(ReadError::Invalid(message.into()));
+        }
+        let peers = &shared.cluster.peers;
+        // A linearizable read waits for all that is committed, whatever this node had applied before.
+        let check = if options.is_linearizable { check_complete(peers) } else { check_current(peers) };
+        check.map_err(ReadError::Unavailable)?;
+        let deadline = Instant::now() + shared.cluster.settings.limits.read_timeout;
+        let is_more_than_local =
+            options.is_linearizable || options.min_version.is_some() || options.quorum.is_some();
+        // A read that does not wait needs no place, so reads of this node's own copy continue at the limit.
+        let _place = match is_more_than_local {
+            true => Some(shared.waiting_reads.enter().map_err(ReadError::Unavailable)?),
+            false => None,
+        };
+        if options.is_linearizable {
+            self.catch_up(deadline).await.map_err(ReadError::Unavailable)?;
+            // This read has just done what `restart` waits for, so plain reads need not wait any longer.
+            if !peers.is_current() {
+                peers.set_current();
+            }
+        }
+        if let Some(min_version) = options.min_version {
+            let is_applied = shared.reader.wait_until(|applied| applied.version >= min_version);
+            if timeout_at(deadline, is_applied).await.is_err() {
+                return Err(ReadError::NotCaughtUp { version: self.version(), min_version });
+            }
+        }
+        match options.quorum {
+            Some(asked) => newest_of(&shared.cluster, &shared.reader, key, asked, deadline).await,
+            None => Found::live(shared.reader.store().get(key)).ok_or(ReadError::KeyNotFound),
+        }
+    }
+
+    /// Waits until this node has applied everything that was committed when its leader was asked.
+    pub(crate) async fn catch_up(&self, deadline: Instant) -> Result<(), Unavailable> {
+        let index = self.0.reads.index(deadline).await?;
+        let is_applied = self.0.reader.wait_until(|applied| applied.index >= index);
+        timeout_at(deadline, is_applied).await.map_err(|_| {
+            let behind = "this node has not applied the log far enough in time: ask another one";
+            Unavailable::new(Reason::NotCaughtUp, behind)
+        })
+    }
+
+    /// A page of this node's own live entries, in key order.
+    pub fn page(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<Page, Unavailable> {
+        Ok(Page { entries: self.own_store()?.page(prefix, after, limit) })
+    }
+
+    /// Returns this node's store, once it has applied everything that it had before its start.
+    pub(crate) fn own_store(&self) -> Result<Arc<Store>, Unavailable> {
+        check_current(&self.0.cluster.peers)?;
+        Ok(self.0.reader.store())
+    }
+
+    /// Opens a view of this node's store, as far as it has applied the log.
+    pub(crate) fn view(&self, prefix: &str, preserved_bytes_max: usize) -> Result<Viewed, Unavailable> {
+        let peers = &self.0.cluster.peers;
+        check_complete(peers)?;
+        let view = self.0.reader.open_view(prefix, preserved_bytes_max);
+        Ok(Viewed { view, mode: Mode::Raft, cluster_id: peers.cluster_id(), epoch: None })
+    }
+
+    /// The time that a key has left on this node, if it expires.
+    pub(crate) fn time_left(&self, key: &str) -> Option<Duration> {
+        self.0.expirations.left(key)
+    }
+
+    /// Takes a place for a watch.
+    pub fn enter_watch(&self) -> Result<WatchPlace, Unavailable> {
+        check_current(&self.0.cluster.peers)?;
+        self.0.watches.enter()
+    }
+
+    /// The role of this member in its term.
+    pub(crate) fn role(&self) -> Role {
+        role_in(self.0.cluster.core.metrics().borrow_watched().state)
+    }
+
+    /// The version of the last write applied here.
+    pub fn version(&self) -> Version {
+        self.0.reader.applied().version
+    }
+
+    /// Checks that this node belongs to a cluster and knows its leader.
+    pub(crate) fn ready(&self) -> Result<(), Unavailable> {
+        check_current(&self.0.cluster.peers)?;
+        self.has_leader()
+    }
+
+    /// Returns `Ok` if this node knows a leader that a majority follows, as far as it can tell.
+    fn has_leader(&self) -> Result<(), Unavailable> {
+        match self.0.cluster.leader() {
+            // A leader that was cut off may not know of its successor, but it no longer gets the answers of a majority.
+            Some(leader) if leader.is_self => self.0.cluster.check_quorum(),
+            Some(_) => Ok(()),
+            None => Err(Unavailable::new(
+                Reason::NoLeader,
+                "no leader is known: an election is under way, or no majority is up",
+            )),
+        }
+    }
+
+    /// Returns `Ok` if this member leads and would accept a write now, or knows a leader; else the reason.
+    pub(crate) fn takes_writes(&self) -> Result<(), Unavailable> {
+        let cluster = &self.0.cluster;
+        check_complete(&cluster.peers)?;
+        self.has_leader()?;
+        match cluster.is_leader().then(|| cluster.admit(None, &OnceCell::new())) {
+            Some(Err(WriteError::Refused(unavailable))) => Err(unavailable),
+            _ => Ok(()),
+        }
+    }
+
+    /// The cluster as this member sees it.
+    pub fn status(&self) -> ClusterStatus {
+        self.0.status()
+    }
+
+    /// The versions of this node and its peers.
+    pub(crate) fn versions(&self) -> Versions {
+        self.0.cluster.peers.versions.clone()
+    }
+
+    /// Counts and times of this node's commits to its disk since it was started.
+    pub fn commit_stats(&self) -> CommitStats {
+        self.0.database.stats()
+    }
+
+    /// The folder of data. Asks the system for the sizes of its files.
+    pub(crate) fn storage(&self) -> StorageStatus {
+        let folder = self.0.database.folder();
+        StorageStatus {
+            transactions: self.0.database.stats().commit.buckets(),
+            snapshots: self.0.snapshots.written(),
+            bytes: folder_bytes(folder),
+            disk: disk_space(folder),
+        }
+    }
+
+    /// Starts the probes: that many reads at followers a second while this member leads.
+    pub(crate) fn start_probes(&self, reads_per_s: u32) {
+        if reads_per_s > 0 && self.0.cluster.peers.rows.observer().is_on() {
+            let probing = probe_reads(self.0.cluster.clone(), reads_per_s);
+            self.0.tasks.spawn_until_stopped("probe reads", probing);
+        }
+    }
+
+    /// Up to which version the member of this name has applied everything.
+    pub(crate) async fn peek_at(&self, follower: Arc<str>, key: Key) -> Option<Version> {
+        peek_at(&self.0.cluster, follower, key).await
+    }
+
+    /// The rows of sampled writes, at the leader.
+    pub(crate) fn rows(&self) -> Result<RecordedRows, NotLeading> {
+        recorded_rows(&self.0.cluster)
+    }
+
+    /// The followers that have acknowledged a traced write so far.
+    pub(crate) fn acknowledged_by(&self, version: Version) -> Option<Vec<Acknowledgement>> {
+        self.0.cluster.peers.rows.observer().recorder().acknowledged_by(version)
+    }
+
+    /// All members, as this node knows them.
+    pub fn members(&self) -> Vec<MemberInfo> {
+        self.0.cluster.members()
+    }
+
+    /// Asks a running node to join, and waits until it votes.
+    pub(crate) async fn add_member(&self, url: &str) -> Result<MemberInfo, MemberError> {
+        add_member(&self.0.cluster, url).await
+    }
+
+    /// Removes a member by its name.
+    pub async fn remove_member(&self, node_id: &str) -> Result<(), MemberError> {
+        remove_member(&self.0.cluster, node_id).await
+    }
+
+    /// Transfers the leadership to a member.
+    pub async fn transfer_lead(&self, node_id: &str) -> Result<(), MemberError> {
+        transfer_to(&self.0.cluster, node_id).await
+    }
+
+    /// The mark with which this node signs its answers to other nodes.
+    pub fn mark(&self) -> PeerMark {
+        let peers = &self.0.cluster.peers;
+        PeerMark { node: peers.storage_id, cluster: peers.cluster_id().unwrap_or_default() }
+    }
+
+    /// Transfers the leadership, if this node leads, and waits until another node is known to lead.
+    pub(crate) async fn step_down(&self) {
+        step_down(&self.0.cluster).await;
+    }
+
+    /// Handles a message from another node.
+    pub async fn handle(&self, path: PeerPath, body: Bytes) -> Result<Bytes, Refusal> {
+        let shared = &*self.0;
+        match path {
+            PeerPath::RaftAppend => shared.receiver.append(&body).await,
+            PeerPath::RaftHeartbeat => shared.receiver.heartbeat(&body).await,
+            PeerPath::RaftVote => shared.receiver.vote(&body).await,
+            PeerPath::RaftPreVote => shared.receiver.pre_vote(&shared.cluster, &body).await,
+            PeerPath::RaftTransfer => shared.receiver.transfer(&body).await,
+            PeerPath::RaftSnapshot => shared.receiver.snapshot(&body).await,
+            PeerPath::RaftWrite => {
+                let request: RaftWriteRequest =
+                    shared.cluster.peers.receive(&body).map_err(explain_refusal)?;
+                // The outcomes would come from its own state. The sender tries again at the next leader.
+                self.hash_check().check_trusted_by_peers()?;
+                Ok(encode(&shared.writes.forwarded(request).await))
+            }
+            PeerPath::RaftReadIndex => {
+                let _: ReadIndexRequest = shared.cluster.peers.receive(&body)?;
+                // The question is not passed on: two nodes that take each other for the leader would ask in circles.
+                if !shared.cluster.is_leader() {
+                    return Err(Refusal::new(RefusalReason::Unavailable, "this node is not the leader"));
+                }
+                let place = shared.waiting_reads.enter();
+                let _place = place.map_err(|full| Refusal::new(RefusalReason::Unavailable, full.message))?;
+                let deadline = Instant::now() + shared.cluster.peers.rpc_timeout;
+                let index = shared.reads.index(deadline).await;
+                let index = index.map_err(|error| Refusal::new(RefusalReason::Unavailable, error.message))?;
+                Ok(encode(&ReadIndexReply { index }))
+            }
+            PeerPath::RaftPeek => {
+                let request: PeekOrHash = shared.cluster.peers.receive(&body)?;
+                if let Some(request) = request.state_hash {
+                    return Ok(encode(&self.hash_check().handle(shared.held(), request)));
+                }
+                let refused = |error: Unavailable| Refusal::new(RefusalReason::Unavailable, error.message);
+                check_current(&shared.cluster.peers).map_err(refused)?;
+                Ok(match request.wants_ages {
+                    true => encode(&AgesReply { ages: shared.expirations.ages().report(Instant::now()) }),
+                    false => encode(&peek(&shared.reader, &request.key)),
+                })
+            }
+            // The next three messages have no header, because the two nodes need not belong to one cluster yet.
+            PeerPath::RaftJoin => Ok(encode(&shared.admission.receive(parse_message(&body)?).await?)),
+            PeerPath::RaftInvite => Ok(encode(&shared.admission.invite(parse_message(&body)?))),
+            PeerPath::RaftHello => {
+                Ok(encode(&shared.cluster.peers.answer_hello(parse_message(&body)?).await?))
+            }
+            _ => Err(Refusal::new(RefusalReason::InvalidRequest, wrong_mode("raft", "quorum"))),
+        }
+    }
+}

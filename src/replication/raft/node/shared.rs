@@ -1,0 +1,36 @@
+//! What a member consists of.
+
+mod hash_check;
+
+use std::sync::Arc;
+
+use crate::replication::expiry::Expirations;
+use crate::replication::raft::cluster::Cluster;
+use crate::replication::raft::machine::Reader;
+use crate::replication::raft::membership::Admission;
+use crate::replication::raft::network::receiver::Receiver;
+use crate::replication::raft::read::Reads;
+use crate::replication::raft::snapshot::SnapshotStore;
+use crate::replication::raft::storage::Database;
+use crate::replication::raft::storage::log::Log;
+use crate::replication::raft::write::Writes;
+use crate::replication::waiting::WaitingReads;
+use crate::replication::watch::Watches;
+use crate::tasks::Tasks;
+
+/// The state that a member's tasks and requests share.
+pub(crate) struct MemberShared {
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) database: Arc<Database>,
+    pub(crate) snapshots: SnapshotStore,
+    pub(crate) log: Log,
+    pub(crate) reader: Reader,
+    pub(crate) writes: Writes,
+    pub(crate) reads: Reads,
+    pub(crate) waiting_reads: WaitingReads,
+    pub(crate) watches: Watches,
+    pub(crate) expirations: Expirations,
+    pub(crate) admission: Admission,
+    pub(crate) receiver: Receiver,
+    pub(crate) tasks: Tasks,
+}

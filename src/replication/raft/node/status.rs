@@ -1,0 +1,192 @@
+//! The status of a member and of its cluster.
+//!
+//! A leader knows the progress of every other member. A follower knows all members from the log, and has contact only
+//! with the leader. All of it is read from a copy of openraft's metrics, so frequent requests disturb nothing.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+
+use openraft::async_runtime::WatchReceiver;
+use openraft::{RaftMetrics, ServerState};
+
+use super::shared::MemberShared;
+use crate::replication::outcome::millis;
+use crate::replication::raft::cluster::Cluster;
+use crate::replication::raft::cluster::timing::sync_time;
+use crate::replication::raft::membership::check_status;
+use crate::replication::raft::network::peers::MembershipStatus;
+use crate::replication::raft::types::{StorageId, Types};
+use crate::replication::reason::Reason;
+use crate::replication::status::{
+    ClusterStatus, Condition, MemberStatus, ModeStatus, NodeState, NodeStatus, Role,
+};
+
+/// The role of a member in this state of consensus.
+pub(crate) fn role_in(state: ServerState) -> Role {
+    match state {
+        ServerState::Leader => Role::Leader,
+        ServerState::Candidate => Role::Candidate,
+        ServerState::Learner => Role::Learner,
+        _ => Role::Follower,
+    }
+}
+
+impl MemberShared {
+    pub(crate) fn status(&self) -> ClusterStatus {
+        // Each of these calls borrows the metrics itself. Two borrows at a time could deadlock.
+        let leader = self.cluster.leader();
+        let followers = self.cluster.followers();
+        let (storage_id, cluster_id) = (self.cluster.peers.storage_id, self.cluster.peers.cluster_id());
+        let write_quorum = self.cluster.quorum(None).ok().map(|quorum| quorum.followers);
+        let commit = self.database.stats().commit.summary();
+        let timing = self.cluster.timing_advice(sync_time(&self.database.stats()));
+        let problem = self.database.failure().or_else(|| self.problem(leader.is_some(), &followers));
+        let foreign = self.cluster.peers.foreign_cluster();
+        let problem = problem.or_else(|| self.snapshots.problem());
+        let applied = self.reader.applied();
+        let is_joined = cluster_id.is_some() && self.cluster.is_voter(storage_id);
+        let is_removed = self.cluster.peers.status().is_removed;
+        let metrics = self.cluster.core.metrics();
+        let metrics = metrics.borrow_watched();
+        let role = role_in(metrics.state);
+        let last_contact_ms = match role {
+            Role::Leader => None,
+            _ => self.cluster.peers.time_since_contact().map(millis),
+        };
+        let (leader, leader_id) = leader.map(|leader| (leader.url, leader.node_id)).unzip();
+        ClusterStatus {
+            condition: match (is_joined || is_removed, &problem) {
+                (false, _) => Condition::Recovering,
+                (true, Some(_)) => Condition::Degraded,
+                (true, None) => Condition::Healthy,
+            },
+            message: problem.or(timing),
+            role,
+            version: applied.version,
+            last_contact_ms,
+            write_quorum,
+            nodes: nodes(&self.cluster, &metrics, role, followers, leader.is_some(), last_contact_ms),
+            leader,
+            mode: ModeStatus::Member(Box::new(MemberStatus {
+                term: metrics.current_term,
+                leader_changes: self.cluster.leader_changes.load(Ordering::Relaxed),
+                voted_for: self.log.vote().map(|vote| vote.leader_id.voted_for),
+                leader_id,
+                storage_id,
+                cluster_id,
+                foreign_cluster: foreign.map(|(cluster_id, _)| cluster_id),
+                is_removed,
+                last_index: metrics.last_log_index.unwrap_or(0),
+                commit_index: metrics.local_committed.map_or(0, |committed| committed.index),
+                last_applied: applied.index,
+                snapshot_index: metrics.snapshot.map_or(0, |snapshot| snapshot.index),
+                synchronous: self.cluster.settings.member.synchronous.as_str(),
+                commit_p50_us: commit.map(|commit| commit.p50_us),
+                commit_p99_us: commit.map(|commit| commit.p99_us),
+            })),
+        }
+    }
+
+    /// The most important problem, as a sentence.
+    fn problem(&self, has_leader: bool, followers: &[NodeStatus]) -> Option<String> {
+        if let Err(unavailable) = check_status(&self.cluster.peers) {
+            return Some(unavailable.message);
+        }
+        // Checked before problems with other members, because a stalled disk may be the reason why their answers are
+        // not handled.
+        if let Some(problem) = self.cluster.stalled_disk() {
+            return Some(problem);
+        }
+        if let Some((cluster_id, who)) = self.cluster.peers.foreign_cluster() {
+            return Some(format!(
+                "{who} belongs to another cluster, {cluster_id}: check PEERS and DATA_DIR on both sides"
+            ));
+        }
+        let down: Vec<_> = followers.iter().filter(|follower| follower.state == NodeState::Down).collect();
+        let has_majority =
+            self.cluster.check_quorum().err().is_none_or(|refused| refused.reason != Reason::NoQuorum);
+        let effect = match has_majority {
+            true => "",
+            false => {
+                " (no majority is left, so writes are refused; if the data of the others is lost for good, see `quorate recover --help`)"
+            }
+        };
+        if let [follower] = down[..]
+            && let Some(problem) = &follower.problem
+        {
+            let name = follower.node_id.as_deref().unwrap_or_default();
+            return Some(format!("{name} at {} is down{effect}: {problem}", follower.url));
+        }
+        let what = match (has_leader, down.len()) {
+            (true, 0) => return None,
+            (false, _) => {
+                let MembershipStatus { missing, waits_for, .. } = self.cluster.peers.status();
+                // The first says of each member why it does not answer.
+                match missing.or(waits_for) {
+                    Some(reason) => return Some(format!("no leader is known: {reason}")),
+                    None => "no leader is known: an election is under way, or no majority is up".to_owned(),
+                }
+            }
+            (true, down) => format!("{down} of {} other members are down{effect}", followers.len()),
+        };
+        Some(std::iter::once(what).chain(self.cluster.problems()).collect::<Vec<_>>().join("; "))
+    }
+}
+
+/// All members as this one sees them. `followers` are the ones it leads.
+fn nodes(
+    cluster: &Cluster,
+    metrics: &RaftMetrics<Types>,
+    own_role: Role,
+    followers: Vec<NodeStatus>,
+    has_leader: bool,
+    last_contact_ms: Option<u64>,
+) -> Vec<NodeStatus> {
+    let voters: BTreeSet<StorageId> = metrics.membership_config.voter_ids().collect();
+    let leads = own_role == Role::Leader;
+    // If this node leads, `followers` has the other members already, with the progress that only a leader knows.
+    let members = metrics.membership_config.nodes().filter(|(id, _)| !leads || **id == metrics.id);
+    let members = members.map(|(id, member)| {
+        let role = match (metrics.current_leader == Some(*id), voters.contains(id)) {
+            (true, _) => Role::Leader,
+            (false, true) => Role::Follower,
+            (false, false) => Role::Learner,
+        };
+        let unknown = NodeStatus {
+            node_id: Some(member.node_id.clone()),
+            url: member.url.clone(),
+            role,
+            state: NodeState::Unknown,
+            position: None,
+            lag: None,
+            missed_heartbeats: None,
+            last_contact_ms: None,
+            problem: None,
+        };
+        if *id == metrics.id {
+            return NodeStatus {
+                role: own_role,
+                state: if voters.contains(id) { NodeState::Up } else { NodeState::CatchingUp },
+                position: Some(metrics.last_log_index.unwrap_or(0)),
+                lag: leads.then_some(0),
+                missed_heartbeats: Some(0),
+                last_contact_ms: Some(0),
+                ..unknown
+            };
+        }
+        if role == Role::Leader {
+            return NodeStatus {
+                state: if has_leader { NodeState::Up } else { NodeState::Down },
+                missed_heartbeats: last_contact_ms
+                    .map(|since_contact_ms| cluster.missed_heartbeats(since_contact_ms)),
+                last_contact_ms,
+                ..unknown
+            };
+        }
+        unknown
+    });
+    let mut nodes: Vec<NodeStatus> = members.chain(followers.into_iter().filter(|_| leads)).collect();
+    // Sorted by name for people: storage ids are random.
+    nodes.sort_by(|one, other| (&one.node_id, &one.url).cmp(&(&other.node_id, &other.url)));
+    nodes
+}

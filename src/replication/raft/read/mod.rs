@@ -1,0 +1,223 @@
+//! Reads with guarantees beyond a node's own copy.
+//!
+//! *Linearizable*, on any node: up to where must the log be applied before a read may be answered?
+//! The leader knows, once a majority has confirmed after the read arrived that it still leads (a read index, never a
+//! lease: no clock is trusted). Reads that wait share such a round: a round serves all who were there when it began,
+//! and nobody who came later. A node that does not lead asks the leader, for all of its own at once, and waits until
+//! it has applied that index itself.
+//!
+//! *The newest of R members* ([`newest_of`]), which may all be behind what is committed.
+
+pub(crate) mod barrier;
+pub(crate) mod contact;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use openraft::LinearizerOption;
+use openraft::errors::{LinearizableReadError, RaftError};
+use openraft::raft::ReadPolicy;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::cluster::Cluster;
+use super::machine::Reader;
+use super::network::message::{RaftPeekReply, ReadIndexReply, ReadIndexRequest};
+use crate::replication::outcome::{Found, MemberInfo, ReadError, Unavailable, check_read_quorum};
+use crate::replication::reason::Reason;
+use crate::tasks::Tasks;
+use crate::wire::{CallError, PeekRequest, PeerPath};
+
+/// The pause before a round without an answer is tried again.
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
+
+type ReadIndexResult = Result<u64, Unavailable>;
+
+/// The rounds. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Reads {
+    waiting: mpsc::Sender<oneshot::Sender<ReadIndexResult>>,
+}
+
+impl Reads {
+    /// Starts the task that holds the rounds.
+    pub(super) fn start(cluster: Arc<Cluster>, tasks: &Tasks) -> Reads {
+        let (waiting, reads) = mpsc::channel(cluster.settings.limits.max_waiting_reads);
+        tasks.spawn_until_stopped("read rounds", hold_rounds(cluster, reads));
+        Reads { waiting }
+    }
+
+    /// The index up to which the log must be applied to answer a read that begins now.
+    pub(super) async fn index(&self, deadline: Instant) -> ReadIndexResult {
+        let (reply, answer) = oneshot::channel();
+        self.waiting.try_send(reply).map_err(|_| {
+            Unavailable::new(Reason::Overloaded, "too many reads wait already (MAX_WAITING_READS)")
+        })?;
+        match timeout_at(deadline, answer).await {
+            Ok(Ok(answer)) => answer,
+            _ => Err(not_confirmed()),
+        }
+    }
+}
+
+fn not_confirmed() -> Unavailable {
+    Unavailable::new(Reason::NoQuorum, "no leader was confirmed by a majority within READ_TIMEOUT: try again")
+}
+
+async fn hold_rounds(cluster: Arc<Cluster>, mut reads: mpsc::Receiver<oneshot::Sender<ReadIndexResult>>) {
+    let mut round = Vec::new();
+    // Nobody joins a round that has begun: its index may not cover writes that were acknowledged before they came.
+    while reads.recv_many(&mut round, usize::MAX).await > 0 {
+        round.retain(|reply| !reply.is_closed());
+        let deadline = Instant::now() + cluster.settings.limits.read_timeout;
+        let answer = loop {
+            match request_read_index(&cluster, deadline).await {
+                Err(error) if error.reason == Reason::NoLeader && Instant::now() + RETRY_PAUSE < deadline => {
+                    sleep(RETRY_PAUSE).await;
+                    round.retain(|reply| !reply.is_closed());
+                    // Later reads wait for the next round, which must not be delayed if nobody waits for this one.
+                    if round.is_empty() {
+                        break Err(error);
+                    }
+                }
+                answer => break answer,
+            }
+        };
+        for reply in round.drain(..) {
+            // A caller whose time is over needs no answer.
+            let _ = reply.send(answer.clone());
+        }
+    }
+}
+
+/// Runs one round. [`Reason::NoLeader`] is worth a retry.
+async fn request_read_index(cluster: &Cluster, deadline: Instant) -> ReadIndexResult {
+    let no_leader = |what: &str| Unavailable::new(Reason::NoLeader, format!("{what}: try again"));
+    // This may be out of date, which does no harm: a leader answers only after a majority has confirmed it.
+    let Some(leader) = cluster.leader() else {
+        return Err(no_leader("no leader is known"));
+    };
+    if !leader.is_self {
+        let time_limit = deadline.saturating_duration_since(Instant::now()).min(cluster.peers.rpc_timeout);
+        let (to, path) = (leader.storage_id, PeerPath::RaftReadIndex);
+        let said = cluster.peers.send(to, &leader.url, path, ReadIndexRequest {}, time_limit).await;
+        return match said {
+            Ok(ReadIndexReply { index }) => Ok(index),
+            // The question changes nothing, so it can be asked again after any error.
+            Err(error) => {
+                cluster.leader_doubted.notify_one();
+                Err(no_leader(&format!("the leader at {} gave no answer ({error})", leader.url)))
+            }
+        };
+    }
+    // Allows two round trips, because a heartbeat may be under way. openraft itself waits as long as its lease.
+    let confirmed =
+        LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(cluster.settings.rpc_timeout());
+    match timeout_at(deadline, cluster.core.get_read_log_id(confirmed)).await {
+        Ok(Ok((read, _))) => Ok(read.index()),
+        Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => {
+            Err(no_leader("the leadership has just gone to another node"))
+        }
+        Ok(Err(error)) => {
+            // Logged only at debug level: its text is the whole membership in Rust's notation.
+            tracing::debug!(%error, "no majority confirms this leader");
+            Err(Unavailable::new(
+                Reason::NoQuorum,
+                "no majority confirms this leader: try again once more members are up",
+            ))
+        }
+        Err(_) => Err(not_confirmed()),
+    }
+}
+
+/// Reads a key for another node that asks several.
+pub(super) fn peek(reader: &Reader, key: &str) -> RaftPeekReply {
+    // Read first: the store may advance meanwhile, and must not hold less than the reply claims.
+    let applied = reader.applied().version;
+    let found = Found::live(reader.store().get(key));
+    RaftPeekReply {
+        applied,
+        version: found.as_ref().map(|found| found.version),
+        value: found.map(|found| found.value),
+    }
+}
+
+/// The newest copy of a key among `asked` voting members, this node included.
+pub(super) async fn newest_of(
+    cluster: &Cluster,
+    reader: &Reader,
+    key: &str,
+    asked: u64,
+    deadline: Instant,
+) -> Result<Found, ReadError> {
+    let own_id = cluster.peers.storage_id;
+    let others =
+        || cluster.members().into_iter().filter(|member| member.is_voter && member.storage_id != own_id);
+    let wanted = check_read_quorum(asked, 1 + others().count())?;
+    let mut newest = peek(reader, key);
+    let mut answered = 1;
+    let time_limit = deadline.saturating_duration_since(Instant::now());
+    let request = PeekRequest { key: key.to_owned() };
+    let ask = async |to: MemberInfo| -> Result<RaftPeekReply, CallError> {
+        cluster.peers.send(to.storage_id, &to.url, PeerPath::RaftPeek, &request, time_limit).await
+    };
+    let mut asking: FuturesUnordered<_> = match wanted {
+        1 => FuturesUnordered::new(),
+        _ => others().map(ask).collect(),
+    };
+    while answered < wanted {
+        match timeout_at(deadline, asking.next()).await {
+            Ok(Some(Ok(reply))) => {
+                answered += 1;
+                newest = newer(newest, reply);
+            }
+            // All other voters were asked, so another one may still answer in its place.
+            Ok(Some(Err(_))) => {}
+            Ok(None) | Err(_) => {
+                return Err(ReadError::Unavailable(Unavailable::new(
+                    Reason::QuorumNotReached,
+                    format!(
+                        "{answered} members answered, but quorum={wanted} needs {wanted}: try again, or ask for fewer"
+                    ),
+                )));
+            }
+        }
+    }
+    match (newest.version, newest.value) {
+        (Some(version), Some(value)) => Ok(Found { version, value, expires: false }),
+        _ => Err(ReadError::KeyNotFound),
+    }
+}
+
+/// The reply of the member that has applied more of the log is newer, for every key.
+fn newer(one: RaftPeekReply, other: RaftPeekReply) -> RaftPeekReply {
+    // The store may have advanced after `applied` was read (see `peek`), so the key's own version counts as well.
+    let knows = |reply: &RaftPeekReply| reply.applied.max(reply.version.unwrap_or(0));
+    if knows(&other) > knows(&one) { other } else { one }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::{Value, json_text};
+
+    fn reply(applied: u64, held: Option<u64>) -> RaftPeekReply {
+        RaftPeekReply {
+            applied,
+            version: held,
+            value: held.map(|version| Value::from_json_text(&json_text::carrying(version))),
+        }
+    }
+
+    /// Shows R30.
+    #[test]
+    fn the_word_of_whoever_has_applied_more_counts() {
+        let newest = |one, other| newer(one, other).version;
+        assert_eq!(newest(reply(4, Some(4)), reply(9, Some(9))), Some(9));
+        assert_eq!(newest(reply(9, Some(2)), reply(4, Some(2))), Some(2));
+        assert_eq!(newest(reply(4, Some(4)), reply(9, None)), None, "deleted since");
+        assert_eq!(newest(reply(9, None), reply(8, Some(12))), Some(12), "applied while it answered");
+    }
+}

@@ -1,0 +1,68 @@
+//! The place where blocking disk work runs: on threads, or in a simulation on tokio's clock.
+//!
+//! A simulation needs the same database and the same files, but no threads, whose scheduling cannot be repeated, and no
+//! disk with a single speed. Each piece of work is done at one moment, after a delay that the simulation draws, and a
+//! crash cancels the work that was not done by then.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::replication::storage::DiskSpace;
+use crate::tasks::Tasks;
+
+/// The disk, as its users see it. Cheap to clone.
+#[derive(Clone)]
+pub enum Disk {
+    /// On threads: one for the database, and tokio's blocking threads for other work.
+    Threads,
+    /// In tasks.
+    Simulated(SimulatedDisk),
+}
+
+/// A disk under tokio's clock.
+#[derive(Clone)]
+pub struct SimulatedDisk {
+    /// Draws how long the next piece of work takes: a transaction, a snapshot.
+    pub latency: Arc<dyn Fn() -> Duration + Send + Sync>,
+    /// The disk's own tasks. Cancelling them is a crash: work that is not done yet is never done.
+    pub tasks: Tasks,
+}
+
+impl Disk {
+    /// Does work that may wait for the disk.
+    pub(crate) async fn work<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        match self {
+            Disk::Threads => tokio::task::spawn_blocking(work).await.map_err(io::Error::other).flatten(),
+            Disk::Simulated(disk) => {
+                sleep((disk.latency)()).await;
+                if disk.tasks.is_stopping() { Err(io::Error::other("crashed")) } else { work() }
+            }
+        }
+    }
+}
+
+/// Bytes of the files in a folder. One that is removed meanwhile does not count.
+pub(crate) fn folder_bytes(folder: &Path) -> u64 {
+    let files = fs::read_dir(folder).into_iter().flatten().flatten();
+    files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
+}
+
+/// The space of the disk that a folder is on, as `df` counts it.
+pub(crate) fn disk_space(folder: &Path) -> Option<DiskSpace> {
+    let disk = rustix::fs::statvfs(folder).ok()?;
+    let used = disk.f_blocks.saturating_sub(disk.f_bfree);
+    Some(DiskSpace { size: (used + disk.f_bavail) * disk.f_frsize, available: disk.f_bavail * disk.f_frsize })
+}
+
+/// A new file in a folder is durable only once the folder itself is synced.
+pub(crate) fn sync_folder(folder: &Path) -> io::Result<()> {
+    File::open(folder)?.sync_all()
+}

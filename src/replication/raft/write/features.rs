@@ -1,0 +1,65 @@
+//! Keeps the leader from appending an entry that a member would misread.
+
+use super::batch::{InFlight, refuse};
+use crate::address::PeerUrl;
+use crate::replication::outcome::{Unavailable, WriteError};
+use crate::replication::raft::cluster::Cluster;
+use crate::replication::raft::types::proposal::Proposal;
+use crate::replication::reason::Reason;
+use crate::wire::Feature;
+
+fn needed_by(proposal: &Proposal) -> Vec<Feature> {
+    match proposal {
+        Proposal::Write(operation) => Feature::of_change(&operation.key, &operation.change).to_vec(),
+        Proposal::Transaction(transaction) => Feature::of_transaction(transaction),
+    }
+}
+
+/// Rejects the writes that need a feature which the leader lacks, because it would append them unchecked. Returns those to forward, and
+/// those to hold back.
+pub(crate) async fn fit_for_leader(
+    cluster: &Cluster,
+    url: &str,
+    batch: Vec<InFlight>,
+) -> (Vec<InFlight>, Vec<InFlight>) {
+    let is_new =
+        |write: &InFlight| needed_by(&write.pending.proposal).into_iter().any(Feature::is_after_protocol_2);
+    if !batch.iter().any(is_new) {
+        return (batch, Vec::new());
+    }
+    // A follower learns the leader's build only from a response.
+    let greeted = cluster.peers.greet(url, true).await.ok();
+    let Some(build) = greeted.and_then(|_| cluster.peers.versions.of(&PeerUrl::parse(url).ok()?)) else {
+        return batch.into_iter().partition(|write| !is_new(write));
+    };
+    let (mut fit, mut held) = (Vec::new(), Vec::new());
+    for write in batch {
+        let Some(feature) = build.lacks(&needed_by(&write.pending.proposal)) else {
+            fit.push(write);
+            continue;
+        };
+        let message = format!(
+            "this request needs the feature `{}` on every node, but {url} runs {build}: nothing was stored; upgrade that node and try again",
+            feature.name()
+        );
+        held.extend(refuse(write, WriteError::Refused(Unavailable::new(Reason::FollowersDown, message))));
+    }
+    (fit, held)
+}
+
+/// Brings the features of a proposal into use. Fails if a voter or a learner lacks one.
+pub(crate) fn enable_for(cluster: &Cluster, proposal: &Proposal) -> Result<(), WriteError> {
+    let features = &needed_by(proposal);
+    let peers = &cluster.peers;
+    if peers.versions.are_in_use(features) {
+        return Ok(());
+    }
+    let others = cluster.members().into_iter().filter(|member| member.storage_id != peers.storage_id);
+    let urls: Vec<PeerUrl> = others
+        .filter_map(|member| {
+            peers.addresses.find(member.storage_id).or_else(|| PeerUrl::parse(&member.url).ok())
+        })
+        .collect();
+    let enabled = peers.versions.enable(features, &urls);
+    enabled.map_err(|message| WriteError::Refused(Unavailable::new(Reason::FollowersDown, message)))
+}

@@ -1,0 +1,188 @@
+//! Forwards a batch from a follower to the leader. Earlier calls stay open when it is sent again ([`Calls`]), because a
+//! late answer is as good as one to a later call.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt};
+use tokio::time::{Instant, sleep};
+
+use super::batch::{Attempted, InFlight, Pending, refuse};
+use super::origin::Origin;
+use crate::replication::outcome::{Unavailable, WriteError, millis};
+use crate::replication::raft::cluster::{Cluster, Leader, poll_until};
+use crate::replication::raft::network::message::{ForwardedWrite, RaftWriteRequest, WriteReply, WriteResult};
+use crate::replication::reason::Reason;
+use crate::wire::{CallError, PeerPath, Refusal, RefusalReason};
+
+/// The part of a write's time that a forwarding node reserves for the leader's answer, at most. The leader then answers
+/// in time with what it knows of the write.
+const FORWARD_REPLY_RESERVE_MAX: Duration = Duration::from_millis(50);
+
+/// Bytes a second that a slow link is expected to carry: a batch gets the time for its transfer on top, so that it is not
+/// sent again while it is still on its way.
+const SLOW_LINK_BYTES_PER_SECOND: u64 = 500_000;
+
+/// The calls of one batch to leaders that have not been answered yet.
+pub(crate) type Calls = FuturesUnordered<BoxFuture<'static, Answered>>;
+
+/// The answer to a call.
+pub(crate) struct Answered {
+    /// The number of the call's message.
+    attempt: u64,
+    /// The sequences of the writes that were sent, in ascending order.
+    sent: Vec<u64>,
+    reply: Result<WriteReply, CallError>,
+}
+
+impl Answered {
+    /// Pairs each write of the batch, which must be in ascending order, with its result, if it was sent with this call.
+    fn assign(
+        sent: Vec<u64>,
+        results: Vec<WriteResult>,
+        batch: Vec<InFlight>,
+    ) -> Vec<(InFlight, Option<WriteResult>)> {
+        let mut results = sent.into_iter().zip(results).peekable();
+        let find = |write: InFlight| {
+            while results.next_if(|(sequence, _)| *sequence < write.id.sequence).is_some() {}
+            let result = results.next_if(|(sequence, _)| *sequence == write.id.sequence);
+            (write, result.map(|(_, result)| result))
+        };
+        batch.into_iter().map(find).collect()
+    }
+
+    /// Takes the outcomes from the answer to an earlier call than the last. It decides nothing else: the last call is still
+    /// under way.
+    pub(crate) fn take_outcomes(self, batch: Vec<InFlight>) -> Vec<InFlight> {
+        let Ok(WriteReply { node_id, results }) = self.reply else { return batch };
+        let mut left = Vec::new();
+        for (write, result) in Answered::assign(self.sent, results, batch) {
+            match result.filter(WriteResult::is_outcome) {
+                Some(outcome) => write.conclude(outcome, &node_id),
+                None => left.push(write),
+            }
+        }
+        left
+    }
+}
+
+/// Sends a batch to the leader. Returns what has no known outcome.
+pub(crate) async fn forward(
+    cluster: &Arc<Cluster>,
+    origin: &Origin,
+    leader: Leader,
+    mut batch: Vec<InFlight>,
+    calls: &mut Calls,
+) -> Attempted {
+    // Refused writes may have been put behind others.
+    batch.sort_unstable_by_key(|write| write.id.sequence);
+    let now = Instant::now();
+    let remaining = batch.iter().map(|write| write.pending.deadline).max().unwrap_or(now) - now;
+    let sent: Vec<u64> = batch.iter().map(|write| write.id.sequence).collect();
+    assert!(sent.is_sorted(), "R16: results would be given to other writes");
+    let mut expected = None;
+    let writes = batch.iter().map(|write| {
+        let sequence = Some(write.id.sequence).filter(|sequence| expected != Some(*sequence));
+        expected = Some(write.id.sequence + 1);
+        let Pending { proposal, quorum, trace, .. } = &write.pending;
+        ForwardedWrite { operation: proposal.clone(), quorum: *quorum, sequence, traceparent: trace.clone() }
+    });
+    let request = RaftWriteRequest {
+        writes: writes.collect(),
+        // At most a quarter is reserved: shortly before the deadline, the full reserve would leave the leader no time.
+        time_limit_ms: millis(remaining.saturating_sub(FORWARD_REPLY_RESERVE_MAX.min(remaining / 4))),
+        origin: origin.next_message(leader.term),
+    };
+    // A lost answer must not use up all of the time.
+    let bytes: usize = batch.iter().map(InFlight::size_bytes).sum();
+    let transfer = Duration::from_millis(bytes as u64 * 1_000 / SLOW_LINK_BYTES_PER_SECOND);
+    let repeat_after = (remaining / 2).max(cluster.peers.rpc_timeout) + transfer;
+    let (attempt, leadership, url) = (request.origin.attempt, leader.leadership(), leader.url.clone());
+    let peers = cluster.peers.clone();
+    // The call outlives this attempt, because its answer may come while the next one is under way.
+    calls.push(Box::pin(async move {
+        let reply = peers.send(leader.storage_id, &leader.url, PeerPath::RaftWrite, request, remaining).await;
+        Answered { attempt, sent, reply }
+    }));
+    let mut is_late = pin!(async {
+        let doubt_after = cluster.peers.rpc_timeout / 4;
+        sleep(doubt_after).await;
+        cluster.leader_doubted.notify_one();
+        sleep(repeat_after - doubt_after).await;
+    });
+    // The connection to a frozen leader stays open, so a new leader may be the first sign that no answer will come.
+    let mut is_replaced = pin!(poll_until(|| cluster.leadership() != Some(leadership)));
+    loop {
+        tokio::select! {
+            biased;
+            Some(answered) = calls.next() => {
+                if answered.reply.is_err() {
+                    cluster.leader_doubted.notify_one();
+                }
+                if answered.attempt == attempt {
+                    return take_answer(answered, batch, &url);
+                }
+                batch = answered.take_outcomes(batch);
+                if batch.is_empty() {
+                    return Attempted::nothing(batch);
+                }
+            }
+            () = &mut is_replaced => {
+                return Attempted::unknown(batch, format!("{} did not answer while it led", leader.node_id));
+            }
+            () = &mut is_late => {
+                return Attempted::unknown(batch, format!("the leader at {url} did not answer in time"));
+            }
+        }
+    }
+}
+
+/// Takes the answer to the last call.
+fn take_answer(answered: Answered, batch: Vec<InFlight>, url: &str) -> Attempted {
+    let Answered { sent, reply, .. } = answered;
+    match reply {
+        Ok(WriteReply { node_id, results }) if results.len() == sent.len() => {
+            take_results(Answered::assign(sent, results, batch), &node_id)
+        }
+        Ok(_) => Attempted::unknown(batch, "the leader's answer could not be parsed".to_owned()),
+        // It never got the message.
+        Err(CallError::NotSent(_)) => Attempted::nothing(batch),
+        Err(CallError::Refused(conflict)) if conflict.is_version_conflict() => {
+            let message = format!("nothing was stored: {}", conflict.message);
+            let error = WriteError::Refused(Unavailable::new(Reason::NoLeader, message));
+            Attempted::nothing(batch.into_iter().filter_map(|write| refuse(write, error.clone())).collect())
+        }
+        // It has refused every copy of the message, for what is in it. For another reason it may have refused a copy alone, which a
+        // gateway sent when the answer to the first one was lost.
+        Err(CallError::Refused(Refusal {
+            reason: RefusalReason::InvalidRequest | RefusalReason::Unauthorized,
+            ..
+        })) => Attempted::nothing(batch),
+        Err(error) => Attempted::unknown(batch, format!("the leader at {url} did not answer: {error}")),
+    }
+}
+
+/// Takes the leader's answer for each write.
+fn take_results(results: Vec<(InFlight, Option<WriteResult>)>, node_id: &str) -> Attempted {
+    let mut attempted = Attempted::nothing(Vec::new());
+    for (mut write, result) in results {
+        match result {
+            None | Some(WriteResult::NotLeader) => attempted.left.push(write),
+            Some(WriteResult::Undecided(why)) => {
+                write.is_unsure = true;
+                attempted.left.push(write);
+                attempted.unknown = Some(why);
+            }
+            Some(result @ (WriteResult::Refused { .. } | WriteResult::Invalid(_))) => {
+                if let Err(error) = result.into_result(node_id) {
+                    attempted.left.extend(refuse(write, error));
+                }
+            }
+            // This includes `Forgotten`: the outcome is lost, and another attempt would get the same answer.
+            Some(result) => write.conclude(result, node_id),
+        }
+    }
+    attempted
+}

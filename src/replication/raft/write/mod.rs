@@ -1,0 +1,310 @@
+//! Collects the writes of clients into batches, each of which becomes one entry of the log.
+//!
+//! ```text
+//!  write ─┐                                            ┌ leads: one entry ──▶ openraft ──▶ committed, applied
+//!  write ─┼▶ queue ─▶ batch, as soon as a place in ──▶ ┤
+//!  write ─┘           flight is free                   └ does not: one message ──▶ the leader, which does the same
+//! ```
+//!
+//! A lone write leaves at once. While all places are taken, further writes wait and leave together, so batches grow
+//! with the load. `delivery.rs` describes how a batch gets to the leader, and what happens when its outcome is unknown.
+
+pub(crate) mod batch;
+pub(crate) mod capacity;
+pub(crate) mod delivery;
+pub(crate) mod features;
+pub(crate) mod forwarding;
+pub(crate) mod origin;
+pub(crate) mod sampling;
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::{BoxFuture, join_all};
+use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout_at};
+
+use super::cluster::Cluster;
+use super::cluster::voters::RequiredAcks;
+use super::network::message::{RaftWriteRequest, WriteReply, WriteResult};
+use super::types::proposal::Proposal;
+use super::types::{Outcome, WriteId};
+use crate::replication::coalesce::coalesce;
+use crate::replication::outcome::{Unavailable, WriteError, Written};
+use crate::replication::reason::Reason;
+use crate::tasks::Tasks;
+use crate::wire::TraceContext;
+use batch::{BATCH_WRITES_MAX, Delivered, Failed, Pending, undecided};
+use capacity::Capacity;
+use delivery::deliver;
+use origin::{Attempts, Origin};
+
+/// Writes that wait to leave, at most.
+pub(super) const WRITE_QUEUE_MAX: usize = 16_384;
+/// Batches that a follower has under way to its leader at a time.
+pub(super) const BATCHES_IN_FLIGHT: usize = 2;
+/// Messages under way at a time with writes that wait for more than a majority.
+const PATIENT_BATCHES_IN_FLIGHT: usize = 8;
+
+/// The queue. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Writes {
+    cluster: Arc<Cluster>,
+    queue: mpsc::Sender<Pending>,
+    /// The messages with writes that this node has received as the leader.
+    attempts: Arc<Mutex<Attempts>>,
+    capacity: Arc<OnceLock<Capacity>>,
+}
+
+impl Writes {
+    /// Starts the task that makes batches of at most `batch_bytes_max`, about. `start` is the number of this start of the
+    /// node, and `last_term` the last term that it knew before.
+    pub(super) fn start(
+        cluster: Arc<Cluster>,
+        start: u64,
+        last_term: u64,
+        batch_bytes_max: usize,
+        tasks: &Tasks,
+    ) -> Writes {
+        let (queue, waiting) = mpsc::channel(WRITE_QUEUE_MAX);
+        let origin = Arc::new(Origin::new(cluster.peers.storage_id, start));
+        let capacity = Arc::new(OnceLock::new());
+        let batches = Batches {
+            cluster: cluster.clone(),
+            origin,
+            capacity: capacity.clone(),
+            waiting,
+            bytes_max: batch_bytes_max,
+        };
+        tasks.spawn_until_stopped("write batches", batches.run());
+        Writes { cluster, queue, attempts: Arc::new(Mutex::new(Attempts::since(last_term))), capacity }
+    }
+
+    /// Sets the limits on memory. Until then there are none.
+    pub(super) fn limit(&self, capacity: Capacity) {
+        self.capacity.get_or_init(|| capacity);
+    }
+
+    /// Carries out a write or a transaction, here or at the leader, and waits for its quorum until `deadline`.
+    pub(super) async fn write(
+        &self,
+        proposal: Proposal,
+        quorum: Option<u64>,
+        deadline: Instant,
+        is_traced: bool,
+    ) -> Result<Written, WriteError> {
+        self.enqueue(proposal, quorum, deadline, None, is_traced).await.map_err(|failed| failed.error)
+    }
+
+    async fn enqueue(
+        &self,
+        proposal: Proposal,
+        quorum: Option<u64>,
+        deadline: Instant,
+        forwarded: Option<(WriteId, u64)>,
+        is_traced: bool,
+    ) -> Result<Written, Failed> {
+        let (reply, answer) = oneshot::channel();
+        let arrived_at = Instant::now();
+        let trace = TraceContext::current();
+        let pending = Pending { proposal, quorum, arrived_at, deadline, is_traced, forwarded, trace, reply };
+        // A full queue refuses at once: nothing is stored yet, so the client can safely try again.
+        self.queue.try_send(pending).map_err(|refused| match refused {
+            TrySendError::Full(_) => overloaded(),
+            TrySendError::Closed(_) => stopping(),
+        })?;
+        match timeout_at(deadline, answer).await {
+            Ok(Ok(sent)) => match sent? {
+                Delivered::Elsewhere(written) => Ok(written),
+                Delivered::Applied { index, outcome, quorum } => {
+                    self.finish(index, outcome, quorum, deadline).await
+                }
+            },
+            // The reply was dropped together with its batch, which may have been appended by then.
+            Ok(Err(_)) => Err(undecided("this node stops").into()),
+            Err(_) => Err(undecided("it was not committed within WRITE_TIMEOUT").into()),
+        }
+    }
+
+    /// If a quorum above the majority was asked for, waits until that many followers have the entry. A repeated write
+    /// waits for its own entry, which comes after the one that was applied: a follower with the later entry has both.
+    async fn finish(
+        &self,
+        index: u64,
+        outcome: Outcome,
+        quorum: RequiredAcks,
+        deadline: Instant,
+    ) -> Result<Written, Failed> {
+        let (version, transaction) = match outcome {
+            Outcome::Done(version) => (version, None),
+            Outcome::Transaction(outcome) => (outcome.version, Some(outcome)),
+            Outcome::Refused(error) => return Err(WriteError::from(error).into()),
+            Outcome::Mismatch(version) => return Err(WriteError::VersionMismatch { version }.into()),
+            Outcome::NotFound => return Err(WriteError::KeyNotFound.into()),
+            Outcome::Dropped => {
+                let error = undecided("it counts as a repeat of a write whose outcome is forgotten");
+                return Err(Failed { error, is_forgotten: true });
+            }
+        };
+        let acks = self.cluster.wait_for_acks(index, quorum, deadline).await;
+        let quorum = quorum.followers;
+        // The write is committed by now, so this must not be reported as a refusal.
+        if acks < quorum {
+            return Err(WriteError::TooFew { version, acks, quorum }.into());
+        }
+        // A transaction has no row, and one that only reads has the version of another write.
+        if transaction.is_none() {
+            self.cluster.peers.rows.observer().answered(version);
+        }
+        Ok(Written { transaction, ..Written::here(version, acks, quorum) })
+    }
+
+    /// Carries out writes that another node forwards, as the leader of the term in the message. A duplicate message is
+    /// never carried out, because its client may have been told that nothing was stored.
+    pub(super) async fn forwarded(&self, request: RaftWriteRequest) -> WriteReply {
+        let RaftWriteRequest { writes, time_limit_ms, origin } = request;
+        let time_limit = Duration::from_millis(time_limit_ms).min(self.cluster.settings.limits.write_timeout);
+        let deadline = Instant::now() + time_limit;
+        let node_id = self.cluster.settings.node_id.clone();
+        // Checked first: after it has lost the leadership, or was started again, this node may still have appended an earlier copy.
+        if !self.attempts.lock().take(&origin) {
+            let repeated = || WriteResult::Undecided("this message may have come before".to_owned());
+            return WriteReply { node_id, results: writes.iter().map(|_| repeated()).collect() };
+        }
+        if self.cluster.leadership() != Some((origin.term, self.cluster.peers.storage_id)) {
+            return WriteReply { node_id, results: writes.iter().map(|_| WriteResult::NotLeader).collect() };
+        }
+        let mut next = 0;
+        let results = writes.into_iter().map(|write| {
+            let sequence = write.sequence.unwrap_or(next);
+            next = sequence + 1;
+            let id = WriteId { origin: origin.storage_id, start: origin.start, sequence };
+            async move {
+                let forwarded = Some((id, origin.settled));
+                let result = self.enqueue(write.operation, write.quorum, deadline, forwarded, false).await;
+                if let (Some(trace), Err(Failed { error, .. })) = (&write.traceparent, &result) {
+                    tracing::debug!(trace_id = trace.id(), from = %id.origin, %error, "forwarded write failed");
+                }
+                match result {
+                    Err(Failed { error: WriteError::Undecided { message }, is_forgotten: true }) => {
+                        WriteResult::Forgotten(message)
+                    }
+                    result => result.map_err(|failed| failed.error).into(),
+                }
+            }
+        });
+        let mut results: Vec<WriteResult> = join_all(results).await;
+        fit_into_a_reply(&mut results, self.cluster.settings.limits.max_peer_body_bytes / 2);
+        WriteReply { node_id, results }
+    }
+}
+
+/// Leaves out what does not fit beside the others. Its origin sends those writes again, and gets their remembered outcomes.
+fn fit_into_a_reply(results: &mut [WriteResult], bytes_max: usize) {
+    let mut bytes = 0;
+    for result in results {
+        if let WriteResult::Written { transaction: Some(outcome), .. } = result {
+            let added = outcome.read_bytes();
+            if bytes > 0 && bytes + added > bytes_max {
+                *result = WriteResult::Undecided("its outcome did not fit into the answer".to_owned());
+            } else {
+                bytes += added;
+            }
+        }
+    }
+}
+
+/// The task's own part.
+struct Batches {
+    cluster: Arc<Cluster>,
+    origin: Arc<Origin>,
+    capacity: Arc<OnceLock<Capacity>>,
+    waiting: mpsc::Receiver<Pending>,
+    bytes_max: usize,
+}
+
+impl Batches {
+    async fn run(mut self) {
+        let mut in_flight: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
+        // The leader answers a message when all of its writes are done. One that asks for a quorum may wait until its time is over, and
+        // must not keep others waiting.
+        let mut patient: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
+        let mut patient_waiting: Vec<Pending> = Vec::new();
+        let mut last_batch_was_shared = false;
+        loop {
+            patient_waiting.retain(|pending| !pending.reply.is_closed());
+            while !patient_waiting.is_empty() && patient.len() < PATIENT_BATCHES_IN_FLIGHT {
+                let mut bytes = 0;
+                let fits = |pending: &&Pending| {
+                    let is_within = bytes < self.bytes_max;
+                    bytes += pending.proposal.size_bytes();
+                    is_within
+                };
+                let count = patient_waiting.iter().take(BATCH_WRITES_MAX).take_while(fits).count();
+                let batch = patient_waiting.drain(..count).collect();
+                patient.push(self.deliver(batch));
+            }
+            // A leader's links send one message at a time, so a second entry would not be committed earlier: it would only split the
+            // same writes into more transactions.
+            let places = if self.cluster.is_leader() { 1 } else { BATCHES_IN_FLIGHT };
+            // Without room in the window, the state machine could forget an outcome that this node still waits for.
+            let has_place = in_flight.len() < places && self.origin.has_room();
+            // One branch is always enabled: without a batch in flight no outcome is awaited, so there is room.
+            tokio::select! {
+                biased;
+                Some(()) = in_flight.next(), if !in_flight.is_empty() => {}
+                Some(()) = patient.next(), if !patient.is_empty() => {}
+                first = self.waiting.recv(), if has_place => {
+                    let Some(first) = first else { return };
+                    if last_batch_was_shared {
+                        coalesce(|| self.waiting.len()).await;
+                    }
+                    let mut batch = self.fill(first);
+                    last_batch_was_shared = batch.len() > 1;
+                    // The leader waits for quorums when an entry is committed, outside of its batch.
+                    if !self.cluster.is_leader() {
+                        let is_patient = |pending: &mut Pending| pending.quorum.is_some();
+                        patient_waiting.extend(batch.extract_if(.., is_patient));
+                    }
+                    if !batch.is_empty() {
+                        in_flight.push(self.deliver(batch));
+                    }
+                }
+            }
+        }
+    }
+
+    fn deliver(&self, batch: Vec<Pending>) -> BoxFuture<'static, ()> {
+        Box::pin(deliver(self.cluster.clone(), self.origin.clone(), self.capacity.clone(), batch))
+    }
+
+    /// Takes the waiting writes, up to the limits.
+    fn fill(&mut self, first: Pending) -> Vec<Pending> {
+        let size = |pending: &Pending| pending.proposal.size_bytes();
+        let (mut bytes, mut batch) = (size(&first), vec![first]);
+        while batch.len() < BATCH_WRITES_MAX
+            && bytes < self.bytes_max
+            && let Ok(next) = self.waiting.try_recv()
+        {
+            bytes += size(&next);
+            batch.push(next);
+        }
+        // A client whose time is over has been told that the outcome is unknown, so its write may be dropped.
+        batch.retain(|pending| !pending.reply.is_closed());
+        batch
+    }
+}
+
+fn stopping() -> Failed {
+    let message = "this node stops: nothing was stored, ask another one";
+    WriteError::Refused(Unavailable::new(Reason::NoLeader, message)).into()
+}
+
+fn overloaded() -> Failed {
+    let message = format!("{WRITE_QUEUE_MAX} writes wait already: nothing was stored, try again later");
+    WriteError::Refused(Unavailable::new(Reason::Overloaded, message)).into()
+}

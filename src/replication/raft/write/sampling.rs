@@ -1,0 +1,105 @@
+//! Rows of a leading member: begins them at the commit, returns them, and reads followers to measure how stale they are.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::batch::InFlight;
+use crate::mode::Mode;
+use crate::observe::NewRow;
+use crate::replication::prober::probe;
+use crate::replication::raft::cluster::Cluster;
+use crate::replication::raft::cluster::voters::RequiredAcks;
+use crate::replication::raft::network::message::RaftPeekReply;
+use crate::replication::raft::network::samples::RowFollower;
+use crate::replication::raft::types::Outcome;
+use crate::replication::rows::{NotLeading, RecordedRows};
+use crate::replication::status::{NodeState, Role};
+use crate::store::{Key, Version};
+use crate::timer::{ExactTimers, Timers};
+use crate::wire::{PeekRequest, PeerPath};
+
+impl Cluster {
+    /// The voters that follow this leader. A learner is left out: no quorum counts it.
+    pub(crate) fn row_followers(&self) -> Vec<RowFollower> {
+        let followers = self.followers().into_iter().filter(|follower| follower.role == Role::Follower);
+        let members = self.members();
+        let followers = followers.filter_map(|follower| {
+            let node_id: Arc<str> = follower.node_id?.into();
+            let member = members.iter().find(|member| *member.node_id == *node_id)?;
+            let is_up = follower.state == NodeState::Up;
+            Some(RowFollower { storage_id: member.storage_id, node_id, is_up })
+        });
+        followers.collect()
+    }
+}
+
+/// Begins the rows of sampled writes that were committed with the entry at `index`. Transactions have none.
+pub(crate) fn record_rows(
+    cluster: &Cluster,
+    index: u64,
+    writes: &[InFlight],
+    quorums: &[RequiredAcks],
+    outcomes: &[Outcome],
+) {
+    let (rows, committed_at) = (&cluster.peers.rows, Instant::now());
+    for ((write, quorum), outcome) in writes.iter().zip(quorums).zip(outcomes) {
+        let (Outcome::Done(version), Some(key)) = (outcome, write.pending.proposal.first_key()) else {
+            continue;
+        };
+        let write = &write.pending;
+        if !rows.takes(*version, committed_at) && !write.is_traced {
+            continue;
+        }
+        let followers = rows.followers(committed_at, || cluster.row_followers());
+        let row = NewRow {
+            version: *version,
+            key: key.clone(),
+            bytes: write.proposal.size_bytes(),
+            arrived_at: write.arrived_at,
+            quorum: quorum.followers,
+            timeout: cluster.settings.limits.write_timeout,
+            mode: Mode::Raft,
+            committed_at: Some(committed_at),
+            followers: followers.iter().map(|follower| follower.node_id.clone()).collect(),
+        };
+        rows.committed(index, row, followers);
+    }
+}
+
+/// The rows of sampled writes, if this member leads.
+pub(crate) fn recorded_rows(cluster: &Cluster) -> Result<RecordedRows, NotLeading> {
+    match cluster.leader() {
+        Some(leader) if leader.is_self => {}
+        leader => return Err(NotLeading { leader: leader.map(|leader| leader.url) }),
+    }
+    let rows = &cluster.peers.rows;
+    let followers = rows.followers(Instant::now(), || cluster.row_followers());
+    // Without new writes nobody else notices that a member is down, and its last rows would stay open.
+    rows.settle(&followers);
+    // Not within the expression below: `every` takes the lock that is always taken before this one.
+    let settled = rows.observer().recorder().settled();
+    Ok(RecordedRows {
+        rows: settled,
+        every: rows.every(),
+        mode: Mode::Raft,
+        write_quorum: cluster.quorum(None).map_or(0, |quorum| quorum.followers),
+        followers: followers.len(),
+    })
+}
+
+/// Reads followers `reads_per_s` times a second while this member leads. On the others no write is answered that has a row.
+pub(crate) async fn probe_reads(cluster: Arc<Cluster>, reads_per_s: u32) {
+    let observer = cluster.peers.rows.observer().clone();
+    let (timer, seed) = (ExactTimers.timer(), cluster.peers.storage_id);
+    probe(observer, timer, reads_per_s, seed, |follower, key| peek_at(&cluster, follower, key)).await;
+}
+
+/// Up to which version the member of this name has applied everything.
+pub(crate) async fn peek_at(cluster: &Cluster, follower: Arc<str>, key: Key) -> Option<Version> {
+    let member = cluster.members().into_iter().find(|member| *member.node_id == *follower)?;
+    let request = PeekRequest { key: key.to_string() };
+    let (peers, path) = (&cluster.peers, PeerPath::RaftPeek);
+    let reply = peers.send(member.storage_id, &member.url, path, request, peers.rpc_timeout).await;
+    reply.ok().map(|reply: RaftPeekReply| reply.applied)
+}
