@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::companion::RETRY_PREFIX;
+use super::idempotency::key::{RETRY_FLOOR, floor, forgotten_by};
+use super::idempotency::record::RETRY_PREFIX;
 use super::lease::LEASE_PREFIX;
 use super::reserved::{RecordKind, record_of};
-use super::retry::{RETRY_FLOOR, floor, forgotten_by};
 use super::{Ages, Change, DeleteReason, Entry, Key, Store, Ttl, Version};
 
 /// Requests are remembered up to one part in that many longer than they have to be.

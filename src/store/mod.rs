@@ -14,7 +14,7 @@
 //!
 //! # How it works
 //!
-//! The keys are in one ordered map ([`map`]): a read or a write costs O(log n), and a page O(log n + limit). The store has
+//! The keys are in one ordered map ([`collections::btree`]): a read or a write costs O(log n), and a page O(log n + limit). The store has
 //! no clock, no task and no log, and does not know who assigns versions.
 //!
 //! A group of entries ([`Store::begin_group`]) becomes visible as a whole: while it is applied, reads wait. They find out with one
@@ -27,28 +27,22 @@
 
 mod ages;
 pub(crate) mod backup;
-mod branch;
 mod checksum;
-mod companion;
+mod collections;
 mod entry;
 mod expiry;
 mod feed;
 mod footprint;
 mod format;
-mod json_equality;
+mod idempotency;
 #[cfg(test)]
 #[path = "../../tests/json_text.rs"]
 pub(crate) mod json_text;
 mod lease;
-mod map;
-mod outcome;
 mod pages;
-mod queue;
-mod requests;
 mod reserved;
-mod retry;
 mod state_hash;
-mod transaction;
+mod txn;
 mod view;
 
 use std::collections::BTreeMap;
@@ -59,30 +53,30 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 pub(crate) use ages::{AgeReport, Ages};
 pub(crate) use checksum::Checksum;
-pub(crate) use companion::{Companion, RETRY_PREFIX};
+use collections::btree::OrderedMap;
+pub(crate) use collections::queue::BlockQueue;
 pub use entry::{Change, DeleteReason, Entry, Group, Key, Ttl, Value, Version, json_len, present};
 pub(crate) use expiry::{Deadlines, DueChange};
 pub(crate) use feed::Feed;
 pub use feed::{Purged, Recorded};
 pub(crate) use footprint::{Footprint, data_bytes, growth};
 pub(crate) use format::NewerFormat;
-pub(crate) use json_equality::Skips;
+pub(crate) use idempotency::key::RETRY_FLOOR;
+pub use idempotency::key::RetryKey;
+pub(crate) use idempotency::record::{Companion, RETRY_PREFIX};
+use idempotency::table::Requests;
 use lease::EndedLease;
 pub use lease::LeaseId;
 pub(crate) use lease::{Tied, lease_of};
-use map::OrderedMap;
-pub use outcome::{TransactionError, TransactionOutcome, TransactionResult};
 use pages::Scanned;
-pub(crate) use queue::BlockQueue;
-use requests::Requests;
 use reserved::{RecordKind, record_of, shows_records};
 pub(crate) use reserved::{is_legacy_name, is_reserved, is_shown};
-pub(crate) use retry::RETRY_FLOOR;
-pub use retry::RetryKey;
 pub(crate) use state_hash::HashProgress;
 use state_hash::Hashing;
-pub(crate) use transaction::Decided;
-pub use transaction::{Comparison, Expected, Transaction, TransactionOp};
+pub(crate) use txn::Decided;
+pub(crate) use txn::json_equality::Skips;
+pub use txn::outcome::{TransactionError, TransactionOutcome, TransactionResult};
+pub use txn::{Comparison, Expected, Transaction, TransactionOp};
 pub(crate) use view::{PointInTimeView, ViewBudget, ViewError};
 
 /// Keys that a leader writes itself to measure latencies begin with this. `/data` leaves them out unless they are asked for.

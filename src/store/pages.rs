@@ -2,9 +2,9 @@
 
 use std::ops::Bound;
 
-use super::map::Listed;
-use super::requests::RequestCursor;
-use super::retry::{RETRY_END, RETRY_FLOOR};
+use super::collections::btree::Listed;
+use super::idempotency::key::{RETRY_END, RETRY_FLOOR};
+use super::idempotency::table::RequestCursor;
 use super::{Entry, Key, LeaseId, Store, Tied, Version, Versioned, is_shown};
 
 /// The entries that a scan returns.

@@ -5,8 +5,8 @@
 //! and the ties have no TTL either, and are recognised by their exact names and values. The form is all that counts, so every node judges
 //! an entry alike, whether it comes from a log, a snapshot or a backup.
 
+use super::idempotency::key::forgotten_by;
 use super::lease::LEASE_PREFIX;
-use super::retry::forgotten_by;
 use super::{Change, Entry, LeaseId, PROBE_PREFIX, RETRY_PREFIX, Store, Versioned};
 
 /// Returns true if clients cannot write the key: other keys may depend on what it holds.
@@ -84,9 +84,9 @@ impl Store {
 
 #[cfg(test)]
 mod tests {
-    use super::super::retry::floor_at;
     use super::super::{Ttl, Value};
     use super::*;
+    use crate::store::idempotency::key::floor_at;
 
     fn put(name: &str, version: u64, ttl: Option<&str>) -> Entry {
         let change =

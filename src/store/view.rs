@@ -20,8 +20,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::idempotency::table::RequestCursor;
 use super::pages::{Scanned, Scope};
-use super::requests::RequestCursor;
 use super::{Change, Entry, Key, Store, Version, Versioned};
 pub(crate) use budget::ViewBudget;
 

@@ -16,7 +16,7 @@
 //! forgotten when the membership without it is applied. A write with a forgotten identity is dropped, because no client
 //! waits for it. Snapshots contain all of this. Pure, and the same on every node.
 //!
-//! Clients' idempotency records (`store/requests.rs`) are a separate table, kept by name and for minutes. In a
+//! Clients' idempotency records (`store/idempotency/table.rs`) are a separate table, kept by name and for minutes. In a
 //! shared one, every write would pay for that and count against `IDEMPOTENCY_MAX`.
 
 use std::collections::{BTreeMap, VecDeque};

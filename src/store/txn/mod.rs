@@ -3,15 +3,16 @@
 //! [`Transaction::decide`] says what a transaction does to a store. Whoever orders the writes calls it and applies the entries that it
 //! returns as one group ([`Store::begin_group`](super::Store::begin_group)), so that nobody sees a part of them.
 
+pub(crate) mod json_equality;
+pub(crate) mod outcome;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::outcome::{TransactionError, TransactionOutcome, TransactionResult};
-use super::retry::floor_at;
-use super::{
-    Change, Companion, Entry, Key, RetryKey, Skips, Ttl, Value, Version, Versioned, json_equality, json_len,
-};
+use super::idempotency::key::floor_at;
+use super::{Change, Companion, Entry, Key, RetryKey, Skips, Ttl, Value, Version, Versioned, json_len};
+use outcome::{TransactionError, TransactionOutcome, TransactionResult};
 
 /// Bytes of the values that a transaction may read: its outcome is one message.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -419,7 +420,7 @@ impl From<TransactionOp> for WireTransactionOp {
 mod tests {
     use std::sync::Arc;
 
-    use super::super::outcome::REMEMBERED_BYTES_MAX;
+    use super::outcome::REMEMBERED_BYTES_MAX;
     use super::*;
     use crate::store::Store;
 

@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::{Bound, Range};
 use std::sync::atomic::Ordering;
 
-use super::companion::{Companion, RETRY_PREFIX};
-use super::footprint::text_bytes;
-use super::retry::{FORGOTTEN_SHARE, forgotten_by};
-use super::{Change, Entry, Key, RetryKey, Store, Ttl, Version, Versioned};
+use super::key::{FORGOTTEN_SHARE, forgotten_by};
+use super::record::{Companion, RETRY_PREFIX};
+use crate::store::footprint::text_bytes;
+use crate::store::{Change, Entry, Key, RetryKey, Store, Ttl, Version, Versioned};
 
 /// Requests that are put in the order of their keys at a time.
 const SORTED_KEYS: usize = 8_192;
@@ -118,7 +118,7 @@ impl Block {
 
 /// The requests.
 #[derive(Default)]
-pub(super) struct Requests {
+pub(crate) struct Requests {
     /// By their versions, divided by [`BLOCK_VERSIONS`].
     blocks: BTreeMap<Version, Block>,
     count: usize,
@@ -132,16 +132,16 @@ pub(super) struct Requests {
 
 /// The position of a reader of the requests in the order of their keys, and the next ones, which were put in order already.
 #[derive(Default)]
-pub(super) struct RequestCursor(std::vec::IntoIter<Version>);
+pub(crate) struct RequestCursor(std::vec::IntoIter<Version>);
 
 impl Requests {
     /// Their number. Whoever reuses a name counts twice until the older request is forgotten.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.count
     }
 
     /// The memory that they take.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
@@ -219,7 +219,7 @@ impl Requests {
     }
 
     /// The next request after `after` as an entry, in the order of their keys. The cursor stays at it, because a page may end before it.
-    pub(super) fn next(&self, cursor: &mut RequestCursor, after: Bound<&str>) -> Option<Entry> {
+    pub(crate) fn next(&self, cursor: &mut RequestCursor, after: Bound<&str>) -> Option<Entry> {
         loop {
             // One that was forgotten meanwhile is passed over.
             while let Some(&version) = cursor.0.as_slice().first() {
@@ -247,7 +247,7 @@ impl Requests {
     }
 
     /// Those with a version above this one as entries, newest first.
-    pub(super) fn newer(&self, above: Version) -> impl Iterator<Item = Entry> {
+    pub(crate) fn newer(&self, above: Version) -> impl Iterator<Item = Entry> {
         let newer = self.iter().rev().take_while(move |(version, _)| *version > above);
         newer.map(|(version, outcome)| outcome.entry(version))
     }
@@ -271,7 +271,7 @@ impl Store {
     }
 
     /// [`Store::apply`] for what is remembered of a request.
-    pub(super) fn apply_request(&self, entry: &Entry) -> bool {
+    pub(crate) fn apply_request(&self, entry: &Entry) -> bool {
         let Entry { key, version, change } = entry;
         let outcome = match change {
             // Nobody deletes one alone.
@@ -299,7 +299,7 @@ impl Store {
     }
 
     /// The record under this key.
-    pub(super) fn find_request(&self, key: &str) -> Option<Versioned> {
+    pub(crate) fn find_request(&self, key: &str) -> Option<Versioned> {
         if let Some(found) = self.index.read().requests.find(key) {
             return found;
         }
@@ -309,7 +309,7 @@ impl Store {
     }
 
     /// Forgets the requests up to the version that `floor` names.
-    pub(super) fn forget_requests(&self, floor: &Entry) {
+    pub(crate) fn forget_requests(&self, floor: &Entry) {
         let through = forgotten_by(&floor.change);
         if self.has_views() {
             let forgotten: Vec<Key> = {
@@ -350,7 +350,7 @@ impl Store {
     }
 
     /// The version of the newest request that is remembered, and the longest time for which any of them is.
-    pub(super) fn newest_request(&self) -> Option<(Version, Ttl)> {
+    pub(crate) fn newest_request(&self) -> Option<(Version, Ttl)> {
         let requests = &self.index.read().requests;
         let longest = requests.iter().filter_map(|(_, outcome)| outcome.ttl()).max()?;
         Some((requests.iter().next_back()?.0, longest))
@@ -364,8 +364,8 @@ mod tests {
 
     use proptest::prelude::*;
 
-    use super::super::retry::{RETRY_END, RETRY_FLOOR, RetryKey, floor, floor_at};
     use super::*;
+    use crate::store::idempotency::key::{RETRY_END, RETRY_FLOOR, RetryKey, floor, floor_at};
 
     fn companion(name: &str) -> Companion {
         Companion::new(7, Ttl::parse("10m").unwrap(), name)

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use super::Version;
+use crate::store::Version;
 
 /// Levels of nesting whose form does not matter. Each takes some of the thread's stack.
 const LEVELS_MAX: usize = 128;
@@ -27,7 +27,7 @@ const SKIPS_MAX: usize = 4_096;
 pub(crate) struct Skips(Mutex<BTreeMap<(Version, usize, usize), usize>>);
 
 /// Returns true if both texts, each of which must be one JSON value, say the same. `stored` is the value of `version`.
-pub(super) fn says_the_same(stored: &str, version: Version, expected: &str, skips: &Skips) -> bool {
+pub(crate) fn says_the_same(stored: &str, version: Version, expected: &str, skips: &Skips) -> bool {
     // Most comparisons are with a text that was read from here.
     stored == expected
         || TokenReader::new(stored).matches(&TokenReader::new(expected).value(), version, skips)

@@ -20,8 +20,8 @@
 
 use std::ops::Bound;
 
-use super::Key;
 use super::branch::{Branch, common_prefix, split_exactly};
+use crate::store::Key;
 
 /// Leaves at which a branch splits. Few in tests, so that their keys fill several branches.
 const BRANCH_LEAVES_MAX: usize = if cfg!(test) { 6 } else { 128 };
@@ -32,12 +32,12 @@ const LEAF_KEYS_MAX: usize = 62;
 const LEAF_GROWTH: usize = 4;
 
 /// A value that listings may leave out. A leaf counts the others, so that a listing skips long runs of these without looking at them.
-pub(super) trait Listed {
+pub(crate) trait Listed {
     fn is_listed(&self, key: &Key) -> bool;
 }
 
 /// The map.
-pub(super) struct OrderedMap<V> {
+pub(crate) struct OrderedMap<V> {
     /// No leaf is empty, unless the map is.
     root: Branch<Branch<Leaf<V>>>,
     len: usize,
@@ -61,18 +61,18 @@ impl<V> Default for OrderedMap<V> {
 }
 
 impl<V: Listed> OrderedMap<V> {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    pub(super) fn get(&self, key: &str) -> Option<&V> {
+    pub(crate) fn get(&self, key: &str) -> Option<&V> {
         let (branch, _) = self.root.find(key);
         let (leaf, _) = branch.find(key);
         leaf.find(key, self.fingerprint(key)).map(|at| &leaf.slots[at].1)
     }
 
     /// Stores the value that `update` makes of the present one, if it makes one. Returns the value that was replaced.
-    pub(super) fn update<E>(
+    pub(crate) fn update<E>(
         &mut self,
         key: &Key,
         update: impl FnOnce(Option<&V>) -> Result<V, E>,
@@ -99,7 +99,7 @@ impl<V: Listed> OrderedMap<V> {
         Ok(None)
     }
 
-    pub(super) fn remove(&mut self, key: &str) -> Option<V> {
+    pub(crate) fn remove(&mut self, key: &str) -> Option<V> {
         let fingerprint = self.fingerprint(key);
         let (branch, branch_at) = self.root.find_mut(key);
         let (leaf, leaf_at) = branch.find_mut(key);
@@ -112,12 +112,12 @@ impl<V: Listed> OrderedMap<V> {
     }
 
     /// The keys from `start` on, in order, with their values.
-    pub(super) fn iter_from(&self, start: Bound<&str>) -> impl Iterator<Item = &(Key, V)> + use<'_, V> {
+    pub(crate) fn iter_from(&self, start: Bound<&str>) -> impl Iterator<Item = &(Key, V)> + use<'_, V> {
         self.scan_from(start, false)
     }
 
     /// The same. With `only_listed` it may skip values that are not [`Listed`].
-    pub(super) fn scan_from(
+    pub(crate) fn scan_from(
         &self,
         start: Bound<&str>,
         only_listed: bool,

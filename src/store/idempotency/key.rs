@@ -11,19 +11,19 @@
 use serde::{Deserialize, Serialize, Serializer};
 use twox_hash::XxHash3_64;
 
-use super::companion::RETRY_PREFIX;
-use super::outcome::{TransactionError, TransactionOutcome};
-use super::{Change, Companion, Entry, Ttl, Value, Version};
+use super::record::RETRY_PREFIX;
+use crate::store::txn::outcome::{TransactionError, TransactionOutcome};
+use crate::store::{Change, Companion, Entry, Ttl, Value, Version};
 
 /// The first key after them.
-pub(super) const RETRY_END: &str = "_quorate/retry0";
+pub(crate) const RETRY_END: &str = "_quorate/retry0";
 
 /// The key of the floor, which holds a version: requests up to that one are forgotten. It comes first of those keys, because no request
 /// has an empty name.
 pub(crate) const RETRY_FLOOR: &str = RETRY_PREFIX;
 
 /// When there are too many requests, one part in that many is forgotten at a time.
-pub(super) const FORGOTTEN_SHARE: usize = 64;
+pub(crate) const FORGOTTEN_SHARE: usize = 64;
 
 /// A request that may be sent again. It travels with the transaction, so that every member of a raft cluster decides alike.
 ///
@@ -80,7 +80,7 @@ impl RetryKey {
     }
 
     /// Bytes of its JSON, at most.
-    pub(super) fn size_bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         self.name.len() * 2 + 192
     }
 
@@ -90,7 +90,7 @@ impl RetryKey {
     }
 
     /// The change that remembers any other outcome.
-    pub(super) fn remember(&self, outcome: &TransactionOutcome) -> Change {
+    pub(crate) fn remember(&self, outcome: &TransactionOutcome) -> Change {
         let remembered = Remembered { fingerprint: self.fingerprint, outcome: outcome.clone() };
         // Texts, numbers and raw JSON always serialize.
         let text = serde_json::to_string(&remembered).unwrap_or_default();
@@ -98,7 +98,7 @@ impl RetryKey {
     }
 
     /// The outcome that `value` remembers at `version`, if it is that of the same request.
-    pub(super) fn recall(
+    pub(crate) fn recall(
         &self,
         version: Version,
         value: &Value,
@@ -117,17 +117,17 @@ impl RetryKey {
 }
 
 /// The entry that forgets the requests up to `through`.
-pub(super) fn floor_at(version: Version, through: Version) -> Entry {
+pub(crate) fn floor_at(version: Version, through: Version) -> Entry {
     Entry { key: RETRY_FLOOR.into(), version, change: floor(through) }
 }
 
 /// The change of its key.
-pub(super) fn floor(through: Version) -> Change {
+pub(crate) fn floor(through: Version) -> Change {
     Change::put(Value::from_json_text(&through.to_string()))
 }
 
 /// The version up to which this change of the floor forgets requests.
-pub(super) fn forgotten_by(floor: &Change) -> Version {
+pub(crate) fn forgotten_by(floor: &Change) -> Version {
     floor.value().and_then(|value| value.as_str().parse().ok()).unwrap_or(0)
 }
 

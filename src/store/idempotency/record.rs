@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::de::{Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Change, Ttl, Value};
+use crate::store::{Change, Ttl, Value};
 
 /// Keys that begin with this hold what is remembered of requests. Clients cannot write them.
 pub(crate) const RETRY_PREFIX: &str = "_quorate/retry/";
@@ -23,7 +23,7 @@ pub(crate) struct Companion<Text = Box<str>> {
 }
 
 impl Companion {
-    pub(super) fn new(fingerprint: u64, ttl: Ttl, name: &str) -> Companion {
+    pub(in crate::store) fn new(fingerprint: u64, ttl: Ttl, name: &str) -> Companion {
         // Every such write makes one, and `format!` with a number of 128 bits takes several times as long.
         let millis = ttl.duration().as_millis() as u64;
         let text = [&fingerprint.to_string(), " ", &millis.to_string(), " ", RETRY_PREFIX, name].concat();
@@ -51,7 +51,7 @@ impl Companion {
         self.borrowed().into_key()
     }
 
-    pub(super) fn borrowed(&self) -> Companion<&str> {
+    pub(in crate::store) fn borrowed(&self) -> Companion<&str> {
         self.with_text(|text| &**text)
     }
 }
@@ -63,17 +63,17 @@ impl<Text> Companion<Text> {
     }
 
     /// The same companion, whose text is kept in another way.
-    pub(super) fn with_text<'a, Other>(&'a self, keep: impl FnOnce(&'a Text) -> Other) -> Companion<Other> {
+    pub(crate) fn with_text<'a, Other>(&'a self, keep: impl FnOnce(&'a Text) -> Other) -> Companion<Other> {
         Companion { text: keep(&self.text), ttl: self.ttl, key_at: self.key_at }
     }
 }
 
 impl<'a> Companion<&'a str> {
-    pub(super) fn into_key(self) -> &'a str {
+    pub(in crate::store) fn into_key(self) -> &'a str {
         &self.text[self.key_at.into()..]
     }
 
-    pub(super) fn into_change(self) -> Change {
+    pub(in crate::store) fn into_change(self) -> Change {
         let fingerprint = self.text.split(' ').next().unwrap_or_default();
         Change::Put { value: Value::from_json_text(fingerprint), ttl: Some(self.ttl) }
     }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Value, Version};
+use crate::store::{Value, Version};
 
 /// Bytes of read values that are remembered with an outcome, at most.
-pub(super) const REMEMBERED_BYTES_MAX: usize = 4 << 10;
+pub(crate) const REMEMBERED_BYTES_MAX: usize = 4 << 10;
 
 /// The outcome of a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub struct TransactionOutcome {
 
 impl TransactionOutcome {
     /// The outcome of a write of one key, or of a delete.
-    pub(super) fn of_write(version: Version) -> TransactionOutcome {
+    pub(crate) fn of_write(version: Version) -> TransactionOutcome {
         let result = TransactionResult { version, value: None };
         TransactionOutcome { succeeded: true, version, results: vec![result], is_replayed: false }
     }
@@ -52,7 +52,7 @@ pub struct TransactionResult {
     /// The version that was given or read; 0 if there was nothing to delete or to read.
     pub version: Version,
     /// The value that was read.
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "super::present")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::store::present")]
     pub value: Option<Value>,
 }
 

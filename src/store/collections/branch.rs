@@ -1,13 +1,13 @@
-//! An inner node of the [ordered map](super::map): finds the child that a key belongs to. PURE.
+//! An inner node of the [ordered map](super::btree): finds the child that a key belongs to. PURE.
 //!
 //! Comparing a key with the bounds themselves would miss the processor's cache at each step of the search. So the search runs over
 //! their *heads*: the eight bytes behind the prefix that all of them share, as numbers in one array (*poor man's normalized keys*:
 //! Graefe and Larson, *B-tree Indexes and CPU Caches*, ICDE 2001). Bounds are compared only where heads are equal.
 
-use super::Key;
+use crate::store::Key;
 
 /// One or more children in key order, and the bounds between them.
-pub(super) struct Branch<Child> {
+pub(crate) struct Branch<Child> {
     children: Vec<Child>,
     /// Keys from `bounds[n]` on belong to the children after `children[n]`.
     bounds: Vec<Key>,
@@ -18,22 +18,22 @@ pub(super) struct Branch<Child> {
 }
 
 impl<Child> Branch<Child> {
-    pub(super) fn new(child: Child) -> Branch<Child> {
+    pub(crate) fn new(child: Child) -> Branch<Child> {
         Branch { children: vec![child], bounds: Vec::new(), prefix: Key::new(), heads: Vec::new() }
     }
 
-    pub(super) fn children(&self) -> &[Child] {
+    pub(crate) fn children(&self) -> &[Child] {
         &self.children
     }
 
     /// The child that a key belongs to, and those after it.
-    pub(super) fn find(&self, key: &str) -> (&Child, &[Child]) {
+    pub(crate) fn find(&self, key: &str) -> (&Child, &[Child]) {
         let at = self.position(key);
         (&self.children[at], &self.children[at + 1..])
     }
 
     /// The child that a key belongs to, and its position.
-    pub(super) fn find_mut(&mut self, key: &str) -> (&mut Child, usize) {
+    pub(crate) fn find_mut(&mut self, key: &str) -> (&mut Child, usize) {
         let at = self.position(key);
         (&mut self.children[at], at)
     }
@@ -55,7 +55,7 @@ impl<Child> Branch<Child> {
     }
 
     /// Adds the upper part of the child at this position, which holds its keys from `bound` on.
-    pub(super) fn insert_after(&mut self, at: usize, (bound, child): (Key, Child)) {
+    pub(crate) fn insert_after(&mut self, at: usize, (bound, child): (Key, Child)) {
         let head = bound.strip_prefix(&*self.prefix).map(head_of).filter(|_| !self.bounds.is_empty());
         self.children.insert(at + 1, child);
         self.bounds.insert(at, bound);
@@ -66,7 +66,7 @@ impl<Child> Branch<Child> {
     }
 
     /// Removes a child, whose range of keys goes to a neighbour. Returns false, and does nothing, if it is the only one.
-    pub(super) fn remove(&mut self, at: usize) -> bool {
+    pub(crate) fn remove(&mut self, at: usize) -> bool {
         if self.bounds.is_empty() {
             return false;
         }
@@ -77,7 +77,7 @@ impl<Child> Branch<Child> {
     }
 
     /// Splits off the upper half of two or more children, and returns it with its bound.
-    pub(super) fn split(&mut self) -> (Key, Branch<Child>) {
+    pub(crate) fn split(&mut self) -> (Key, Branch<Child>) {
         let half = self.children.len() / 2;
         let bound = self.bounds.remove(half - 1);
         let (children, bounds) =
@@ -100,13 +100,13 @@ fn head_of(text: &str) -> u64 {
     (0..8).rev().zip(text.bytes()).fold(0, |head, (place, byte)| head | u64::from(byte) << (8 * place))
 }
 
-pub(super) fn common_prefix<'a>(one: &'a str, other: &str) -> &'a str {
+pub(crate) fn common_prefix<'a>(one: &'a str, other: &str) -> &'a str {
     let bytes = one.bytes().zip(other.bytes()).take_while(|(one, other)| one == other).count();
     &one[..one.floor_char_boundary(bytes)]
 }
 
 /// As [`Vec::split_off`], and neither part keeps spare capacity.
-pub(super) fn split_exactly<T>(items: &mut Vec<T>, at: usize) -> Vec<T> {
+pub(crate) fn split_exactly<T>(items: &mut Vec<T>, at: usize) -> Vec<T> {
     let upper = items.split_off(at);
     // Not `shrink_to_fit`: the allocator keeps a block of which half is still in use.
     let mut lower = Vec::with_capacity(at);
