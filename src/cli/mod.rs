@@ -4,32 +4,14 @@
 //! nodes over HTTP as any client would. A command returns what went wrong as a [`CliError`]; `main` turns it into the
 //! exit code.
 
-mod backup;
-#[cfg(feature = "bench")]
-mod bench;
-mod child;
-mod client;
-pub(crate) mod cluster;
-mod descriptors;
-mod elect;
+mod commands;
 mod error;
-mod generate;
-mod lock;
-mod log;
 mod logging;
-mod members;
 mod mode;
 mod output;
-mod predict;
-mod recover;
-mod serve;
-mod signals;
-mod status;
+mod process;
 mod target;
-mod top;
-mod txn;
 mod value;
-mod watch;
 
 use clap::{Parser, Subcommand};
 
@@ -48,79 +30,79 @@ pub struct Cli {
 #[derive(Subcommand)]
 enum CliCommand {
     /// Run a node, with its settings from environment variables
-    Serve(serve::ServeArgs),
+    Serve(commands::serve::ServeArgs),
     /// Run a whole cluster on this machine, each node a process of its own
-    Cluster(cluster::ClusterArgs),
+    Cluster(commands::cluster::ClusterArgs),
     #[cfg(feature = "bench")]
     /// Measure the latency of every quorum, on a cluster of its own or on a running one
-    Bench(bench::BenchArgs),
+    Bench(commands::bench::BenchArgs),
     /// Store a value
     #[command(after_help = EXIT_CODES_SHORT)]
-    Put(client::PutArgs),
+    Put(commands::kv::PutArgs),
     /// Print the value of a key
     #[command(after_help = EXIT_CODES_SHORT)]
-    Get(client::GetArgs),
+    Get(commands::kv::GetArgs),
     /// Delete a key
     #[command(after_help = EXIT_CODES_SHORT)]
-    Delete(client::DeleteArgs),
+    Delete(commands::kv::DeleteArgs),
     /// Compare, change and read several keys in one step: all of it happens, or nothing
     #[command(after_help = EXIT_CODES_SHORT)]
-    Txn(txn::TxnArgs),
+    Txn(commands::txn::TxnArgs),
     /// Print keys with their versions and values, in the order of the keys
     #[command(after_help = EXIT_CODES_SHORT)]
-    Data(client::DataArgs),
+    Data(commands::kv::DataArgs),
     /// Print a table of all nodes: role, state, version, lag
     #[command(after_help = EXIT_CODES_SHORT)]
-    Status(status::StatusArgs),
+    Status(commands::status::StatusArgs),
     /// Watch a cluster in the terminal: its state, nodes and rates as they change
     #[command(after_help = EXIT_CODES_SHORT)]
-    Top(top::TopArgs),
+    Top(commands::top::TopArgs),
     /// Check whether a node works, or with --ready whether it can do its job
     #[command(after_help = EXIT_CODES_SHORT)]
-    Health(status::HealthArgs),
+    Health(commands::status::HealthArgs),
     /// Save one state of a cluster to a file, or check such a file
     #[command(after_help = EXIT_CODES_SHORT)]
-    Backup(backup::BackupArgs),
+    Backup(commands::backup::BackupArgs),
     /// Go on in spite of loss: without followers that a leader waits for, or with one member of a raft cluster
     #[command(after_help = EXIT_CODES_SHORT)]
-    Recover(recover::RecoverArgs),
+    Recover(commands::recover::RecoverArgs),
     /// Print the log: a line an operation, with index, term, version, state, operation, key and value
     #[command(after_help = EXIT_CODES_SHORT)]
-    Log(log::LogArgs),
+    Log(commands::log::LogArgs),
     /// Print every change of some keys, as it becomes final: version, put or delete, key, value
     #[command(after_help = EXIT_CODES_SHORT)]
-    Watch(watch::WatchArgs),
+    Watch(commands::watch::WatchArgs),
     /// Run a command while it holds a lock, so that one at a time runs, on whatever machine
-    #[command(after_help = lock::LOCK_EXIT_CODES)]
-    Lock(lock::LockArgs),
+    #[command(after_help = commands::lock::LOCK_EXIT_CODES)]
+    Lock(commands::lock::LockArgs),
     /// Become the leader of several programs, on whatever machines, and remain leader until stopped
     #[command(after_help = EXIT_CODES_SHORT)]
-    Elect(elect::ElectArgs),
+    Elect(commands::elect::ElectArgs),
     /// Become another program that ends with the parent of this one
     #[command(hide = true)]
-    Exec(child::ExecArgs),
+    Exec(process::child::ExecArgs),
     /// Run another program, and kill all of its processes when the parent of this one ends
     #[command(hide = true)]
-    Guard(child::ExecArgs),
+    Guard(process::child::ExecArgs),
     /// Print what every quorum would cost and buy, as a running cluster shows it or from a file of rows
     #[command(after_help = EXIT_CODES_SHORT)]
-    Predict(predict::PredictArgs),
+    Predict(commands::predict::PredictArgs),
     /// Raft mode: list, add and remove members
     #[command(after_help = EXIT_CODES_SHORT)]
-    Members(members::MembersArgs),
+    Members(commands::members::MembersArgs),
     /// Raft mode: transfer leadership to a member
     #[command(after_help = EXIT_CODES_SHORT)]
-    Transfer(members::TransferArgs),
+    Transfer(commands::members::TransferArgs),
     /// Print completions for a shell
-    Completions(generate::CompletionsArgs),
+    Completions(commands::generate::CompletionsArgs),
     /// Print a manual page, or write all of them into a folder
-    Man(generate::ManArgs),
+    Man(commands::generate::ManArgs),
 }
 
 /// Runs the command.
 pub fn run(cli: Cli) -> Result<(), CliError> {
-    let outcome = signals::survive_full_files()
-        .and_then(|()| signals::stay_stoppable_as_process_1())
+    let outcome = process::signals::survive_full_files()
+        .and_then(|()| process::signals::stay_stoppable_as_process_1())
         .and_then(|()| run_command(cli.command));
     // Another thread writes them.
     logging::flush_plain_lines();
@@ -135,31 +117,31 @@ pub fn print_error(message: &str) {
 
 fn run_command(command: CliCommand) -> Result<(), CliError> {
     match command {
-        CliCommand::Serve(args) => serve::run(args),
-        CliCommand::Cluster(args) => block_on(cluster::run(args)),
+        CliCommand::Serve(args) => commands::serve::run(args),
+        CliCommand::Cluster(args) => block_on(commands::cluster::run(args)),
         #[cfg(feature = "bench")]
-        CliCommand::Bench(args) => block_on(bench::run(args)),
-        CliCommand::Put(args) => block_on(client::put(args)),
-        CliCommand::Get(args) => block_on(client::get(args)),
-        CliCommand::Delete(args) => block_on(client::delete(args)),
-        CliCommand::Txn(args) => block_on(txn::txn(args)),
-        CliCommand::Data(args) => block_on(client::data(args)),
-        CliCommand::Status(args) => block_on(status::status(args)),
-        CliCommand::Top(args) => block_on(top::top(args)),
-        CliCommand::Health(args) => block_on(status::health(args)),
-        CliCommand::Backup(args) => block_on(backup::backup(args)),
-        CliCommand::Recover(args) => block_on(recover::recover(args)),
-        CliCommand::Log(args) => block_on(log::log(args)),
-        CliCommand::Watch(args) => block_on(watch::watch(args)),
-        CliCommand::Lock(args) => block_on(lock::lock(args)),
-        CliCommand::Elect(args) => block_on(elect::elect(args)),
-        CliCommand::Exec(args) => child::exec(args),
-        CliCommand::Guard(args) => block_on(lock::guard(args)),
-        CliCommand::Predict(args) => block_on(predict::run(args)),
-        CliCommand::Members(args) => block_on(members::members(args)),
-        CliCommand::Transfer(args) => block_on(members::transfer(args)),
-        CliCommand::Completions(args) => generate::completions(&args),
-        CliCommand::Man(args) => generate::man(&args),
+        CliCommand::Bench(args) => block_on(commands::bench::run(args)),
+        CliCommand::Put(args) => block_on(commands::kv::put(args)),
+        CliCommand::Get(args) => block_on(commands::kv::get(args)),
+        CliCommand::Delete(args) => block_on(commands::kv::delete(args)),
+        CliCommand::Txn(args) => block_on(commands::txn::txn(args)),
+        CliCommand::Data(args) => block_on(commands::kv::data(args)),
+        CliCommand::Status(args) => block_on(commands::status::status(args)),
+        CliCommand::Top(args) => block_on(commands::top::top(args)),
+        CliCommand::Health(args) => block_on(commands::status::health(args)),
+        CliCommand::Backup(args) => block_on(commands::backup::backup(args)),
+        CliCommand::Recover(args) => block_on(commands::recover::recover(args)),
+        CliCommand::Log(args) => block_on(commands::log::log(args)),
+        CliCommand::Watch(args) => block_on(commands::watch::watch(args)),
+        CliCommand::Lock(args) => block_on(commands::lock::lock(args)),
+        CliCommand::Elect(args) => block_on(commands::elect::elect(args)),
+        CliCommand::Exec(args) => process::child::exec(args),
+        CliCommand::Guard(args) => block_on(commands::lock::guard(args)),
+        CliCommand::Predict(args) => block_on(commands::predict::run(args)),
+        CliCommand::Members(args) => block_on(commands::members::members(args)),
+        CliCommand::Transfer(args) => block_on(commands::members::transfer(args)),
+        CliCommand::Completions(args) => commands::generate::completions(&args),
+        CliCommand::Man(args) => commands::generate::man(&args),
     }
 }
 

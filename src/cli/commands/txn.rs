@@ -4,13 +4,13 @@ use clap::Args;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::output::{shown_json, shown_key};
-use super::target::{Effect, NodeRequest, QueryParams, Target};
-use super::{CliError, value};
+use crate::cli::output::{shown_json, shown_key};
+use crate::cli::target::{Effect, NodeRequest, QueryParams, Target};
+use crate::cli::{CliError, value};
 
 /// Arguments of `txn`.
 #[derive(Args)]
-pub(super) struct TxnArgs {
+pub(crate) struct TxnArgs {
     /// The transaction as JSON, a file that holds it, or `-` for standard input
     ///
     /// For example {"if":[{"key":"a","version":3}],"then":[{"op":"write","key":"a","value":1},{"op":"delete","key":"b"}],
@@ -51,7 +51,7 @@ impl OpFields<'_> {
     }
 }
 
-pub(super) async fn txn(args: TxnArgs) -> Result<(), CliError> {
+pub(crate) async fn txn(args: TxnArgs) -> Result<(), CliError> {
     let TxnArgs { transaction, quorum, retry_key, target } = args;
     // No path of a file begins like this.
     let is_text = transaction == "-" || transaction.trim_start().starts_with('{');

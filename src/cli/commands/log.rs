@@ -6,9 +6,11 @@ use clap::Args;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::CliError;
-use super::output::{emit, remark, shown_json, shown_key};
-use super::target::{Effect, NodeRequest, QueryParams, Target, as_line, is_success, not_understood, refused};
+use crate::cli::CliError;
+use crate::cli::output::{emit, remark, shown_json, shown_key};
+use crate::cli::target::{
+    Effect, NodeRequest, QueryParams, Target, as_line, is_success, not_understood, refused,
+};
 use crate::wire::HttpResponse;
 
 /// Lines that are printed if neither `--from` nor `--limit` is given.
@@ -20,7 +22,7 @@ const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Arguments of `log`.
 #[derive(Args)]
-pub(super) struct LogArgs {
+pub(crate) struct LogArgs {
     /// Start at this index; in quorum mode, the index is the version
     #[arg(long, value_name = "INDEX")]
     from: Option<u64>,
@@ -82,7 +84,7 @@ impl Line {
     }
 }
 
-pub(super) async fn log(args: LogArgs) -> Result<(), CliError> {
+pub(crate) async fn log(args: LogArgs) -> Result<(), CliError> {
     let LogArgs { from, limit, follow, mut target } = args;
     let mut left = match (limit, from) {
         (Some(limit), _) => limit,

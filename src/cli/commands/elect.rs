@@ -9,16 +9,16 @@ use clap::Args;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::CliError;
 use super::lock::Lock;
-use super::output::{print, shown_key};
-use super::signals::StopSignals;
-use super::target::Target;
+use crate::cli::CliError;
+use crate::cli::output::{print, shown_key};
+use crate::cli::process::signals::StopSignals;
+use crate::cli::target::Target;
 use crate::units::parse_duration;
 
 /// Arguments of `elect`.
 #[derive(Args)]
-pub(super) struct ElectArgs {
+pub(crate) struct ElectArgs {
     /// The name of the election: a key that has no other use. `quorate get NAME` prints who leads
     name: String,
     /// A text about the leader for others, such as the address where it is reached [default: the host and the process]
@@ -44,7 +44,7 @@ struct Elected<'a> {
     token: u64,
 }
 
-pub(super) async fn elect(args: ElectArgs) -> Result<(), CliError> {
+pub(crate) async fn elect(args: ElectArgs) -> Result<(), CliError> {
     let ElectArgs { name, value, ttl, wait, target } = args;
     let (deadline, is_json) = (wait.map(|wait| Instant::now() + wait), target.json);
     // Caught first: a signal right after the election would leave the others without a leader until `ttl` is over.

@@ -28,16 +28,17 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::output::remark;
-use super::target::{
+use super::watch;
+use crate::cli::CliError;
+use crate::cli::output::remark;
+use crate::cli::target::{
     Effect, NodeRequest, QueryParams, TIMEOUT_DEFAULT, Target, is_success, not_understood, refused,
 };
-use super::{CliError, watch};
 use crate::node::host_name;
 use crate::units::{format_duration, parse_duration};
 use crate::wire::{HttpResponse, PeerUrl};
 use guard::GuardedCommand;
-pub(super) use guard::guard;
+pub(crate) use guard::guard;
 
 /// The pause after a request that no node could do.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -51,13 +52,13 @@ const STOPPED: &str = "this process was stopped for longer than --ttl";
 const GONE: &str = "it has expired, or was deleted";
 
 /// The part of `--help` about the exit codes of `lock`.
-pub(super) const LOCK_EXIT_CODES: &str = "\
+pub(crate) const LOCK_EXIT_CODES: &str = "\
 Exit codes: that of the command, 128 + N if signal N has ended it, 126 or 127 if it cannot be run; 6 instead of 0 if the \
 lock was lost meanwhile; without the lock 4 not free in time, and as for other commands 2 usage, 5 unavailable, 7 no connection";
 
 /// Arguments of `lock`.
 #[derive(Args)]
-pub(super) struct LockArgs {
+pub(crate) struct LockArgs {
     /// The name of the lock: a key that has no other use. While the lock is held, `quorate get NAME` prints the holder
     name: String,
     /// For how long nobody else gets the lock after its holder has vanished, from 1s on
@@ -107,7 +108,7 @@ enum Claim {
 }
 
 /// A lock, or the wish for one.
-pub(super) struct Lock {
+pub(crate) struct Lock {
     target: Target,
     name: String,
     ttl: Duration,
@@ -118,7 +119,7 @@ pub(super) struct Lock {
     written_at: Instant,
 }
 
-pub(super) async fn lock(args: LockArgs) -> Result<(), CliError> {
+pub(crate) async fn lock(args: LockArgs) -> Result<(), CliError> {
     let LockArgs { name, ttl, wait, holder, target, command } = args;
     if target.json {
         return Err(CliError::Usage("--json: what a lock prints is what its command prints".into()));
@@ -146,7 +147,7 @@ pub(super) async fn lock(args: LockArgs) -> Result<(), CliError> {
 
 impl Lock {
     /// A lock that is not held yet. Without a `holder`, others see the host and the process.
-    pub(super) fn new(name: String, ttl: Duration, holder: Option<String>, mut target: Target) -> Lock {
+    pub(crate) fn new(name: String, ttl: Duration, holder: Option<String>, mut target: Target) -> Lock {
         let holder = holder.unwrap_or_else(|| {
             format!("{}:{}", host_name().unwrap_or_else(|| "unknown host".into()), std::process::id())
         });
@@ -157,17 +158,17 @@ impl Lock {
     }
 
     /// Whom others see as the holder.
-    pub(super) fn holder(&self) -> &str {
+    pub(crate) fn holder(&self) -> &str {
         &self.own.holder
     }
 
     /// The fencing token, once it is held.
-    pub(super) fn token(&self) -> u64 {
+    pub(crate) fn token(&self) -> u64 {
         self.version
     }
 
     /// Gets the lock, or says why not.
-    pub(super) async fn acquire(&mut self, deadline: Option<Instant>) -> Result<(), CliError> {
+    pub(crate) async fn acquire(&mut self, deadline: Option<Instant>) -> Result<(), CliError> {
         let (mut replaces, mut waits_for) = (0, String::new());
         loop {
             let sent_at = Instant::now();
@@ -250,7 +251,7 @@ impl Lock {
     }
 
     /// Writes the lock again and again. Returns once it is lost, or cannot be kept.
-    pub(super) async fn keep(&mut self) -> Lost {
+    pub(crate) async fn keep(&mut self) -> Lost {
         let mut problem = String::new();
         loop {
             sleep_until(self.written_at + self.ttl / 3).await;
@@ -292,7 +293,7 @@ impl Lock {
     }
 
     /// Releases the lock. Returns why it was lost, if it turns out that it was.
-    pub(super) async fn release(&mut self) -> Option<&'static str> {
+    pub(crate) async fn release(&mut self) -> Option<&'static str> {
         let overdue = (self.written_at.elapsed() >= self.ttl).then_some(STOPPED);
         let mut may_be_released = false;
         for _ in 0..RELEASE_TRIES {
@@ -387,8 +388,8 @@ impl Lock {
 }
 
 /// The end of a lock.
-pub(super) struct Lost {
-    pub(super) reason: String,
+pub(crate) struct Lost {
+    pub(crate) reason: String,
     /// Nobody else has it before.
     expires_at: Instant,
 }

@@ -8,9 +8,11 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::output::{emit, remark, shell_word, shown_json, shown_key};
-use super::target::{Effect, NodeRequest, QueryParams, Target, Token, is_success, not_understood, refused};
-use super::{CliError, value};
+use crate::cli::output::{emit, remark, shell_word, shown_json, shown_key};
+use crate::cli::target::{
+    Effect, NodeRequest, QueryParams, Target, Token, is_success, not_understood, refused,
+};
+use crate::cli::{CliError, value};
 use crate::wire::{DataItem, DataPage, Epoch, HttpResponse};
 
 /// Entries that `data` asks for at a time.
@@ -38,7 +40,7 @@ impl WriteOptions {
 
 /// Arguments of `put`.
 #[derive(Args)]
-pub(super) struct PutArgs {
+pub(crate) struct PutArgs {
     /// The key
     key: String,
     /// The value as JSON, such as '{"a":1}'; with --text, any text. `-` reads it from standard input, `@FILE` from a file
@@ -62,7 +64,7 @@ pub(super) struct PutArgs {
     target: Target,
 }
 
-pub(super) async fn put(args: PutArgs) -> Result<(), CliError> {
+pub(crate) async fn put(args: PutArgs) -> Result<(), CliError> {
     #[derive(Serialize)]
     struct Body<'a> {
         key: &'a str,
@@ -78,7 +80,7 @@ pub(super) async fn put(args: PutArgs) -> Result<(), CliError> {
 
 /// Arguments of `delete`.
 #[derive(Args)]
-pub(super) struct DeleteArgs {
+pub(crate) struct DeleteArgs {
     /// The key
     key: String,
     #[command(flatten)]
@@ -87,7 +89,7 @@ pub(super) struct DeleteArgs {
     target: Target,
 }
 
-pub(super) async fn delete(args: DeleteArgs) -> Result<(), CliError> {
+pub(crate) async fn delete(args: DeleteArgs) -> Result<(), CliError> {
     let body = BTreeMap::from([("key", &args.key)]);
     let request = NodeRequest::post("/delete", args.options.query(), &body)?.named(args.options.retry_key);
     let (_, answer) = args.target.send(None, &request).await?;
@@ -108,7 +110,7 @@ fn written(answer: &HttpResponse, verb: &str) -> Result<String, serde_json::Erro
 
 /// Arguments of `get`. Without options, the node answers with its own copy.
 #[derive(Args)]
-pub(super) struct GetArgs {
+pub(crate) struct GetArgs {
     /// The key
     key: String,
     /// Print a value that is a JSON string as text, with nothing added
@@ -130,7 +132,7 @@ pub(super) struct GetArgs {
     target: Target,
 }
 
-pub(super) async fn get(args: GetArgs) -> Result<(), CliError> {
+pub(crate) async fn get(args: GetArgs) -> Result<(), CliError> {
     #[derive(Deserialize)]
     struct FoundFields<'a> {
         #[serde(borrow)]
@@ -170,7 +172,7 @@ pub(super) async fn get(args: GetArgs) -> Result<(), CliError> {
 
 /// Arguments of `data`.
 #[derive(Args)]
-pub(super) struct DataArgs {
+pub(crate) struct DataArgs {
     /// Only keys that begin with this text
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     prefix: Option<String>,
@@ -184,7 +186,7 @@ pub(super) struct DataArgs {
     target: Target,
 }
 
-pub(super) async fn data(args: DataArgs) -> Result<(), CliError> {
+pub(crate) async fn data(args: DataArgs) -> Result<(), CliError> {
     let DataArgs { prefix, mut after, limit, mut target } = args;
     let query = |limit, after: &Option<String>| {
         QueryParams::default()
@@ -231,7 +233,7 @@ pub(super) async fn data(args: DataArgs) -> Result<(), CliError> {
 }
 
 /// Lets a quorum cluster's leader go on without the followers that it waits for.
-pub(super) async fn recover(epoch: Epoch, token: &Token, target: &Target) -> Result<(), CliError> {
+pub(crate) async fn recover(epoch: Epoch, token: &Token, target: &Target) -> Result<(), CliError> {
     let body = BTreeMap::from([("epoch", epoch.to_string())]);
     let request = NodeRequest::post("/recover", QueryParams::default(), &body)?;
     let (_, answer) = target.send(token.get(), &request).await?;

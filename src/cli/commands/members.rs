@@ -10,11 +10,11 @@ use clap::{Args, Subcommand};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::output::{printable, remark, table};
-use super::target::{
+use crate::cli::output::{printable, remark, table};
+use crate::cli::target::{
     Effect, NodeRequest, QueryParams, Target, Token, error_code, is_success, not_understood, refused,
 };
-use super::{CliError, print};
+use crate::cli::{CliError, print};
 use crate::config::format_duration;
 use crate::wire::{HttpClient, HttpResponse, PeerUrl};
 
@@ -28,7 +28,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Arguments of `members`.
 #[derive(Args)]
-pub(super) struct MembersArgs {
+pub(crate) struct MembersArgs {
     #[command(subcommand)]
     action: Option<Action>,
     #[command(flatten)]
@@ -56,7 +56,7 @@ enum Action {
 
 /// Arguments of `transfer`.
 #[derive(Args)]
-pub(super) struct TransferArgs {
+pub(crate) struct TransferArgs {
     /// The member that is to become the leader: its name or its storage id
     node: String,
     #[command(flatten)]
@@ -89,7 +89,7 @@ impl MemberFields {
     }
 }
 
-pub(super) async fn members(args: MembersArgs) -> Result<(), CliError> {
+pub(crate) async fn members(args: MembersArgs) -> Result<(), CliError> {
     let MembersArgs { action, target, token } = args;
     match action {
         None | Some(Action::List) => list(&target).await,
@@ -249,7 +249,7 @@ async fn remove(change: &MemberChange, node: &str) -> Result<(), CliError> {
     }
 }
 
-pub(super) async fn transfer(args: TransferArgs) -> Result<(), CliError> {
+pub(crate) async fn transfer(args: TransferArgs) -> Result<(), CliError> {
     let TransferArgs { node, target, token } = args;
     let change = MemberChange::new(target, token);
     let body = BTreeMap::from([("to", &node)]);

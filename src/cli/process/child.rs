@@ -14,34 +14,34 @@ use clap::Args;
 use rustix::process::{Pid, Signal, getppid, kill_process};
 use tokio::process::Child;
 
-use super::CliError;
+use crate::cli::CliError;
 
 /// Arguments of the hidden commands that run another program.
 #[derive(Args)]
-pub(super) struct ExecArgs {
+pub(crate) struct ExecArgs {
     /// End when the process of this id, which must be the parent, ends
     #[arg(long, value_name = "PID")]
-    pub(super) die_with_parent: i32,
+    pub(crate) die_with_parent: i32,
     /// The program and its arguments
     #[arg(last = true, required = true)]
-    pub(super) command: Vec<OsString>,
+    pub(crate) command: Vec<OsString>,
 }
 
 /// The binary that is running, even if its file has been replaced or deleted.
-pub(super) fn own_program() -> PathBuf {
+pub(crate) fn own_program() -> PathBuf {
     // Its path is preferred, because that names the process in `ps`.
     std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into())
 }
 
 /// A hidden command of this binary that takes [`ExecArgs`].
-pub(super) fn tied_command(name: &str, words: &[OsString]) -> Command {
+pub(crate) fn tied_command(name: &str, words: &[OsString]) -> Command {
     let mut command = Command::new(own_program());
     command.args([name, "--die-with-parent", &std::process::id().to_string(), "--"]).args(words);
     command
 }
 
 /// Asks a child to end (SIGTERM).
-pub(super) fn terminate(child: &Child) {
+pub(crate) fn terminate(child: &Child) {
     // Its id is certainly its own only until it is reaped.
     if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
         let _ = kill_process(pid, Signal::TERM);
@@ -49,7 +49,7 @@ pub(super) fn terminate(child: &Child) {
 }
 
 /// Becomes another program. Returns only if that fails, with the exit code that shells have for it.
-pub(super) fn exec(args: ExecArgs) -> Result<(), CliError> {
+pub(crate) fn exec(args: ExecArgs) -> Result<(), CliError> {
     die_with_parent(args.die_with_parent)?;
     let mut words = args.command.into_iter();
     let program = words.next().unwrap_or_default();
@@ -60,13 +60,13 @@ pub(super) fn exec(args: ExecArgs) -> Result<(), CliError> {
 
 /// The kernel kills this process when the thread that started it ends. With SIGKILL, because a process that is stopped
 /// (SIGSTOP) heeds nothing else.
-pub(super) fn die_with_parent(parent: i32) -> Result<(), CliError> {
+pub(crate) fn die_with_parent(parent: i32) -> Result<(), CliError> {
     signal_at_end_of(parent, Signal::KILL)
 }
 
 /// Asks the kernel for a signal when the thread ends that started this process.
 #[cfg(target_os = "linux")]
-pub(super) fn signal_at_end_of(parent: i32, signal: Signal) -> Result<(), CliError> {
+pub(crate) fn signal_at_end_of(parent: i32, signal: Signal) -> Result<(), CliError> {
     rustix::process::set_parent_process_death_signal(Some(signal))
         .map_err(|error| CliError::Failed(format!("cannot tie this process to its parent: {error}")))?;
     // It may have ended before the line above: then no signal comes any more.
@@ -77,11 +77,11 @@ pub(super) fn signal_at_end_of(parent: i32, signal: Signal) -> Result<(), CliErr
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(super) fn signal_at_end_of(_parent: i32, _signal: Signal) -> Result<(), CliError> {
+pub(crate) fn signal_at_end_of(_parent: i32, _signal: Signal) -> Result<(), CliError> {
     Ok(())
 }
 
 /// Returns true if that process has started this one, and has not ended.
-pub(super) fn is_parent(id: i32) -> bool {
+pub(crate) fn is_parent(id: i32) -> bool {
     getppid().map(|pid| pid.as_raw_nonzero().get()) == Some(id)
 }

@@ -4,22 +4,23 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::child::die_with_parent;
-use super::logging::Logger;
-use super::signals::StopSignals;
-use super::{CliError, descriptors, print};
+use crate::cli::logging::Logger;
+use crate::cli::process::child::die_with_parent;
+use crate::cli::process::descriptors;
+use crate::cli::process::signals::StopSignals;
+use crate::cli::{CliError, print};
 use crate::config::{Config, ConfigErrors, InForce, Loaded, LogFormat, RoleConfig, SETTINGS};
 use crate::node::{Node, StartError};
 
 /// The time to wait for threads that still block after the node has stopped.
 const RUNTIME_STOP_MAX: Duration = Duration::from_secs(1);
 /// In the message about a port that is taken; `cluster` recognizes it and tries other ports.
-pub(super) const PORT_TAKEN: &str = "is already in use";
+pub(crate) const PORT_TAKEN: &str = "is already in use";
 
 /// Arguments of `serve`.
 #[derive(Args)]
 #[command(after_help = settings_help())]
-pub(super) struct ServeArgs {
+pub(crate) struct ServeArgs {
     /// End when the process of this id, which must be the parent, ends
     #[arg(long, value_name = "PID", hide = true)]
     die_with_parent: Option<i32>,
@@ -31,7 +32,7 @@ pub(super) struct ServeArgs {
     print_settings: bool,
 }
 
-pub(super) fn run(args: ServeArgs) -> Result<(), CliError> {
+pub(crate) fn run(args: ServeArgs) -> Result<(), CliError> {
     if let Some(parent) = args.die_with_parent {
         die_with_parent(parent)?;
     }

@@ -8,7 +8,7 @@ use std::task::Poll;
 use rustix::process::Signal;
 use tokio::signal::unix::{self, SignalKind};
 
-use super::CliError;
+use crate::cli::CliError;
 
 /// Ctrl-C, a terminal that is gone, and all others that end a process unless it catches them and that people or tools send.
 const KINDS: [(&str, Signal); 7] = [
@@ -26,7 +26,7 @@ static IS_UNCAUGHT: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(Atomic
 
 /// Lets these signals end process 1 like any other, with exit code 128 + N. The kernel drops those for which it has no handler,
 /// so `docker stop` would have to wait and kill it.
-pub(super) fn stay_stoppable_as_process_1() -> Result<(), CliError> {
+pub(crate) fn stay_stoppable_as_process_1() -> Result<(), CliError> {
     if std::process::id() != 1 {
         return Ok(());
     }
@@ -45,7 +45,7 @@ fn not_caught(error: std::io::Error) -> CliError {
 
 /// Lets a write to a file that has reached the limit of its size (`ulimit -f`) fail, as one to a full disk does. The signal that comes with it
 /// would end the process, and a log that cannot grow must not end a node.
-pub(super) fn survive_full_files() -> Result<(), CliError> {
+pub(crate) fn survive_full_files() -> Result<(), CliError> {
     let caught = signal_hook::flag::register(signal_hook::consts::SIGXFSZ, Arc::default());
     caught.map(drop).map_err(|error| CliError::Failed(format!("cannot catch SIGXFSZ: {error}")))
 }
@@ -53,10 +53,10 @@ pub(super) fn survive_full_files() -> Result<(), CliError> {
 /// The signals of [`KINDS`], caught from the moment this is made.
 ///
 /// A SIGHUP that whoever started this process ignores stays ignored, so that `nohup` does what it says.
-pub(super) struct StopSignals(Vec<((&'static str, Signal), unix::Signal)>);
+pub(crate) struct StopSignals(Vec<((&'static str, Signal), unix::Signal)>);
 
 impl StopSignals {
-    pub(super) fn catch() -> Result<StopSignals, CliError> {
+    pub(crate) fn catch() -> Result<StopSignals, CliError> {
         // To catch a signal is to ignore it no longer.
         let wanted = KINDS.into_iter().filter(|(_, signal)| *signal != Signal::HUP || !is_ignored(*signal));
         let caught = wanted
@@ -67,12 +67,12 @@ impl StopSignals {
     }
 
     /// Waits for the next one and names it.
-    pub(super) async fn next(&mut self) -> &'static str {
+    pub(crate) async fn next(&mut self) -> &'static str {
         self.next_kind().await.0
     }
 
     /// Waits for the next one, to forward it.
-    pub(super) async fn next_signal(&mut self) -> Signal {
+    pub(crate) async fn next_signal(&mut self) -> Signal {
         self.next_kind().await.1
     }
 

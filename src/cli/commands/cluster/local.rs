@@ -23,9 +23,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::ports::Ports;
-use crate::cli::child::{own_program, terminate};
+use crate::cli::commands::serve::PORT_TAKEN;
 use crate::cli::logging::plain_line;
-use crate::cli::serve::PORT_TAKEN;
+use crate::cli::process::child::{own_program, terminate};
 use crate::config::{SETTINGS, format_duration, format_size, memory_of_each};
 use crate::wire::{HttpClient, PeerUrl};
 

@@ -6,16 +6,16 @@ use clap::{Args, CommandFactory, ValueHint};
 use clap_complete::Shell;
 use clap_mangen::Man;
 
-use super::{Cli, CliError, print};
+use crate::cli::{Cli, CliError, print};
 
 /// Arguments of `completions`.
 #[derive(Args)]
-pub(super) struct CompletionsArgs {
+pub(crate) struct CompletionsArgs {
     /// The shell
     shell: Shell,
 }
 
-pub(super) fn completions(args: &CompletionsArgs) -> Result<(), CliError> {
+pub(crate) fn completions(args: &CompletionsArgs) -> Result<(), CliError> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), "quorate", &mut script);
     print(&String::from_utf8_lossy(&script))
@@ -23,7 +23,7 @@ pub(super) fn completions(args: &CompletionsArgs) -> Result<(), CliError> {
 
 /// Arguments of `man`.
 #[derive(Args)]
-pub(super) struct ManArgs {
+pub(crate) struct ManArgs {
     /// The command whose page to print; without one, the page of quorate itself
     #[arg(conflicts_with = "dir")]
     command: Option<String>,
@@ -32,7 +32,7 @@ pub(super) struct ManArgs {
     dir: Option<PathBuf>,
 }
 
-pub(super) fn man(args: &ManArgs) -> Result<(), CliError> {
+pub(crate) fn man(args: &ManArgs) -> Result<(), CliError> {
     let pages = pages();
     if let Some(dir) = &args.dir {
         for page in pages {

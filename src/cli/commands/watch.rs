@@ -8,9 +8,9 @@ use clap::Args;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::CliError;
-use super::output::{emit, remark, shown_json, shown_key};
-use super::target::{Effect, QueryParams, TIMEOUT_DEFAULT, Target, is_success, not_understood, refused};
+use crate::cli::CliError;
+use crate::cli::output::{emit, remark, shown_json, shown_key};
+use crate::cli::target::{Effect, QueryParams, TIMEOUT_DEFAULT, Target, is_success, not_understood, refused};
 use crate::units::format_duration;
 use crate::wire::{HttpResponse, PeerUrl};
 
@@ -24,7 +24,7 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Arguments of `watch`.
 #[derive(Args)]
-pub(super) struct WatchArgs {
+pub(crate) struct WatchArgs {
     /// Only changes of this key
     #[arg(long, value_name = "KEY", allow_hyphen_values = true, conflicts_with = "prefix")]
     key: Option<String>,
@@ -133,7 +133,7 @@ impl Changes<'_> {
 }
 
 /// Waits until a key is deleted after `version`. Returns earlier if no node can tell.
-pub(super) async fn wait_for_delete(target: &Target, key: &str, version: u64) {
+pub(crate) async fn wait_for_delete(target: &Target, key: &str, version: u64) {
     let mut changes =
         Changes { target: target.clone(), key: Some(key), prefix: None, position: Some(version) };
     let is_delete = |event: &RawValue| {
@@ -147,7 +147,7 @@ pub(super) async fn wait_for_delete(target: &Target, key: &str, version: u64) {
     tokio::time::sleep(RETRY_PAUSE).await;
 }
 
-pub(super) async fn watch(args: WatchArgs) -> Result<(), CliError> {
+pub(crate) async fn watch(args: WatchArgs) -> Result<(), CliError> {
     let WatchArgs { key, prefix, from, target } = args;
     let is_json = target.json;
     let mut changes = Changes { target, key: key.as_deref(), prefix: prefix.as_deref(), position: from };

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde::Deserialize;
 
-use super::output::table;
-use super::target::{Effect, QueryParams, Target};
-use super::{CliError, print};
+use crate::cli::output::table;
+use crate::cli::target::{Effect, QueryParams, Target};
+use crate::cli::{CliError, print};
 use crate::observe::predict::{Question, WhatIf, predict};
 use crate::observe::rows::decode;
 
 /// The rows to predict from, and the reads and writes to predict for.
 #[derive(Args)]
-pub(super) struct PredictArgs {
+pub(crate) struct PredictArgs {
     /// Rows as `GET /predict/rows` sends them; - reads standard input [default: ask the node]
     file: Option<PathBuf>,
     /// Followers that a read asks
@@ -68,7 +68,7 @@ struct StaleFields {
 }
 
 /// Prints a table, or with `--json` what `/predict` answers.
-pub(super) async fn run(args: PredictArgs) -> Result<(), CliError> {
+pub(crate) async fn run(args: PredictArgs) -> Result<(), CliError> {
     let Some(file) = &args.file else {
         let times: Vec<String> = args.t_ms.iter().map(f64::to_string).collect();
         let query = QueryParams::default()

@@ -16,7 +16,7 @@ const NODES_IN_RESERVE: usize = 8;
 const DESCRIPTORS_PER_NODE: usize = 8;
 
 /// Raises the limit of this process and cuts `MAX_CONNECTIONS` to it.
-pub(super) fn fit(config: &mut Config) {
+pub(crate) fn fit(config: &mut Config) {
     let Some(limit) = raise() else { return };
     let nodes = match &config.role {
         RoleConfig::Leader(leader) => leader.followers.len(),

@@ -13,9 +13,9 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use tempfile::NamedTempFile;
 
-use super::CliError;
-use super::output::{print, remark};
-use super::target::{Effect, Target, Token, not_answered, refused};
+use crate::cli::CliError;
+use crate::cli::output::{print, remark};
+use crate::cli::target::{Effect, Target, Token, not_answered, refused};
 use crate::store::backup::{Summary, verify};
 use crate::wire::{Download, Downloaded, PeerUrl};
 
@@ -25,7 +25,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Arguments of `backup`.
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
-pub(super) struct BackupArgs {
+pub(crate) struct BackupArgs {
     #[command(subcommand)]
     command: Option<BackupCommand>,
     /// The file or pipe to write; - for standard output
@@ -53,7 +53,7 @@ struct VerifyArgs {
     file: PathBuf,
 }
 
-pub(super) async fn backup(args: BackupArgs) -> Result<(), CliError> {
+pub(crate) async fn backup(args: BackupArgs) -> Result<(), CliError> {
     let json = args.target.json;
     if let Some(BackupCommand::Verify(VerifyArgs { file })) = args.command {
         let summary = verify(if file == Path::new("-") { Path::new("/dev/stdin") } else { &file })

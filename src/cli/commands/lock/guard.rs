@@ -20,9 +20,9 @@ use tokio::signal::unix::{self, SignalKind};
 
 use super::tree::ProcessTree;
 use crate::cli::CliError;
-use crate::cli::child::{ExecArgs, is_parent, signal_at_end_of, tied_command};
 use crate::cli::output::remark;
-use crate::cli::signals::StopSignals;
+use crate::cli::process::child::{ExecArgs, is_parent, signal_at_end_of, tied_command};
+use crate::cli::process::signals::StopSignals;
 
 /// The signals of Ctrl-C and Ctrl-\, which a terminal sends to the command itself.
 const KEYBOARD_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
@@ -97,7 +97,7 @@ impl GuardedCommand {
 }
 
 /// The guard's process. It ends with the exit code of the command.
-pub(in crate::cli) async fn guard(args: ExecArgs) -> Result<(), CliError> {
+pub(crate) async fn guard(args: ExecArgs) -> Result<(), CliError> {
     let holder = args.die_with_parent;
     // So that `killall quorate` does not take holder and guard at once.
     #[cfg(target_os = "linux")]

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::signals::StopSignals;
-use super::{CliError, print};
+use crate::cli::process::signals::StopSignals;
+use crate::cli::{CliError, print};
 use crate::config::{FOLLOWERS_MAX, format_duration, parse_duration};
 use crate::mode::Mode;
 
@@ -80,7 +80,7 @@ impl ClusterArgs {
 }
 
 /// Runs the cluster until SIGINT or SIGTERM; fails when all its nodes are dead.
-pub(super) async fn run(args: ClusterArgs) -> Result<(), CliError> {
+pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
     let mut signals = StopSignals::catch()?;
     args.check_mode().map_err(CliError::Usage)?;
     let is_raft = args.mode == Mode::Raft;

@@ -1,19 +1,20 @@
-//! `quorate recover`: go on in spite of loss. Of a quorum cluster, by asking its leader (see [`client::recover`]); of a raft
+//! `quorate recover`: go on in spite of loss. Of a quorum cluster, by asking its leader (see [`kv::recover`]); of a raft
 //! cluster without a majority, by making a cluster of one out of the folder of a member that is not running.
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::output::print;
-use super::target::{Target, Token};
-use super::{CliError, client};
+use super::kv;
+use crate::cli::CliError;
+use crate::cli::output::print;
+use crate::cli::target::{Target, Token};
 use crate::replication::raft::{self, RecoverError, RecoveryOutcome, Survivor};
 use crate::wire::Epoch;
 
 /// Arguments of `recover`.
 #[derive(Args)]
-pub(super) struct RecoverArgs {
+pub(crate) struct RecoverArgs {
     /// Raft mode: the data folder of a member that is not running; without --accept-loss it is only looked at
     #[arg(long, value_name = "FOLDER")]
     data_dir: Option<PathBuf>,
@@ -26,7 +27,7 @@ pub(super) struct RecoverArgs {
     target: Target,
 }
 
-pub(super) async fn recover(args: RecoverArgs) -> Result<(), CliError> {
+pub(crate) async fn recover(args: RecoverArgs) -> Result<(), CliError> {
     if let Some(folder) = &args.data_dir {
         return recover_folder(folder, args.accept_loss.as_deref(), args.target.json).await;
     }
@@ -37,7 +38,7 @@ pub(super) async fn recover(args: RecoverArgs) -> Result<(), CliError> {
              recover a member of a raft cluster, name its folder: --data-dir"
         ))
     })?;
-    client::recover(epoch, &args.token, &args.target).await
+    kv::recover(epoch, &args.token, &args.target).await
 }
 
 async fn recover_folder(folder: &Path, accept_loss: Option<&str>, json: bool) -> Result<(), CliError> {

@@ -17,13 +17,13 @@ use indicatif::{ProgressBar, ProgressStyle};
 pub(crate) use args::BenchArgs;
 
 use super::cluster::{ClusterOptions, LocalCluster, Ports, Temporary};
-use super::output::shell_word;
-use super::signals::StopSignals;
-use super::{CliError, print};
 use crate::bench::ideal::Uniform;
 use crate::bench::load::RunLength;
 use crate::bench::machine::{self, MachineInfo};
 use crate::bench::{BenchProgress, MeasuredNodes, PAGE, QUESTION_TIMEOUT, Report, Settings, measure};
+use crate::cli::output::shell_word;
+use crate::cli::process::signals::StopSignals;
+use crate::cli::{CliError, print};
 use crate::mode::Mode;
 use crate::wire::HttpClient;
 use args::{MeasuredCluster, Plan};

@@ -16,10 +16,10 @@ use serde::Deserialize;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use super::CliError;
-use super::output::printable;
-use super::signals::StopSignals;
-use super::target::Target;
+use crate::cli::CliError;
+use crate::cli::output::printable;
+use crate::cli::process::signals::StopSignals;
+use crate::cli::target::Target;
 use crate::wire::{Download, Downloaded};
 
 /// A node sends an event at least every second. After a silence of this length the next node is asked.
@@ -33,7 +33,7 @@ const HAPPENINGS_MAX: usize = 100;
 
 /// Arguments of `top`.
 #[derive(Args)]
-pub(super) struct TopArgs {
+pub(crate) struct TopArgs {
     #[command(flatten)]
     target: Target,
 }
@@ -87,7 +87,7 @@ struct HappeningFields {
 }
 
 /// Draws until a key ends it.
-pub(super) async fn top(args: TopArgs) -> Result<(), CliError> {
+pub(crate) async fn top(args: TopArgs) -> Result<(), CliError> {
     if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
         return Err(CliError::Usage("top needs a terminal; elsewhere use `quorate status`".into()));
     }

@@ -9,16 +9,16 @@ use clap::Args;
 use futures::future::join_all;
 use serde::Deserialize;
 
-use super::output::table;
-use super::target::{
+use crate::cli::output::table;
+use crate::cli::target::{
     Effect, NodeRequest, QueryParams, Target, as_line, is_success, not_answered, not_understood, refused,
 };
-use super::{CliError, print};
+use crate::cli::{CliError, print};
 use crate::wire::{HttpClient, HttpResponse, PeerUrl};
 
 /// Arguments of `status`.
 #[derive(Args)]
-pub(super) struct StatusArgs {
+pub(crate) struct StatusArgs {
     #[command(flatten)]
     target: Target,
 }
@@ -82,7 +82,7 @@ struct RecoveryFields {
     message: String,
 }
 
-pub(super) async fn status(args: StatusArgs) -> Result<(), CliError> {
+pub(crate) async fn status(args: StatusArgs) -> Result<(), CliError> {
     let client = args.target.client(None)?;
     let (mut url, mut answer) = args.target.send(None, &NodeRequest::get("/health")).await?;
     if !is_success(&answer) {
@@ -223,7 +223,7 @@ fn describe(url: &PeerUrl, health: &HealthFields, own: &[Option<HealthFields>]) 
 
 /// Arguments of `health`.
 #[derive(Args)]
-pub(super) struct HealthArgs {
+pub(crate) struct HealthArgs {
     /// Check whether the node can do its job now, not only whether it works
     #[arg(long)]
     ready: bool,
@@ -231,7 +231,7 @@ pub(super) struct HealthArgs {
     target: Target,
 }
 
-pub(super) async fn health(args: HealthArgs) -> Result<(), CliError> {
+pub(crate) async fn health(args: HealthArgs) -> Result<(), CliError> {
     let path = if args.ready { "/ready" } else { "/health" };
     let answer = args.target.get(path, QueryParams::default()).await?;
     args.target.finish(&answer, Effect::Read, |answer| {

@@ -1,0 +1,19 @@
+//! One module for each command, or for a few that belong together.
+
+pub(crate) mod backup;
+#[cfg(feature = "bench")]
+pub(crate) mod bench;
+pub(crate) mod cluster;
+pub(crate) mod elect;
+pub(crate) mod generate;
+pub(crate) mod kv;
+pub(crate) mod lock;
+pub(crate) mod log;
+pub(crate) mod members;
+pub(crate) mod predict;
+pub(crate) mod recover;
+pub(crate) mod serve;
+pub(crate) mod status;
+pub(crate) mod top;
+pub(crate) mod txn;
+pub(crate) mod watch;
