@@ -4,8 +4,8 @@
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
-use super::json::{Bounds, WriteBody, parse_op, parse_recover, parse_text_member};
-use super::query::Query;
+use super::codec::json::{Bounds, WriteBody, parse_op, parse_recover, parse_text_member};
+use super::codec::query::Query;
 
 const BOUNDS: Bounds = Bounds { depth_max: 128, number_chars_max: 1000 };
 

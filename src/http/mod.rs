@@ -37,58 +37,14 @@
 //! finds the end of a chunked body), so that even a request that is not HTTP gets an answer of the same form. Two kinds of
 //! connections are taken from `hyper`: streams of events (`endless.rs`), and those of other nodes after their first message (`messages.rs`).
 
-mod answer;
-mod backup;
-mod body;
-mod body_budget;
-mod build;
-mod chunks;
-mod client;
-mod conditions;
-mod config;
-mod connection;
-mod connection_watch;
-mod cors;
-mod crowd;
-mod dashboard;
-mod data;
-mod document;
-mod endless;
-mod error;
-mod faults;
-mod gate;
-mod guard;
-mod happenings;
-mod head;
-mod health;
-mod hosts;
+mod codec;
 #[cfg(feature = "internals")]
 pub(crate) mod internals;
-mod json;
-mod kv;
-mod lease;
-mod listing;
-mod live;
-mod members;
-mod messages;
-mod metrics;
-mod peer;
-mod places;
-mod predict;
-mod predict_schema;
-mod probe;
-mod query;
-mod raw;
-mod relay;
-mod reserved;
-mod retry;
-mod schema;
+mod middleware;
+mod openapi;
+mod routes;
 mod server;
-mod state_hash;
-mod status;
-mod traffic;
-mod transaction;
-mod watch;
+mod state;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -118,12 +74,12 @@ use crate::replication::backup::Backups;
 use crate::replication::status::ClusterStatus;
 use crate::tasks::Tasks;
 use crate::wire::{Faults, PeerPath, Refusal};
-use body_budget::BodyBudget;
-use error::{ApiError, Code};
-use gate::{Denial, Gate, GateDecision};
-use listing::Listings;
-use live::Live;
-use traffic::{RequestKind, Traffic};
+use codec::error::{ApiError, Code};
+use middleware::auth::{Denial, Gate, GateDecision};
+use routes::observe::events::Live;
+use state::body_budget::BodyBudget;
+use state::counters::{RequestKind, Traffic};
+use state::listing::Listings;
 
 pub(crate) use server::serve;
 
@@ -179,14 +135,14 @@ impl Api {
     /// Reads the body of a client's request.
     fn read_body(&self, headers: &HeaderMap, body: Body) -> impl Future<Output = Result<Bytes, ApiError>> {
         self.bodies.read(headers, body, |body| {
-            body::read(headers, body, self.limits.max_body_bytes, self.limits.header_timeout)
+            codec::body::read(headers, body, self.limits.max_body_bytes, self.limits.header_timeout)
         })
     }
 
     /// The same for a request whose body is text.
     fn read_text(&self, headers: &HeaderMap, body: Body) -> impl Future<Output = Result<Bytes, ApiError>> {
         self.bodies.read(headers, body, |body| {
-            body::read_text(headers, body, self.limits.max_body_bytes, self.limits.header_timeout)
+            codec::body::read_text(headers, body, self.limits.max_body_bytes, self.limits.header_timeout)
         })
     }
 
@@ -197,15 +153,15 @@ impl Api {
     }
 
     /// The limits for the JSON of a request.
-    fn bounds(&self) -> json::Bounds {
+    fn bounds(&self) -> codec::json::Bounds {
         let Limits { max_json_depth, max_number_chars, .. } = self.limits;
-        json::Bounds { depth_max: max_json_depth, number_chars_max: max_number_chars }
+        codec::json::Bounds { depth_max: max_json_depth, number_chars_max: max_number_chars }
     }
 
     /// Answers a request that no handler gets. Its body is read first, so that the client sees the answer.
     async fn refuse(&self, request: Request, failure: ApiError) -> Response {
         let (head, body) = request.into_parts();
-        self.answer(Err(body::refuse(&head.headers, body, self.limits.header_timeout, failure).await))
+        self.answer(Err(codec::body::refuse(&head.headers, body, self.limits.header_timeout, failure).await))
     }
 
     /// Adds the name of this node to an error.
@@ -246,15 +202,16 @@ impl Routes {
             listings,
             bodies,
             storage_readings: Arc::new(Semaphore::new(1)),
-            message_threads: Semaphore::new(messages::MESSAGE_THREADS_MAX),
+            message_threads: Semaphore::new(server::messages::MESSAGE_THREADS_MAX),
         });
-        let (gate, cors) = (Gate::new(&openapi, api.traffic.paths()), cors::policy(&api.cors_origins));
+        let (gate, cors) =
+            (Gate::new(&openapi, api.traffic.paths()), middleware::cors::policy(&api.cors_origins));
         let router = router(routes, &openapi, paths, api.clone());
         Routes(Arc::new(RouteTable { api, gate, router, cors }))
     }
 
     /// Answers a request whose head was refused.
-    fn refuse(&self, fault: head::InvalidHead) -> Response {
+    fn refuse(&self, fault: server::head::InvalidHead) -> Response {
         self.0.api.answer(Err(fault.into()))
     }
 
@@ -287,7 +244,7 @@ impl Routes {
     /// The answer to a message whose connection was taken from `hyper`.
     fn message_response(&self, decision: GateDecision, reply: Result<Bytes, Refusal>) -> Response {
         let api = &self.0.api;
-        let mut response = peer::response_of(api, reply);
+        let mut response = routes::peer::response_of(api, reply);
         if tracing::enabled!(Level::DEBUG) {
             decision.log_failure(api, &Method::POST, &mut response);
         }
@@ -299,14 +256,14 @@ impl Routes {
     /// `hyper` copies the future of an answer, so it must be small (a test limits it). An `async fn` holds its arguments twice,
     /// hence the blocks here and below; what few requests need is in a box.
     fn answer(&self, request: Request, decision: GateDecision) -> impl Future<Output = Response> {
-        if self.0.cors.is_none() && !request.headers().contains_key(gate::TRACEPARENT) {
+        if self.0.cors.is_none() && !request.headers().contains_key(middleware::auth::TRACEPARENT) {
             return Either::Left(self.dispatch(request, decision));
         }
         Either::Right(Box::pin(async move {
-            let trace = gate::trace_of(request.headers());
+            let trace = middleware::auth::trace_of(request.headers());
             let answer = async {
                 match &self.0.cors {
-                    Some(policy) => cors::answer(policy, self, request, decision).await,
+                    Some(policy) => middleware::cors::answer(policy, self, request, decision).await,
                     None => self.dispatch(request, decision).await,
                 }
             };
@@ -328,12 +285,12 @@ impl Routes {
             let logged_method = tracing::enabled!(Level::DEBUG).then(|| request.method().clone());
             let mut response = match (decision.denial(), kind.route, kind.peer_path) {
                 (Some(denial), ..) => Box::pin(refuse_at_gate(api, kind.peer_path, request, denial)).await,
-                (None, _, Some(path)) => Box::pin(peer::handle(api, path, request)).await,
-                (None, traffic::WRITE, _) if request.method() == Method::POST => {
-                    client::write_of(api, &mut request).await
+                (None, _, Some(path)) => Box::pin(routes::peer::handle(api, path, request)).await,
+                (None, state::counters::WRITE, _) if request.method() == Method::POST => {
+                    routes::data::read_write::write_of(api, &mut request).await
                 }
-                (None, traffic::READ, _) if request.method() == Method::GET => {
-                    client::read_of(api, request.uri()).await
+                (None, state::counters::READ, _) if request.method() == Method::GET => {
+                    routes::data::read_write::read_of(api, request.uri()).await
                 }
                 _ => match router.clone().call(request).await {
                     Ok(response) => response,
@@ -370,62 +327,62 @@ async fn refuse_at_gate(
             "a message of another node was refused: its CLUSTER_TOKEN is not this node's; give all nodes the same one"
         );
     }
-    peer::sign(api, response)
+    routes::peer::sign(api, response)
 }
 
 /// All routes with their description, and the description alone.
 fn described_routes() -> (Router<Arc<Api>>, OpenApi) {
-    let mut routes = OpenApiRouter::with_openapi(document::description())
-        .routes(routes!(client::write))
-        .routes(routes!(client::delete))
-        .routes(routes!(client::read))
-        .routes(routes!(kv::get, kv::put, kv::delete))
-        .routes(routes!(transaction::transact))
-        .routes(routes!(lease::grant, lease::get))
-        .routes(routes!(lease::keep_alive))
-        .routes(routes!(lease::revoke))
-        .routes(routes!(data::data))
-        .routes(routes!(watch::watch))
-        .routes(routes!(health::health))
-        .routes(routes!(health::ready))
-        .routes(routes!(client::recover))
-        .routes(routes!(backup::backup))
-        .routes(routes!(client::command))
-        .routes(routes!(status::status))
-        .routes(routes!(status::status_of))
-        .routes(routes!(status::logs))
-        .routes(routes!(live::events))
-        .routes(routes!(metrics::metrics))
-        .routes(routes!(predict::predict))
-        .routes(routes!(predict::recommend))
-        .routes(routes!(predict::rows))
-        .routes(routes!(probe::probe))
-        .routes(routes!(faults::faults, faults::clear))
-        .routes(routes!(faults::set, faults::remove))
-        .routes(routes!(config::config, config::change))
-        .routes(routes!(dashboard::page))
-        .routes(routes!(dashboard::asset))
-        .routes(routes!(members::members, members::add))
-        .routes(routes!(members::remove))
-        .routes(routes!(members::transfer));
+    let mut routes = OpenApiRouter::with_openapi(openapi::description())
+        .routes(routes!(routes::data::read_write::write))
+        .routes(routes!(routes::data::read_write::delete))
+        .routes(routes!(routes::data::read_write::read))
+        .routes(routes!(routes::data::kv::get, routes::data::kv::put, routes::data::kv::delete))
+        .routes(routes!(routes::data::transaction::transact))
+        .routes(routes!(routes::data::lease::grant, routes::data::lease::get))
+        .routes(routes!(routes::data::lease::keep_alive))
+        .routes(routes!(routes::data::lease::revoke))
+        .routes(routes!(routes::data::list::data))
+        .routes(routes!(routes::data::watch::watch))
+        .routes(routes!(routes::observe::health::health))
+        .routes(routes!(routes::observe::health::ready))
+        .routes(routes!(routes::data::read_write::recover))
+        .routes(routes!(routes::admin::backup::backup))
+        .routes(routes!(routes::data::read_write::command))
+        .routes(routes!(routes::observe::status::status))
+        .routes(routes!(routes::observe::status::status_of))
+        .routes(routes!(routes::observe::status::logs))
+        .routes(routes!(routes::observe::events::events))
+        .routes(routes!(routes::observe::metrics::metrics))
+        .routes(routes!(routes::observe::predict::predict))
+        .routes(routes!(routes::observe::predict::recommend))
+        .routes(routes!(routes::observe::predict::rows))
+        .routes(routes!(routes::observe::probe::probe))
+        .routes(routes!(routes::admin::faults::faults, routes::admin::faults::clear))
+        .routes(routes!(routes::admin::faults::set, routes::admin::faults::remove))
+        .routes(routes!(routes::admin::config::config, routes::admin::config::change))
+        .routes(routes!(routes::dashboard::page))
+        .routes(routes!(routes::dashboard::asset))
+        .routes(routes!(routes::admin::members::members, routes::admin::members::add))
+        .routes(routes!(routes::admin::members::remove))
+        .routes(routes!(routes::admin::members::transfer));
     for path in PeerPath::ALL {
         let handler = move |State(api): State<Arc<Api>>, request: Request| async move {
-            peer::handle(&api, path, request).await
+            routes::peer::handle(&api, path, request).await
         };
         routes = routes.route(path.as_str(), post(handler));
-        let (method, operation) = peer::operation(path);
+        let (method, operation) = routes::peer::operation(path);
         let paths = &mut routes.get_openapi_mut().paths.paths;
         paths.insert(path.as_str().to_owned(), PathItem::new(method, operation));
     }
     let (routes, mut openapi) = routes.split_for_parts();
-    document::add_common_errors(&mut openapi);
+    openapi::add_common_errors(&mut openapi);
     (routes, openapi)
 }
 
 fn router(routes: Router<Arc<Api>>, openapi: &OpenApi, paths: Arc<[String]>, api: Arc<Api>) -> Router {
-    let document = document::text(openapi);
+    let document = openapi::text(openapi);
     routes
-        .route("/openapi.json", get(move || async move { answer::json(document.clone().into()) }))
+        .route("/openapi.json", get(move || async move { codec::response::json(document.clone().into()) }))
         .method_not_allowed_fallback(method_not_allowed)
         .fallback(move |api, request| not_found(api, request, paths))
         .with_state(api)

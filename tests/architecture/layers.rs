@@ -88,10 +88,10 @@ const HOMES: &[(&str, &[&str])] = &[
     ("axum", &["http"]),
     ("hyper", &["http"]),
     ("hyper_util", &["http"]),
-    ("httparse", &["http::head", "wire::exchange"]),
-    ("httpdate", &["http::raw"]),
+    ("httparse", &["http::server::head", "wire::exchange"]),
+    ("httpdate", &["http::server::raw"]),
     ("tower_http", &["http"]),
-    ("tower_layer", &["http::cors"]),
+    ("tower_layer", &["http::middleware::cors"]),
     ("tower_service", &["http"]),
     ("mimalloc", &["main"]),
     ("mio", &["bench::load"]),
@@ -122,8 +122,8 @@ const HOMES: &[(&str, &[&str])] = &[
     ("indicatif", &["cli::commands::bench"]),
     ("ratatui", &["cli::commands::top"]),
     ("plotters", &["bench::report::picture"]),
-    ("maud", &["http::dashboard", "bench::report::page"]),
-    ("prometheus_client", &["http::metrics"]),
+    ("maud", &["http::routes::dashboard", "bench::report::page"]),
+    ("prometheus_client", &["http::routes::observe::metrics"]),
     ("humantime", &["bench::machine"]),
     ("tracing_subscriber", &["cli::logging"]),
     ("tempfile", &["cli::commands::backup", "cli::commands::cluster", "replication::raft::internals"]),
@@ -137,7 +137,7 @@ const HOMES: &[(&str, &[&str])] = &[
             "cli::process::signals",
             "bench::cost",
             "config::system",
-            "http::metrics",
+            "http::routes::observe::metrics",
             "replication::raft::storage::disk",
             "timer",
             "tasks",
@@ -259,7 +259,7 @@ fn imports_go_down_the_layers() {
         ("replication::quorum::link", "fn f() { crate::http::serve() }"),
         ("replication::quorum::link", "use super::super::super::http;"),
         ("replication", "use crate::{store::Entry, node::Node};"),
-        ("http::peer", "use crate::cli::Cli;"),
+        ("http::routes::peer", "use crate::cli::Cli;"),
         ("cli", "use crate::main::x;"),
         ("node", "#[cfg(test)] mod tests { use crate::cli::bench; }"),
     ] {
@@ -299,7 +299,9 @@ fn each_external_crate_stays_in_its_modules() {
     assert_eq!(check_homes(&Source::parse("replication::quorum::read", "use reqwest::Client;")).len(), 1);
     assert_eq!(check_homes(&Source::parse("cli", "fn f() { rustix::process::getpid(); }")).len(), 1);
     assert_eq!(check_homes(&Source::parse("wire", "#[derive(utoipa::ToSchema)] struct A;")).len(), 1);
-    assert!(check_homes(&Source::parse("http::peer", "use axum::Router; // reqwest::Client")).is_empty());
+    assert!(
+        check_homes(&Source::parse("http::routes::peer", "use axum::Router; // reqwest::Client")).is_empty()
+    );
     for (dependency, homes) in HOMES {
         for home in *homes {
             let is_used = sources()

@@ -41,7 +41,7 @@ fn containers_are_given_settings_that_there_are() {
 /// A change belongs into the project that the file comes from (its name, version and licence are at its top).
 #[test]
 fn the_vendored_script_is_as_it_was_published() {
-    let script = fs::read(root().join("src/http/dashboard/uplot.iife.min.js")).unwrap();
+    let script = fs::read(root().join("ui/uplot.iife.min.js")).unwrap();
     let published = "2d27e8ad3d228164525ce213f9dc716f39b4e3aee0cc773fb3491c96cf4921a2";
     assert_eq!(format!("{:x}", Sha256::digest(script)), published);
 }

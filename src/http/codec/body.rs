@@ -1,0 +1,213 @@
+//! Reads a request's body. Type, size and time are checked here, before anything parses it.
+//!
+//! The body of a refused request is still read from the socket, up to a limit. Closing a socket with unread bytes sends
+//! a reset, which can destroy the answer before the client has seen why it was refused.
+
+use std::time::Duration;
+
+use axum::body::{Body, Bytes, HttpBody};
+use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, EXPECT};
+use axum::http::{HeaderMap, HeaderValue};
+use futures::{Stream, StreamExt, TryStreamExt};
+
+use super::error::{ApiError, Code};
+use super::json;
+
+/// Bytes of a refused body that are read and discarded, so that its sender receives the answer.
+const DISCARD_BYTES_MAX: usize = 16 << 20;
+
+/// Room that is made for a body before it arrives, at most: a head may promise more than ever comes.
+pub(crate) const RESERVED_BYTES_MAX: usize = 2 << 20;
+
+/// Reads a JSON body of at most `bytes_max` bytes, which must be there within `time_limit`.
+pub(crate) fn read(
+    headers: &HeaderMap,
+    body: Body,
+    bytes_max: usize,
+    time_limit: Duration,
+) -> impl Future<Output = Result<Bytes, ApiError>> {
+    read_checked(headers, body, bytes_max, time_limit, check_type(headers))
+}
+
+/// The same for a body of text, for which [`is_text`] holds.
+pub(crate) fn read_text(
+    headers: &HeaderMap,
+    body: Body,
+    bytes_max: usize,
+    time_limit: Duration,
+) -> impl Future<Output = Result<Bytes, ApiError>> {
+    read_checked(headers, body, bytes_max, time_limit, check_encoding(headers))
+}
+
+/// Returns true if a body is said to be `text/plain`, in UTF-8.
+pub(crate) fn is_text(headers: &HeaderMap) -> bool {
+    let mut types = headers.get_all(CONTENT_TYPE).iter();
+    let (Some(Ok(kind)), None) = (types.next().map(HeaderValue::to_str), types.next()) else { return false };
+    let mut parts = kind.split(';').map(str::trim);
+    let is_text = parts.next().is_some_and(|essence| essence.eq_ignore_ascii_case("text/plain"));
+    let charset =
+        parts.find_map(|part| part.split_once('=').filter(|(name, _)| name.eq_ignore_ascii_case("charset")));
+    is_text && charset.is_none_or(|(_, charset)| charset.trim_matches('"').eq_ignore_ascii_case("utf-8"))
+}
+
+async fn read_checked(
+    headers: &HeaderMap,
+    body: Body,
+    bytes_max: usize,
+    time_limit: Duration,
+    checked: Result<(), ApiError>,
+) -> Result<Bytes, ApiError> {
+    if let Err(failure) = checked {
+        return Err(Box::pin(refuse(headers, body, time_limit, failure)).await);
+    }
+    if announced_bytes(headers).is_some_and(|bytes| bytes > bytes_max) {
+        return Err(Box::pin(refuse(headers, body, time_limit, too_large(bytes_max))).await);
+    }
+    tokio::time::timeout(time_limit, collect(body, bytes_max)).await.unwrap_or_else(|_| {
+        Err(ApiError::new(
+            Code::RequestTimeout,
+            format!("the body did not arrive within {time_limit:?} (see HEADER_TIMEOUT); nothing was stored"),
+        ))
+    })
+}
+
+/// The length that the head of a request announces for its body.
+pub(crate) fn announced_bytes(headers: &HeaderMap) -> Option<usize> {
+    headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
+}
+
+/// Checks that the body is said to be JSON, without a content encoding.
+fn check_type(headers: &HeaderMap) -> Result<(), ApiError> {
+    let mut types = headers.get_all(CONTENT_TYPE).iter();
+    let content_type = types.next();
+    if types.next().is_some() {
+        return Err(ApiError::invalid("the request has two content-type headers; send one"));
+    }
+    json::check_content_type(content_type.map(AsRef::as_ref))
+        .map_err(|problem| ApiError::new(Code::UnsupportedMediaType, problem))?;
+    check_encoding(headers)
+}
+
+fn check_encoding(headers: &HeaderMap) -> Result<(), ApiError> {
+    for encoding in headers.get_all(CONTENT_ENCODING) {
+        if !encoding.as_bytes().eq_ignore_ascii_case(b"identity") {
+            let message =
+                format!("the content encoding {encoding:?} is not supported; send the body as it is");
+            return Err(ApiError::new(Code::UnsupportedMediaType, message));
+        }
+    }
+    Ok(())
+}
+
+/// Reads and discards a refused body, so that the client receives the answer. Returns the error to answer with, which
+/// closes the connection if it cannot be used again.
+pub(crate) async fn refuse(
+    headers: &HeaderMap,
+    body: Body,
+    time_limit: Duration,
+    failure: ApiError,
+) -> ApiError {
+    match discard(headers, body, time_limit).await {
+        true => failure,
+        false => failure.closing(),
+    }
+}
+
+/// Reads and discards a body. Returns whether it has ended.
+pub(crate) async fn discard(headers: &HeaderMap, body: Body, time_limit: Duration) -> bool {
+    if headers.contains_key(EXPECT) {
+        // The client waits for `100 Continue`, and receives the answer instead.
+        return false;
+    }
+    // In time or not, the answer is the same.
+    tokio::time::timeout(time_limit, drain(body.into_data_stream())).await.unwrap_or(false)
+}
+
+async fn drain<E>(stream: impl Stream<Item = Result<Bytes, E>>) -> bool {
+    let mut stream = std::pin::pin!(stream);
+    let mut bytes = 0;
+    while let Some(chunk) = stream.next().await {
+        bytes += chunk.map_or(DISCARD_BYTES_MAX, |chunk| chunk.len());
+        if bytes >= DISCARD_BYTES_MAX {
+            return false;
+        }
+    }
+    true
+}
+
+async fn collect(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
+    let expected = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+    let mut stream = body.into_data_stream().map_err(|error| {
+        let message = format!("the body ended early: {error}; nothing was stored, send the request again");
+        ApiError::invalid(message).closing()
+    });
+    // A small body is one chunk, which is then taken as it is.
+    let Some(first) = stream.try_next().await? else { return Ok(Bytes::new()) };
+    let Some(second) = stream.try_next().await? else {
+        return if first.len() > bytes_max { Err(too_large(bytes_max)) } else { Ok(first) };
+    };
+    let mut whole = Vec::with_capacity(expected.min(RESERVED_BYTES_MAX));
+    whole.extend_from_slice(&first);
+    let mut next = Some(second);
+    while let Some(chunk) = next {
+        if whole.len() + chunk.len() > bytes_max {
+            Box::pin(drain(stream)).await;
+            return Err(too_large(bytes_max));
+        }
+        whole.extend_from_slice(&chunk);
+        next = stream.try_next().await?;
+    }
+    Ok(whole.into())
+}
+
+fn too_large(bytes_max: usize) -> ApiError {
+    ApiError::new(
+        Code::TooLarge,
+        format!("the body is larger than the {bytes_max} bytes that are allowed; nothing was stored"),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn status_of(headers: &[(axum::http::HeaderName, &'static str)], body: Body) -> Result<Bytes, u16> {
+        let headers =
+            headers.iter().map(|(name, value)| (name.clone(), HeaderValue::from_static(value))).collect();
+        let read = read(&headers, body, 8, Duration::from_secs(1)).await;
+        read.map_err(|failure| failure.into_response("n").status().as_u16())
+    }
+
+    fn chunks(chunks: &'static [&'static str]) -> Body {
+        Body::from_stream(futures::stream::iter(chunks.iter().map(|c| Ok::<_, std::io::Error>(*c))))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn bodies_are_limited_in_type_size_and_time() {
+        let json = (CONTENT_TYPE, "application/json");
+        assert_eq!(
+            status_of(std::slice::from_ref(&json), chunks(&["1234", "56", "78"])).await.unwrap(),
+            "12345678"
+        );
+        assert_eq!(status_of(std::slice::from_ref(&json), chunks(&[])).await.unwrap(), "");
+        assert_eq!(status_of(std::slice::from_ref(&json), chunks(&["123456789"])).await, Err(413));
+        assert_eq!(status_of(std::slice::from_ref(&json), chunks(&["1234", "56", "789"])).await, Err(413));
+        assert_eq!(status_of(&[json.clone(), (CONTENT_LENGTH, "9")], chunks(&["1"])).await, Err(413));
+        assert_eq!(status_of(&[], chunks(&["{}"])).await, Err(415));
+        for (encoding, status) in
+            [("gzip", Err(415)), ("br, identity", Err(415)), ("Identity", Ok("{}".into()))]
+        {
+            assert_eq!(
+                status_of(&[json.clone(), (CONTENT_ENCODING, encoding)], chunks(&["{}"])).await,
+                status
+            );
+        }
+        let stalled = Body::from_stream(futures::stream::pending::<Result<Bytes, std::io::Error>>());
+        assert_eq!(status_of(std::slice::from_ref(&json), stalled).await, Err(408));
+        let broken = Body::from_stream(futures::stream::iter([
+            Ok(Bytes::from_static(b"{")),
+            Err(std::io::Error::other("gone")),
+        ]));
+        assert_eq!(status_of(&[json], broken).await, Err(400));
+    }
+}

@@ -1,0 +1,568 @@
+//! Checks a request's JSON before anything is stored. Pure.
+//!
+//! `serde_json` accepts some texts that other JSON readers cannot read: a raw value may nest 100,000 brackets, contain
+//! half of a surrogate pair, or have a number of a million digits. So one scan over the text looks for these first.
+//! `1e999` is valid JSON and is stored as sent, although a reader that uses floats gets infinity or an error.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use memchr::memchr2;
+use serde::de::{self, IgnoredAny, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+
+use crate::config::parse_duration;
+use crate::store::Transaction;
+use crate::wire::{Cut, Epoch, Fault};
+
+/// How a condition is sent.
+const CONDITION_PLACE: &str = "/write?if_version=1; /txn takes other conditions";
+
+/// The limits of JSON.
+#[derive(Clone, Copy)]
+pub(crate) struct Bounds {
+    /// Levels of nesting.
+    pub(crate) depth_max: usize,
+    /// Characters of a number.
+    pub(crate) number_chars_max: usize,
+}
+
+/// The body of `/write` (with a value) and `/delete` (without).
+#[derive(Debug)]
+pub(crate) struct WriteBody<'a> {
+    /// The key, unescaped.
+    pub(crate) key: Cow<'a, str>,
+    /// The value's text as it was sent.
+    pub(crate) value: Option<&'a RawValue>,
+    /// The error for the first other field that must not be ignored.
+    misplaced: Option<String>,
+}
+
+/// A string that is copied only if it has escapes.
+#[derive(Deserialize)]
+struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
+
+// Not derived, because that would hide the names of unknown fields.
+impl<'de> Deserialize<'de> for WriteBody<'de> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(WriteBodyVisitor)
+    }
+}
+
+struct WriteBodyVisitor;
+
+impl<'de> Visitor<'de> for WriteBodyVisitor {
+    type Value = WriteBody<'de>;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object with \"key\"")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<WriteBody<'de>, A::Error> {
+        let (mut key, mut value, mut misplaced) = (None, None, None);
+        while let Some(Text(name)) = fields.next_key()? {
+            match &*name {
+                "key" if key.is_some() => return Err(de::Error::duplicate_field("key")),
+                "value" if value.is_some() => return Err(de::Error::duplicate_field("value")),
+                "key" => key = Some(fields.next_value::<Text<'_>>()?.0),
+                "value" => value = Some(fields.next_value()?),
+                _ if fields.next_value::<Option<IgnoredAny>>()?.is_none() => {}
+                other => misplaced = misplaced.or_else(|| check_field(other).err()),
+            }
+        }
+        Ok(WriteBody { key: key.ok_or_else(|| de::Error::missing_field("key"))?, value, misplaced })
+    }
+}
+
+/// Unknown fields are ignored, but not one that asks for a condition or a guarantee, however it is spelt.
+fn check_field(name: &str) -> Result<(), String> {
+    let plain = name.replace(['_', '-'], "").to_ascii_lowercase();
+    // `if_exists` and `ifExists`, but not `iface`.
+    let is_if = plain.starts_with("if") && !name.chars().nth(2).is_some_and(|next| next.is_ascii_lowercase());
+    let place = match &*plain {
+        "quorum" => "/write?quorum=1",
+        "ttl" => "/write?ttl=30s",
+        "lease" => "/write?lease=ID",
+        "consistency" | "minversion" | "minacks" => "/read?key=k&min_version=1",
+        "idempotencykey" => {
+            return Err(format!("`{name}` belongs in the header idempotency-key, not in the body"));
+        }
+        "ifversion" | "ifmatch" | "ifnonematch" | "expectedversion" | "prevversion" | "prevvalue"
+        | "prevexist" => CONDITION_PLACE,
+        _ if is_if => CONDITION_PLACE,
+        _ => return Ok(()),
+    };
+    Err(format!("`{name}` belongs in the query, not in the body, as in {place}"))
+}
+
+/// The same for a body that is otherwise ignored, whatever it is.
+pub(crate) fn check_ignored(body: &[u8]) -> Result<(), String> {
+    let fields: BTreeMap<String, Option<IgnoredAny>> = serde_json::from_slice(body).unwrap_or_default();
+    fields.iter().filter(|(_, value)| value.is_some()).try_for_each(|(name, _)| check_field(name))
+}
+
+impl<'a> WriteBody<'a> {
+    /// Reads and checks a body, all but the presence of `value`.
+    pub(crate) fn parse(
+        body: &'a [u8],
+        key_bytes_max: usize,
+        bounds: Bounds,
+    ) -> Result<WriteBody<'a>, String> {
+        let parsed: WriteBody<'a> = object(body, bounds)?;
+        if let Some(problem) = parsed.misplaced {
+            return Err(problem);
+        }
+        check_key(&parsed.key, key_bytes_max)?;
+        Ok(parsed)
+    }
+}
+
+/// The operations of `/api/command`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum CommandOp {
+    /// As `/write`.
+    Write,
+    /// As `/delete`.
+    Delete,
+    /// As `/read`.
+    Read,
+}
+
+/// Reads what the body of `/api/command` asks for. The rest of it is a [`WriteBody`].
+pub(crate) fn parse_op(body: &[u8], bounds: Bounds) -> Result<CommandOp, String> {
+    #[derive(Deserialize)]
+    struct CommandBody {
+        op: CommandOp,
+    }
+    object::<CommandBody>(body, bounds).map(|command| command.op)
+}
+
+/// Reads the body of `/txn`.
+pub(crate) fn parse_transaction(
+    body: &[u8],
+    key_bytes_max: usize,
+    ops_max: usize,
+    bounds: Bounds,
+) -> Result<Transaction, String> {
+    // It has two members more, which only nodes set.
+    let transaction: Transaction =
+        object(body, bounds).map_err(|error| error.replace(", `retry`, `reads_versions`", ""))?;
+    if transaction.retry.is_some() {
+        return Err("unknown field `retry`: send the header idempotency-key".into());
+    }
+    if transaction.reads_versions {
+        return Err("unknown field `reads_versions`".into());
+    }
+    transaction.check(ops_max)?;
+    transaction.keys().try_for_each(|key| check_key(key, key_bytes_max))?;
+    Ok(transaction)
+}
+
+/// The body of `/recover`.
+#[derive(Deserialize, Debug)]
+struct RecoverBody {
+    epoch: Epoch,
+}
+
+/// Reads the body of `/recover`: `{"epoch":"<number>-<id>"}`.
+pub(crate) fn parse_recover(body: &[u8], bounds: Bounds) -> Result<Epoch, String> {
+    object::<RecoverBody>(body, bounds).map(|body| body.epoch)
+}
+
+/// Reads a body that has one member, which is a text: `{"<name>":"…"}`.
+pub(crate) fn parse_text_member(body: &[u8], name: &str, bounds: Bounds) -> Result<String, String> {
+    let mut members: BTreeMap<String, String> = object(body, bounds)?;
+    match (members.remove(name), members.pop_first()) {
+        (Some(text), None) => Ok(text),
+        (None, _) => Err(format!("missing field `{name}`")),
+        (Some(_), Some((other, _))) => Err(format!("unknown field `{other}`")),
+    }
+}
+
+/// Reads the body of `PUT /faults/{node_id}`. No delay may reach `delay_max`.
+pub(crate) fn parse_fault(body: &[u8], bounds: Bounds, delay_max: Duration) -> Result<Fault, String> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct FaultBody {
+        delay_min: Option<String>,
+        delay_max: Option<String>,
+        #[serde(default)]
+        loss: f64,
+        #[serde(default)]
+        cut: Cut,
+    }
+    let FaultBody { delay_min, delay_max: longest, loss, cut } = object(body, bounds)?;
+    let (min, max) = (optional_duration("delay_min", delay_min)?, optional_duration("delay_max", longest)?);
+    let delay = match (min, max) {
+        (None, None) => None,
+        (Some(min), None) => Some((min, min)),
+        (None, Some(max)) => Some((Duration::ZERO, max)),
+        (Some(min), Some(max)) => Some((min, max)),
+    };
+    if let Some((min, max)) = delay
+        && (min > max || max >= delay_max)
+    {
+        return Err(format!(
+            "delay_min must not exceed delay_max, and both must be below WRITE_TIMEOUT ({delay_max:?})"
+        ));
+    }
+    if !(0.0..=1.0).contains(&loss) {
+        return Err(format!("loss is the share of messages that is lost, from 0 to 1, not {loss}"));
+    }
+    Ok(Fault { delay, loss, cut })
+}
+
+/// The body of a request for a probe.
+pub(crate) struct ProbeBody {
+    pub(crate) follower: String,
+    pub(crate) after: Duration,
+    pub(crate) quorum: Option<u64>,
+}
+
+/// Reads the body of `/predict/probe`. The read may not be later than `after_max`.
+pub(crate) fn parse_probe(body: &[u8], bounds: Bounds, after_max: Duration) -> Result<ProbeBody, String> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct ProbeFields {
+        follower: String,
+        after: Option<String>,
+        quorum: Option<u64>,
+    }
+    let ProbeFields { follower, after, quorum } = object(body, bounds)?;
+    let after = optional_duration("after", after)?.unwrap_or_default();
+    match after <= after_max {
+        true => Ok(ProbeBody { follower, after, quorum }),
+        false => Err(format!("after must not exceed WRITE_TIMEOUT ({after_max:?})")),
+    }
+}
+
+/// A change of a leader's settings: what is left out stays.
+pub(crate) struct ConfigChange {
+    pub(crate) write_quorum: Option<usize>,
+    pub(crate) min_delay: Option<Duration>,
+    pub(crate) max_delay: Option<Duration>,
+}
+
+/// Reads the body of `PUT /config`.
+pub(crate) fn parse_config(body: &[u8], bounds: Bounds) -> Result<ConfigChange, String> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct ConfigBody {
+        write_quorum: Option<usize>,
+        min_delay: Option<String>,
+        max_delay: Option<String>,
+    }
+    let ConfigBody { write_quorum, min_delay, max_delay } = object(body, bounds)?;
+    Ok(ConfigChange {
+        write_quorum,
+        min_delay: optional_duration("min_delay", min_delay)?,
+        max_delay: optional_duration("max_delay", max_delay)?,
+    })
+}
+
+fn optional_duration(name: &str, text: Option<String>) -> Result<Option<Duration>, String> {
+    let parsed = text.as_deref().map(parse_duration).transpose();
+    parsed.map_err(|problem| format!("{name}: {problem}"))
+}
+
+/// A key is not empty and not too long.
+pub(crate) fn check_key(key: &str, bytes_max: usize) -> Result<(), String> {
+    match key.len() {
+        0 => Err("the key is empty: a key has at least one character".into()),
+        bytes if bytes > bytes_max => {
+            Err(format!("the key has {bytes} bytes, more than the {bytes_max} that MAX_KEY_BYTES allows"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks that a content type is JSON. Parameters do no harm, unless they name an encoding other than UTF-8.
+pub(crate) fn check_content_type(content_type: Option<&[u8]>) -> Result<(), String> {
+    let hint = "send the header `content-type: application/json` (curl: --json instead of -d)";
+    let Some(content_type) = content_type else {
+        return Err(format!("the request has no content type: {hint}"));
+    };
+    let text = String::from_utf8_lossy(content_type);
+    let mut parts = text.split(';').map(str::trim);
+    let essence = parts.next().unwrap_or_default();
+    if !essence.eq_ignore_ascii_case("application/json") {
+        return Err(format!("content type {essence:?} is not supported: {hint}"));
+    }
+    for parameter in parts {
+        let Some((name, value)) = parameter.split_once('=') else { continue };
+        let value = value.trim_matches('"');
+        if name.trim_end().eq_ignore_ascii_case("charset") && !value.eq_ignore_ascii_case("utf-8") {
+            return Err(format!("charset {value:?} is not supported: JSON is sent as UTF-8; {hint}"));
+        }
+    }
+    Ok(())
+}
+
+/// Reads a body that is one JSON value of any kind.
+pub(crate) fn parse_value(body: &[u8], bounds: Bounds) -> Result<&RawValue, String> {
+    let text = utf8(body)?;
+    if text.trim().is_empty() {
+        return Err("the body is empty: send a JSON value; null is one too".into());
+    }
+    scan(text, bounds)?;
+    serde_json::from_str(text).map_err(|error| error.to_string())
+}
+
+/// The text of a body.
+pub(crate) fn utf8(body: &[u8]) -> Result<&str, String> {
+    simdutf8::compat::from_utf8(body).map_err(|error| {
+        format!(
+            "the body is not UTF-8: byte {} (counted from 0) does not begin a character",
+            error.valid_up_to()
+        )
+    })
+}
+
+/// Reads a body that must be one JSON object, after the checks that `serde_json` does not make.
+fn object<'a, T: Deserialize<'a>>(body: &'a [u8], bounds: Bounds) -> Result<T, String> {
+    let text = utf8(body)?;
+    // An array would otherwise be accepted too: serde reads structs from sequences.
+    match text.bytes().enumerate().find(|(_, byte)| !byte.is_ascii_whitespace()) {
+        Some((_, b'{')) => {}
+        Some((at, _)) => return Err(format!("the body must be a JSON object, {}", place(text, at))),
+        None => return Err("the body is empty: send a JSON object".into()),
+    }
+    scan(text, bounds)?;
+    serde_json::from_str(text).map_err(|error| error.to_string())
+}
+
+/// Finds nesting and numbers beyond `bounds` and escapes of half a surrogate pair, in one pass that does not recurse.
+/// The parser decides if the text is JSON at all.
+fn scan(text: &str, bounds: Bounds) -> Result<(), String> {
+    let bytes = text.as_bytes();
+    let (mut at, mut depth) = (0, 0_usize);
+    while let Some(&byte) = bytes.get(at) {
+        match byte {
+            b'"' => at += string_bytes(text, at)?,
+            b'{' | b'[' => {
+                depth += 1;
+                if depth > bounds.depth_max {
+                    return Err(format!(
+                        "the JSON is nested deeper than the {} levels that MAX_JSON_DEPTH allows, {}",
+                        bounds.depth_max,
+                        place(text, at)
+                    ));
+                }
+                at += 1;
+            }
+            b'}' | b']' => {
+                depth = depth.saturating_sub(1);
+                at += 1;
+            }
+            b'0'..=b'9' | b'-' => {
+                let chars = number_chars(&bytes[at..]);
+                if chars > bounds.number_chars_max {
+                    return Err(format!(
+                        "a number has {chars} characters, more than the {} that MAX_NUMBER_CHARS allows, {}; send it \
+                         as a string",
+                        bounds.number_chars_max,
+                        place(text, at)
+                    ));
+                }
+                at += chars;
+            }
+            _ => at += 1,
+        }
+    }
+    Ok(())
+}
+
+/// Returns the length of the string that begins at `start`, with its quotes. One that has no end takes all the rest.
+fn string_bytes(text: &str, start: usize) -> Result<usize, String> {
+    let bytes = text.as_bytes();
+    let mut at = start + 1;
+    // Most of what clients send is in strings, so this is a search and not a loop over bytes.
+    while let Some(found) = bytes.get(at..).and_then(|rest| memchr2(b'"', b'\\', rest)) {
+        at += found;
+        if bytes[at] == b'"' {
+            return Ok(at + 1 - start);
+        }
+        at += escape(bytes, at).ok_or_else(|| {
+            format!("an escape of half a surrogate pair does not stand for a character, {}", place(text, at))
+        })?;
+    }
+    Ok(bytes.len() - start)
+}
+
+/// The length of the number that begins `bytes`.
+fn number_chars(bytes: &[u8]) -> usize {
+    let is_part = |byte: &u8| matches!(byte, b'0'..=b'9' | b'.' | b'e' | b'E' | b'+' | b'-');
+    bytes.iter().position(|byte| !is_part(byte)).unwrap_or(bytes.len())
+}
+
+/// The length of the escape at `at`, a whole surrogate pair taken as one; `None` if it is half of one.
+fn escape(bytes: &[u8], at: usize) -> Option<usize> {
+    match unit(bytes, at) {
+        Some(0xD800..0xDC00) => match unit(bytes, at + 6) {
+            Some(0xDC00..0xE000) => Some(12),
+            _ => None,
+        },
+        Some(0xDC00..0xE000) => None,
+        Some(_) => Some(6),
+        None => Some(2),
+    }
+}
+
+/// The UTF-16 unit that `\uXXXX` at `at` stands for.
+fn unit(bytes: &[u8], at: usize) -> Option<u32> {
+    let digits = bytes.get(at..at + 6)?.strip_prefix(b"\\u")?;
+    digits.iter().try_fold(0, |unit, digit| Some(unit * 16 + char::from(*digit).to_digit(16)?))
+}
+
+/// `at line 1 column 2`, as `serde_json` says it.
+fn place(text: &str, at: usize) -> String {
+    let before = &text.as_bytes()[..at];
+    let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
+    let column = 1 + at - before.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);
+    format!("at line {line} column {column}")
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const BOUNDS: Bounds = Bounds { depth_max: 4, number_chars_max: 20 };
+
+    fn parse(body: &str) -> Result<WriteBody<'_>, String> {
+        WriteBody::parse(body.as_bytes(), 8, BOUNDS)
+    }
+
+    #[test]
+    fn the_value_is_the_text_that_was_sent() {
+        for value in
+            ["null", "1.0e+2", "1e999", r#"{"b":[1, 2],"a":"\u00fc\ud83d\ude00"}"#, r#""\\ud800""#, "-0"]
+        {
+            let body = format!("{{ \"key\" : \"k\\n\" ,\n \"value\" :  {value}  }} ");
+            let parsed = parse(&body).unwrap();
+            assert_eq!((&*parsed.key, parsed.value.unwrap().get()), ("k\n", value));
+        }
+        assert!(parse(r#"{"key":"k"}"#).unwrap().value.is_none());
+        assert!(parse(r#"{"key":"k","note":5}"#).is_ok(), "members nobody knows are ignored");
+    }
+
+    #[test]
+    fn bad_bodies_are_refused_with_what_and_where() {
+        for (body, expected) in [
+            ("", "empty"),
+            (" \n ", "empty"),
+            ("[\"k\",1]", "must be a JSON object, at line 1 column 1"),
+            ("\n  7", "at line 2 column 3"),
+            ("{\"key\":\"k\",\n\"value\":}", "line 2 column 9"),
+            ("{\"key\":\"k\",\"value\":1", "EOF while parsing an object at line 1 column 20"),
+            ("{\"key\":\"k\",\"value\":1} x", "trailing characters at line 1 column 23"),
+            ("{\"key\":\"k\",\"value\":01}", "line 1 column"),
+            ("{\"key\":\"k\",\"value\":\"\u{1}\"}", "control character"),
+            (r#"{"value":1}"#, "missing field `key`"),
+            (r#"{"key":7,"value":1}"#, "invalid type: integer `7`, expected a string"),
+            (r#"{"key":null,"value":1}"#, "invalid type: null"),
+            (r#"{"key":"k","key":"k","value":1}"#, "duplicate field `key`"),
+            (r#"{"key":"k","value":1,"value":1}"#, "duplicate field `value`"),
+            (r#"{"key":"","value":1}"#, "the key is empty"),
+            (r#"{"key":"123456789","value":1}"#, "the key has 9 bytes, more than the 8"),
+            (r#"{"key":"k","value":[[[[1]]]]}"#, "nested deeper than the 4 levels"),
+            (
+                r#"{"key":"k","value":"\ud800"}"#,
+                "surrogate pair does not stand for a character, at line 1 column 21",
+            ),
+            (r#"{"key":"k","value":{"\udc00":1}}"#, "surrogate"),
+            (r#"{"key":"\ud800","value":1}"#, "surrogate"),
+            (r#"{"key":"k","value":"\ud800\ud800"}"#, "surrogate"),
+            (r#"{"key":"k","value":"\ud800\\udc00"}"#, "surrogate"),
+            (
+                "{\"key\":\"k\",\n\"value\":[1,123456789012345678901]}",
+                "a number has 21 characters, more than the 20 that MAX_NUMBER_CHARS allows, at line 2 column 12",
+            ),
+            (r#"{"key":"k","value":-1.000000000000000e-9}"#, "a number has 21 characters"),
+            (r#"{"key":"k","value":1,"quorum":3}"#, "/write?quorum=1"),
+            (r#"{"key":"k","value":1,"if_version":0}"#, "in the query"),
+            (r#"{"key":"k","value":1,"ttl":"5s"}"#, "/write?ttl=30s"),
+        ] {
+            let error = parse(body).unwrap_err();
+            assert!(error.contains(expected), "{body}: {error}");
+        }
+        let error = WriteBody::parse(b"{\"key\":\"k\xff\"}", 8, BOUNDS).unwrap_err();
+        assert!(error.contains("byte 9 "), "{error}");
+    }
+
+    #[test]
+    fn only_brackets_outside_of_strings_count_as_depth() {
+        assert!(parse(r#"{"key":"[[[[[[","value":"{{{{{{\"[[[[["}"#).is_ok());
+        assert!(parse(r#"{"key":"k","value":[[[]],[[]],{"a":[]}]}"#).is_ok());
+        let deep = format!("{{\"key\":\"k\",\"value\":{}1{}}}", "[".repeat(100_000), "]".repeat(100_000));
+        assert!(parse(&deep).unwrap_err().contains("MAX_JSON_DEPTH"));
+    }
+
+    #[test]
+    fn long_numbers_are_counted_outside_of_texts_alone() {
+        assert!(
+            parse(
+                r#"{"key":"k","value":[12345678901234567890,-1.2345678901234e+9,"123456789012345678901"]}"#
+            )
+            .is_ok()
+        );
+        assert!(parse(r#"{"key":"k","value":{"123456789012345678901":1}}"#).is_ok());
+    }
+
+    #[test]
+    fn json_is_asked_for_and_other_encodings_are_refused() {
+        let check = |text: &str| check_content_type(Some(text.as_bytes()));
+        for good in [
+            "application/json",
+            "Application/JSON;charset=utf-8",
+            "application/json; charset=\"UTF-8\"",
+            "application/json ; x=y",
+        ] {
+            assert_eq!(check(good), Ok(()), "{good}");
+        }
+        for bad in [
+            "",
+            "text/plain",
+            "application/jsonp",
+            "application/x-www-form-urlencoded",
+            "application/json;charset=latin1",
+        ] {
+            assert!(check(bad).unwrap_err().contains("--json"), "{bad}");
+        }
+        assert!(check_content_type(None).is_err());
+    }
+
+    #[test]
+    fn an_epoch_to_give_up_is_read() {
+        assert_eq!(
+            parse_recover(br#"{"epoch":"7-00000000000000ff"}"#, BOUNDS).unwrap().to_string(),
+            "7-00000000000000ff"
+        );
+        assert!(parse_recover(br#"{"epoch":7}"#, BOUNDS).is_err());
+        assert!(parse_recover(br#"{"epoch":"7"}"#, BOUNDS).unwrap_err().contains("number-id"));
+        assert!(parse_recover(b"{}", BOUNDS).is_err());
+    }
+
+    proptest! {
+        /// Shows G1.
+        #[test]
+        fn whatever_is_accepted_is_json_that_any_reader_takes(body in r#"\{"key":"[a-z"\\u0-9df]{0,6}","value":[\[\]{}"\\ud80-9dc,:]{0,12}\}"#) {
+            let parsed = WriteBody::parse(body.as_bytes(), 1024, Bounds { depth_max: 128, number_chars_max: 1000 });
+            if let Some(value) = parsed.ok().and_then(|parsed| parsed.value) {
+                let strict = serde_json::from_str::<serde_json::Value>(value.get());
+                prop_assert!(strict.is_ok(), "{}", value.get());
+            }
+        }
+
+        #[test]
+        fn no_bytes_make_it_panic(body in proptest::collection::vec(any::<u8>(), 0..64)) {
+            let _ = WriteBody::parse(&body, 8, BOUNDS);
+            let _ = scan(&String::from_utf8_lossy(&body), BOUNDS);
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! Reads requests and writes responses.
+
+pub(crate) mod body;
+pub(crate) mod error;
+pub(crate) mod json;
+pub(crate) mod query;
+pub(crate) mod relay;
+pub(crate) mod response;

@@ -1,0 +1,37 @@
+//! Answers of another node, passed on to the client as they are.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::StatusCode;
+use axum::response::Response;
+use futures::stream;
+
+use super::response::{json, typed};
+use crate::wire::{Download, Downloaded, RequestError};
+
+/// Asks another node with a GET that needs no token, and returns its answer, whatever its status. `kind` is the content type of a
+/// success. The other node may take `timeout` for each part of the answer.
+///
+/// # Errors
+/// If it does not answer.
+pub(crate) async fn relay(
+    url: &str,
+    kind: &'static str,
+    timeout: Duration,
+) -> Result<Response, RequestError> {
+    match Download::relay(url, timeout).await? {
+        Downloaded::Begun(download) => {
+            let chunks = stream::try_unfold(download, |mut download| async {
+                let chunk = download.chunk().await.map_err(std::io::Error::other)?;
+                Ok::<_, std::io::Error>(chunk.map(|chunk| (chunk, download)))
+            });
+            Ok(typed(Body::from_stream(chunks), kind))
+        }
+        Downloaded::Refused(answer) => {
+            let mut response = json(Body::from(answer.body));
+            *response.status_mut() = StatusCode::from_u16(answer.status).unwrap_or(StatusCode::BAD_GATEWAY);
+            Ok(response)
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Keeps pages of other sites out of a node: the defence against DNS rebinding.
+//!
+//! A page of any site may give its own name the address of this node, even one that listens on loopback alone, and the browser
+//! then takes the node for a part of that site. Such a request still has the site's name in `Host`. So a request that a browser
+//! sends must name this node by an address, or by a name that is its own. Programs are not asked: nobody can make them send
+//! requests by showing them a page.
+
+use axum::http::HeaderMap;
+use axum::http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN};
+
+use crate::http::codec::error::{ApiError, Code};
+
+/// Returns true if a browser sends the request to a name that is not this node's. `allowed` are the names under which browsers may
+/// open it.
+pub(crate) fn is_foreign(allowed: &[String], headers: &HeaderMap) -> bool {
+    let Some(host) = headers.get(HOST) else { return false };
+    // Most requests name an address, and all are asked. No domain ends with a number, so digits and dots are nobody's name.
+    let mut name = host.as_bytes().iter().take_while(|byte| **byte != b':');
+    if name.all(|byte| byte.is_ascii_digit() || *byte == b'.') {
+        return false;
+    }
+    let Ok(host) = host.to_str() else { return false };
+    let name = without_port(host);
+    if is_own(name) {
+        return false;
+    }
+    is_browser(headers) && !allowed.iter().any(|allowed| allowed.eq_ignore_ascii_case(name))
+}
+
+/// A browser always sends its languages, and a page cannot keep it from doing so. Node's `fetch` sends them too, with `sec-fetch-mode`
+/// and without `sec-fetch-site`. A page can neither set nor remove `sec-` headers, and its browser sends both to a secure origin and
+/// neither to any other. A preflight may have the mode alone, but it has an `origin`.
+pub(crate) fn is_browser(headers: &HeaderMap) -> bool {
+    let is_node_fetch = headers.contains_key("sec-fetch-mode") && !headers.contains_key("sec-fetch-site");
+    headers.contains_key(ORIGIN) || (headers.contains_key(ACCEPT_LANGUAGE) && !is_node_fetch)
+}
+
+/// The error for a browser that has sent these headers.
+pub(crate) fn refusal(headers: &HeaderMap) -> ApiError {
+    let name = headers.get(HOST).and_then(|host| host.to_str().ok()).map_or("", without_port);
+    ApiError::new(
+        Code::ForbiddenHost,
+        format!(
+            "browsers may not open this node as {name:?}: add it to ALLOWED_HOSTS, or use localhost or an address"
+        ),
+    )
+}
+
+fn without_port(host: &str) -> &str {
+    match host.strip_prefix('[') {
+        // An address of IPv6 may end with one of IPv4, and so with dots.
+        Some(_) => "localhost",
+        None => host.split(':').next().unwrap_or_default(),
+    }
+}
+
+/// Returns true if no other site can have this name: `localhost`, or a name without a dot, which only a private network resolves.
+fn is_own(name: &str) -> bool {
+    let is_local = || {
+        let end = name.len().checked_sub(".localhost".len());
+        end.and_then(|end| name.get(end..)).is_some_and(|end| end.eq_ignore_ascii_case(".localhost"))
+    };
+    !name.contains('.') || is_local()
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::Body;
+    use axum::extract::Request;
+
+    use super::*;
+
+    fn is_allowed(host: &str, headers: impl IntoIterator<Item = (&'static str, &'static str)>) -> bool {
+        let mut request = Request::builder().header("host", host);
+        for (name, value) in headers {
+            request = request.header(name, value);
+        }
+        !is_foreign(&["store.example.org".into()], request.body(Body::empty()).unwrap().headers())
+    }
+
+    #[test]
+    fn node_s_fetch_is_told_from_a_page_that_imitates_it() {
+        let (host, languages, mode) =
+            ("kv.example.test", ("accept-language", "*"), ("sec-fetch-mode", "cors"));
+        assert!(is_allowed(host, [languages, mode]));
+        assert!(!is_allowed(host, [languages, ("user-agent", "node")]));
+        assert!(!is_allowed(host, [languages, mode, ("sec-fetch-site", "same-origin")]));
+        assert!(!is_allowed(host, [languages, mode, ("origin", "http://kv.example.test")]));
+    }
+
+    #[test]
+    fn a_page_of_another_site_does_not_reach_the_node() {
+        let browser = Some(("accept-language", "en"));
+        for own in [
+            "127.0.0.1:8000",
+            "localhost:8000",
+            "[::1]:8000",
+            "[::ffff:127.0.0.1]:8000",
+            "leader:5000",
+            "a.localhost",
+            "Store.Example.org:80",
+        ] {
+            assert!(is_allowed(own, browser), "{own}");
+        }
+        for foreign in ["evil.example.com", "evil.example.com:8000", "127.0.0.1.evil.com", "xlocalhost.com"] {
+            assert!(!is_allowed(foreign, browser), "{foreign}");
+            assert!(!is_allowed(foreign, Some(("origin", "http://evil.example.com"))), "{foreign}");
+            assert!(is_allowed(foreign, None), "programs use any name");
+        }
+    }
+}

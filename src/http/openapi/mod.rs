@@ -1,0 +1,78 @@
+//! The parts of `/openapi.json` that belong to no single route, and its final form.
+//! It is the same on every node, so unlike other responses it has no `node_id`.
+
+pub(crate) mod predict_schema;
+pub(crate) mod schema;
+
+use std::collections::BTreeMap;
+
+use axum::body::Bytes;
+use utoipa::openapi::schema::{AllOfBuilder, OneOfBuilder, Schema};
+use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
+use utoipa::openapi::{
+    ComponentsBuilder, ContentBuilder, InfoBuilder, OpenApi, OpenApiBuilder, Ref, RefOr, ResponseBuilder,
+};
+
+/// The beginning of the document.
+pub(super) fn description() -> OpenApi {
+    let info = InfoBuilder::new()
+        .title("quorate")
+        .version(env!("CARGO_PKG_VERSION"))
+        .description(Some(env!("CARGO_PKG_DESCRIPTION")))
+        .build();
+    let token = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
+    let components = ComponentsBuilder::new().security_scheme("cluster_token", token).build();
+    OpenApiBuilder::new().info(info).components(Some(components)).build()
+}
+
+/// Adds to each operation what is refused before the operation is known.
+pub(super) fn add_common_errors(openapi: &mut OpenApi) {
+    let content = ContentBuilder::new().schema(Some(Ref::from_schema_name("ErrorResponse"))).build();
+    let response = ResponseBuilder::new()
+        .description(
+            "The request's head is refused: 400, 414, 417, 431, 501 or 505; or its path or method: 404, 405",
+        )
+        .content("application/json", content)
+        .build();
+    for item in openapi.paths.paths.values_mut() {
+        for operation in
+            [&mut item.get, &mut item.post, &mut item.put, &mut item.delete].into_iter().flatten()
+        {
+            operation.responses.responses.insert("default".into(), response.clone().into());
+        }
+    }
+}
+
+/// The document as clients get it.
+pub(super) fn text(openapi: &OpenApi) -> Bytes {
+    let mut document = openapi.clone();
+    // OpenAPI has no word for a parameter that may hold slashes: its description says so.
+    for (path, item) in std::mem::take(&mut document.paths.paths) {
+        document.paths.paths.insert(path.replace("{*", "{"), item);
+    }
+    spell_out_forms(&mut document);
+    serde_json::to_vec(&document).unwrap_or_default().into()
+}
+
+/// Answers whose form depends on the mode have members in common with all forms: "one of these, and that". This makes them one of
+/// several whole objects. It means the same, and generators of clients have types for it.
+fn spell_out_forms(document: &mut OpenApi) {
+    let Some(components) = &mut document.components else { return };
+    let forms: BTreeMap<String, Vec<RefOr<Schema>>> = components
+        .schemas
+        .iter()
+        .filter_map(|(name, schema)| match schema {
+            RefOr::T(Schema::OneOf(forms)) => Some((name.clone(), forms.items.clone())),
+            _ => None,
+        })
+        .collect();
+    for schema in components.schemas.values_mut() {
+        let RefOr::T(Schema::AllOf(all)) = schema else { continue };
+        let [RefOr::Ref(reference), common] = &all.items[..] else { continue };
+        let name = reference.ref_location.rsplit('/').next().unwrap_or_default();
+        let Some(forms) = forms.get(name) else { continue };
+        let whole = |form: &RefOr<Schema>| AllOfBuilder::new().item(form.clone()).item(common.clone());
+        let wholes = forms.iter().fold(OneOfBuilder::new(), |wholes, form| wholes.item(whole(form)));
+        *schema = wholes.description(all.description.clone()).into();
+    }
+}

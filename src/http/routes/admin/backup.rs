@@ -1,0 +1,76 @@
+//! `/backup`: one state of this node's store, streamed chunk by chunk while writes go on.
+//!
+//! It is read on a thread of its own, so that it does not delay the runtime's threads, which answer writes, and only one chunk
+//! ahead of the connection. If the client disconnects, the thread ends with its next chunk.
+
+use std::io;
+use std::sync::Arc;
+
+use axum::body::{Body, Bytes};
+use axum::extract::{Request, State};
+use axum::http::HeaderValue;
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use axum::response::Response;
+use futures::stream;
+use tokio::sync::mpsc;
+
+use crate::http::Api;
+use crate::http::codec::body;
+use crate::http::codec::error::{ApiError, Code};
+use crate::http::codec::query::Query;
+use crate::http::openapi::schema::ErrorResponse;
+use crate::replication::backup::Backup;
+use crate::replication::backup::freshness::confirm_fresh;
+use crate::tasks::spawn_background_thread;
+
+/// One state of this node's store, as a file: see docs/operations.md, "Back up".
+#[utoipa::path(get, path = "/backup", tag = "cluster", security((), ("cluster_token" = [])),
+    params(("fresh" = Option<bool>, Query, description =
+        "`true`: it has every write that was acknowledged before the request, or is rejected. Otherwise it is this node's own copy, which may be stale")),
+    responses(
+        (status = 200, description = "Lines of JSON: a head, a line for each key, a tail with count and SHA-256. Without its tail it is not whole",
+            content_type = "application/x-ndjson", body = String),
+        (status = 400, description = "`invalid_request`", body = ErrorResponse),
+        (status = 401, description = "`unauthorized`: CLUSTER_TOKEN is set and was not sent", body = ErrorResponse),
+        (status = 503, description =
+            "`unavailable`, with `reason`: `overloaded` (BACKUPS_MAX), `incomplete`, `recovering`, `not_caught_up` (also if `fresh` is not confirmed)", body = ErrorResponse),
+    ))]
+pub(crate) async fn backup(State(api): State<Arc<Api>>, request: Request) -> Response {
+    api.answer(begin(&api, request).await)
+}
+
+async fn begin(api: &Api, request: Request) -> Result<Response, ApiError> {
+    let (head, body) = request.into_parts();
+    body::discard(&head.headers, body, api.limits.header_timeout).await;
+    let is_fresh = Query::parse(head.uri.query(), &["fresh"])?.flag("fresh")?;
+    let backup = api.backups.enter()?;
+    if is_fresh {
+        confirm_fresh(&api.replication, api.limits.read_timeout).await?;
+    }
+    let viewed = api.replication.view("", api.backups.limits().preserved_bytes_max()).await?;
+    let backup = backup.begin(viewed, &api.node_id);
+    let name = format!("attachment; filename=\"quorate-{}.backup\"", backup.version());
+    let (chunks, sent) = mpsc::channel(1);
+    spawn_background_thread("backup", move || send(&backup, &chunks))
+        .map_err(|error| ApiError::new(Code::Internal, format!("cannot start a thread: {error}")))?;
+    let chunks = stream::unfold(sent, |mut sent| async { sent.recv().await.map(|chunk| (chunk, sent)) });
+    let mut response = Response::new(Body::from_stream(chunks));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
+    if let Ok(name) = HeaderValue::try_from(name) {
+        headers.insert(CONTENT_DISPOSITION, name);
+    }
+    Ok(response)
+}
+
+/// Sends the backup until its tail is sent, or the client is gone.
+fn send(backup: &Backup, chunks: &mpsc::Sender<io::Result<Bytes>>) {
+    let gone = |_| io::Error::from(io::ErrorKind::BrokenPipe);
+    if let Err(cut) = backup.read(|chunk| chunks.blocking_send(Ok(chunk)).map_err(gone)) {
+        let message = cut.to_string();
+        // The connection is cut off, and the client sees that the tail is missing. If it is gone, there is nobody to warn of.
+        if chunks.blocking_send(Err(io::Error::other(cut))).is_ok() {
+            tracing::warn!("{message}");
+        }
+    }
+}

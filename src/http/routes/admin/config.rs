@@ -1,0 +1,114 @@
+//! `/config`: the settings of a running leader that may be changed: the write quorum, and the injected delays.
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::response::Response;
+
+use crate::config::format_duration;
+use crate::http::Api;
+use crate::http::codec::body;
+use crate::http::codec::error::ApiError;
+use crate::http::codec::json::{ConfigChange, parse_config};
+use crate::http::codec::query::Query;
+use crate::http::codec::response::JsonObject;
+use crate::http::openapi::schema::{ConfigRequest, ConfigResponse, ErrorResponse};
+use crate::http::routes::data::conditions;
+use crate::replication::Replication;
+use crate::replication::quorum::Quorum;
+
+impl Api {
+    /// The replication, if it has settings that can be changed.
+    fn changeable(&self) -> Result<&Quorum, ApiError> {
+        match &self.replication {
+            Replication::Quorum(quorum) => Ok(quorum),
+            Replication::Raft(_) => Err(ApiError::invalid(
+                "in raft mode these settings belong to each node: restart the members one after the other with another \
+                 WRITE_QUORUM, or ask for more followers with quorum= on a write",
+            )),
+        }
+    }
+}
+
+/// The write quorum and the injected delays that hold now.
+#[utoipa::path(get, path = "/config", tag = "cluster",
+    responses(
+        (status = 200, description = "What holds now", body = ConfigResponse),
+        (status = 400, description = "`invalid_request`: raft mode has no such settings", body = ErrorResponse),
+        (status = 503, description = "`unavailable`: only a leader has them", body = ErrorResponse),
+    ))]
+pub(crate) async fn config(State(api): State<Arc<Api>>, request: Request) -> Response {
+    let (head, body) = request.into_parts();
+    body::discard(&head.headers, body, api.limits.header_timeout).await;
+    let shown = || {
+        Query::parse(head.uri.query(), &[])?;
+        show(&api)
+    };
+    api.answer(shown())
+}
+
+fn show(api: &Api) -> Result<Response, ApiError> {
+    let quorum = api.changeable()?;
+    let (min, max) = quorum.delays()?;
+    let write_quorum = quorum.status().write_quorum.unwrap_or(0);
+    Ok(JsonObject::success(128)
+        .add("node_id", &*api.node_id)
+        .add("write_quorum", &write_quorum)
+        .add("min_delay", &*format_duration(min))
+        .add("max_delay", &*format_duration(max))
+        .finish())
+}
+
+/// Change the write quorum or the delays of a running leader. Answered when the change holds.
+#[utoipa::path(put, path = "/config", operation_id = "change_config", tag = "cluster", request_body = ConfigRequest,
+    security((), ("cluster_token" = [])),
+    responses(
+        (status = 200, description = "It holds", body = ConfigResponse),
+        (status = 400, description = "`invalid_request`: nothing was changed", body = ErrorResponse),
+        (status = 401, description = "`unauthorized`: CLUSTER_TOKEN is set and was not sent", body = ErrorResponse),
+        (status = 408, description = "`request_timeout`: the body did not arrive", body = ErrorResponse),
+        (status = 413, description = "`too_large`", body = ErrorResponse),
+        (status = 415, description = "`unsupported_media_type`", body = ErrorResponse),
+        (status = 503, description = "`unavailable`: only a leader has them, or too few followers are up to change the quorum", body = ErrorResponse),
+    ))]
+pub(crate) async fn change(State(api): State<Arc<Api>>, request: Request) -> Response {
+    api.answer(apply(&api, request).await)
+}
+
+async fn apply(api: &Api, request: Request) -> Result<Response, ApiError> {
+    let (head, body) = request.into_parts();
+    let body = api.read_body(&head.headers, body).await?;
+    Query::parse(head.uri.query(), &[])?;
+    conditions::check_absent(&head.headers)?;
+    let quorum = api.changeable()?;
+    let ConfigChange { write_quorum, min_delay, max_delay } = parse_config(&body, api.bounds())?;
+    let delays = || {
+        let (min, max) = quorum.delays()?;
+        Ok::<_, ApiError>((min_delay.unwrap_or(min), max_delay.unwrap_or(max)))
+    };
+    let (min, max) = delays()?;
+    if min > max || max >= api.limits.write_timeout {
+        return Err(ApiError::invalid(format!(
+            "min_delay ({}) must not exceed max_delay ({}), which must be below WRITE_TIMEOUT ({}); nothing was changed",
+            format_duration(min),
+            format_duration(max),
+            format_duration(api.limits.write_timeout)
+        )));
+    }
+    let followers = quorum.status().followers().count();
+    if let Some(wrong) = write_quorum.filter(|wanted| !(1..=followers).contains(wanted)) {
+        let message =
+            format!("write_quorum={wrong}: it counts followers, so it must be from 1 to {followers}");
+        return Err(ApiError::invalid(message));
+    }
+    // The quorum first: it is the part that can fail.
+    if let Some(wanted) = write_quorum {
+        quorum.set_write_quorum(wanted).await?;
+    }
+    if min_delay.is_some() || max_delay.is_some() {
+        // Read again: another request may have changed the one that is not given.
+        let (min, max) = delays()?;
+        quorum.set_delays(min, max.max(min))?;
+    }
+    show(api)
+}

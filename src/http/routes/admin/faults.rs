@@ -1,0 +1,217 @@
+//! `/faults`: delays, losses and cuts on the messages between this node and another one, set by hand to see what they cost.
+//! They exist only with `ALLOW_FAULTS=1`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, Request, State};
+use axum::response::Response;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::address::PeerUrl;
+use crate::http::Api;
+use crate::http::codec::body;
+use crate::http::codec::error::{ApiError, Code};
+use crate::http::codec::json::parse_fault;
+use crate::http::codec::query::Query;
+use crate::http::codec::response::{JsonObject, json, write_json};
+use crate::http::openapi::schema::{DoneResponse, ErrorResponse, FaultRequest};
+use crate::http::routes::data::conditions;
+use crate::replication::status::ClusterStatus;
+use crate::wire::{Cut, Fault, Faults};
+
+/// The faults in force.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct FaultsResponse<'a> {
+    /// `success`
+    status: &'static str,
+    node_id: &'a str,
+    /// One for each other node that this one knows of.
+    faults: Vec<FaultResponse>,
+}
+
+/// A fault in the messages to one node.
+#[derive(Serialize, ToSchema)]
+struct FaultResponse {
+    node_id: String,
+    url: String,
+    /// The shortest delay; `null`: as the node is set.
+    delay_min_ms: Option<f64>,
+    delay_max_ms: Option<f64>,
+    /// The share of messages that is lost.
+    loss: f64,
+    /// `none`, `to`, `from` or `both`
+    #[schema(value_type = String)]
+    cut: Cut,
+}
+
+impl Api {
+    /// The faults, if they may be set by hand.
+    fn faults(&self) -> Result<&Faults, ApiError> {
+        self.faults.as_ref().ok_or_else(|| {
+            ApiError::new(Code::NotFound, "faults cannot be set here: start the node with ALLOW_FAULTS=1")
+        })
+    }
+
+    /// The nodes of `status` other than this one.
+    fn others_in(&self, status: &ClusterStatus) -> Vec<(String, PeerUrl)> {
+        let others = status.nodes.iter().filter(|node| node.node_id.as_deref() != Some(&*self.node_id));
+        others.filter_map(|node| Some((node.name().to_owned(), PeerUrl::parse(&node.url).ok()?))).collect()
+    }
+
+    /// The other nodes that this one knows of, by name.
+    fn other_nodes(&self) -> Vec<(String, PeerUrl)> {
+        self.others_in(&self.replication.status())
+    }
+
+    /// The faults that are in force for nodes of `status`, by their names.
+    pub(crate) fn faults_of(&self, status: &ClusterStatus) -> Vec<(String, Fault)> {
+        let Some(faults) = self.setup.faults.as_ref().filter(|faults| faults.has_any()) else {
+            return Vec::new();
+        };
+        let others = self.others_in(status).into_iter();
+        others.filter_map(|(name, url)| Some((name, faults.of(&url)?))).collect()
+    }
+
+    /// The address of the node of this name.
+    pub(crate) fn other_node(&self, node_id: &str) -> Result<PeerUrl, ApiError> {
+        let others = self.other_nodes();
+        if let Some((_, url)) = others.iter().find(|(name, _)| name == node_id) {
+            return Ok(url.clone());
+        }
+        let names: Vec<&str> = others.iter().map(|(name, _)| &**name).collect();
+        let message =
+            format!("this node knows no other one named {node_id:?}; it knows {}", names.join(", "));
+        Err(ApiError::new(Code::NotFound, message))
+    }
+}
+
+/// The faults that were set by hand.
+#[utoipa::path(get, path = "/faults", tag = "cluster",
+    responses(
+        (status = 200, description = "The faults in force", body = FaultsResponse),
+        (status = 404, description = "`not_found`: ALLOW_FAULTS is not set", body = ErrorResponse),
+    ))]
+pub(crate) async fn faults(State(api): State<Arc<Api>>) -> Response {
+    api.answer(list(&api))
+}
+
+fn list(api: &Api) -> Result<Response, ApiError> {
+    let faults = api.faults()?;
+    let ms = |duration: Duration| duration.as_nanos() as f64 / 1e6;
+    let faults = api.other_nodes().into_iter().map(|(node_id, url)| {
+        let Fault { delay, loss, cut } = faults.of(&url).unwrap_or_default();
+        FaultResponse {
+            node_id,
+            url: url.to_string(),
+            delay_min_ms: delay.map(|(min, _)| ms(min)),
+            delay_max_ms: delay.map(|(_, max)| ms(max)),
+            loss,
+            cut,
+        }
+    });
+    let mut body = Vec::with_capacity(1024);
+    write_json(
+        &mut body,
+        &FaultsResponse { status: "success", node_id: &api.node_id, faults: faults.collect() },
+    );
+    Ok(json(Body::from(body)))
+}
+
+/// Delay, lose or cut off the messages to a node. What the body leaves out is as without a fault.
+#[utoipa::path(put, path = "/faults/{node_id}", operation_id = "set_fault", tag = "cluster", request_body = FaultRequest,
+    params(("node_id" = String, Path, description = "The other node")),
+    security((), ("cluster_token" = [])),
+    responses(
+        (status = 200, description = "It holds for all messages from now on", body = DoneResponse),
+        (status = 400, description = "`invalid_request`", body = ErrorResponse),
+        (status = 401, description = "`unauthorized`: CLUSTER_TOKEN is set and was not sent", body = ErrorResponse),
+        (status = 404, description = "`not_found`: no such node, or ALLOW_FAULTS is not set", body = ErrorResponse),
+        (status = 408, description = "`request_timeout`: the body did not arrive", body = ErrorResponse),
+        (status = 413, description = "`too_large`", body = ErrorResponse),
+        (status = 415, description = "`unsupported_media_type`", body = ErrorResponse),
+    ))]
+pub(crate) async fn set(
+    State(api): State<Arc<Api>>,
+    node_id: Result<Path<String>, PathRejection>,
+    request: Request,
+) -> Response {
+    api.answer(set_fault(&api, node_id, request).await)
+}
+
+async fn set_fault(
+    api: &Api,
+    node_id: Result<Path<String>, PathRejection>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (head, body) = request.into_parts();
+    let body = api.read_body(&head.headers, body).await?;
+    Query::parse(head.uri.query(), &[])?;
+    conditions::check_absent(&head.headers)?;
+    let faults = api.faults()?;
+    let Path(node_id) = node_id.map_err(|error| ApiError::invalid(error.body_text()))?;
+    let url = api.other_node(&node_id)?;
+    // A longer delay would make every write time out, and a message is given up by then.
+    let fault = parse_fault(&body, api.bounds(), api.limits.write_timeout)?;
+    faults.set(&url, Some(fault));
+    tracing::warn!(node_id, "a fault was set by hand: messages to that node {fault}");
+    Ok(done(api))
+}
+
+/// Remove the fault of a node.
+#[utoipa::path(delete, path = "/faults/{node_id}", operation_id = "remove_fault", tag = "cluster",
+    params(("node_id" = String, Path, description = "The other node")),
+    security((), ("cluster_token" = [])),
+    responses(
+        (status = 200, description = "Its messages are sent as usual", body = DoneResponse),
+        (status = 400, description = "`invalid_request`", body = ErrorResponse),
+        (status = 401, description = "`unauthorized`: CLUSTER_TOKEN is set and was not sent", body = ErrorResponse),
+        (status = 404, description = "`not_found`: no such node, or ALLOW_FAULTS is not set", body = ErrorResponse),
+    ))]
+pub(crate) async fn remove(
+    State(api): State<Arc<Api>>,
+    node_id: Result<Path<String>, PathRejection>,
+    request: Request,
+) -> Response {
+    let (head, body) = request.into_parts();
+    body::discard(&head.headers, body, api.limits.header_timeout).await;
+    let removed = || {
+        Query::parse(head.uri.query(), &[])?;
+        conditions::check_absent(&head.headers)?;
+        let faults = api.faults()?;
+        let Path(node_id) = node_id.map_err(|error| ApiError::invalid(error.body_text()))?;
+        faults.set(&api.other_node(&node_id)?, None);
+        tracing::info!(node_id, "the fault that was set by hand is removed");
+        Ok(done(&api))
+    };
+    api.answer(removed())
+}
+
+/// Remove all faults.
+#[utoipa::path(delete, path = "/faults", operation_id = "remove_all_faults", tag = "cluster",
+    security((), ("cluster_token" = [])),
+    responses(
+        (status = 200, description = "All messages are sent as usual", body = DoneResponse),
+        (status = 400, description = "`invalid_request`", body = ErrorResponse),
+        (status = 401, description = "`unauthorized`: CLUSTER_TOKEN is set and was not sent", body = ErrorResponse),
+        (status = 404, description = "`not_found`: ALLOW_FAULTS is not set", body = ErrorResponse),
+    ))]
+pub(crate) async fn clear(State(api): State<Arc<Api>>, request: Request) -> Response {
+    let (head, body) = request.into_parts();
+    body::discard(&head.headers, body, api.limits.header_timeout).await;
+    let cleared = || {
+        Query::parse(head.uri.query(), &[])?;
+        conditions::check_absent(&head.headers)?;
+        api.faults()?.clear();
+        tracing::info!("all faults that were set by hand are removed");
+        Ok(done(&api))
+    };
+    api.answer(cleared())
+}
+
+fn done(api: &Api) -> Response {
+    JsonObject::success(32).add("node_id", &*api.node_id).finish()
+}

@@ -1,0 +1,167 @@
+//! `/cluster/members` and `/cluster/leader`: who belongs to a raft cluster, and changes of that by an operator.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, Request, State};
+use axum::response::Response;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::http::Api;
+use crate::http::codec::body;
+use crate::http::codec::error::ApiError;
+use crate::http::codec::json::parse_text_member;
+use crate::http::codec::query::Query;
+use crate::http::codec::response::{JsonObject, json, write_json};
+use crate::http::openapi::schema::{DoneResponse, ErrorResponse, LeaderRequest, MemberRequest};
+use crate::http::routes::data::conditions;
+use crate::replication::outcome::MemberInfo;
+
+/// The members of a raft cluster.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct MembersResponse<'a> {
+    /// `success`
+    status: &'static str,
+    node_id: &'a str,
+    members: Vec<MemberResponse>,
+}
+
+/// A member.
+#[derive(Serialize, ToSchema)]
+struct MemberResponse {
+    node_id: String,
+    url: String,
+    /// `voter` or `learner`
+    kind: &'static str,
+    is_leader: bool,
+    /// Names its folder of data: a wiped node comes back as another member.
+    storage_id: u64,
+}
+
+impl From<MemberInfo> for MemberResponse {
+    fn from(member: MemberInfo) -> MemberResponse {
+        let MemberInfo { storage_id, node_id, url, is_voter, is_leader } = member;
+        let kind = if is_voter { "voter" } else { "learner" };
+        MemberResponse { node_id, url, kind, is_leader, storage_id }
+    }
+}
+
+/// All members, as this node knows them.
+#[utoipa::path(get, path = "/cluster/members", operation_id = "members", tag = "cluster",
+    responses(
+        (status = 200, description = "The members", body = MembersResponse),
+        (status = 503, description = "`unavailable`: this node runs in quorum mode", body = ErrorResponse),
+    ))]
+pub(crate) async fn members(State(api): State<Arc<Api>>) -> Response {
+    let members = api.replication.members().map_err(ApiError::from);
+    api.answer(members.map(|members| {
+        let members = members.into_iter().map(MemberResponse::from).collect();
+        let mut body = Vec::with_capacity(1024);
+        write_json(&mut body, &MembersResponse { status: "success", node_id: &api.node_id, members });
+        json(Body::from(body))
+    }))
+}
+
+/// A node that has become a member.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct AddedResponse<'a> {
+    /// `success`
+    status: &'static str,
+    node_id: &'a str,
+    member: MemberResponse,
+}
+
+/// Add a running node that belongs to no cluster yet. Asked of the leader; answered when the node votes.
+#[utoipa::path(post, path = "/cluster/members", operation_id = "add_member", tag = "cluster", request_body = MemberRequest,
+    security((), ("cluster_token" = [])),
+    responses(
+        (status = 200, description = "It is a voter", body = AddedResponse),
+        (status = 400, description = "`invalid_request`: no address, a name that another member has, or not a node in raft mode", body = ErrorResponse),
+        (status = 401, description = "`unauthorized`: CLUSTER_TOKEN is set and was not sent", body = ErrorResponse),
+        (status = 408, description = "`request_timeout`: the body did not arrive", body = ErrorResponse),
+        (status = 409, description = "`already_member`, `wrong_cluster` (it belongs to another), or `removed` (its data must be removed first)", body = ErrorResponse),
+        (status = 413, description = "`too_large`", body = ErrorResponse),
+        (status = 415, description = "`unsupported_media_type`", body = ErrorResponse),
+        (status = 421, description = "`not_leader`, with `leader`", body = ErrorResponse),
+        (status = 503, description = "`unavailable`: it cannot be reached, or this node runs in quorum mode", body = ErrorResponse),
+        (status = 504, description = "`quorum_timeout`: it does not vote yet; joining continues", body = ErrorResponse),
+    ))]
+pub(crate) async fn add(State(api): State<Arc<Api>>, request: Request) -> Response {
+    api.answer(add_member(&api, request).await)
+}
+
+async fn add_member(api: &Api, request: Request) -> Result<Response, ApiError> {
+    let (head, body) = request.into_parts();
+    let body = api.read_body(&head.headers, body).await?;
+    Query::parse(head.uri.query(), &[])?;
+    conditions::check_absent(&head.headers)?;
+    let url = parse_text_member(&body, "url", api.bounds())?;
+    let member = api.replication.add_member(&url).await?.into();
+    let mut body = Vec::with_capacity(256);
+    write_json(&mut body, &AddedResponse { status: "success", node_id: &api.node_id, member });
+    Ok(json(Body::from(body)))
+}
+
+/// Remove a member for good. Asked of the leader.
+#[utoipa::path(delete, path = "/cluster/members/{node_id}", operation_id = "remove_member", tag = "cluster",
+    params(("node_id" = String, Path, description = "The member's name")),
+    security((), ("cluster_token" = [])),
+    responses(
+        (status = 200, description = "It is no longer a member", body = DoneResponse),
+        (status = 400, description = "`invalid_request`: it is the last that votes", body = ErrorResponse),
+        (status = 401, description = "`unauthorized`: CLUSTER_TOKEN is set and was not sent", body = ErrorResponse),
+        (status = 404, description = "`not_found`: no member has this name", body = ErrorResponse),
+        (status = 421, description = "`not_leader`, with `leader`", body = ErrorResponse),
+        (status = 503, description = "`unavailable`: this node runs in quorum mode", body = ErrorResponse),
+        (status = 504, description = "`quorum_timeout`: it is not known whether it was done", body = ErrorResponse),
+    ))]
+pub(crate) async fn remove(
+    State(api): State<Arc<Api>>,
+    node_id: Result<Path<String>, PathRejection>,
+    request: Request,
+) -> Response {
+    api.answer(match node_id {
+        Ok(Path(node_id)) => remove_member(&api, &node_id, request).await,
+        Err(rejection) => Err(ApiError::invalid(rejection.body_text())),
+    })
+}
+
+async fn remove_member(api: &Api, node_id: &str, request: Request) -> Result<Response, ApiError> {
+    let (head, body) = request.into_parts();
+    body::discard(&head.headers, body, api.limits.header_timeout).await;
+    Query::parse(head.uri.query(), &[])?;
+    conditions::check_absent(&head.headers)?;
+    api.replication.remove_member(node_id).await?;
+    Ok(JsonObject::success(32).add("node_id", &*api.node_id).finish())
+}
+
+/// Transfer the leadership to a member. Asked of the leader.
+#[utoipa::path(post, path = "/cluster/leader", operation_id = "transfer_leadership", tag = "cluster", request_body = LeaderRequest,
+    security((), ("cluster_token" = [])),
+    responses(
+        (status = 200, description = "The transfer is under way", body = DoneResponse),
+        (status = 400, description = "`invalid_request`", body = ErrorResponse),
+        (status = 401, description = "`unauthorized`: CLUSTER_TOKEN is set and was not sent", body = ErrorResponse),
+        (status = 404, description = "`not_found`: no member has this name", body = ErrorResponse),
+        (status = 408, description = "`request_timeout`: the body did not arrive", body = ErrorResponse),
+        (status = 413, description = "`too_large`", body = ErrorResponse),
+        (status = 415, description = "`unsupported_media_type`", body = ErrorResponse),
+        (status = 421, description = "`not_leader`, with `leader`", body = ErrorResponse),
+        (status = 503, description = "`unavailable`: this node runs in quorum mode", body = ErrorResponse),
+        (status = 504, description = "`quorum_timeout`: it is not known whether it was done", body = ErrorResponse),
+    ))]
+pub(crate) async fn transfer(State(api): State<Arc<Api>>, request: Request) -> Response {
+    api.answer(transfer_lead(&api, request).await)
+}
+
+async fn transfer_lead(api: &Api, request: Request) -> Result<Response, ApiError> {
+    let (head, body) = request.into_parts();
+    let body = api.read_body(&head.headers, body).await?;
+    Query::parse(head.uri.query(), &[])?;
+    conditions::check_absent(&head.headers)?;
+    let to = parse_text_member(&body, "to", api.bounds())?;
+    api.replication.transfer_lead(&to).await?;
+    Ok(JsonObject::success(32).add("node_id", &*api.node_id).finish())
+}

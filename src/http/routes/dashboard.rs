@@ -1,0 +1,134 @@
+//! The dashboard: one page, and the files that it needs. There is no build step, and the page asks no other host for anything.
+//!
+//! The server writes the state of the cluster into the page, so that it says something without JavaScript. The rest comes through
+//! `/api/events`.
+
+use std::sync::Arc;
+
+use axum::body::{Body, Bytes};
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
+use axum::http::HeaderValue;
+use axum::http::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderName, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
+};
+use axum::response::Response;
+use maud::{Markup, html};
+
+use crate::http::Api;
+use crate::http::codec::error::{ApiError, Code};
+use crate::http::codec::response::typed;
+use crate::http::openapi::schema::ErrorResponse;
+use crate::replication::status::ClusterStatus;
+
+/// The page, with two places that the server fills in.
+const PAGE: &str = include_str!("../../../ui/index.html");
+/// The place of the verdict.
+const VERDICT: &str = r#"<p id="verdict"></p>"#;
+/// The place of the nodes.
+const NODES: &str = r#"<tbody id="nodes"></tbody>"#;
+
+macro_rules! files {
+    ($($name:literal: $kind:literal),* $(,)?) => {
+        /// The files of the page: name, type, content.
+        const FILES: &[(&str, &str, &[u8])] =
+            &[$(($name, $kind, include_bytes!(concat!("../../../ui/", $name)))),*];
+    };
+}
+
+files! {
+    "style.css": "text/css; charset=utf-8",
+    "uplot.min.css": "text/css; charset=utf-8",
+    "uplot.iife.min.js": "text/javascript; charset=utf-8",
+    "uplot.LICENSE": "text/plain; charset=utf-8",
+    "stream.js": "text/javascript; charset=utf-8",
+    "page.js": "text/javascript; charset=utf-8",
+    "cluster.js": "text/javascript; charset=utf-8",
+    "curves.js": "text/javascript; charset=utf-8",
+    "commands.js": "text/javascript; charset=utf-8",
+    "flight.js": "text/javascript; charset=utf-8",
+}
+
+/// Nothing from elsewhere, nothing inline, and no other site may show the page in a frame.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
+                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+/// The dashboard.
+#[utoipa::path(get, path = "/", operation_id = "dashboard", tag = "cluster",
+    responses((status = 200, description = "A page for people", content_type = "text/html", body = String)))]
+pub(crate) async fn page(State(api): State<Arc<Api>>) -> Response {
+    let status = api.status();
+    let verdict = status.verdict();
+    // The first word says it: `Healthy.`, `Degraded:`.
+    let (first, rest) = verdict.split_once(' ').unwrap_or((&verdict, ""));
+    let verdict = html! { p #verdict { strong { (first) } " " (rest) } }.into_string();
+    let page = PAGE.replacen(VERDICT, &verdict, 1).replacen(NODES, &nodes(&status).into_string(), 1);
+    file("text/html; charset=utf-8", Body::from(page))
+}
+
+/// The nodes as the page shows them before its script runs.
+fn nodes(status: &ClusterStatus) -> Markup {
+    html! {
+        tbody #nodes {
+            @for node in &status.nodes {
+                tr {
+                    th scope="row" { (node.name()) }
+                    td { (node.state) }
+                    td.num { @if let Some(position) = node.position { (position) } }
+                    td.num { @if let Some(lag) = node.lag { (lag) } }
+                    td.num { @if let Some(ms) = node.last_contact_ms { (ms) " ms" } }
+                    td { @if let Some(advice) = status.restart_advice(node) {
+                        @if advice.is_safe { "yes: " } @else { "no: " } (advice.why)
+                    } }
+                }
+            }
+        }
+    }
+}
+
+/// A file of the dashboard.
+#[utoipa::path(get, path = "/dashboard/{file}", operation_id = "dashboard_file", tag = "cluster",
+    params(("file" = String, Path, description = "As the page names it")),
+    responses(
+        (status = 200, description = "A script, a style sheet or a licence", content_type = "text/javascript", body = String),
+        (status = 404, description = "`not_found`", body = ErrorResponse),
+    ))]
+pub(crate) async fn asset(
+    State(api): State<Arc<Api>>,
+    name: Result<Path<String>, PathRejection>,
+) -> Response {
+    let found = name.ok().and_then(|Path(name)| FILES.iter().find(|(known, ..)| *known == name));
+    let found = found.map(|(_, kind, content)| file(kind, Body::from(Bytes::from_static(content))));
+    api.answer(found.ok_or_else(|| ApiError::new(Code::NotFound, "the dashboard has no such file")))
+}
+
+fn file(kind: &'static str, body: Body) -> Response {
+    let mut response = typed(body, kind);
+    let headers: [(HeaderName, &'static str); 4] = [
+        (CONTENT_SECURITY_POLICY, POLICY),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (REFERRER_POLICY, "no-referrer"),
+        // A new version of the program must not meet scripts of the old one.
+        (CACHE_CONTROL, "no-cache"),
+    ];
+    for (name, value) in headers {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_page_has_its_places_and_all_its_files() {
+        assert!(PAGE.contains(VERDICT) && PAGE.contains(NODES));
+        for part in PAGE.split("\"/dashboard/").skip(1) {
+            let name = part.split('"').next().unwrap();
+            assert!(FILES.iter().any(|(known, ..)| *known == name), "{name}");
+        }
+        let bytes: usize = FILES.iter().map(|(.., content)| content.len()).sum::<usize>() + PAGE.len();
+        assert!(bytes <= 150_000, "{bytes} bytes");
+    }
+}

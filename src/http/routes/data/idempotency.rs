@@ -1,0 +1,75 @@
+//! `Idempotency-Key`: requests that a client may send again, and that are done once.
+
+use axum::http::header::{IF_MATCH, IF_NONE_MATCH};
+use axum::http::{HeaderMap, HeaderName, Method, Uri};
+
+use super::reserved::check_retry;
+use crate::http::Api;
+use crate::http::codec::body::is_text;
+use crate::http::codec::error::{ApiError, Code};
+use crate::store::{RetryKey, Ttl};
+
+/// The header with a client's name for its request.
+pub(crate) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+/// Characters of a name.
+const NAME_CHARS_MAX: usize = 128;
+
+/// The name of a request, if it has one, and what another request of that name must agree with.
+pub(crate) fn retry_key(
+    api: &Api,
+    (method, uri, headers): (&Method, &Uri, &HeaderMap),
+    body: &[u8],
+) -> Result<Option<Box<RetryKey>>, ApiError> {
+    let mut values = headers.get_all(IDEMPOTENCY_KEY).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    let name = value.to_str().ok().filter(|_| values.next().is_none()).and_then(parse_name);
+    let name = name.ok_or_else(|| {
+        ApiError::invalid(format!(
+            "idempotency-key: send it once, with 1 to {NAME_CHARS_MAX} visible characters, bare or in quotes; nothing was stored"
+        ))
+    })?;
+    let target = uri.path_and_query().map_or("", |target| target.as_str());
+    let mut parts = vec![method.as_str().as_bytes(), target.as_bytes(), body];
+    // What else decides about the outcome, where it is given.
+    if is_text(headers) {
+        parts.push(b"text");
+    }
+    let conditions = [IF_MATCH, IF_NONE_MATCH];
+    for name in &conditions {
+        let values = headers.get_all(name).iter();
+        parts.extend(values.flat_map(|value| [name.as_str().as_bytes(), value.as_bytes()]));
+    }
+    let ttl = Ttl::new(api.limits.idempotency_ttl).ok_or_else(|| {
+        ApiError::new(Code::Internal, "IDEMPOTENCY_TTL is no time to live; nothing was stored")
+    })?;
+    let retry = RetryKey::new(name, &parts, ttl, api.limits.idempotency_max);
+    check_retry(api, &retry)?;
+    // In a box: few requests have one, and the future of each would hold room for it.
+    Ok(Some(Box::new(retry)))
+}
+
+/// Bare and quoted are the same name.
+fn parse_name(text: &str) -> Option<&str> {
+    let text = text.trim();
+    let name = text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text);
+    let is_name =
+        (1..=NAME_CHARS_MAX).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_graphic());
+    is_name.then_some(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_bare_or_quoted() {
+        for text in ["order-7", "\"order-7\"", "  order-7 "] {
+            assert_eq!(parse_name(text), Some("order-7"), "{text}");
+        }
+        let long = "x".repeat(NAME_CHARS_MAX + 1);
+        for wrong in ["", "\"\"", "a b", "ü", &long] {
+            assert_eq!(parse_name(wrong), None, "{wrong}");
+        }
+        assert_eq!(parse_name(&long[1..]), Some(&long[1..]));
+    }
+}

@@ -1,0 +1,251 @@
+//! `/kv/{key}`: a key as a resource. `GET` answers with the value itself, `PUT` takes it, and conditions are headers, as HTTP has
+//! them (RFC 9110, sections 8.8.3, 12.5.1 and 13.1).
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::header::{ACCEPT, ETAG, HeaderName, IF_MATCH, IF_NONE_MATCH, VARY};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
+use axum::response::Response;
+
+use super::conditions::{self, TEXT_SUFFIX, Tag};
+use super::idempotency::retry_key;
+use super::read_write::{WriteParameters, parse_read_options, store, time_left};
+use super::reserved::check_read;
+use crate::http::Api;
+use crate::http::codec::body;
+use crate::http::codec::error::{ApiError, Code};
+use crate::http::codec::json::{check_ignored, check_key, parse_value, utf8};
+use crate::http::codec::query::{Query, decode_path};
+use crate::http::codec::response::{json, typed};
+use crate::http::openapi::schema::{DeleteResponse, ErrorResponse, WriteResponse};
+use crate::store::Value;
+
+/// The part of a path before the key.
+const PREFIX: &str = "/kv/";
+
+/// Milliseconds until the key is deleted.
+pub(crate) const EXPIRES_IN: HeaderName = HeaderName::from_static("expires-in-ms");
+
+/// The value of a key. `etag` is its version, in quotes.
+#[utoipa::path(get, path = "/kv/{*key}", operation_id = "get_key", tag = "store",
+    params(
+        ("key" = String, Path, description = "The key, percent-encoded once; it may hold slashes"),
+        ("quorum" = Option<u64>, Query, minimum = 1, description = "As for /read"),
+        ("min_acks" = Option<u64>, Query, minimum = 1, description = "As for /read"),
+        ("min_version" = Option<u64>, Query, description = "As for /read"),
+        ("consistency" = Option<String>, Query, description = "As for /read"),
+        ("if-match" = Option<String>, Header, description = "412 unless the key is at this version"),
+        ("if-none-match" = Option<String>, Header, description = "304 if the key still is at this version"),
+    ),
+    responses(
+        (status = 200, description = "The value itself; with `accept: text/plain` a JSON string comes without its quotes",
+            content((serde_json::Value = "application/json"), (String = "text/plain"))),
+        (status = 304, description = "The key still is at that version"),
+        (status = 400, description = "`invalid_request`", body = ErrorResponse),
+        (status = 404, description = "`key_not_found`", body = ErrorResponse),
+        (status = 412, description = "`version_mismatch`, with `version`", body = ErrorResponse),
+        (status = 421, description = "`not_leader`, with `leader`: only the leader answers min_acks", body = ErrorResponse),
+        (status = 503, description = "`unavailable`, with `reason`", body = ErrorResponse),
+        (status = 504, description = "`not_enough_acks` or `not_caught_up`", body = ErrorResponse),
+    ))]
+pub(crate) async fn get(State(api): State<Arc<Api>>, request: Request) -> Response {
+    let (head, body) = request.into_parts();
+    body::discard(&head.headers, body, api.limits.header_timeout).await;
+    api.answer(read(&api, &head.uri, &head.headers).await)
+}
+
+async fn read(api: &Api, uri: &Uri, headers: &HeaderMap) -> Result<Response, ApiError> {
+    let key = key_of(api, uri)?;
+    check_read(api, &key)?;
+    let query = Query::parse(uri.query(), &["quorum", "min_acks", "min_version", "consistency"])?;
+    let options = parse_read_options(api, &query)?;
+    let (required, known) =
+        (conditions::of_read(headers, IF_MATCH)?, conditions::of_read(headers, IF_NONE_MATCH)?);
+    let found = api.replication.read(&key, options).await?;
+    let accept: Vec<&str> =
+        headers.get_all(ACCEPT).iter().filter_map(|ranges| ranges.to_str().ok()).collect();
+    let is_text = prefers_text(&accept.join(","));
+    // Only then: a large value is not read for nothing.
+    let text = is_text.then(|| serde_json::from_str::<String>(found.value.as_str()).ok()).flatten();
+    // The two forms have different bytes, and so different tags.
+    let tag = Tag::Version { version: found.version, is_text: text.is_some() };
+    let matches = |tags: Vec<Tag>| tags.contains(&tag) || tags.contains(&Tag::Any);
+    if !required.is_none_or(matches) {
+        let message = format!("if-match does not hold: the key is at version {}", found.version);
+        return Err(ApiError::new(Code::VersionMismatch, message).with("version", found.version));
+    }
+    let is_known = known.is_some_and(matches);
+    let mut response = match text {
+        _ if is_known => {
+            let mut response = Response::new(Body::empty());
+            *response.status_mut() = StatusCode::NOT_MODIFIED;
+            response
+        }
+        Some(text) => typed(Body::from(text), "text/plain; charset=utf-8"),
+        None => json(Body::from(found.value.as_str().to_owned())),
+    };
+    let headers = response.headers_mut();
+    let suffix = if matches!(tag, Tag::Version { is_text: true, .. }) { TEXT_SUFFIX } else { "" };
+    if let Ok(tag) = HeaderValue::try_from(format!("\"{}{suffix}\"", found.version)) {
+        headers.insert(ETAG, tag);
+    }
+    if let Some(left) = time_left(api, &key, &found) {
+        headers.insert(EXPIRES_IN, HeaderValue::from(left));
+    }
+    headers.insert(VARY, HeaderValue::from_static("accept"));
+    Ok(response)
+}
+
+/// Store a value; answered once the quorum of followers holds it.
+#[utoipa::path(put, path = "/kv/{*key}", operation_id = "put_key", tag = "store",
+    request_body(content((serde_json::Value = "application/json"), (String = "text/plain"))),
+    params(
+        ("key" = String, Path, description = "The key, percent-encoded once; it may hold slashes"),
+        ("quorum" = Option<u64>, Query, minimum = 1, description = "As for /write"),
+        ("if_version" = Option<u64>, Query, description = "As for /write"),
+        ("ttl" = Option<String>, Query, description = "As for /write"),
+        ("lease" = Option<String>, Query, description = "As for /write"),
+        ("trace" = Option<bool>, Query, description = "As for /write"),
+        ("if-match" = Option<String>, Header, description = "`\"V\"`: as if_version=V; `*`: the key must exist"),
+        ("if-none-match" = Option<String>, Header, description = "`*`: as if_version=0, the key must not exist"),
+        ("idempotency-key" = Option<String>, Header, description = "As for /write"),
+    ),
+    responses(
+        (status = 200, description = "On the leader and on the quorum", body = WriteResponse),
+        (status = 400, description = "`invalid_request`: nothing was stored", body = ErrorResponse),
+        (status = 404, description = "`lease_not_found`: nothing was stored", body = ErrorResponse),
+        (status = 408, description = "`request_timeout`: the body did not arrive; nothing was stored", body = ErrorResponse),
+        (status = 412, description = "`version_mismatch`, with `version`: nothing was stored", body = ErrorResponse),
+        (status = 413, description = "`too_large`: nothing was stored", body = ErrorResponse),
+        (status = 415, description = "`unsupported_media_type`: nothing was stored", body = ErrorResponse),
+        (status = 421, description = "`not_leader`, with `leader`: nothing was stored", body = ErrorResponse),
+        (status = 422, description = "`idempotency_key_reused`: another request had that idempotency-key; nothing was stored", body = ErrorResponse),
+        (status = 501, description = "`not_supported`: quorum mode has no leases; nothing was stored", body = ErrorResponse),
+        (status = 503, description = "`unavailable`, with `reason`: nothing was stored, anywhere", body = ErrorResponse),
+        (status = 504, description = "`quorum_timeout`: the write may be stored", body = ErrorResponse),
+        (status = 507, description = "`store_full`: it would grow the store beyond MAX_STORE_BYTES; nothing was stored", body = ErrorResponse),
+    ))]
+pub(crate) async fn put(State(api): State<Arc<Api>>, request: Request) -> Response {
+    api.answer(write(&api, request).await)
+}
+
+async fn write(api: &Api, request: Request) -> Result<Response, ApiError> {
+    let (head, body) = request.into_parts();
+    let is_text = body::is_text(&head.headers);
+    let body = match is_text {
+        true => api.read_text(&head.headers, body).await?,
+        false => api.read_body(&head.headers, body).await?,
+    };
+    let retry = retry_key(api, (&head.method, &head.uri, &head.headers), &body)?;
+    let value = match is_text {
+        true => text_value(&body, api.limits.max_body_bytes)?,
+        false => Value::from_json_text(parse_value(&body, api.bounds())?.get()),
+    };
+    let key = key_of(api, &head.uri)?;
+    store(api, key.into(), Some(value), WriteParameters::parse(head.uri.query(), &head.headers)?, retry).await
+}
+
+/// A text as a JSON string, which may be longer: escapes take up to six times what they stand for.
+fn text_value(body: &[u8], bytes_max: usize) -> Result<Value, ApiError> {
+    let text = serde_json::to_string(utf8(body)?).unwrap_or_default();
+    if text.len() > bytes_max {
+        let message = format!(
+            "as a JSON string the text has {} bytes, more than the {bytes_max} that are allowed; nothing was stored",
+            text.len()
+        );
+        return Err(ApiError::new(Code::TooLarge, message));
+    }
+    Ok(Value::from_json_text(&text))
+}
+
+/// Delete a key; answered once the quorum of followers knows.
+#[utoipa::path(delete, path = "/kv/{*key}", operation_id = "delete_key", tag = "store",
+    params(
+        ("key" = String, Path, description = "The key, percent-encoded once; it may hold slashes"),
+        ("quorum" = Option<u64>, Query, minimum = 1, description = "As for /write"),
+        ("if_version" = Option<u64>, Query, description = "As for /write"),
+        ("trace" = Option<bool>, Query, description = "As for /write"),
+        ("if-match" = Option<String>, Header, description = "`\"V\"`: as if_version=V"),
+        ("idempotency-key" = Option<String>, Header, description = "As for /write"),
+    ),
+    responses(
+        (status = 200, description = "On the leader and on the quorum", body = DeleteResponse),
+        (status = 400, description = "`invalid_request`: nothing was stored", body = ErrorResponse),
+        (status = 404, description = "`key_not_found`: nothing was stored", body = ErrorResponse),
+        (status = 408, description = "`request_timeout`: the body did not arrive; nothing was stored", body = ErrorResponse),
+        (status = 413, description = "`too_large`: nothing was stored", body = ErrorResponse),
+        (status = 415, description = "`unsupported_media_type`: nothing was stored", body = ErrorResponse),
+        (status = 412, description = "`version_mismatch`, with `version`: nothing was stored", body = ErrorResponse),
+        (status = 421, description = "`not_leader`, with `leader`: nothing was stored", body = ErrorResponse),
+        (status = 422, description = "`idempotency_key_reused`: another request had that idempotency-key; nothing was stored", body = ErrorResponse),
+        (status = 501, description = "`not_supported`: quorum mode has no leases; nothing was stored", body = ErrorResponse),
+        (status = 503, description = "`unavailable`, with `reason`: nothing was stored, anywhere", body = ErrorResponse),
+        (status = 504, description = "`quorum_timeout`: the delete may take effect", body = ErrorResponse),
+    ))]
+pub(crate) async fn delete(State(api): State<Arc<Api>>, request: Request) -> Response {
+    let (head, body) = request.into_parts();
+    api.answer(remove(&api, &head, body).await)
+}
+
+async fn remove(api: &Api, head: &Parts, body: Body) -> Result<Response, ApiError> {
+    // A body means nothing here, but may hold a condition.
+    check_ignored(&api.read_text(&head.headers, body).await?)?;
+    let key = key_of(api, &head.uri)?;
+    let retry = retry_key(api, (&head.method, &head.uri, &head.headers), &[])?;
+    store(api, key.into(), None, WriteParameters::parse(head.uri.query(), &head.headers)?, retry).await
+}
+
+fn key_of(api: &Api, uri: &Uri) -> Result<String, ApiError> {
+    let key = decode_path(uri.path().strip_prefix(PREFIX).unwrap_or_default())?;
+    check_key(&key, api.limits.max_key_bytes)?;
+    Ok(key)
+}
+
+/// Returns true if a client would rather have text than JSON. Both are alike to one that does not say.
+fn prefers_text(accept: &str) -> bool {
+    quality(accept, "text", "plain") > quality(accept, "application", "json")
+}
+
+/// The weight of a type for a client, from 0 to 1, as its most specific range has it.
+fn quality(accept: &str, kind: &str, subtype: &str) -> f64 {
+    let ranges = accept.split(',').filter_map(|range| {
+        let mut parts = range.split(';').map(str::trim);
+        let (own_kind, own_subtype) = parts.next()?.split_once('/')?;
+        let specificity = match (own_kind, own_subtype) {
+            ("*", "*") => 0,
+            (own, "*") if own.eq_ignore_ascii_case(kind) => 1,
+            (own, sub) if own.eq_ignore_ascii_case(kind) && sub.eq_ignore_ascii_case(subtype) => 2,
+            _ => return None,
+        };
+        let weight = parts.find_map(|part| part.strip_prefix("q=").or_else(|| part.strip_prefix("Q=")));
+        Some((specificity, weight.map_or(Some(1.0), |weight| weight.parse::<f64>().ok())?))
+    });
+    ranges.max_by_key(|(specificity, _)| *specificity).map_or(0.0, |(_, weight)| weight)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_is_sent_only_to_those_who_prefer_it() {
+        for text in
+            ["text/plain", "text/*", "application/json;q=0.5, text/plain", "*/*;q=0.1, TEXT/Plain;q=0.2"]
+        {
+            assert!(prefers_text(text), "{text}");
+        }
+        for json in [
+            "",
+            "*/*",
+            "application/json",
+            "text/plain;q=0.5, */*",
+            "text/plain, application/json",
+            "text/plain;q=0",
+        ] {
+            assert!(!prefers_text(json), "{json}");
+        }
+    }
+}

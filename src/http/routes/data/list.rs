@@ -1,0 +1,226 @@
+//! `/data`: this node's entries as they are at one moment, streamed page by page, so that a large store is never in memory twice.
+
+use std::io;
+use std::sync::Arc;
+use std::vec;
+
+use axum::body::{Body, Bytes};
+use axum::extract::{Request, State};
+use axum::http::Uri;
+use axum::response::Response;
+use futures::stream;
+
+use crate::http::Api;
+use crate::http::codec::error::ApiError;
+use crate::http::codec::query::Query;
+use crate::http::codec::response::{JsonObject, json, write_json};
+use crate::http::openapi::schema::{DataResponse, ErrorResponse};
+use crate::http::state::listing::{Listing, ListingCut, PAGE_BYTES};
+use crate::replication::reason::Reason;
+use crate::store::{Entry, Key, Version, is_shown};
+
+/// Pages of a listing that are read in one go: their texts are shared with the store, not copied.
+const PAGES_AT_ONCE: usize = 16;
+
+/// Keys that are counted before other requests get their turn.
+const COUNTED_AT_ONCE: usize = 256;
+
+/// Bytes that are collected before they are sent (one more entry may be added).
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// This node's own entries in key order, or a page of them.
+#[utoipa::path(get, path = "/data", tag = "store",
+    params(
+        ("prefix" = Option<String>, Query, description = "Only keys that begin with this"),
+        ("limit" = Option<u64>, Query, minimum = 1, description = "At most that many entries"),
+        ("after" = Option<String>, Query, description = "Only keys after this one: `next` of the page before"),
+        ("keys_only" = Option<bool>, Query, description = "Without the values"),
+        ("count_only" = Option<bool>, Query, description = "Only how many there are, without `data`"),
+    ),
+    responses(
+        (status = 200, description = "The entries as they were at one moment", body = DataResponse),
+        (status = 400, description = "`invalid_request`", body = ErrorResponse),
+        (status = 503, description = "`unavailable`: this node was never complete since its start", body = ErrorResponse),
+    ))]
+pub(crate) async fn data(State(api): State<Arc<Api>>, request: Request) -> Response {
+    api.answer(list(&api, request.uri()).await)
+}
+
+async fn list(api: &Api, uri: &Uri) -> Result<Response, ApiError> {
+    let query = Query::parse(uri.query(), &["prefix", "limit", "after", "keys_only", "count_only"])?;
+    let (has_values, is_count) = (!query.flag("keys_only")?, query.flag("count_only")?);
+    if is_count {
+        return count(api, &query).await;
+    }
+    let limit = query.number("limit", 1)?.unwrap_or(u64::MAX);
+    let prefix = query.text("prefix").unwrap_or_default().to_owned();
+    let after: Option<Key> = query.text("after").map(Key::from);
+    // Opened before the answer begins, because its HTTP status cannot change afterwards.
+    let scan = Scan::open(api, prefix, after.as_deref(), limit).await?;
+    let (role, version) = (api.replication.role(), scan.version);
+
+    let mut buffer = Vec::with_capacity(1024);
+    buffer.extend_from_slice(br#"{"status":"success","node_id":"#);
+    write_json(&mut buffer, &*api.node_id);
+    buffer.extend_from_slice(br#","role":"#);
+    write_json(&mut buffer, role.as_str());
+    buffer.extend_from_slice(br#","version":"#);
+    write_json(&mut buffer, &version);
+    buffer.extend_from_slice(br#","data":{"#);
+    let answer = DataStream { scan, last: None, left: limit, has_values, count: 0, buffer };
+    Ok(json(Body::from_stream(stream::unfold(Some(answer), |answer| async {
+        let mut answer = answer?;
+        match answer.fill() {
+            Ok(Filled::More) => Some((Ok(Bytes::from(std::mem::take(&mut answer.buffer))), Some(answer))),
+            Ok(Filled::Done) => Some((Ok(Bytes::from(answer.buffer)), None)),
+            // The connection is cut off, and the client sees that the answer is incomplete.
+            Err(error) => Some((Err(io::Error::other(error)), None)),
+        }
+    }))))
+}
+
+/// Counts the keys with a prefix.
+async fn count(api: &Api, query: &Query<'_>) -> Result<Response, ApiError> {
+    if let Some(other) = ["limit", "after", "keys_only"].into_iter().find(|name| query.text(name).is_some()) {
+        return Err(ApiError::invalid(format!(
+            "count_only counts all keys with the prefix: leave {other} out"
+        )));
+    }
+    let prefix = query.text("prefix").unwrap_or_default().to_owned();
+    let mut scan = Scan::open(api, prefix, None, u64::MAX).await?;
+    let mut count = 0_usize;
+    while scan.next().map_err(cut_off)?.is_some() {
+        count += 1;
+        if count.is_multiple_of(COUNTED_AT_ONCE) {
+            // Other requests of this thread go on meanwhile.
+            tokio::task::yield_now().await;
+        }
+    }
+    Ok(JsonObject::success(96)
+        .add("node_id", &*api.node_id)
+        .add("role", api.replication.role().as_str())
+        .add("version", &scan.version)
+        .add("count", &count)
+        .finish())
+}
+
+fn cut_off(error: ListingCut) -> ApiError {
+    ApiError::unavailable(Reason::Overloaded, format!("{error}: try again"))
+}
+
+/// Reads entries as they were at one moment, so that no transaction is listed in part.
+struct Scan {
+    /// The node's version just before that moment. Every change up to it is in the listing, so a watch resumes from it.
+    version: Version,
+    prefix: String,
+    page: vec::IntoIter<Entry>,
+    /// The rest of the listing behind the page, if there is one.
+    rest: Option<Listing>,
+}
+
+impl Scan {
+    /// Begins after the key `after`. Of more than `limit` entries, not all need to be there.
+    async fn open(api: &Api, prefix: String, after: Option<&str>, limit: u64) -> Result<Scan, ApiError> {
+        let version = api.replication.version();
+        // Most listings are short: a few pages are all of them, or more than was asked for. Nothing can be preserved for long here.
+        let view = api.replication.listing(&prefix, after, PAGE_BYTES)?;
+        let is_listed = |entry: &&Entry| !entry.change.is_delete() && is_shown(entry, &prefix);
+        let mut entries = Vec::new();
+        for _ in 0..PAGES_AT_ONCE {
+            let Ok(page) = view.next_page(PAGE_BYTES) else { break };
+            let is_last = page.is_empty();
+            entries.extend(page);
+            if is_last || entries.iter().filter(is_listed).count() as u64 > limit {
+                return Ok(Scan { version, prefix, page: entries.into_iter(), rest: None });
+            }
+        }
+        drop((view, entries));
+        let turn = api.listings.wait(&api.tasks).await?;
+        let version = api.replication.version();
+        let view = api.replication.listing(&prefix, after, turn.preserved_bytes_max())?;
+        Ok(Scan { version, prefix, page: Vec::new().into_iter(), rest: Some(turn.read(view)) })
+    }
+
+    /// The next live entry in key order.
+    fn next(&mut self) -> Result<Option<Entry>, ListingCut> {
+        loop {
+            for entry in self.page.by_ref() {
+                if !entry.change.is_delete() && is_shown(&entry, &self.prefix) {
+                    return Ok(Some(entry));
+                }
+            }
+            let Some(rest) = &self.rest else { return Ok(None) };
+            let page = rest.next_page()?;
+            if page.is_empty() {
+                self.rest = None;
+            }
+            self.page = page.into_iter();
+        }
+    }
+}
+
+/// An answer that is being sent.
+struct DataStream {
+    scan: Scan,
+    /// The last key written.
+    last: Option<Key>,
+    /// Entries that may still come.
+    left: u64,
+    /// Values are sent too.
+    has_values: bool,
+    /// Entries written.
+    count: u64,
+    buffer: Vec<u8>,
+}
+
+enum Filled {
+    More,
+    Done,
+}
+
+impl DataStream {
+    /// Fills the buffer with the next chunk of the answer.
+    fn fill(&mut self) -> Result<Filled, ListingCut> {
+        while self.buffer.len() < CHUNK_BYTES {
+            match self.scan.next()? {
+                Some(entry) if self.left > 0 => self.put(entry),
+                beyond => {
+                    self.finish(beyond.is_some());
+                    return Ok(Filled::Done);
+                }
+            }
+        }
+        Ok(Filled::More)
+    }
+
+    fn put(&mut self, entry: Entry) {
+        // Pages hold live entries only.
+        let Some(value) = entry.change.value() else { return };
+        if self.count > 0 {
+            self.buffer.push(b',');
+        }
+        write_json(&mut self.buffer, &*entry.key);
+        self.buffer.extend_from_slice(b":{");
+        if self.has_values {
+            self.buffer.extend_from_slice(br#""value":"#);
+            self.buffer.extend_from_slice(value.as_str().as_bytes());
+            self.buffer.push(b',');
+        }
+        self.buffer.extend_from_slice(br#""version":"#);
+        write_json(&mut self.buffer, &entry.version);
+        self.buffer.push(b'}');
+        self.count += 1;
+        self.left -= 1;
+        self.last = Some(entry.key);
+    }
+
+    fn finish(&mut self, is_cut: bool) {
+        self.buffer.extend_from_slice(br#"},"count":"#);
+        write_json(&mut self.buffer, &self.count);
+        if let Some(last) = self.last.as_ref().filter(|_| is_cut) {
+            self.buffer.extend_from_slice(br#","next":"#);
+            write_json(&mut self.buffer, &**last);
+        }
+        self.buffer.push(b'}');
+    }
+}

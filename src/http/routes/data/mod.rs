@@ -1,0 +1,11 @@
+//! Routes that read and write keys.
+
+pub(crate) mod conditions;
+pub(crate) mod idempotency;
+pub(crate) mod kv;
+pub(crate) mod lease;
+pub(crate) mod list;
+pub(crate) mod read_write;
+pub(crate) mod reserved;
+pub(crate) mod transaction;
+pub(crate) mod watch;

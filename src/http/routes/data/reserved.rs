@@ -1,0 +1,93 @@
+//! What clients may do below the reserved prefixes: read and delete the legacy keys there (see `store::reserved`), and nothing else.
+//!
+//! This node's own copy is enough to decide, however far it lags: legacy keys are never created, only deleted.
+
+use crate::http::Api;
+use crate::http::codec::error::{ApiError, Code};
+use crate::replication::outcome::WriteError;
+use crate::store::{Change, LeaseId, RETRY_FLOOR, RetryKey, Store, Transaction, TransactionOp, is_reserved};
+
+/// Idempotency records and leases, which are the reserved keys that expire, cannot be read as keys.
+pub(crate) fn check_read(api: &Api, key: &str) -> Result<(), ApiError> {
+    if is_reserved(key)
+        && let Ok(store) = api.replication.own_store()
+        && store.get(key).is_some_and(|held| held.change.ttl().is_some())
+    {
+        return Err(rejection(key));
+    }
+    Ok(())
+}
+
+/// Checks the write or delete of one key.
+pub(crate) fn check_change(
+    api: &Api,
+    key: &str,
+    change: &Change,
+    retry: Option<&RetryKey>,
+) -> Result<(), ApiError> {
+    if !is_reserved(key) {
+        return Ok(());
+    }
+    if !change.is_delete() {
+        return Err(rejection(key));
+    }
+    check_legacy(api, key, retry, |store| match store.get(key) {
+        Some(held) if !held.change.is_delete() => rejection(key),
+        _ => WriteError::KeyNotFound.into(),
+    })
+}
+
+/// A transaction may compare, read and delete legacy keys, and so move them atomically.
+pub(crate) fn check_transaction(api: &Api, transaction: &Transaction) -> Result<(), ApiError> {
+    for operation in transaction.then.iter().chain(&transaction.otherwise) {
+        if let TransactionOp::Change { key, change: Change::Put { .. } } = operation
+            && is_reserved(key)
+        {
+            return Err(rejection(key));
+        }
+    }
+    let mut reserved = transaction.keys().filter(|key| is_reserved(key));
+    reserved.try_for_each(|key| check_legacy(api, key, transaction.retry.as_ref(), |_| rejection(key)))
+}
+
+fn check_legacy(
+    api: &Api,
+    key: &str,
+    retry: Option<&RetryKey>,
+    otherwise: impl FnOnce(&Store) -> ApiError,
+) -> Result<(), ApiError> {
+    let store = api.replication.own_store().map_err(|unavailable| match retry {
+        Some(_) => ApiError::from_write(WriteError::Undecided { message: unavailable.message }, true),
+        None => unavailable.into(),
+    })?;
+    // The first attempt of an idempotent retry may have deleted the key.
+    if store.holds_legacy(key) || retry.is_some_and(|retry| store.remembers(retry)) {
+        return Ok(());
+    }
+    Err(otherwise(&store))
+}
+
+/// Rejects an idempotent request whose record, or the floor that will forget it, needs the name of a legacy key.
+pub(crate) fn check_retry(api: &Api, retry: &RetryKey) -> Result<(), ApiError> {
+    let Ok(store) = api.replication.own_store() else { return Ok(()) };
+    let record = retry.key();
+    let Some(key) = [RETRY_FLOOR, &record].into_iter().find(|key| store.holds_legacy(key)) else {
+        return Ok(());
+    };
+    let message = format!(
+        "this idempotency-key needs the key {key:?}, which holds a client's value: copy that to another key and delete it; nothing was stored"
+    );
+    Err(ApiError::new(Code::IdempotencyKeyReused, message))
+}
+
+/// A legacy key with the name of a lease is no lease.
+pub(crate) fn check_lease(api: &Api, lease: LeaseId) -> Result<(), ApiError> {
+    match api.replication.own_store() {
+        Ok(store) if store.holds_legacy(&lease.key()) => Err(ApiError::no_such_lease(lease)),
+        _ => Ok(()),
+    }
+}
+
+fn rejection(key: &str) -> ApiError {
+    ApiError::invalid(format!("{key:?} is one of the keys that the store itself uses"))
+}

@@ -1,0 +1,174 @@
+//! `/txn`: several keys compared, changed and read in one step.
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::response::Response;
+use serde::Serialize;
+
+use super::conditions;
+use super::idempotency::retry_key;
+use super::reserved::check_transaction;
+use crate::http::Api;
+use crate::http::codec::error::{ApiError, Code};
+use crate::http::codec::json::parse_transaction;
+use crate::http::codec::query::Query;
+use crate::http::codec::response::{JsonObject, mark_replayed};
+use crate::http::openapi::schema::{ErrorResponse, TransactionBody, TransactionResponse};
+use crate::replication::outcome::{TransactionRequest, Write, WriteError, Written};
+use crate::store::{
+    Comparison, Expected, LeaseId, RetryKey, Transaction, TransactionOp, TransactionResult, Value, Version,
+};
+
+/// Compare, write, delete and read several keys in one step: all of it happens, or nothing. `then` is carried out if every comparison
+/// in `if` holds, else `else`.
+#[utoipa::path(post, path = "/txn", operation_id = "transact", tag = "store", request_body = TransactionBody,
+    params(
+        ("quorum" = Option<u64>, Query, minimum = 1, description = "As for /write"),
+        ("idempotency-key" = Option<String>, Header, description = "As for /write"),
+    ),
+    responses(
+        (status = 200, description = "One of the branches was carried out, and is on the quorum", body = TransactionResponse),
+        (status = 400, description = "`invalid_request`: nothing was stored", body = ErrorResponse),
+        (status = 408, description = "`request_timeout`: the body did not arrive; nothing was stored", body = ErrorResponse),
+        (status = 413, description = "`too_large`: nothing was stored", body = ErrorResponse),
+        (status = 415, description = "`unsupported_media_type`: nothing was stored", body = ErrorResponse),
+        (status = 421, description = "`not_leader`, with `leader`: nothing was stored", body = ErrorResponse),
+        (status = 422, description = "`idempotency_key_reused`: another request had that idempotency-key; nothing was stored", body = ErrorResponse),
+        (status = 503, description = "`unavailable`, with `reason`: nothing was stored, anywhere", body = ErrorResponse),
+        (status = 504, description = "`quorum_timeout`: all of it may be stored, or nothing", body = ErrorResponse),
+        (status = 507, description = "`store_full`: it would grow the store beyond MAX_STORE_BYTES; nothing was stored", body = ErrorResponse),
+    ))]
+pub(crate) async fn transact(State(api): State<Arc<Api>>, request: Request) -> Response {
+    api.answer(carry_out(&api, request).await)
+}
+
+async fn carry_out(api: &Api, request: Request) -> Result<Response, ApiError> {
+    let (head, body) = request.into_parts();
+    let body = api.read_body(&head.headers, body).await?;
+    let query = Query::parse(head.uri.query(), &["quorum"])?;
+    conditions::check_absent(&head.headers)?;
+    let limits = &api.limits;
+    let mut transaction = parse_transaction(&body, limits.max_key_bytes, limits.txn_ops_max, api.bounds())?;
+    transaction.retry = retry_key(api, (&head.method, &head.uri, &head.headers), &body)?.map(|retry| *retry);
+    transaction.reads_versions = false;
+    check_transaction(api, &transaction)?;
+    let transaction = Arc::new(transaction);
+    let request = TransactionRequest { transaction: transaction.clone(), quorum: query.number("quorum", 1)? };
+    let written = transact_once(api, request).await?;
+    let Some(outcome) = &written.transaction else {
+        return Err(ApiError::new(
+            Code::Internal,
+            "the transaction was carried out, but its outcome was not told",
+        ));
+    };
+    let branch = transaction.branch(outcome.succeeded).iter().zip(&outcome.results);
+    let results: Vec<OpResponse<'_>> = branch.map(OpResponse::from).collect();
+    let answer = JsonObject::success(body.len() + 128)
+        .add("succeeded", &outcome.succeeded)
+        .add("version", &outcome.version)
+        .add("results", &results)
+        .add("acks", &written.acks)
+        .add("quorum", &written.quorum);
+    let mut response = answer.done_by(&api.node_id, written.done_by.as_deref()).finish();
+    mark_replayed(&mut response, outcome.is_replayed);
+    Ok(response)
+}
+
+/// Carries out a transaction. Of one with an idempotency key, an error advises to send it again.
+pub(crate) async fn transact_once(api: &Api, request: TransactionRequest) -> Result<Written, ApiError> {
+    let is_repeatable = request.transaction.retry.is_some();
+    let result = api.replication.transact(request).await;
+    result.map_err(|error| ApiError::from_write(error, is_repeatable))
+}
+
+/// Stores a write that belongs to a lease, that may be sent again, or whose key must exist. What goes with it is stored in the same step.
+pub(crate) async fn write_with_more(
+    api: &Api,
+    write: Write,
+    retry: Option<Box<RetryKey>>,
+    lease: Option<LeaseId>,
+    must_exist: bool,
+) -> Result<Written, ApiError> {
+    let write = match &retry {
+        Some(retry) if lease.is_none() && !must_exist => match api.replication.write_once(write, retry).await
+        {
+            Ok(result) => return result.map_err(|error| ApiError::from_write(error, true)),
+            Err(write) => write,
+        },
+        _ => write,
+    };
+    // In a box of its own: nearly all writes with a key are done by now.
+    Box::pin(write_in_transaction(api, write, retry, lease, must_exist)).await
+}
+
+async fn write_in_transaction(
+    api: &Api,
+    write: Write,
+    retry: Option<Box<RetryKey>>,
+    lease: Option<LeaseId>,
+    must_exist: bool,
+) -> Result<Written, ApiError> {
+    let Write { key, change, quorum, if_version, .. } = write;
+    let retry = retry.map(|retry| *retry);
+    let mut transaction = Transaction { retry, ..Transaction::default() };
+    if let Some(version) = if_version {
+        transaction.comparisons.push(Comparison { key: key.clone(), expected: Expected::Version(version) });
+    }
+    let is_delete = change.is_delete();
+    if is_delete || must_exist {
+        transaction.comparisons.push(Comparison { key: key.clone(), expected: Expected::Exists(true) });
+    }
+    // What the answer says if a comparison does not hold. Most writes have none, and each member would read this part in vain.
+    if lease.is_some() || !transaction.comparisons.is_empty() {
+        transaction.reads_versions = true;
+        transaction.otherwise.push(TransactionOp::Read { key: key.clone() });
+    }
+    match lease {
+        Some(lease) => {
+            transaction.otherwise.push(TransactionOp::Read { key: lease.key() });
+            transaction.change_with(lease, key, change);
+        }
+        None => transaction.then.push(TransactionOp::Change { key, change }),
+    }
+    let request = TransactionRequest { transaction: transaction.into(), quorum };
+    let written = transact_once(api, request).await?;
+    let Some(outcome) = written.transaction.as_deref().filter(|outcome| !outcome.succeeded) else {
+        return Ok(written);
+    };
+    let read = |place: usize| outcome.results.get(place).map_or(0, |result| result.version);
+    let error = match (lease, if_version) {
+        (Some(lease), _) if read(1) == 0 => ApiError::no_such_lease(lease),
+        (_, Some(wanted)) if wanted != read(0) => WriteError::VersionMismatch { version: read(0) }.into(),
+        _ if !is_delete => WriteError::VersionMismatch { version: 0 }.into(),
+        _ => WriteError::KeyNotFound.into(),
+    };
+    Err(error.replayed(outcome.is_replayed))
+}
+
+/// The result of an operation.
+#[derive(Serialize)]
+struct OpResponse<'a> {
+    op: &'static str,
+    key: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<&'a Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<Version>,
+    /// `false` if there was nothing to delete or to read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    found: Option<bool>,
+}
+
+impl<'a> From<(&'a TransactionOp, &'a TransactionResult)> for OpResponse<'a> {
+    fn from((operation, result): (&'a TransactionOp, &'a TransactionResult)) -> OpResponse<'a> {
+        let version = (result.version > 0).then_some(result.version);
+        OpResponse {
+            op: operation.name(),
+            key: operation.key(),
+            value: result.value.as_ref(),
+            version,
+            found: version.is_none().then_some(false),
+        }
+    }
+}

@@ -1,0 +1,408 @@
+//! `/watch`: every change of some keys, as it becomes final: as server-sent events, or one answer at a time.
+//!
+//! ```text
+//!   initial=true:  put … put, in key order  ──▶  synced, with their version  ──▶  every change after it
+//!   from=V:                                                                      every change after V
+//! ```
+//!
+//! Keys that are there already are read from a view of the store at one version, and sent once that version is final. So a client that begins, and
+//! one that comes back with the last `id` that it has, both know all of it, and nothing that is taken back later. The listing has no
+//! `id`, so a client that reconnects in the middle of it gets all of it again. Any other stream begins with one.
+
+pub(crate) mod event_source;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, HeaderName};
+use axum::response::Response;
+use futures::future::{Either, pending};
+use futures::stream::{self, Stream, StreamExt};
+use serde_json::json;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::config::parse_duration;
+use crate::http::Api;
+use crate::http::codec::error::{ApiError, Code};
+use crate::http::codec::json::check_key;
+use crate::http::codec::query::Query;
+use crate::http::codec::response::{JsonObject, json, write_json};
+use crate::http::openapi::schema::{ErrorResponse, WatchResponse};
+use crate::http::server::endless;
+use crate::http::state::listing::{Listing, ListingCut};
+use crate::replication::Replication;
+use crate::replication::reason::Reason;
+use crate::replication::watch::{Filter, Watch, Watched};
+use crate::store::{Change, DeleteReason, Entry, Group, Recorded, Version};
+
+/// Time between two signs of life on a stream without changes.
+const KEEP_ALIVE: Duration = Duration::from_secs(15);
+
+/// The sign of life in an answer that has to wait.
+const SIGN_OF_LIFE: &[u8] = b" ";
+
+/// The longest time that a request may wait for a change.
+const WAIT_MAX: Duration = Duration::from_mins(10);
+
+/// The longest time for which a request waits to learn whether the cluster has reached its position.
+const POSITION_CHECK_MAX: Duration = Duration::from_secs(1);
+
+/// The header in which a browser says how far it is.
+pub(crate) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+
+/// Every change of a key, or of all keys with a prefix.
+#[utoipa::path(get, path = "/watch", tag = "store",
+    params(
+        ("key" = Option<String>, Query, description = "Changes of this key"),
+        ("prefix" = Option<String>, Query, description = "Changes of all keys that begin with this; without either, of all keys"),
+        ("from" = Option<u64>, Query, description = "Changes above this version; from now on if it is not given"),
+        ("initial" = Option<bool>, Query, description =
+            "`true`: first what is there, as `put` in key order, then `synced` with its version, then every change after it"),
+        ("wait" = Option<String>, Query, description =
+            "One answer instead of a stream: as soon as there is a change, or after this time, such as 30s (at most 10m)"),
+        ("last-event-id" = Option<u64>, Header, description = "As `from`, and wins over it: what browsers send when they come back"),
+    ),
+    responses(
+        (status = 200, description =
+            "Events without end: put, delete, synced, lagged, unavailable. With `wait` the changes so far, and the version to go on from",
+            content((String = "text/event-stream"), (WatchResponse = "application/json"))),
+        (status = 400, description = "`invalid_request`", body = ErrorResponse),
+        (status = 410, description = "`purged`, with `first`: the changes after that version are not kept any more, or it is of another history", body = ErrorResponse),
+        (status = 503, description = "`unavailable`, with `reason`", body = ErrorResponse),
+    ))]
+pub(crate) async fn watch(State(api): State<Arc<Api>>, request: Request) -> Response {
+    let (head, _) = request.into_parts();
+    let opened = open(&api, head.uri.query(), &head.headers).await;
+    event_source::keep_retrying(&head.headers, api.answer(opened)).await
+}
+
+/// The changes that a request asks for.
+struct WatchRequest {
+    filter: Filter,
+    after: Option<Version>,
+    is_initial: bool,
+    wait: Option<Duration>,
+}
+
+impl WatchRequest {
+    fn parse(
+        query: Option<&str>,
+        headers: &HeaderMap,
+        key_bytes_max: usize,
+    ) -> Result<WatchRequest, ApiError> {
+        let query = Query::parse(query, &["key", "prefix", "from", "initial", "wait"])?;
+        let filter = match (query.text("key"), query.text("prefix")) {
+            (Some(key), None) => {
+                check_key(key, key_bytes_max)?;
+                Filter::Key(key.into())
+            }
+            (None, prefix) => Filter::Prefix(prefix.unwrap_or_default().into()),
+            (Some(_), Some(_)) => return Err(ApiError::invalid("key and prefix exclude each other")),
+        };
+        let (from, is_initial) = (query.number("from", 0)?, query.flag("initial")?);
+        if is_initial && from.is_some() {
+            return Err(ApiError::invalid(
+                "from and initial exclude each other: initial begins with what is there",
+            ));
+        }
+        let last_id = last_event_id(headers)?;
+        let wait = query.text("wait").map(parse_duration).transpose();
+        let wait = wait.map_err(|problem| ApiError::invalid(format!("wait: {problem}")))?;
+        match wait {
+            Some(wait) if wait > WAIT_MAX => {
+                Err(ApiError::invalid("wait must be at most 10m: ask again then"))
+            }
+            Some(_) if is_initial => Err(ApiError::invalid("initial belongs to a stream: leave wait out")),
+            _ => Ok(WatchRequest {
+                filter,
+                after: last_id.or(from),
+                // A client that comes back has it.
+                is_initial: is_initial && last_id.is_none(),
+                wait,
+            }),
+        }
+    }
+}
+
+fn last_event_id(headers: &HeaderMap) -> Result<Option<Version>, ApiError> {
+    let Some(id) = headers.get(LAST_EVENT_ID).filter(|id| !id.is_empty()) else { return Ok(None) };
+    let id = id.to_str().ok().and_then(|id| id.parse().ok());
+    id.map(Some).ok_or_else(|| ApiError::invalid("last-event-id must be the id of an event: a version"))
+}
+
+async fn open(api: &Arc<Api>, query: Option<&str>, headers: &HeaderMap) -> Result<Response, ApiError> {
+    let WatchRequest { filter, after, is_initial, wait } =
+        WatchRequest::parse(query, headers, api.limits.max_key_bytes)?;
+    let place = api.replication.enter_watch()?;
+    let ends = wait.map(|wait| Instant::now() + wait);
+    let listing = match is_initial {
+        true => {
+            let turn = api.listings.wait(&api.tasks).await?;
+            let deadline = Instant::now() + api.limits.read_timeout;
+            let viewed = api.replication.view(filter.prefix(), turn.preserved_bytes_max()).await?;
+            let listing = turn.read(viewed.view);
+            // What is not final yet may still vanish.
+            if !place.wait_until_final(listing.at(), deadline).await {
+                return Err(not_final(listing.at()));
+            }
+            Some(listing)
+        }
+        false => None,
+    };
+    let mut watch = place.open(filter.clone(), listing.as_ref().map(Listing::at).or(after))?;
+    let mut doubt = None;
+    if let Some(after) = after {
+        match is_of_another_history(&api.replication, after).await {
+            Some(true) => return Err(another_history(api, &watch, after)),
+            Some(false) => {}
+            None => doubt = Some(Box::pin(turns_out_foreign(api.replication.clone(), after))),
+        }
+    }
+    if let Some(ends) = ends {
+        return poll(api, watch, ends).await;
+    }
+    let preamble = event_source::preamble(listing.is_none().then(|| watch.position()));
+    let events = events(watch, listing.map(|listing| (listing, filter)));
+    // Its client resumes from the same position, and gets the 410.
+    let events = events.take_until(doubt.map_or_else(|| Either::Left(pending()), Either::Right));
+    Ok(endless::answer(stream::iter([Bytes::from(preamble)]).chain(events).take_until(api.tasks.stopping())))
+}
+
+/// Returns true if the cluster has not reached a position, so that a watch would skip the changes up to it. `None` if this node may merely
+/// lag, and cannot catch up to tell.
+async fn is_of_another_history(replication: &Replication, after: Version) -> Option<bool> {
+    // The next version is accepted, for clients that take `from` to be inclusive.
+    let is_ahead = || after > replication.version().saturating_add(1);
+    if !is_ahead() {
+        return Some(false);
+    }
+    Box::pin(replication.catch_up(Instant::now() + POSITION_CHECK_MAX)).await.ok()?;
+    Some(is_ahead())
+}
+
+/// Completes if a position that could not be checked turns out to be of another history.
+async fn turns_out_foreign(replication: Replication, after: Version) {
+    loop {
+        sleep(POSITION_CHECK_MAX / 4).await;
+        match is_of_another_history(&replication, after).await {
+            Some(true) => return,
+            Some(false) => pending().await,
+            None => {}
+        }
+    }
+}
+
+fn another_history(api: &Api, watch: &Watch, after: Version) -> ApiError {
+    let message = format!(
+        "the cluster is at version {}, so {after} is of another history, such as one that was lost: watch with initial=true, \
+         which begins with what is there",
+        api.replication.version()
+    );
+    ApiError::new(Code::Purged, message).with("first", watch.purged().first)
+}
+
+fn not_final(version: Version) -> ApiError {
+    let message = format!(
+        "this node holds version {version}, and too few others do to be sure that it stays: try again, or ask another node"
+    );
+    ApiError::unavailable(Reason::NotCaughtUp, message)
+}
+
+/// Waits for the next changes, and answers with them.
+async fn poll(api: &Arc<Api>, mut watch: Watch, ends: Instant) -> Result<Response, ApiError> {
+    Ok(match next_page(api, &mut watch, ends).await? {
+        Some(page) => json(page.into()),
+        None => slow_answer(api.clone(), watch, ends),
+    })
+}
+
+/// The next changes as JSON, without any if there are none until `ends`. `None` if it is time for a sign of life.
+async fn next_page(api: &Api, watch: &mut Watch, ends: Instant) -> Result<Option<Bytes>, ApiError> {
+    let sign_at = Instant::now() + KEEP_ALIVE;
+    let watched = tokio::select! {
+        biased;
+        watched = timeout_at(ends.min(sign_at), watch.next()) => watched.ok(),
+        () = api.tasks.stopping() => return Ok(Some(page_text(api, watch, &[]))),
+    };
+    match watched {
+        Some(Watched::Changes(batch)) => Ok(Some(page_text(api, watch, &batch.changes))),
+        Some(Watched::Lagged) => Err(match watch.interruption() {
+            Some(cause) => cause.clone().into(),
+            None => watch.purged().into(),
+        }),
+        None if ends <= sign_at => Ok(Some(page_text(api, watch, &[]))),
+        None => Ok(None),
+    }
+}
+
+/// An answer that begins with white space, which JSON allows, until there is a change. Without signs of life nobody would notice that the
+/// client has left, and its connection and its watch would stay for the whole time.
+fn slow_answer(api: Arc<Api>, watch: Watch, ends: Instant) -> Response {
+    let rest = stream::unfold(Some(watch), move |watch| {
+        let api = api.clone();
+        async move {
+            let mut watch = watch?;
+            Some(match next_page(&api, &mut watch, ends).await {
+                Ok(Some(page)) => (page, None),
+                Ok(None) => (Bytes::from_static(SIGN_OF_LIFE), Some(watch)),
+                // The status is sent. The client learns it when it goes on from this version.
+                Err(_) => (page_text(&api, &mut watch, &[]), None),
+            })
+        }
+    });
+    let parts = stream::iter([Bytes::from_static(SIGN_OF_LIFE)]).chain(rest);
+    json(Body::from_stream(parts.map(Ok::<_, Infallible>)))
+}
+
+fn page_text(api: &Api, watch: &mut Watch, changes: &[Recorded]) -> Bytes {
+    let mut events = vec![b'['];
+    for (nth, change) in changes.iter().enumerate() {
+        events.extend_from_slice(if nth == 0 { b"{\"event\":\"" } else { b",{\"event\":\"" });
+        events.extend_from_slice(name_of(&change.entry).as_bytes());
+        events.extend_from_slice(b"\",");
+        write_members(&mut events, &change.entry, change.group);
+    }
+    events.push(b']');
+    JsonObject::success(events.len() + 64)
+        .add("node_id", &*api.node_id)
+        .add_json("events", &events)
+        .add("version", &watch.position())
+        .text()
+}
+
+/// The next of the keys that are there. Returns true with the event that ends them.
+async fn initial_events(listing: &Listing, filter: &Filter) -> Result<(Bytes, bool), ListingCut> {
+    let mut text = Vec::new();
+    loop {
+        let page = listing.next_page()?;
+        // A key comes before all others that begin with it.
+        let is_last = page.is_empty() || matches!(filter, Filter::Key(_));
+        for entry in page.iter().filter(|entry| !entry.change.is_delete() && filter.matches(entry)) {
+            write_event(&mut text, entry, None);
+        }
+        if is_last {
+            let at = listing.at();
+            text.extend_from_slice(
+                format!("id: {at}\nevent: synced\ndata: {{\"version\":{at}}}\n\n").as_bytes(),
+            );
+        }
+        if !text.is_empty() {
+            return Ok((text.into(), is_last));
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+/// The `initial` keys, then the changes and signs of life between them, until the reader is too slow or this node is out of touch.
+fn events(watch: Watch, initial: Option<(Listing, Filter)>) -> impl Stream<Item = Bytes> {
+    stream::unfold(Some((watch, initial)), |state| async {
+        let (mut watch, initial) = state?;
+        if let Some((listing, filter)) = &initial {
+            return Some(match initial_events(listing, filter).await {
+                Ok((text, is_last)) => (text, Some((watch, initial.filter(|_| !is_last)))),
+                // No change may follow: the reader begins again only as long as it has no id.
+                Err(_) => (lagged(0).into(), None),
+            });
+        }
+        match timeout(KEEP_ALIVE, watch.next()).await {
+            Ok(Watched::Changes(batch)) => Some((batch.encoded(encode), Some((watch, None)))),
+            Ok(Watched::Lagged) => Some((last_event(&mut watch).into(), None)),
+            // With an id: a watch of a key that rarely changes would otherwise come back with one that is too old.
+            Err(_) => {
+                Some((format!("id: {}\n: keep-alive\n\n", watch.position()).into(), Some((watch, None))))
+            }
+        }
+    })
+}
+
+/// The event that says why a watch has ended.
+fn last_event(watch: &mut Watch) -> String {
+    let last = watch.position();
+    let Some(cause) = watch.interruption() else { return lagged(last) };
+    let data = json!({"last": last, "reason": cause.reason.code(), "message": cause.message});
+    event_source::unavailable(&data.to_string())
+}
+
+fn lagged(last: Version) -> String {
+    format!("event: lagged\ndata: {{\"last\":{last}}}\n\n")
+}
+
+fn encode(changes: &[Recorded]) -> Bytes {
+    let mut text = Vec::with_capacity(changes.iter().map(|change| change.entry.size_bytes()).sum());
+    changes.iter().for_each(|change| write_event(&mut text, &change.entry, Some(change.group)));
+    text.into()
+}
+
+fn name_of(change: &Entry) -> &'static str {
+    if change.change.is_delete() { "delete" } else { "put" }
+}
+
+/// Appends an event in the form of the standard, which has no line breaks within a line of data. What was there when the stream began
+/// has no id and no group.
+fn write_event(text: &mut Vec<u8>, change: &Entry, group: Option<Group>) {
+    if group.is_some() {
+        text.extend_from_slice(format!("id: {}\n", change.version).as_bytes());
+    }
+    text.extend_from_slice(b"event: ");
+    text.extend_from_slice(name_of(change).as_bytes());
+    text.extend_from_slice(b"\ndata: {");
+    let begin = text.len();
+    write_members(text, change, group.unwrap_or(Group::single(change.version)));
+    // Between the tokens of a value. A reader puts a line feed where each line ends, which is white space as well.
+    if memchr::memchr2(b'\n', b'\r', &text[begin..]).is_some() {
+        let members = text.split_off(begin);
+        let lines = String::from_utf8_lossy(&members).replace("\r\n", "\n").replace('\r', "\n");
+        text.extend_from_slice(lines.replace('\n', "\ndata: ").as_bytes());
+    }
+    text.extend_from_slice(b"\n\n");
+}
+
+/// Appends the members of a change, and the bracket that ends it.
+fn write_members(text: &mut Vec<u8>, change: &Entry, group: Group) {
+    text.extend_from_slice(b"\"key\":");
+    write_json(text, &*change.key);
+    if let Some(value) = change.change.value() {
+        text.extend_from_slice(b",\"value\":");
+        text.extend_from_slice(value.as_str().as_bytes());
+    }
+    text.extend_from_slice(b",\"version\":");
+    write_json(text, &change.version);
+    if !group.is_single() {
+        text.extend_from_slice(b",\"group\":");
+        write_json(text, &group);
+    }
+    text.extend_from_slice(match change.change {
+        Change::Put { .. } => b"}",
+        Change::Delete { reason: DeleteReason::Deleted } => b",\"reason\":\"deleted\"}",
+        Change::Delete { reason: DeleteReason::Expired } => b",\"reason\":\"expired\"}",
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::Value;
+
+    #[test]
+    fn line_breaks_in_a_value_become_lines_of_data() {
+        let value = Some(Value::from_json_text("[\n1,\r\n2\r]"));
+        let put = Entry { key: "a\n".into(), version: 7, change: value.into() };
+        let delete = Entry { key: "b".into(), version: 8, change: Change::DELETE };
+        let text =
+            encode(&[put, delete].map(|entry| Recorded { group: Group::single(entry.version), entry }));
+        let expected = "id: 7\nevent: put\ndata: {\"key\":\"a\\n\",\"value\":[\ndata: 1,\ndata: 2\ndata: ],\"version\":7}\n\n\
+                        id: 8\nevent: delete\ndata: {\"key\":\"b\",\"version\":8,\"reason\":\"deleted\"}\n\n";
+        assert_eq!(text, expected);
+    }
+
+    #[test]
+    fn changes_of_one_transaction_name_their_group() {
+        let delete = Entry { key: "b".into(), version: 8, change: Change::DELETE };
+        let text = encode(&[Recorded { entry: delete, group: Group { first: 7, last: 8 } }]);
+        let expected = "id: 8\nevent: delete\ndata: {\"key\":\"b\",\"version\":8,\"group\":[7,8],\"reason\":\"deleted\"}\n\n";
+        assert_eq!(text, expected);
+    }
+}

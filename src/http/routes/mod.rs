@@ -1,0 +1,7 @@
+//! The handlers.
+
+pub(crate) mod admin;
+pub(crate) mod dashboard;
+pub(crate) mod data;
+pub(crate) mod observe;
+pub(crate) mod peer;

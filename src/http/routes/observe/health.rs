@@ -1,0 +1,509 @@
+//! `/health` (the state of a node) and `/ready` (whether it can do its job now).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::Uri;
+use axum::response::Response;
+use serde::Serialize;
+use tokio::time::Instant;
+use utoipa::ToSchema;
+
+use super::build::BuildResponse;
+use super::state_hash::StateHashResponse;
+use crate::config::parse_duration;
+use crate::http::Api;
+use crate::http::codec::error::ApiError;
+use crate::http::codec::query::Query;
+use crate::http::codec::response::{json, write_json};
+use crate::http::openapi::schema::{ErrorResponse, ReadyResponse};
+use crate::replication::backup::FolderState;
+use crate::replication::outcome::millis;
+use crate::replication::status::{
+    ClusterStatus, Condition, DelayStatus, MemberStatus, ModeStatus, NodeStatus, RecoveryStatus, Role,
+};
+
+/// The state of a node and, if it leads, of its followers.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct HealthResponse {
+    /// `healthy`, `degraded` or `recovering`
+    status: &'static str,
+    node_id: String,
+    /// Leader: the last version assigned. Follower: every version up to this one is held.
+    version: u64,
+    /// The leader's epoch, or the one the follower has promised; raft mode has a term instead.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    epoch: Option<String>,
+    /// Why it is not healthy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    message: Option<String>,
+    /// The newest backup in `BACKUP_DIR`, on a node that leads and has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup: Option<BackupResponse>,
+    /// The size of this node's store, and its limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    store: Option<StoreResponse>,
+    /// What the comparisons of the nodes' states have found.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    state_hash: Option<StateHashResponse>,
+    #[serde(flatten)]
+    detail: DetailResponse,
+    /// The version of this node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    build: Option<BuildResponse>,
+}
+
+/// The parts of the answer that only one role has.
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+enum DetailResponse {
+    /// A leader.
+    Leader {
+        mode: QuorumMode,
+        role: LeaderRole,
+        write_quorum: usize,
+        followers: Vec<FollowerResponse>,
+        delays: DelayResponse,
+        /// Times a follower was brought up to date from a snapshot.
+        snapshots: u64,
+        /// The reason why a leader that starts does not serve yet.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        recovery: Option<RecoveryResponse>,
+    },
+    /// A follower.
+    Follower {
+        mode: QuorumMode,
+        role: FollowerRole,
+        /// The leader's URL, once heard of.
+        leader: Option<String>,
+        /// Milliseconds since the leader's last message.
+        last_contact_ms: Option<u64>,
+        /// The epoch in which its store was last complete.
+        data_epoch: Option<String>,
+    },
+    /// A member in raft mode.
+    Member {
+        mode: RaftMode,
+        role: MemberRole,
+        term: u64,
+        /// The member it voted for last, by its `storage_id`.
+        voted_for: Option<u64>,
+        /// The leader's URL, if one is known.
+        leader: Option<String>,
+        /// The leader's name.
+        leader_id: Option<String>,
+        /// Milliseconds since the leader was heard from, on a node that does not lead.
+        last_contact_ms: Option<u64>,
+        commit_index: u64,
+        last_applied: u64,
+        storage_id: u64,
+        cluster_id: Option<String>,
+        /// Another cluster that this node has heard of in the last minute: `message` says from whom.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        foreign_cluster: Option<String>,
+        /// It was removed from the cluster: `message` says what to do.
+        #[serde(skip_serializing_if = "is_false")]
+        removed: bool,
+        /// Followers that must have a write on disk before it is acknowledged.
+        write_quorum: Option<usize>,
+        /// The other members, if this one leads, by name.
+        followers: Vec<FollowerResponse>,
+        /// Median time of a commit to this node's disk.
+        commit_p50_us: Option<f64>,
+        commit_p99_us: Option<f64>,
+    },
+}
+
+// Each of these identifies one of several forms of an answer, also in `/openapi.json`.
+
+/// The mode of a node with a fixed leader.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum QuorumMode {
+    Quorum,
+}
+
+/// The mode of a node with an elected leader.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum RaftMode {
+    Raft,
+}
+
+/// The role of a leader.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum LeaderRole {
+    Leader,
+}
+
+/// The role of a follower.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum FollowerRole {
+    Follower,
+}
+
+/// The roles in raft mode.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum MemberRole {
+    Leader,
+    Follower,
+    Candidate,
+    Learner,
+}
+
+impl From<Role> for MemberRole {
+    fn from(role: Role) -> MemberRole {
+        match role {
+            Role::Leader => MemberRole::Leader,
+            Role::Follower => MemberRole::Follower,
+            Role::Candidate => MemberRole::Candidate,
+            Role::Learner => MemberRole::Learner,
+        }
+    }
+}
+
+/// The longest time that `/ready` waits.
+const SYNC_MAX: Duration = Duration::from_mins(1);
+
+/// The size of a node's store. From 80 % of the limit on, the node is `degraded`.
+#[derive(Serialize, ToSchema)]
+struct StoreResponse {
+    /// The estimated memory of its keys and values.
+    bytes: usize,
+    /// This node's `MAX_STORE_BYTES`. The leader's is enforced.
+    max_bytes: usize,
+}
+
+/// The newest backup in `BACKUP_DIR`, as the node that leads knows it.
+#[derive(Serialize, ToSchema)]
+struct BackupResponse {
+    file: Option<String>,
+    /// The version that it holds.
+    version: Option<u64>,
+    /// Milliseconds since it was written.
+    age_ms: Option<u64>,
+    /// Milliseconds since it was found to hold everything.
+    current_ms: Option<u64>,
+    /// Why the last try failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem: Option<String>,
+    /// Backups with writes that the cluster lacks, oldest first. The node is `degraded` until they are moved away.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    lost_writes_in: Vec<String>,
+}
+
+impl BackupResponse {
+    fn new(state: FolderState) -> Option<BackupResponse> {
+        let FolderState { newest, current_at, problem, lost, .. } = state;
+        if newest.is_none() && problem.is_none() && lost.is_empty() {
+            return None;
+        }
+        Some(BackupResponse {
+            file: newest.as_ref().map(|newest| newest.file.to_string_lossy().into_owned()),
+            version: newest.as_ref().map(|newest| newest.version),
+            age_ms: newest.as_ref().and_then(|newest| newest.made_at.elapsed().ok()).map(millis),
+            current_ms: current_at.map(|at| millis(at.elapsed())),
+            problem,
+            lost_writes_in: lost.iter().map(|file| file.to_string_lossy().into_owned()).collect(),
+        })
+    }
+}
+
+/// For what is said only where it is so.
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]
+pub(crate) fn is_false(flag: &bool) -> bool {
+    !flag
+}
+
+/// A follower as the leader sees it.
+#[derive(Serialize, ToSchema)]
+struct FollowerResponse {
+    node_id: Option<String>,
+    url: String,
+    /// `up`, `catching_up` (it answers, and does not hold the whole state of this epoch yet) or `down`
+    state: &'static str,
+    /// Every version up to this one is acknowledged; null in raft mode, which has `match_index`.
+    acked_version: Option<u64>,
+    /// Raft mode: its log is known to agree with the leader's, on its disk, up to this index.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    match_index: Option<u64>,
+    /// Versions behind the leader; in raft mode entries of the log.
+    lag: u64,
+    /// In a row; null if it has not answered this leader yet.
+    missed_heartbeats: Option<u32>,
+    /// Why it is not used.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem: Option<String>,
+}
+
+/// Injected delays, in microseconds.
+#[derive(Serialize, ToSchema)]
+struct DelayResponse {
+    count: u64,
+    asked_mean_us: f64,
+    injected_mean_us: f64,
+    injected_p50_us: f64,
+    injected_p99_us: f64,
+}
+
+/// The reason why a leader that starts does not serve yet.
+#[derive(Serialize, ToSchema)]
+struct RecoveryResponse {
+    /// The epoch that `quorate recover --accept-loss` must name.
+    epoch: String,
+    /// Followers whose answer is missing or blank.
+    missing: Vec<String>,
+    /// They have had their time to answer, `RECOVERY_WAIT`.
+    overdue: bool,
+    message: String,
+}
+
+impl HealthResponse {
+    fn new(status: ClusterStatus, node_id: &str) -> HealthResponse {
+        let epoch = match &status.mode {
+            ModeStatus::Leader { epoch, .. } | ModeStatus::Follower { epoch, .. } => Some(epoch.to_string()),
+            ModeStatus::Member(_) => None,
+        };
+        HealthResponse {
+            status: condition_name(status.condition),
+            node_id: node_id.to_owned(),
+            version: status.version,
+            epoch,
+            message: status.message.clone(),
+            backup: None,
+            state_hash: None,
+            store: None,
+            build: None,
+            detail: DetailResponse::new(status),
+        }
+    }
+}
+
+impl DetailResponse {
+    fn new(status: ClusterStatus) -> DetailResponse {
+        let is_raft = matches!(status.mode, ModeStatus::Member(_));
+        let followers = status.followers().map(|node| FollowerResponse::new(node, is_raft)).collect();
+        let ClusterStatus { role, leader, last_contact_ms, write_quorum, mode, .. } = status;
+        match mode {
+            ModeStatus::Leader { delays, snapshots, recovery, .. } => DetailResponse::Leader {
+                mode: QuorumMode::Quorum,
+                role: LeaderRole::Leader,
+                write_quorum: write_quorum.unwrap_or_default(),
+                followers,
+                delays: delays.into(),
+                snapshots,
+                recovery: recovery.map(RecoveryResponse::from),
+            },
+            ModeStatus::Follower { data_epoch, .. } => DetailResponse::Follower {
+                mode: QuorumMode::Quorum,
+                role: FollowerRole::Follower,
+                leader,
+                last_contact_ms,
+                data_epoch: data_epoch.map(|epoch| epoch.to_string()),
+            },
+            ModeStatus::Member(member) => {
+                let MemberStatus { term, voted_for, leader_id, storage_id, cluster_id, .. } = *member;
+                DetailResponse::Member {
+                    mode: RaftMode::Raft,
+                    role: role.into(),
+                    term,
+                    voted_for,
+                    leader,
+                    leader_id,
+                    last_contact_ms,
+                    commit_index: member.commit_index,
+                    last_applied: member.last_applied,
+                    storage_id,
+                    cluster_id,
+                    foreign_cluster: member.foreign_cluster,
+                    removed: member.is_removed,
+                    write_quorum,
+                    followers,
+                    commit_p50_us: member.commit_p50_us,
+                    commit_p99_us: member.commit_p99_us,
+                }
+            }
+        }
+    }
+}
+
+impl FollowerResponse {
+    fn new(node: &NodeStatus, is_raft: bool) -> FollowerResponse {
+        FollowerResponse {
+            node_id: node.node_id.clone(),
+            url: node.url.clone(),
+            state: node.state.as_str(),
+            acked_version: node.position.filter(|_| !is_raft),
+            match_index: node.position.filter(|_| is_raft),
+            lag: node.lag.unwrap_or_default(),
+            missed_heartbeats: node.missed_heartbeats,
+            problem: node.problem.clone(),
+        }
+    }
+}
+
+impl From<DelayStatus> for DelayResponse {
+    fn from(status: DelayStatus) -> DelayResponse {
+        let DelayStatus { count, asked_mean_us, injected_mean_us, injected_p50_us, injected_p99_us } = status;
+        DelayResponse { count, asked_mean_us, injected_mean_us, injected_p50_us, injected_p99_us }
+    }
+}
+
+impl From<RecoveryStatus> for RecoveryResponse {
+    fn from(status: RecoveryStatus) -> RecoveryResponse {
+        let RecoveryStatus { epoch, missing, is_overdue, message } = status;
+        RecoveryResponse { epoch: epoch.to_string(), missing, overdue: is_overdue, message }
+    }
+}
+
+/// The condition's word.
+pub(crate) fn condition_name(condition: Condition) -> &'static str {
+    match condition {
+        Condition::Healthy => "healthy",
+        Condition::Degraded => "degraded",
+        Condition::Recovering => "recovering",
+    }
+}
+
+/// The state of this node. Always 200 while the process works: whether it serves is for `/ready` to say.
+#[utoipa::path(get, path = "/health", tag = "cluster",
+    responses((status = 200, description = "`status` says how it is", body = HealthResponse)))]
+pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
+    let mut body = Vec::with_capacity(1024);
+    let mut answer = HealthResponse::new(api.status(), &api.node_id);
+    answer.backup = BackupResponse::new(api.backups.folder_state());
+    let bytes = api.replication.memory_use().store.data;
+    answer.store = Some(StoreResponse { bytes, max_bytes: api.memory.store_bytes });
+    answer.state_hash = Some(api.replication.hash_check().findings().into());
+    answer.build = Some(BuildResponse::new(api.replication.versions().own()));
+    write_json(&mut body, &answer);
+    json(Body::from(body))
+}
+
+/// Check that this node can do its job now: a leader that has recovered and has its quorum of followers, a complete
+/// follower; in raft mode, a member that knows its leader.
+#[utoipa::path(get, path = "/ready", tag = "cluster",
+    params(("sync" = Option<String>, Query, description =
+        "Wait that long, such as 5s (1m at most), until this node has everything that its leader had when it was asked")),
+    responses(
+        (status = 200, description = "It can", body = ReadyResponse),
+        (status = 400, description = "`invalid_request`", body = ErrorResponse),
+        (status = 503, description = "`unavailable`, with `reason`", body = ErrorResponse),
+    ))]
+pub(crate) async fn ready(State(api): State<Arc<Api>>, uri: Uri) -> Response {
+    api.answer(check_ready(&api, &uri).await.map(|()| {
+        let mut body = Vec::from(br#"{"status":"ready","node_id":"#);
+        write_json(&mut body, &*api.node_id);
+        body.push(b'}');
+        json(Body::from(body))
+    }))
+}
+
+async fn check_ready(api: &Api, uri: &Uri) -> Result<(), ApiError> {
+    // Probes add parameters of their own, such as cache busters. One with a duration may be a mistyped `sync`, and is rejected.
+    let is_meant = |pair: &&str| {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        name == "sync" || parse_duration(value).is_ok_and(|wait| !wait.is_zero())
+    };
+    let meant = Vec::from_iter(uri.query().unwrap_or_default().split('&').filter(is_meant)).join("&");
+    let query = Query::parse(Some(&meant), &["sync"])?;
+    let sync = match query.text("sync").map(parse_duration) {
+        Some(Ok(sync)) if sync <= SYNC_MAX => Some(sync),
+        Some(Ok(_)) => return Err(ApiError::invalid("sync must be 1m at most")),
+        Some(Err(problem)) => return Err(ApiError::invalid(format!("sync: {problem}"))),
+        None => None,
+    };
+    api.replication.ready()?;
+    if let Some(sync) = sync {
+        Box::pin(api.replication.catch_up(Instant::now() + sync)).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replication::status::NodeState;
+    use crate::wire::{Epoch, Incarnation};
+
+    fn follower(position: u64) -> NodeStatus {
+        NodeStatus {
+            node_id: None,
+            url: "http://a:1".into(),
+            role: Role::Follower,
+            state: NodeState::Up,
+            position: Some(position),
+            lag: Some(1),
+            missed_heartbeats: Some(0),
+            last_contact_ms: Some(3),
+            problem: None,
+        }
+    }
+
+    /// Keeps out an index that is called a version, and 4294967295 for a member nobody has heard from.
+    #[test]
+    fn a_member_of_raft_mode_has_an_index_and_no_made_up_numbers() {
+        let follower = NodeStatus {
+            node_id: Some("n2".into()),
+            state: NodeState::Down,
+            missed_heartbeats: None,
+            last_contact_ms: None,
+            problem: Some("its name cannot be resolved".into()),
+            ..follower(9)
+        };
+        assert_eq!(
+            serde_json::to_value(FollowerResponse::new(&follower, true)).unwrap(),
+            serde_json::json!({
+                "node_id": "n2", "url": "http://a:1", "state": "down", "acked_version": null, "match_index": 9,
+                "lag": 1, "missed_heartbeats": null, "problem": "its name cannot be resolved",
+            })
+        );
+    }
+
+    #[test]
+    fn health_has_the_names_of_the_contract() {
+        let epoch = |number| Epoch { number, leader: Incarnation(0) };
+        let own = NodeStatus { url: "http://l:1".into(), role: Role::Leader, ..follower(7) };
+        let leader = ClusterStatus {
+            condition: Condition::Recovering,
+            role: Role::Leader,
+            version: 7,
+            message: Some("waits".into()),
+            leader: Some(own.url.clone()),
+            last_contact_ms: None,
+            write_quorum: Some(3),
+            nodes: vec![own, follower(6)],
+            mode: ModeStatus::Leader {
+                backlog_bytes: 0,
+                epoch: epoch(1),
+                delays: DelayStatus::default(),
+                snapshots: 0,
+                snapshots_begun: 0,
+                recovery: Some(RecoveryStatus {
+                    epoch: epoch(0),
+                    missing: vec![],
+                    is_overdue: true,
+                    message: "m".into(),
+                }),
+            },
+        };
+        let json = serde_json::to_value(HealthResponse::new(leader, "n")).unwrap();
+        assert_eq!(
+            json,
+            serde_json::json!({
+                "status": "recovering", "role": "leader", "node_id": "n", "mode": "quorum", "version": 7,
+                "epoch": epoch(1).to_string(), "message": "waits", "write_quorum": 3, "snapshots": 0,
+                "followers": [{"node_id": null, "url": "http://a:1", "state": "up", "acked_version": 6, "lag": 1,
+                    "missed_heartbeats": 0}],
+                "delays": {"count": 0, "asked_mean_us": 0.0, "injected_mean_us": 0.0, "injected_p50_us": 0.0,
+                    "injected_p99_us": 0.0},
+                "recovery": {"epoch": epoch(0).to_string(), "missing": [], "overdue": true, "message": "m"},
+            })
+        );
+    }
+}

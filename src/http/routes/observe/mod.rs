@@ -1,0 +1,11 @@
+//! Routes that report on a cluster.
+
+pub(crate) mod build;
+pub(crate) mod events;
+pub(crate) mod health;
+pub(crate) mod metrics;
+pub(crate) mod predict;
+pub(crate) mod probe;
+pub(crate) mod state_hash;
+pub(crate) mod status;
+pub(crate) mod status_diff;

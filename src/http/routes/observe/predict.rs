@@ -1,0 +1,249 @@
+//! `/predict`, `/predict/recommend` and `/predict/rows`: what every quorum would cost and buy, worked out from sampled writes.
+//!
+//! Only a leader has rows. A follower asks its leader, with the same query, and passes the answer on. The computation takes some
+//! milliseconds, so it runs on a thread that delays no other request.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use axum::extract::{Request, State};
+use axum::http::request::Parts;
+use axum::response::Response;
+use futures::stream;
+use serde::Serialize;
+
+use crate::http::Api;
+use crate::http::codec::body;
+use crate::http::codec::error::{ApiError, Code};
+use crate::http::codec::query::Query;
+use crate::http::codec::relay::relay;
+use crate::http::codec::response::{json, typed, write_json};
+use crate::http::openapi::predict_schema::{PredictResponse, RecommendResponse};
+use crate::http::openapi::schema::ErrorResponse;
+use crate::mode::Mode;
+use crate::observe::predict::{Prediction, Question, Slo, WhatIf, predict as compute, recommend as choose};
+use crate::observe::rows::encode;
+use crate::replication::reason::Reason;
+use crate::replication::rows::{NotLeading, RecordedRows};
+use crate::wire::RELAYED;
+
+/// Times that may be asked for at once.
+const TIMES_MAX: usize = 64;
+
+/// The time that a leader has to answer a follower that asks it.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Rows that are written at a time.
+const ROWS_PER_CHUNK: usize = 256;
+
+/// An answer with what only the node knows.
+#[derive(Serialize)]
+pub(crate) struct PredictionResponse<T> {
+    status: &'static str,
+    node_id: String,
+    mode: Mode,
+    /// The followers that a write waits for unless it asks for another number.
+    write_quorum: usize,
+    /// The share of the writes that is recorded.
+    sampled: String,
+    #[serde(flatten)]
+    content: T,
+}
+
+impl<T: Serialize> PredictionResponse<T> {
+    fn new(api: &Api, recorded: &RecordedRows, content: T) -> PredictionResponse<T> {
+        let RecordedRows { every, mode, write_quorum, .. } = *recorded;
+        let sampled = match every {
+            0 => "none: PREDICT_ROWS is 0".to_owned(),
+            every => format!("1 of {every}"),
+        };
+        let node_id = api.node_id.clone();
+        PredictionResponse { status: "success", node_id, mode, write_quorum, sampled, content }
+    }
+
+    /// Without what the node has added.
+    pub(crate) fn into_content(self) -> T {
+        self.content
+    }
+
+    fn finish(&self) -> Response {
+        let mut body = Vec::with_capacity(4096);
+        write_json(&mut body, self);
+        json(Body::from(body))
+    }
+}
+
+/// Predict the costs and benefits of every quorum, from the newest writes.
+#[utoipa::path(get, path = "/predict", tag = "predict",
+    params(
+        ("r" = Option<u64>, Query, minimum = 1, description = "Followers that a read asks; 1 if it is not given"),
+        ("t_ms" = Option<String>, Query, description = "Times after the answer, in milliseconds, separated by commas"),
+        ("follower" = Option<String>, Query, description = "Reads go to this one"),
+        ("prefix" = Option<String>, Query, description = "Only writes of keys that begin with this"),
+        ("if" = Option<String>, Query, description =
+            "Suppose another link: `follower3:delay=5ms..9ms`, `follower2:down`. May be repeated"),
+    ),
+    responses(
+        (status = 200, description = "A prediction for each quorum; none, and a message, if there are too few rows", body = PredictResponse),
+        (status = 400, description = "`invalid_request`", body = ErrorResponse),
+        (status = 503, description = "`unavailable`: `no_leader`", body = ErrorResponse),
+    ))]
+pub(crate) async fn predict(State(api): State<Arc<Api>>, request: Request) -> Response {
+    api.answer(answer_prediction(&api, request).await)
+}
+
+async fn answer_prediction(api: &Arc<Api>, request: Request) -> Result<Response, ApiError> {
+    let (head, body) = request.into_parts();
+    body::discard(&head.headers, body, api.limits.header_timeout).await;
+    let known = &["r", "t_ms", "follower", "prefix", "if"];
+    let query = Query::parse_repeating(head.uri.query(), known, Some("if"))?;
+    let question = parse_question(&query)?;
+    let recorded = match api.replication.rows() {
+        Ok(recorded) => recorded,
+        Err(not_leading) => return forward_to_leader(not_leading, &head).await,
+    };
+    if question.r > recorded.followers.max(1) {
+        let message = format!("r={}: there are {} followers to read", question.r, recorded.followers);
+        return Err(ApiError::invalid(message));
+    }
+    Ok(prediction(api, recorded, question).await?.finish())
+}
+
+/// The prediction that the dashboard shows. `None` if this node does not lead.
+pub(crate) async fn for_page(api: &Arc<Api>) -> Option<PredictionResponse<Prediction>> {
+    prediction(api, api.replication.rows().ok()?, Question::default()).await.ok()
+}
+
+async fn prediction(
+    api: &Api,
+    recorded: RecordedRows,
+    question: Question,
+) -> Result<PredictionResponse<Prediction>, ApiError> {
+    aside(move || (compute(&recorded.rows, &question), recorded))
+        .await
+        .map(|(prediction, recorded)| PredictionResponse::new(api, &recorded, prediction))
+}
+
+/// Computes on a thread of its own.
+async fn aside<T: Send + 'static>(compute: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
+    let computed = tokio::task::spawn_blocking(compute).await;
+    computed.map_err(|error| ApiError::new(Code::Internal, error.to_string()))
+}
+
+fn parse_question(query: &Query<'_>) -> Result<Question, String> {
+    let r = query.number("r", 1)?.unwrap_or(1);
+    let usual = Question::default();
+    let times_ms = match query.text("t_ms") {
+        None => usual.times_ms,
+        Some(text) => text.split(',').map(|time| parse_ms("t_ms", time)).collect::<Result<_, _>>()?,
+    };
+    if times_ms.len() > TIMES_MAX {
+        return Err(format!(
+            "t_ms has {} times, at most {TIMES_MAX} may be asked for at once",
+            times_ms.len()
+        ));
+    }
+    Ok(Question {
+        r: usize::try_from(r).unwrap_or(usize::MAX),
+        times_ms,
+        follower: query.text("follower").map(str::to_owned),
+        prefix: query.text("prefix").map(str::to_owned),
+        what_if: query.texts("if").map(str::parse::<WhatIf>).collect::<Result<_, _>>()?,
+    })
+}
+
+fn parse_ms(name: &str, text: &str) -> Result<f64, String> {
+    let number = text.trim().parse::<f64>().ok().filter(|ms| (0.0..=3.6e6).contains(ms));
+    number.ok_or_else(|| format!("{name}: {text:?} is no time in milliseconds, such as 0.5"))
+}
+
+/// The smallest quorum that is fast and fresh enough.
+#[utoipa::path(get, path = "/predict/recommend", operation_id = "recommend_quorum", tag = "predict",
+    params(
+        ("max_stale" = f64, Query, description = "The share of reads that may be stale, from 0 to 1"),
+        ("t_ms" = f64, Query, description = "How long after the answer they are made, in milliseconds"),
+        ("p99_ms" = f64, Query, description = "What 99 % of the writes must not exceed, in milliseconds"),
+        ("r" = Option<u64>, Query, minimum = 1, description = "Followers that a read asks; 1 if it is not given"),
+        ("below" = Option<bool>, Query, description = "Consider quorums below WRITE_QUORUM too, which survive fewer losses"),
+    ),
+    responses(
+        (status = 200, description = "The quorum and the reason; null if none meets both limits", body = RecommendResponse),
+        (status = 400, description = "`invalid_request`", body = ErrorResponse),
+        (status = 503, description = "`unavailable`: `no_leader`", body = ErrorResponse),
+    ))]
+pub(crate) async fn recommend(State(api): State<Arc<Api>>, request: Request) -> Response {
+    api.answer(answer_recommendation(&api, request).await)
+}
+
+async fn answer_recommendation(api: &Api, request: Request) -> Result<Response, ApiError> {
+    let (head, body) = request.into_parts();
+    body::discard(&head.headers, body, api.limits.header_timeout).await;
+    let query = Query::parse(head.uri.query(), &["max_stale", "t_ms", "p99_ms", "r", "below"])?;
+    let needed = |name| query.text(name).ok_or_else(|| format!("missing query parameter {name}"));
+    let max_stale = needed("max_stale")?.parse::<f64>().ok().filter(|share| (0.0..=1.0).contains(share));
+    let slo = Slo {
+        max_stale: max_stale
+            .ok_or("max_stale is the share of reads that may be stale, from 0 to 1".to_owned())?,
+        t_ms: parse_ms("t_ms", needed("t_ms")?)?,
+        p99_ms: parse_ms("p99_ms", needed("p99_ms")?)?,
+        r: usize::try_from(query.number("r", 1)?.unwrap_or(1)).unwrap_or(usize::MAX),
+    };
+    let below = query.flag("below")?;
+    let recorded = match api.replication.rows() {
+        Ok(recorded) => recorded,
+        Err(not_leading) => return forward_to_leader(not_leading, &head).await,
+    };
+    let choose = move || (choose(&recorded.rows, &slo, recorded.write_quorum, below), recorded);
+    let (recommendation, recorded) = aside(choose).await?;
+    Ok(PredictionResponse::new(api, &recorded, recommendation).finish())
+}
+
+/// The rows that predictions are made from, for whoever wants to check them.
+#[utoipa::path(get, path = "/predict/rows", operation_id = "predict_rows", tag = "predict",
+    responses(
+        (status = 200, description = "A row a line, oldest first: see docs/predict.md", content_type = "application/x-ndjson", body = String),
+        (status = 400, description = "`invalid_request`", body = ErrorResponse),
+        (status = 503, description = "`unavailable`: `no_leader`", body = ErrorResponse),
+    ))]
+pub(crate) async fn rows(State(api): State<Arc<Api>>, request: Request) -> Response {
+    api.answer(send_rows(&api, request).await)
+}
+
+async fn send_rows(api: &Api, request: Request) -> Result<Response, ApiError> {
+    let (head, body) = request.into_parts();
+    body::discard(&head.headers, body, api.limits.header_timeout).await;
+    Query::parse(head.uri.query(), &[])?;
+    let rows = match api.replication.rows() {
+        Ok(recorded) => recorded.rows,
+        Err(not_leading) => return forward_to_leader(not_leading, &head).await,
+    };
+    let chunks = stream::unfold(rows, |mut rows| async move {
+        if rows.is_empty() {
+            return None;
+        }
+        let rest = rows.split_off(rows.len().min(ROWS_PER_CHUNK));
+        let lines: Result<String, _> = rows.iter().map(|row| encode(row)).collect();
+        Some((lines.map(Bytes::from), rest))
+    });
+    Ok(typed(Body::from_stream(chunks), "application/x-ndjson"))
+}
+
+/// The refusal while nobody is known to lead, or the leader cannot be reached.
+pub(crate) fn no_leader(why: &str) -> ApiError {
+    let message = format!("only the leader has recorded writes, and {why}: try again, or ask another node");
+    ApiError::unavailable(Reason::NoLeader, message)
+}
+
+/// Passes a request on to the leader, and its answer back.
+async fn forward_to_leader(NotLeading { leader }: NotLeading, request: &Parts) -> Result<Response, ApiError> {
+    if request.headers.contains_key(RELAYED) {
+        return Err(no_leader("this node does not lead"));
+    }
+    let leader = leader.ok_or_else(|| no_leader("this node knows none"))?;
+    let path = request.uri.path_and_query().map_or("/", |path| path.as_str());
+    let kind =
+        if request.uri.path() == "/predict/rows" { "application/x-ndjson" } else { "application/json" };
+    let answered = relay(&format!("{leader}{path}"), kind, LEADER_TIMEOUT).await;
+    answered.map_err(|error| no_leader(&format!("{leader} does not answer ({error})")))
+}

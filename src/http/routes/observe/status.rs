@@ -1,0 +1,437 @@
+//! `/api/status` (the cluster as this node sees it) and `/api/logs` (the log, with a line for each operation), for
+//! dashboards and for people who want to see how a cluster works.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, Request, State};
+use axum::http::Uri;
+use axum::response::Response;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::build::BuildResponse;
+use super::health::{QuorumMode, RaftMode, condition_name, is_false};
+use crate::address::PeerUrl;
+use crate::http::Api;
+use crate::http::codec::error::ApiError;
+use crate::http::codec::query::Query;
+use crate::http::codec::relay::relay;
+use crate::http::codec::response::{json, write_json};
+use crate::http::openapi::schema::ErrorResponse;
+use crate::replication::RestartAdvice;
+use crate::replication::history::{LogLine, LogOp, LogPage, LogRange, OpOutcome, TermOrEpoch};
+use crate::replication::reason::Reason;
+use crate::replication::status::{ClusterStatus, ModeStatus, NodeStatus};
+use crate::store::{Group, Value};
+
+/// Lines of the log that are answered unless another number is asked for.
+const LOG_LINES_DEFAULT: usize = 1_000;
+/// Lines of the log that may be asked for at a time.
+const LOG_LINES_MAX: usize = 10_000;
+/// The time that another node has to send its status.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A cluster as one of its nodes sees it.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct StatusResponse<'a> {
+    /// `healthy`, `degraded` or `recovering`: this node
+    status: &'static str,
+    node_id: &'a str,
+    /// `leader` or `follower`; in raft mode `candidate` and `learner` too
+    role: &'static str,
+    #[serde(flatten)]
+    own: OwnResponse,
+    /// The leader's URL, if one is known.
+    leader: Option<String>,
+    /// As in `/health`.
+    version: u64,
+    /// Followers that must hold a write before it is acknowledged, if this node knows.
+    write_quorum: Option<usize>,
+    /// Why this node is not healthy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    message: Option<String>,
+    /// The state of the cluster for people: what a write needs, how many nodes may still go, how many may be lost.
+    verdict: String,
+    /// Every node that this one knows of, itself included: a leader and a raft member know all.
+    nodes: Vec<NodeResponse>,
+    /// The version of this node. Absent only in a status that is relayed from version 0.1.0.
+    #[schema(required = false)]
+    build: BuildResponse,
+}
+
+/// The parts of the answer that only one mode has.
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+enum OwnResponse {
+    /// Quorum mode.
+    Quorum {
+        mode: QuorumMode,
+        /// The leader's epoch, or the one the follower has promised.
+        epoch: String,
+    },
+    /// Raft mode.
+    Raft {
+        mode: RaftMode,
+        term: u64,
+        /// The member it voted for last, by its `storage_id`.
+        voted_for: Option<u64>,
+        /// The leader's name.
+        leader_id: Option<String>,
+        storage_id: u64,
+        cluster_id: Option<String>,
+        /// The end of its log.
+        last_index: u64,
+        commit_index: u64,
+        last_applied: u64,
+        /// Entries up to here are in a snapshot.
+        snapshot_index: u64,
+        /// The syncs of a commit: `full`; `normal` and `off` may lose the newest writes in a power cut.
+        synchronous: &'static str,
+        /// Median time of a commit to this node's disk, its syncs included, since it started.
+        commit_p50_us: Option<f64>,
+        commit_p99_us: Option<f64>,
+    },
+}
+
+/// A node, as far as the one that was asked knows it.
+#[derive(Serialize, ToSchema)]
+struct NodeResponse {
+    node_id: Option<String>,
+    url: String,
+    role: &'static str,
+    /// `up`, `catching_up`, `down`, or `unknown`: only a leader hears from all
+    state: &'static str,
+    #[serde(flatten)]
+    position: PositionResponse,
+    /// The distance to the leader.
+    lag: Option<u64>,
+    missed_heartbeats: Option<u32>,
+    last_contact_ms: Option<u64>,
+    /// Why it is not used, if so.
+    problem: Option<String>,
+    /// The advice on restarting it now; `null` unless this node leads.
+    restart: Option<RestartResponse>,
+    /// The version in its last response to this node; `null` if there was none.
+    build: Option<BuildResponse>,
+}
+
+/// The advice on restarting a node now.
+#[derive(Serialize, ToSchema)]
+struct RestartResponse {
+    /// Writes continue, and no acknowledged write is in danger.
+    safe: bool,
+    why: String,
+}
+
+/// The position of a node.
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+enum PositionResponse {
+    /// Quorum mode.
+    Quorum {
+        /// It holds every version up to this one.
+        #[schema(required = true)]
+        acked_version: Option<u64>,
+    },
+    /// Raft mode.
+    Raft {
+        /// Its log is the leader's up to this index.
+        #[schema(required = true)]
+        match_index: Option<u64>,
+    },
+}
+
+impl StatusResponse<'_> {
+    pub(crate) fn new(status: ClusterStatus, api: &Api) -> StatusResponse<'_> {
+        let (node_id, versions) = (api.node_id.as_str(), api.replication.versions());
+        let build_of = |node: &NodeStatus| {
+            let of_peer = PeerUrl::parse(&node.url).ok().and_then(|url| versions.of(&url));
+            let own = (node.node_id.as_deref() == Some(node_id)).then(|| versions.own().clone());
+            of_peer.or(own).as_deref().map(BuildResponse::new)
+        };
+        let verdict = status.verdict();
+        let restarts: Vec<_> = status.nodes.iter().map(|node| status.restart_advice(node)).collect();
+        let ClusterStatus { condition, message, role, version, leader, write_quorum, nodes, mode, .. } =
+            status;
+        let nodes = nodes.into_iter().zip(restarts);
+        let is_raft = matches!(mode, ModeStatus::Member(_));
+        StatusResponse {
+            status: condition_name(condition),
+            node_id,
+            role: role.as_str(),
+            own: OwnResponse::from(mode),
+            leader,
+            version,
+            write_quorum,
+            message,
+            verdict,
+            nodes: nodes
+                .map(|(node, restart)| NodeResponse::new(build_of(&node), node, restart, is_raft))
+                .collect(),
+            build: BuildResponse::new(versions.own()),
+        }
+    }
+}
+
+impl From<ModeStatus> for OwnResponse {
+    fn from(mode: ModeStatus) -> OwnResponse {
+        match mode {
+            ModeStatus::Leader { epoch, .. } | ModeStatus::Follower { epoch, .. } => {
+                OwnResponse::Quorum { mode: QuorumMode::Quorum, epoch: epoch.to_string() }
+            }
+            ModeStatus::Member(member) => OwnResponse::Raft {
+                mode: RaftMode::Raft,
+                term: member.term,
+                voted_for: member.voted_for,
+                leader_id: member.leader_id,
+                storage_id: member.storage_id,
+                cluster_id: member.cluster_id,
+                last_index: member.last_index,
+                commit_index: member.commit_index,
+                last_applied: member.last_applied,
+                snapshot_index: member.snapshot_index,
+                synchronous: member.synchronous,
+                commit_p50_us: member.commit_p50_us,
+                commit_p99_us: member.commit_p99_us,
+            },
+        }
+    }
+}
+
+impl NodeResponse {
+    fn new(
+        build: Option<BuildResponse>,
+        node: NodeStatus,
+        restart: Option<RestartAdvice>,
+        is_raft: bool,
+    ) -> NodeResponse {
+        let NodeStatus {
+            node_id,
+            url,
+            role,
+            state,
+            position,
+            lag,
+            missed_heartbeats,
+            last_contact_ms,
+            problem,
+        } = node;
+        let position = match is_raft {
+            true => PositionResponse::Raft { match_index: position },
+            false => PositionResponse::Quorum { acked_version: position },
+        };
+        NodeResponse {
+            node_id,
+            url,
+            role: role.as_str(),
+            state: state.as_str(),
+            position,
+            lag,
+            missed_heartbeats,
+            last_contact_ms,
+            problem,
+            restart: restart.map(|RestartAdvice { is_safe, why }| RestartResponse { safe: is_safe, why }),
+            build,
+        }
+    }
+}
+
+/// The cluster as this node sees it. Cheap enough to be asked every second by many.
+#[utoipa::path(get, path = "/api/status", tag = "cluster",
+    responses((status = 200, description = "What this node knows", body = StatusResponse)))]
+pub(crate) async fn status(State(api): State<Arc<Api>>) -> Response {
+    let mut body = Vec::with_capacity(2048);
+    write_json(&mut body, &StatusResponse::new(api.status(), &api));
+    json(Body::from(body))
+}
+
+/// The cluster as another node sees it: its own status, passed on. A page may not ask other nodes itself.
+#[utoipa::path(get, path = "/api/status/{node_id}", operation_id = "status_of", tag = "cluster",
+    params(("node_id" = String, Path, description = "A node that this one knows")),
+    responses(
+        (status = 200, description = "What that node knows", body = StatusResponse),
+        (status = 404, description = "`not_found`: no such node", body = ErrorResponse),
+        (status = 503, description = "`unavailable`: `unreachable`", body = ErrorResponse),
+    ))]
+pub(crate) async fn status_of(
+    State(api): State<Arc<Api>>,
+    name: Result<Path<String>, PathRejection>,
+) -> Response {
+    match name {
+        Ok(Path(name)) if name != api.node_id => api.answer(ask_status(&api, &name).await),
+        Ok(_) => status(State(api)).await,
+        Err(error) => api.answer(Err(ApiError::invalid(error.body_text()))),
+    }
+}
+
+async fn ask_status(api: &Api, name: &str) -> Result<Response, ApiError> {
+    let url = api.other_node(name)?;
+    let answered = relay(&format!("{url}/api/status"), "application/json", STATUS_TIMEOUT).await;
+    answered.map_err(|error| {
+        let message = format!("{name} at {url} does not answer: {error}");
+        ApiError::unavailable(Reason::Unreachable, message)
+    })
+}
+
+/// A part of the log, oldest entry first.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct LogsResponse<'a> {
+    /// `success`
+    status: &'static str,
+    node_id: &'a str,
+    /// The oldest index that is still there; the next one to come, if there is none.
+    first: u64,
+    /// The newest index.
+    last: Option<u64>,
+    /// Pass as `from` for what comes next; above `last` there is nothing yet.
+    next: u64,
+    /// A line for each operation: operations of one entry share its index.
+    entries: Vec<LineResponse>,
+}
+
+/// An operation in the log.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct LineResponse {
+    /// In quorum mode the version.
+    index: u64,
+    /// In quorum mode the epoch.
+    #[schema(value_type = serde_json::Value)]
+    term: TermResponse,
+    /// `write` or `delete`; in raft mode also `txn` (with the transaction as `value`), `membership` (with the members as `value`) and
+    /// `blank`, a new leader's mark
+    op: &'static str,
+    key: Option<String>,
+    #[schema(value_type = Option<serde_json::Value>)]
+    value: Option<Value>,
+    /// None if it was refused, is not applied yet, or this node does not know any more.
+    version: Option<u64>,
+    /// The first and the last version that were given in one step with this one: those of a transaction, or of a lease that ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<u64>>)]
+    group: Option<Group>,
+    committed: bool,
+    /// Raft mode: whether its condition did not hold, or there was nothing to delete.
+    #[serde(skip_serializing_if = "is_false")]
+    refused: bool,
+    /// Raft mode: whether it was sent again and an earlier entry has applied it; then it has no version of its own.
+    #[serde(skip_serializing_if = "is_false")]
+    repeated: bool,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum TermResponse {
+    Term(u64),
+    Epoch(Arc<str>),
+}
+
+/// A member in an entry that changes who belongs to the cluster.
+#[derive(Serialize)]
+struct LogMemberResponse<'a> {
+    node_id: &'a str,
+    url: &'a str,
+    kind: &'static str,
+}
+
+fn json_value<T: Serialize>(value: &T) -> Value {
+    let mut text = Vec::new();
+    write_json(&mut text, value);
+    let text: Cow<'_, str> = String::from_utf8_lossy(&text);
+    Value::from_json_text(&text)
+}
+
+impl LineResponse {
+    /// The line without its value, which may be large.
+    pub(crate) fn without_value(line: LogLine) -> LineResponse {
+        LineResponse { value: None, ..LineResponse::from(line) }
+    }
+}
+
+impl From<LogLine> for LineResponse {
+    fn from(line: LogLine) -> LineResponse {
+        let LogLine { index, written_in, op, group, is_committed } = line;
+        let term = match written_in {
+            TermOrEpoch::Term(term) => TermResponse::Term(term),
+            TermOrEpoch::Epoch(epoch) => TermResponse::Epoch(epoch),
+        };
+        let (op, key, value, outcome) = match op {
+            LogOp::Change { key, value, outcome } => {
+                let op = if value.is_some() { "write" } else { "delete" };
+                (op, Some(key.to_string()), value, outcome)
+            }
+            LogOp::Transaction { transaction, outcome } => {
+                ("txn", None, Some(json_value(&*transaction)), outcome)
+            }
+            LogOp::Membership(members) => {
+                let members = members.iter().map(|member| LogMemberResponse {
+                    node_id: &member.node_id,
+                    url: &member.url,
+                    kind: if member.is_voter { "voter" } else { "learner" },
+                });
+                ("membership", None, Some(json_value(&members.collect::<Vec<_>>())), OpOutcome::Unknown)
+            }
+            LogOp::Blank => ("blank", None, None, OpOutcome::Unknown),
+        };
+        let version = if let OpOutcome::Done(version) = outcome { Some(version) } else { None };
+        LineResponse {
+            index,
+            term,
+            op,
+            key,
+            value,
+            version,
+            group,
+            committed: is_committed,
+            refused: outcome == OpOutcome::Refused,
+            repeated: outcome == OpOutcome::Repeated,
+        }
+    }
+}
+
+/// The log, a line an operation: the newest ones, or those from an index on.
+#[utoipa::path(get, path = "/api/logs", tag = "cluster",
+    params(
+        ("from" = Option<u64>, Query, description = "From this index on; the newest if it is not given"),
+        ("limit" = Option<u64>, Query, minimum = 1, maximum = 10000, description =
+            "At most that many lines, 1000 if it is not given. What was done in one step is never cut, so its lines may be more"),
+    ),
+    responses(
+        (status = 200, description = "A part of the log; also shorter than asked for where values are large", body = LogsResponse),
+        (status = 400, description = "`invalid_request`", body = ErrorResponse),
+        (status = 410, description = "`purged`, with `first`: the log no longer goes back that far", body = ErrorResponse),
+        (status = 421, description = "`not_leader`, with `leader`: in quorum mode only the leader keeps a log", body = ErrorResponse),
+        (status = 500, description = "`internal`: the log cannot be read", body = ErrorResponse),
+    ))]
+pub(crate) async fn logs(State(api): State<Arc<Api>>, request: Request) -> Response {
+    api.answer(list(&api, request.uri()).await)
+}
+
+async fn list(api: &Api, uri: &Uri) -> Result<Response, ApiError> {
+    let query = Query::parse(uri.query(), &["from", "limit"])?;
+    let lines_max = match query.number("limit", 1)?.map(usize::try_from) {
+        None => LOG_LINES_DEFAULT,
+        Some(Ok(limit)) if limit <= LOG_LINES_MAX => limit,
+        Some(_) => {
+            return Err(ApiError::invalid(format!(
+                "limit must be at most {LOG_LINES_MAX}: ask for fewer, and continue with from=`next`"
+            )));
+        }
+    };
+    let range = LogRange { from: query.number("from", 0)?, lines_max };
+    let LogPage { first, end, next, lines } = api.replication.log(range).await?;
+    let answer = LogsResponse {
+        status: "success",
+        node_id: &api.node_id,
+        first,
+        last: end.checked_sub(1).filter(|last| *last >= first),
+        next,
+        entries: lines.into_iter().map(LineResponse::from).collect(),
+    };
+    let mut body = Vec::with_capacity(4096);
+    write_json(&mut body, &answer);
+    Ok(json(Body::from(body)))
+}

@@ -1,0 +1,128 @@
+//! Messages from other nodes: passes them to `Replication`, and gives refusals their status.
+
+use axum::body::Bytes;
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use axum::response::Response;
+use utoipa::openapi::path::{HttpMethod, OperationBuilder};
+use utoipa::openapi::request_body::RequestBodyBuilder;
+use utoipa::openapi::security::SecurityRequirement;
+use utoipa::openapi::{ContentBuilder, Object, Ref, Required, ResponseBuilder, ResponsesBuilder};
+
+use crate::http::Api;
+use crate::http::codec::error::ApiError;
+use crate::http::codec::{body, response};
+use crate::http::server::messages::MessageResponse;
+use crate::wire::{BUILD_HEADER, Build, MARK_HEADER, PeerPath, Refusal, transfer_time_max};
+
+const MARK: HeaderName = HeaderName::from_static(MARK_HEADER);
+const BUILD: HeaderName = HeaderName::from_static(BUILD_HEADER);
+
+/// Handles a message.
+pub(crate) async fn handle(api: &Api, path: PeerPath, request: Request) -> Response {
+    if let Err(failure) = check_build(api, request.headers()) {
+        return sign(api, api.refuse(request, failure).await);
+    }
+    let (head, body) = request.into_parts();
+    let limits = &api.limits;
+    let bytes_max = limits.max_peer_body_bytes;
+    let announced = body::announced_bytes(&head.headers).unwrap_or_default().min(bytes_max);
+    // `HEADER_TIMEOUT` alone would cut off a large message on a slow link, each time that it is sent again.
+    let time_limit = limits.header_timeout + transfer_time_max(announced);
+    match body::read(&head.headers, body, bytes_max, time_limit).await {
+        Ok(body) => {
+            let mut response = response_of(api, api.replication.handle(path, body).await);
+            response.extensions_mut().insert(MessageResponse);
+            response
+        }
+        Err(failure) => sign(api, api.answer(Err(failure))),
+    }
+}
+
+/// Rejects a sender that names an incompatible build. Older releases and people with curl name none.
+fn check_build(api: &Api, headers: &HeaderMap) -> Result<(), ApiError> {
+    let Some(header) = headers.get(BUILD) else { return Ok(()) };
+    let build = Build::from_header(header.as_bytes()).map_err(ApiError::invalid)?;
+    Ok(api.replication.versions().check_sender(&build)?)
+}
+
+/// The answer that carries a reply or a refusal.
+pub(crate) fn response_of(api: &Api, reply: Result<Bytes, Refusal>) -> Response {
+    sign(api, api.answer(reply.map(|reply| response::json(reply.into())).map_err(ApiError::from)))
+}
+
+/// Adds the mark and the build of this node. Every answer to another node has them, even to a wrong token: without the mark the answer would not
+/// count as this node's.
+pub(crate) fn sign(api: &Api, mut response: Response) -> Response {
+    // Read after the message was handled, which may have made this node a member.
+    if let Ok(mark) = HeaderValue::try_from(api.replication.mark().to_string()) {
+        response.headers_mut().insert(MARK, mark);
+    }
+    if let Ok(build) = HeaderValue::from_maybe_shared(api.replication.versions().header()) {
+        response.headers_mut().insert(BUILD, build);
+    }
+    response
+}
+
+/// A few words on a peer route for `/openapi.json`.
+pub(crate) fn operation(path: PeerPath) -> (HttpMethod, OperationBuilder) {
+    let summary = match path {
+        PeerPath::Replicate => "Entries to store",
+        PeerPath::Heartbeat => "A heartbeat of the leader, and who belongs to the cluster",
+        PeerPath::Promise => "Follow this epoch and no lower one",
+        PeerPath::Snapshot => "A part of a snapshot to install",
+        PeerPath::Pull => "A page of this node's store, for a leader that starts",
+        PeerPath::Peek => "What this node holds for one key, for a quorum read",
+        PeerPath::RaftAppend => "Raft: entries of the log",
+        PeerPath::RaftHeartbeat => "Raft: a heartbeat of the leader",
+        PeerPath::RaftVote => "Raft: a request for a vote",
+        PeerPath::RaftPreVote => "Raft: whether a vote would be given",
+        PeerPath::RaftSnapshot => "Raft: a part of a snapshot to install",
+        PeerPath::RaftTransfer => "Raft: take over the leadership",
+        PeerPath::RaftWrite => "Raft: writes that another node took, for the leader",
+        PeerPath::RaftReadIndex => "Raft: up to where the log must be applied to answer a read",
+        PeerPath::RaftPeek => "Raft: what this node holds for one key, for a read of several nodes",
+        PeerPath::RaftJoin => "Raft: a node that wants to join, or has moved",
+        PeerPath::RaftInvite => "Raft: join the cluster of the sender, if this node belongs to none",
+        PeerPath::RaftHello => "Raft: who is there, and who asks",
+    };
+    let statuses = [
+        ("200", "Done"),
+        ("400", "`invalid_request`: the message is malformed, or its sender has an incompatible version"),
+        ("401", "`unauthorized`: CLUSTER_TOKEN is set and was not sent"),
+        (
+            "409",
+            "`stale_epoch`, `restarted`, `snapshot_discarded`, `incomplete`, `wrong_cluster`, `removed`, `superseded`, `older_copy` or `reverted`: nothing was changed",
+        ),
+        ("408", "`request_timeout`: the body did not arrive"),
+        ("413", "`too_large`"),
+        ("415", "`unsupported_media_type`"),
+        ("421", "`not_follower`: this node is a leader"),
+        ("500", "`internal`"),
+        ("503", "`unavailable`"),
+    ];
+    let responses = statuses.into_iter().fold(ResponsesBuilder::new(), |responses, (status, text)| {
+        let schema = (status != "200").then(|| Ref::from_schema_name("ErrorResponse"));
+        let content = ContentBuilder::new().schema(schema).build();
+        responses
+            .response(status, ResponseBuilder::new().description(text).content("application/json", content))
+    });
+    // Only nodes use these types.
+    let any_object = ContentBuilder::new().schema(Some(Object::new())).build();
+    let message = RequestBodyBuilder::new()
+        .description(Some("The message; `authorization` is checked before it is read"))
+        .required(Some(Required::True))
+        .content("application/json", any_object)
+        .build();
+    let operation = OperationBuilder::new()
+        .tag("peers")
+        .summary(Some(summary))
+        .description(Some("Between nodes, not for clients."))
+        .operation_id(Some(path.as_str()[1..].replace('/', "_")))
+        // Either of them: without CLUSTER_TOKEN a node asks for none.
+        .security(SecurityRequirement::default())
+        .security(SecurityRequirement::new("cluster_token", Vec::<String>::new()))
+        .request_body(Some(message))
+        .responses(responses);
+    (HttpMethod::Post, operation)
+}
