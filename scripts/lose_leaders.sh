@@ -5,4 +5,4 @@
 set -eu
 cd "$(dirname "$0")/.."
 LOST_LEADERS=${1:-50} FROZEN_LEADERS=${2:-20} exec cargo test --release --test it -- --ignored --exact --nocapture \
-    repeats::many_lost_leaders_leave_no_write_of_a_survivor_unknown
+    faults::repeats::many_lost_leaders_leave_no_write_of_a_survivor_unknown

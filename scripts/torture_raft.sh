@@ -11,6 +11,6 @@ mkdir -p "$target/torture"
 rm -f "$target/torture"/history.*
 status=0
 TORTURE_HISTORY=$history TORTURE_KILLS=${1:-60} cargo test --release --test it -- --ignored --exact \
-    histories::members_killed_for_a_long_time_leave_a_linearizable_history || status=$?
+    faults::histories::members_killed_for_a_long_time_leave_a_linearizable_history || status=$?
 scripts/judge_history.sh "$history" || status=$?
 exit "$status"

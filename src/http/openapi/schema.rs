@@ -1,5 +1,5 @@
 //! The shapes of requests and answers for `/openapi.json`. Documentation only: the answers themselves are written by
-//! hand (`answer.rs`, `data.rs`) or by `error.rs`; `tests/it/contract.rs` holds the two together.
+//! hand (`answer.rs`, `data.rs`) or by `error.rs`; `tests/it/http/contract.rs` holds the two together.
 #![expect(dead_code, reason = "these types are read by the derive macro alone")]
 
 use std::collections::BTreeMap;

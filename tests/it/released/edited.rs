@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::nodes::{Headers, Nodes, send};
-use crate::processes::until;
+use crate::support::processes::until;
 
 const KEY: &str = "log/value/7";
 const RIGHT: &str = "123456789012345678901234567890";

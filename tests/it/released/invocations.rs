@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::Release;
 use super::nodes::{Nodes, quorate};
-use crate::processes::Cluster;
+use crate::support::processes::Cluster;
 
 #[test]
 fn a_cluster_starts_with_few_connections_and_the_variables_of_other_programs() {

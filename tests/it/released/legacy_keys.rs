@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::nodes::{Headers, MODES, Nodes, Response, encoded};
 use super::stored::{Expected, recorded};
-use crate::processes::{TIME_LIMIT, until};
+use crate::support::processes::{TIME_LIMIT, until};
 
 /// The fixture has a client's value under the name of the floor.
 const FLOOR: &str = "_quorate/retry/";

@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::processes::{Cluster, Process, TIME_LIMIT, until};
+use crate::support::processes::{Cluster, Process, TIME_LIMIT, until};
 
 pub(super) const MODES: [&str; 2] = ["quorum", "raft"];
 /// The host of all recordings. Node `n` had the port `1770n`.

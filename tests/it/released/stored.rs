@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::difference::{Differences, differences};
 use super::nodes::{Headers, MODES, Nodes, encoded, quorate};
 use super::{Release, names_in};
-use crate::disks::files_in;
+use crate::faults::disks::files_in;
 
 /// What the clients of a release were told.
 #[derive(Clone, Deserialize)]

@@ -1,0 +1,118 @@
+//! Commands that wait for changes, while the node that they ask is frozen or cut off.
+
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+
+use serde_json::json;
+
+use super::{Candidate, Journal, end, start};
+use crate::cli::{pid_of, quorate};
+use crate::features::backup::save;
+use crate::features::raft::Members;
+use crate::support::processes::{Cluster, Process, until};
+
+const FAULTS: [(&str, &str); 2] = [("ALLOW_FAULTS", "1"), ("CLUSTER_TOKEN", "")];
+
+/// Drops all messages between one node and the others. Clients still reach it.
+fn cut_off(cluster: &Cluster, alone: usize) {
+    let cut = |from: &Process, to: &Process| {
+        let path = format!("/faults/{}", to.health()["node_id"].as_str().unwrap());
+        until("the link is cut", || match from.text("PUT", &path, Some(r#"{"cut":"both"}"#)) {
+            (200, _) => Ok(()),
+            (_, body) => Err(body),
+        });
+    };
+    for other in (0..cluster.nodes.len()).filter(|other| *other != alone) {
+        cut(&cluster.nodes[other], &cluster.nodes[alone]);
+        cut(&cluster.nodes[alone], &cluster.nodes[other]);
+    }
+}
+
+/// `lost` is asked first, and is lost while a watcher, a waiter and a candidate wait there.
+fn check_failover(cluster: &Cluster, leader: usize, lost: usize, lose: impl Fn()) {
+    let order = [lost, 3 - leader - lost, leader];
+    let urls = order.map(|node| cluster.nodes[node].url()).join(",");
+    let (leader, journal) = (&cluster.nodes[leader], Journal::new());
+    let put = |value: u64| {
+        let written = leader.post("/write", &json!({"key": "k", "value": value})).unwrap();
+        format!("{}\tput\tk\t{value}", written.body["version"].as_u64().unwrap())
+    };
+    let holder =
+        start(&leader.url(), &["--ttl", "1h"], &format!("{}exec sleep 100", journal.append("begun")));
+    journal.wait_for(1);
+    let leads = json!({"key": "app", "value": {"holder": "a", "id": "a"}});
+    assert_eq!(leader.post("/write", &leads).unwrap().status, 200);
+    // Its TTL is so long that only the watch can wake it.
+    let mut waiter = start(&urls, &["--ttl", "1h", "--timeout", "2s"], "exit 42");
+    let mut said = BufReader::new(waiter.stderr.as_mut().unwrap()).lines();
+    assert!(said.any(|line| line.unwrap().ends_with("waiting")));
+    let mut candidate = Candidate::start(&urls, "b");
+    assert!((&mut candidate.stderr).lines().any(|line| line.unwrap().ends_with("waiting")));
+    let args = ["watch", "--key", "k", "--from", "0", "--timeout", "2s", "--url", &urls];
+    let mut watcher = quorate(&args, &[]).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let mut changes = BufReader::new(watcher.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert_eq!(Some(put(0)), changes.next());
+
+    lose();
+    let written: Vec<String> = (1..=5).map(put).collect();
+    rustix::process::kill_process(pid_of(holder.id()), rustix::process::Signal::TERM).unwrap();
+    assert_eq!(end(holder).0, 143);
+    assert_eq!(leader.post("/delete", &json!({"key": "app"})).unwrap().status, 200);
+    let (code, said) = end(waiter);
+    assert_eq!(code, 42, "{said}");
+    candidate.elected();
+    candidate.stop();
+    assert_eq!(changes.by_ref().take(5).collect::<Vec<_>>(), written);
+    assert_eq!(Some(put(6)), changes.next(), "none is repeated");
+    watcher.kill().unwrap();
+    watcher.wait().unwrap();
+}
+
+#[test]
+fn waiters_leave_a_frozen_node() {
+    let members = Members::started(3, &[]);
+    let leader = members.leader();
+    let lost = (leader + 1) % 3;
+    check_failover(&members, leader, lost, || members.nodes[lost].freeze());
+}
+
+#[test]
+fn waiters_leave_a_member_that_is_cut_off() {
+    let members = Members::started(3, &FAULTS);
+    let leader = members.leader();
+    let lost = (leader + 1) % 3;
+    check_failover(&members, leader, lost, || cut_off(&members, lost));
+}
+
+#[test]
+fn waiters_leave_a_follower_that_is_cut_off() {
+    let cluster = Cluster::start(2, 1, &FAULTS);
+    check_failover(&cluster, 0, 1, || {
+        let path = format!("/faults/{}", cluster.nodes[1].health()["node_id"].as_str().unwrap());
+        assert_eq!(cluster.nodes[0].text("PUT", &path, Some(r#"{"cut":"both"}"#)).0, 200);
+    });
+}
+
+/// Keeps out a watch that skipped the changes of a restored cluster.
+#[test]
+fn a_watch_ends_when_its_cluster_is_restored() {
+    let mut members = Members::started(1, &[]);
+    let put = |node: &Process| assert_eq!(node.text("PUT", "/kv/k", Some("1")).0, 200);
+    let file = members.folder().join("old.backup");
+    put(&members.nodes[0]);
+    save(&members.nodes[0], &file);
+    (2..=13).for_each(|_| put(&members.nodes[0]));
+    let mut watcher = quorate(&["watch", "--from", "12", "--url", &members.nodes[0].url()], &[]);
+    let mut watcher = watcher.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut changes = BufReader::new(watcher.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert_eq!(changes.next().as_deref(), Some("13\tput\tk\t1"));
+    members.kill(&[0]);
+    std::fs::remove_dir_all(members.folder().join("n0")).unwrap();
+    members.nodes[0].set("RESTORE_FROM", file.to_str().unwrap());
+    members.restart(&[0]);
+    members.wait_voters(1);
+    (0..20).for_each(|_| put(&members.nodes[0]));
+    let (code, said) = end(watcher);
+    assert!(code == 1 && said.contains("after version 13 cannot be delivered"), "{code}: {said}");
+    assert_eq!(changes.next(), None);
+}

@@ -1,0 +1,227 @@
+//! `quorate watch`, and the watch of the shell's client in `examples/clients`: a line for each change, whatever happens to the nodes.
+
+use std::io::{BufRead, BufReader};
+use std::process::{Child, ChildStdout, Command, Stdio};
+
+use serde_json::{Value, json};
+
+use crate::cli::{exit_code, quorate, run, text_of};
+use crate::features::raft::Members;
+use crate::support::processes::{Cluster, Process, until};
+
+fn put(node: &Process, key: &str, value: impl Into<Value>) -> u64 {
+    let answer = node.post("/write", &json!({"key": key, "value": value.into()})).unwrap();
+    assert_eq!(answer.status, 200, "{answer:?}");
+    answer.body["version"].as_u64().unwrap()
+}
+
+/// Writes more than a node with `WATCH_HISTORY_BYTES=4KiB` keeps.
+fn put_many(node: &Process) {
+    for value in 0..100 {
+        put(node, "other", value);
+    }
+}
+
+fn urls<'a>(nodes: impl IntoIterator<Item = &'a Process>) -> String {
+    nodes.into_iter().map(Process::url).collect::<Vec<_>>().join(",")
+}
+
+/// A process that prints changes.
+struct Watcher {
+    process: Child,
+    /// `None` once nobody reads them any more.
+    lines: Option<BufReader<ChildStdout>>,
+}
+
+impl Watcher {
+    fn start(mut command: Command) -> Watcher {
+        let mut process = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let lines = process.stdout.take().map(BufReader::new);
+        Watcher { process, lines }
+    }
+
+    fn quorate(args: &[&str], urls: &str) -> Watcher {
+        Watcher::start(quorate(&[&["watch", "--timeout", "2s"], args].concat(), &[("QUORATE_URL", urls)]))
+    }
+
+    fn line(&mut self) -> String {
+        let mut line = String::new();
+        self.lines.as_mut().unwrap().read_line(&mut line).unwrap();
+        line
+    }
+
+    /// Its exit code, and what it wrote to stderr.
+    fn end(mut self) -> (i32, String) {
+        (exit_code(&mut self.process), text_of(&mut self.process.stderr.take().unwrap()))
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+#[test]
+fn watch_prints_a_line_for_each_change() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let node = &cluster.nodes[0];
+    put(node, "app/a", json!({"text": "line\nbreak"}));
+    put(node, "b", 2);
+    node.post("/delete", &json!({"key": "app/a"})).unwrap();
+    let two = json!({"then": [{"op": "write", "key": "app/c", "value": 1}, {"op": "write", "key": "app/d", "value": null}]});
+    node.post("/txn", &two).unwrap();
+    for (args, expected) in [
+        (
+            &["--from", "0"][..],
+            &[
+                "1\tput\tapp/a\t{\"text\":\"line\\nbreak\"}\n",
+                "2\tput\tb\t2\n",
+                "3\tdelete\tapp/a\t-\n",
+                "4\tput\tapp/c\t1\n",
+                "5\tput\tapp/d\tnull\n",
+            ][..],
+        ),
+        (&["--from", "1", "--key", "app/a"], &["3\tdelete\tapp/a\t-\n"]),
+        (
+            &["--from", "2", "--prefix", "app/", "--json"],
+            &[
+                "{\"event\":\"delete\",\"key\":\"app/a\",\"version\":3,\"reason\":\"deleted\"}\n",
+                "{\"event\":\"put\",\"key\":\"app/c\",\"value\":1,\"version\":4,\"group\":[4,5]}\n",
+            ],
+        ),
+    ] {
+        let mut watcher = Watcher::quorate(args, &node.url());
+        let lines: Vec<String> = expected.iter().map(|_| watcher.line()).collect();
+        assert_eq!(lines, expected, "{args:?}");
+        // Nobody reads on: that is no failure, but the end.
+        watcher.lines = None;
+        let ended = until("it has noticed", || {
+            put(node, "app/a", 0);
+            watcher.process.try_wait().unwrap().ok_or_else(|| "it runs".to_owned())
+        });
+        assert_eq!(ended.code(), Some(0), "{args:?}");
+    }
+}
+
+/// Keeps out a watch that ends, or misses a change, at a node that was restarted and has forgotten what the others still know.
+fn check_losses(cluster: &mut Cluster, writer: usize, order: [usize; 2]) {
+    let urls = urls(order.map(|node| &cluster.nodes[node]));
+    let first = put(&cluster.nodes[writer], "k", 0);
+    let mut watcher = Watcher::quorate(&["--key", "k", "--from", &(first - 1).to_string()], &urls);
+    assert_eq!(watcher.line(), format!("{first}\tput\tk\t0\n"));
+    for (round, lost) in order.into_iter().enumerate() {
+        cluster.kill(&[lost]);
+        let version = put(&cluster.nodes[writer], "k", round);
+        assert_eq!(watcher.line(), format!("{version}\tput\tk\t{round}\n"));
+        put(&cluster.nodes[writer], "other", 0);
+        cluster.restart(&[lost]);
+        cluster.nodes[lost].wait_ready();
+        let version = put(&cluster.nodes[writer], "k", "back");
+        assert_eq!(watcher.line(), format!("{version}\tput\tk\t\"back\"\n"));
+    }
+    // A node that was restarted may not have all changes any more. The next one is asked.
+    let urls = self::urls([order[0], writer].map(|node| &cluster.nodes[node]));
+    let mut watcher = Watcher::quorate(&["--key", "k", "--from", &(first - 1).to_string()], &urls);
+    assert_eq!(watcher.line(), format!("{first}\tput\tk\t0\n"));
+}
+
+#[test]
+fn watch_goes_on_at_another_node_in_quorum_mode() {
+    check_losses(&mut Cluster::start(2, 1, &[]), 0, [1, 2]);
+}
+
+#[test]
+fn watch_goes_on_at_another_node_in_raft_mode() {
+    let mut members = Members::started(3, &[]);
+    let leader = members.leader();
+    check_losses(&mut members, leader, [(leader + 1) % 3, (leader + 2) % 3]);
+}
+
+#[test]
+fn watch_says_why_it_ends() {
+    let mut cluster = Cluster::start(2, 1, &[("WATCH_HISTORY_BYTES", "4KiB")]);
+    let first = put(&cluster.nodes[0], "k", 0);
+    put_many(&cluster.nodes[0]);
+    let all = urls(&cluster.nodes);
+    let from = first.to_string();
+    let gone = "http://127.0.0.1:1";
+    for (args, urls, code, part) in [
+        (&["--from", &from][..], &*all, 1, "`quorate data` prints what is there"),
+        (&["--key", "k", "--prefix", "k"], &all, 2, "cannot be used with"),
+        (&["--key", ""], &all, 2, "empty"),
+        (&["--from=-1"], &all, 2, "--from"),
+        (&[], gone, 7, "cannot connect"),
+    ] {
+        let (ended, printed, said) = run(&[&["watch"], args].concat(), &[("QUORATE_URL", urls)]);
+        assert_eq!((ended, &*printed), (code, ""), "{args:?}: {said}");
+        assert!(said.contains(part), "{args:?}: {said}");
+    }
+    // A watch that has begun waits for its node, and ends if that comes back without the changes.
+    let last = put(&cluster.nodes[0], "k", 1);
+    let mut watcher = Watcher::quorate(&["--from", &(last - 1).to_string()], &cluster.nodes[1].url());
+    assert_eq!(watcher.line(), format!("{last}\tput\tk\t1\n"));
+    cluster.kill(&[1]);
+    let mut said = String::new();
+    BufReader::new(watcher.process.stderr.as_mut().unwrap()).read_line(&mut said).unwrap();
+    assert!(said.contains(&cluster.nodes[1].url()), "{said}");
+    put_many(&cluster.nodes[0]);
+    cluster.restart(&[1]);
+    let (code, said) = watcher.end();
+    assert_eq!(code, 1, "{said}");
+}
+
+/// Writes and reads with the shell's client.
+fn check_shell_client(script: &str, leader: &Process) {
+    let run = |command: &str| {
+        let mut shell = Command::new("bash");
+        shell.args(["-c", &format!(". \"$0\"; {command}"), script]).env("QUORATE_URL", leader.url());
+        let output = shell.output().unwrap();
+        let [printed, said] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
+        (output.status.code(), printed, said)
+    };
+    let (code, printed, said) = run(r#"quorate_put 'a & b' '"it is\n\"ü\""'"#);
+    assert_eq!((code, printed), (Some(0), format!("{}\n", leader.health()["version"])), "{said}");
+    assert_eq!(run("quorate_get 'a & b'").1, "\"it is\\n\\\"ü\\\"\"\n");
+    let (code, printed, said) = run("quorate_get missing");
+    assert_eq!((code, &*printed), (Some(1), ""), "{said}");
+    assert!(said.starts_with("key_not_found: "), "{said}");
+}
+
+/// Keeps out a shell's client that asked for purged changes again and again, without a pause.
+#[test]
+fn the_client_for_a_shell_begins_again_where_changes_are_gone() {
+    let mut cluster = Cluster::start(2, 1, &[]);
+    let (leader, node) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/clients/quorate.sh");
+    check_shell_client(script, leader);
+    let mut shell = Command::new("bash");
+    shell.args(["-c", ". \"$0\"; quorate_watch app/", script]).env("QUORATE_URL", node.url());
+    // A value comes as it was stored, but for its line breaks.
+    let (_, answer) = leader.text("POST", "/write", Some("{\"key\":\"app/a\",\"value\":{\"n\":\n 1.0}}"));
+    let first = serde_json::from_str::<Value>(&answer).unwrap()["version"].as_u64().unwrap();
+    node.get(&format!("/read?key=app/a&min_version={first}")).unwrap();
+    let mut watcher = Watcher::start(shell);
+    let event = |name: &str, key: &str, value: &str, version: u64| {
+        format!("{{\"event\":\"{name}\",\"key\":\"{key}\",{value}\"version\":{version}}}\n")
+    };
+    let synced = |version: u64| format!("{{\"event\":\"synced\",\"version\":{version}}}\n");
+    assert_eq!(
+        [watcher.line(), watcher.line()],
+        [event("put", "app/a", "\"value\":{\"n\": 1.0},", first), synced(first)]
+    );
+    let second = put(leader, "app/b", 2);
+    assert_eq!(watcher.line(), event("put", "app/b", "\"value\":2,", second));
+    // It comes back with a copy of the leader's data, and without the changes that led to it.
+    cluster.kill(&[1]);
+    let leader = &cluster.nodes[0];
+    leader.post("/delete", &json!({"key": "app/a"})).unwrap();
+    let third = put(leader, "app/c", 3);
+    cluster.restart(&[1]);
+    let lines = [watcher.line(), watcher.line(), watcher.line()];
+    let there = [event("put", "app/b", "\"value\":2,", second), event("put", "app/c", "\"value\":3,", third)];
+    assert_eq!(lines, [there[0].clone(), there[1].clone(), synced(third)]);
+    let last = put(&cluster.nodes[0], "app/d", "");
+    assert_eq!(watcher.line(), event("put", "app/d", "\"value\":\"\",", last));
+}

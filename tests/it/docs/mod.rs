@@ -1,0 +1,4 @@
+//! Pages of the manual, run as they are written.
+
+pub(crate) mod lesson;
+pub(crate) mod tour;

@@ -1,0 +1,283 @@
+//! Clusters of the released binaries, upgraded node by node under load. `scripts/upgrade_test.sh` builds the binaries and runs these.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::disks::{files_in, save_backup, stop};
+use super::versions::{use_features, wait_for_conflict};
+use crate::features::raft::Members;
+use crate::features::retries::send;
+use crate::support::processes::{
+    Client, Cluster, PROGRAM, Process, Silence, TIME_LIMIT, say, text_knob, until,
+};
+
+const WRITERS: usize = 16;
+/// Writes that must be acknowledged between two steps.
+const WRITES_PER_STEP: usize = 500;
+
+fn released(commit: &str) -> String {
+    format!("{}/quorate-{commit}", text_knob("RELEASED_BINARIES").expect("run scripts/upgrade_test.sh"))
+}
+
+/// What the writers were told. Every write has a key of its own, and is sent once.
+#[derive(Default)]
+struct Told {
+    acknowledged: BTreeMap<String, u64>,
+    unknown: BTreeSet<String>,
+}
+
+struct Writers {
+    told: Arc<Mutex<Told>>,
+    is_over: Arc<AtomicBool>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl Writers {
+    fn start(nodes: &[Process]) -> Writers {
+        let (told, is_over) = <(Arc<Mutex<Told>>, Arc<AtomicBool>)>::default();
+        let spawn = |writer: usize| {
+            let (addr, told, is_over) = (nodes[writer % nodes.len()].addr(), told.clone(), is_over.clone());
+            thread::spawn(move || write(writer, addr, &told, &is_over))
+        };
+        Writers { threads: (0..WRITERS).map(spawn).collect(), told, is_over }
+    }
+
+    fn wait_for_progress(&self) {
+        let count = || self.told.lock().acknowledged.len();
+        let goal = count() + WRITES_PER_STEP;
+        until(
+            "writes succeed",
+            || if count() >= goal { Ok(()) } else { Err(format!("{} of {goal}", count())) },
+        );
+    }
+
+    /// Stops, and checks every node against what the writers were told. Returns the versions that their keys have.
+    fn check(mut self, cluster: &Cluster, what: &str) -> BTreeSet<u64> {
+        self.is_over.store(true, Ordering::Relaxed);
+        self.threads.drain(..).for_each(|thread| thread.join().unwrap());
+        let Told { acknowledged, unknown } = &*self.told.lock();
+        let data = cluster.converged(&Vec::from_iter(0..cluster.nodes.len()));
+        for (key, version) in acknowledged {
+            assert_eq!(
+                data.get(key).map(|held| held.0),
+                Some(*version),
+                "{what}: {key} was lost or applied again"
+            );
+        }
+        let written = || data.iter().filter(|(key, _)| key.starts_with("w/"));
+        for (key, _) in written() {
+            assert!(
+                acknowledged.contains_key(key) || unknown.contains(key),
+                "{what}: {key} was rejected, and is stored"
+            );
+        }
+        let versions: BTreeSet<u64> = written().map(|(_, held)| held.0).collect();
+        assert_eq!(versions.len(), written().count(), "{what}: a version was used twice");
+        say(&format!(
+            "upgrade: {what}: {} writes acknowledged, {} unknown",
+            acknowledged.len(),
+            unknown.len()
+        ));
+        versions
+    }
+}
+
+impl Drop for Writers {
+    fn drop(&mut self) {
+        self.is_over.store(true, Ordering::Relaxed);
+    }
+}
+
+fn write(writer: usize, addr: SocketAddr, told: &Mutex<Told>, is_over: &AtomicBool) {
+    let mut client = Client::new(addr, TIME_LIMIT);
+    for number in (0..50_000).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+        let key = format!("w/{writer}/{number}");
+        match client.send("POST", "/write", Some(&format!(r#"{{"key":"{key}","value":{number}}}"#))) {
+            Ok(response) if response.status == 200 => {
+                told.lock().acknowledged.insert(key, response.body["version"].as_u64().unwrap());
+                continue;
+            }
+            Ok(response) if response.status == 503 => {}
+            Err(Silence::NotSent(_)) => {}
+            _ => drop(told.lock().unknown.insert(key)),
+        }
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
+fn replace(node: &mut Process, program: &str) {
+    stop(node);
+    node.program = program.into();
+    node.start();
+}
+
+/// Replaces every node. `between` is called with each one that was just started.
+fn roll(
+    cluster: &mut Cluster,
+    writers: &Writers,
+    order: &[usize],
+    program: &str,
+    between: impl Fn(&Cluster, usize),
+) {
+    writers.wait_for_progress();
+    for node in order {
+        replace(&mut cluster.nodes[*node], program);
+        between(cluster, *node);
+        writers.wait_for_progress();
+    }
+}
+
+fn order(count: usize, leader: usize, is_leader_first: bool) -> Vec<usize> {
+    let mut order = Vec::from_iter(0..count);
+    order.sort_by_key(|node| (*node == leader) != is_leader_first);
+    order
+}
+
+fn quorum_cluster(commit: &str) -> Cluster {
+    let mut cluster = Cluster::start(3, 2, &[("CLUSTER_TOKEN", "")]);
+    cluster.kill(&[0, 1, 2, 3]);
+    cluster.nodes.iter_mut().for_each(|node| node.program = released(commit));
+    cluster.restart(&[3, 2, 1, 0]);
+    cluster.wait_whole(0);
+    cluster
+}
+
+fn raft_cluster(commit: &str) -> Members {
+    let mut members = Members::new(3, &[("SNAPSHOT_EVERY", "100")]);
+    members.nodes.iter_mut().for_each(|node| node.program = released(commit));
+    members.start()
+}
+
+/// In raft mode versions have no gaps, so a write that was applied twice leaves one.
+fn assert_consecutive(versions: &BTreeSet<u64>) {
+    assert_eq!(versions.last().unwrap() - versions.first().unwrap() + 1, versions.len() as u64);
+}
+
+/// Sends the same idempotent write with a TTL, which is the first write of its cluster.
+fn assert_applied_once(node: &Process) {
+    assert_eq!(send(node, "PUT", "/kv/first?ttl=1h", "first", "1").json()["version"], 1);
+    assert!(node.get("/read?key=first&min_version=1").unwrap().body["expires_in_ms"].is_u64());
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn quorum_mode_is_upgraded_from_2e27b1b_and_rolled_back() {
+    for is_leader_first in [true, false] {
+        let mut cluster = quorum_cluster("2e27b1b");
+        assert_applied_once(&cluster.nodes[0]);
+        let writers = Writers::start(&cluster.nodes[..1]);
+        for program in [PROGRAM, &released("2e27b1b")] {
+            roll(&mut cluster, &writers, &order(4, 0, is_leader_first), program, |cluster, node| {
+                cluster.nodes[node].wait_ready();
+                cluster.wait_whole(0);
+                assert_applied_once(&cluster.nodes[0]);
+            });
+        }
+        writers.check(&cluster, &format!("quorum, 2e27b1b, leader first: {is_leader_first}"));
+    }
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn raft_mode_is_upgraded_from_2e27b1b_and_rolled_back_through_a_backup() {
+    for is_leader_first in [true, false] {
+        let mut members = raft_cluster("2e27b1b");
+        assert_applied_once(&members.nodes[0]);
+        let (writers, order) = (Writers::start(&members.nodes), order(3, members.leader(), is_leader_first));
+        roll(&mut members, &writers, &order, PROGRAM, |cluster, node| {
+            cluster.nodes[node].wait_ready();
+            assert_applied_once(&cluster.nodes[node]);
+        });
+        assert_consecutive(
+            &writers.check(&members, &format!("raft, 2e27b1b, leader first: {is_leader_first}")),
+        );
+
+        let (data, backup) = (members.converged(&members.all()), members.folder().join("rollback.backup"));
+        save_backup(&members.nodes[members.leader()], &backup);
+        members.kill(&[0, 1, 2]);
+        for node in members.all() {
+            fs::remove_dir_all(members.folder().join(format!("n{node}"))).unwrap();
+            members.nodes[node].program = released("2e27b1b");
+        }
+        members.nodes[0].set("RESTORE_FROM", backup.to_str().unwrap());
+        let members = members.start();
+        assert_eq!(members.converged(&members.all()), data);
+        assert_applied_once(&members.nodes[0]);
+    }
+}
+
+/// 2e27b1b cannot open a migrated directory, so the member is replaced.
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn an_unfinished_raft_upgrade_from_2e27b1b_is_rolled_back_member_by_member() {
+    let mut members = raft_cluster("2e27b1b");
+    assert_applied_once(&members.nodes[0]);
+    let writers = Writers::start(&members.nodes);
+    roll(&mut members, &writers, &[1, 2], PROGRAM, |cluster, node| cluster.nodes[node].wait_ready());
+    for nth in [1, 2] {
+        let directory = members.folder().join(format!("n{nth}"));
+        let node = &mut members.nodes[nth];
+        stop(node);
+        let migrated = files_in(&directory);
+        node.program = released("2e27b1b");
+        node.start();
+        assert!(!node.exit().success());
+        node.wait_for_log("its layout is 2");
+        assert!(files_in(&directory) == migrated, "2e27b1b has changed a file");
+        fs::remove_dir_all(directory).unwrap();
+        node.start();
+        node.wait_ready();
+        members.wait_voters(3);
+        writers.wait_for_progress();
+    }
+    assert_applied_once(&members.nodes[1]);
+    assert_consecutive(&writers.check(&members, "raft, 2e27b1b, rolled back"));
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn quorum_mode_is_upgraded_from_3ea0dad() {
+    for is_leader_first in [true, false] {
+        let mut cluster = quorum_cluster("3ea0dad");
+        let writers = Writers::start(&cluster.nodes[..1]);
+        roll(&mut cluster, &writers, &order(4, 0, is_leader_first), PROGRAM, |cluster, node| {
+            cluster.nodes[node].wait_ready();
+            cluster.wait_whole(0);
+            if cluster.nodes[0].program == PROGRAM {
+                let is_done = cluster.nodes.iter().all(|node| node.program == PROGRAM);
+                for (feature, (status, body)) in use_features(&cluster.nodes[0]) {
+                    assert_eq!(status, if is_done { 200 } else { 503 }, "{feature}: {body}");
+                }
+            }
+        });
+        writers.check(&cluster, &format!("quorum, 3ea0dad, leader first: {is_leader_first}"));
+    }
+}
+
+/// The two versions reject each other, so whichever has the majority serves.
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn raft_mode_is_upgraded_from_3ea0dad() {
+    for is_leader_first in [true, false] {
+        let mut members = raft_cluster("3ea0dad");
+        let (writers, order) = (Writers::start(&members.nodes), order(3, members.leader(), is_leader_first));
+        roll(&mut members, &writers, &order, PROGRAM, |cluster, node| {
+            if node == order[0] {
+                wait_for_conflict(&cluster.nodes[node], &["0.1.0 (protocol 1)", "Stop all members"]);
+                assert_eq!(cluster.nodes[node].text("PUT", "/kv/w/rejected", Some("1")).0, 503);
+            } else {
+                cluster.nodes[node].wait_ready();
+            }
+        });
+        assert_consecutive(
+            &writers.check(&members, &format!("raft, 3ea0dad, leader first: {is_leader_first}")),
+        );
+    }
+}

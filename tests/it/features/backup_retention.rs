@@ -1,0 +1,209 @@
+//! `BACKUP_DIR` after restarts, losses and restores: which backups stay, and when `/health` warns. All nodes share the directory.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+use tempfile::{TempDir, tempdir};
+
+use super::raft::Members;
+use crate::support::processes::{Cluster, Process, until};
+
+fn settings(directory: &TempDir) -> [(&str, &str); 3] {
+    [("BACKUP_DIR", directory.path().to_str().unwrap()), ("BACKUP_EVERY", "1s"), ("BACKUP_KEEP", "2")]
+}
+
+/// Writes a key until it is acknowledged, and returns the backup that holds it.
+fn save(leader: &Process) -> PathBuf {
+    let version = until("it is written", || {
+        let response = leader.post("/write", &json!({"key": "k", "value": 1}))?;
+        response.body["version"].as_u64().filter(|_| response.status == 200).ok_or(format!("{response:?}"))
+    });
+    until("it is saved", || {
+        let backup = &leader.health()["backup"];
+        backup["file"]
+            .as_str()
+            .filter(|_| backup["version"] == version)
+            .map(PathBuf::from)
+            .ok_or(backup.to_string())
+    })
+}
+
+/// Saves one backup more than are kept, and waits until only the last two are left with the `others`. Returns those two.
+fn rotate(leader: &Process, directory: &TempDir, others: &[PathBuf]) -> Vec<PathBuf> {
+    let [_, kept @ ..] = [(); 3].map(|()| save(leader));
+    let mut expected = [others, &kept].concat();
+    expected.sort();
+    until("the old ones are pruned", || {
+        let paths = directory.path().read_dir().unwrap().map(|entry| entry.unwrap().path());
+        let mut files: Vec<_> =
+            paths.filter(|path| path.extension().is_some_and(|end| end == "backup")).collect();
+        files.sort();
+        if files == expected { Ok(()) } else { Err(format!("{files:?}, not {expected:?}")) }
+    });
+    kept.into()
+}
+
+fn expect_warning(node: &Process, lost: &[PathBuf]) {
+    let expected = if lost.is_empty() { json!(["healthy", null]) } else { json!(["degraded", lost]) };
+    until("/health names the backups with lost writes", || {
+        let health = node.get("/health")?.body;
+        let found = json!([health["status"], health["backup"]["lost_writes_in"]]);
+        if found == expected { Ok(()) } else { Err(format!("{health}, not {expected}")) }
+    });
+    if let Some(newest) = lost.last().and_then(|newest| newest.to_str()) {
+        for route in ["/health", "/api/status"] {
+            assert!(node.text("GET", route, None).1.contains("RESTORE_FROM"), "{route}");
+        }
+        node.wait_for_log(&format!("the newest is {newest}"));
+        node.wait_ready();
+    }
+}
+
+/// The failures of a mode. Each returns the leader afterwards.
+trait Failures {
+    fn lose_leader(&mut self) -> &Process;
+    fn lose_all(&mut self, restore_from: Option<&Path>) -> &Process;
+}
+
+fn start_all(cluster: &mut Cluster, restore_from: Option<&Path>) {
+    match restore_from {
+        Some(path) => cluster.nodes[0].set("RESTORE_FROM", path.to_str().unwrap()),
+        None => cluster.nodes[0].unset("RESTORE_FROM"),
+    }
+    cluster.restart(&[0, 1, 2]);
+}
+
+impl Failures for Cluster {
+    fn lose_leader(&mut self) -> &Process {
+        self.kill(&[0]);
+        self.restart(&[0]);
+        &self.nodes[0]
+    }
+
+    fn lose_all(&mut self, restore_from: Option<&Path>) -> &Process {
+        self.kill(&[0, 1, 2]);
+        start_all(self, restore_from);
+        &self.nodes[0]
+    }
+}
+
+impl Failures for Members {
+    fn lose_leader(&mut self) -> &Process {
+        let old = self.leader();
+        self.kill(&[old]);
+        self.leader();
+        self.restart(&[old]);
+        self.wait_voters(3);
+        &self.nodes[self.leader()]
+    }
+
+    fn lose_all(&mut self, restore_from: Option<&Path>) -> &Process {
+        self.kill(&[0, 1, 2]);
+        std::fs::remove_dir_all(self.folder()).unwrap();
+        start_all(self, restore_from);
+        self.wait_voters(3);
+        &self.nodes[self.leader()]
+    }
+}
+
+fn check_retention(cluster: &mut impl Failures, directory: &TempDir) {
+    // Another leader continues the history.
+    let leader = cluster.lose_leader();
+    let first = rotate(leader, directory, &[]);
+    expect_warning(leader, &[]);
+
+    // An empty start does not, even with another leader and versions above the old ones.
+    let leader = cluster.lose_all(None);
+    rotate(leader, directory, &first);
+    expect_warning(leader, &first);
+    let leader = cluster.lose_leader();
+    let second = rotate(leader, directory, &first);
+    expect_warning(leader, &first);
+
+    let mut kept = [first, second.clone()].concat();
+    expect_warning(cluster.lose_all(None), &kept);
+
+    // A restore from the newest backup lacks nothing.
+    let leader = cluster.lose_all(Some(&second[1]));
+    let third = rotate(leader, directory, &kept);
+    expect_warning(leader, &[]);
+    kept.extend_from_slice(&third);
+
+    // A restore from an older one does, until the operator moves the newer one away.
+    let archive = directory.path().join("archive");
+    std::fs::create_dir(&archive).unwrap();
+    let leader = cluster.lose_all(Some(&archive.join("..").join(third[0].file_name().unwrap())));
+    expect_warning(leader, &third[1..]);
+    rotate(leader, directory, &kept);
+    expect_warning(leader, &third[1..]);
+    std::fs::rename(&third[1], archive.join("lost.backup")).unwrap();
+    expect_warning(leader, &[]);
+}
+
+/// A restart of the leader skips versions, so an empty store need not be at version 0.
+#[test]
+fn no_empty_backup_follows_a_loss() {
+    let directory = tempdir().unwrap();
+    let mut cluster = Cluster::start(2, 2, &settings(&directory));
+    let lost = [save(&cluster.nodes[0])];
+    expect_warning(cluster.lose_all(None), &lost);
+    cluster.lose_leader().wait_ready();
+    // Long enough for two backups.
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    let paths = directory.path().read_dir().unwrap().map(|entry| entry.unwrap().path());
+    assert_eq!(paths.max().as_ref(), Some(&lost[0]));
+}
+
+/// Shows G6.
+#[test]
+fn backups_outlive_the_loss_of_a_quorum_cluster() {
+    let directory = tempdir().unwrap();
+    let mut cluster = Cluster::start(2, 2, &settings(&directory));
+    save(&cluster.nodes[0]);
+    check_retention(&mut cluster, &directory);
+}
+
+/// Shows G6.
+#[test]
+fn backups_outlive_the_loss_of_a_raft_cluster() {
+    let directory = tempdir().unwrap();
+    let mut members = Members::started(3, &settings(&directory));
+    save(&members.nodes[members.leader()]);
+    check_retention(&mut members, &directory);
+}
+
+/// The leader that began empty records nothing: it is of an earlier release, or dies at once.
+#[test]
+fn a_loss_is_noticed_by_the_next_leader() {
+    let directory = tempdir().unwrap();
+    let mut cluster = Cluster::start(2, 2, &settings(&directory));
+    let lost = [save(&cluster.nodes[0])];
+    cluster.nodes[0].unset("BACKUP_DIR");
+    let leader = cluster.lose_all(None);
+    leader.wait_ready();
+    for value in 0..5 {
+        assert_eq!(leader.post("/write", &json!({"key": "other", "value": value})).unwrap().status, 200);
+    }
+    cluster.nodes[0].set("BACKUP_DIR", settings(&directory)[0].1);
+    expect_warning(cluster.lose_leader(), &lost);
+}
+
+#[test]
+fn backups_outlive_an_accepted_loss() {
+    let directory = tempdir().unwrap();
+    let mut cluster = Cluster::start(2, 1, &settings(&directory));
+    let lost = [save(&cluster.nodes[0])];
+    cluster.kill(&[0, 1, 2]);
+    cluster.restart(&[0, 1]);
+    let epoch = until("the leader waits for the other follower", || {
+        let recovery = &cluster.nodes[0].get("/health")?.body["recovery"];
+        recovery["epoch"]
+            .as_str()
+            .filter(|_| recovery["overdue"] == true)
+            .map(str::to_owned)
+            .ok_or(recovery.to_string())
+    });
+    assert!(cluster.accept_loss(0, &epoch).status.success());
+    rotate(&cluster.nodes[0], &directory, &lost);
+    expect_warning(&cluster.nodes[0], &lost);
+}

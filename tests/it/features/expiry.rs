@@ -1,0 +1,154 @@
+//! Keys with a time to live, in both modes: gone on time, never before, and only if they were not written again.
+
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use super::raft::Members;
+use crate::support::processes::{Cluster, Process, until};
+
+fn write(node: &Process, query: &str, key: &str) -> u64 {
+    let answer = node.post(&format!("/write{query}"), &json!({"key": key, "value": key})).unwrap();
+    assert_eq!(answer.status, 200, "{answer:?}");
+    answer.body["version"].as_u64().unwrap()
+}
+
+fn read(node: &Process, key: &str) -> (u16, Value) {
+    let answer = node.get(&format!("/read?key={key}")).unwrap();
+    (answer.status, answer.body)
+}
+
+/// The next change of a key after a version, as a watch shows it.
+fn next_change(node: &Process, key: &str, after: u64) -> Value {
+    let answer = node.get(&format!("/watch?key={key}&from={after}&wait=30s")).unwrap();
+    assert_eq!(answer.status, 200, "{answer:?}");
+    answer.body["events"][0].clone()
+}
+
+fn check_expiry(cluster: &Cluster, writer: usize) {
+    let node = &cluster.nodes[writer];
+    let begun = Instant::now();
+    let short = write(node, "?ttl=2s", "short");
+    let replaced = write(node, "?ttl=1s", "replaced");
+    let kept = write(node, "", "replaced");
+    let renewed = write(node, "?ttl=1s", "renewed");
+    write(node, "?ttl=1h", "long");
+    for node in &cluster.nodes {
+        node.get(&format!("/read?key=long&min_version={}", renewed + 1)).unwrap();
+        let (status, answer) = read(node, "short");
+        let left = answer["expires_in_ms"].as_u64().unwrap_or_default();
+        assert!(status == 200 && (1..=2_000).contains(&left), "{answer}");
+        assert_eq!(read(node, "replaced").1.get("expires_in_ms"), None);
+        let left = read(node, "long").1["expires_in_ms"].as_u64().unwrap();
+        assert!((3_500_000..=3_600_000).contains(&left), "{left}");
+    }
+    // Written again before its time, it begins anew.
+    std::thread::sleep(Duration::from_millis(700));
+    let renewed_at = Instant::now();
+    let renewed = write(node, "?ttl=1s", "renewed");
+    let expired = next_change(node, "renewed", renewed);
+    assert!(renewed_at.elapsed() >= Duration::from_secs(1), "{:?}", renewed_at.elapsed());
+    assert_eq!((&expired["event"], &expired["reason"]), (&json!("delete"), &json!("expired")), "{expired}");
+    let expired = next_change(node, "short", short);
+    let took = begun.elapsed();
+    assert!(took >= Duration::from_secs(2) && took < Duration::from_secs(12), "{took:?}");
+    for node in &cluster.nodes {
+        node.get(&format!("/read?key=long&min_version={}", expired["version"])).unwrap();
+        assert_eq!(read(node, "short").0, 404);
+        assert_eq!(read(node, "replaced").1["version"], kept);
+        assert_eq!(read(node, "long").0, 200);
+    }
+    assert!(kept > replaced);
+    for (target, expected) in [
+        ("/write?ttl=999ms", "from 1s"),
+        ("/write?ttl=2592001s", "from 1s"),
+        ("/write?ttl=soon", "ttl"),
+        ("/delete?ttl=5s", "a delete takes effect at once"),
+    ] {
+        let answer = node.post(target, &json!({"key": "long", "value": 1})).unwrap();
+        assert_eq!(answer.status, 400, "{target}");
+        assert!(answer.body["message"].as_str().unwrap().contains(expected), "{answer:?}");
+    }
+    let refused = node.post("/write", &json!({"key": "long", "value": 1, "ttl": "5s"})).unwrap();
+    assert_eq!(refused.status, 400, "to pass over it would keep the key for ever: {refused:?}");
+    assert_eq!(node.post("/write?ttl=2592000s", &json!({"key": "long", "value": 1})).unwrap().status, 200);
+}
+
+/// Never early, and a second late at most. A busy machine may need more than one attempt at that.
+fn check_punctuality(node: &Process) {
+    let mut late = Vec::new();
+    while late.len() < 10 {
+        let sent_at = Instant::now();
+        let version = write(node, "?ttl=1s", "punctual");
+        let written_at = Instant::now();
+        assert_eq!(next_change(node, "punctual", version)["reason"], "expired");
+        assert!(sent_at.elapsed() >= Duration::from_secs(1), "{:?}", sent_at.elapsed());
+        late.push(written_at.elapsed().saturating_sub(Duration::from_secs(1)));
+        if late.last() <= Some(&Duration::from_secs(1)) {
+            return;
+        }
+    }
+    panic!("always late: {late:?}");
+}
+
+/// Shows G15.
+#[test]
+fn keys_expire_on_time_in_quorum_mode() {
+    let cluster = Cluster::start(2, 2, &[]);
+    check_expiry(&cluster, 0);
+    check_punctuality(&cluster.nodes[0]);
+}
+
+/// Shows G15.
+#[test]
+fn keys_expire_on_time_in_raft_mode() {
+    let members = Members::started(3, &[("SNAPSHOT_EVERY", "10")]);
+    let writer = (members.leader() + 1) % 3;
+    check_expiry(&members, writer);
+    check_punctuality(&members.nodes[writer]);
+}
+
+/// Keeps out a time to live that only the leader of the write knows.
+/// Shows G15.
+#[test]
+fn a_key_outlives_leaders_that_die_but_not_its_time() {
+    let mut members = Members::started(3, &[("SNAPSHOT_EVERY", "10")]);
+    let leader = members.leader();
+    let begun = Instant::now();
+    write(&members.nodes[leader], "?ttl=3s", "k");
+    for n in 0..20 {
+        write(&members.nodes[leader], "", &format!("other{n}"));
+    }
+    members.kill(&[leader]);
+    let survivor = (leader + 1) % 3;
+    until("it has expired", || match read(&members.nodes[survivor], "k") {
+        (404, _) => Ok(()),
+        answer => Err(format!("{answer:?}")),
+    });
+    assert!(begun.elapsed() >= Duration::from_secs(3), "{:?}", begun.elapsed());
+
+    // All of them forget when it was written: it gets its whole time again.
+    write(&members.nodes[survivor], "?ttl=2s", "k");
+    let running: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
+    members.kill(&running);
+    members.restart(&[0, 1, 2]);
+    members.wait_voters(3);
+    until("it has expired", || match read(&members.nodes[0], "k") {
+        (404, _) => Ok(()),
+        answer => Err(format!("{answer:?}")),
+    });
+
+    // In quorum mode the followers tell the next leader.
+    let mut cluster = Cluster::start(2, 1, &[]);
+    write(&cluster.nodes[0], "?ttl=2s", "k");
+    cluster.kill(&[0]);
+    cluster.restart(&[0]);
+    cluster.nodes[0].wait_ready();
+    let begun = Instant::now();
+    assert_eq!(read(&cluster.nodes[0], "k").0, 200);
+    until("it has expired", || match read(&cluster.nodes[0], "k") {
+        (404, _) => Ok(()),
+        answer => Err(format!("{answer:?}")),
+    });
+    assert!(begun.elapsed() < Duration::from_secs(10));
+}

@@ -1,0 +1,122 @@
+//! Leases over real sockets: keys that end together, and only then.
+
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use super::raft::Members;
+use crate::support::processes::{Answer, Cluster, Process, until};
+
+fn post(node: &Process, target: &str, body: &Value) -> Answer {
+    node.post(target, body).unwrap()
+}
+
+fn grant(node: &Process, ttl: &str) -> String {
+    let answer = post(node, "/lease", &json!({"ttl": ttl}));
+    assert_eq!(answer.status, 200, "{answer:?}");
+    answer.body["lease"].as_str().unwrap().to_owned()
+}
+
+fn write(node: &Process, key: &str, lease: &str) -> u64 {
+    let answer = post(node, &format!("/write?lease={lease}"), &json!({"key": key, "value": 1}));
+    assert_eq!(answer.status, 200, "{answer:?}");
+    answer.body["version"].as_u64().unwrap()
+}
+
+#[test]
+fn keys_of_a_lease_end_with_it_in_one_step() {
+    let members = Members::started(3, &[]);
+    let leader = members.leader();
+    let (node, other) = (&members.nodes[leader], &members.nodes[(leader + 1) % 3]);
+    let lease = grant(other, "30s");
+    let first = write(other, "a", &lease);
+    for key in ["b", "c/d"] {
+        write(node, key, &lease);
+    }
+    // It is tied no more.
+    assert_eq!(post(node, "/write", &json!({"key": "b", "value": 2})).status, 200);
+    let known = node.get(&format!("/lease?lease={lease}")).unwrap().body;
+    assert_eq!((&known["keys"], &known["ttl_ms"]), (&json!(["a", "c/d"]), &json!(30_000)));
+    assert!(known["expires_in_ms"].as_u64().unwrap() <= 30_000);
+
+    assert_eq!(post(other, "/lease/keep_alive", &json!({"lease": lease})).status, 200);
+    assert_eq!(post(other, "/lease/revoke", &json!({"lease": lease})).status, 200);
+    for node in &members.nodes {
+        let events = until("the deletes are final there", || {
+            let answer = node.get(&format!("/watch?from={first}&wait=1s")).unwrap().body;
+            let events = answer["events"].as_array().unwrap().clone();
+            let deletes: Vec<Value> = events.into_iter().filter(|event| event["event"] == "delete").collect();
+            if deletes.len() == 2 { Ok(deletes) } else { Err(answer.to_string()) }
+        });
+        assert_eq!(
+            events.iter().map(|event| event["key"].as_str().unwrap()).collect::<Vec<_>>(),
+            ["a", "c/d"]
+        );
+        assert!(
+            events.iter().all(|event| event["reason"] == "deleted" && event["group"] == events[0]["group"])
+        );
+        assert_eq!(events[1]["group"][1], events[1]["version"], "the last of the group is shown");
+        assert_eq!(node.get("/data").unwrap().body["data"].as_object().unwrap().len(), 1, "b is left");
+    }
+
+    // What ties a key goes with it. A lease that is kept alive would collect one for each key that it ever had.
+    let jobs = grant(node, "30s");
+    for key in ["job/1", "job/2", "job/3"] {
+        write(node, key, &jobs);
+        assert_eq!(post(node, "/delete", &json!({"key": key})).status, 200);
+    }
+    let left = node.get("/data?prefix=_quorate/lease/&keys_only=true").unwrap().body;
+    assert_eq!(left["count"], 1, "{left}");
+
+    // What has ended, and what makes no sense.
+    for (target, body, status) in [
+        ("/lease/keep_alive", json!({"lease": lease}), 404),
+        ("/lease/revoke", json!({"lease": lease}), 404),
+        (&*format!("/write?lease={lease}"), json!({"key": "a", "value": 1}), 404),
+        (&*format!("/write?lease={lease}&ttl=5s"), json!({"key": "a", "value": 1}), 400),
+        ("/write?lease=7", json!({"key": "a", "value": 1}), 400),
+        ("/write", json!({"key": "a", "value": 1, "lease": lease}), 400),
+        ("/lease", json!({"ttl": "1ms"}), 400),
+        ("/lease", json!({"ttl": "5s", "more": "x"}), 400),
+        ("/write", json!({"key": format!("_quorate/lease/{lease}"), "value": 1}), 400),
+    ] {
+        assert_eq!(post(node, target, &body).status, status, "{target} {body}");
+    }
+    assert_eq!(node.get("/read?key=a").unwrap().status, 404);
+}
+
+/// Keeps out a lease that ends early when its leader dies, or never.
+#[test]
+fn a_lease_ends_after_its_time_whoever_leads() {
+    let mut members = Members::started(3, &[("LEASES_MAX", "2")]);
+    let leader = members.leader();
+    let survivor = (leader + 1) % 3;
+    let lease = grant(&members.nodes[leader], "2s");
+    let written = ["a", "b"].map(|key| write(&members.nodes[leader], key, &lease));
+    let other = grant(&members.nodes[survivor], "1h");
+    assert_eq!(post(&members.nodes[leader], "/lease", &json!({"ttl": "5s"})).status, 503, "there are two");
+    members.kill(&[leader]);
+    let kept = until("another one leads", || {
+        let answer = post(&members.nodes[survivor], "/lease/keep_alive", &json!({"lease": lease}));
+        if answer.status == 200 { Ok(Instant::now()) } else { Err(format!("{answer:?}")) }
+    });
+    let ended = until("the keys have expired", || {
+        let answer = members.nodes[survivor].get("/read?key=a&consistency=linearizable").unwrap();
+        if answer.status == 404 { Ok(Instant::now()) } else { Err(format!("{answer:?}")) }
+    });
+    assert!(ended - kept >= Duration::from_millis(1_900), "{:?}", ended - kept);
+    assert_eq!(members.nodes[survivor].get("/read?key=b").unwrap().status, 404);
+    let target = format!("/watch?from={}&wait=30s", written[1]);
+    let shown = members.nodes[survivor].get(&target).unwrap().body;
+    let shown = shown["events"].as_array().unwrap().iter().map(|event| (&event["key"], &event["reason"]));
+    let expired = json!("expired");
+    assert_eq!(shown.collect::<Vec<_>>(), [(&json!("a"), &expired), (&json!("b"), &expired)]);
+    assert_eq!(members.nodes[survivor].get(&format!("/lease?lease={other}")).unwrap().status, 200);
+}
+
+#[test]
+fn quorum_mode_says_what_to_use_instead() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let answer = post(&cluster.nodes[0], "/lease", &json!({"ttl": "5s"}));
+    assert!(answer.status == 501 && answer.body["message"].as_str().unwrap().contains("ttl="), "{answer:?}");
+}

@@ -1,0 +1,15 @@
+//! One module for each feature, in both modes where it has both.
+
+pub(crate) mod addresses;
+pub(crate) mod alerts;
+pub(crate) mod backup;
+pub(crate) mod backup_retention;
+pub(crate) mod expiry;
+pub(crate) mod full_store;
+pub(crate) mod leases;
+pub(crate) mod raft;
+pub(crate) mod removals;
+pub(crate) mod retries;
+pub(crate) mod state_hash;
+pub(crate) mod transactions;
+pub(crate) mod watch;

@@ -1,0 +1,51 @@
+//! A member that an operator has removed stays removed.
+
+use serde_json::json;
+
+use super::raft::Members;
+use crate::support::processes::until;
+
+/// A learner has never voted, so its own directory does not keep it out. Only the replicated state can.
+/// Shows R10.
+#[test]
+fn a_removed_learner_is_not_admitted_again_by_any_leader() {
+    let mut members = Members::new(4, &[("SNAPSHOT_EVERY", "10")]);
+    members.restart(&[0, 1, 2]);
+    members.wait_voters(3);
+    // It asks to join, and no entry reaches it.
+    let deaf = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    members.nodes[3].set("ADVERTISE", &deaf.local_addr().unwrap().to_string());
+    members.restart(&[3]);
+    let leader = members.leader_of(&[0, 1, 2]);
+    until("it is a learner", || {
+        let body = members.nodes[leader].get("/cluster/members")?.body;
+        let is_learner =
+            body["members"].as_array().is_some_and(|all| all.iter().any(|one| one["kind"] == "learner"));
+        if is_learner { Ok(()) } else { Err(body.to_string()) }
+    });
+    members.kill(&[3]);
+    assert_eq!(members.nodes[leader].text("DELETE", "/cluster/members/n3", None).0, 200);
+    until("a snapshot has the removal", || {
+        members.nodes[leader].post("/write", &json!({"key": "k", "value": 1}))?;
+        let snapshot =
+            std::fs::read_to_string(members.folder().join(format!("n{leader}/snapshot"))).unwrap_or_default();
+        if snapshot.contains(r#"{"snapshot":3,"#) { Ok(()) } else { Err(snapshot) }
+    });
+    members.kill(&[0, 1, 2]);
+    members.restart(&[0, 1, 2]);
+    members.wait_voters(3);
+
+    members.nodes[3].unset("ADVERTISE");
+    members.restart(&[3]);
+    until("it learns that it was removed", || {
+        let response = members.nodes[3].get("/read?key=k")?;
+        if response.body["reason"] == "removed" { Ok(()) } else { Err(format!("{response:?}")) }
+    });
+    let leader = &members.nodes[members.leader_of(&[0, 1, 2])];
+    let invited = leader.post("/cluster/members", &json!({"url": members.nodes[3].url()})).unwrap();
+    assert!(
+        invited.body["message"].as_str().is_some_and(|message| message.contains("removed")),
+        "{invited:?}"
+    );
+    assert_eq!(leader.get("/cluster/members").unwrap().body["members"].as_array().unwrap().len(), 3);
+}

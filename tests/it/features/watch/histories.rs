@@ -1,0 +1,181 @@
+//! Positions and entity tags that clients remember from before a loss of data.
+
+use std::process::Command;
+
+use tempfile::NamedTempFile;
+
+use super::*;
+use crate::support::processes::PROGRAM;
+
+fn save(node: &Process) -> NamedTempFile {
+    let (status, backup) = node.text("GET", "/backup", None);
+    assert_eq!(status, 200, "{backup}");
+    let mut file = NamedTempFile::new().unwrap();
+    file.write_all(backup.as_bytes()).unwrap();
+    file
+}
+
+/// Writes `k` twelve times, and returns the versions.
+fn write_history(node: &Process, value: &str) -> Vec<u64> {
+    (0..12).map(|_| put(node, "k", value)).collect()
+}
+
+fn expect_gone(node: &Process, position: u64) {
+    for (query, last_id) in
+        [(format!("from={position}&wait=1s"), None), ("initial=true".into(), Some(position))]
+    {
+        let (status, body) =
+            Events::try_open(node, &query, last_id).err().unwrap_or_else(|| panic!("{query}"));
+        assert!(status == 410 && body["error"] == "purged" && body["first"].is_u64(), "{query}: {body}");
+    }
+}
+
+/// Writes as much as was lost, at the first of `nodes`, and expects that none of the `old` versions means anything at any of them.
+fn check_new_history(nodes: &[Process], old: &[u64]) {
+    let mut events = Events::open(&nodes[0], "key=k", None);
+    let new = write_history(&nodes[0], "new");
+    assert_eq!(events.next(), Some(put_event("k", "new", new[0])));
+    assert!(old.iter().all(|old| *old < new[0]), "fencing tokens keep growing: {old:?}, {new:?}");
+    assert!(new[11] < 1 << 53);
+    for node in nodes {
+        assert_eq!(node.get(&format!("/read?key=k&min_version={}", new[11])).unwrap().status, 200);
+        old.iter().for_each(|position| expect_gone(node, *position));
+    }
+    for version in old {
+        let conditional =
+            |method, name| request(&nodes[0], method, "/kv/k", &format!("{name}: \"{version}\"\r\n")).0;
+        assert_eq!((conditional("GET", "if-none-match"), conditional("DELETE", "if-match")), (200, 412));
+    }
+}
+
+/// `restore` starts a cluster from the backup in this file, or an empty one if the name is empty.
+fn check_restores<C: std::ops::Deref<Target = Cluster>>(restore: impl Fn(&str) -> C) {
+    let first = restore("");
+    let mut old = vec![put(&first.nodes[0], "k", "saved")];
+    let backup = save(&first.nodes[0]);
+    old.extend(write_history(&first.nodes[0], "old"));
+    drop(first);
+    // The same file again gives yet another history.
+    for _ in 0..2 {
+        let cluster = restore(backup.path().to_str().unwrap());
+        let read = cluster.nodes[1].get("/read?key=k").unwrap().body;
+        assert_eq!((&read["value"], &read["version"]), (&json!("saved"), &json!(1)));
+        check_new_history(&cluster.nodes, &old);
+        old.push(put(&cluster.nodes[0], "k", "last"));
+    }
+}
+
+/// Keeps out a watch that skips the changes after a restore, and a 304 for another value.
+/// Shows G14.
+#[test]
+fn a_restore_begins_a_new_history_in_quorum_mode() {
+    check_restores(|file| {
+        let mut cluster = Cluster::start(1, 1, &FAULTS);
+        cluster.kill(&[0, 1]);
+        cluster.nodes[0].set("RESTORE_FROM", file);
+        cluster.restart(&[1, 0]);
+        cluster.wait_whole(0);
+        Box::new(cluster)
+    });
+}
+
+/// Shows G14.
+#[test]
+fn a_restore_begins_a_new_history_in_raft_mode() {
+    check_restores(|file| {
+        let mut members = Members::new(2, &[]);
+        members.nodes[0].set("RESTORE_FROM", file);
+        members.start()
+    });
+}
+
+#[test]
+fn an_accepted_loss_begins_a_new_history() {
+    let mut cluster = Cluster::start(2, 1, &[("RECOVERY_WAIT", "200ms")]);
+    let old = write_history(&cluster.nodes[0], "old");
+    cluster.kill(&[0, 1, 2]);
+    cluster.restart(&[1, 0]);
+    let epoch = until("the leader waits for the other follower", || {
+        let recovery = &cluster.nodes[0].get("/health")?.body["recovery"];
+        let epoch = recovery["epoch"].as_str().filter(|_| recovery["overdue"] == true);
+        epoch.map(str::to_owned).ok_or(recovery.to_string())
+    });
+    assert!(cluster.accept_loss(0, &epoch).status.success());
+    cluster.nodes[0].wait_ready();
+    check_new_history(&cluster.nodes[..2], &old);
+}
+
+#[test]
+fn a_recovery_begins_a_new_history() {
+    let mut members = Members::started(3, &[]);
+    let cluster_id = members.nodes[0].health()["cluster_id"].as_str().unwrap().to_owned();
+    members.kill(&[2]);
+    members.leader();
+    let old = write_history(&members.nodes[0], "old");
+    members.kill(&[0, 1]);
+    let mut recover = Command::new(PROGRAM);
+    recover.args(["recover", "--accept-loss", &cluster_id, "--data-dir"]).arg(members.folder().join("n2"));
+    let recovered = recover.output().unwrap();
+    assert!(recovered.status.success(), "{recovered:?}");
+    members.restart(&[2]);
+    members.nodes[2].wait_ready();
+    check_new_history(&members.nodes[2..], &old);
+}
+
+/// An empty cluster counts from 1, unless it begins with a backup, which may be empty.
+#[test]
+fn a_quorum_cluster_that_lost_everything_rejects_old_positions() {
+    let mut cluster = Cluster::start(1, 1, &FAULTS);
+    let empty = save(&cluster.nodes[0]);
+    let old = write_history(&cluster.nodes[0], "old");
+    let lose_all = |cluster: &mut Cluster| {
+        cluster.kill(&[0, 1]);
+        cluster.restart(&[1, 0]);
+        cluster.wait_whole(0);
+    };
+    lose_all(&mut cluster);
+    assert_eq!(put(&cluster.nodes[0], "k", "new"), 1);
+    cluster.nodes.iter().for_each(|node| expect_gone(node, old[11]));
+
+    cluster.nodes[0].set("RESTORE_FROM", empty.path().to_str().unwrap());
+    lose_all(&mut cluster);
+    check_new_history(&cluster.nodes, &old);
+}
+
+/// Only a position ahead of the whole cluster is of another history.
+fn check_positions_ahead(leader: &Process, follower: &Process) {
+    let version = put(leader, "k", 0);
+    for node in [leader, follower] {
+        expect_gone(node, version + 2);
+    }
+    set_fault(leader, follower, r#"{"delay_min":"700ms","delay_max":"700ms"}"#);
+    let [.., last] = [1, 2, 3].map(|value| put(leader, "k", value));
+    let mut events = Events::open(follower, "key=k", Some(last));
+    let version = put(leader, "k", 4);
+    assert_eq!(events.next(), Some(put_event("k", 4, version)));
+}
+
+#[test]
+fn a_position_ahead_of_a_lagging_node_waits_in_both_modes() {
+    let settings = [FAULTS[0], FAULTS[1], ("MAX_MISSED_HEARTBEATS", "100")];
+    let cluster = Cluster::start(2, 1, &settings);
+    check_positions_ahead(&cluster.nodes[0], &cluster.nodes[1]);
+    drop(cluster);
+    let members = Members::started(3, &settings);
+    let leader = members.leader();
+    check_positions_ahead(&members.nodes[leader], &members.nodes[(leader + 1) % 3]);
+}
+
+/// Keeps out a watch that skips changes for good because its node could not ask the leader at first.
+#[test]
+fn a_position_that_cannot_be_checked_at_once_is_checked_later() {
+    let settings = [FAULTS[0], FAULTS[1], ("MAX_MISSED_HEARTBEATS", "100")];
+    let cluster = Cluster::start(1, 1, &settings);
+    let (leader, follower) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let version = put(leader, "k", 0);
+    leader.freeze();
+    let mut events = Events::open(follower, "key=k", Some(version + 9));
+    leader.thaw();
+    assert_eq!(events.next(), None);
+    expect_gone(follower, version + 9);
+}

@@ -1,0 +1,155 @@
+//! More clients than a node has room for: idle connections, waiting reads. The node goes on for those who use it.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use serde_json::{Value, json};
+
+use crate::features::raft::Members;
+use crate::support::processes::{Client, Process, TIME_LIMIT, until};
+
+/// File descriptors of each node.
+const DESCRIPTORS: u32 = 160;
+/// Connections that a node has room for then: the reserve would leave less than half.
+const ROOM: usize = 80;
+
+/// Over a connection that is kept: one that is in use is not closed to make room.
+fn write(client: &mut Client, number: u64) -> Result<(), String> {
+    let body = json!({"key": format!("k{}", number % 10), "value": [number]}).to_string();
+    let answer = client.send("POST", "/write", Some(&body)).map_err(|silence| silence.to_string())?;
+    if answer.status == 200 { Ok(()) } else { Err(format!("{answer:?}")) }
+}
+
+fn snapshot_index(client: &mut Client) -> Result<u64, String> {
+    let status = client.send("GET", "/api/status", None).map_err(|silence| silence.to_string())?.body;
+    status["snapshot_index"].as_u64().ok_or_else(|| status.to_string())
+}
+
+#[test]
+fn idle_clients_on_every_descriptor_stop_no_node() {
+    // A client that says nothing is let go only after this time: it is to make room before.
+    let settings = [("SNAPSHOT_EVERY", "50"), ("HEADER_TIMEOUT", "10m"), ("LOG", "info")];
+    let mut members = Members::new(3, &settings);
+    members.nodes.iter_mut().for_each(|node| node.limit_descriptors(DESCRIPTORS));
+    let mut members = members.start();
+    assert!(
+        members.nodes[0].log().contains("MAX_CONNECTIONS=10000 is more than"),
+        "{}",
+        members.nodes[0].log()
+    );
+    let connect = |node: &Process| -> Vec<TcpStream> {
+        (0..ROOM + 40).map(|_| TcpStream::connect(node.addr()).unwrap()).collect()
+    };
+    let mut idle: Vec<Vec<TcpStream>> = members.nodes.iter().map(connect).collect();
+    let is_full = |node: &Process| match node.log().matches("are in use").count() {
+        0 => Err(node.log()),
+        _ => Ok(()),
+    };
+    members.nodes.iter().for_each(|node| until("the node is full", || is_full(node)));
+    let mut number = 0;
+    let mut write_until = |members: &Members, node: usize, index: u64| {
+        let mut client = Client::new(members.nodes[node].addr(), TIME_LIMIT);
+        until("writes and snapshots go on", || {
+            for _ in 0..10 {
+                number += 1;
+                write(&mut client, number)?;
+            }
+            match snapshot_index(&mut client)? {
+                reached if reached > index => Ok(()),
+                reached => Err(format!("the snapshot is at {reached}, after {number} writes")),
+            }
+        });
+    };
+    members.all().into_iter().for_each(|node| write_until(&members, node, 50));
+
+    // One that comes back has to reach the others, and they it, though all are full.
+    let leader = members.leader();
+    members.kill(&[leader]);
+    let other = (leader + 1) % 3;
+    idle[leader].clear();
+    for node in members.all().into_iter().filter(|node| *node != leader) {
+        let more = connect(&members.nodes[node]);
+        idle[node].extend(more);
+    }
+    write_until(&members, other, 100);
+    members.restart(&[leader]);
+    until("the member is back", || {
+        write(&mut Client::new(members.nodes[leader].addr(), TIME_LIMIT), 1_000_000)
+    });
+    members.converged(&members.all());
+    for node in &members.nodes {
+        let log = node.log();
+        assert!(log.matches("are in use").count() <= 2, "it is told once a minute: {log}");
+        assert!(!log.contains("Too many open files"), "{log}");
+    }
+}
+
+/// Keeps out a cluster without a leader for as long as clients that are at work hold every connection.
+#[test]
+fn watches_on_every_connection_leave_room_for_other_nodes() {
+    let mut members = Members::started(3, &[("MAX_CONNECTIONS", "32")]);
+    let leader = members.leader();
+    let watch = |node: &Process| -> Vec<TcpStream> {
+        let open = |_| {
+            let mut stream = TcpStream::connect(node.addr()).unwrap();
+            stream.write_all(b"GET /watch?key=k HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
+            stream
+        };
+        (0..32).map(open).collect()
+    };
+    let mut watches: Vec<Vec<TcpStream>> = members.nodes.iter().map(watch).collect();
+    for of_node in &mut watches {
+        // The first ones watch, and the last ones are told that there is no place for them.
+        for (stream, expected) in [(0, "HTTP/1.1 200"), (31, "HTTP/1.1 503")] {
+            let mut begun = [0; 12];
+            of_node[stream].read_exact(&mut begun).unwrap();
+            assert_eq!(String::from_utf8_lossy(&begun), expected);
+        }
+    }
+    members.kill(&[leader]);
+    let other = (leader + 1) % 3;
+    // A place for the one who writes.
+    watches[other].remove(0);
+    until("the others have a new leader", || {
+        write(&mut Client::new(members.nodes[other].addr(), TIME_LIMIT), 1)
+    });
+}
+
+#[test]
+fn reads_that_wait_in_raft_mode_have_a_limit() {
+    let settings = [("MAX_WAITING_READS", "2"), ("READ_TIMEOUT", "60s")];
+    let members = Members::started(1, &settings);
+    let node = &members.nodes[0];
+    let (send, answers) = std::sync::mpsc::channel::<(u16, Value)>();
+    for _ in 0..3 {
+        let (send, addr) = (send.clone(), node.addr());
+        std::thread::spawn(move || {
+            let mut client = Client::new(addr, TIME_LIMIT * 3);
+            let answer = client.send("GET", "/read?key=k&min_version=3", None).unwrap();
+            send.send((answer.status, answer.body)).unwrap();
+        });
+    }
+    let (status, body) = answers.recv_timeout(TIME_LIMIT).unwrap();
+    assert_eq!((status, &body["error"], &body["reason"]), (503, &json!("unavailable"), &json!("overloaded")));
+    assert!(body["message"].as_str().unwrap().contains("MAX_WAITING_READS (2)"), "{body}");
+    // Other reads that would wait are refused as well, and what waits for nothing is answered.
+    for query in ["consistency=linearizable", "min_version=1", "quorum=1"] {
+        assert_eq!(
+            node.get(&format!("/read?key=k&{query}")).unwrap().body["reason"],
+            "overloaded",
+            "{query}"
+        );
+    }
+    assert_eq!(node.get("/read?key=k").unwrap().status, 404);
+    for number in 1..=3 {
+        assert_eq!(node.post("/write", &json!({"key": "k", "value": number})).unwrap().status, 200);
+    }
+    for _ in 0..2 {
+        let (status, body) = answers.recv_timeout(TIME_LIMIT).unwrap();
+        assert_eq!((status, &body["value"]), (200, &json!(3)));
+    }
+    until("the places are free again", || match node.get("/read?key=k&consistency=linearizable")?.status {
+        200 => Ok(()),
+        status => Err(status.to_string()),
+    });
+}

@@ -1,0 +1,426 @@
+//! What is not HTTP as RFC 9110 and 9112 have it is refused in the shape of all errors and changes nothing; what is
+//! HTTP, and unusual, is served. Raw sockets: no client library would send this.
+
+use std::net::SocketAddr;
+
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::support::harness::{Cluster, Raw, TIME_LIMIT, post_bytes, raw, read_answer};
+
+const JSON: &str = "content-type: application/json\r\n";
+
+/// Sends bytes, closes the sending side unless `stays_open`, and reads to the end.
+async fn exchange(addr: SocketAddr, request: &[u8], stays_open: bool) -> Vec<u8> {
+    let mut stream = TcpStream::connect(addr).await.unwrap();
+    // The node may refuse and close before it has taken everything.
+    let _ = stream.write_all(request).await;
+    if !stays_open {
+        let _ = stream.shutdown().await;
+    }
+    let mut bytes = Vec::new();
+    let read = tokio::time::timeout(TIME_LIMIT, stream.read_to_end(&mut bytes)).await;
+    read.expect("the connection is closed in time").expect("the connection is closed, not reset");
+    bytes
+}
+
+/// The answers in a stream that has ended, each with a content length.
+fn answers(bytes: &[u8]) -> Vec<Raw> {
+    let (mut rest, mut answers) = (std::str::from_utf8(bytes).unwrap(), Vec::new());
+    while let Some((head, after)) = rest.split_once("\r\n\r\n") {
+        let head = head.to_ascii_lowercase();
+        let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        let (body, next) = after.split_at(length.unwrap_or_else(|| panic!("no length in {head}")));
+        let status = head.split(' ').nth(1).unwrap().parse().unwrap();
+        answers.push(Raw { status, head, body: body.to_owned() });
+        rest = next;
+    }
+    assert_eq!(rest, "", "after {answers:?}");
+    answers
+}
+
+fn assert_refused(answer: &Raw, status: u16, error: &str, what: &str) -> Value {
+    let json = answer.json();
+    assert_eq!((answer.status, &json["error"]), (status, &json!(error)), "{what}: {answer:?}");
+    assert_eq!((&json["status"], &json["node_id"]), (&json!("error"), &json!("leader")), "{what}: {json}");
+    assert!(answer.head.contains("\r\ncontent-type: application/json"), "{what}: {}", answer.head);
+    assert!(answer.head.contains("\r\nconnection: close"), "{what}: {}", answer.head);
+    assert!(answer.head.contains("\r\ndate: "), "{what}: {}", answer.head);
+    json
+}
+
+fn long_target() -> String {
+    format!("GET /read?key={} HTTP/1.1\r\nhost: x\r\n\r\n", "k".repeat(66_000))
+}
+
+fn large_head() -> String {
+    format!("GET /health HTTP/1.1\r\nhost: x\r\nx: {}\r\n\r\n", "y".repeat(140_000))
+}
+
+fn many_headers() -> String {
+    format!("GET /health HTTP/1.1\r\nhost: x\r\n{}\r\n", "x: y\r\n".repeat(100))
+}
+
+/// Heads that are refused: status, error, and words of the message.
+fn refused_heads() -> Vec<(String, u16, &'static str, &'static str)> {
+    const CODE: &str = "invalid_request";
+    let chunked = "transfer-encoding: chunked\r\n";
+    let write =
+        |headers: &str, body: &str| format!("POST /write HTTP/1.1\r\nhost: x\r\n{JSON}{headers}\r\n{body}");
+    let body = r#"{"key":"k","value":2}"#;
+    let chunks = format!("{:x}\r\n{body}\r\n0\r\n\r\n", body.len());
+    let length = format!("content-length: {}\r\n", body.len());
+    let get = |head: &str| format!("GET {head}\r\n\r\n");
+    vec![
+        // The first line.
+        ("hello\r\n\r\n".into(), 400, CODE, "line 1"),
+        ("\u{16}\u{3}\u{1}\r\n\r\n".into(), 400, CODE, "line 1"),
+        ("GET /health\r\n\r\n".into(), 400, CODE, "line 1"),
+        (get("/read?key=a b HTTP/1.1\r\nhost: x"), 400, CODE, "line 1"),
+        (get(" /health HTTP/1.1\r\nhost: x"), 400, CODE, "line 1"),
+        (get("/health HTTP/1.2\r\nhost: x"), 505, "http_version_not_supported", "HTTP/1.1"),
+        (get("/health HTTP/9.9\r\nhost: x"), 505, "http_version_not_supported", "HTTP/1.1"),
+        ("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".into(), 505, "http_version_not_supported", "HTTP/1.1"),
+        (get("/health http/1.1\r\nhost: x"), 400, CODE, "line 1"),
+        (get("/health#part HTTP/1.1\r\nhost: x"), 400, CODE, "%23"),
+        (get("/read?key=a#b HTTP/1.1\r\nhost: x"), 400, CODE, "%23"),
+        (get("health HTTP/1.1\r\nhost: x"), 400, CODE, "target is malformed"),
+        (get("/read?key=a\u{7f} HTTP/1.1\r\nhost: x"), 400, CODE, "line 1"),
+        (get("/a<b> HTTP/1.1\r\nhost: x"), 400, CODE, "percent-encode"),
+        (get("/read?key=<> HTTP/1.1\r\nhost: x"), 400, CODE, "percent-encode"),
+        (long_target(), 414, "uri_too_long", "65534"),
+        (large_head(), 431, "head_too_large", "131072"),
+        (many_headers(), 431, "head_too_large", "100 headers"),
+        // Hosts.
+        (get("/health HTTP/1.1"), 400, CODE, "no host"),
+        (get("/health HTTP/1.1\r\nhost: x\r\nHost: x"), 400, CODE, "two host"),
+        (get("/health HTTP/1.0\r\nhost: x\r\nHost: x"), 400, CODE, "two host"),
+        (get("/health HTTP/1.1\r\nhost: x, y"), 400, CODE, "host header is malformed"),
+        (get("/health HTTP/1.1\r\nhost: x/y"), 400, CODE, "host header is malformed"),
+        // Lines.
+        (get("/health HTTP/1.1\r\nhost: x\r\n y: z"), 400, CODE, "line 3: a header that is folded"),
+        (get("/health HTTP/1.1\r\nhost: x\r\nx: y\r\n\tz"), 400, CODE, "line 4: a header that is folded"),
+        (get("/health HTTP/1.1\r\nhost : x"), 400, CODE, "line 2: there is white space before the colon"),
+        (get("/health HTTP/1.1\r\nhost: x\r\n: y"), 400, CODE, "line 3: a header's name"),
+        (get("/health HTTP/1.1\r\nhost: x\r\nx(y): z"), 400, CODE, "line 3: a header's name"),
+        (get("/health HTTP/1.1\r\nhost: x\r\nno colon"), 400, CODE, "line 3"),
+        (get("/health HTTP/1.1\r\nhost: x\r\nx: a\0b"), 400, CODE, "line 3: a header's value"),
+        (get("/health HTTP/1.1\r\nhost: x\r\nx: a\rb: c"), 400, CODE, "line 3"),
+        ("GET /health HTTP/1.1\nhost: x\n\n".into(), 400, CODE, "LF alone"),
+        ("GET /health HTTP/1.1\r\nhost: x\n\r\n".into(), 400, CODE, "LF alone"),
+        ("GET /health HTTP/1.1\r\nhost: x\r\nx: y\n\r\n".into(), 400, CODE, "LF alone"),
+        ("GET /health HTTP/1.1\r\nhost: x\r\nx: y\nz: a\r\n\r\n".into(), 400, CODE, "LF alone"),
+        ("GET /health HTTP/1.1\r\nhost: x\r\n\n".into(), 400, CODE, "LF alone"),
+        // Where the body ends.
+        (write(&format!("{length}{chunked}"), &chunks), 400, CODE, "ambiguous"),
+        (write(&format!("{chunked}{length}"), &chunks), 400, CODE, "ambiguous"),
+        (write(&format!("{length}{length}"), body), 400, CODE, "two content-length"),
+        (write(&format!("{length}content-length: 5\r\n"), body), 400, CODE, "two content-length"),
+        (write("content-length: 21, 21\r\n", body), 400, CODE, "content-length is malformed"),
+        (write("content-length: +21\r\n", body), 400, CODE, "content-length is malformed"),
+        (write("content-length: -1\r\n", body), 400, CODE, "content-length is malformed"),
+        (write("content-length: 0x15\r\n", body), 400, CODE, "content-length is malformed"),
+        (write("content-length: \r\n", body), 400, CODE, "content-length is malformed"),
+        (write("content-length: 99999999999999999999\r\n", body), 400, CODE, "content-length is malformed"),
+        (write(&format!("{chunked}{chunked}"), &chunks), 400, CODE, "two transfer-encoding"),
+        (write("transfer-encoding: chunked, chunked\r\n", &chunks), 400, CODE, "chunked alone"),
+        (write("transfer-encoding: chunked, gzip\r\n", &chunks), 400, CODE, "chunked alone"),
+        (write("transfer-encoding: identity\r\n", body), 400, CODE, "chunked alone"),
+        (write("transfer-encoding: xchunked\r\n", &chunks), 400, CODE, "chunked alone"),
+        (write("transfer-encoding: \"chunked\"\r\n", &chunks), 400, CODE, "chunked alone"),
+        (write("transfer-encoding: \u{b}chunked\r\n", &chunks), 400, CODE, "line 4"),
+        (write("transfer-encoding : chunked\r\n", &chunks), 400, CODE, "white space before the colon"),
+        (write("transfer-encoding: gzip, chunked\r\n", &chunks), 501, "not_supported", "gzip"),
+        (
+            format!("POST /write HTTP/1.0\r\n{JSON}{chunked}\r\n{chunks}"),
+            400,
+            CODE,
+            "HTTP/1.0 has no transfer-encoding",
+        ),
+        (write(&format!("{length}expect: 200-ok\r\n"), body), 417, "expectation_failed", "100-continue"),
+        ("GET /health HTTP/1.1\r\nhost".into(), 400, CODE, "before the request's head was whole"),
+    ]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_malformed_head_gets_a_json_error_and_is_closed() {
+    let cluster = Cluster::start(1, 1).await;
+    cluster.write("k", "1").await;
+    let before = cluster.contents().await;
+    let good = "GET /read?key=k HTTP/1.1\r\nhost: x\r\n\r\n";
+    let smuggled = "GET /nowhere HTTP/1.1\r\nhost: x\r\n\r\n";
+    for (head, status, error, words) in refused_heads() {
+        let what = &head[..head.len().min(120)];
+        // Alone; behind another request and before one more, which must not be heard.
+        let found = answers(&exchange(cluster.addr(0), head.as_bytes(), false).await);
+        assert_eq!(found.len(), 1, "{what:?}: {found:?}");
+        let json = assert_refused(&found[0], status, error, what);
+        assert!(json["message"].as_str().unwrap().contains(words), "{what:?}: {json}");
+        if words.contains("was whole") {
+            continue;
+        }
+        let stream = format!("{good}{head}{smuggled}");
+        let found = answers(&exchange(cluster.addr(0), stream.as_bytes(), true).await);
+        assert_eq!(found.len(), 2, "{what:?}: {found:?}");
+        assert_eq!(found[0].json()["value"], 1);
+        assert_refused(&found[1], status, error, what);
+    }
+    assert_eq!(cluster.contents().await, before, "a refused head changed something");
+    let request = b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
+    let metrics = String::from_utf8(exchange(cluster.addr(0), request, true).await).unwrap();
+    let count = "quorate_http_requests_total{route=\"other\",code=\"417\"} 2";
+    assert!(metrics.contains(count), "each is counted: {metrics}");
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_head_is_answered_after_earlier_requests() {
+    let cluster = Cluster::start(1, 1).await;
+    let text = "x".repeat(900_000);
+    for key in 0..8 {
+        cluster.write(&format!("k{key}"), &format!("\"{text}\"")).await;
+    }
+    let mut stream = TcpStream::connect(cluster.addr(0)).await.unwrap();
+    stream.write_all(b"GET /data HTTP/1.1\r\nhost: x\r\n\r\nHEAD /data HTTP/1.1\r\n\r\n").await.unwrap();
+    let mut bytes = Vec::new();
+    tokio::time::timeout(TIME_LIMIT, stream.read_to_end(&mut bytes)).await.unwrap().unwrap();
+    let text = String::from_utf8(bytes).unwrap();
+    let (data, refusal) = text.rsplit_once("\r\n0\r\n\r\n").expect("the end of the chunks");
+    assert!(data.len() > 8 * 900_000 && data.starts_with("HTTP/1.1 200 OK\r\n"));
+    assert!(
+        refusal.starts_with("HTTP/1.1 400 Bad Request\r\n") && refusal.ends_with("\r\n\r\n"),
+        "{refusal}"
+    );
+
+    // A head in pieces, a body in pieces, and then a bad head in pieces: each piece is sent alone.
+    let write = post_bytes("/write", JSON, b"{\"key\":\"k\",\"value\":2}");
+    let chunked = format!(
+        "POST /write HTTP/1.1\r\nhost: x\r\n{JSON}transfer-encoding: chunked\r\n\r\n15;a=b\r\n{}\r\n0\r\nx: y\r\n\r\n",
+        r#"{"key":"k","value":3}"#
+    );
+    let bad = "GET /health HTTP/1.1\r\nhost: x\r\nx : y\r\n\r\n";
+    let whole = [&write[..], chunked.as_bytes(), bad.as_bytes()].concat();
+    for size in [1, 7, 60, whole.len()] {
+        let stream = TcpStream::connect(cluster.addr(0)).await.unwrap();
+        stream.set_nodelay(true).unwrap();
+        let (mut reader, mut writer) = stream.into_split();
+        let mut bytes = Vec::new();
+        let send = async {
+            for piece in whole.chunks(size) {
+                if writer.write_all(piece).await.is_err() {
+                    break;
+                }
+                tokio::task::yield_now().await;
+            }
+        };
+        let (_, read) = tokio::join!(send, reader.read_to_end(&mut bytes));
+        read.unwrap();
+        let found = answers(&bytes);
+        let statuses: Vec<u16> = found.iter().map(|answer| answer.status).collect();
+        assert_eq!(statuses, [200, 200, 400], "{size}: {found:?}");
+        assert_refused(&found[2], 400, "invalid_request", "in pieces");
+    }
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ambiguous_chunks_end_the_connection() {
+    let cluster = Cluster::start(1, 1).await;
+    cluster.write("k", "1").await;
+    let before = cluster.contents().await;
+    let body = r#"{"key":"k","value":2}"#;
+    for chunks in [
+        format!("15\n{body}\r\n0\r\n\r\n"),
+        format!("15;a\n{body}\r\n0\r\n\r\n"),
+        format!("0x15\r\n{body}\r\n0\r\n\r\n"),
+        format!("+15\r\n{body}\r\n0\r\n\r\n"),
+        format!(" 15\r\n{body}\r\n0\r\n\r\n"),
+        format!("15\r\n{body}\n0\r\n\r\n"),
+        format!("15\r\n{body}xx0\r\n\r\n"),
+        format!("ffffffffffffffff5\r\n{body}\r\n0\r\n\r\n"),
+        format!("\r\n{body}\r\n0\r\n\r\n"),
+    ] {
+        let request =
+            format!("POST /write HTTP/1.1\r\nhost: x\r\n{JSON}transfer-encoding: chunked\r\n\r\n{chunks}");
+        let stream = format!("{request}GET /nowhere HTTP/1.1\r\nhost: x\r\n\r\n");
+        let found = answers(&exchange(cluster.addr(0), stream.as_bytes(), true).await);
+        assert_eq!(found.len(), 1, "{chunks:?}: {found:?}");
+        let json = assert_refused(&found[0], 400, "invalid_request", &chunks);
+        assert!(json["message"].as_str().unwrap().contains("ended early"), "{json}");
+    }
+    assert_eq!(cluster.contents().await, before, "broken chunks changed something");
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_unusual_and_allowed_is_served() {
+    let cluster = Cluster::start(1, 1).await;
+    cluster.write("a\"b{c}ü", "1").await;
+    cluster.write("k", "1").await;
+    let addr = cluster.addr(0);
+    for request in [
+        "\r\nGET /health HTTP/1.1\r\nhost: x\r\n\r\n",
+        "GET http://x:1/read?key=k HTTP/1.1\r\nhost: y\r\n\r\n",
+        "GET /read?key=k HTTP/1.1\r\nHOST:x\r\nX:\r\nx-y: \t z \t\r\n\r\n",
+        "GET /read?key=k HTTP/1.1\r\nhost:\r\n\r\n",
+        "GET /read?key=k HTTP/1.1\r\nhost: [::1]:8000\r\n\r\n",
+        "GET /read?key=%6b HTTP/1.1\r\nhost: x\r\nupgrade: h2c\r\nconnection: upgrade\r\n\r\n",
+        "GET /read?key=k&&quorum=1 HTTP/1.1\r\nhost: x\r\nx: caf\u{e9}\r\n\r\n",
+    ] {
+        let answer = raw(addr, request.as_bytes()).await;
+        assert_eq!(answer.status, 200, "{request:?}: {answer:?}");
+    }
+    // A byte that should have been percent-encoded: served or refused, never a bare status.
+    for key in ["a\"b{c}ü", "a\"b{c}%C3%BC", "a%22b{c}%C3%BC", "a%22b%7Bc%7Dü"] {
+        let answer = raw(addr, format!("GET /read?key={key} HTTP/1.1\r\nhost: x\r\n\r\n").as_bytes()).await;
+        let json = answer.json();
+        assert!(answer.status == 200 || answer.status == 400 && json["node_id"] == "leader", "{answer:?}");
+    }
+    let answer = raw(addr, b"GET /read?key=\xff HTTP/1.1\r\nhost: x\r\n\r\n").await;
+    assert_refused(&answer, 400, "invalid_request", "no UTF-8");
+    for (request, status) in [
+        ("OPTIONS * HTTP/1.1\r\nhost: x\r\n\r\n", 404),
+        ("CONNECT x:80 HTTP/1.1\r\nhost: x\r\n\r\n", 404),
+        ("TRACE /health HTTP/1.1\r\nhost: x\r\n\r\n", 405),
+        ("OPTIONS /write HTTP/1.1\r\nhost: x\r\n\r\n", 405),
+    ] {
+        let answer = raw(addr, request.as_bytes()).await;
+        assert_eq!((answer.status, &answer.json()["node_id"]), (status, &json!("leader")), "{answer:?}");
+    }
+    // HEAD has the head of GET and no body.
+    for (path, status) in [("/read?key=k", 200), ("/health", 200), ("/read?key=none", 404), ("/nowhere", 404)]
+    {
+        let stream = format!("HEAD {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
+        let bytes = String::from_utf8(exchange(addr, stream.as_bytes(), true).await).unwrap();
+        assert!(bytes.starts_with(&format!("HTTP/1.1 {status} ")) && bytes.ends_with("\r\n\r\n"), "{bytes}");
+    }
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn http_1_0_answers_are_delimited() {
+    let cluster = Cluster::start(1, 1).await;
+    cluster.write("k", "1").await;
+    let addr = cluster.addr(0);
+    let get = |path: &str, headers: &str| format!("GET {path} HTTP/1.0\r\n{headers}\r\n");
+    // Closed without being asked to, and kept when it was asked for.
+    let found = answers(&exchange(addr, get("/read?key=k", "").as_bytes(), true).await);
+    assert_eq!((found.len(), found[0].status), (1, 200));
+    let mut stream = TcpStream::connect(addr).await.unwrap();
+    for _ in 0..2 {
+        let request = get("/read?key=k", "connection: keep-alive\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let answer = read_answer(&mut stream).await;
+        assert_eq!(answer.status, 200);
+        assert!(answer.head.contains("\r\nconnection: keep-alive"), "{}", answer.head);
+    }
+    // Streamed: never in chunks, and the connection's end is the answer's end.
+    for headers in ["", "connection: keep-alive\r\n"] {
+        let stream = get("/data", headers) + &get("/nowhere", "");
+        let bytes = String::from_utf8(exchange(addr, stream.as_bytes(), true).await).unwrap();
+        let (head, body) = bytes.split_once("\r\n\r\n").unwrap();
+        let head = head.to_ascii_lowercase();
+        assert!(!head.contains("transfer-encoding") && !head.contains("keep-alive"), "{head}");
+        assert_eq!(serde_json::from_str::<Value>(body).unwrap()["count"], 1, "{bytes}");
+    }
+    let post = String::from_utf8(post_bytes("/write", JSON, b"{\"key\":\"k\",\"value\":2}")).unwrap();
+    let post = post.replace("HTTP/1.1", "HTTP/1.0").replace("host: x\r\n", "expect: 100-continue\r\n");
+    let found = answers(&exchange(addr, post.as_bytes(), true).await);
+    assert_eq!((found.len(), found[0].status), (1, 200), "no 100 for HTTP/1.0: {found:?}");
+    // An answer that ends the connection says so and nothing else.
+    let headers = format!("connection: keep-alive\r\n{JSON}");
+    let large = post_bytes("/write", &headers, &vec![b' '; (1 << 20) + 1]);
+    let large = String::from_utf8(large).unwrap().replace("HTTP/1.1", "HTTP/1.0");
+    let found = answers(&exchange(addr, large.as_bytes(), true).await);
+    assert_eq!((found.len(), found[0].status), (1, 413), "{found:?}");
+    assert!(!found[0].head.contains("keep-alive"), "{}", found[0].head);
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expectation_is_met_only_where_the_body_is_wanted() {
+    let cluster = Cluster::start(1, 1).await;
+    let addr = cluster.addr(0);
+    let head = |path: &str, headers: &str, length: usize| {
+        format!(
+            "POST {path} HTTP/1.1\r\nhost: x\r\nexpect: 100-continue\r\ncontent-length: {length}\r\n{headers}\r\n"
+        )
+    };
+    for (request, status, error) in [
+        (head("/write", JSON, 2 << 20), 413, "too_large"),
+        (head("/write", "content-type: text/plain\r\n", 21), 415, "unsupported_media_type"),
+        (head("/write", &format!("{JSON}content-encoding: gzip\r\n"), 21), 415, "unsupported_media_type"),
+        (head("/write", &format!("{JSON}{JSON}"), 21), 400, "invalid_request"),
+        (head("/nowhere", JSON, 21), 404, "not_found"),
+        (head("/read", JSON, 21), 405, "method_not_allowed"),
+    ] {
+        // The body is not sent, and nothing is to be waited for.
+        let found = answers(&exchange(addr, request.as_bytes(), true).await);
+        assert_eq!(found.len(), 1, "{request}: {found:?}");
+        assert_refused(&found[0], status, error, &request);
+    }
+    let mut stream = TcpStream::connect(addr).await.unwrap();
+    let body = b"{\"key\":\"k\",\"value\":2}";
+    stream.write_all(head("/write", JSON, body.len()).as_bytes()).await.unwrap();
+    let mut leave = [0; 25];
+    stream.read_exact(&mut leave).await.unwrap();
+    assert_eq!(&leave, b"HTTP/1.1 100 Continue\r\n\r\n");
+    stream.write_all(body).await.unwrap();
+    assert_eq!(read_answer(&mut stream).await.status, 200);
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn encoded_bodies_and_long_numbers_are_refused() {
+    let cluster = Cluster::start(1, 1).await;
+    let addr = cluster.addr(0);
+    let body = b"{\"key\":\"k\",\"value\":2}";
+    for (headers, status, error) in [
+        (format!("{JSON}content-encoding: gzip\r\n"), 415, "unsupported_media_type"),
+        (
+            format!("{JSON}content-encoding: identity\r\ncontent-encoding: br\r\n"),
+            415,
+            "unsupported_media_type",
+        ),
+        (format!("{JSON}{JSON}"), 400, "invalid_request"),
+        (format!("{JSON}content-type: text/plain\r\n"), 400, "invalid_request"),
+    ] {
+        let answer = raw(addr, &post_bytes("/write", &headers, body)).await;
+        assert_eq!((answer.status, &answer.json()["error"]), (status, &json!(error)), "{answer:?}");
+    }
+    let headers = format!("{JSON}content-encoding: Identity\r\n");
+    assert_eq!(raw(addr, &post_bytes("/write", &headers, body)).await.status, 200);
+
+    let longest = format!("-1.{}e5", "2".repeat(995));
+    assert!(cluster.write_text("n", &format!("[{longest},{longest}]")).await.contains(&longest));
+    let (_, data) = cluster.get(0, "/read?key=n").await;
+    let version = data["version"].clone();
+    for value in [format!("{longest}1"), format!("{{\"a\":[1,\n{}]}}", "7".repeat(5_000))] {
+        for (path, op) in [("/write", ""), ("/api/command", "\"op\":\"write\",")] {
+            let body = format!("{{{op}\"key\":\"n\",\"value\":{value}}}");
+            let (status, answer) = cluster.post(0, path, &body).await;
+            assert_eq!((status, &answer["error"]), (400, &json!("invalid_request")), "{answer}");
+            let message = answer["message"].as_str().unwrap();
+            assert!(message.contains("MAX_NUMBER_CHARS") && message.contains("at line "), "{message}");
+        }
+    }
+    let digits = format!("{{\"key\":\"text\",\"value\":\"{}\"}}", "7".repeat(5_000));
+    assert_eq!(cluster.post(0, "/write", &digits).await.0, 200, "digits in a text are no number");
+    assert_eq!(cluster.get(0, "/read?key=n").await.1["version"], version);
+
+    for (path, right) in [
+        ("/write/", "/write"),
+        ("//write", "/write"),
+        ("/api//status", "/api/status"),
+        ("/Health", "/health"),
+        ("/cluster/members/n1/", "/cluster/members/n1"),
+        ("/openapi.json/", "/openapi.json"),
+    ] {
+        let (status, answer) = cluster.get(0, path).await;
+        let message = answer["message"].as_str().unwrap();
+        assert!(status == 404 && message.ends_with(&format!("the path is {right}")), "{answer}");
+    }
+    assert!(cluster.get(0, "/nothing").await.1["message"].as_str().unwrap().contains("openapi.json"));
+    cluster.stop_all().await;
+}
