@@ -11,7 +11,7 @@
 #
 # Installs redis-server and etcd-server with apt-get (Debian) if they are to be measured and are missing, without letting
 # their services start; they stay installed. Builds, measures on loopback alone, prints tables, and leaves no process
-# behind. How it measures stands in examples/measure and docs/bench.md.
+# behind. How it measures stands in tools/measure and docs/bench.md.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

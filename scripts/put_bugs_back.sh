@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs scripts/mutants.sh on bugs selected by their numbered names (tests/mutants/numbered.txt).
+# Runs scripts/mutants.sh on bugs selected by their numbered names (tools/mutants/numbered.txt).
 #
 #   scripts/put_bugs_back.sh          all known bugs
 #   scripts/put_bugs_back.sh 03 17    those whose names start with 03 or 17
@@ -15,9 +15,9 @@ for wanted in "$@"; do
   count=${#ids[@]}
   while read -r name id; do
     if [[ $name == "$wanted"* ]]; then ids+=("$id"); fi
-  done <tests/mutants/numbered.txt
+  done <tools/mutants/numbered.txt
   if [ ${#ids[@]} -eq "$count" ]; then
-    echo "no bug $wanted in tests/mutants/numbered.txt" >&2
+    echo "no bug $wanted in tools/mutants/numbered.txt" >&2
     exit 2
   fi
 done

@@ -17,7 +17,7 @@
 //! In raft mode nothing is delayed, so there is no ideal; the quorum that is measured is a majority's unless others are
 //! asked for, and smaller ones are answered as that.
 //!
-//! The commands start clusters and show the progress; `examples/measure` uses the same load and tables for other systems.
+//! The commands start clusters and show the progress; `tools/measure` uses the same load and tables for other systems.
 //!
 //! # Caveats
 //! - The load shares the machine with the nodes, and says what it took. Figures of a busy machine compare only within

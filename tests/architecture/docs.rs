@@ -58,7 +58,7 @@ fn check_files(page: &str, from: &str, all: &BTreeSet<String>) -> Vec<String> {
     let quoted: Vec<String> = quoted(page);
     let is_path = |text: &&String| {
         let is_plain = text.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
-        let is_ours = ["src/", "tests/", "examples/", "docs/", "scripts/", ".ci/"]
+        let is_ours = ["src/", "tests/", "tools/", "ui/", "examples/", "docs/", "scripts/", ".ci/"]
             .iter()
             .any(|start| text.starts_with(start));
         is_plain && (is_ours || text.ends_with(".rs"))
@@ -112,7 +112,7 @@ fn check_constants(page: &str, known: &BTreeSet<String>) -> Vec<String> {
 }
 
 fn all_files() -> BTreeSet<String> {
-    let directories = ["src", "tests", "examples", "docs", "scripts", "contrib", ".ci"];
+    let directories = ["src", "tests", "tools", "ui", "examples", "docs", "scripts", "contrib", ".ci"];
     let nested = directories.iter().flat_map(|directory| files(directory, ""));
     let top = fs::read_dir(root()).unwrap().map(|entry| entry.unwrap().path());
     let top = top.filter(|path| path.is_file()).map(|path| path.strip_prefix(root()).unwrap().to_owned());

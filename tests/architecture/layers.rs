@@ -314,7 +314,7 @@ fn each_external_crate_stays_in_its_modules() {
 
 #[test]
 fn examples_see_the_program_from_outside() {
-    for path in files("examples", ".rs") {
+    for path in files("tools", ".rs") {
         let wrong = check_outside(&Source::parse("example", &read(&path)));
         assert!(wrong.is_empty(), "{}: {}", path.display(), wrong.join(", "));
     }

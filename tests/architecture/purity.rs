@@ -89,8 +89,8 @@ const PURE: &[&str] = &[
     "units.rs",
     "wire/compact.rs",
     "wire/pace.rs",
-    "../examples/measure/report.rs",
-    "../examples/measure/rows.rs",
+    "../tools/measure/report.rs",
+    "../tools/measure/rows.rs",
 ];
 
 const IMPURE: &[&str] = &[

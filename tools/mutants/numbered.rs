@@ -11,7 +11,7 @@ fn every_numbered_bug_is_a_mutant() {
     let mutants = list::read(root()).unwrap();
     for line in include_str!("numbered.txt").lines() {
         let (_, id) = line.split_once(' ').unwrap();
-        assert!(mutants.iter().any(|mutant| mutant.id == id), "tests/mutants/numbered.txt: {line}");
+        assert!(mutants.iter().any(|mutant| mutant.id == id), "tools/mutants/numbered.txt: {line}");
     }
 }
 
