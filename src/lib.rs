@@ -16,6 +16,7 @@
 //! 1  wire [reqwest] · observe [hdrhistogram] · tasks [tokio-util] · timer · config [envy]    independent of each other
 //! 0  store                 the versioned map, in the order of its keys; no clock, no task, no log
 //!    address     [url]         where a node is
+//!    net                       the listener, and the resolver of host names
 //!    mode                      quorum or raft
 //!    units                     durations and sizes as text
 //! ```
@@ -35,6 +36,7 @@ pub(crate) mod http;
 #[cfg(feature = "internals")]
 pub mod internals;
 pub mod mode;
+mod net;
 pub mod node;
 pub mod observe;
 pub mod replication;

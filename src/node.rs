@@ -10,12 +10,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::TcpListener;
-
 use crate::address::PeerUrl;
-use crate::config::{BackupConfig, Config, Limits, MemberConfig, MemoryConfig, RoleConfig};
-use crate::http::{self, ApiSetup, Routes};
+use crate::config::{BackupConfig, Config, Limits, MemberConfig, ProcessConfig, RoleConfig};
+use crate::http::{self, ApiSetup};
 use crate::mode::Mode;
+use crate::net::{Listener, Resolver};
 use crate::observe::Observer;
 use crate::replication::Replication;
 use crate::replication::backup::{BackupLimits, Backups, Restore};
@@ -23,7 +22,7 @@ use crate::replication::quorum::{Environment, LeaderSettings, Quorum};
 use crate::replication::raft::{self, Raft};
 use crate::tasks::Tasks;
 use crate::timer::{ExactTimers, unix_ms};
-use crate::wire::{Faults, FaultyTransport, HttpTransport, Transport, Versions};
+use crate::wire::{Faults, FaultyTransport, HttpTransport, Transport, TransportSettings, Versions};
 
 /// A response of a peer may always be this large: the outcome of a forwarded transaction has up to 1 MiB of values, however small its request.
 const PEER_RESPONSE_BYTES_MIN: usize = 2 << 20;
@@ -63,16 +62,17 @@ pub enum StartError {
 }
 
 impl Node {
-    /// Binds, builds, starts to serve. `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES` and `IDEMPOTENCY_MAX_BYTES` come from the environment.
+    /// Binds, builds, starts to serve. `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES` and `PEER_STREAM` come from the
+    /// environment.
     pub async fn start(config: Config) -> Result<Node, StartError> {
-        let memory = MemoryConfig::from_env();
+        let ProcessConfig { memory, peer_stream } = ProcessConfig::from_env();
         let address = SocketAddr::new(config.host, config.port);
         let bind = |error| StartError::Bind { address, error };
-        let listener = TcpListener::bind(address).await.map_err(bind)?;
-        let addr = listener.local_addr().map_err(bind)?;
+        let listener = Listener::bind(address).map_err(bind)?;
+        let addr = listener.address().map_err(bind)?;
         let restore = open_restore(&config).await?;
         let (connections, replication_tasks) = (Tasks::new(), Tasks::new());
-        let context = NodeContext::new(&config, addr)?;
+        let context = NodeContext::new(&config, addr, peer_stream)?;
         let replication = match &config.role {
             RoleConfig::Member(member) => {
                 Replication::Raft(start_raft(&config, member, &context, restore, &replication_tasks).await?)
@@ -108,11 +108,12 @@ impl Node {
             connections.spawn_until_stopped("backups", saving);
         }
         allowed_hosts.push(context.advertise.host().to_owned());
-        let routes = Routes::new(ApiSetup {
+        let router = http::router(ApiSetup {
             node_id,
             cluster_token,
             limits: limits.clone(),
             memory,
+            peer_stream,
             replication,
             backups,
             allowed_hosts,
@@ -121,7 +122,7 @@ impl Node {
             faults: allow_faults.then_some(context.faults),
             tasks: connections.clone(),
         });
-        connections.spawn("accept", http::serve(listener, routes, limits, connections.clone()));
+        connections.spawn("accept", http::serve(listener, router, limits, connections.clone()));
         Ok(Node { addr, shutdown_timeout, connections, replication: replication_tasks, service })
     }
 
@@ -179,13 +180,15 @@ struct NodeContext {
 
 impl NodeContext {
     /// For a node that listens at `addr`: that is its own address too, unless `ADVERTISE` is set.
-    fn new(config: &Config, addr: SocketAddr) -> Result<NodeContext, StartError> {
+    fn new(config: &Config, addr: SocketAddr, peer_stream: bool) -> Result<NodeContext, StartError> {
         let mode = if matches!(config.role, RoleConfig::Member(_)) { Mode::Raft } else { Mode::Quorum };
-        let transport = HttpTransport::new(
-            config.cluster_token.as_deref(),
-            config.limits.max_peer_body_bytes.max(PEER_RESPONSE_BYTES_MIN),
-            Versions::new(mode),
-        );
+        let transport = HttpTransport::new(TransportSettings {
+            token: config.cluster_token.clone(),
+            reply_bytes_max: config.limits.max_peer_body_bytes.max(PEER_RESPONSE_BYTES_MIN),
+            offers_streams: peer_stream,
+            versions: Versions::new(mode),
+            resolver: Resolver::system(),
+        });
         let transport: Arc<dyn Transport> = Arc::new(transport.map_err(StartError::Client)?);
         let advertise = match &config.advertise {
             Some(advertise) => advertise.clone(),

@@ -1,15 +1,16 @@
 //! The settings that say what clients and browsers may do beside reading and writing. Pure.
 
+use super::raw::Setting;
 use super::raw::names::*;
 use super::values::Check;
 
 impl Check<'_> {
-    pub(super) fn allow_faults(&mut self) -> bool {
-        match self.given(&ALLOW_FAULTS).unwrap_or(ALLOW_FAULTS.default) {
+    pub(super) fn switch(&mut self, setting: &Setting) -> bool {
+        match self.given(setting).unwrap_or(setting.default) {
             "1" => true,
             "0" => false,
             _ => {
-                self.reject(&ALLOW_FAULTS, "it must be 0 or 1");
+                self.reject(setting, "it must be 0 or 1");
                 false
             }
         }

@@ -85,10 +85,11 @@ pub(super) fn check(raw: &RawConfig, errors: ConfigErrors) -> Result<Config, Con
         limits,
         backup,
         observe: check.observe(),
-        allow_faults: check.allow_faults(),
+        allow_faults: check.switch(&ALLOW_FAULTS),
         allowed_hosts: check.allowed_hosts(),
         cors_origins: check.cors_origins(),
     };
+    check.switch(&PEER_STREAM);
     if check.errors.errors.is_empty() { Ok(config) } else { Err(check.errors) }
 }
 

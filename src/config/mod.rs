@@ -286,26 +286,40 @@ impl Config {
 
     /// The same from names and values. Unknown names are ignored, and of a name given twice the last counts.
     ///
-    /// A `Config` does not hold `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES` and `IDEMPOTENCY_MAX_BYTES`: a node takes them from the environment
-    /// of its process. Here they only scale the defaults of buffers, and give a warning.
+    /// A `Config` does not hold `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES` and `PEER_STREAM`: a node takes them from the
+    /// environment of its process. Here they only scale the defaults of buffers, and give a warning.
     pub fn from_vars(vars: impl IntoIterator<Item = (String, String)>) -> Result<Config, Complaints> {
         let vars: Vec<(String, String)> = vars.into_iter().collect();
         let raw = read(vars.clone());
-        let misplaced = MemoryConfig::SETTINGS.iter().filter(|setting| setting.given(&raw).is_some());
+        let misplaced = ProcessConfig::settings().filter(|setting| setting.given(&raw).is_some());
         let warn =
-            |setting: &Setting| format!("{} is enforced only if it is set in the environment", setting.name);
+            |setting: Setting| format!("{} is enforced only if it is set in the environment", setting.name);
         let loaded =
             fallback::load(vars, ConfigErrors::default(), misplaced.map(warn).collect(), available_memory());
         loaded.map(Loaded::log_warnings).map_err(|wrong| Complaints(wrong.errors))
     }
 }
 
-impl MemoryConfig {
-    /// The limits in this process's environment, for a node that is started with a [`Config`] alone.
-    pub(crate) fn from_env() -> MemoryConfig {
+/// The settings that a node takes from the environment of its process, because programs construct a [`Config`] field by field.
+pub(crate) struct ProcessConfig {
+    /// The limits on memory.
+    pub memory: MemoryConfig,
+    /// `PEER_STREAM`.
+    pub peer_stream: bool,
+}
+
+impl ProcessConfig {
+    fn settings() -> impl Iterator<Item = Setting> {
+        MemoryConfig::SETTINGS.into_iter().chain([raw::names::PEER_STREAM])
+    }
+
+    /// Reads them. `quorate serve` has rejected wrong values by then.
+    pub(crate) fn from_env() -> ProcessConfig {
         let value = |name: &str| Some((name.to_owned(), std::env::var_os(name)?.into_string().ok()?));
-        let vars = MemoryConfig::SETTINGS.iter().filter_map(|setting| value(setting.name));
-        MemoryConfig::of(&read(vars), available_memory())
+        let raw = read(ProcessConfig::settings().filter_map(|setting| value(setting.name)));
+        let mut check = values::Check { raw: &raw, errors: ConfigErrors::default() };
+        let peer_stream = check.switch(&raw::names::PEER_STREAM);
+        ProcessConfig { memory: MemoryConfig::of(&raw, available_memory()), peer_stream }
     }
 }
 

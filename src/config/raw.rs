@@ -91,6 +91,7 @@ settings! {
     max_key_bytes MAX_KEY_BYTES = "1024", "1024", "longest key";
     max_body_bytes MAX_BODY_BYTES = "1MiB", "1MiB", "largest request body of a client";
     max_peer_body_bytes MAX_PEER_BODY_BYTES = "64MiB", "64MiB", "largest request body of a peer";
+    peer_stream PEER_STREAM = "1", "0", "0 sends and accepts every message between nodes as a POST, never on an upgraded connection";
     max_json_depth MAX_JSON_DEPTH = "128", "128", "deepest nesting of a JSON body";
     max_number_chars MAX_NUMBER_CHARS = "1000", "1000", "longest number in a JSON body, in characters";
     header_timeout HEADER_TIMEOUT = "10s", "10s", "time for a request's head to arrive, and again for its body";

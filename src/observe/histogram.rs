@@ -8,7 +8,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use super::buckets::{BucketCounts, DurationBuckets};
+use super::buckets::{BucketCounts, duration_bounds};
 
 /// Durations below this are distinguished no further.
 const FINEST_NS: u64 = 64;
@@ -84,12 +84,14 @@ impl LatencyRecorder {
 
     /// The same durations in the buckets of `/metrics`. One that is close to a bound may be in the bucket above it.
     pub(crate) fn buckets(&self) -> BucketCounts {
-        let buckets = DurationBuckets::default();
+        let mut buckets: Vec<(f64, u64)> =
+            duration_bounds().chain([f64::MAX]).map(|bound| (bound, 0)).collect();
         for recorded in self.histogram.iter_recorded() {
-            let duration = Duration::from_nanos(recorded.value_iterated_to());
-            buckets.record_many(duration, recorded.count_at_value());
+            let nth =
+                buckets.partition_point(|(bound, _)| *bound < recorded.value_iterated_to() as f64 / 1e9);
+            buckets[nth].1 += recorded.count_at_value();
         }
-        BucketCounts { sum: self.sum_ns as f64 / 1e9, ..buckets.read() }
+        BucketCounts { sum: self.sum_ns as f64 / 1e9, count: self.count(), buckets }
     }
 
     /// The usual figures at once; `None` without any recorded.

@@ -53,7 +53,7 @@ pub struct Observer {
     counted: Arc<Counted>,
 }
 
-/// The counters of all writes at a leader, whether they have rows or not, for `/metrics`. Counting takes no lock.
+/// The counters of all writes at a leader, whether they have rows or not, for `/metrics`.
 #[derive(Debug, Default)]
 pub(crate) struct Counted {
     /// Writes that left together: in a message to a follower, in raft mode in an entry of the log.

@@ -1,9 +1,14 @@
 //! The HTTP client of the commands: a node's answer as anybody would get it.
 
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
+
+use crate::net::Resolver;
 
 /// The time in which a connection must be made.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -18,11 +23,31 @@ pub(super) fn builder(token: Option<&str>) -> Result<reqwest::ClientBuilder, Str
         .no_proxy()
         .redirect(reqwest::redirect::Policy::none())
         .tcp_nodelay(true)
+        .dns_resolver(Addresses { resolver: Resolver::system(), first: 0 })
         .default_headers(headers))
 }
 
+/// Gives reqwest the addresses of a name, beginning with the one at position `first`.
+pub(super) struct Addresses {
+    pub(super) resolver: Arc<Resolver>,
+    pub(super) first: usize,
+}
+
+impl Resolve for Addresses {
+    fn resolve(&self, name: Name) -> Resolving {
+        let (resolver, first) = (self.resolver.clone(), self.first);
+        Box::pin(async move {
+            let mut addresses = resolver.resolve(name.as_str()).await?;
+            let first = first % addresses.len();
+            addresses.rotate_left(first);
+            // reqwest adds the port of the URL.
+            Ok(Box::new(addresses.into_iter().map(|address| SocketAddr::new(address, 0))) as Addrs)
+        })
+    }
+}
+
 /// `CLUSTER_TOKEN` as the value of a header.
-pub(super) fn bearer(token: &str) -> Result<HeaderValue, String> {
+fn bearer(token: &str) -> Result<HeaderValue, String> {
     let mut value = HeaderValue::try_from(format!("Bearer {token}"))
         .map_err(|_| "CLUSTER_TOKEN has characters that do not fit into an HTTP header".to_owned())?;
     value.set_sensitive(true);
@@ -127,7 +152,7 @@ impl HttpClient {
 
     fn classify(&self, error: &reqwest::Error) -> RequestError {
         if error.is_connect() || error.is_builder() {
-            return RequestError::NotSent(root_cause(error));
+            return RequestError::NotSent(root_cause(error).to_string());
         }
         RequestError::NoResponse(match error.is_timeout() {
             true => format!("no answer within {:?}", self.timeout),
@@ -137,12 +162,12 @@ impl HttpClient {
 }
 
 /// The innermost cause: what is around it repeats the URL and names layers ("client error (Connect)").
-fn root_cause(error: &dyn std::error::Error) -> String {
-    let mut cause = error;
+pub(super) fn root_cause(error: &reqwest::Error) -> &(dyn std::error::Error + 'static) {
+    let mut cause: &dyn std::error::Error = error;
     while let Some(inner) = cause.source() {
         cause = inner;
     }
-    cause.to_string()
+    cause
 }
 
 fn with_query(url: &str, query: &[(&str, &str)]) -> Result<reqwest::Url, RequestError> {

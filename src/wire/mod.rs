@@ -29,17 +29,17 @@ mod client;
 mod compact;
 mod data_page;
 mod download;
-mod exchange;
 mod faults;
 mod identity;
 mod mark;
 mod message;
-mod negotiation;
 mod pace;
+mod parts;
 mod payload;
 mod peers;
 mod protocol;
 mod refusal;
+mod stream;
 mod trace;
 mod versions;
 
@@ -64,10 +64,12 @@ pub(crate) use identity::{Epoch, Incarnation};
 pub use mark::{Addressee, MARK_HEADER, PeerMark, PeerResponse};
 pub(crate) use message::*;
 pub(crate) use pace::{Pace, transfer_time, transfer_time_max};
+pub(crate) use parts::{PART_HEADER, Part, Reassembly};
 pub use payload::Payload;
-pub(crate) use peers::HttpTransport;
+pub(crate) use peers::{HttpTransport, TransportSettings};
 pub(crate) use protocol::{BUILD_HEADER, Build, Feature};
 pub use refusal::{Refusal, RefusalReason};
+pub(crate) use stream::{PeerStream, STREAM_PROTOCOL};
 pub(crate) use trace::TRACEPARENT;
 pub use trace::TraceContext;
 pub(crate) use versions::Versions;
@@ -145,6 +147,11 @@ impl PeerPath {
     /// was stored if the message was refused, which would be wrong if an earlier copy had arrived.
     pub(crate) fn is_repeated_by_sender(self) -> bool {
         self == PeerPath::RaftWrite
+    }
+
+    /// Returns true for the routes that carry every write, whose connections may become streams ([`PeerStream`]).
+    pub(crate) fn has_stream(self) -> bool {
+        matches!(self, PeerPath::Replicate | PeerPath::RaftAppend)
     }
 
     /// The path in the URL.

@@ -18,18 +18,6 @@ impl Payload {
         Payload { earlier, last }
     }
 
-    /// Returns the pieces of `head`, followed by these bytes.
-    pub(super) fn after(&self, head: &[&[u8]]) -> Payload {
-        if self.len() >= SHARED_BYTES_MIN {
-            let earlier = [head.concat().into()].into_iter().chain(self.earlier.iter().cloned());
-            return Payload::new(earlier.collect(), self.last.clone());
-        }
-        let pieces = || head.iter().copied().chain(self.parts());
-        let mut whole = Vec::with_capacity(pieces().map(<[u8]>::len).sum());
-        pieces().for_each(|piece| whole.extend_from_slice(piece));
-        Bytes::from(whole).into()
-    }
-
     /// The parts, in order.
     pub(super) fn parts(&self) -> impl Iterator<Item = &[u8]> {
         self.earlier.iter().chain([&self.last]).map(|part| &**part)

@@ -84,7 +84,7 @@ impl Versions {
 
     /// Records the build that has responded at this address.
     pub(super) fn record(&self, url: &PeerUrl, build: &Arc<Build>) {
-        // Nearly always the same allocation: a connection parses equal headers once.
+        // Nearly always the same allocation: a stream keeps the build of its upgrade.
         if self.0.state.read().peers.get(url) == Some(build) {
             return;
         }

@@ -89,6 +89,7 @@ const PURE: &[&str] = &[
     "units.rs",
     "wire/compact.rs",
     "wire/pace.rs",
+    "wire/parts.rs",
     "../tools/measure/report.rs",
     "../tools/measure/rows.rs",
 ];

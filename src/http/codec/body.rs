@@ -17,7 +17,7 @@ use super::json;
 const DISCARD_BYTES_MAX: usize = 16 << 20;
 
 /// Room that is made for a body before it arrives, at most: a head may promise more than ever comes.
-pub(crate) const RESERVED_BYTES_MAX: usize = 2 << 20;
+const RESERVED_BYTES_MAX: usize = 2 << 20;
 
 /// Reads a JSON body of at most `bytes_max` bytes, which must be there within `time_limit`.
 pub(crate) fn read(
@@ -160,7 +160,8 @@ async fn collect(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     Ok(whole.into())
 }
 
-fn too_large(bytes_max: usize) -> ApiError {
+/// The 413 for a body of more than `bytes_max`.
+pub(crate) fn too_large(bytes_max: usize) -> ApiError {
     ApiError::new(
         Code::TooLarge,
         format!("the body is larger than the {bytes_max} bytes that are allowed; nothing was stored"),

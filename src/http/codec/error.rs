@@ -103,7 +103,7 @@ pub(crate) struct ApiError {
     is_replayed: bool,
 }
 
-/// The parts of an error for the log. The gate finds them in the answer.
+/// The parts of an error for the log. The middleware finds them in the response.
 #[derive(Clone)]
 pub(crate) struct LoggedError {
     pub error: &'static str,
@@ -282,9 +282,8 @@ impl From<InvalidHead> for ApiError {
             Kind::TooLarge => Code::HeadTooLarge,
             Kind::Version => Code::VersionNotSupported,
             Kind::TransferCoding => Code::NotSupported,
-            Kind::Expectation => Code::ExpectationFailed,
         };
-        ApiError::new(code, fault.message).closing()
+        ApiError::new(code, fault.message)
     }
 }
 

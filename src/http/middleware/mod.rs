@@ -1,5 +1,6 @@
-//! What every request passes before its handler.
+//! What every request passes between the router and its handler: [`admission`], [`cors`], and [`auth`] with [`hosts`].
 
+pub(crate) mod admission;
 pub(crate) mod auth;
 pub(crate) mod cors;
 pub(crate) mod hosts;

@@ -4,8 +4,11 @@
 //! The guard follows the stream of requests, bodies included, without copying: `hyper` reads the bytes where they were
 //! received. Only a head that arrives in pieces is kept until it is complete. In place of a refused head, `hyper` gets
 //! a plain one that asks to close the connection, and the service answers that one with the [`InvalidHead`]. So the answer
-//! comes after those of the previous requests, and has the same form as all others. After it the stream ends for
-//! `hyper`, whatever the client sends.
+//! comes after those of the previous requests, and has the same form as all others. Nothing after it
+//! reaches `hyper`.
+//!
+//! `hyper` drops a handler when its connection ends. But a client may close its sending side and still want the response, as `nc` does,
+//! and a write must not be cut off halfway. So after a whole request `hyper` never sees the end, and the connection is shut down instead.
 //!
 //! A connection whose client may still be sending is closed in two steps: first the sending side, and then, once the
 //! client has closed its side or after [`LINGER`], the rest. A socket with unread bytes would be reset, and the client
@@ -14,16 +17,18 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::SetOnce;
 use tokio::time::{Sleep, sleep};
 
 use super::chunks::{Chunks, Passed};
-use super::head::{self, Framing, InvalidHead, Judge, ParsedHead};
+use super::head::{self, Framing, InvalidHead, ParsedHead};
+use super::timeouts::ConnectionWatch;
 
 /// The time that a client has to close its side after it was refused.
 const LINGER: Duration = Duration::from_secs(1);
@@ -32,35 +37,53 @@ const LINGER_BUFFER_BYTES: usize = 8 << 10;
 /// A larger buffer for pieces of heads is not kept.
 const KEPT_BYTES: usize = 4 << 10;
 
-/// The request that is refused, if there is one. Shared by the guard and the service.
-#[derive(Default)]
-pub(crate) struct RefusedRequest {
-    /// Requests that the service was called for.
-    called: AtomicU64,
-    /// The number of the refused request of the connection, counted from 1; 0: none. Written after `fault`.
-    nth: AtomicU64,
-    fault: Mutex<Option<InvalidHead>>,
+/// What a guard shares with the service behind `hyper`.
+pub(super) struct GuardState {
+    pub(super) watch: Arc<ConnectionWatch>,
+    /// Heads that were accepted, and that the service was not called for yet.
+    accepted: AtomicU64,
+    /// The fault of the head behind them.
+    rejected: Mutex<Option<Box<InvalidHead>>>,
+    is_upgraded: AtomicBool,
+    /// Set when the client has stopped sending between two requests.
+    end: SetOnce<()>,
 }
 
-impl RefusedRequest {
-    /// Called for the next request. Returns its fault if it is the refused one.
-    pub(crate) fn of_next(&self) -> Option<InvalidHead> {
-        let nth = 1 + self.called.fetch_add(1, Ordering::Relaxed);
-        if self.nth.load(Ordering::Acquire) != nth {
-            return None;
-        }
-        self.fault.lock().take()
+impl GuardState {
+    pub(super) fn new(watch: Arc<ConnectionWatch>) -> GuardState {
+        let (accepted, rejected, is_upgraded, end) = Default::default();
+        GuardState { watch, accepted, rejected, is_upgraded, end }
+    }
+
+    /// Called for the next request. Returns its fault if it stands for the rejected one.
+    pub(super) fn fault_of_next(&self) -> Option<Box<InvalidHead>> {
+        let taken =
+            self.accepted.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1));
+        // If `hyper` ever finds a request where the guard saw a body, that request is not served.
+        taken.is_err().then(|| self.rejected.lock().take().unwrap_or_else(|| Box::new(head::unchecked())))
+    }
+
+    /// What follows on the connection is not HTTP.
+    pub(super) fn upgrade(&self) {
+        self.is_upgraded.store(true, Ordering::Release);
+    }
+
+    /// Returns true if no more requests will come.
+    pub(super) fn has_ended(&self) -> bool {
+        self.end.initialized()
+    }
+
+    /// Waits for that.
+    pub(super) async fn ended(&self) {
+        self.end.wait().await;
     }
 }
 
-/// A stream whose requests are judged.
-pub(crate) struct Guard<S> {
+/// A stream whose requests are checked, and whose activity is told to its watch.
+pub(super) struct Guard<S, Owner> {
     stream: S,
-    refusal: Arc<RefusedRequest>,
-    judge: Judge,
+    owner: Arc<Owner>,
     expected: StreamPart,
-    /// Heads that were passed on.
-    heads: u64,
     /// Bytes that were read and not passed on yet.
     kept: Vec<u8>,
     /// The number of them that may be.
@@ -69,47 +92,31 @@ pub(crate) struct Guard<S> {
     linger: Option<Pin<Box<Sleep>>>,
 }
 
-/// What a guard knows when its connection is taken from it.
-#[derive(Default)]
-pub(crate) struct GuardMemory {
-    /// The header lines of the first request. Empty if they are not known.
-    pub(crate) lines: Vec<u8>,
-    /// Bytes that were read and not passed on.
-    pub(crate) kept: Vec<u8>,
-}
-
 /// The part of a request that the next byte belongs to.
 enum StreamPart {
     Head,
     /// A body of which that many bytes are still to come.
     Body(u64),
     Chunks(Chunks),
-    /// Nothing that anybody reads.
-    Nothing,
+    /// Nothing that anybody reads, because a head was rejected.
+    Rejected,
+    /// The same within a body, which `hyper` finds to end early.
+    Broken,
 }
 
-impl<S> Guard<S> {
-    pub(crate) fn new(stream: S, refusal: Arc<RefusedRequest>) -> Guard<S> {
-        Guard {
-            stream,
-            refusal,
-            judge: Judge::new(),
-            expected: StreamPart::Head,
-            heads: 0,
-            kept: Vec::new(),
-            passable: 0,
-            has_ended: false,
-            linger: None,
-        }
+impl<S, Owner: AsRef<GuardState>> Guard<S, Owner> {
+    pub(super) fn new(stream: S, owner: Arc<Owner>) -> Guard<S, Owner> {
+        let (expected, kept) = (StreamPart::Head, Vec::new());
+        Guard { stream, owner, expected, kept, passable: 0, has_ended: false, linger: None }
     }
 
-    /// The stream, and the guard's memory of it. `None` if the next request is refused: what is left of that are not its own bytes.
-    pub(crate) fn into_parts(self) -> (S, Option<GuardMemory>) {
-        let is_refusing = matches!(self.expected, StreamPart::Nothing);
-        // The judge reads ahead of the gate. After a second request its lines may be ones that the gate has never seen.
-        let lines = if self.heads == 1 { self.judge.into_lines() } else { Vec::new() };
-        let remembered = GuardMemory { lines, kept: self.kept };
-        (self.stream, (!is_refusing).then_some(remembered))
+    fn state(&self) -> &GuardState {
+        (*self.owner).as_ref()
+    }
+
+    /// Returns true if no request has begun to arrive. Some clients send a blank line after a body (RFC 9112, 2.2).
+    fn is_between_requests(&self) -> bool {
+        matches!(self.expected, StreamPart::Head) && self.kept.iter().all(|byte| b"\r\n".contains(byte))
     }
 
     /// The number of `bytes` that may be passed on.
@@ -118,10 +125,10 @@ impl<S> Guard<S> {
         while at < bytes.len() {
             let rest = &bytes[at..];
             match &mut self.expected {
-                StreamPart::Head => match self.judge.judge(rest) {
+                StreamPart::Head => match head::parse(rest) {
                     ParsedHead::Whole(length, framing) => {
                         at += length;
-                        self.heads += 1;
+                        self.state().accepted.fetch_add(1, Ordering::Relaxed);
                         self.expected = match framing {
                             Framing::Length(0) => StreamPart::Head,
                             Framing::Length(length) => StreamPart::Body(length),
@@ -148,35 +155,30 @@ impl<S> Guard<S> {
                         at += length;
                         self.expected = StreamPart::Head;
                     }
-                    // `hyper` gets the wrong byte and reports it to the handler. Nothing follows it.
                     Passed::Broken(length) => {
-                        at += length;
-                        self.expected = StreamPart::Nothing;
+                        at += length - 1;
+                        self.expected = StreamPart::Broken;
                     }
                 },
-                StreamPart::Nothing => break,
+                StreamPart::Rejected | StreamPart::Broken => break,
             }
         }
         at
     }
 
     fn refuse(&mut self, fault: InvalidHead) {
-        self.expected = StreamPart::Nothing;
-        *self.refusal.fault.lock() = Some(fault);
-        self.refusal.nth.store(self.heads + 1, Ordering::Release);
+        self.expected = StreamPart::Rejected;
+        *self.state().rejected.lock() = Some(Box::new(fault));
     }
 
     /// If the next request is refused, puts its substitute in the place of its bytes.
     fn substitute(&mut self) {
-        if self.refusal.nth.load(Ordering::Relaxed) != self.heads + 1 {
-            return;
-        }
-        self.heads += 1;
-        let is_head = self.refusal.fault.lock().as_ref().is_some_and(|fault| fault.is_head);
+        let rejected = self.state().rejected.lock().as_ref().map(|fault| fault.is_head);
+        let Some(is_head) = rejected else { return };
         self.kept.truncate(self.passable);
         self.kept.extend_from_slice(match is_head {
-            true => b"HEAD / HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n",
-            false => b"GET / HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n",
+            true => b"HEAD / HTTP/1.1\r\nconnection: close\r\n\r\n",
+            false => b"GET / HTTP/1.1\r\nconnection: close\r\n\r\n",
         });
         self.passable = self.kept.len();
     }
@@ -185,8 +187,7 @@ impl<S> Guard<S> {
     fn inspect_kept(&mut self, from: usize) {
         // An incomplete head is checked again only when it may have become too long, not with every byte.
         let has_passed = |bytes: usize| from <= bytes && bytes < self.kept.len();
-        let may_be_decided = from == 0
-            || may_contain_head_end(&self.kept, from)
+        let may_be_decided = may_contain_head_end(&self.kept, from)
             || has_passed(head::LINE_BYTES_MAX)
             || has_passed(head::HEAD_BYTES_MAX);
         if !may_be_decided {
@@ -216,59 +217,74 @@ fn may_contain_head_end(bytes: &[u8], from: usize) -> bool {
     new.windows(2).any(|two| two == b"\n\n") || new.windows(3).any(|three| three == b"\n\r\n")
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Guard<S> {
+impl<S: AsyncRead + Unpin, Owner: AsRef<GuardState>> AsyncRead for Guard<S, Owner> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let guard = &mut *self;
-        loop {
-            if guard.passable > 0 {
-                guard.pass_kept(buffer);
-                return Poll::Ready(Ok(()));
-            }
-            if guard.has_ended || matches!(guard.expected, StreamPart::Nothing) || buffer.remaining() == 0 {
-                return Poll::Ready(Ok(()));
-            }
-            let before = buffer.filled().len();
-            ready!(Pin::new(&mut guard.stream).poll_read(context, buffer))?;
-            let new = &buffer.filled()[before..];
-            if new.is_empty() {
-                guard.has_ended = true;
-                if !guard.kept.is_empty() {
-                    let fault = head::broken_off(&guard.kept);
-                    guard.refuse(fault);
+        if guard.state().is_upgraded.load(Ordering::Acquire) {
+            return Pin::new(&mut guard.stream).poll_read(context, buffer);
+        }
+        let before = buffer.filled().len();
+        while buffer.filled().len() == before && buffer.remaining() > 0 {
+            match guard.expected {
+                _ if guard.passable > 0 => guard.pass_kept(buffer),
+                // The substitute closes the connection.
+                StreamPart::Rejected => return Poll::Pending,
+                StreamPart::Broken => break,
+                _ if !guard.has_ended => ready!(guard.poll_more(context, buffer)),
+                // The task that polls this finds the end set, and shuts the connection down.
+                _ if guard.is_between_requests() => {
+                    let _ = guard.state().end.set(());
+                    return Poll::Pending;
+                }
+                StreamPart::Head => {
+                    guard.refuse(head::broken_off(&guard.kept));
                     guard.substitute();
                 }
-            } else if guard.kept.is_empty() {
-                let passable = guard.inspect(new);
-                if passable == new.len() {
-                    return Poll::Ready(Ok(()));
-                }
-                guard.kept.extend_from_slice(&new[passable..]);
-                guard.substitute();
-                buffer.set_filled(before + passable);
-                if passable > 0 {
-                    return Poll::Ready(Ok(()));
-                }
-            } else {
-                let from = guard.kept.len();
-                guard.kept.extend_from_slice(new);
-                buffer.set_filled(before);
-                guard.inspect_kept(from);
+                StreamPart::Body(_) | StreamPart::Chunks(_) => break,
             }
         }
+        Poll::Ready(Ok(()))
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Guard<S> {
+impl<S: AsyncRead + Unpin, Owner: AsRef<GuardState>> Guard<S, Owner> {
+    /// Reads into `buffer`, and leaves there only what may be passed on. An error is the end of the stream.
+    fn poll_more(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<()> {
+        let (before, kept) = (buffer.filled().len(), self.kept.len());
+        let read = ready!(Pin::new(&mut self.stream).poll_read(context, buffer));
+        let new = &buffer.filled()[before..];
+        if read.is_err() || new.is_empty() {
+            self.has_ended = true;
+            return Poll::Ready(());
+        }
+        let passable = if kept == 0 { self.inspect(new) } else { 0 };
+        self.kept.extend_from_slice(&new[passable..]);
+        buffer.set_filled(before + passable);
+        if kept > 0 {
+            self.inspect_kept(kept);
+        } else if !self.kept.is_empty() {
+            self.substitute();
+        }
+        if passable > 0 || !self.is_between_requests() {
+            self.state().watch.received();
+        }
+        Poll::Ready(())
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin, Owner: AsRef<GuardState>> AsyncWrite for Guard<S, Owner> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        let written = ready!(Pin::new(&mut self.stream).poll_write(context, bytes));
+        self.state().watch.sent();
+        Poll::Ready(written)
     }
 
     fn poll_write_vectored(
@@ -276,7 +292,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Guard<S> {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+        let written = ready!(Pin::new(&mut self.stream).poll_write_vectored(context, slices));
+        self.state().watch.sent();
+        Poll::Ready(written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -291,8 +309,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Guard<S> {
         let guard = &mut *self;
         if guard.linger.is_none() {
             ready!(Pin::new(&mut guard.stream).poll_shutdown(context))?;
-            let is_between_requests = matches!(guard.expected, StreamPart::Head) && guard.kept.is_empty();
-            if guard.has_ended || is_between_requests {
+            if guard.has_ended || guard.is_between_requests() {
                 return Poll::Ready(Ok(()));
             }
         }

@@ -1,10 +1,9 @@
-//! Checks the head of a request before `hyper` sees it: whether every recipient reads it alike, and how long the body
-//! behind it is.
+//! Checks the request line and the headers before `hyper` sees them, for what cannot be done after it. Pure.
 //!
-//! `hyper` answers a head that it cannot parse with a bare status, and accepts some that two recipients may read
-//! differently (`Content-Length` beside `Transfer-Encoding`, lines that end with a bare LF). Here each of these is
-//! refused with a sentence that names the line. The parser is `httparse`, which `hyper` uses too, so both agree on
-//! where a head ends. Pure: bytes in, a result out.
+//! `hyper` responds to a head that it cannot parse with a bare status, and has no hook for another response. It also accepts some that
+//! two recipients may read differently, and leaves no trace of that: `Content-Length` with `Transfer-Encoding`, a bare LF, a `#` in the
+//! target. Here each of these is rejected with a sentence that names the cause. The parser is `httparse`, which `hyper` uses too, and
+//! the fuzz target `requests` holds the two together. What `hyper` passes on is checked in the middleware.
 
 use std::mem::MaybeUninit;
 
@@ -17,8 +16,6 @@ pub(in crate::http) const HEAD_BYTES_MAX: usize = 128 << 10;
 const TARGET_BYTES_MAX: usize = (u16::MAX - 1) as usize;
 /// Headers of a request.
 const HEADERS_MAX: usize = 100;
-/// Bytes of header lines that a [`Judge`] remembers.
-const REMEMBERED_BYTES_MAX: usize = 512;
 /// The first line must end within this many bytes: the longest target, and room for the rest.
 pub(in crate::http) const LINE_BYTES_MAX: usize = TARGET_BYTES_MAX + 64;
 
@@ -60,7 +57,6 @@ pub(in crate::http) enum Kind {
     TooLarge,
     Version,
     TransferCoding,
-    Expectation,
 }
 
 impl InvalidHead {
@@ -73,80 +69,34 @@ impl InvalidHead {
     }
 }
 
-/// Judges the heads of one connection.
-///
-/// Most clients send the same header lines with every request, and comparing them costs a tenth of parsing them. So the
-/// judge remembers the last accepted lines, and parses only heads that differ in more than their target.
-pub(in crate::http) struct Judge {
-    /// Header lines of an accepted request in HTTP/1.1, up to and with the blank line. Empty: none.
-    accepted: Vec<u8>,
-    /// The end of the body, as they declare it.
-    framing: Framing,
-}
-
-impl Judge {
-    pub(in crate::http) fn new() -> Judge {
-        Judge { accepted: Vec::new(), framing: Framing::Length(0) }
-    }
-
-    /// The header lines of the last request in HTTP/1.1, with the blank one; empty if they were too long to remember.
-    pub(in crate::http) fn into_lines(self) -> Vec<u8> {
-        self.accepted
-    }
-
-    /// Judges the head at the beginning of `bytes`.
-    pub(in crate::http) fn judge(&mut self, bytes: &[u8]) -> ParsedHead {
-        if let Some(length) = self.recognize(bytes) {
-            return ParsedHead::Whole(length, self.framing);
-        }
-        let mut headers = [const { MaybeUninit::uninit() }; HEADERS_MAX];
-        let mut request = Request::new(&mut []);
-        let fault = match request.parse_with_uninit_headers(bytes, &mut headers) {
-            Ok(Status::Complete(length)) if length > HEAD_BYTES_MAX => too_large(),
-            Ok(Status::Complete(length)) => match check(bytes, length, &request) {
-                Ok(framing) => {
-                    self.remember(&bytes[..length], &request, framing);
-                    return ParsedHead::Whole(length, framing);
-                }
-                Err(fault) => fault,
-            },
-            Ok(Status::Partial) => match too_long(bytes) {
-                Some(fault) => fault,
-                None => return ParsedHead::Partial,
-            },
-            Err(error) => unreadable(bytes, error),
-        };
-        ParsedHead::Refused(InvalidHead { is_head: bytes.trim_ascii_start().starts_with(b"HEAD "), ..fault })
-    }
-
-    /// Returns the length of a head whose header lines are the remembered ones, and whose first line needs no second look.
-    fn recognize(&self, bytes: &[u8]) -> Option<usize> {
-        let target = bytes.strip_prefix(b"GET ").or_else(|| bytes.strip_prefix(b"POST "))?;
-        let length = target.iter().position(|byte| !PLAIN[usize::from(*byte)])?;
-        let headers = target[length..].strip_prefix(b" HTTP/1.1\r\n")?;
-        let is_known = !self.accepted.is_empty()
-            && headers.starts_with(&self.accepted)
-            && target.starts_with(b"/")
-            && length <= TARGET_BYTES_MAX;
-        is_known.then(|| bytes.len() - headers.len() + self.accepted.len())
-    }
-
-    fn remember(&mut self, head: &[u8], request: &Request<'_, '_>, framing: Framing) {
-        // HTTP/1.0 has other rules for the same lines.
-        let (Some(first), Some(1)) = (request.headers.first(), request.version) else { return };
-        let lines = &head[first.name.as_ptr().addr() - head.as_ptr().addr()..];
-        if lines.len() <= REMEMBERED_BYTES_MAX {
-            self.accepted.clear();
-            self.accepted.extend_from_slice(lines);
-            self.framing = framing;
-        }
-    }
+/// Checks the head at the beginning of `bytes`.
+pub(super) fn parse(bytes: &[u8]) -> ParsedHead {
+    let mut headers = [const { MaybeUninit::uninit() }; HEADERS_MAX];
+    let mut request = Request::new(&mut []);
+    let fault = match request.parse_with_uninit_headers(bytes, &mut headers) {
+        Ok(Status::Complete(length)) if length > HEAD_BYTES_MAX => too_large(),
+        Ok(Status::Complete(length)) => match check(&bytes[..length], &request) {
+            Ok(framing) => return ParsedHead::Whole(length, framing),
+            Err(fault) => fault,
+        },
+        Ok(Status::Partial) => match too_long(bytes) {
+            Some(fault) => fault,
+            None => return ParsedHead::Partial,
+        },
+        Err(error) => unreadable(bytes, error),
+    };
+    ParsedHead::Refused(InvalidHead { is_head: bytes.trim_ascii_start().starts_with(b"HEAD "), ..fault })
 }
 
 /// A head that broke off because the client closed its side.
 pub(in crate::http) fn broken_off(bytes: &[u8]) -> InvalidHead {
     let message = "the connection was closed before the request's head was whole; nothing was done";
     InvalidHead { is_head: bytes.trim_ascii_start().starts_with(b"HEAD "), ..InvalidHead::malformed(message) }
+}
+
+/// A head that did not pass this module.
+pub(super) fn unchecked() -> InvalidHead {
+    InvalidHead::malformed("the end of the request before this one is ambiguous; nothing was done")
 }
 
 fn too_large() -> InvalidHead {
@@ -175,52 +125,31 @@ fn too_long(bytes: &[u8]) -> Option<InvalidHead> {
     }
 }
 
-/// Checks what `httparse` has read: the rules that are about meaning.
-fn check(bytes: &[u8], length: usize, request: &Request<'_, '_>) -> Result<Framing, InvalidHead> {
+/// Checks what `httparse` has read, and finds the end of the body.
+fn check(head: &[u8], request: &Request<'_, '_>) -> Result<Framing, InvalidHead> {
     let is_http_1_0 = request.version == Some(0);
     check_target(request.path.unwrap_or_default(), request.method == Some("CONNECT"))?;
-    let (mut hosts, mut content_length, mut coding) = (0, None, None);
-    for header in request.headers.iter() {
-        if !follows_crlf(bytes, header.name) {
-            return Err(bare_lf());
+    let head = head.trim_ascii_start();
+    if memchr::memchr_iter(b'\n', head).any(|at| !head[..at].ends_with(b"\r")) {
+        return Err(InvalidHead::malformed(
+            "a line of the request's head ends with LF alone; lines end with CR LF",
+        ));
+    }
+    // The type that a name becomes in `hyper` holds no longer ones.
+    if request.headers.iter().any(|header| header.name.len() > usize::from(u16::MAX) / 2) {
+        return Err(too_large());
+    }
+    let single = |name: &str| {
+        let mut named = request.headers.iter().filter(|header| header.name.eq_ignore_ascii_case(name));
+        match (named.next(), named.next()) {
+            (_, Some(_)) => {
+                Err(InvalidHead::malformed(format!("the request has two {name} headers; send one")))
+            }
+            (header, None) => Ok(header.map(|header| header.value)),
         }
-        // The length distinguishes most names, and costs nothing to compare.
-        match header.name.len() {
-            4 if header.name.eq_ignore_ascii_case("host") => {
-                hosts += 1;
-                check_host(header.value)?;
-            }
-            6 if header.name.eq_ignore_ascii_case("expect") => check_expect(header.value)?,
-            14 if header.name.eq_ignore_ascii_case("content-length") => {
-                if content_length.is_some() {
-                    return Err(InvalidHead::malformed(
-                        "the request has two content-length headers; send one",
-                    ));
-                }
-                content_length = Some(parse_length(header.value)?);
-            }
-            17 if header.name.eq_ignore_ascii_case("transfer-encoding") => {
-                if coding.is_some() {
-                    return Err(InvalidHead::malformed(
-                        "the request has two transfer-encoding headers; send one",
-                    ));
-                }
-                coding = Some(header.value);
-            }
-            // The type that a name becomes in `hyper` holds no longer ones.
-            longer if longer > usize::from(u16::MAX) / 2 => return Err(too_large()),
-            _ => {}
-        }
-    }
-    if !bytes[..length].ends_with(b"\r\n\r\n") {
-        return Err(bare_lf());
-    }
-    match hosts {
-        1 => {}
-        0 if is_http_1_0 => {}
-        0 => return Err(InvalidHead::malformed("the request has no host header; HTTP/1.1 requires one")),
-        _ => return Err(InvalidHead::malformed("the request has two host headers; send one")),
-    }
+    };
+    let content_length = single("content-length")?.map(parse_length).transpose()?;
+    let coding = single("transfer-encoding")?;
     match (coding, content_length) {
         (None, length) => Ok(Framing::Length(length.unwrap_or(0))),
         (Some(_), _) if is_http_1_0 => {
@@ -233,43 +162,9 @@ fn check(bytes: &[u8], length: usize, request: &Request<'_, '_>) -> Result<Frami
     }
 }
 
-/// Returns true if the line that begins with `name`, a part of `bytes`, comes after CR and LF.
-fn follows_crlf(bytes: &[u8], name: &str) -> bool {
-    let at = name.as_ptr().addr() - bytes.as_ptr().addr();
-    at >= 2 && bytes[at - 2] == b'\r'
-}
-
-fn bare_lf() -> InvalidHead {
-    InvalidHead::malformed("a line of the request's head ends with LF alone; lines end with CR LF")
-}
-
-/// The bytes that are letters, digits or in `others`. A table, because every request's target and host are looked up in one.
-const fn letters_digits_and(others: &[u8]) -> [bool; 256] {
-    let mut table = [false; 256];
-    let mut byte = 0;
-    while byte < 128 {
-        table[byte] = (byte as u8).is_ascii_alphanumeric();
-        byte += 1;
-    }
-    let mut nth = 0;
-    while nth < others.len() {
-        table[others[nth] as usize] = true;
-        nth += 1;
-    }
-    table
-}
-
-/// Bytes that [`Uri`] takes everywhere in a target that begins with a slash.
-const PLAIN: [bool; 256] = letters_digits_and(b"-._~!$&'()*+,;=:@/%?");
-/// Bytes that a host and a port are made of.
-const HOST: [bool; 256] = letters_digits_and(b"-._~!$&'()*+;=:%[]");
-
 fn check_target(target: &str, is_connect: bool) -> Result<(), InvalidHead> {
     if target.len() > TARGET_BYTES_MAX {
         return Err(target_too_long());
-    }
-    if target.starts_with('/') && target.bytes().all(|byte| PLAIN[usize::from(byte)]) {
-        return Ok(());
     }
     // `Uri` would drop what follows, and another key would be read than the one that was asked for.
     if target.contains('#') {
@@ -283,24 +178,6 @@ fn check_target(target: &str, is_connect: bool) -> Result<(), InvalidHead> {
         Err(error) => Err(InvalidHead::malformed(format!(
             "the request's target is malformed ({error}); percent-encode what is no letter, digit, -, ., _ or ~"
         ))),
-    }
-}
-
-/// A host and a port, or nothing at all.
-fn check_host(value: &[u8]) -> Result<(), InvalidHead> {
-    match value.iter().all(|byte| HOST[usize::from(*byte)]) {
-        true => Ok(()),
-        false => Err(InvalidHead::malformed("the host header is malformed; send host or host:port")),
-    }
-}
-
-fn check_expect(value: &[u8]) -> Result<(), InvalidHead> {
-    match value.eq_ignore_ascii_case(b"100-continue") {
-        true => Ok(()),
-        false => Err(InvalidHead::new(
-            Kind::Expectation,
-            "the expectation in the expect header is unknown; this node knows 100-continue",
-        )),
     }
 }
 
@@ -399,67 +276,5 @@ fn is_request_line(line: &[u8]) -> bool {
                 || version == b"HTTP/3"
         }
         _ => false,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Heads that differ in a byte, a line or a target from one another: what is remembered must not change a verdict.
-    #[test]
-    fn a_judge_that_remembers_agrees_with_one_that_does_not() {
-        let lines = [
-            "host: a\r\n",
-            "host: a\r\ncontent-length: 12\r\n",
-            "host: a\r\ncontent-length: 13\r\n",
-            "host: a\r\ntransfer-encoding: chunked\r\n",
-            "host: a\r\nHost: a\r\n",
-            "accept: */*\r\n",
-            "",
-        ];
-        let firsts = [
-            "GET /read?key=a HTTP/1.1\r\n",
-            "GET /read?key=b%20c HTTP/1.1\r\n",
-            "GET /read?key=\"b\" HTTP/1.1\r\n",
-            "GET /read?key=a#b HTTP/1.1\r\n",
-            "GET a HTTP/1.1\r\n",
-            "GET  / HTTP/1.1\r\n",
-            "POST /write HTTP/1.1\r\n",
-            "POST /write HTTP/1.0\r\n",
-            "POST /write HTTP/1.2\r\n",
-            "\r\nDELETE / HTTP/1.1\r\n",
-            "CONNECT a:1 HTTP/1.1\r\n",
-        ];
-        let (mut recognized, mut refused) = (0, 0);
-        for seed in 0..200 {
-            let mut rng = fastrand::Rng::with_seed(seed);
-            let (mut judge, mut sent) = (Judge::new(), lines[0]);
-            for _ in 0..50 {
-                // Most clients repeat themselves.
-                if rng.u8(..4) == 0 {
-                    sent = lines[rng.usize(..lines.len())];
-                }
-                let (first, lines) = (firsts[rng.usize(..firsts.len())], sent);
-                let mut head = format!("{first}{lines}\r\nGET /behind").into_bytes();
-                if rng.u8(..8) == 0 {
-                    let at = rng.usize(..head.len());
-                    head[at] = rng.u8(..);
-                }
-                if rng.u8(..8) == 0 {
-                    head.truncate(rng.usize(..head.len()));
-                }
-                recognized += usize::from(judge.recognize(&head).is_some());
-                let verdict = judge.judge(&head);
-                refused += usize::from(matches!(verdict, ParsedHead::Refused(_)));
-                assert_eq!(
-                    verdict,
-                    Judge::new().judge(&head),
-                    "seed {seed}: {:?}",
-                    head.escape_ascii().to_string()
-                );
-            }
-        }
-        assert!(recognized > 500 && refused > 500, "recognized {recognized}, refused {refused}");
     }
 }

@@ -103,7 +103,7 @@ mod tests {
         }
         watches[0].work(false);
         watches[1].received();
-        watches[2].is_peer();
+        watches[2].pin();
         assert_eq!(crowd.make_room(), 0, "nobody has idled for long");
         tokio::time::advance(IDLE_MIN).await;
         let closing = || -> Vec<usize> { (0..40).filter(|nth| watches[*nth].is_asked_to_close()).collect() };

@@ -1,35 +1,32 @@
 //! The accept loop: from a listener to one task per connection, within `MAX_CONNECTIONS`, until the node stops.
 //!
-//! At the limit the loop accepts nothing until a connection closes, and asks idle ones to close (`crowd.rs`). New
-//! clients wait meanwhile, and some places are kept for other nodes (`places.rs`). When the system runs out of file descriptors or memory, the loop
+//! At the limit the loop accepts nothing until a connection closes, and asks idle ones to close (`idle.rs`). New
+//! clients wait meanwhile, and some places are kept for other nodes (`slots.rs`). When the system runs out of file descriptors or memory, the loop
 //! pauses until a connection closes or some time has passed, and tries again: a node that stopped accepting for good
 //! would be dead without showing it. Both are logged once and then counted.
 
-pub(crate) mod chunks;
+mod chunks;
 pub(crate) mod connection;
-pub(crate) mod endless;
-pub(crate) mod guard;
+#[cfg(any(test, feature = "internals"))]
+pub(crate) mod differential;
+mod guard;
 pub(crate) mod head;
-pub(crate) mod idle;
-pub(crate) mod messages;
-pub(crate) mod raw;
-pub(crate) mod slots;
+mod idle;
+mod slots;
 pub(crate) mod timeouts;
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream};
+use axum::Router;
 use tokio::time::Instant;
 
-use super::Routes;
-
 use crate::config::Limits;
+use crate::net::Listener;
 use crate::tasks::Tasks;
+use connection::Connection;
 use idle::{Crowd, IDLE_MIN};
 use slots::{Place, Places};
-use timeouts::ConnectionWatch;
 
 /// The pause after the first failed accept, which doubles with each further one.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -42,21 +39,21 @@ const LEAVING_MAX: Duration = Duration::from_millis(100);
 /// The time for which the same line is counted before it is logged again.
 const REPEAT_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Serves `routes` on `listener` until `tasks` are told to stop: no more connections then, open requests are
+/// Serves `router` on `listener` until `tasks` are told to stop: no more connections then, open requests are
 /// answered, and whoever joins the tasks decides how long that may take.
-pub(crate) async fn serve(listener: TcpListener, routes: Routes, limits: Limits, tasks: Tasks) {
+pub(crate) async fn serve(listener: Listener, router: Router, limits: Limits, tasks: Tasks) {
     let (crowd, mut pause) = (Crowd::default(), PAUSE_MIN);
     let places = Places::new(limits.max_connections, crowd.clone());
     let (mut full, mut failed) = (Repeated::default(), Repeated::default());
     let accept = async {
         loop {
             match listener.accept().await {
-                Ok((stream, _)) => {
+                Ok(stream) => {
                     pause = PAUSE_MIN;
                     let place = take(&places, &crowd, &mut full).await;
-                    start(stream, place, &routes, &limits, &crowd, &tasks);
+                    let connection = Connection::new(place, &crowd, limits.header_timeout);
+                    tasks.spawn("connection", connection.serve(stream, router.clone(), tasks.stopping()));
                 }
-                Err(error) if is_client_error(&error) => {}
                 Err(error) => {
                     if let Some(repeats) = failed.record(Instant::now()) {
                         tracing::warn!(%error, repeats, "cannot accept a connection: retrying");
@@ -98,23 +95,6 @@ async fn take(places: &Arc<Places>, crowd: &Crowd, full: &mut Repeated) -> Place
     }
 }
 
-fn start(stream: TcpStream, place: Place, routes: &Routes, limits: &Limits, crowd: &Crowd, tasks: &Tasks) {
-    // Answers are small and clients wait for them, so they must not be delayed to collect more data.
-    if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%error, "a connection was closed before it was served");
-        return;
-    }
-    let (routes, own_tasks) = (routes.clone(), tasks.clone());
-    let watch = Arc::new(ConnectionWatch::new(limits.header_timeout));
-    let entry = crowd.enter(watch.clone());
-    tasks.spawn("connection", async move {
-        connection::serve(stream, routes, watch, &place, own_tasks).await;
-        // Its place is free before anybody hears that it has left.
-        drop(place);
-        drop(entry);
-    });
-}
-
 /// A log line that may repeat: logged, then counted, and logged again with the count.
 #[derive(Default)]
 struct Repeated {
@@ -132,12 +112,6 @@ impl Repeated {
         self.logged_at = Some(now);
         Some(std::mem::take(&mut self.repeats))
     }
-}
-
-/// Errors of one connection that was given up before it was accepted.
-fn is_client_error(error: &io::Error) -> bool {
-    use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, Interrupted};
-    matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset | Interrupted)
 }
 
 #[cfg(test)]

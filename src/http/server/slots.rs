@@ -8,19 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use axum::extract::Request;
-use axum::http::Method;
-use axum::response::Response;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
 use super::idle::{Crowd, IDLE_MIN};
-use crate::http::Routes;
-use crate::http::codec::body;
-use crate::http::codec::error::ApiError;
-use crate::http::routes::data::watch::event_source;
-use crate::replication::reason::Reason;
 
 /// Places that are kept for other nodes, at most.
 const KEPT_MAX: usize = 64;
@@ -28,9 +20,6 @@ const KEPT_MAX: usize = 64;
 const KEPT_SHARE: usize = 4;
 /// The time that a client waits for a place. Clients that idle are closed within it.
 const WAIT_MAX: Duration = Duration::from_secs(3);
-
-/// The time for which the body of a client that gets no place is read. A node waits for that place.
-const CROWDED_DISCARD_MAX: Duration = Duration::from_millis(100);
 
 /// The places of a node.
 pub(crate) struct Places {
@@ -105,25 +94,6 @@ impl Place {
             biased;
             exchanged = exchanged => exchanged,
             () = needed => false,
-        }
-    }
-}
-
-impl Routes {
-    /// Answers a client for whom there is no place among the connections, and ends the connection.
-    pub(crate) async fn refuse_crowded(&self, request: Request) -> Response {
-        let message = format!(
-            "clients use all connections that they may have of MAX_CONNECTIONS ({}), and the rest are kept for other nodes: nothing was \
-             done; try again, or ask another node",
-            self.limits().max_connections
-        );
-        let failure = ApiError::unavailable(Reason::Overloaded, message);
-        let (head, body) = request.into_parts();
-        let failure = body::refuse(&head.headers, body, CROWDED_DISCARD_MAX, failure).await;
-        let response = self.0.api.answer(Err(failure.closing()));
-        match head.method == Method::GET && event_source::STREAM_PATHS.contains(&head.uri.path()) {
-            true => Box::pin(event_source::keep_retrying(&head.headers, response)).await,
-            false => response,
         }
     }
 }

@@ -53,7 +53,7 @@ struct ConnectionState {
     active_at: Instant,
     has_begun: bool,
     has_asked: bool,
-    is_peer: bool,
+    is_pinned: bool,
 }
 
 impl ConnectionWatch {
@@ -67,7 +67,7 @@ impl ConnectionWatch {
             active_at: now,
             has_begun: false,
             has_asked: false,
-            is_peer: false,
+            is_pinned: false,
         };
         let (is_asked_to_close, waker) = (AtomicBool::new(false), AtomicWaker::new());
         ConnectionWatch { header_timeout, phase: Mutex::new(phase), is_asked_to_close, waker }
@@ -77,7 +77,7 @@ impl ConnectionWatch {
     pub(crate) fn idle_since(&self) -> Option<Instant> {
         let phase = self.phase.lock();
         let is_idle = !phase.is_working && (phase.head_since.is_none() || !phase.has_begun);
-        (is_idle && !phase.is_peer && !self.is_asked_to_close()).then_some(phase.active_at)
+        (is_idle && !phase.is_pinned && !self.is_asked_to_close()).then_some(phase.active_at)
     }
 
     /// Asks the connection to close as soon as no request is open.
@@ -95,9 +95,9 @@ impl ConnectionWatch {
         self.is_asked_to_close.load(Ordering::Acquire)
     }
 
-    /// The connection is one of another node.
-    pub(crate) fn is_peer(&self) {
-        self.phase.lock().is_peer = true;
+    /// The connection is never closed to make room: it is another node's, or carries a stream of events.
+    pub(crate) fn pin(&self) {
+        self.phase.lock().is_pinned = true;
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {

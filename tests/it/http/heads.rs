@@ -169,7 +169,7 @@ async fn a_malformed_head_gets_a_json_error_and_is_closed() {
     assert_eq!(cluster.contents().await, before, "a refused head changed something");
     let request = b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
     let metrics = String::from_utf8(exchange(cluster.addr(0), request, true).await).unwrap();
-    let count = "quorate_http_requests_total{route=\"other\",code=\"417\"} 2";
+    let count = "quorate_http_requests_total{route=\"other\",code=\"414\"} 2";
     assert!(metrics.contains(count), "each is counted: {metrics}");
     cluster.stop_all().await;
 }
@@ -295,6 +295,70 @@ async fn what_is_unusual_and_allowed_is_served() {
         let bytes = String::from_utf8(exchange(addr, stream.as_bytes(), true).await).unwrap();
         assert!(bytes.starts_with(&format!("HTTP/1.1 {status} ")) && bytes.ends_with("\r\n\r\n"), "{bytes}");
     }
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_blank_line_after_a_body_is_no_request() {
+    let cluster = Cluster::start(1, 1).await;
+    let write = String::from_utf8(post_bytes("/write", JSON, b"{\"key\":\"k\",\"value\":2}")).unwrap();
+    for blank in ["\r\n", "\n", "\r\n\r\n"] {
+        let found =
+            answers(&exchange(cluster.addr(0), format!("{write}{blank}").repeat(2).as_bytes(), false).await);
+        assert_eq!(found.iter().map(|answer| answer.status).collect::<Vec<_>>(), [200, 200], "{blank:?}");
+    }
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_cache_may_keep_a_read() {
+    let cluster = Cluster::start(1, 1).await;
+    cluster.write("k", "1").await;
+    for target in ["/read?key=k&min_acks=1", "/read?key=none", "/kv/k", "/data", "/health", "/watch?wait=1ms"]
+    {
+        for method in ["GET", "HEAD"] {
+            let request = format!("{method} {target} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
+            let response =
+                String::from_utf8(exchange(cluster.addr(0), request.as_bytes(), true).await).unwrap();
+            assert!(response.contains("\r\ncache-control: no-store\r\n"), "{target}: {response}");
+        }
+    }
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_outlasts_a_closed_sending_side_and_ends_with_its_client() {
+    let cluster = Cluster::tuned(1, 1, |config| config.limits.max_watches = 1).await;
+    let open = async || {
+        let mut stream = TcpStream::connect(cluster.addr(0)).await.unwrap();
+        stream.write_all(b"GET /watch HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).await.unwrap();
+        status.ends_with(b"200").then_some(stream)
+    };
+    let hear = async |stream: &mut TcpStream, text: &str, times: usize| {
+        let mut heard = Vec::new();
+        while String::from_utf8_lossy(&heard).matches(text).count() < times {
+            assert_ne!(stream.read_buf(&mut heard).await.unwrap(), 0, "the stream has ended");
+        }
+    };
+    let mut left = open().await.unwrap();
+    hear(&mut left, "retry: ", 1).await;
+    drop(left);
+    // Without a write, a keep-alive would find it out after 15 and 30 seconds.
+    let next = async {
+        loop {
+            if let Some(stream) = open().await {
+                return stream;
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    };
+    let mut half_closed = tokio::time::timeout(std::time::Duration::from_secs(10), next).await.unwrap();
+    half_closed.shutdown().await.unwrap();
+    hear(&mut half_closed, "\r\n:\n\n", 2).await;
+    cluster.write("k", "1").await;
+    hear(&mut half_closed, "event: put", 1).await;
     cluster.stop_all().await;
 }
 

@@ -303,7 +303,7 @@ fn check_friends(node: &Process) {
     assert_eq!(origin(&allowed).as_deref(), Some("https://app.example.org"), "{}", allowed.head);
     for (header, names) in [
         ("access-control-allow-methods", &["put", "delete"][..]),
-        ("access-control-allow-headers", &["if-match", "idempotency-key", "last-event-id"]),
+        ("access-control-allow-headers", &["if-match", "idempotency-key", "last-event-id", "traceparent"]),
     ] {
         let listed = allowed.header(header).unwrap();
         assert!(names.iter().all(|name| listed.contains(name)), "{header}: {listed}");

@@ -1,18 +1,19 @@
-//! Messages between nodes on a connection that has brought one before: they are answered without `hyper`, and must be answered no
-//! differently.
+//! The ways in which a message reaches a node: as a POST, in parts, or on a stream. All get the same checks and the same reply.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
 
+use crate::features::raft::Members;
 use crate::support::harness::{Cluster, Raw, raw, read_answer};
+use crate::support::processes::{self, Process};
 
 const TOKEN: &str = "secret";
 const PEEK: &str = r#"{"key":"k"}"#;
+const JSON: &str = "content-type: application/json\r\n";
+const OFFER: &str = "content-type: application/json\r\nconnection: upgrade\r\nupgrade: quorate-stream/1\r\n";
 
 async fn cluster() -> Cluster {
     let cluster = Cluster::tuned(1, 1, |config| config.cluster_token = Some(TOKEN.into())).await;
@@ -20,124 +21,130 @@ async fn cluster() -> Cluster {
     cluster
 }
 
-/// A message as a leader sends it: the length comes last.
-fn message(token: &str, path: &str, body: &str) -> Vec<u8> {
-    let head = format!(
-        "POST {path} HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\nauthorization: Bearer {token}\r\n"
-    );
+fn message(token: &str, path: &str, headers: &str, body: &str) -> Vec<u8> {
+    let head = format!("POST {path} HTTP/1.1\r\nhost: x\r\n{headers}authorization: Bearer {token}\r\n");
     format!("{head}content-length: {}\r\n\r\n{body}", body.len()).into_bytes()
 }
 
-/// A connection that has brought one message.
-async fn begun(cluster: &Cluster) -> TcpStream {
+/// A stream to the follower, whose first message has been replied to.
+async fn stream(cluster: &Cluster) -> TcpStream {
     let mut stream = TcpStream::connect(cluster.addr(1)).await.unwrap();
-    stream.write_all(&message(TOKEN, "/peek", PEEK)).await.unwrap();
-    assert_eq!(read_answer(&mut stream).await.status, 200);
+    stream.write_all(&message(TOKEN, "/replicate", OFFER, "{}")).await.unwrap();
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") {
+        head.push(stream.read_u8().await.unwrap());
+    }
+    let head = String::from_utf8(head).unwrap();
+    assert!(head.starts_with("HTTP/1.1 101 ") && head.contains("quorate-build: "), "{head}");
+    assert_eq!(reply(&mut stream).await.0, 400);
     stream
 }
 
-/// Everything but the date and the order of the headers.
-fn essence(answer: &Raw) -> (BTreeSet<&str>, &str) {
-    let lines = answer.head.lines().map(|line| if line.starts_with("date: ") { "date" } else { line });
-    (lines.collect(), &answer.body)
+fn frame(body: &str) -> Vec<u8> {
+    [&(body.len() as u32).to_be_bytes(), body.as_bytes()].concat()
+}
+
+/// Status, mark and body.
+async fn reply(stream: &mut TcpStream) -> (u16, String, String) {
+    let length = stream.read_u32().await.unwrap() as usize;
+    let (status, mark_length) = (stream.read_u16().await.unwrap(), stream.read_u16().await.unwrap());
+    let mut rest = vec![0; length - 4];
+    stream.read_exact(&mut rest).await.unwrap();
+    let mut mark = String::from_utf8(rest).unwrap();
+    let body = mark.split_off(mark_length.into());
+    (status, mark, body)
+}
+
+fn essence(response: Raw) -> (u16, String, String) {
+    let mark = response.head.lines().find_map(|line| line.strip_prefix("quorate-peer: ")).unwrap();
+    (response.status, mark.to_owned(), response.body)
 }
 
 #[tokio::test]
-async fn later_messages_are_answered_like_the_first() {
+async fn a_message_on_a_stream_gets_the_reply_of_a_post() {
     let cluster = cluster().await;
-    let mut stream = begun(&cluster).await;
-    let long = format!(r#"{{"key":"{}"}}"#, "k".repeat(300_000));
-    for (path, body) in
-        [("/peek", PEEK), ("/peek", "{}"), ("/replicate", "no JSON"), ("/peek", &long), ("/pull", "")]
+    let mut stream = stream(&cluster).await;
+    let header = json!({"epoch": "1-0000000000000001", "to": "0000000000000001"});
+    let stale = json!({"header": header, "floor": 0, "stable": 0, "entries": []}).to_string();
+    let padded = format!("{stale}{}", " ".repeat(300_000));
+    for (body, status) in
+        [("no JSON", 400), ("", 400), ("GET / HTTP/1.1\n\n", 400), (&stale, 409), (&padded, 409)]
     {
-        let message = message(TOKEN, path, body);
-        let first = raw(cluster.addr(1), &message).await;
+        let posted = essence(raw(cluster.addr(1), &message(TOKEN, "/replicate", JSON, body)).await);
+        assert_eq!(posted.0, status, "{posted:?}");
         // As a whole and in pieces: the network may cut a message anywhere.
-        for piece in [message.len(), message.len().div_ceil(50), 1] {
-            if message.len() / piece > 1_000 {
-                continue;
-            }
-            for bytes in message.chunks(piece) {
+        let frame = frame(body);
+        for piece in [frame.len(), frame.len().div_ceil(50)] {
+            for bytes in frame.chunks(piece) {
                 stream.write_all(bytes).await.unwrap();
                 tokio::task::yield_now().await;
             }
-            let later = read_answer(&mut stream).await;
-            assert_eq!(essence(&later), essence(&first), "{path} {:.20} in pieces of {piece}", body);
+            assert_eq!(reply(&mut stream).await, posted, "{body:.20} in pieces of {piece}");
         }
     }
+    stream.write_all(&u32::MAX.to_be_bytes()).await.unwrap();
+    assert!(matches!(stream.read(&mut [0]).await, Ok(0) | Err(_)), "a frame that is too large ends it");
     cluster.stop_all().await;
 }
 
-/// Keeps out a request that passes the gate because the message before it did.
+/// Shows G1.
 #[tokio::test]
-async fn what_is_no_such_message_is_answered_as_on_a_new_connection() {
+async fn only_a_peer_gets_a_stream_and_only_for_a_route_that_has_one() {
     let cluster = cluster().await;
-    let too_long = "x".repeat(9 << 20);
-    let chunked = "POST /peek HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\nauthorization: Bearer secret\r\n\
-                   transfer-encoding: chunked\r\n\r\nb\r\n{\"key\":\"k\"}\r\n0\r\n\r\n";
+    let foreign = format!(
+        "{OFFER}quorate-build: {}\r\n",
+        json!({"version": "9", "protocol": 9, "protocol_min": 9, "features": []})
+    );
     for (request, status) in [
-        (message("wrong", "/peek", PEEK), 401),
-        (message(TOKEN, "/peek", &too_long), 413),
-        (message(TOKEN, "/write", r#"{"key":"k","value":2}"#), 421),
-        (message(TOKEN, "/nowhere", "{}"), 404),
-        (chunked.into(), 200),
-        (b"GET /read?key=k HTTP/1.1\r\nhost: x\r\n\r\n".into(), 200),
-        (b"GET /read?key=k HTTP/1.1\r\n\r\n".into(), 400),
+        (message("wrong", "/replicate", OFFER, "{}"), 401),
+        (message(TOKEN, "/replicate", &foreign, "{}"), 400),
+        (message(TOKEN, "/replicate", &OFFER.replace("/1", "/2"), "{}"), 400),
+        (message(TOKEN, "/peek", OFFER, PEEK), 200),
+        (message(TOKEN, "/write", OFFER, r#"{"key":"k","value":2}"#), 421),
     ] {
-        let shown = String::from_utf8_lossy(&request[..request.len().min(60)]).into_owned();
-        let alone = raw(cluster.addr(1), &request).await;
-        let mut stream = begun(&cluster).await;
-        stream.write_all(&request).await.unwrap();
-        let later = read_answer(&mut stream).await;
-        assert_eq!(later.status, status, "{shown}: {later:?}");
-        assert_eq!(essence(&later), essence(&alone), "{shown}");
-        if !later.head.contains("connection: close") {
-            stream.write_all(&message(TOKEN, "/peek", PEEK)).await.unwrap();
-            assert_eq!(read_answer(&mut stream).await.status, 200, "after {shown}");
-        }
+        let mut connection = TcpStream::connect(cluster.addr(1)).await.unwrap();
+        connection.write_all(&request).await.unwrap();
+        assert_eq!(read_answer(&mut connection).await.status, status);
+        // The connection is still one of HTTP, with all its checks.
+        connection.write_all(&message("wrong", "/peek", JSON, PEEK)).await.unwrap();
+        assert_eq!(read_answer(&mut connection).await.status, 401, "after {status}");
     }
     cluster.stop_all().await;
 }
 
-/// No node does this, but what HTTP allows must be right.
 #[tokio::test]
-async fn messages_that_do_not_wait_for_answers_are_answered_in_order() {
+async fn a_message_in_parts_gets_the_reply_of_a_post() {
     let cluster = cluster().await;
-    let peek = |key: &str| message(TOKEN, "/peek", &format!(r#"{{"key":"{key}"}}"#));
-    let close = b"GET /read?key=k HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n".to_vec();
-    let malformed = b"GET /read?key=a b HTTP/1.1\r\nhost: x\r\n\r\n".to_vec();
-    for (end, last) in [(close, Some("200")), (malformed, None)] {
-        let mut stream = TcpStream::connect(cluster.addr(1)).await.unwrap();
-        stream.write_all(&[peek("k"), peek("none"), peek("k"), end].concat()).await.unwrap();
-        let mut answers = String::new();
-        stream.read_to_string(&mut answers).await.unwrap();
-        let versions: Vec<_> =
-            answers.matches(r#""version":1,"#).chain(answers.matches(r#""version":null"#)).collect();
-        let statuses: Vec<&str> = answers.split("HTTP/1.1 ").skip(1).map(|answer| &answer[..3]).collect();
-        match last {
-            Some(last) => {
-                assert_eq!((statuses, versions.len()), (vec!["200", "200", "200", last], 4), "{answers}")
-            }
-            // What comes behind a refused request may be given up with it.
-            None => {
-                assert!(statuses.starts_with(&["200"]) && answers.contains("connection: close"), "{answers}")
-            }
-        }
-    }
+    let part = async |token: &str, header: &str, body: &str| {
+        raw(cluster.addr(1), &message(token, "/peek", &format!("quorate-part: {header}\r\n"), body)).await
+    };
+    let posted = essence(raw(cluster.addr(1), &message(TOKEN, "/peek", JSON, PEEK)).await);
+    assert_eq!(part(TOKEN, "7/0/11", &PEEK[..5]).await.status, 202);
+    assert_eq!(part("wrong", "7/5/11", &PEEK[5..]).await.status, 401);
+    assert_eq!(essence(part(TOKEN, "7/5/11", &PEEK[5..]).await), posted);
+    assert_eq!(part(TOKEN, "7/5/11", &PEEK[5..]).await.status, 202, "a repetition is not denied");
+    assert_eq!(part(TOKEN, "8/0/9000000000", "x").await.status, 413);
+    assert_eq!(part(TOKEN, "8/0", "x").await.status, 400);
     cluster.stop_all().await;
 }
 
 #[tokio::test]
 async fn connections_of_peers_do_not_delay_a_stop() {
     let mut cluster = cluster().await;
-    let (mut idle, mut half) = (begun(&cluster).await, begun(&cluster).await);
-    half.write_all(b"POST /peek HTTP/1.1\r\n").await.unwrap();
+    let (mut idle, mut half, mut busy) =
+        (stream(&cluster).await, stream(&cluster).await, stream(&cluster).await);
+    half.write_all(&frame("{}")[..5]).await.unwrap();
     // The head of a message, whose body never comes.
-    let mut bodyless = begun(&cluster).await;
-    let message = message(TOKEN, "/peek", PEEK);
+    let mut bodyless = TcpStream::connect(cluster.addr(1)).await.unwrap();
+    let message = message(TOKEN, "/peek", JSON, PEEK);
     bodyless.write_all(&message[..message.len() - PEEK.len()]).await.unwrap();
+    let until_closed = async {
+        while busy.write_all(&frame("{}")).await.is_ok() && matches!(busy.read(&mut [0; 1024]).await, Ok(1..))
+        {
+        }
+    };
     let told_at = Instant::now();
-    cluster.stop(1).await;
+    tokio::join!(cluster.stop(1), until_closed);
     assert!(told_at.elapsed() < Duration::from_secs(5), "it took {:?}", told_at.elapsed());
     for stream in [&mut idle, &mut half, &mut bodyless] {
         assert!(matches!(stream.read(&mut [0]).await, Ok(0) | Err(_)));
@@ -145,59 +152,42 @@ async fn connections_of_peers_do_not_delay_a_stop() {
     cluster.stop_all().await;
 }
 
-/// Becomes the follower's leader, and returns the body of a heartbeat that it accepts.
-async fn take_over(cluster: &Cluster) -> String {
-    let (epoch, leader) = ("99999999999999-0000000000000001", "http://127.0.0.1:1");
-    let promise = json!({"epoch": epoch, "leader": leader}).to_string();
-    let promised = raw(cluster.addr(1), &message(TOKEN, "/promise", &promise)).await;
-    let promised: Value = serde_json::from_str(&promised.body).unwrap();
-    let header = json!({"epoch": epoch, "to": promised["incarnation"]});
-    let membership = json!({"followers": [], "write_quorum": 1, "max_tail": 1});
-    json!({"header": header, "leader": leader, "membership": membership, "floor": 0, "serving": false})
-        .to_string()
+/// Writes to `leader`, and returns true if `follower` has accepted a stream.
+fn uses_stream(leader: &Process, follower: &Process, route: &str) -> bool {
+    for value in 0..5 {
+        assert_eq!(leader.post("/write", &json!({"key": "k", "value": value})).unwrap().status, 200);
+    }
+    let metrics = follower.text("GET", "/metrics", None).1;
+    let counted = format!("quorate_http_requests_total{{route=\"{route}\",code=\"200\"}} ");
+    let counted = metrics.lines().find_map(|line| line.strip_prefix(&counted)?.parse::<f64>().ok());
+    assert!(counted.is_some_and(|count| count >= 4.0), "messages are counted either way: {counted:?}");
+    follower.log().contains("a stream of another node has begun")
 }
 
-/// After some messages in a row a thread serves the connection. Keeps out a request or an answer that is lost when it gives that back.
-#[tokio::test]
-async fn any_request_may_follow_a_burst_of_messages() {
-    let cluster = cluster().await;
-    let body = take_over(&cluster).await;
-    let beat = message(TOKEN, "/heartbeat", &body);
-    let close = b"GET /health HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
-    for (request, status) in [
-        (message(TOKEN, "/replicate", "no JSON"), "400"),
-        (message(TOKEN, "/heartbeat", &body.replace("999-", "998-")), "409"),
-        (message(TOKEN, "/heartbeat", &(body.clone() + &" ".repeat(50_000))), "200"),
-        (message("wrong", "/heartbeat", &body), "401"),
-        (message(TOKEN, "/peek", PEEK), "200"),
-    ] {
-        // All are sent at once, so that no pause of this test ends the burst. The reads cut them at another place each time.
-        for burst in 15..45 {
-            let mut stream = begun(&cluster).await;
-            stream.write_all(&[&beat.repeat(burst)[..], &request, &beat, close].concat()).await.unwrap();
-            let mut answers = String::new();
-            timeout(Duration::from_secs(20), stream.read_to_string(&mut answers)).await.unwrap().unwrap();
-            let statuses: Vec<&str> = answers.split("HTTP/1.1 ").skip(1).map(|answer| &answer[..3]).collect();
-            assert_eq!(statuses, [vec!["200"; burst], vec![status, "200", "200"]].concat(), "after {burst}");
-        }
-    }
-    cluster.stop_all().await;
-}
+#[test]
+fn links_use_a_stream_unless_either_end_has_it_off() {
+    for (at_leader, at_follower) in [("1", "1"), ("0", "1"), ("1", "0")] {
+        let is_expected = at_leader == at_follower;
+        let mut cluster = processes::Cluster::start(
+            1,
+            1,
+            &[("LOG", "quorate::http=debug,info"), ("PEER_STREAM", at_follower)],
+        );
+        cluster.nodes[0].set("PEER_STREAM", at_leader);
+        cluster.kill(&[0]);
+        cluster.restart(&[0]);
+        cluster.nodes[0].wait_ready();
+        assert_eq!(uses_stream(&cluster.nodes[0], &cluster.nodes[1], "/replicate"), is_expected);
+        drop(cluster);
 
-#[tokio::test]
-async fn a_burst_of_messages_does_not_delay_a_stop() {
-    let mut cluster = cluster().await;
-    let beat = message(TOKEN, "/heartbeat", &take_over(&cluster).await);
-    let mut stream = begun(&cluster).await;
-    for _ in 0..100 {
-        stream.write_all(&beat).await.unwrap();
-        assert_eq!(read_answer(&mut stream).await.status, 200);
+        let mut members =
+            Members::new(2, &[("LOG", "quorate::http=debug,info"), ("PEER_STREAM", at_follower)]);
+        members.nodes[0].set("PEER_STREAM", at_leader);
+        let members = members.start();
+        let leader = members.leader();
+        assert_eq!(
+            uses_stream(&members.nodes[leader], &members.nodes[1 - leader], "/raft/append"),
+            is_expected
+        );
     }
-    let until_closed = async {
-        while stream.write_all(&beat).await.is_ok() && matches!(stream.read(&mut [0; 1024]).await, Ok(1..)) {}
-    };
-    let stopped =
-        timeout(Duration::from_secs(5), async { tokio::join!(cluster.stop(1), until_closed) }).await;
-    assert!(stopped.is_ok(), "the connection is still served");
-    cluster.stop_all().await;
 }

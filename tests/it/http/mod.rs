@@ -12,6 +12,7 @@ pub(crate) mod listings;
 pub(crate) mod live;
 pub(crate) mod malformed;
 pub(crate) mod messages;
+mod nginx;
 pub(crate) mod openapi;
 pub(crate) mod pipelining;
 pub(crate) mod reasons;

@@ -10,7 +10,6 @@ use crate::features::raft::Members;
 use crate::support::harness::{TIME_LIMIT, raw, read_answer};
 use crate::support::processes::{Cluster, TOKEN};
 
-/// A request in the form that peers send: the length comes last.
 fn request(line: &str, headers: &str, body: &str) -> String {
     format!("{line} HTTP/1.1\r\n{headers}content-length: {}\r\n\r\n{body}", body.len())
 }
@@ -48,12 +47,7 @@ async fn check_every_request(addr: SocketAddr, peek: &str) {
         (oversized(peek), 413),
         (oversized("POST /write"), 413),
     ];
-    for admitted in [
-        request(peek, &trusted, key),
-        // Headers that are too long to be remembered.
-        request(peek, &format!("{trusted}x-padding: {}\r\n", "x".repeat(600)), key),
-        request("GET /health", &trusted, ""),
-    ] {
+    for admitted in [request(peek, &trusted, key), request("GET /health", &trusted, "")] {
         let alone = raw(addr, admitted.as_bytes()).await.status;
         assert!(rejected.iter().all(|(_, status)| *status != alone), "{alone} for {admitted}");
         for (request, status) in &rejected {

@@ -195,6 +195,10 @@ async fn read_message(stream: &mut BufReader<TcpStream>) -> std::io::Result<Vec<
         if let Some(value) = line.strip_prefix("content-length:") {
             length = value.trim().parse().map_err(std::io::Error::other)?;
         }
+        // As every proxy does that is not told to pass upgrades on.
+        if line.starts_with("upgrade:") || line.starts_with("connection: upgrade") {
+            message.truncate(start);
+        }
         if line.trim_end().is_empty() {
             break;
         }

@@ -69,7 +69,7 @@ impl Api {
 
     /// The faults that are in force for nodes of `status`, by their names.
     pub(crate) fn faults_of(&self, status: &ClusterStatus) -> Vec<(String, Fault)> {
-        let Some(faults) = self.setup.faults.as_ref().filter(|faults| faults.has_any()) else {
+        let Some(faults) = self.faults.as_ref().filter(|faults| faults.has_any()) else {
             return Vec::new();
         };
         let others = self.others_in(status).into_iter();

@@ -63,12 +63,7 @@ use crate::store::{Change, Expected, Key, LeaseId, RetryKey, Ttl, Value, Version
         (status = 507, description = "`store_full`: it would grow the store beyond MAX_STORE_BYTES; nothing was stored", body = ErrorResponse),
     ))]
 pub(crate) async fn write(State(api): State<Arc<Api>>, mut request: Request) -> Response {
-    write_of(&api, &mut request).await
-}
-
-/// The same without the router.
-pub(crate) async fn write_of(api: &Api, request: &mut Request) -> Response {
-    api.answer(change(api, request, true).await)
+    api.answer(change(&api, &mut request, true).await)
 }
 
 /// Delete a key; answered once the quorum of followers knows.
@@ -238,12 +233,7 @@ fn add_trace(answer: JsonObject, api: &Api, version: Version, took: Duration) ->
         (status = 504, description = "`not_enough_acks` or `not_caught_up`", body = ErrorResponse),
     ))]
 pub(crate) async fn read(State(api): State<Arc<Api>>, request: Request) -> Response {
-    read_of(&api, request.uri()).await
-}
-
-/// The same without the router.
-pub(crate) async fn read_of(api: &Api, uri: &Uri) -> Response {
-    api.answer(find(api, uri).await)
+    api.answer(find(&api, request.uri()).await)
 }
 
 async fn find(api: &Api, uri: &Uri) -> Result<Response, ApiError> {

@@ -31,7 +31,6 @@ use crate::http::codec::json::check_key;
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{JsonObject, json, write_json};
 use crate::http::openapi::schema::{ErrorResponse, WatchResponse};
-use crate::http::server::endless;
 use crate::http::state::listing::{Listing, ListingCut};
 use crate::replication::Replication;
 use crate::replication::reason::Reason;
@@ -168,7 +167,9 @@ async fn open(api: &Arc<Api>, query: Option<&str>, headers: &HeaderMap) -> Resul
     let events = events(watch, listing.map(|listing| (listing, filter)));
     // Its client resumes from the same position, and gets the 410.
     let events = events.take_until(doubt.map_or_else(|| Either::Left(pending()), Either::Right));
-    Ok(endless::answer(stream::iter([Bytes::from(preamble)]).chain(events).take_until(api.tasks.stopping())))
+    Ok(event_source::response(
+        stream::iter([Bytes::from(preamble)]).chain(events).take_until(api.tasks.stopping()),
+    ))
 }
 
 /// Returns true if the cluster has not reached a position, so that a watch would skip the changes up to it. `None` if this node may merely

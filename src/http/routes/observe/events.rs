@@ -15,10 +15,9 @@ use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use futures::stream::{self, StreamExt};
-use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::broadcast::error::RecvError;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast};
+use tokio::sync::{OwnedSemaphorePermit, broadcast};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::status_diff::Observed;
@@ -28,19 +27,13 @@ use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
 use crate::http::openapi::schema::ErrorResponse;
 use crate::http::routes::data::watch::event_source;
-use crate::http::server::endless;
+use crate::http::state::STREAMS_MAX;
 use crate::http::state::counters::Totals;
 use crate::observe::rows::Row;
 use crate::replication::history::LogRange;
 use crate::replication::reason::Reason;
 use crate::replication::status::{ClusterStatus, Role};
 use crate::wire::{Download, Downloaded, RELAYED};
-
-/// Streams that are open at a time, at most.
-const STREAMS_MAX: usize = 32;
-
-/// Events that wait for a slow reader, at most.
-const EVENTS_WAITING_MAX: usize = 256;
 
 /// The interval at which the state of the node is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -59,25 +52,6 @@ const LEADER_EVENT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The pause before a follower asks for a leader's stream again.
 const RELAY_RETRY: Duration = Duration::from_millis(250);
-
-/// The state that all streams share.
-pub(crate) struct Live {
-    /// `None` ends all streams: this node does not lead any more.
-    events: broadcast::Sender<Option<Bytes>>,
-    /// The task runs that publishes events.
-    is_publishing: Mutex<bool>,
-    permits: Arc<Semaphore>,
-}
-
-impl Live {
-    pub(crate) fn new() -> Live {
-        Live {
-            events: broadcast::Sender::new(EVENTS_WAITING_MAX),
-            is_publishing: Mutex::new(false),
-            permits: Arc::new(Semaphore::new(STREAMS_MAX)),
-        }
-    }
-}
 
 /// The events of the cluster, as server-sent events.
 #[utoipa::path(get, path = "/api/events", tag = "cluster",
@@ -110,7 +84,7 @@ fn open(api: &Arc<Api>, query: Option<&str>, is_relayed: bool) -> Result<Respons
         _ => relayed_events(api.clone(), permit).boxed(),
     };
     // Otherwise a page that is open would hold up the end of the node.
-    Ok(endless::answer(retry.chain(events).take_until(api.tasks.stopping())))
+    Ok(event_source::response(retry.chain(events).take_until(api.tasks.stopping())))
 }
 
 /// The events of this node, which leads.

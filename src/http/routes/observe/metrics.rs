@@ -15,8 +15,9 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::encode;
-use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -46,7 +47,9 @@ enum MetricValue {
     /// It goes up and down.
     Gauge(f64),
     /// Durations or sizes.
-    Histogram(BucketCounts),
+    Histogram(Histogram),
+    /// The same, counted already.
+    Buckets(BucketCounts),
     /// Labels alone.
     Info,
 }
@@ -138,15 +141,19 @@ impl Collector for Families {
             let kind = match family.samples[0].1 {
                 MetricValue::Counter(_) => MetricType::Counter,
                 MetricValue::Gauge(_) => MetricType::Gauge,
-                MetricValue::Histogram(_) => MetricType::Histogram,
+                MetricValue::Histogram(_) | MetricValue::Buckets(_) => MetricType::Histogram,
                 MetricValue::Info => MetricType::Info,
             };
             let mut metric = encoder.encode_descriptor(family.name, family.help, None, kind)?;
             for (labels, sample) in &family.samples {
                 match (sample, labels.is_empty()) {
                     (MetricValue::Info, _) => metric.encode_info(labels)?,
-                    (_, true) => sample.encode(&mut metric)?,
-                    (_, false) => sample.encode(&mut metric.encode_family(labels)?)?,
+                    // A metric without labels is the only one of its name.
+                    (_, true) => {
+                        sample.encode(metric)?;
+                        break;
+                    }
+                    (_, false) => sample.encode(metric.encode_family(labels)?)?,
                 }
             }
         }
@@ -155,11 +162,12 @@ impl Collector for Families {
 }
 
 impl MetricValue {
-    fn encode(&self, metric: &mut MetricEncoder<'_>) -> Result<(), fmt::Error> {
+    fn encode(&self, mut metric: MetricEncoder<'_>) -> Result<(), fmt::Error> {
         match self {
             MetricValue::Counter(value) => metric.encode_counter::<NoLabelSet, f64, f64>(value, None),
             MetricValue::Gauge(value) => metric.encode_gauge(value),
-            MetricValue::Histogram(BucketCounts { sum, count, buckets }) => {
+            MetricValue::Histogram(histogram) => histogram.encode(metric),
+            MetricValue::Buckets(BucketCounts { sum, count, buckets }) => {
                 metric.encode_histogram::<NoLabelSet>(*sum, *count, buckets, None)
             }
             // Its labels are its value.
@@ -181,19 +189,19 @@ impl Family {
         Family::new(name, help, vec![(Labels::new(), MetricValue::Gauge(value.into()))])
     }
 
-    fn histogram(name: &'static str, help: &'static str, counts: BucketCounts) -> Family {
-        Family::new(name, help, vec![(Labels::new(), MetricValue::Histogram(counts))])
+    fn histogram(name: &'static str, help: &'static str, histogram: &Histogram) -> Family {
+        Family::new(name, help, vec![(Labels::new(), MetricValue::Histogram(histogram.clone()))])
     }
 }
 
 fn requests(traffic: &Traffic) -> Vec<Family> {
     let (mut counts, mut durations) = (Vec::new(), Vec::new());
     for route in traffic.by_route() {
-        let label = || ("route", route.path.to_owned());
-        for (status, count) in &route.by_status {
-            counts.push((vec![label(), ("code", status.to_string())], MetricValue::Counter(*count as f64)));
+        let label = || ("route", route.path.clone());
+        for (status, count) in route.by_status() {
+            counts.push((vec![label(), ("code", status.to_string())], MetricValue::Counter(count as f64)));
         }
-        durations.push((vec![label()], MetricValue::Histogram(route.durations.clone())));
+        durations.push((vec![label()], MetricValue::Histogram(route.durations.0.clone())));
     }
     let refusals = traffic
         .refusals()
@@ -302,7 +310,7 @@ fn consensus(member: &MemberStatus, observer: &Observer) -> [Family; 5] {
         Family::histogram(
             "quorate_raft_commit_seconds",
             "Time from proposing an entry of the log until it was committed and applied, at the leader",
-            observer.counted().commits.read(),
+            &observer.counted().commits.0,
         ),
     ]
 }
@@ -311,10 +319,10 @@ fn consensus(member: &MemberStatus, observer: &Observer) -> [Family; 5] {
 fn storage(storage: StorageStatus) -> Vec<Family> {
     let StorageStatus { transactions, snapshots, bytes, disk } = storage;
     let mut families = vec![
-        Family::histogram(
+        Family::new(
             "quorate_storage_fsync_seconds",
             "Time until a transaction was on this node's disk, its syncs included",
-            transactions,
+            vec![(Labels::new(), MetricValue::Buckets(transactions))],
         ),
         Family::gauge("quorate_storage_bytes", "Size of the files in DATA_DIR", bytes as f64),
         snapshots_made(snapshots),
@@ -377,7 +385,7 @@ fn backup_ages(interval: Duration, age: Duration) -> [Family; 2] {
 fn latencies(observer: &Observer) -> [Family; 3] {
     let rows = observer.recorder();
     let times = rows.ack_times();
-    let histogram = |buckets: &DurationBuckets| MetricValue::Histogram(buckets.read());
+    let histogram = |buckets: &DurationBuckets| MetricValue::Histogram(buckets.0.clone());
     let by_quorum = (1..).zip(&times.by_quorum);
     let by_quorum = by_quorum
         .map(|(quorum, buckets): (usize, _)| (vec![("quorum", quorum.to_string())], histogram(buckets)));
@@ -398,7 +406,7 @@ fn latencies(observer: &Observer) -> [Family; 3] {
         Family::histogram(
             "quorate_batch_entries",
             "Writes that left together: in a message to a follower, in raft mode in an entry of the log",
-            observer.counted().batches.read(),
+            &observer.counted().batches.0,
         ),
     ]
 }

@@ -1,14 +1,18 @@
-//! Keeps a browser's `EventSource` reconnecting while this node is unavailable.
+//! Responses of server-sent events.
 //!
-//! It reconnects after a stream that ends, but closes for good after any status other than 200. So in place of a 503 it gets a stream
+//! A browser's `EventSource` reconnects after a stream that ends, but closes for good after any status other than 200. So in place of a 503 it gets a stream
 //! with the error as its only event. Other clients retry by themselves, and keep the 503.
 
-use axum::body::Body;
-use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
+use std::convert::Infallible;
+
+use axum::body::{Body, Bytes};
+use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
+use futures::{Stream, StreamExt};
 
 use super::last_event_id;
+use crate::http::codec::response::typed;
 use crate::http::middleware::hosts::is_browser;
 use crate::store::Version;
 
@@ -16,6 +20,15 @@ const EVENT_STREAM: &str = "text/event-stream";
 
 /// The routes that respond with server-sent events.
 pub(in crate::http) const STREAM_PATHS: [&str; 2] = ["/watch", "/api/events"];
+
+/// A response of these events, each item a whole number of them. They are encoded already, which axum's `Sse` has no way to take: all
+/// watches of a change share one copy of its text, so a large value is not in memory once for each slow reader.
+pub(in crate::http) fn response(events: impl Stream<Item = Bytes> + Send + 'static) -> Response {
+    let mut response = typed(Body::from_stream(events.map(Ok::<_, Infallible>)), EVENT_STREAM);
+    // nginx would hold the events back until its buffer is full.
+    response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+    response
+}
 
 /// The first lines of a stream. They are one block, because the end of a block without an `id` makes a reader forget its last one.
 pub(in crate::http) fn preamble(id: Option<Version>) -> String {
@@ -39,7 +52,6 @@ pub(in crate::http) async fn keep_retrying(request: &HeaderMap, response: Respon
     let error = axum::body::to_bytes(error, usize::MAX).await.unwrap_or_default();
     parts.status = StatusCode::OK;
     parts.headers.insert(CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
-    parts.headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     let events =
         preamble(last_event_id(request).ok().flatten()) + &unavailable(&String::from_utf8_lossy(&error));
     Response::from_parts(parts, Body::from(events))

@@ -16,7 +16,7 @@ pub(super) fn families(api: &Api) -> [Family; 5] {
     ];
     let sample =
         |(part, bytes): (&str, usize)| (vec![("part", part.to_owned())], MetricValue::Gauge(bytes as f64));
-    let responses = api.traffic.by_route().flat_map(|route| route.by_status);
+    let responses = api.traffic.by_route().flat_map(|route| route.by_status());
     let rejected = responses.filter(|(status, _)| *status == 507).map(|(_, count)| count).sum();
     [
         Family::counter("quorate_writes_store_full", "Writes that got 507: nothing was stored", rejected),

@@ -9,9 +9,9 @@ use std::sync::{Arc, LazyLock};
 use parking_lot::Mutex;
 use serde::Deserialize;
 
-use super::exchange::RawResponse;
-use super::{Build, CallError, Incarnation, PeerMark, PeerPath, PeerResponse, PeerUrl, Versions};
+use super::RawResponse;
 use crate::mode::Mode;
+use crate::wire::{Build, CallError, Incarnation, PeerMark, PeerPath, PeerResponse, PeerUrl, Versions};
 
 static PROTOCOL_1: LazyLock<Arc<Build>> = LazyLock::new(|| Arc::new(Build::protocol_1()));
 static PROTOCOL_2: LazyLock<Arc<Build>> = LazyLock::new(|| Arc::new(Build::protocol_2()));
@@ -65,7 +65,7 @@ impl Negotiation {
 
     /// Records the build that a response shows, and fails if it is incompatible.
     pub(super) fn read(&self, path: PeerPath, response: RawResponse) -> Result<PeerResponse, CallError> {
-        let RawResponse { status, mut mark, build, body, .. } = response;
+        let RawResponse { status, mut mark, build, body } = response;
         let build = match (&build, &mark) {
             (Some(build), _) => Some(build),
             (None, Some(_)) => Some(&*PROTOCOL_2),

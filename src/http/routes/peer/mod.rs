@@ -1,41 +1,64 @@
 //! Messages from other nodes: passes them to `Replication`, and gives refusals their status.
 
+mod stream;
+
+use std::sync::Arc;
+
 use axum::body::Bytes;
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderName, HeaderValue};
-use axum::response::Response;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
 use utoipa::openapi::path::{HttpMethod, OperationBuilder};
 use utoipa::openapi::request_body::RequestBodyBuilder;
 use utoipa::openapi::security::SecurityRequirement;
 use utoipa::openapi::{ContentBuilder, Object, Ref, Required, ResponseBuilder, ResponsesBuilder};
 
 use crate::http::Api;
+use crate::http::codec::body;
 use crate::http::codec::error::ApiError;
-use crate::http::codec::{body, response};
-use crate::http::server::messages::MessageResponse;
-use crate::wire::{BUILD_HEADER, Build, MARK_HEADER, PeerPath, Refusal, transfer_time_max};
+use crate::http::codec::response::json;
+use crate::wire::{BUILD_HEADER, Build, MARK_HEADER, PART_HEADER, Part, PeerPath, transfer_time_max};
 
 const MARK: HeaderName = HeaderName::from_static(MARK_HEADER);
 const BUILD: HeaderName = HeaderName::from_static(BUILD_HEADER);
 
-/// Handles a message.
-pub(crate) async fn handle(api: &Api, path: PeerPath, request: Request) -> Response {
-    if let Err(failure) = check_build(api, request.headers()) {
-        return sign(api, api.refuse(request, failure).await);
+/// Handles a POST.
+pub(crate) async fn handle(api: Arc<Api>, path: PeerPath, mut request: Request) -> Response {
+    if let Err(failure) = check_build(&api, request.headers()) {
+        return sign(&api, api.refuse(request, failure).await);
     }
+    let offer = stream::offer(&api, path, &mut request);
+    let response = match (read_message(&api, request).await, offer) {
+        (Ok(Some(message)), Some(offer)) => Ok(stream::accept(&api, path, offer, message)),
+        (Ok(Some(message)), None) => reply(&api, path, message).await.map(|reply| json(reply.into())),
+        (Ok(None), _) => Ok(StatusCode::ACCEPTED.into_response()),
+        (Err(failure), _) => Err(failure),
+    };
+    sign(&api, api.answer(response))
+}
+
+/// Handles a message, however it came.
+async fn reply(api: &Api, path: PeerPath, message: Bytes) -> Result<Bytes, ApiError> {
+    Ok(api.replication.handle(path, message).await?)
+}
+
+/// The message of a POST. `None` for a part that does not complete one.
+async fn read_message(api: &Api, request: Request) -> Result<Option<Bytes>, ApiError> {
     let (head, body) = request.into_parts();
-    let limits = &api.limits;
-    let bytes_max = limits.max_peer_body_bytes;
+    let bytes_max = api.limits.max_peer_body_bytes;
     let announced = body::announced_bytes(&head.headers).unwrap_or_default().min(bytes_max);
     // `HEADER_TIMEOUT` alone would cut off a large message on a slow link, each time that it is sent again.
-    let time_limit = limits.header_timeout + transfer_time_max(announced);
-    match body::read(&head.headers, body, bytes_max, time_limit).await {
-        Ok(body) => {
-            let mut response = response_of(api, api.replication.handle(path, body).await);
-            response.extensions_mut().insert(MessageResponse);
-            response
-        }
-        Err(failure) => sign(api, api.answer(Err(failure))),
+    let time_limit = api.limits.header_timeout + transfer_time_max(announced);
+    let Some(part) = head.headers.get(PART_HEADER) else {
+        return body::read(&head.headers, body, bytes_max, time_limit).await.map(Some);
+    };
+    let body = body::read_text(&head.headers, body, bytes_max, time_limit).await?;
+    match Part::parse(part.as_bytes()) {
+        None => Err(ApiError::invalid(format!(
+            "the header {PART_HEADER} must be three numbers: message/offset/total"
+        ))),
+        Some(part) if part.total > bytes_max => Err(body::too_large(bytes_max)),
+        Some(part) => Ok(api.parts.lock().add(part, &body, bytes_max)),
     }
 }
 
@@ -44,11 +67,6 @@ fn check_build(api: &Api, headers: &HeaderMap) -> Result<(), ApiError> {
     let Some(header) = headers.get(BUILD) else { return Ok(()) };
     let build = Build::from_header(header.as_bytes()).map_err(ApiError::invalid)?;
     Ok(api.replication.versions().check_sender(&build)?)
-}
-
-/// The answer that carries a reply or a refusal.
-pub(crate) fn response_of(api: &Api, reply: Result<Bytes, Refusal>) -> Response {
-    sign(api, api.answer(reply.map(|reply| response::json(reply.into())).map_err(ApiError::from)))
 }
 
 /// Adds the mark and the build of this node. Every answer to another node has them, even to a wrong token: without the mark the answer would not
@@ -88,6 +106,7 @@ pub(crate) fn operation(path: PeerPath) -> (HttpMethod, OperationBuilder) {
     };
     let statuses = [
         ("200", "Done"),
+        ("202", "A part of a message was received (`quorate-part`)"),
         ("400", "`invalid_request`: the message is malformed, or its sender has an incompatible version"),
         ("401", "`unauthorized`: CLUSTER_TOKEN is set and was not sent"),
         (
@@ -101,12 +120,16 @@ pub(crate) fn operation(path: PeerPath) -> (HttpMethod, OperationBuilder) {
         ("500", "`internal`"),
         ("503", "`unavailable`"),
     ];
-    let responses = statuses.into_iter().fold(ResponsesBuilder::new(), |responses, (status, text)| {
-        let schema = (status != "200").then(|| Ref::from_schema_name("ErrorResponse"));
-        let content = ContentBuilder::new().schema(schema).build();
-        responses
-            .response(status, ResponseBuilder::new().description(text).content("application/json", content))
-    });
+    let upgraded = path.has_stream().then_some(("101", "The reply and later messages follow on a stream"));
+    let responses =
+        upgraded.into_iter().chain(statuses).fold(ResponsesBuilder::new(), |responses, (status, text)| {
+            let schema = (status >= "400").then(|| Ref::from_schema_name("ErrorResponse"));
+            let content = ContentBuilder::new().schema(schema).build();
+            responses.response(
+                status,
+                ResponseBuilder::new().description(text).content("application/json", content),
+            )
+        });
     // Only nodes use these types.
     let any_object = ContentBuilder::new().schema(Some(Object::new())).build();
     let message = RequestBodyBuilder::new()

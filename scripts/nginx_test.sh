@@ -1,0 +1,11 @@
+#!/usr/bin/env bash
+# Tests clusters behind Debian's nginx: with its defaults, and with contrib/nginx/quorate.conf. Installs nginx if it is missing.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+# shellcheck source=scripts/parts.sh
+. scripts/parts.sh
+
+PATH=$PATH:/usr/sbin
+need nginx
+cargo test --test it -- --ignored http::nginx:: | tee "$target/nginx.log"
+grep -q '^test result: ok\. [1-9]' "$target/nginx.log"

@@ -1,0 +1,153 @@
+//! Resolves host names without depending on a healthy DNS server.
+//!
+//! `getaddrinfo` blocks, cannot be cancelled, and may take longer than any message waits. So each name is looked up once at a time, on a
+//! thread of its own, and the result is kept even if every caller has given up. While a lookup is slow or fails, the last good addresses
+//! serve.
+
+use std::io;
+use std::net::{IpAddr, ToSocketAddrs};
+use std::sync::{Arc, LazyLock};
+use std::thread;
+use std::time::Duration;
+
+use dashmap::DashMap;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+/// How long a lookup delays connections to a name that has known addresses. A healthy server responds within it, so a node that has
+/// moved is found at the first attempt.
+const LOOKUP_PATIENCE: Duration = Duration::from_millis(50);
+
+/// Names that are remembered: far more than a cluster has nodes.
+const NAMES_MAX: usize = 1_024;
+
+type Lookup = dyn Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync;
+
+/// The names that were asked for, with their last results.
+pub(crate) struct Resolver {
+    lookup: Arc<Lookup>,
+    names: DashMap<String, watch::Sender<Name>>,
+}
+
+#[derive(Default)]
+struct Name {
+    /// Sorted, because a DNS server may shuffle them and callers take turns by position.
+    addresses: Vec<IpAddr>,
+    /// Why the last lookup failed.
+    error: String,
+    /// The start of the lookup in flight.
+    pending_since: Option<Instant>,
+}
+
+impl Resolver {
+    /// The resolver of this process, which asks the system.
+    pub(crate) fn system() -> Arc<Resolver> {
+        static SYSTEM: LazyLock<Arc<Resolver>> = LazyLock::new(|| {
+            Resolver::new(|name| Ok((name, 0).to_socket_addrs()?.map(|address| address.ip()).collect()))
+        });
+        SYSTEM.clone()
+    }
+
+    /// A resolver that asks `lookup`, which may block.
+    pub(crate) fn new(
+        lookup: impl Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync + 'static,
+    ) -> Arc<Resolver> {
+        Arc::new(Resolver { lookup: Arc::new(lookup), names: DashMap::new() })
+    }
+
+    /// At least one address of `host`. Until a first lookup has succeeded, this takes as long as the lookup does.
+    pub(crate) async fn resolve(&self, host: &str) -> io::Result<Vec<IpAddr>> {
+        if self.names.len() >= NAMES_MAX {
+            self.names.retain(|_, name| name.borrow().pending_since.is_some());
+        }
+        let name = self.names.entry(host.to_owned()).or_default().clone();
+        let mut result = name.subscribe();
+        let (now, mut since) = (Instant::now(), None);
+        // Only results wake those who wait.
+        name.send_if_modified(|name| {
+            since = name.pending_since;
+            name.pending_since.get_or_insert(now);
+            false
+        });
+        if since.is_none() {
+            self.start_lookup(host, &name);
+        }
+        if name.borrow().addresses.is_empty() {
+            let _ = result.changed().await;
+        } else {
+            let _ = timeout_at(since.unwrap_or(now) + LOOKUP_PATIENCE, result.changed()).await;
+        }
+        let Name { addresses, error, .. } = &*name.borrow();
+        if addresses.is_empty() { Err(io::Error::other(error.clone())) } else { Ok(addresses.clone()) }
+    }
+
+    fn start_lookup(&self, host: &str, name: &watch::Sender<Name>) {
+        let (lookup, host, own) = (self.lookup.clone(), host.to_owned(), name.clone());
+        let look_up = move || {
+            let found = lookup(&host);
+            own.send_modify(|name| name.record(found));
+        };
+        if let Err(error) = thread::Builder::new().name("resolver".into()).spawn(look_up) {
+            name.send_modify(|name| name.record(Err(error)));
+        }
+    }
+}
+
+impl Name {
+    fn record(&mut self, found: io::Result<Vec<IpAddr>>) {
+        self.pending_since = None;
+        match found {
+            Ok(addresses) if addresses.is_empty() => self.error = "the name has no address".into(),
+            Ok(addresses) => {
+                self.addresses = addresses;
+                self.addresses.sort_unstable();
+            }
+            Err(error) => self.error = error.to_string(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::sync::mpsc;
+
+    use parking_lot::Mutex;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_slow_or_failing_lookup_takes_one_thread_and_the_last_addresses_serve() {
+        let (results, wait) = mpsc::channel();
+        let (wait, lookups) = (Mutex::new(wait), Arc::new(AtomicUsize::new(0)));
+        let counted = lookups.clone();
+        let resolver = Resolver::new(move |host| match host {
+            "slow" => {
+                counted.fetch_add(1, Ordering::Relaxed);
+                wait.lock().recv().map_err(io::Error::other)?
+            }
+            "good" => Ok(vec![[10, 0, 0, 9].into()]),
+            _ => Err(io::Error::other("no such name")),
+        });
+        let finish = async |result| {
+            let mut name = resolver.names.get("slow").unwrap().subscribe();
+            results.send(result).unwrap();
+            name.changed().await.unwrap();
+        };
+        for _ in 0..100 {
+            assert!(timeout(Duration::from_millis(1), resolver.resolve("slow")).await.is_err());
+        }
+        assert_eq!(resolver.resolve("good").await.unwrap().len(), 1, "other names do not wait");
+        assert_eq!(resolver.resolve("bad").await.unwrap_err().to_string(), "no such name");
+        // It ends after all callers have given up.
+        let (first, moved) = (vec![IpAddr::from([10, 0, 0, 1])], vec![IpAddr::from([10, 0, 0, 2])]);
+        finish(Ok(first.clone())).await;
+        assert_eq!(lookups.load(Ordering::Relaxed), 1);
+        assert_eq!(resolver.resolve("slow").await.unwrap(), first, "while the next lookup hangs");
+        finish(Err(io::Error::other("the server is down"))).await;
+        assert_eq!(resolver.resolve("slow").await.unwrap(), first, "after it has failed");
+        finish(Ok(moved.clone())).await;
+        assert_eq!(resolver.resolve("slow").await.unwrap(), moved);
+    }
+}

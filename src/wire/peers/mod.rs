@@ -1,0 +1,355 @@
+//! Messages to peers over HTTP/1.1. This module knows addresses and connections, but not what a message means.
+//!
+//! Every message begins as a POST by reqwest ([`post`]). The routes that carry writes offer to turn their connection into a stream, and
+//! use that while it lasts ([`streams`]). A silent peer gets fewer messages ([`backoff`]), and one of another version only those that it
+//! reads correctly ([`negotiation`]).
+//!
+//! The peer may have closed a kept connection meanwhile. The message is then sent again, even if the peer has received it: every message
+//! may arrive more than once. Only forwarded writes are repeated by their sender, which counts the attempts.
+
+mod backoff;
+mod negotiation;
+mod post;
+mod streams;
+#[cfg(test)]
+mod tests;
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dashmap::DashMap;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use reqwest::header::{CONNECTION, UPGRADE};
+use reqwest::{Client, RequestBuilder, StatusCode};
+use tokio::time::{Instant, timeout_at};
+
+use super::client::{Addresses, CONNECT_TIMEOUT, builder};
+use super::stream::FRAME_BYTES_MAX;
+use super::{
+    BUILD_HEADER, Build, CallError, PART_HEADER, Part, Payload, PeerPath, PeerResponse, PeerUrl,
+    STREAM_PROTOCOL, Transport, Versions, transfer_time,
+};
+use crate::net::Resolver;
+use backoff::{Backoff, Turn};
+use negotiation::{Negotiation, PROBE};
+use post::Progress;
+use streams::Streams;
+
+/// Unused connections kept per peer: one for each kind of message that a link sends, and a spare one.
+const IDLE_CONNECTIONS_MAX: usize = 4;
+
+/// The time for which an unused connection is kept: less than a node keeps an idle one open, so that it is rarely closed by the
+/// peer.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// The size of parts after a proxy's first 413, at most: half of nginx's default limit.
+const PART_BYTES_MAX: usize = 512 << 10;
+/// A 413 for a body of this size is not taken for a limit.
+const PART_BYTES_MIN: usize = 8 << 10;
+
+/// Messages between nodes over HTTP/1.1.
+pub(crate) struct HttpTransport {
+    settings: Arc<TransportSettings>,
+    peers: DashMap<PeerUrl, Arc<Peer>, ahash::RandomState>,
+}
+
+/// What is the same for all peers.
+pub(crate) struct TransportSettings {
+    /// `CLUSTER_TOKEN`.
+    pub token: Option<String>,
+    /// A larger reply is an error.
+    pub reply_bytes_max: usize,
+    /// `PEER_STREAM`.
+    pub offers_streams: bool,
+    /// This node's build, and where those of its peers are recorded.
+    pub versions: Versions,
+    /// Finds the peers that are given by name.
+    pub resolver: Arc<Resolver>,
+}
+
+/// What runs at one address, with the connections to it.
+struct Peer {
+    url: PeerUrl,
+    settings: Arc<TransportSettings>,
+    /// One for each peer, because reqwest closes pooled connections only with their client. Made by the first POST that needs it.
+    client: Mutex<Option<Client>>,
+    /// The position of the name's address that is tried first.
+    first_address: AtomicUsize,
+    streams: Streams,
+    /// A larger message is posted in parts of this size.
+    part_bytes: AtomicUsize,
+    backoff: Backoff,
+    negotiation: Negotiation,
+    used_at: Mutex<Instant>,
+}
+
+/// A response to a POST, or a reply on a stream.
+struct RawResponse {
+    status: u16,
+    mark: Option<String>,
+    build: Option<Arc<Build>>,
+    body: Bytes,
+}
+
+/// Why an attempt has no response.
+#[derive(Debug, thiserror::Error)]
+enum Broken {
+    /// Nothing listens at the address.
+    #[error("{0}")]
+    Refused(String),
+    /// No connection was made, for another reason.
+    #[error("{0}")]
+    Unreachable(String),
+    /// The connection broke, or was of no use. Another attempt may succeed at once.
+    #[error("{0}")]
+    Lost(String),
+    /// What came is unusable.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+impl HttpTransport {
+    /// Fails if the token fits into no header.
+    pub(crate) fn new(settings: TransportSettings) -> Result<HttpTransport, String> {
+        settings.client(0)?;
+        Ok(HttpTransport { settings: Arc::new(settings), peers: DashMap::default() })
+    }
+
+    fn peer(&self, url: &PeerUrl) -> Arc<Peer> {
+        if let Some(peer) = self.peers.get(url) {
+            return peer.clone();
+        }
+        // A peer that has moved leaves connections that will not be used again.
+        self.peers
+            .retain(|_, peer| Arc::strong_count(peer) > 1 || peer.used_at.lock().elapsed() < IDLE_TIME_MAX);
+        let new = || Peer {
+            url: url.clone(),
+            settings: self.settings.clone(),
+            client: Mutex::default(),
+            first_address: AtomicUsize::new(0),
+            streams: Streams::default(),
+            part_bytes: AtomicUsize::new(usize::MAX),
+            backoff: Backoff::default(),
+            negotiation: Negotiation::new(url.clone(), self.versions()),
+            used_at: Mutex::new(Instant::now()),
+        };
+        self.peers.entry(url.clone()).or_insert_with(|| Arc::new(new())).clone()
+    }
+}
+
+impl TransportSettings {
+    fn client(&self, first_address: usize) -> Result<Client, String> {
+        let builder = builder(self.token.as_deref())?
+            .dns_resolver(Addresses { resolver: self.resolver.clone(), first: first_address })
+            .connect_timeout(CONNECT_TIMEOUT)
+            .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
+            .pool_idle_timeout(IDLE_TIME_MAX);
+        builder.build().map_err(|error| error.to_string())
+    }
+}
+
+impl Transport for HttpTransport {
+    fn versions(&self) -> Versions {
+        self.settings.versions.clone()
+    }
+
+    fn post(
+        &self,
+        to: &PeerUrl,
+        path: PeerPath,
+        body: Payload,
+        deadline: Duration,
+    ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
+        let peer = self.peer(to);
+        async move {
+            let (begun, progress) = (Instant::now(), Arc::<Progress>::default());
+            *peer.used_at.lock() = begun;
+            // A message that waited longer would have too little time left to succeed.
+            peer.wait_for_turn(begun + deadline / 2).await?;
+            let mut call = pin!(peer.call(path, &body, &progress));
+            let mut allowed = deadline;
+            loop {
+                if let Ok(result) = timeout_at(begun + allowed, call.as_mut()).await {
+                    return result;
+                }
+                // A response that is arriving has the time that its bytes need.
+                let extended = deadline + transfer_time(progress.received.load(Ordering::Relaxed));
+                if extended <= allowed {
+                    return Err(failure(&progress, format!("nothing within {allowed:?}")));
+                }
+                allowed = extended;
+            }
+        }
+        .boxed()
+    }
+}
+
+/// The error of a message that is given up.
+fn failure(progress: &Progress, cause: String) -> CallError {
+    if progress.withdraw() { CallError::NotSent(cause) } else { CallError::NoResponse(cause) }
+}
+
+impl Peer {
+    async fn wait_for_turn(&self, until: Instant) -> Result<(), CallError> {
+        match self.backoff.turn(until).await {
+            Turn::Now => {}
+            // The name may refer to another machine by now, or its first address may be silent.
+            Turn::Trial => {
+                self.first_address.fetch_add(1, Ordering::Relaxed);
+                *self.client.lock() = None;
+                self.streams.close_idle();
+            }
+            Turn::None => return Err(CallError::NotSent("earlier messages got no response".into())),
+        }
+        Ok(())
+    }
+
+    /// Sends a message, unless the peer's version may misread it.
+    async fn call(
+        &self,
+        path: PeerPath,
+        body: &Payload,
+        progress: &Arc<Progress>,
+    ) -> Result<PeerResponse, CallError> {
+        if self.negotiation.needs_probe(path) {
+            Box::pin(self.probe()).await?;
+        }
+        self.negotiation.admit(path)?;
+        self.exchange(path, body, progress).await
+    }
+
+    /// Succeeds if a compatible node responds. The error is that of the message which waits for this.
+    async fn probe(&self) -> Result<(), CallError> {
+        match self.exchange(PROBE.0, &Bytes::from_static(PROBE.1).into(), &Arc::default()).await {
+            Ok(_) => Ok(()),
+            Err(error @ (CallError::Refused(_) | CallError::NotSent(_))) => Err(error),
+            Err(error) => Err(CallError::NotSent(format!("its version is not known ({error})"))),
+        }
+    }
+
+    async fn exchange(
+        &self,
+        path: PeerPath,
+        body: &Payload,
+        progress: &Arc<Progress>,
+    ) -> Result<PeerResponse, CallError> {
+        let mut may_repeat = !path.is_repeated_by_sender();
+        let broken = loop {
+            match self.attempt(path, body, progress).await {
+                Ok(response) => {
+                    self.backoff.reset();
+                    return self.negotiation.read(path, response);
+                }
+                Err(Broken::Lost(error)) if std::mem::take(&mut may_repeat) => {
+                    tracing::debug!(peer = %self.url, error, "a message is sent again");
+                }
+                Err(broken) => break broken,
+            }
+        };
+        if matches!(broken, Broken::Refused(_) | Broken::Unreachable(_)) {
+            self.negotiation.disconnected();
+        }
+        // A refusal costs the other machine nothing, and a node that starts there is to be reached at once.
+        if matches!(broken, Broken::Refused(_)) {
+            self.backoff.reset();
+            self.streams.reset_offers();
+        }
+        Err(failure(progress, broken.to_string()))
+    }
+
+    async fn attempt(
+        &self,
+        path: PeerPath,
+        body: &Payload,
+        progress: &Arc<Progress>,
+    ) -> Result<RawResponse, Broken> {
+        let fits_stream = self.settings.offers_streams && path.has_stream() && body.len() <= FRAME_BYTES_MAX;
+        if fits_stream && let Some(stream) = self.streams.take(path) {
+            progress.send();
+            return self.streams.exchange(stream, body).await;
+        }
+        // In a box: reqwest's futures are large, and would be copied with every message on a stream.
+        Box::pin(self.post(path, body.clone().into_bytes(), fits_stream, progress)).await
+    }
+
+    async fn post(
+        &self,
+        path: PeerPath,
+        body: Bytes,
+        fits_stream: bool,
+        progress: &Arc<Progress>,
+    ) -> Result<RawResponse, Broken> {
+        let part_bytes = self.part_bytes.load(Ordering::Relaxed);
+        let sent_bytes = body.len().min(part_bytes);
+        let is_offer = fits_stream && body.len() <= part_bytes && self.streams.may_offer();
+        let response = if body.len() > part_bytes {
+            self.post_parts(path, body, part_bytes, progress).await?
+        } else {
+            let mut request = self.request(path)?;
+            if is_offer {
+                request = request.header(CONNECTION, "upgrade").header(UPGRADE, STREAM_PROTOCOL);
+            }
+            let response = post::send(request, "application/json", body, progress).await?;
+            if is_offer && response.status() == StatusCode::SWITCHING_PROTOCOLS {
+                return self.streams.open(path, response).await;
+            }
+            post::read(response, self.settings.reply_bytes_max, progress).await?
+        };
+        match (response.status, &response.mark) {
+            (413, None) if sent_bytes > PART_BYTES_MIN => {
+                let part_bytes = (sent_bytes / 2).min(PART_BYTES_MAX);
+                self.part_bytes.fetch_min(part_bytes, Ordering::Relaxed);
+                tracing::info!(
+                    "a proxy before {} limits bodies: messages go in parts of {part_bytes} bytes",
+                    self.url
+                );
+                Err(Broken::Lost("a proxy has rejected the message as too large".into()))
+            }
+            (status @ 400.., None) if is_offer => {
+                Err(Broken::Lost(format!("status {status} to the offer of a stream, without a peer's mark")))
+            }
+            _ => Ok(response),
+        }
+    }
+
+    async fn post_parts(
+        &self,
+        path: PeerPath,
+        body: Bytes,
+        part_bytes: usize,
+        progress: &Arc<Progress>,
+    ) -> Result<RawResponse, Broken> {
+        let (message, total) = (fastrand::u64(..), body.len());
+        for offset in (0..total).step_by(part_bytes) {
+            let request =
+                self.request(path)?.header(PART_HEADER, Part { message, offset, total }.to_string());
+            let part = body.slice(offset..total.min(offset + part_bytes));
+            // Not JSON, so that a node which does not know parts rejects it unread.
+            let response = post::send(request, "application/octet-stream", part, progress).await?;
+            let response = post::read(response, self.settings.reply_bytes_max, progress).await?;
+            if response.status != StatusCode::ACCEPTED {
+                return Ok(response);
+            }
+        }
+        Err(Broken::Lost("parts of the message were lost".into()))
+    }
+
+    fn request(&self, path: PeerPath) -> Result<RequestBuilder, Broken> {
+        let mut kept = self.client.lock();
+        let client = match &*kept {
+            Some(client) => client,
+            None => kept.insert(
+                self.settings
+                    .client(self.first_address.load(Ordering::Relaxed))
+                    .map_err(Broken::Unreachable)?,
+            ),
+        };
+        let request = client.post([self.url.as_str(), path.as_str()].concat());
+        Ok(request.header(BUILD_HEADER, &*self.settings.versions.header()))
+    }
+}

@@ -1,0 +1,94 @@
+//! A message as a POST, by reqwest.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
+
+use bytes::{Bytes, BytesMut};
+use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use reqwest::{Body, RequestBuilder, Response};
+
+use super::{Broken, RawResponse};
+use crate::wire::client::root_cause;
+use crate::wire::{BUILD_HEADER, Build, MARK_HEADER};
+
+/// The states of a message.
+const WAITING: u8 = 0;
+const SENT: u8 = 1;
+const WITHDRAWN: u8 = 2;
+
+/// How far a message has got, over all its attempts.
+#[derive(Default)]
+pub(super) struct Progress {
+    state: AtomicU8,
+    /// Bytes of the response.
+    pub(super) received: AtomicUsize,
+}
+
+impl Progress {
+    /// Records that the message is about to leave. Returns false if it must not.
+    pub(super) fn send(&self) -> bool {
+        self.state.compare_exchange(WAITING, SENT, Ordering::AcqRel, Ordering::Acquire) != Err(WITHDRAWN)
+    }
+
+    /// Returns true if nothing has left, and makes sure that nothing will. reqwest writes in a task of its own, which could otherwise
+    /// send a message that its caller was told is not sent.
+    pub(super) fn withdraw(&self) -> bool {
+        self.state.swap(WITHDRAWN, Ordering::AcqRel) == WAITING
+    }
+}
+
+/// Sends a request with this body, and waits for the headers of the response.
+pub(super) async fn send(
+    request: RequestBuilder,
+    content_type: &'static str,
+    body: Bytes,
+    progress: &Arc<Progress>,
+) -> Result<Response, Broken> {
+    let request = request.header(CONTENT_TYPE, content_type).header(CONTENT_LENGTH, body.len());
+    let progress = progress.clone();
+    let body = futures::stream::once(async move { progress.send().then_some(body).ok_or("withdrawn") });
+    Ok(request.body(Body::wrap_stream(body)).send().await?)
+}
+
+/// Reads a response whose body has at most `bytes_max`.
+pub(super) async fn read(
+    mut response: Response,
+    bytes_max: usize,
+    progress: &Progress,
+) -> Result<RawResponse, Broken> {
+    let announced = response.content_length().and_then(|bytes| usize::try_from(bytes).ok());
+    let mut body = BytesMut::with_capacity(announced.unwrap_or(0).min(bytes_max));
+    while let Some(chunk) = response.chunk().await? {
+        if body.len() + chunk.len() > bytes_max {
+            return Err(Broken::Invalid(format!("the response has more than {bytes_max} bytes")));
+        }
+        progress.received.fetch_add(chunk.len(), Ordering::Relaxed);
+        body.extend_from_slice(&chunk);
+    }
+    let mark = response.headers().get(MARK_HEADER).and_then(|mark| mark.to_str().ok()).map(str::to_owned);
+    Ok(RawResponse {
+        status: response.status().as_u16(),
+        mark,
+        build: build_of(&response)?,
+        body: body.freeze(),
+    })
+}
+
+/// The build that a response names.
+pub(super) fn build_of(response: &Response) -> Result<Option<Arc<Build>>, Broken> {
+    let build = response.headers().get(BUILD_HEADER).map(|build| Build::from_header(build.as_bytes()));
+    Ok(build.transpose().map_err(Broken::Invalid)?.map(Arc::new))
+}
+
+impl From<reqwest::Error> for Broken {
+    fn from(error: reqwest::Error) -> Broken {
+        let cause = root_cause(&error);
+        let kind = cause.downcast_ref().map(io::Error::kind);
+        match error.is_connect() {
+            true if kind == Some(io::ErrorKind::ConnectionRefused) => Broken::Refused(cause.to_string()),
+            true => Broken::Unreachable(cause.to_string()),
+            false => Broken::Lost(cause.to_string()),
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! A connection that was upgraded from HTTP to carry the messages of one route, one exchange at a time.
+//!
+//! ```text
+//!   POST /replicate, upgrade: quorate-stream/1, the first message ──▶
+//!   ◀── 101, with the receiver's build
+//!   ◀── reply     length (4 bytes) · status (2) · length of the mark (2) · mark · JSON
+//!   message ──▶   length (4 bytes) · JSON
+//!   ◀── reply …
+//! ```
+//!
+//! The offer travels with a message, so it costs no round trip: an older node, or a proxy that drops the header, responds as to any
+//! POST. The token and the builds are checked once, for that request. Numbers are big-endian.
+
+use std::io::{self, ErrorKind};
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures::{FutureExt, SinkExt, StreamExt};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_util::codec::{Decoder, Encoder, Framed, LengthDelimitedCodec};
+
+use super::{Payload, PeerMark};
+
+/// The value of the `upgrade` header.
+pub(crate) const STREAM_PROTOCOL: &str = "quorate-stream/1";
+
+/// A larger message goes by POST, whose overhead it does not notice. Both ends keep buffers of up to this size.
+pub(super) const FRAME_BYTES_MAX: usize = 2 << 20;
+
+/// Either end of a stream.
+pub(crate) struct PeerStream<Io>(Framed<Io, Frames>);
+
+impl<Io: AsyncRead + AsyncWrite + Unpin> PeerStream<Io> {
+    /// A frame of more than `frame_bytes_max` ends the stream. Its sender then posts the message, and learns the limit from the 413.
+    pub(crate) fn new(io: Io, frame_bytes_max: usize) -> PeerStream<Io> {
+        let mut codec = LengthDelimitedCodec::new();
+        codec.set_max_frame_length(frame_bytes_max.min(FRAME_BYTES_MAX));
+        PeerStream(Framed::new(io, Frames(codec)))
+    }
+
+    /// Sends a message.
+    pub(super) async fn send(&mut self, message: &Payload) -> io::Result<()> {
+        self.0.send(&message.parts().collect::<Vec<_>>()[..]).await
+    }
+
+    /// The next message. Cancel safe.
+    pub(crate) async fn receive(&mut self) -> io::Result<Bytes> {
+        let closed = || io::Error::new(ErrorKind::UnexpectedEof, "the peer closed the connection");
+        Ok(self.0.next().await.ok_or_else(closed)??.freeze())
+    }
+
+    /// Bytes of the next message that have arrived.
+    pub(crate) fn received_bytes(&self) -> usize {
+        self.0.read_buffer().len()
+    }
+
+    /// Sends what a response to a POST would hold.
+    pub(crate) async fn send_reply(&mut self, status: u16, mark: &PeerMark, body: &[u8]) -> io::Result<()> {
+        let mark = mark.to_string();
+        let length = u16::try_from(mark.len()).map_err(io::Error::other)?;
+        self.0.send(&[&status.to_be_bytes(), &length.to_be_bytes(), mark.as_bytes(), body][..]).await
+    }
+
+    /// The status, the mark and the body of the next reply.
+    pub(super) async fn receive_reply(&mut self) -> io::Result<(u16, String, Bytes)> {
+        let mut frame = self.receive().await?;
+        let (status, length) = (frame.try_get_u16()?, usize::from(frame.try_get_u16()?));
+        let mark = frame.get(..length).and_then(|mark| str::from_utf8(mark).ok());
+        let mark = mark.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "a reply has no mark"))?;
+        Ok((status, mark.to_owned(), frame.slice(length..)))
+    }
+
+    /// Returns true if the peer has closed an idle stream, or has sent something unasked.
+    pub(super) fn is_over(&mut self) -> bool {
+        self.0.next().now_or_never().is_some()
+    }
+}
+
+/// [`LengthDelimitedCodec`], whose own encoder would need the pieces of a frame joined first.
+struct Frames(LengthDelimitedCodec);
+
+impl Decoder for Frames {
+    type Item = BytesMut;
+    type Error = io::Error;
+
+    fn decode(&mut self, buffer: &mut BytesMut) -> io::Result<Option<BytesMut>> {
+        self.0.decode(buffer)
+    }
+}
+
+impl Encoder<&[&[u8]]> for Frames {
+    type Error = io::Error;
+
+    fn encode(&mut self, pieces: &[&[u8]], buffer: &mut BytesMut) -> io::Result<()> {
+        let length: usize = pieces.iter().map(|piece| piece.len()).sum();
+        buffer.reserve(size_of::<u32>() + length);
+        buffer.put_u32(length.try_into().map_err(io::Error::other)?);
+        pieces.iter().for_each(|piece| buffer.put_slice(piece));
+        Ok(())
+    }
+}
