@@ -1,15 +1,15 @@
-//! The reasons why a node is unavailable: one table of their codes, their meaning, and whether a write that was refused is stored.
+//! The reasons why a node is unavailable: one table of their codes, their meaning, and whether a rejected write is stored.
 //!
 //! `docs/http-api.md` has the same table, and a test compares the two.
 
 use std::fmt;
 
-/// The answer to the question whether a write is stored that was refused for a reason. The code of the error depends on it.
+/// Whether a write that was rejected for a reason is stored. The code of the error depends on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteStored {
     /// No node has it, and none will.
     Nowhere,
-    /// No write is refused for this reason.
+    /// No write is rejected for this reason.
     NotAWrite,
 }
 
@@ -25,7 +25,7 @@ impl WriteStored {
 
 macro_rules! reasons {
     ($($name:ident, $code:literal, $stored:ident, $meaning:literal;)*) => {
-        /// Why a node cannot do its work now. Clients see it as `reason` of an answer with status 503.
+        /// Why a node cannot do its work now. Clients see it as `reason` of a response with status 503.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Reason {
             $(#[doc = $meaning] $name,)*
@@ -45,7 +45,7 @@ macro_rules! reasons {
                 match self { $(Reason::$name => $meaning,)* }
             }
 
-            /// Returns if, and where, a write is stored that was refused for this reason.
+            /// Returns if, and where, a write is stored that was rejected for this reason.
             pub fn stored(self) -> WriteStored {
                 match self { $(Reason::$name => WriteStored::$stored,)* }
             }
@@ -54,22 +54,22 @@ macro_rules! reasons {
 }
 
 reasons! {
-    FollowersDown, "followers_down", Nowhere, "fewer complete followers are up than the quorum; in raft mode than a quorum above the majority. Or a node is too old for a feature that the request needs";
-    Recovering, "recovering", Nowhere, "the leader has started and does not serve yet; the message says what it waits for";
+    FollowersDown, "followers_down", Nowhere, "too few complete followers are up for the quorum (in raft mode, one above the majority), or a node is too old for a needed feature";
+    Recovering, "recovering", Nowhere, "the leader is starting; the message says what it waits for";
     Deposed, "deposed", Nowhere, "another leader has taken over";
-    Unsettled, "unsettled", Nowhere, "a condition fails on a version that too few followers hold yet: ask again";
+    Unsettled, "unsettled", Nowhere, "a condition fails on a version that too few followers hold yet; retry";
     TailFull, "tail_full", Nowhere, "W followers are `MAX_TAIL` versions behind";
-    Overloaded, "overloaded", Nowhere, "a limit is reached: too many writes, reads, watches, streams, backups or leases, or followers or a disk that are behind";
-    Incomplete, "incomplete", Nowhere, "this follower was never complete since its start, or this member has joined and not caught up yet: it cannot tell what exists. Or its data differs from that of a majority";
-    QuorumNotReached, "quorum_not_reached", NotAWrite, "a read of several nodes: too few answered, in quorum mode complete ones of the newest epoch";
-    NoLeader, "no_leader", Nowhere, "no leader is known, or it does not answer, or only it can do this";
+    Overloaded, "overloaded", Nowhere, "too many writes, reads, watches, streams, backups or leases, or followers or a disk are behind";
+    Incomplete, "incomplete", Nowhere, "this node has not caught up since it started or joined, or its data differs from that of a majority";
+    QuorumNotReached, "quorum_not_reached", NotAWrite, "too few nodes responded to a quorum read; quorum mode counts complete ones of the newest epoch";
+    NoLeader, "no_leader", Nowhere, "no leader is known, or it does not respond, or only it can do this";
     NoQuorum, "no_quorum", Nowhere, "raft mode: a majority of the members cannot be reached";
     NoCluster, "no_cluster", Nowhere, "raft mode: this node waits for one of `PEERS` to let it join; the message says what is missing";
     Removed, "removed", Nowhere, "this node was removed from its cluster; in raft mode it can join again with an empty `DATA_DIR`";
-    Unreachable, "unreachable", NotAWrite, "the other node that this is about does not answer: one that is to be a member, or whose status is asked for";
-    NotCaughtUp, "not_caught_up", NotAWrite, "this node did not get in time what it needs for the answer";
+    Unreachable, "unreachable", NotAWrite, "the node that is to be added, or whose status is requested, does not respond";
+    NotCaughtUp, "not_caught_up", NotAWrite, "this node did not catch up in time";
     FixedMembers, "fixed_members", NotAWrite, "quorum mode has no members to list or change";
-    NotRecovering, "not_recovering", NotAWrite, "`/recover` was sent to a node that waits for nothing, or named another epoch";
+    NotRecovering, "not_recovering", NotAWrite, "`/recover` was sent to a node that is not waiting, or named another epoch";
 }
 
 impl Reason {
