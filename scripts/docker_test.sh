@@ -3,6 +3,7 @@
 # cuts one off from the network and joins it again, restarts and kills the leader, changes the quorum. Meanwhile writers
 # write and delete, and keep an account of every answer. At the end all six nodes must be equal, with every acknowledged
 # write and none that was refused. Then the same with the five members of raft mode (scripts/docker_test_raft.sh).
+# It is a shell script because half of its work is creating, breaking and removing containers.
 #
 #   scripts/docker_test.sh             both clusters
 #   scripts/docker_test.sh raft        only the one of raft mode

@@ -1,4 +1,4 @@
-//! The table in `docs/architecture/5-invariants.md` matches the assertions and tests that name its invariants.
+//! The invariants in `docs/architecture/5-invariants.md` match the assertions and tests that name them.
 
 use std::collections::BTreeSet;
 
@@ -6,17 +6,25 @@ use crate::docs::quoted;
 use crate::files::{files, read};
 use crate::source::defined;
 
+const PAGE: &str = "docs/architecture/5-invariants.md";
+
 fn is_invariant(id: &str) -> bool {
-    let digits = id.strip_prefix(['Q', 'R', 'G']).unwrap_or_default();
+    let digits = id.strip_prefix(['Q', 'R', 'G', 'V']).unwrap_or_default();
     !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Tests named in the last cells of a table that are not there.
-fn check_tests(table: &str, tests: &BTreeSet<String>) -> Vec<String> {
-    let numbered = table.lines().filter(|line| line.starts_with("| ") && line.contains('`'));
-    let last = numbered.filter_map(|line| line.trim_end_matches(['|', ' ']).rsplit_once('|'));
-    let named: Vec<String> =
-        last.flat_map(|(_, cell)| quoted(cell)).filter(|name| !name.contains('/')).collect();
+/// The ids that rows of the page's tables begin with.
+fn listed(page: &str) -> BTreeSet<String> {
+    let cells = page.lines().filter_map(|line| Some(line.strip_prefix("| ")?.split_once(" | ")?.0));
+    cells.filter(|id| is_invariant(id)).map(str::to_owned).collect()
+}
+
+/// Tests that a page names and that do not exist. A test's name is told from a field's by having three words or more.
+fn check_tests(page: &str, tests: &BTreeSet<String>) -> Vec<String> {
+    let is_test = |name: &String| {
+        name.matches('_').count() >= 2 && name.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9' | '_'))
+    };
+    let named: Vec<String> = quoted(page).into_iter().filter(is_test).collect();
     assert!(!named.is_empty(), "no test is named");
     named
         .into_iter()
@@ -31,23 +39,19 @@ fn asserted(source: &str) -> BTreeSet<String> {
     starts.filter(|id| is_invariant(id)).map(str::to_owned).collect()
 }
 
-/// Invariants and the tests that show them, as the last cells of a table name them.
-fn shown_in_page(page: &str) -> BTreeSet<(String, String)> {
-    let rows = page.lines().filter_map(|line| line.strip_prefix("| ")?.split_once(" | "));
-    let rows = rows.filter(|(id, _)| is_invariant(id));
-    let tests = rows.filter_map(|(id, row)| Some((id, row.trim_end_matches(['|', ' ']).rsplit_once('|')?.1)));
-    tests.flat_map(|(id, cell)| quoted(cell).into_iter().map(|test| (id.to_owned(), test))).collect()
-}
-
-/// The same, as the comments of tests say it: `/// Shows Q4, Q7.` above the function and its attributes.
-fn shown_in_tests(source: &str) -> BTreeSet<(String, String)> {
-    let (mut found, mut ids) = (BTreeSet::new(), Vec::new());
+/// The ids in `/// Shows Q4, Q7.`, once for each test below such a comment. A function that is no test, or is ignored, shows nothing.
+fn shown(source: &str) -> Vec<String> {
+    let (mut found, mut ids) = (Vec::new(), Vec::new());
+    let (mut is_test, mut is_ignored) = (false, false);
     for line in source.lines().map(str::trim_start) {
         if let Some(shown) = line.strip_prefix("/// Shows ").and_then(|line| line.strip_suffix('.')) {
             ids = shown.split(", ").filter(|id| is_invariant(id)).collect();
-        } else if let Some((_, rest)) = line.split_once("fn ").filter(|_| !line.starts_with("//")) {
-            let name: String = rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-            found.extend(ids.drain(..).map(|id| (id.to_owned(), name.clone())));
+        } else if line.starts_with("#[") {
+            is_test |= line == "#[test]" || line.starts_with("#[tokio::test");
+            is_ignored |= line.starts_with("#[ignore");
+        } else if line.contains("fn ") && !line.starts_with("//") {
+            found.extend(ids.drain(..).filter(|_| is_test && !is_ignored).map(str::to_owned));
+            (is_test, is_ignored) = (false, false);
         }
     }
     found
@@ -55,7 +59,7 @@ fn shown_in_tests(source: &str) -> BTreeSet<(String, String)> {
 
 #[test]
 fn the_table_names_only_existing_tests() {
-    let wrong = check_tests(&read("docs/architecture/5-invariants.md"), defined());
+    let wrong = check_tests(&read(PAGE), defined());
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     assert_eq!(
         check_tests("| 1 | rule | `no_such_test`, `imports_go_down_the_layers` |", defined()).len(),
@@ -65,11 +69,11 @@ fn the_table_names_only_existing_tests() {
 
 #[test]
 fn assertions_name_invariants_that_there_are() {
-    let page = read("docs/architecture/5-invariants.md");
+    let listed = listed(&read(PAGE));
     let ids: BTreeSet<String> = files("src", ".rs").iter().flat_map(|path| asserted(&read(path))).collect();
     assert!(ids.len() > 20, "{ids:?}");
     for id in ids {
-        assert!(page.contains(&format!("\n| {id} | ")), "{id} is not in the page");
+        assert!(listed.contains(&id), "{id} is not in the page");
     }
     assert_eq!(
         asserted(r#"assert!(a, "Q4: b"); panic!("c: d"); f("R: x")"#),
@@ -79,19 +83,15 @@ fn assertions_name_invariants_that_there_are() {
 
 #[test]
 fn every_invariant_is_shown_by_the_tests_that_name_it() {
-    let page = read("docs/architecture/5-invariants.md");
-    let in_page = shown_in_page(&page);
     let sources = files("src", ".rs").into_iter().chain(files("tests", ".rs"));
-    let in_tests: BTreeSet<_> = sources.flat_map(|path| shown_in_tests(&read(path))).collect();
-    assert!(in_page.len() > 150);
+    let evidence: Vec<String> = sources.flat_map(|path| shown(&read(path))).collect();
+    assert!(evidence.len() > 250, "{}", evidence.len());
+    let (in_page, in_tests) = (listed(&read(PAGE)), BTreeSet::from_iter(evidence));
     let differences: Vec<_> = in_page.symmetric_difference(&in_tests).collect();
     assert!(differences.is_empty(), "in the page or in the tests alone: {differences:?}");
-    let ids = page.lines().filter_map(|line| line.strip_prefix("| ")?.split(' ').next());
-    for id in ids.filter(|id| is_invariant(id)) {
-        assert!(in_page.iter().any(|(shown, _)| shown == id), "no test shows {id}");
-    }
 
-    let pairs = BTreeSet::from([("Q4".to_owned(), "a_b".to_owned()), ("R7".to_owned(), "a_b".to_owned())]);
-    assert_eq!(shown_in_page("| Q4 | x | `a_b` |\n| R7 | y | `a_b` (z) |\n| id | z | `c` |"), pairs);
-    assert_eq!(shown_in_tests("  /// Shows Q4, R7.\n  #[test]\n  fn a_b() {}\n  fn c() {}"), pairs);
+    assert_eq!(listed("| Q4 | x |\n| id | R7 |"), BTreeSet::from(["Q4".to_owned()]));
+    assert_eq!(shown("  /// Shows Q4, R7.\n  #[test]\n  fn a() {}\n  #[test]\n  fn b() {}"), ["Q4", "R7"]);
+    assert!(shown("#[test]\nfn a() {}\n/// Shows Q4.\nfn b() {}").is_empty(), "no test");
+    assert!(shown("/// Shows Q4.\n#[test]\n#[ignore]\nfn a() {}").is_empty(), "an ignored test");
 }

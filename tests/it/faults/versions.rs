@@ -127,6 +127,7 @@ pub(crate) fn use_features(leader: &Process) -> Vec<(&'static str, (u16, String)
     ]
 }
 
+/// Shows V1.
 #[test]
 fn a_feature_waits_until_every_follower_has_it() {
     let proxies = Proxies::new();
@@ -157,6 +158,7 @@ fn a_feature_waits_until_every_follower_has_it() {
     }
 }
 
+/// Shows V1.
 #[test]
 fn a_follower_that_lacks_a_feature_in_use_gets_no_writes() {
     let proxies = Proxies::new();
@@ -221,6 +223,7 @@ fn unstarted_raft_cluster(proxies: &Proxies, plays: Plays) -> (Members, Vec<Disg
 }
 
 /// Keeps out a write that was applied a dozen times: the leader carried out every retry, and no response counted as its own.
+/// Shows V1.
 #[test]
 fn no_write_is_forwarded_to_a_leader_of_protocol_1() {
     let proxies = Proxies::new();
@@ -252,6 +255,7 @@ fn no_write_is_forwarded_to_a_leader_of_protocol_1() {
     assert_eq!(node.post("/write", &json!({"key": "k", "value": 2})).unwrap().body["version"], 1);
 }
 
+/// Shows V1.
 #[test]
 fn a_feature_waits_until_every_member_has_it() {
     let proxies = Proxies::new();

@@ -1,7 +1,7 @@
 //! Quorum mode: leaders and followers, four clients, and a hand that loses, delays, doubles and holds up messages, cuts
 //! links, pauses nodes, takes memories away, kills leaders while they recover, starts a second leader beside the first,
 //! and reads at one that was replaced and cut off ([`cluster`]). An oracle of acknowledged, refused and unknown writes
-//! ([`oracle`]) judges every answer, and the end state.
+//! ([`oracle`]) judges every answer, and the end state. The test prints how often each fault occurred, and fails if one never did.
 
 mod cluster;
 mod oracle;

@@ -1,6 +1,16 @@
 //! Raft mode: three or five members with real databases, four clients at any of them, and a hand that breaks things
 //! ([`cluster`]). Every history is judged key by key ([`crate::linearizability`]), and versions, logs and end state as a
 //! whole ([`oracle`]).
+//!
+//! Beyond the faults of the network, a run slows disks down, kills members (followers, the leader, all at once) together with the
+//! work that their disks have not done, cuts a minority off and sends it requests that it must reject, wipes and removes members, and
+//! transfers the leadership. Two clients also send one `Idempotency-Key` to two members at once. A run checks that
+//!
+//! - versions are 1, 2, 3, …, each given to one change;
+//! - the logs on all disks are the same at the end, and no change was applied twice;
+//! - the loss of a leader without other faults leaves no write at a surviving member unknown;
+//! - a connected majority accepts a write during a partial partition;
+//! - the cluster accepts a write within five seconds after the last fault.
 
 mod cluster;
 mod oracle;

@@ -260,6 +260,7 @@ fn files(folder: &Path) -> std::collections::BTreeMap<PathBuf, Vec<u8>> {
 }
 
 /// Keeps out the advice to empty a directory that only needs the version which wrote it.
+/// Shows V2.
 #[tokio::test]
 async fn a_newer_format_is_called_newer_and_left_untouched() {
     let check = |folder: &Folder, what: &str| {
@@ -295,6 +296,7 @@ async fn a_newer_format_is_called_newer_and_left_untouched() {
 }
 
 /// Keeps out the same advice for a file that cannot be opened or created. Links stand in for permissions, which do not bind root.
+/// Shows V2.
 #[test]
 fn a_file_that_cannot_be_opened_is_not_called_damaged() {
     let sound = Folder::new();
