@@ -32,17 +32,29 @@
 //!    ([`storage::HighWaterMark`]).
 //! 3. *Decided when applied.* Every member computes the same version, the same `if_version` result and the same outcome
 //!    of a delete when it applies an entry ([`machine`]).
-//! 4. *Every write has an identity* and is applied once, however often it is sent (`dedup`, `origin`). A write whose
-//!    outcome is unknown is sent again until `WRITE_TIMEOUT` (`delivery`), and is never reported as refused.
-//! 5. *A read joins only a confirmation round that began after the read arrived* (`reads`).
+//! 4. *Every write has an identity* and is applied once, however often it is sent (`types::dedup`, `write::origin`). A write whose
+//!    outcome is unknown is sent again until `WRITE_TIMEOUT` (`write::delivery`), and is never reported as refused.
+//! 5. *A read joins only a confirmation round that began after the read arrived* (`read`).
 //! 6. *Identity.* Every message between members names its cluster and its receiver, and is refused by any other node
 //!    ([`network::message::RaftHeader`]). Only nodes that greet, join or invite one another cannot know these yet.
 //!
 //! # Modules
 //!
-//! Below openraft: `storage` (SQLite, one thread), `log`, `machine` over the store, `snapshot`, and `network` over
-//! [`crate::wire::Transport`]. Above it: `writes` and `delivery`, `reads`, `membership`, and `member`, which the rest
-//! of the program uses.
+//! | above openraft | |
+//! |---|---|
+//! | `node` | a member as the rest of the program uses it: its start, calls and status |
+//! | `write`, `read` | batches and their delivery to the leader; linearizable reads and reads of several members |
+//! | `membership` | how a cluster is formed, and how nodes join, move and leave |
+//! | `cluster` | who leads and who is up, from openraft's metrics |
+//! | `background` | compaction and other tasks that no request waits for |
+//! | `recovery` | checks of a data directory; restores and forced recovery |
+//!
+//! | below openraft | |
+//! |---|---|
+//! | `storage` | the log and the vote in SQLite, written by one thread |
+//! | `machine`, `snapshot` | the state machine over the store, and its files |
+//! | `network` | messages between members, over [`crate::wire::Transport`] |
+//! | `types`, `format` | the types that openraft is configured with, and their JSON |
 //!
 //! # Caveats
 //!

@@ -2,6 +2,8 @@
 //!
 //! [`Transaction::decide`] says what a transaction does to a store. Whoever orders the writes calls it and applies the entries that it
 //! returns as one group ([`Store::begin_group`](super::Store::begin_group)), so that nobody sees a part of them.
+//!
+//! `outcome` is its result, and `json_equality` compares values for its conditions.
 
 pub(crate) mod json_equality;
 pub(crate) mod outcome;

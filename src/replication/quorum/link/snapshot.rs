@@ -19,7 +19,7 @@ use crate::wire::{
     SnapshotReply, SnapshotRequest, decode, encode,
 };
 
-/// Attempts to send one part of a snapshot before the snapshot is abandoned.
+/// Attempts to send one part of a snapshot before the snapshot is abandoned. Another one begins after a heartbeat interval.
 const SNAPSHOT_TRIES: usize = 5;
 
 /// Bytes of a page for a follower nearby. Clients wait while the leader reads and encodes a page: for a whole batch, milliseconds.

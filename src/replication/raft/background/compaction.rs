@@ -21,6 +21,7 @@ use crate::replication::raft::snapshot;
 use crate::replication::raft::storage::log::{Log, LogSize};
 
 /// The log behind a snapshot that is being sent is kept until it is this many times as large as what is appended between two snapshots.
+/// Then it is purged, and the member needs another snapshot.
 const HELD_MAX: u64 = 8;
 /// Entries kept in the log behind a snapshot, for members that are a little behind; no more than `SNAPSHOT_EVERY`.
 const LOG_KEPT: u64 = 1000;

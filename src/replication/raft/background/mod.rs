@@ -1,4 +1,10 @@
 //! Tasks that run beside a member for as long as it lives.
+//!
+//! - `ages` saves the ages of expiring keys, and exchanges them with the other members.
+//! - `compaction` takes snapshots and purges the log.
+//! - `disk_watch` transfers the leadership when the leader's disk stalls.
+//! - `event_log` logs who leads and who is down.
+//! - `slow_elections` starts elections in place of openraft where votes take too long.
 
 pub(crate) mod ages;
 pub(crate) mod compaction;

@@ -2,6 +2,8 @@
 //!
 //! All of it is read from openraft's metrics, a copy that lags a moment behind. Only openraft decides what is
 //! committed.
+//!
+//! `voters` reads the voters from those metrics, and `timing` checks the settings against the measured round trips and syncs.
 
 pub(crate) mod timing;
 pub(crate) mod voters;

@@ -6,6 +6,9 @@
 //!
 //! The state is in memory. The disk has the log and, from time to time, a snapshot. A starting node loads the snapshot
 //! and applies the committed entries after it. Knows nothing of networks and clients.
+//!
+//! `reader` is the readers' side, `builder` writes snapshots, `lease_end` removes the keys of a lease, and `outcomes` remembers
+//! for `/api/logs` which versions the newest entries got.
 
 mod builder;
 mod lease_end;

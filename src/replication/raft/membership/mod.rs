@@ -17,12 +17,15 @@
 //!
 //! | file | what it does |
 //! |---|---|
+//! | `bootstrap` | decides which node without data forms the cluster |
+//! | `discovery` | greets other nodes, to find members that have moved or run twice |
 //! | `joining` | asks to join, on the node that does not belong to the cluster yet |
 //! | `admission` | takes these requests, on the leader |
 //! | `upkeep` | corrects the list, on the leader: replaced members, dead learners, unfinished changes |
 //! | `operator` | adds and removes members on request |
 //! | `changes` | commits one change of the list |
 //! | `status` | whether this node may serve its data |
+//! | `transfer` | transfers the leadership |
 //!
 //! # Caveats
 //!

@@ -1,5 +1,9 @@
 //! openraft's messages over [`Peers`]: entries, votes, snapshots, transfers of the leadership.
 //!
+//! This file sends them, `receiver` handles them, and `message` defines their envelopes. `peers` and `addresses` know the other
+//! members, and `problems` why one rejects messages. `heartbeat` and `piggyback` time the appends without entries, `outgoing` tracks
+//! the snapshots in flight, and `samples` records acknowledgements for predictions.
+//!
 //! # Partial and one-way partitions
 //!
 //! A member that hears a leader votes for nobody else, so that a member that is cut off cannot depose a working leader. But being

@@ -1,4 +1,7 @@
 //! A member of a raft cluster, as the rest of the program uses it.
+//!
+//! `start` opens the data directory and starts the tasks, and `shared` holds the parts that they share. `status` and `log_page`
+//! provide `/api/status` and `/api/logs`.
 
 pub(crate) mod log_page;
 pub(crate) mod shared;
@@ -138,7 +141,7 @@ impl Raft {
         };
         if options.is_linearizable {
             self.catch_up(deadline).await.map_err(ReadError::Unavailable)?;
-            // This read has just done what `restart` waits for, so plain reads need not wait any longer.
+            // This read has just done what `read::barrier` waits for, so plain reads need not wait any longer.
             if !peers.is_current() {
                 peers.set_current();
             }

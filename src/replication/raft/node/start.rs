@@ -6,7 +6,7 @@
 //! | `watches` | hands changes to those who watch |
 //! | `expiry` | deletes keys whose time to live is over, while this member leads |
 //! | `ages` | saves and exchanges the ages of those keys |
-//! | `timing`, `introductions`, `addresses`, `join`, `event log`, `restart`, `disk watch`, `mute`, `takeover`, `compaction` | [`spawn_background`] |
+//! | `timing`, `introductions`, `addresses`, `join`, `event log`, `restart`, `slow elections`, `disk watch`, `mute`, `takeover`, `compaction` | [`spawn_background`] |
 //! | `raft` | waits for the end of the node, or for what ends it, and closes the database ([`run_until_stopped`]) |
 
 use std::sync::Arc;

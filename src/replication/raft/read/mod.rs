@@ -7,6 +7,8 @@
 //! it has applied that index itself.
 //!
 //! *The newest of R members* ([`newest_of`]), which may all be behind what is committed.
+//!
+//! `barrier` holds plain reads back after a restart, and `contact` checks that watches still get every committed change.
 
 pub(crate) mod barrier;
 pub(crate) mod contact;

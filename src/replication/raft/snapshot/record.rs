@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! head    {"snapshot":2,"cluster_id":"…","meta":{…},"version":812}     first, once
-//! writes  {"origin":7,"start":…,"settled":40,"outcomes":[{"done":3}]}   what is remembered of a node's writes (`dedup`)
+//! writes  {"origin":7,"start":…,"settled":40,"outcomes":[{"done":3}]}   what is remembered of a node's writes (`types::dedup`)
 //! entry   {"key":"a","version":3,"value":"x"}                          in key order
 //! end     {"count":1,"contents":…,"checksum":…}                        last, once
 //! ```

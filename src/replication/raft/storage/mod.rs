@@ -15,8 +15,11 @@
 //! stops. *No wrong data.* Every row has a checksum, which is checked at the start and at every read. Damage fails the
 //! database in the same way.
 //!
-//! It handles rows, positions and votes as plain numbers and texts, and knows neither openraft nor what a command
+//! The database handles rows, positions and votes as plain numbers and texts, and knows neither openraft nor what a command
 //! means. People can read the file with `sqlite3` while the node is stopped. A running node locks it.
+//!
+//! `log` adapts the database to openraft. `open` and `layout` open and migrate it, `worker` and `writer` carry out requests, and
+//! `high_water_mark` detects lost transactions. `disk` runs blocking work on threads, or on the simulation's clock.
 
 pub(crate) mod disk;
 mod entries;

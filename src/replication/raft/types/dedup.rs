@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use super::{Outcome, StorageId, WriteId};
 use crate::store::{Checksum, Value};
 
-/// Outcomes remembered for one origin, at most. `origin.rs` keeps the distance between the oldest write that an origin
+/// Outcomes remembered for one origin, at most. `write/origin.rs` keeps the distance between the oldest write that an origin
 /// waits for and its newest below this.
 pub(crate) const WINDOW_MAX: u64 = 65_536;
 /// A record of a snapshot ends once its outcomes have this many bytes. With its last outcome, which may have read 4 KiB, it must fit into

@@ -3,6 +3,9 @@
 //! Owns the types that openraft is configured with ([`Types`]) and their JSON. A command is a list of proposals, so that many
 //! requests of clients become one entry of the log; its JSON is written once and shared by the log, the links to all
 //! followers and the database. Knows nothing of how a log is kept or moved.
+//!
+//! `proposal` defines what clients ask for, and `dedup` the outcomes that are remembered so that a write is applied once. `runtime`
+//! gives openraft repeatable randomness and channels, and `settings` holds a member's settings.
 
 pub(crate) mod dedup;
 pub(crate) mod proposal;

@@ -9,7 +9,7 @@
 //!
 //! A batch without an answer is sent again as soon as another leader is known, or the one it went to does not answer
 //! for too long, so that a leader that was killed or frozen costs no more than the election. Each write keeps its identity
-//! from attempt to attempt, and the state machine applies it once (`dedup.rs`). A write that may have been appended is
+//! from attempt to attempt, and the state machine applies it once (`types/dedup.rs`). A write that may have been appended is
 //! never reported as refused: if its outcome is not learnt in time, it is unknown.
 
 use std::cell::OnceCell;

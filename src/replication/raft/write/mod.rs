@@ -8,6 +8,9 @@
 //!
 //! A lone write leaves at once. While all places are taken, further writes wait and leave together, so batches grow
 //! with the load. `delivery.rs` describes how a batch gets to the leader, and what happens when its outcome is unknown.
+//!
+//! `batch` tracks the writes of one batch, `forwarding` sends it to the leader, and `origin` gives each write its identity. At the
+//! leader, `capacity` and `features` reject what must not be appended, and `sampling` records writes for predictions.
 
 pub(crate) mod batch;
 pub(crate) mod capacity;

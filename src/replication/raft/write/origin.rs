@@ -2,7 +2,7 @@
 //!
 //! [`Origin`] is the sender. It numbers the writes that this node takes and the messages that carry them, and knows up
 //! to which sequence no outcome is awaited. [`Attempts`] is the receiver. It knows which messages a leader has
-//! received, and rejects duplicates. The state machine drops repeated writes as well (`dedup.rs`). Without
+//! received, and rejects duplicates. The state machine drops repeated writes as well (`types/dedup.rs`). Without
 //! [`Attempts`], however, a late duplicate could add a write to the log after its client was told that nothing was
 //! stored.
 
@@ -16,7 +16,7 @@ use crate::replication::raft::network::message::BatchOrigin;
 use crate::replication::raft::types::StorageId;
 use crate::replication::raft::types::dedup::WINDOW_MAX;
 
-/// Messages of one origin that a leader remembers, at most. Earlier ones count as duplicates.
+/// Messages of one origin that a leader remembers, at most. Earlier ones count as duplicates, and their writes are sent again.
 const ATTEMPTS_MAX: usize = 1_024;
 /// Origins whose messages a leader remembers, at most: more than a cluster has members.
 const ORIGINS_MAX: usize = 64;
@@ -74,7 +74,7 @@ impl Origin {
         self.state.lock().settled()
     }
 
-    /// Returns true if another batch fits into what the state machine remembers.
+    /// Returns true if another batch fits into what the state machine remembers. If not, none starts until the oldest write is settled.
     pub(crate) fn has_room(&self) -> bool {
         let state = self.state.lock();
         // This counts a full batch, because it is asked before the next batch is taken from the queue.

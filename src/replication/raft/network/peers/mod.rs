@@ -29,7 +29,8 @@ const ROUND_TRIPS_KEPT: usize = 16;
 /// Senders whose new addresses wait to be verified, at most. Further ones are verified with a later message.
 const UNVERIFIED_MAX: usize = 64;
 
-/// Members that are remembered to have voted, at most.
+/// Members that are remembered to have voted, so that none comes back once removed. Beyond it those with the smallest ids are
+/// forgotten; what each has written to its own disk still counts.
 const VOTERS_SEEN_MAX: usize = 1_024;
 
 /// The time for which `/health` shows another cluster after its last message.
@@ -338,7 +339,7 @@ impl Peers {
         change(&mut self.status.write());
     }
 
-    /// Returns true if this node has applied, since its start, everything that it may have shown before: see `restart`.
+    /// Returns true if this node has applied, since its start, everything that it may have shown before: see `read::barrier`.
     pub(crate) fn is_current(&self) -> bool {
         self.is_current.load(Ordering::Acquire)
     }
