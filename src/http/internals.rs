@@ -4,7 +4,7 @@
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
-use super::codec::json::{Bounds, WriteBody, parse_op, parse_recover, parse_text_member};
+use super::codec::json::{Bounds, WriteBody, parse_op, parse_recover, parse_strings};
 use super::codec::query::Query;
 
 const BOUNDS: Bounds = Bounds { depth_max: 128, number_chars_max: 1000 };
@@ -31,7 +31,7 @@ pub fn json(body: &[u8]) {
     }
     // These refuse, or return what was asked for.
     let _ = (parse_op(body, BOUNDS), parse_recover(body, BOUNDS));
-    let _ = parse_text_member(body, "to", BOUNDS);
+    let _ = parse_strings::<IgnoredAny>(body, BOUNDS);
 }
 
 /// The query of a request.

@@ -98,7 +98,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("tower_service", &["http"]),
     ("mimalloc", &["main"]),
     ("mio", &["bench::load"]),
-    ("utoipa", &["http"]),
+    ("utoipa", &["http", "observe::predict", "store::txn"]),
     ("utoipa_axum", &["http"]),
     ("reqwest", &["wire"]),
     ("crc32fast", &["store"]),

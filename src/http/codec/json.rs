@@ -10,13 +10,15 @@ use std::fmt;
 use std::time::Duration;
 
 use memchr::memchr2;
-use serde::de::{self, IgnoredAny, MapAccess, Visitor};
+use serde::de::value::MapDeserializer;
+use serde::de::{self, DeserializeOwned, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
+use utoipa::ToSchema;
 
 use crate::config::parse_duration;
 use crate::store::Transaction;
-use crate::wire::{Cut, Epoch, Fault};
+use crate::wire::Epoch;
 
 /// How a condition is sent.
 const CONDITION_PLACE: &str = "/write?if_version=1; /txn takes other conditions";
@@ -31,13 +33,17 @@ pub(crate) struct Bounds {
 }
 
 /// The body of `/write` (with a value) and `/delete` (without).
-#[derive(Debug)]
+#[derive(Debug, ToSchema)]
+#[schema(as = WriteRequest, description = "A write.")]
 pub(crate) struct WriteBody<'a> {
-    /// The key, unescaped.
+    /// Not empty, at most `MAX_KEY_BYTES` bytes.
+    #[schema(example = "k")]
     pub(crate) key: Cow<'a, str>,
-    /// The value's text as it was sent.
+    /// Any JSON; it is kept and given back as the exact text that was sent.
+    #[schema(value_type = serde_json::Value)]
     pub(crate) value: Option<&'a RawValue>,
     /// The error for the first other field that must not be ignored.
+    #[schema(ignore)]
     misplaced: Option<String>,
 }
 
@@ -162,109 +168,28 @@ pub(crate) fn parse_transaction(
     Ok(transaction)
 }
 
-/// The body of `/recover`.
-#[derive(Deserialize, Debug)]
-struct RecoverBody {
+/// An epoch to give up.
+#[derive(Deserialize, ToSchema)]
+pub(crate) struct RecoverRequest {
+    /// As `/health` of the recovering leader names it: `number-id`.
+    #[schema(value_type = String)]
     epoch: Epoch,
 }
 
 /// Reads the body of `/recover`: `{"epoch":"<number>-<id>"}`.
 pub(crate) fn parse_recover(body: &[u8], bounds: Bounds) -> Result<Epoch, String> {
-    object::<RecoverBody>(body, bounds).map(|body| body.epoch)
+    object::<RecoverRequest>(body, bounds).map(|body| body.epoch)
 }
 
-/// Reads a body that has one member, which is a text: `{"<name>":"…"}`.
-pub(crate) fn parse_text_member(body: &[u8], name: &str, bounds: Bounds) -> Result<String, String> {
-    let mut members: BTreeMap<String, String> = object(body, bounds)?;
-    match (members.remove(name), members.pop_first()) {
-        (Some(text), None) => Ok(text),
-        (None, _) => Err(format!("missing field `{name}`")),
-        (Some(_), Some((other, _))) => Err(format!("unknown field `{other}`")),
-    }
+/// Reads a body whose fields are all strings. Through a map, so that the last of a repeated field counts.
+pub(crate) fn parse_strings<T: DeserializeOwned>(body: &[u8], bounds: Bounds) -> Result<T, String> {
+    let fields: BTreeMap<String, String> = object(body, bounds)?;
+    T::deserialize(MapDeserializer::new(fields.into_iter()))
+        .map_err(|error: de::value::Error| error.to_string())
 }
 
-/// Reads the body of `PUT /faults/{node_id}`. No delay may reach `delay_max`.
-pub(crate) fn parse_fault(body: &[u8], bounds: Bounds, delay_max: Duration) -> Result<Fault, String> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct FaultBody {
-        delay_min: Option<String>,
-        delay_max: Option<String>,
-        #[serde(default)]
-        loss: f64,
-        #[serde(default)]
-        cut: Cut,
-    }
-    let FaultBody { delay_min, delay_max: longest, loss, cut } = object(body, bounds)?;
-    let (min, max) = (optional_duration("delay_min", delay_min)?, optional_duration("delay_max", longest)?);
-    let delay = match (min, max) {
-        (None, None) => None,
-        (Some(min), None) => Some((min, min)),
-        (None, Some(max)) => Some((Duration::ZERO, max)),
-        (Some(min), Some(max)) => Some((min, max)),
-    };
-    if let Some((min, max)) = delay
-        && (min > max || max >= delay_max)
-    {
-        return Err(format!(
-            "delay_min must not exceed delay_max, and both must be below WRITE_TIMEOUT ({delay_max:?})"
-        ));
-    }
-    if !(0.0..=1.0).contains(&loss) {
-        return Err(format!("loss is the share of messages that is lost, from 0 to 1, not {loss}"));
-    }
-    Ok(Fault { delay, loss, cut })
-}
-
-/// The body of a request for a probe.
-pub(crate) struct ProbeBody {
-    pub(crate) follower: String,
-    pub(crate) after: Duration,
-    pub(crate) quorum: Option<u64>,
-}
-
-/// Reads the body of `/predict/probe`. The read may not be later than `after_max`.
-pub(crate) fn parse_probe(body: &[u8], bounds: Bounds, after_max: Duration) -> Result<ProbeBody, String> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct ProbeFields {
-        follower: String,
-        after: Option<String>,
-        quorum: Option<u64>,
-    }
-    let ProbeFields { follower, after, quorum } = object(body, bounds)?;
-    let after = optional_duration("after", after)?.unwrap_or_default();
-    match after <= after_max {
-        true => Ok(ProbeBody { follower, after, quorum }),
-        false => Err(format!("after must not exceed WRITE_TIMEOUT ({after_max:?})")),
-    }
-}
-
-/// A change of a leader's settings: what is left out stays.
-pub(crate) struct ConfigChange {
-    pub(crate) write_quorum: Option<usize>,
-    pub(crate) min_delay: Option<Duration>,
-    pub(crate) max_delay: Option<Duration>,
-}
-
-/// Reads the body of `PUT /config`.
-pub(crate) fn parse_config(body: &[u8], bounds: Bounds) -> Result<ConfigChange, String> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct ConfigBody {
-        write_quorum: Option<usize>,
-        min_delay: Option<String>,
-        max_delay: Option<String>,
-    }
-    let ConfigBody { write_quorum, min_delay, max_delay } = object(body, bounds)?;
-    Ok(ConfigChange {
-        write_quorum,
-        min_delay: optional_duration("min_delay", min_delay)?,
-        max_delay: optional_duration("max_delay", max_delay)?,
-    })
-}
-
-fn optional_duration(name: &str, text: Option<String>) -> Result<Option<Duration>, String> {
+/// Reads the field `name`, a duration such as `5ms`.
+pub(crate) fn optional_duration(name: &str, text: Option<String>) -> Result<Option<Duration>, String> {
     let parsed = text.as_deref().map(parse_duration).transpose();
     parsed.map_err(|problem| format!("{name}: {problem}"))
 }
@@ -323,7 +248,7 @@ pub(crate) fn utf8(body: &[u8]) -> Result<&str, String> {
 }
 
 /// Reads a body that must be one JSON object, after the checks that `serde_json` does not make.
-fn object<'a, T: Deserialize<'a>>(body: &'a [u8], bounds: Bounds) -> Result<T, String> {
+pub(crate) fn object<'a, T: Deserialize<'a>>(body: &'a [u8], bounds: Bounds) -> Result<T, String> {
     let text = utf8(body)?;
     // An array would otherwise be accepted too: serde reads structs from sequences.
     match text.bytes().enumerate().find(|(_, byte)| !byte.is_ascii_whitespace()) {

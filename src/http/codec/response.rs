@@ -1,76 +1,85 @@
-//! Answers with success, written by hand: a value goes out as the bytes it came in, without being parsed again.
+//! Successful responses, and the parts that they share. A value goes out as the bytes it came in, without being parsed again.
 
-use axum::body::{Body, Bytes};
+use std::io;
+
+use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderName, HeaderValue};
 use axum::response::Response;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
+use serde_json::ser::Formatter;
+use utoipa::ToSchema;
 
 use crate::store::Value;
 
 /// Marks an answer as that of an earlier request.
 pub(crate) const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed");
 
-/// A flat JSON object under construction, beginning with `"status":"success"`.
-pub(crate) struct JsonObject(Vec<u8>);
+/// The status of every answer with status 200 that is not about the node itself.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum SuccessStatus {
+    Success,
+}
 
-impl JsonObject {
-    /// An answer of about `size` bytes.
-    pub(crate) fn success(size: usize) -> JsonObject {
-        let mut bytes = Vec::with_capacity(size + 96);
-        bytes.extend_from_slice(br#"{"status":"success""#);
-        JsonObject(bytes)
-    }
+/// It was done.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct DoneResponse<'a> {
+    status: SuccessStatus,
+    node_id: &'a str,
+}
 
-    /// Adds a member whose value `serde` writes: a text, a number.
-    pub(crate) fn add<T: Serialize + ?Sized>(mut self, name: &'static str, value: &T) -> JsonObject {
-        self.name(name);
-        write_json(&mut self.0, value);
-        self
-    }
+/// The response that says no more than that it was done.
+pub(crate) fn done(node_id: &str) -> Response {
+    serialized(&DoneResponse { status: SuccessStatus::Success, node_id }, 0)
+}
 
-    /// Adds a member that is JSON already.
-    pub(crate) fn add_value(self, name: &'static str, value: &Value) -> JsonObject {
-        self.add_json(name, value.as_str().as_bytes())
-    }
+/// The last fields of the response to a request that may be forwarded.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct DoneBy<'a> {
+    /// The node that did it.
+    node_id: &'a str,
+    /// Raft mode: the node that was asked, if it was not the leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    forwarded_by: Option<&'a str>,
+}
 
-    /// Adds a member from the bytes of its JSON.
-    pub(crate) fn add_json(mut self, name: &'static str, json: &[u8]) -> JsonObject {
-        self.name(name);
-        self.0.extend_from_slice(json);
-        self
-    }
-
-    fn name(&mut self, name: &'static str) {
-        self.0.extend_from_slice(b",\"");
-        self.0.extend_from_slice(name.as_bytes());
-        self.0.extend_from_slice(b"\":");
-    }
-
-    /// Adds the node that did it; if that was another one, this node as well.
-    pub(crate) fn done_by(self, node_id: &str, leader: Option<&str>) -> JsonObject {
-        match leader {
-            Some(leader) => self.add("node_id", leader).add("forwarded_by", node_id),
-            None => self.add("node_id", node_id),
-        }
-    }
-
-    /// The whole answer: status 200.
-    pub(crate) fn finish(self) -> Response {
-        json(self.text().into())
-    }
-
-    /// The whole text.
-    pub(crate) fn text(mut self) -> Bytes {
-        self.0.push(b'}');
-        self.0.into()
+impl<'a> DoneBy<'a> {
+    /// `leader` is the node that did it, if that was not this one.
+    pub(crate) fn new(node_id: &'a str, leader: Option<&'a str>) -> DoneBy<'a> {
+        DoneBy { node_id: leader.unwrap_or(node_id), forwarded_by: leader.map(|_| node_id) }
     }
 }
 
-/// Appends a text or a number as JSON.
+/// A value that [`write_json`] copies. `Value` itself serializes as a `RawValue`, which cannot be made without parsing the text.
+pub(crate) struct Raw<'a>(pub &'a Value);
+
+impl Serialize for Raw<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.0.as_ref())
+    }
+}
+
+/// Compact JSON in which bytes, for which JSON has no type, stand for text that is JSON already.
+struct BytesAreJson;
+
+impl Formatter for BytesAreJson {
+    fn write_byte_array<W: io::Write + ?Sized>(&mut self, writer: &mut W, json: &[u8]) -> io::Result<()> {
+        writer.write_all(json)
+    }
+}
+
+/// Appends JSON. Only this function can write a [`Raw`].
 pub(crate) fn write_json<T: Serialize + ?Sized>(bytes: &mut Vec<u8>, value: &T) {
     // Writing into a Vec does not fail, nor do texts, numbers and plain structs of them.
-    let _ = serde_json::to_writer(bytes, value);
+    let _ = value.serialize(&mut serde_json::Serializer::with_formatter(bytes, BytesAreJson));
+}
+
+/// A response with status 200. `size` estimates its long fields, so that a large value is copied once.
+pub(crate) fn serialized<T: Serialize>(body: &T, size: usize) -> Response {
+    let mut bytes = Vec::with_capacity(size + 160);
+    write_json(&mut bytes, body);
+    json(bytes.into())
 }
 
 /// A constant, because a text is checked whenever a header is made of it.
@@ -96,5 +105,20 @@ fn with_type(body: Body, media_type: HeaderValue) -> Response {
 pub(crate) fn mark_replayed(response: &mut Response, is_replayed: bool) {
     if is_replayed {
         response.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The second text is not JSON, so it could not have passed a parser.
+    #[test]
+    fn a_value_is_copied_without_being_parsed() {
+        for text in ["{ \"b\":1.0e0,\n\"a\":\"\\u00e9\" }", "{"] {
+            let mut bytes = Vec::new();
+            write_json(&mut bytes, &[Raw(&Value::from_json_text(text))]);
+            assert_eq!(bytes, format!("[{text}]").as_bytes());
+        }
     }
 }

@@ -1,16 +1,17 @@
 //! The parts of `/openapi.json` that belong to no single route, and its final form.
 //! It is the same on every node, so unlike other responses it has no `node_id`.
 
-pub(crate) mod predict_schema;
-pub(crate) mod schema;
+pub(crate) mod errors;
+pub(crate) mod parameters;
 
 use std::collections::BTreeMap;
 
 use axum::body::Bytes;
-use utoipa::openapi::schema::{AllOfBuilder, OneOfBuilder, Schema};
+use utoipa::ToSchema;
+use utoipa::openapi::schema::{AllOfBuilder, ObjectBuilder, OneOfBuilder, Schema};
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
 use utoipa::openapi::{
-    ComponentsBuilder, ContentBuilder, InfoBuilder, OpenApi, OpenApiBuilder, Ref, RefOr, ResponseBuilder,
+    ComponentsBuilder, Content, InfoBuilder, OpenApi, OpenApiBuilder, Ref, RefOr, Response,
 };
 
 /// The beginning of the document.
@@ -21,24 +22,31 @@ pub(super) fn description() -> OpenApi {
         .description(Some(env!("CARGO_PKG_DESCRIPTION")))
         .build();
     let token = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
-    let components = ComponentsBuilder::new().security_scheme("cluster_token", token).build();
+    let mut parts = Vec::new();
+    errors::ErrorResponse::schemas(&mut parts);
+    let components = ComponentsBuilder::new().schema_from::<errors::ErrorResponse>().schemas_from_iter(parts);
+    let components = components.security_scheme("cluster_token", token).build();
     OpenApiBuilder::new().info(info).components(Some(components)).build()
 }
 
-/// Adds to each operation what is refused before the operation is known.
+/// Adds to each operation what is rejected before the operation is known, and to each error its body.
 pub(super) fn add_common_errors(openapi: &mut OpenApi) {
-    let content = ContentBuilder::new().schema(Some(Ref::from_schema_name("ErrorResponse"))).build();
-    let response = ResponseBuilder::new()
-        .description(
-            "The request's head is refused: 400, 414, 417, 431, 501 or 505; or its path or method: 404, 405",
-        )
-        .content("application/json", content)
-        .build();
+    let body = Content::new(Some(Ref::from_schema_name(errors::ErrorResponse::name())));
+    let common =
+        "The request's head is refused: 400, 414, 417, 431, 501 or 505; or its path or method: 404, 405";
     for item in openapi.paths.paths.values_mut() {
         for operation in
             [&mut item.get, &mut item.post, &mut item.put, &mut item.delete].into_iter().flatten()
         {
-            operation.responses.responses.insert("default".into(), response.clone().into());
+            let responses = &mut operation.responses.responses;
+            responses.insert("default".into(), Response::new(common).into());
+            for (_, response) in
+                responses.iter_mut().filter(|(status, _)| !status.starts_with(['1', '2', '3']))
+            {
+                if let RefOr::T(response) = response {
+                    response.content.insert("application/json".into(), body.clone().into());
+                }
+            }
         }
     }
 }
@@ -50,8 +58,22 @@ pub(super) fn text(openapi: &OpenApi) -> Bytes {
     for (path, item) in std::mem::take(&mut document.paths.paths) {
         document.paths.paths.insert(path.replace("{*", "{"), item);
     }
+    document.components.iter_mut().flat_map(|all| all.schemas.values_mut()).for_each(merge_parts);
     spell_out_forms(&mut document);
     serde_json::to_vec(&document).unwrap_or_default().into()
+}
+
+/// Makes one object of a struct and the parts that it flattens inline, so that generated clients do not see how our types share fields.
+fn merge_parts(schema: &mut RefOr<Schema>) {
+    let RefOr::T(Schema::AllOf(all)) = schema else { return };
+    let mut whole = ObjectBuilder::new().description(all.description.clone()).build();
+    for mut part in all.items.clone() {
+        merge_parts(&mut part);
+        let RefOr::T(Schema::Object(part)) = part else { return };
+        whole.properties.extend(part.properties);
+        whole.required.extend(part.required);
+    }
+    *schema = whole.into();
 }
 
 /// Answers whose form depends on the mode have members in common with all forms: "one of these, and that". This makes them one of

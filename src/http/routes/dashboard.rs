@@ -18,7 +18,6 @@ use maud::{Markup, html};
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::response::typed;
-use crate::http::openapi::schema::ErrorResponse;
 use crate::replication::status::ClusterStatus;
 
 /// The page, with two places that the server fills in.
@@ -91,7 +90,7 @@ fn nodes(status: &ClusterStatus) -> Markup {
     params(("file" = String, Path, description = "As the page names it")),
     responses(
         (status = 200, description = "A script, a style sheet or a licence", content_type = "text/javascript", body = String),
-        (status = 404, description = "`not_found`", body = ErrorResponse),
+        (status = 404, description = "`not_found`"),
     ))]
 pub(crate) async fn asset(
     State(api): State<Arc<Api>>,

@@ -8,6 +8,7 @@
 //! that 95 % bands hold the truth in 95 % of all cases.
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::observe::rows::NEVER;
 
@@ -25,13 +26,15 @@ pub(super) const Z_95: f64 = 1.960;
 pub(super) const LEVELS: [f64; 3] = [0.50, 0.95, 0.99];
 
 /// A latency with its 95 % band.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, ToSchema)]
+#[schema(as = BandResponse, description = "A latency or a share with its 95 % band.")]
 pub struct LatencyBand {
-    /// The estimate, in milliseconds.
+    /// The estimate; of a latency, in milliseconds.
     pub value: f64,
     /// The lower end of the band.
     pub low: f64,
     /// The upper end; `None` if it lies among writes that were never acknowledged.
+    #[schema(required = true)]
     pub high: Option<f64>,
 }
 

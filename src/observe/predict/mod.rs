@@ -45,6 +45,7 @@ mod tests;
 use std::sync::Arc;
 
 use serde::{Serialize, Serializer};
+use utoipa::ToSchema;
 
 pub use bands::{LatencyBand, ShareBand};
 pub use calibration::{Calibration, Coverage, Measured, MeasuredStaleness};
@@ -89,23 +90,29 @@ impl Default for Question {
 }
 
 /// The answer to a [`Question`], as `GET /predict` gives it.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
 pub struct Prediction {
     /// The number of followers.
+    #[schema(value_type = u64)]
     pub n: usize,
     /// The number of rows that were used.
+    #[schema(value_type = u64)]
     pub rows: usize,
     /// The number of independent rows that would have given equally wide bands, on average. Never more than `rows`.
+    #[schema(value_type = u64)]
     pub n_eff: usize,
     /// The time between the oldest and the newest of the rows.
     pub window_s: f64,
     /// If older rows were left out because the latencies have changed since: the time from the change to the newest row.
+    #[schema(required = true)]
     pub since_regime_s: Option<f64>,
     /// The number of followers that a read asks.
+    #[schema(value_type = u64)]
     pub r: usize,
     /// One for each quorum, from 1. Empty if there is a `message`.
     pub quorums: Vec<QuorumPrediction>,
     /// The agreement of such predictions with measurements.
+    #[schema(value_type = serde_json::Value)]
     pub calibration: Calibration,
     /// Why nothing is predicted.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -115,34 +122,47 @@ pub struct Prediction {
     pub note: Option<&'static str>,
     /// The hypothetical changes of the question.
     #[serde(rename = "if", skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
+    #[schema(value_type = Vec<String>)]
     pub what_if: Vec<WhatIf>,
 }
 
 /// The costs of one quorum, and its benefits.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
+#[schema(as = QuorumResponse)]
 pub struct QuorumPrediction {
     /// The followers that a write waits for.
+    #[schema(value_type = u64)]
     pub quorum: usize,
     /// The median latency. It and the next two are `None` if they are infinite, or if the rows are too few for their bands.
+    #[schema(required = true)]
     pub p50_ms: Option<LatencyBand>,
     /// The latency that 95 % of the writes do not exceed.
+    #[schema(required = true)]
     pub p95_ms: Option<LatencyBand>,
     /// The latency that 99 % of the writes do not exceed.
+    #[schema(required = true)]
     pub p99_ms: Option<LatencyBand>,
     /// The ideal: the median latency if nothing but the injected delays took time. `None` if none are injected, or if it is
     /// infinite.
+    #[schema(required = true)]
     pub ideal_p50_ms: Option<f64>,
     /// The share of writes that are not answered before their clients give up.
+    #[schema(value_type = LatencyBand)]
     pub not_in_time: ShareBand,
     /// The number of nodes that may be lost at once, whichever they are, without losing an acknowledged write.
+    #[schema(value_type = u64)]
     pub losses_survived: usize,
     /// The nodes that have the write when it is answered, the leader included, on average. `None` if none is answered.
+    #[schema(required = true)]
     pub copies_at_answer: Option<f64>,
     /// The time after the answer from which 99 % of the reads are fresh; `None` if the rows do not show that they ever are.
+    #[schema(required = true)]
     pub fresh_99_ms: Option<f64>,
     /// The share of stale reads at each time of the question. Empty if too few writes are answered in time.
+    #[schema(value_type = Vec<serde_json::Value>)]
     pub stale: Vec<StaleReads>,
     /// The same as measured; `None` if no client asked for this quorum, and for hypothetical changes.
+    #[schema(value_type = Option<serde_json::Value>, required = true)]
     pub measured: Option<Measured>,
 }
 

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::bands::{LatencyBand, as_percent};
 use super::{Question, QuorumPrediction, StaleReads, predict};
@@ -25,13 +26,15 @@ pub struct Slo {
 }
 
 /// The smallest quorum that meets an [`Slo`], as `GET /predict/recommend` gives it.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
 pub struct Recommendation {
     /// `None` if no quorum does.
+    #[schema(value_type = Option<u64>, required = true)]
     pub quorum: Option<usize>,
     /// The reason, in words and figures.
     pub why: String,
     /// The quorums that were considered, the smallest first.
+    #[schema(value_type = Vec<serde_json::Value>)]
     pub candidates: Vec<Candidate>,
 }
 

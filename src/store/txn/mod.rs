@@ -11,6 +11,7 @@ pub(crate) mod outcome;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::idempotency::key::floor_at;
 use super::{Change, Companion, Entry, Key, RetryKey, Skips, Ttl, Value, Version, Versioned, json_len};
@@ -24,23 +25,29 @@ const RETRIED_READ_BYTES_MAX: usize = 16 << 10;
 const PART_OVERHEAD_BYTES: usize = 64;
 
 /// A transaction, done in one step: `then` if all comparisons hold, else `otherwise`. Its JSON is that of `POST /txn`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = TransactionBody, description = "A transaction: `then` if all comparisons hold, else `else`. What is left out is empty.")]
 pub struct Transaction {
-    /// Comparisons with what keys hold before the transaction.
+    /// Comparisons with what keys hold before the transaction. At most `TXN_OPS_MAX`.
     #[serde(default, rename = "if", skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Option<Vec<WireComparison>>)]
     pub comparisons: Vec<Comparison>,
-    /// The operations if all of them hold.
+    /// The operations if all of them hold. At most `TXN_OPS_MAX`; each key is written or deleted once.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Option<Vec<WireTransactionOp>>)]
     pub then: Vec<TransactionOp>,
-    /// The operations if one does not.
+    /// The operations if one does not, with the same limits.
     #[serde(default, rename = "else", skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Option<Vec<WireTransactionOp>>)]
     pub otherwise: Vec<TransactionOp>,
     /// Its client may send it again. Clients say so in a header, and never here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(ignore, value_type = Object)]
     pub retry: Option<RetryKey>,
     /// Its reads return versions without values. Not for clients.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schema(ignore)]
     pub reads_versions: bool,
 }
 
@@ -311,15 +318,20 @@ impl TransactionOp {
     }
 }
 
-/// A comparison as JSON: a key, and one of the others.
-#[derive(Serialize, Deserialize)]
+/// A comparison as JSON: a key, and exactly one of `version`, `exists` and `value`.
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = ComparisonRequest)]
 struct WireComparison {
+    #[schema(value_type = String, example = "k")]
     key: Key,
+    /// The key is at this version; 0: it does not exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
     version: Option<Version>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     exists: Option<bool>,
+    /// The key has a value that says the same. Numbers are compared by their text.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "super::present")]
     value: Option<Value>,
 }
@@ -356,15 +368,21 @@ impl From<Comparison> for WireComparison {
 }
 
 /// An operation as JSON.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = OpRequest)]
 struct WireTransactionOp {
+    /// `write`, `delete` or `read`
+    #[schema(value_type = String, example = "read")]
     op: OpName,
+    #[schema(value_type = String, example = "k")]
     key: Key,
+    /// Of a `write`: any JSON.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "super::present")]
     value: Option<Value>,
-    /// A duration such as `30s`.
+    /// Of a `write`: the key is deleted after that time, such as `30s`, unless it is written again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(example = "30s")]
     ttl: Option<String>,
 }
 

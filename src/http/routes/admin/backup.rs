@@ -18,7 +18,7 @@ use crate::http::Api;
 use crate::http::codec::body;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::query::Query;
-use crate::http::openapi::schema::ErrorResponse;
+use crate::http::openapi::errors::TokenErrors;
 use crate::replication::backup::Backup;
 use crate::replication::backup::freshness::confirm_fresh;
 use crate::tasks::spawn_background_thread;
@@ -30,10 +30,8 @@ use crate::tasks::spawn_background_thread;
     responses(
         (status = 200, description = "Lines of JSON: a head, a line for each key, a tail with count and SHA-256. Without its tail it is not whole",
             content_type = "application/x-ndjson", body = String),
-        (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 401, description = "`unauthorized`: CLUSTER_TOKEN is set and was not sent", body = ErrorResponse),
-        (status = 503, description =
-            "`unavailable`, with `reason`: `overloaded` (BACKUPS_MAX), `incomplete`, `recovering`, `not_caught_up` (also if `fresh` is not confirmed)", body = ErrorResponse),
+        TokenErrors,
+        (status = 503, description = "`unavailable`, with `reason`: `overloaded` (BACKUPS_MAX), `incomplete`, `recovering`, `not_caught_up` (also if `fresh` is not confirmed)"),
     ))]
 pub(crate) async fn backup(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(begin(&api, request).await)

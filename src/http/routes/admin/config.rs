@@ -4,18 +4,45 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::config::format_duration;
 use crate::http::Api;
 use crate::http::codec::body;
 use crate::http::codec::error::ApiError;
-use crate::http::codec::json::{ConfigChange, parse_config};
+use crate::http::codec::json::{object, optional_duration};
 use crate::http::codec::query::Query;
-use crate::http::codec::response::JsonObject;
-use crate::http::openapi::schema::{ConfigRequest, ConfigResponse, ErrorResponse};
+use crate::http::codec::response::{SuccessStatus, serialized};
+use crate::http::openapi::errors::{BodyErrors, TokenErrors};
 use crate::http::routes::data::conditions;
 use crate::replication::Replication;
 use crate::replication::quorum::Quorum;
+
+/// Settings of a running leader.
+#[derive(Serialize, ToSchema)]
+struct ConfigResponse<'a> {
+    status: SuccessStatus,
+    node_id: &'a str,
+    /// Followers that must hold a write before it is acknowledged.
+    #[schema(value_type = u64)]
+    write_quorum: usize,
+    /// The shortest delay before an entry leaves for a follower.
+    min_delay: String,
+    max_delay: String,
+}
+
+/// The settings to change. What is left out stays.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ConfigRequest {
+    #[schema(value_type = Option<u64>)]
+    write_quorum: Option<usize>,
+    #[schema(example = "0.1ms")]
+    min_delay: Option<String>,
+    #[schema(example = "1ms")]
+    max_delay: Option<String>,
+}
 
 impl Api {
     /// The replication, if it has settings that can be changed.
@@ -34,8 +61,8 @@ impl Api {
 #[utoipa::path(get, path = "/config", tag = "cluster",
     responses(
         (status = 200, description = "What holds now", body = ConfigResponse),
-        (status = 400, description = "`invalid_request`: raft mode has no such settings", body = ErrorResponse),
-        (status = 503, description = "`unavailable`: only a leader has them", body = ErrorResponse),
+        (status = 400, description = "`invalid_request`: raft mode has no such settings"),
+        (status = 503, description = "`unavailable`: only a leader has them"),
     ))]
 pub(crate) async fn config(State(api): State<Arc<Api>>, request: Request) -> Response {
     let (head, body) = request.into_parts();
@@ -51,12 +78,9 @@ fn show(api: &Api) -> Result<Response, ApiError> {
     let quorum = api.changeable()?;
     let (min, max) = quorum.delays()?;
     let write_quorum = quorum.status().write_quorum.unwrap_or(0);
-    Ok(JsonObject::success(128)
-        .add("node_id", &*api.node_id)
-        .add("write_quorum", &write_quorum)
-        .add("min_delay", &*format_duration(min))
-        .add("max_delay", &*format_duration(max))
-        .finish())
+    let (min_delay, max_delay) = (format_duration(min), format_duration(max));
+    let (status, node_id) = (SuccessStatus::Success, &*api.node_id);
+    Ok(serialized(&ConfigResponse { status, node_id, write_quorum, min_delay, max_delay }, 0))
 }
 
 /// Change the write quorum or the delays of a running leader. Answered when the change holds.
@@ -64,12 +88,8 @@ fn show(api: &Api) -> Result<Response, ApiError> {
     security((), ("cluster_token" = [])),
     responses(
         (status = 200, description = "It holds", body = ConfigResponse),
-        (status = 400, description = "`invalid_request`: nothing was changed", body = ErrorResponse),
-        (status = 401, description = "`unauthorized`: CLUSTER_TOKEN is set and was not sent", body = ErrorResponse),
-        (status = 408, description = "`request_timeout`: the body did not arrive", body = ErrorResponse),
-        (status = 413, description = "`too_large`", body = ErrorResponse),
-        (status = 415, description = "`unsupported_media_type`", body = ErrorResponse),
-        (status = 503, description = "`unavailable`: only a leader has them, or too few followers are up to change the quorum", body = ErrorResponse),
+        TokenErrors, BodyErrors,
+        (status = 503, description = "`unavailable`: only a leader has them, or too few followers are up to change the quorum"),
     ))]
 pub(crate) async fn change(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(apply(&api, request).await)
@@ -81,7 +101,9 @@ async fn apply(api: &Api, request: Request) -> Result<Response, ApiError> {
     Query::parse(head.uri.query(), &[])?;
     conditions::check_absent(&head.headers)?;
     let quorum = api.changeable()?;
-    let ConfigChange { write_quorum, min_delay, max_delay } = parse_config(&body, api.bounds())?;
+    let ConfigRequest { write_quorum, min_delay, max_delay } = object(&body, api.bounds())?;
+    let min_delay = optional_duration("min_delay", min_delay)?;
+    let max_delay = optional_duration("max_delay", max_delay)?;
     let delays = || {
         let (min, max) = quorum.delays()?;
         Ok::<_, ApiError>((min_delay.unwrap_or(min), max_delay.unwrap_or(max)))

@@ -4,21 +4,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::address::PeerUrl;
 use crate::http::Api;
 use crate::http::codec::body;
 use crate::http::codec::error::{ApiError, Code};
-use crate::http::codec::json::parse_fault;
+use crate::http::codec::json::{object, optional_duration};
 use crate::http::codec::query::Query;
-use crate::http::codec::response::{JsonObject, json, write_json};
-use crate::http::openapi::schema::{DoneResponse, ErrorResponse, FaultRequest};
+use crate::http::codec::response::{DoneResponse, done, serialized};
+use crate::http::openapi::errors::{BodyErrors, TokenErrors};
 use crate::http::routes::data::conditions;
 use crate::replication::status::ClusterStatus;
 use crate::wire::{Cut, Fault, Faults};
@@ -46,6 +45,51 @@ struct FaultResponse {
     /// `none`, `to`, `from` or `both`
     #[schema(value_type = String)]
     cut: Cut,
+}
+
+/// A fault for the messages to a node.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct FaultRequest {
+    /// Each is held back at least that long.
+    #[schema(example = "5ms")]
+    delay_min: Option<String>,
+    /// And at most that long.
+    #[schema(example = "9ms")]
+    delay_max: Option<String>,
+    /// The share of them that is lost, from 0 to 1.
+    loss: Option<f64>,
+    /// `none`, `to` (they do not arrive), `from` (their answers do not come back) or `both`
+    #[schema(value_type = Option<String>, example = "none")]
+    cut: Option<Cut>,
+}
+
+impl FaultRequest {
+    /// No delay may reach `limit`.
+    fn check(self, limit: Duration) -> Result<Fault, String> {
+        let (min, max) = (
+            optional_duration("delay_min", self.delay_min)?,
+            optional_duration("delay_max", self.delay_max)?,
+        );
+        let delay = match (min, max) {
+            (None, None) => None,
+            (Some(min), None) => Some((min, min)),
+            (None, Some(max)) => Some((Duration::ZERO, max)),
+            (Some(min), Some(max)) => Some((min, max)),
+        };
+        if let Some((min, max)) = delay
+            && (min > max || max >= limit)
+        {
+            return Err(format!(
+                "delay_min must not exceed delay_max, and both must be below WRITE_TIMEOUT ({limit:?})"
+            ));
+        }
+        let loss = self.loss.unwrap_or_default();
+        if !(0.0..=1.0).contains(&loss) {
+            return Err(format!("loss is the share of messages that is lost, from 0 to 1, not {loss}"));
+        }
+        Ok(Fault { delay, loss, cut: self.cut.unwrap_or_default() })
+    }
 }
 
 impl Api {
@@ -93,7 +137,7 @@ impl Api {
 #[utoipa::path(get, path = "/faults", tag = "cluster",
     responses(
         (status = 200, description = "The faults in force", body = FaultsResponse),
-        (status = 404, description = "`not_found`: ALLOW_FAULTS is not set", body = ErrorResponse),
+        (status = 404, description = "`not_found`: ALLOW_FAULTS is not set"),
     ))]
 pub(crate) async fn faults(State(api): State<Arc<Api>>) -> Response {
     api.answer(list(&api))
@@ -113,12 +157,10 @@ fn list(api: &Api) -> Result<Response, ApiError> {
             cut,
         }
     });
-    let mut body = Vec::with_capacity(1024);
-    write_json(
-        &mut body,
+    Ok(serialized(
         &FaultsResponse { status: "success", node_id: &api.node_id, faults: faults.collect() },
-    );
-    Ok(json(Body::from(body)))
+        1024,
+    ))
 }
 
 /// Delay, lose or cut off the messages to a node. What the body leaves out is as without a fault.
@@ -127,12 +169,8 @@ fn list(api: &Api) -> Result<Response, ApiError> {
     security((), ("cluster_token" = [])),
     responses(
         (status = 200, description = "It holds for all messages from now on", body = DoneResponse),
-        (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 401, description = "`unauthorized`: CLUSTER_TOKEN is set and was not sent", body = ErrorResponse),
-        (status = 404, description = "`not_found`: no such node, or ALLOW_FAULTS is not set", body = ErrorResponse),
-        (status = 408, description = "`request_timeout`: the body did not arrive", body = ErrorResponse),
-        (status = 413, description = "`too_large`", body = ErrorResponse),
-        (status = 415, description = "`unsupported_media_type`", body = ErrorResponse),
+        TokenErrors, BodyErrors,
+        (status = 404, description = "`not_found`: no such node, or ALLOW_FAULTS is not set"),
     ))]
 pub(crate) async fn set(
     State(api): State<Arc<Api>>,
@@ -155,10 +193,10 @@ async fn set_fault(
     let Path(node_id) = node_id.map_err(|error| ApiError::invalid(error.body_text()))?;
     let url = api.other_node(&node_id)?;
     // A longer delay would make every write time out, and a message is given up by then.
-    let fault = parse_fault(&body, api.bounds(), api.limits.write_timeout)?;
+    let fault = object::<FaultRequest>(&body, api.bounds())?.check(api.limits.write_timeout)?;
     faults.set(&url, Some(fault));
     tracing::warn!(node_id, "a fault was set by hand: messages to that node {fault}");
-    Ok(done(api))
+    Ok(done(&api.node_id))
 }
 
 /// Remove the fault of a node.
@@ -167,9 +205,8 @@ async fn set_fault(
     security((), ("cluster_token" = [])),
     responses(
         (status = 200, description = "Its messages are sent as usual", body = DoneResponse),
-        (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 401, description = "`unauthorized`: CLUSTER_TOKEN is set and was not sent", body = ErrorResponse),
-        (status = 404, description = "`not_found`: no such node, or ALLOW_FAULTS is not set", body = ErrorResponse),
+        TokenErrors,
+        (status = 404, description = "`not_found`: no such node, or ALLOW_FAULTS is not set"),
     ))]
 pub(crate) async fn remove(
     State(api): State<Arc<Api>>,
@@ -185,7 +222,7 @@ pub(crate) async fn remove(
         let Path(node_id) = node_id.map_err(|error| ApiError::invalid(error.body_text()))?;
         faults.set(&api.other_node(&node_id)?, None);
         tracing::info!(node_id, "the fault that was set by hand is removed");
-        Ok(done(&api))
+        Ok(done(&api.node_id))
     };
     api.answer(removed())
 }
@@ -195,9 +232,8 @@ pub(crate) async fn remove(
     security((), ("cluster_token" = [])),
     responses(
         (status = 200, description = "All messages are sent as usual", body = DoneResponse),
-        (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 401, description = "`unauthorized`: CLUSTER_TOKEN is set and was not sent", body = ErrorResponse),
-        (status = 404, description = "`not_found`: ALLOW_FAULTS is not set", body = ErrorResponse),
+        TokenErrors,
+        (status = 404, description = "`not_found`: ALLOW_FAULTS is not set"),
     ))]
 pub(crate) async fn clear(State(api): State<Arc<Api>>, request: Request) -> Response {
     let (head, body) = request.into_parts();
@@ -207,11 +243,7 @@ pub(crate) async fn clear(State(api): State<Arc<Api>>, request: Request) -> Resp
         conditions::check_absent(&head.headers)?;
         api.faults()?.clear();
         tracing::info!("all faults that were set by hand are removed");
-        Ok(done(&api))
+        Ok(done(&api.node_id))
     };
     api.answer(cleared())
-}
-
-fn done(api: &Api) -> Response {
-    JsonObject::success(32).add("node_id", &*api.node_id).finish()
 }

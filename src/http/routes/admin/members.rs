@@ -2,20 +2,19 @@
 
 use std::sync::Arc;
 
-use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::http::Api;
 use crate::http::codec::body;
 use crate::http::codec::error::ApiError;
-use crate::http::codec::json::parse_text_member;
+use crate::http::codec::json::parse_strings;
 use crate::http::codec::query::Query;
-use crate::http::codec::response::{JsonObject, json, write_json};
-use crate::http::openapi::schema::{DoneResponse, ErrorResponse, LeaderRequest, MemberRequest};
+use crate::http::codec::response::{DoneResponse, done, serialized};
+use crate::http::openapi::errors::{BodyErrors, LeaderErrors, MemberErrors, TokenErrors};
 use crate::http::routes::data::conditions;
 use crate::replication::outcome::MemberInfo;
 
@@ -52,16 +51,23 @@ impl From<MemberInfo> for MemberResponse {
 #[utoipa::path(get, path = "/cluster/members", operation_id = "members", tag = "cluster",
     responses(
         (status = 200, description = "The members", body = MembersResponse),
-        (status = 503, description = "`unavailable`: this node runs in quorum mode", body = ErrorResponse),
+        (status = 503, description = "`unavailable`: this node runs in quorum mode"),
     ))]
 pub(crate) async fn members(State(api): State<Arc<Api>>) -> Response {
     let members = api.replication.members().map_err(ApiError::from);
     api.answer(members.map(|members| {
         let members = members.into_iter().map(MemberResponse::from).collect();
-        let mut body = Vec::with_capacity(1024);
-        write_json(&mut body, &MembersResponse { status: "success", node_id: &api.node_id, members });
-        json(Body::from(body))
+        serialized(&MembersResponse { status: "success", node_id: &api.node_id, members }, 1024)
     }))
+}
+
+/// The node that is to be a member.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct MemberRequest {
+    /// Its address.
+    #[schema(example = "10.0.0.7:5000")]
+    url: String,
 }
 
 /// A node that has become a member.
@@ -78,15 +84,11 @@ pub(crate) struct AddedResponse<'a> {
     security((), ("cluster_token" = [])),
     responses(
         (status = 200, description = "It is a voter", body = AddedResponse),
-        (status = 400, description = "`invalid_request`: no address, a name that another member has, or not a node in raft mode", body = ErrorResponse),
-        (status = 401, description = "`unauthorized`: CLUSTER_TOKEN is set and was not sent", body = ErrorResponse),
-        (status = 408, description = "`request_timeout`: the body did not arrive", body = ErrorResponse),
-        (status = 409, description = "`already_member`, `wrong_cluster` (it belongs to another), or `removed` (its data must be removed first)", body = ErrorResponse),
-        (status = 413, description = "`too_large`", body = ErrorResponse),
-        (status = 415, description = "`unsupported_media_type`", body = ErrorResponse),
-        (status = 421, description = "`not_leader`, with `leader`", body = ErrorResponse),
-        (status = 503, description = "`unavailable`: it cannot be reached, or this node runs in quorum mode", body = ErrorResponse),
-        (status = 504, description = "`quorum_timeout`: it does not vote yet; joining continues", body = ErrorResponse),
+        TokenErrors, BodyErrors, LeaderErrors,
+        (status = 400, description = "`invalid_request`: no address, a name that another member has, or not a node in raft mode"),
+        (status = 409, description = "`already_member`, `wrong_cluster` (it belongs to another), or `removed` (its data must be removed first)"),
+        (status = 503, description = "`unavailable`: it cannot be reached, or this node runs in quorum mode"),
+        (status = 504, description = "`quorum_timeout`: it does not vote yet; joining continues"),
     ))]
 pub(crate) async fn add(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(add_member(&api, request).await)
@@ -97,11 +99,9 @@ async fn add_member(api: &Api, request: Request) -> Result<Response, ApiError> {
     let body = api.read_body(&head.headers, body).await?;
     Query::parse(head.uri.query(), &[])?;
     conditions::check_absent(&head.headers)?;
-    let url = parse_text_member(&body, "url", api.bounds())?;
+    let MemberRequest { url } = parse_strings(&body, api.bounds())?;
     let member = api.replication.add_member(&url).await?.into();
-    let mut body = Vec::with_capacity(256);
-    write_json(&mut body, &AddedResponse { status: "success", node_id: &api.node_id, member });
-    Ok(json(Body::from(body)))
+    Ok(serialized(&AddedResponse { status: "success", node_id: &api.node_id, member }, 128))
 }
 
 /// Remove a member for good. Asked of the leader.
@@ -110,12 +110,8 @@ async fn add_member(api: &Api, request: Request) -> Result<Response, ApiError> {
     security((), ("cluster_token" = [])),
     responses(
         (status = 200, description = "It is no longer a member", body = DoneResponse),
-        (status = 400, description = "`invalid_request`: it is the last that votes", body = ErrorResponse),
-        (status = 401, description = "`unauthorized`: CLUSTER_TOKEN is set and was not sent", body = ErrorResponse),
-        (status = 404, description = "`not_found`: no member has this name", body = ErrorResponse),
-        (status = 421, description = "`not_leader`, with `leader`", body = ErrorResponse),
-        (status = 503, description = "`unavailable`: this node runs in quorum mode", body = ErrorResponse),
-        (status = 504, description = "`quorum_timeout`: it is not known whether it was done", body = ErrorResponse),
+        TokenErrors, MemberErrors,
+        (status = 400, description = "`invalid_request`: it is the last that votes"),
     ))]
 pub(crate) async fn remove(
     State(api): State<Arc<Api>>,
@@ -134,7 +130,15 @@ async fn remove_member(api: &Api, node_id: &str, request: Request) -> Result<Res
     Query::parse(head.uri.query(), &[])?;
     conditions::check_absent(&head.headers)?;
     api.replication.remove_member(node_id).await?;
-    Ok(JsonObject::success(32).add("node_id", &*api.node_id).finish())
+    Ok(done(&api.node_id))
+}
+
+/// The member that is to lead.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct LeaderRequest {
+    /// Its name.
+    to: String,
 }
 
 /// Transfer the leadership to a member. Asked of the leader.
@@ -142,15 +146,7 @@ async fn remove_member(api: &Api, node_id: &str, request: Request) -> Result<Res
     security((), ("cluster_token" = [])),
     responses(
         (status = 200, description = "The transfer is under way", body = DoneResponse),
-        (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 401, description = "`unauthorized`: CLUSTER_TOKEN is set and was not sent", body = ErrorResponse),
-        (status = 404, description = "`not_found`: no member has this name", body = ErrorResponse),
-        (status = 408, description = "`request_timeout`: the body did not arrive", body = ErrorResponse),
-        (status = 413, description = "`too_large`", body = ErrorResponse),
-        (status = 415, description = "`unsupported_media_type`", body = ErrorResponse),
-        (status = 421, description = "`not_leader`, with `leader`", body = ErrorResponse),
-        (status = 503, description = "`unavailable`: this node runs in quorum mode", body = ErrorResponse),
-        (status = 504, description = "`quorum_timeout`: it is not known whether it was done", body = ErrorResponse),
+        TokenErrors, BodyErrors, MemberErrors,
     ))]
 pub(crate) async fn transfer(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(transfer_lead(&api, request).await)
@@ -161,7 +157,7 @@ async fn transfer_lead(api: &Api, request: Request) -> Result<Response, ApiError
     let body = api.read_body(&head.headers, body).await?;
     Query::parse(head.uri.query(), &[])?;
     conditions::check_absent(&head.headers)?;
-    let to = parse_text_member(&body, "to", api.bounds())?;
+    let LeaderRequest { to } = parse_strings(&body, api.bounds())?;
     api.replication.transfer_lead(&to).await?;
-    Ok(JsonObject::success(32).add("node_id", &*api.node_id).finish())
+    Ok(done(&api.node_id))
 }

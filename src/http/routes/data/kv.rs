@@ -12,7 +12,9 @@ use axum::response::Response;
 
 use super::conditions::{self, TEXT_SUFFIX, Tag};
 use super::idempotency::retry_key;
-use super::read_write::{WriteParameters, parse_read_options, store, time_left};
+use super::read_write::{
+    DeleteResponse, WriteParameters, WriteResponse, parse_read_options, store, time_left,
+};
 use super::reserved::check_read;
 use crate::http::Api;
 use crate::http::codec::body;
@@ -20,7 +22,11 @@ use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::{check_ignored, check_key, parse_value, utf8};
 use crate::http::codec::query::{Query, decode_path};
 use crate::http::codec::response::{json, typed};
-use crate::http::openapi::schema::{DeleteResponse, ErrorResponse, WriteResponse};
+use crate::http::openapi::errors::{DeleteErrors, ReadErrors, WriteErrors};
+use crate::http::openapi::parameters::{
+    Consistency, IdempotencyKey, IfMatch, IfNoneMatch, IfVersion, MinAcks, MinVersion, ReadQuorum, Trace,
+    WithLease, WithTtl, WriteQuorum,
+};
 use crate::store::Value;
 
 /// The part of a path before the key.
@@ -33,10 +39,7 @@ pub(crate) const EXPIRES_IN: HeaderName = HeaderName::from_static("expires-in-ms
 #[utoipa::path(get, path = "/kv/{*key}", operation_id = "get_key", tag = "store",
     params(
         ("key" = String, Path, description = "The key, percent-encoded once; it may hold slashes"),
-        ("quorum" = Option<u64>, Query, minimum = 1, description = "As for /read"),
-        ("min_acks" = Option<u64>, Query, minimum = 1, description = "As for /read"),
-        ("min_version" = Option<u64>, Query, description = "As for /read"),
-        ("consistency" = Option<String>, Query, description = "As for /read"),
+        ReadQuorum, MinAcks, MinVersion, Consistency,
         ("if-match" = Option<String>, Header, description = "412 unless the key is at this version"),
         ("if-none-match" = Option<String>, Header, description = "304 if the key still is at this version"),
     ),
@@ -44,12 +47,8 @@ pub(crate) const EXPIRES_IN: HeaderName = HeaderName::from_static("expires-in-ms
         (status = 200, description = "The value itself; with `accept: text/plain` a JSON string comes without its quotes",
             content((serde_json::Value = "application/json"), (String = "text/plain"))),
         (status = 304, description = "The key still is at that version"),
-        (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 404, description = "`key_not_found`", body = ErrorResponse),
-        (status = 412, description = "`version_mismatch`, with `version`", body = ErrorResponse),
-        (status = 421, description = "`not_leader`, with `leader`: only the leader answers min_acks", body = ErrorResponse),
-        (status = 503, description = "`unavailable`, with `reason`", body = ErrorResponse),
-        (status = 504, description = "`not_enough_acks` or `not_caught_up`", body = ErrorResponse),
+        ReadErrors,
+        (status = 412, description = "`version_mismatch`, with `version`"),
     ))]
 pub(crate) async fn get(State(api): State<Arc<Api>>, request: Request) -> Response {
     let (head, body) = request.into_parts();
@@ -104,30 +103,9 @@ async fn read(api: &Api, uri: &Uri, headers: &HeaderMap) -> Result<Response, Api
     request_body(content((serde_json::Value = "application/json"), (String = "text/plain"))),
     params(
         ("key" = String, Path, description = "The key, percent-encoded once; it may hold slashes"),
-        ("quorum" = Option<u64>, Query, minimum = 1, description = "As for /write"),
-        ("if_version" = Option<u64>, Query, description = "As for /write"),
-        ("ttl" = Option<String>, Query, description = "As for /write"),
-        ("lease" = Option<String>, Query, description = "As for /write"),
-        ("trace" = Option<bool>, Query, description = "As for /write"),
-        ("if-match" = Option<String>, Header, description = "`\"V\"`: as if_version=V; `*`: the key must exist"),
-        ("if-none-match" = Option<String>, Header, description = "`*`: as if_version=0, the key must not exist"),
-        ("idempotency-key" = Option<String>, Header, description = "As for /write"),
+        WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey,
     ),
-    responses(
-        (status = 200, description = "On the leader and on the quorum", body = WriteResponse),
-        (status = 400, description = "`invalid_request`: nothing was stored", body = ErrorResponse),
-        (status = 404, description = "`lease_not_found`: nothing was stored", body = ErrorResponse),
-        (status = 408, description = "`request_timeout`: the body did not arrive; nothing was stored", body = ErrorResponse),
-        (status = 412, description = "`version_mismatch`, with `version`: nothing was stored", body = ErrorResponse),
-        (status = 413, description = "`too_large`: nothing was stored", body = ErrorResponse),
-        (status = 415, description = "`unsupported_media_type`: nothing was stored", body = ErrorResponse),
-        (status = 421, description = "`not_leader`, with `leader`: nothing was stored", body = ErrorResponse),
-        (status = 422, description = "`idempotency_key_reused`: another request had that idempotency-key; nothing was stored", body = ErrorResponse),
-        (status = 501, description = "`not_supported`: quorum mode has no leases; nothing was stored", body = ErrorResponse),
-        (status = 503, description = "`unavailable`, with `reason`: nothing was stored, anywhere", body = ErrorResponse),
-        (status = 504, description = "`quorum_timeout`: the write may be stored", body = ErrorResponse),
-        (status = 507, description = "`store_full`: it would grow the store beyond MAX_STORE_BYTES; nothing was stored", body = ErrorResponse),
-    ))]
+    responses((status = 200, description = "On the leader and on the quorum", body = WriteResponse), WriteErrors))]
 pub(crate) async fn put(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(write(&api, request).await)
 }
@@ -165,26 +143,9 @@ fn text_value(body: &[u8], bytes_max: usize) -> Result<Value, ApiError> {
 #[utoipa::path(delete, path = "/kv/{*key}", operation_id = "delete_key", tag = "store",
     params(
         ("key" = String, Path, description = "The key, percent-encoded once; it may hold slashes"),
-        ("quorum" = Option<u64>, Query, minimum = 1, description = "As for /write"),
-        ("if_version" = Option<u64>, Query, description = "As for /write"),
-        ("trace" = Option<bool>, Query, description = "As for /write"),
-        ("if-match" = Option<String>, Header, description = "`\"V\"`: as if_version=V"),
-        ("idempotency-key" = Option<String>, Header, description = "As for /write"),
+        WriteQuorum, IfVersion, Trace, IfMatch, IdempotencyKey,
     ),
-    responses(
-        (status = 200, description = "On the leader and on the quorum", body = DeleteResponse),
-        (status = 400, description = "`invalid_request`: nothing was stored", body = ErrorResponse),
-        (status = 404, description = "`key_not_found`: nothing was stored", body = ErrorResponse),
-        (status = 408, description = "`request_timeout`: the body did not arrive; nothing was stored", body = ErrorResponse),
-        (status = 413, description = "`too_large`: nothing was stored", body = ErrorResponse),
-        (status = 415, description = "`unsupported_media_type`: nothing was stored", body = ErrorResponse),
-        (status = 412, description = "`version_mismatch`, with `version`: nothing was stored", body = ErrorResponse),
-        (status = 421, description = "`not_leader`, with `leader`: nothing was stored", body = ErrorResponse),
-        (status = 422, description = "`idempotency_key_reused`: another request had that idempotency-key; nothing was stored", body = ErrorResponse),
-        (status = 501, description = "`not_supported`: quorum mode has no leases; nothing was stored", body = ErrorResponse),
-        (status = 503, description = "`unavailable`, with `reason`: nothing was stored, anywhere", body = ErrorResponse),
-        (status = 504, description = "`quorum_timeout`: the delete may take effect", body = ErrorResponse),
-    ))]
+    responses((status = 200, description = "On the leader and on the quorum", body = DeleteResponse), DeleteErrors))]
 pub(crate) async fn delete(State(api): State<Arc<Api>>, request: Request) -> Response {
     let (head, body) = request.into_parts();
     api.answer(remove(&api, &head, body).await)

@@ -1,10 +1,12 @@
 //! `/lease`: keys that end together when their client is gone. Raft mode.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::conditions;
 use super::idempotency::retry_key;
@@ -12,10 +14,11 @@ use super::reserved::check_lease;
 use super::transaction::transact_once;
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
-use crate::http::codec::json::parse_text_member;
+use crate::http::codec::json::parse_strings;
 use crate::http::codec::query::Query;
-use crate::http::codec::response::{JsonObject, mark_replayed};
-use crate::http::openapi::schema::{ErrorResponse, LeaseRequest, LeaseResponse, NewLeaseRequest};
+use crate::http::codec::response::{DoneBy, SuccessStatus, mark_replayed, serialized};
+use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaseErrors, ServiceErrors};
+use crate::http::openapi::parameters::IdempotencyKey;
 use crate::replication::Replication;
 use crate::replication::outcome::{TransactionRequest, Unavailable, Written};
 use crate::replication::reason::Reason;
@@ -24,20 +27,57 @@ use crate::store::{Key, LeaseId, RetryKey, Transaction, Ttl};
 /// Keys of a lease that are collected before other requests get their turn.
 const KEYS_AT_ONCE: usize = 1_024;
 
+/// The lifetime of a lease.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewLeaseRequest {
+    /// From `1s` to `2592000s`
+    #[schema(example = "10s")]
+    ttl: String,
+}
+
+/// A lease.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct LeaseRequest {
+    /// As `POST /lease` has answered it
+    #[schema(example = "10000-00000000000000ff")]
+    lease: String,
+}
+
+/// A lease, as far as this answer is about it.
+#[derive(Serialize, ToSchema)]
+struct LeaseResponse<'a> {
+    status: SuccessStatus,
+    lease: String,
+    ttl_ms: u64,
+    /// Of `GET /lease`: how long it lives unless it is kept alive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_in_ms: Option<u64>,
+    /// Of `GET /lease`: the keys that are deleted with it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<String>>)]
+    keys: Option<Vec<Key>>,
+    #[serde(flatten)]
+    #[schema(inline)]
+    done_by: DoneBy<'a>,
+}
+
+impl LeaseResponse<'_> {
+    fn new(lease: LeaseId, done_by: DoneBy<'_>) -> LeaseResponse<'_> {
+        let (status, ttl_ms) = (SuccessStatus::Success, lease.ttl().duration().as_millis() as u64);
+        LeaseResponse { status, lease: lease.to_string(), ttl_ms, expires_in_ms: None, keys: None, done_by }
+    }
+}
+
 /// Begin a lease: keys that are written with it are deleted in one step when it ends.
 #[utoipa::path(post, path = "/lease", operation_id = "grant_lease", tag = "store", request_body = NewLeaseRequest,
-    params(("idempotency-key" = Option<String>, Header, description = "As for /write")),
+    params(IdempotencyKey),
     responses(
         (status = 200, description = "It has begun", body = LeaseResponse),
-        (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 408, description = "`request_timeout`: the body did not arrive", body = ErrorResponse),
-        (status = 413, description = "`too_large`", body = ErrorResponse),
-        (status = 415, description = "`unsupported_media_type`", body = ErrorResponse),
-        (status = 422, description = "`idempotency_key_reused`: another request had that idempotency-key; nothing was stored", body = ErrorResponse),
-        (status = 501, description = "`not_supported`: quorum mode has no leases", body = ErrorResponse),
-        (status = 503, description = "`unavailable`, with `reason`", body = ErrorResponse),
-        (status = 504, description = "`quorum_timeout`: it may have begun, and then ends by itself", body = ErrorResponse),
-        (status = 507, description = "`store_full`: it would grow the store beyond MAX_STORE_BYTES; nothing was stored", body = ErrorResponse),
+        CommitErrors, GrowthErrors,
+        (status = 501, description = "`not_supported`: quorum mode has no leases"),
+        (status = 504, description = "`quorum_timeout`: it may have begun, and then ends by itself"),
     ))]
 pub(crate) async fn grant(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(grant_lease(&api, request).await)
@@ -45,18 +85,11 @@ pub(crate) async fn grant(State(api): State<Arc<Api>>, request: Request) -> Resp
 
 /// Let the whole time of a lease begin again.
 #[utoipa::path(post, path = "/lease/keep_alive", operation_id = "keep_lease_alive", tag = "store", request_body = LeaseRequest,
-    params(("idempotency-key" = Option<String>, Header, description = "As for /write")),
+    params(IdempotencyKey),
     responses(
         (status = 200, description = "Its time begins again", body = LeaseResponse),
-        (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 404, description = "`lease_not_found`: it has ended", body = ErrorResponse),
-        (status = 408, description = "`request_timeout`: the body did not arrive", body = ErrorResponse),
-        (status = 413, description = "`too_large`", body = ErrorResponse),
-        (status = 415, description = "`unsupported_media_type`", body = ErrorResponse),
-        (status = 422, description = "`idempotency_key_reused`: another request had that idempotency-key; nothing was stored", body = ErrorResponse),
-        (status = 501, description = "`not_supported`: quorum mode has no leases", body = ErrorResponse),
-        (status = 503, description = "`unavailable`, with `reason`", body = ErrorResponse),
-        (status = 504, description = "`quorum_timeout`: its time may have begun again", body = ErrorResponse),
+        CommitErrors, LeaseErrors,
+        (status = 504, description = "`quorum_timeout`: its time may have begun again"),
     ))]
 pub(crate) async fn keep_alive(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(renew(&api, request).await)
@@ -64,18 +97,11 @@ pub(crate) async fn keep_alive(State(api): State<Arc<Api>>, request: Request) ->
 
 /// End a lease now, with all its keys.
 #[utoipa::path(post, path = "/lease/revoke", operation_id = "revoke_lease", tag = "store", request_body = LeaseRequest,
-    params(("idempotency-key" = Option<String>, Header, description = "As for /write")),
+    params(IdempotencyKey),
     responses(
         (status = 200, description = "It has ended, and its keys are deleted", body = LeaseResponse),
-        (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 404, description = "`lease_not_found`: it has ended before", body = ErrorResponse),
-        (status = 408, description = "`request_timeout`: the body did not arrive", body = ErrorResponse),
-        (status = 413, description = "`too_large`", body = ErrorResponse),
-        (status = 415, description = "`unsupported_media_type`", body = ErrorResponse),
-        (status = 422, description = "`idempotency_key_reused`: another request had that idempotency-key; nothing was stored", body = ErrorResponse),
-        (status = 501, description = "`not_supported`: quorum mode has no leases", body = ErrorResponse),
-        (status = 503, description = "`unavailable`, with `reason`", body = ErrorResponse),
-        (status = 504, description = "`quorum_timeout`: it may have ended", body = ErrorResponse),
+        CommitErrors, LeaseErrors,
+        (status = 504, description = "`quorum_timeout`: it may have ended"),
     ))]
 pub(crate) async fn revoke(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(end(&api, request).await)
@@ -84,13 +110,7 @@ pub(crate) async fn revoke(State(api): State<Arc<Api>>, request: Request) -> Res
 /// The state of a lease, as this node knows it: the time that is left, and its keys.
 #[utoipa::path(get, path = "/lease", operation_id = "get_lease", tag = "store",
     params(("lease" = String, Query, description = "The lease")),
-    responses(
-        (status = 200, description = "It is there", body = LeaseResponse),
-        (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 404, description = "`lease_not_found`", body = ErrorResponse),
-        (status = 501, description = "`not_supported`: quorum mode has no leases", body = ErrorResponse),
-        (status = 503, description = "`unavailable`, with `reason`", body = ErrorResponse),
-    ))]
+    responses((status = 200, description = "It is there", body = LeaseResponse), ServiceErrors, LeaseErrors))]
 pub(crate) async fn get(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(describe(&api, request.uri().query()).await)
 }
@@ -115,7 +135,7 @@ pub(crate) fn parse_lease(text: &str) -> Result<LeaseId, ApiError> {
 }
 
 async fn grant_lease(api: &Api, request: Request) -> Result<Response, ApiError> {
-    let (ttl, retry) = read_request(api, request, "ttl").await?;
+    let (NewLeaseRequest { ttl }, retry) = read_request(api, request).await?;
     let lease = LeaseId::new(Ttl::parse(&ttl)?, fastrand::u64(..));
     let has_room = check_room(api, retry.as_ref());
     let request = transaction_request(lease.grant(), retry);
@@ -143,7 +163,7 @@ fn check_room(api: &Api, retry: Option<&RetryKey>) -> Result<(), Unavailable> {
 }
 
 async fn renew(api: &Api, request: Request) -> Result<Response, ApiError> {
-    let (lease, retry) = read_request(api, request, "lease").await?;
+    let (LeaseRequest { lease }, retry) = read_request(api, request).await?;
     let lease = parse_lease(&lease)?;
     check_lease(api, lease)?;
     let written = transact_once(api, transaction_request(lease.renewal(true), retry)).await?;
@@ -156,7 +176,7 @@ async fn renew(api: &Api, request: Request) -> Result<Response, ApiError> {
 }
 
 async fn end(api: &Api, request: Request) -> Result<Response, ApiError> {
-    let (lease, retry) = read_request(api, request, "lease").await?;
+    let (LeaseRequest { lease }, retry) = read_request(api, request).await?;
     let lease = parse_lease(&lease)?;
     check_lease(api, lease)?;
     let written = transact_once(api, transaction_request(lease.revocation(), retry)).await?;
@@ -172,26 +192,24 @@ fn transaction_request(transaction: Transaction, retry: Option<RetryKey>) -> Tra
     TransactionRequest { transaction: Transaction { retry, ..transaction }.into(), quorum: None }
 }
 
-/// Reads the only member of a request's body, and what makes the request safe to send again.
-async fn read_request(
+/// Reads a request's body, and what makes the request safe to send again.
+async fn read_request<T: DeserializeOwned>(
     api: &Api,
     request: Request,
-    name: &str,
-) -> Result<(String, Option<RetryKey>), ApiError> {
+) -> Result<(T, Option<RetryKey>), ApiError> {
     let (head, body) = request.into_parts();
     let body = api.read_body(&head.headers, body).await?;
     Query::parse(head.uri.query(), &[])?;
     check_mode(api)?;
     conditions::check_absent(&head.headers)?;
-    let text = parse_text_member(&body, name, api.bounds())?;
+    let parsed = parse_strings(&body, api.bounds())?;
     let retry = retry_key(api, (&head.method, &head.uri, &head.headers), &body)?;
-    Ok((text, retry.map(|retry| *retry)))
+    Ok((parsed, retry.map(|retry| *retry)))
 }
 
 fn answer(api: &Api, lease: LeaseId, written: &Written) -> Response {
-    let ttl_ms = lease.ttl().duration().as_millis() as u64;
-    let answer = JsonObject::success(128).add("lease", &lease.to_string()).add("ttl_ms", &ttl_ms);
-    let mut response = answer.done_by(&api.node_id, written.done_by.as_deref()).finish();
+    let done_by = DoneBy::new(&api.node_id, written.done_by.as_deref());
+    let mut response = serialized(&LeaseResponse::new(lease, done_by), 0);
     mark_replayed(&mut response, written.transaction.as_ref().is_some_and(|outcome| outcome.is_replayed));
     response
 }
@@ -214,12 +232,7 @@ async fn describe(api: &Api, query: Option<&str>) -> Result<Response, ApiError> 
     if store.get(&lease.key()).is_none_or(|held| held.change.is_delete()) {
         return Err(ApiError::no_such_lease(lease));
     }
-    let millis = |time: Duration| time.as_millis() as u64;
-    Ok(JsonObject::success(128)
-        .add("lease", &lease.to_string())
-        .add("ttl_ms", &millis(lease.ttl().duration()))
-        .add("expires_in_ms", &millis(left))
-        .add("keys", &keys)
-        .add("node_id", &*api.node_id)
-        .finish())
+    let lease = LeaseResponse::new(lease, DoneBy::new(&api.node_id, None));
+    let expires_in_ms = Some(left.as_millis() as u64);
+    Ok(serialized(&LeaseResponse { expires_in_ms, keys: Some(keys), ..lease }, 0))
 }

@@ -1,5 +1,6 @@
 //! `/data`: this node's entries as they are at one moment, streamed page by page, so that a large store is never in memory twice.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::vec;
@@ -9,12 +10,14 @@ use axum::extract::{Request, State};
 use axum::http::Uri;
 use axum::response::Response;
 use futures::stream;
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::http::Api;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
-use crate::http::codec::response::{JsonObject, json, write_json};
-use crate::http::openapi::schema::{DataResponse, ErrorResponse};
+use crate::http::codec::response::{Raw, SuccessStatus, json, serialized, write_json};
+use crate::http::openapi::errors::InputErrors;
 use crate::http::state::listing::{Listing, ListingCut, PAGE_BYTES};
 use crate::replication::reason::Reason;
 use crate::store::{Entry, Key, Version, is_shown};
@@ -23,10 +26,40 @@ use crate::store::{Entry, Key, Version, is_shown};
 const PAGES_AT_ONCE: usize = 16;
 
 /// Keys that are counted before other requests get their turn.
-const COUNTED_AT_ONCE: usize = 256;
+const COUNTED_AT_ONCE: u64 = 256;
 
 /// Bytes that are collected before they are sent (one more entry may be added).
 const CHUNK_BYTES: usize = 64 << 10;
+
+/// A node's entries, or a page of them.
+// Serialized for a count. With `data` it may be as large as the store, so `DataStream` writes the same fields piece by piece.
+#[derive(Serialize, ToSchema)]
+struct DataResponse<'a> {
+    status: SuccessStatus,
+    node_id: &'a str,
+    /// `leader` or `follower`; in raft mode `candidate` and `learner` too
+    role: &'static str,
+    /// The node's version when the answer began.
+    version: u64,
+    /// Keys in order; not with `count_only`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data: Option<BTreeMap<String, DataEntry<'a>>>,
+    /// Entries in `data`, or all there are with `count_only`.
+    count: u64,
+    /// There are more: pass this as `after`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<&'a str>,
+}
+
+/// An entry of `/data`.
+#[derive(Serialize, ToSchema)]
+struct DataEntry<'a> {
+    /// Not with `keys_only`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<serde_json::Value>)]
+    value: Option<Raw<'a>>,
+    version: u64,
+}
 
 /// This node's own entries in key order, or a page of them.
 #[utoipa::path(get, path = "/data", tag = "store",
@@ -39,8 +72,8 @@ const CHUNK_BYTES: usize = 64 << 10;
     ),
     responses(
         (status = 200, description = "The entries as they were at one moment", body = DataResponse),
-        (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 503, description = "`unavailable`: this node was never complete since its start", body = ErrorResponse),
+        InputErrors,
+        (status = 503, description = "`unavailable`: this node was never complete since its start"),
     ))]
 pub(crate) async fn data(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(list(&api, request.uri()).await)
@@ -88,7 +121,7 @@ async fn count(api: &Api, query: &Query<'_>) -> Result<Response, ApiError> {
     }
     let prefix = query.text("prefix").unwrap_or_default().to_owned();
     let mut scan = Scan::open(api, prefix, None, u64::MAX).await?;
-    let mut count = 0_usize;
+    let mut count = 0_u64;
     while scan.next().map_err(cut_off)?.is_some() {
         count += 1;
         if count.is_multiple_of(COUNTED_AT_ONCE) {
@@ -96,12 +129,9 @@ async fn count(api: &Api, query: &Query<'_>) -> Result<Response, ApiError> {
             tokio::task::yield_now().await;
         }
     }
-    Ok(JsonObject::success(96)
-        .add("node_id", &*api.node_id)
-        .add("role", api.replication.role().as_str())
-        .add("version", &scan.version)
-        .add("count", &count)
-        .finish())
+    let (status, node_id, role) = (SuccessStatus::Success, &*api.node_id, api.replication.role().as_str());
+    let version = scan.version;
+    Ok(serialized(&DataResponse { status, node_id, role, version, data: None, count, next: None }, 0))
 }
 
 fn cut_off(error: ListingCut) -> ApiError {
@@ -200,15 +230,9 @@ impl DataStream {
             self.buffer.push(b',');
         }
         write_json(&mut self.buffer, &*entry.key);
-        self.buffer.extend_from_slice(b":{");
-        if self.has_values {
-            self.buffer.extend_from_slice(br#""value":"#);
-            self.buffer.extend_from_slice(value.as_str().as_bytes());
-            self.buffer.push(b',');
-        }
-        self.buffer.extend_from_slice(br#""version":"#);
-        write_json(&mut self.buffer, &entry.version);
-        self.buffer.push(b'}');
+        self.buffer.push(b':');
+        let value = self.has_values.then_some(Raw(value));
+        write_json(&mut self.buffer, &DataEntry { value, version: entry.version });
         self.count += 1;
         self.left -= 1;
         self.last = Some(entry.key);

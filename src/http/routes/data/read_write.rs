@@ -9,6 +9,7 @@ use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use serde::Serialize;
 use tokio::time::Instant;
+use utoipa::ToSchema;
 
 use super::conditions;
 use super::idempotency::retry_key;
@@ -18,78 +19,91 @@ use super::transaction::write_with_more;
 use crate::http::Api;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::json;
-use crate::http::codec::json::{CommandOp, WriteBody};
+use crate::http::codec::json::{CommandOp, RecoverRequest, WriteBody};
 use crate::http::codec::query::Query;
-use crate::http::codec::response::{JsonObject, mark_replayed};
-use crate::http::openapi::schema::{
-    CommandRequest, CommandResponse, DeleteRequest, DeleteResponse, DoneResponse, ErrorResponse,
-    ReadResponse, RecoverRequest, WriteRequest, WriteResponse,
+use crate::http::codec::response::{
+    DoneBy, DoneResponse, Raw, SuccessStatus, done, mark_replayed, serialized,
+};
+use crate::http::openapi::errors::{BodyErrors, DeleteErrors, ReadErrors, TokenErrors, WriteErrors};
+use crate::http::openapi::parameters::{
+    Consistency, IdempotencyKey, IfMatch, IfNoneMatch, IfVersion, MinAcks, MinVersion, ReadQuorum, Trace,
+    WithLease, WithTtl, WriteQuorum,
 };
 use crate::observe::Acknowledgement;
 use crate::replication::Replication;
 use crate::replication::outcome::{Found, ReadOptions, Write, millis};
 use crate::store::{Change, Expected, Key, LeaseId, RetryKey, Ttl, Value, Version};
 
+/// A write that its quorum holds.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct WriteResponse<'a> {
+    status: SuccessStatus,
+    key: &'a str,
+    /// As it was sent.
+    #[schema(value_type = serde_json::Value)]
+    value: Raw<'a>,
+    #[serde(flatten)]
+    #[schema(inline)]
+    stored: Stored<'a>,
+}
+
+/// A delete that its quorum holds.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct DeleteResponse<'a> {
+    status: SuccessStatus,
+    key: &'a str,
+    #[serde(flatten)]
+    #[schema(inline)]
+    stored: Stored<'a>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Stored<'a> {
+    /// The version that it was given.
+    version: u64,
+    /// Followers that had it when this was answered.
+    acks: usize,
+    /// The number of followers that was required.
+    quorum: usize,
+    /// With `trace`: the time that it took.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    latency_ms: Option<f64>,
+    /// With `trace`, if this node did it: the followers in the order of their acknowledgements.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    acknowledged_by: Option<Vec<AckResponse>>,
+    #[serde(flatten)]
+    #[schema(inline)]
+    done_by: DoneBy<'a>,
+}
+
+/// A follower that had a write when it was answered.
+#[derive(Serialize, ToSchema)]
+struct AckResponse {
+    node_id: String,
+    ms: f64,
+}
+
 /// Store a value; answered once the quorum of followers holds it.
-#[utoipa::path(post, path = "/write", tag = "store", request_body = WriteRequest,
-    params(
-        ("quorum" = Option<u64>, Query, minimum = 1, description =
-            "This write alone waits for that many followers; below WRITE_QUORUM it promises only that many copies"),
-        ("if_version" = Option<u64>, Query, description =
-            "Only if the key's version is this one now (0: the key must not exist)"),
-        ("ttl" = Option<String>, Query, description =
-            "Delete the key after that time, such as 30s, unless it is written again: from 1s to 2592000s"),
-        ("lease" = Option<String>, Query, description = "Raft mode: delete the key when this lease ends, unless it is written again without it"),
-        ("trace" = Option<bool>, Query, description =
-            "`true` adds `latency_ms`, and `acknowledged_by`: the followers that had it by then, in the order of their acknowledgements"),
-        ("if-match" = Option<String>, Header, description = "As for PUT /kv/{key}"),
-        ("if-none-match" = Option<String>, Header, description = "As for PUT /kv/{key}"),
-        ("idempotency-key" = Option<String>, Header, description =
-            "The request may be sent again with this name, and is done once"),
-    ),
-    responses(
-        (status = 200, description = "On the leader and on the quorum", body = WriteResponse),
-        (status = 400, description = "`invalid_request`: nothing was stored", body = ErrorResponse),
-        (status = 404, description = "`lease_not_found`: nothing was stored", body = ErrorResponse),
-        (status = 408, description = "`request_timeout`: the body did not arrive; nothing was stored", body = ErrorResponse),
-        (status = 412, description = "`version_mismatch`, with `version`: nothing was stored", body = ErrorResponse),
-        (status = 413, description = "`too_large`: nothing was stored", body = ErrorResponse),
-        (status = 415, description = "`unsupported_media_type`: nothing was stored", body = ErrorResponse),
-        (status = 421, description = "`not_leader`, with `leader`: nothing was stored", body = ErrorResponse),
-        (status = 422, description = "`idempotency_key_reused`: another request had that idempotency-key; nothing was stored", body = ErrorResponse),
-        (status = 501, description = "`not_supported`: quorum mode has no leases; nothing was stored", body = ErrorResponse),
-        (status = 503, description = "`unavailable`, with `reason`: nothing was stored, anywhere", body = ErrorResponse),
-        (status = 504, description = "`quorum_timeout`, with `version`, `acks`, `quorum`: stored on the leader, and maybe elsewhere", body = ErrorResponse),
-        (status = 507, description = "`store_full`: it would grow the store beyond MAX_STORE_BYTES; nothing was stored", body = ErrorResponse),
-    ))]
+#[utoipa::path(post, path = "/write", tag = "store", request_body = WriteBody,
+    params(WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey),
+    responses((status = 200, description = "On the leader and on the quorum", body = WriteResponse), WriteErrors))]
 pub(crate) async fn write(State(api): State<Arc<Api>>, mut request: Request) -> Response {
     api.answer(change(&api, &mut request, true).await)
 }
 
+/// A delete.
+#[derive(ToSchema)]
+#[expect(dead_code, reason = "parsed as a `WriteBody`")]
+struct DeleteRequest {
+    /// The key to delete.
+    #[schema(example = "k")]
+    key: String,
+}
+
 /// Delete a key; answered once the quorum of followers knows.
 #[utoipa::path(post, path = "/delete", tag = "store", request_body = DeleteRequest,
-    params(
-        ("quorum" = Option<u64>, Query, minimum = 1, description = "As for /write"),
-        ("if_version" = Option<u64>, Query, description = "As for /write"),
-        ("trace" = Option<bool>, Query, description = "As for /write"),
-        ("if-match" = Option<String>, Header, description = "As for PUT /kv/{key}"),
-        ("if-none-match" = Option<String>, Header, description = "As for PUT /kv/{key}"),
-        ("idempotency-key" = Option<String>, Header, description = "As for /write"),
-    ),
-    responses(
-        (status = 200, description = "On the leader and on the quorum", body = DeleteResponse),
-        (status = 400, description = "`invalid_request`: nothing was stored", body = ErrorResponse),
-        (status = 404, description = "`key_not_found`: nothing was stored", body = ErrorResponse),
-        (status = 408, description = "`request_timeout`: the body did not arrive; nothing was stored", body = ErrorResponse),
-        (status = 412, description = "`version_mismatch`, with `version`: nothing was stored", body = ErrorResponse),
-        (status = 413, description = "`too_large`: nothing was stored", body = ErrorResponse),
-        (status = 415, description = "`unsupported_media_type`: nothing was stored", body = ErrorResponse),
-        (status = 421, description = "`not_leader`, with `leader`: nothing was stored", body = ErrorResponse),
-        (status = 422, description = "`idempotency_key_reused`: another request had that idempotency-key; nothing was stored", body = ErrorResponse),
-        (status = 501, description = "`not_supported`: quorum mode has no leases; nothing was stored", body = ErrorResponse),
-        (status = 503, description = "`unavailable`, with `reason`: nothing was stored, anywhere", body = ErrorResponse),
-        (status = 504, description = "`quorum_timeout`, with `version`, `acks`, `quorum`: stored on the leader, and maybe elsewhere", body = ErrorResponse),
-    ))]
+    params(WriteQuorum, IfVersion, Trace, IfMatch, IfNoneMatch, IdempotencyKey),
+    responses((status = 200, description = "On the leader and on the quorum", body = DeleteResponse), DeleteErrors))]
 pub(crate) async fn delete(State(api): State<Arc<Api>>, mut request: Request) -> Response {
     api.answer(change(&api, &mut request, false).await)
 }
@@ -179,59 +193,49 @@ pub(crate) async fn store(
         (None, None) if !must_exist => api.replication.write(write).await?,
         _ => Box::pin(write_with_more(api, write, retry, lease, must_exist)).await?,
     };
+    let ms = |duration: Duration| duration.as_micros() as f64 / 1e3;
+    let ack =
+        |Acknowledgement { node_id, after }| AckResponse { node_id: node_id.to_string(), ms: ms(after) };
+    let latency_ms = traced_since.map(|since| ms(since.elapsed()));
+    // A write that another node has done was recorded there.
+    let acknowledgements = traced_since.and_then(|_| api.replication.acknowledged_by(written.version));
+    let stored = Stored {
+        version: written.version,
+        acks: written.acks,
+        quorum: written.quorum,
+        latency_ms,
+        acknowledged_by: acknowledgements.map(|acks| acks.into_iter().map(ack).collect()),
+        done_by: DoneBy::new(&api.node_id, written.done_by.as_deref()),
+    };
+    let (status, key) = (SuccessStatus::Success, &*key);
     let size = key.len() + value.as_ref().map_or(0, |value| value.as_str().len());
-    let mut answer = JsonObject::success(size + 64).add("key", &*key);
-    if let Some(value) = &value {
-        answer = answer.add_value("value", value);
-    }
-    answer =
-        answer.add("version", &written.version).add("acks", &written.acks).add("quorum", &written.quorum);
-    if let Some(since) = traced_since {
-        answer = add_trace(answer, api, written.version, since.elapsed());
-    }
-    let mut response = answer.done_by(&api.node_id, written.done_by.as_deref()).finish();
+    let mut response = match &value {
+        Some(value) => serialized(&WriteResponse { status, key, value: Raw(value), stored }, size),
+        None => serialized(&DeleteResponse { status, key, stored }, size),
+    };
     mark_replayed(&mut response, written.transaction.is_some_and(|outcome| outcome.is_replayed));
     Ok(response)
 }
 
-/// A follower that had a write when it was answered.
-#[derive(Serialize)]
-struct AckResponse {
-    node_id: Arc<str>,
-    ms: f64,
-}
-
-fn add_trace(answer: JsonObject, api: &Api, version: Version, took: Duration) -> JsonObject {
-    let ms = |duration: Duration| duration.as_micros() as f64 / 1e3;
-    let answer = answer.add("latency_ms", &ms(took));
-    // A write that another node has done was recorded there.
-    let Some(acks) = api.replication.acknowledged_by(version) else { return answer };
-    let acks =
-        acks.into_iter().map(|Acknowledgement { node_id, after }| AckResponse { node_id, ms: ms(after) });
-    answer.add("acknowledged_by", &acks.collect::<Vec<_>>())
+/// The value of a key.
+#[derive(Serialize, ToSchema)]
+struct ReadResponse<'a> {
+    status: SuccessStatus,
+    key: &'a str,
+    /// As it was sent.
+    #[schema(value_type = serde_json::Value)]
+    value: Raw<'a>,
+    version: u64,
+    /// Of a key that expires: how long it has left on this node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_in_ms: Option<u64>,
+    node_id: &'a str,
 }
 
 /// Read a key: this node's own copy, or with the guarantees asked for.
 #[utoipa::path(get, path = "/read", tag = "store",
-    params(
-        ("key" = String, Query, description = "The key"),
-        ("quorum" = Option<u64>, Query, minimum = 1, description =
-            "Ask that many complete nodes, this one included, and answer the newest"),
-        ("min_acks" = Option<u64>, Query, minimum = 1, description =
-            "On the leader: wait until that many followers hold the version and have confirmed this leader since the read began (linearizable from WRITE_QUORUM on)"),
-        ("min_version" = Option<u64>, Query, description =
-            "Wait until this node holds every write up to this version"),
-        ("consistency" = Option<String>, Query, description =
-            "`local`, which is the default; in raft mode also `linearizable`: the answer reflects every write acknowledged before the read began (in quorum mode min_acks asks for that)"),
-    ),
-    responses(
-        (status = 200, description = "The value", body = ReadResponse),
-        (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 404, description = "`key_not_found`", body = ErrorResponse),
-        (status = 421, description = "`not_leader`, with `leader`: only the leader answers min_acks", body = ErrorResponse),
-        (status = 503, description = "`unavailable`, with `reason`", body = ErrorResponse),
-        (status = 504, description = "`not_enough_acks` or `not_caught_up`", body = ErrorResponse),
-    ))]
+    params(("key" = String, Query, description = "The key"), ReadQuorum, MinAcks, MinVersion, Consistency),
+    responses((status = 200, description = "The value", body = ReadResponse), ReadErrors))]
 pub(crate) async fn read(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(find(&api, request.uri()).await)
 }
@@ -248,14 +252,15 @@ async fn find(api: &Api, uri: &Uri) -> Result<Response, ApiError> {
 async fn look_up(api: &Api, key: &str, query: &Query<'_>) -> Result<Response, ApiError> {
     check_read(api, key)?;
     let found = api.replication.read(key, parse_read_options(api, query)?).await?;
-    let mut answer = JsonObject::success(key.len() + found.value.as_str().len() + 32)
-        .add("key", key)
-        .add_value("value", &found.value)
-        .add("version", &found.version);
-    if let Some(left) = time_left(api, key, &found) {
-        answer = answer.add("expires_in_ms", &left);
-    }
-    Ok(answer.add("node_id", &*api.node_id).finish())
+    let response = ReadResponse {
+        status: SuccessStatus::Success,
+        key,
+        value: Raw(&found.value),
+        version: found.version,
+        expires_in_ms: time_left(api, key, &found),
+        node_id: &api.node_id,
+    };
+    Ok(serialized(&response, key.len() + found.value.as_str().len()))
 }
 
 /// The milliseconds that a key has left, if it expires.
@@ -290,32 +295,50 @@ pub(crate) fn parse_read_options(api: &Api, query: &Query<'_>) -> Result<ReadOpt
     Ok(options)
 }
 
+/// A write, a delete or a read.
+#[derive(ToSchema)]
+#[expect(dead_code, reason = "parsed by `parse_op`, then as a `WriteBody`")]
+struct CommandRequest {
+    /// `write`, `delete` or `read`
+    #[schema(example = "write")]
+    op: String,
+    /// Not empty, at most `MAX_KEY_BYTES` bytes.
+    #[schema(example = "k")]
+    key: String,
+    /// The value to write: any JSON.
+    value: Option<serde_json::Value>,
+}
+
+/// The answer of /write, /delete or /read.
+#[derive(ToSchema)]
+#[expect(dead_code, reason = "the fields of the three responses, as one schema")]
+struct CommandResponse {
+    status: SuccessStatus,
+    key: String,
+    /// Of a write or a read: as it was sent.
+    value: Option<serde_json::Value>,
+    version: u64,
+    /// Of a write or a delete: followers that had it when this was answered.
+    acks: Option<usize>,
+    /// Of a write or a delete: the number of followers that was required.
+    quorum: Option<usize>,
+    /// The node that did it.
+    node_id: String,
+    /// Raft mode: the node that was asked, if it was not the leader.
+    forwarded_by: Option<String>,
+}
+
 /// Write, delete or read, as the body says.
 #[utoipa::path(post, path = "/api/command", operation_id = "command", tag = "store", request_body = CommandRequest,
     params(
         ("quorum" = Option<u64>, Query, minimum = 1, description = "As for /write, /delete or /read"),
-        ("if_version" = Option<u64>, Query, description = "As for /write and /delete"),
-        ("min_acks" = Option<u64>, Query, minimum = 1, description = "As for /read"),
-        ("min_version" = Option<u64>, Query, description = "As for /read"),
-        ("consistency" = Option<String>, Query, description = "As for /read"),
-        ("if-match" = Option<String>, Header, description = "As for PUT /kv/{key}"),
-        ("if-none-match" = Option<String>, Header, description = "As for PUT /kv/{key}"),
-        ("idempotency-key" = Option<String>, Header, description = "As for /write"),
+        IfVersion, MinAcks, MinVersion, Consistency, IfMatch, IfNoneMatch, IdempotencyKey,
     ),
     responses(
         (status = 200, description = "As /write, /delete or /read answer", body = CommandResponse),
-        (status = 400, description = "`invalid_request`: nothing was stored", body = ErrorResponse),
-        (status = 404, description = "`key_not_found`: nothing was stored", body = ErrorResponse),
-        (status = 408, description = "`request_timeout`: the body did not arrive; nothing was stored", body = ErrorResponse),
-        (status = 412, description = "`version_mismatch`, with `version`: nothing was stored", body = ErrorResponse),
-        (status = 413, description = "`too_large`: nothing was stored", body = ErrorResponse),
-        (status = 415, description = "`unsupported_media_type`: nothing was stored", body = ErrorResponse),
-        (status = 421, description = "`not_leader`, with `leader`: nothing was stored", body = ErrorResponse),
-        (status = 422, description = "`idempotency_key_reused`: another request had that idempotency-key; nothing was stored", body = ErrorResponse),
-        (status = 501, description = "`not_supported`: quorum mode has no leases; nothing was stored", body = ErrorResponse),
-        (status = 503, description = "`unavailable`, with `reason`: nothing was stored, anywhere", body = ErrorResponse),
-        (status = 504, description = "As /write, /delete or /read answer", body = ErrorResponse),
-        (status = 507, description = "`store_full`: it would grow the store beyond MAX_STORE_BYTES; nothing was stored", body = ErrorResponse),
+        WriteErrors,
+        (status = 404, description = "`key_not_found`: nothing was stored"),
+        (status = 504, description = "As /write, /delete or /read answer"),
     ))]
 pub(crate) async fn command(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(carry_out(&api, request).await)
@@ -347,12 +370,8 @@ async fn carry_out(api: &Api, request: Request) -> Result<Response, ApiError> {
     security((), ("cluster_token" = [])),
     responses(
         (status = 200, description = "It goes on", body = DoneResponse),
-        (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 401, description = "`unauthorized`: CLUSTER_TOKEN is set and was not sent", body = ErrorResponse),
-        (status = 408, description = "`request_timeout`: the body did not arrive", body = ErrorResponse),
-        (status = 413, description = "`too_large`", body = ErrorResponse),
-        (status = 415, description = "`unsupported_media_type`", body = ErrorResponse),
-        (status = 503, description = "`unavailable`, with `reason`: not a leader that waits for this epoch", body = ErrorResponse),
+        TokenErrors, BodyErrors,
+        (status = 503, description = "`unavailable`, with `reason`: not a leader that waits for this epoch"),
     ))]
 pub(crate) async fn recover(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(accept_loss(&api, request).await)
@@ -364,5 +383,5 @@ async fn accept_loss(api: &Api, request: Request) -> Result<Response, ApiError> 
     Query::parse(head.uri.query(), &[])?;
     let epoch = json::parse_recover(&body, api.bounds())?;
     api.replication.accept_loss(epoch)?;
-    Ok(JsonObject::success(32).add("node_id", &*api.node_id).finish())
+    Ok(done(&api.node_id))
 }

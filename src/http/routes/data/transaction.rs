@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::conditions;
 use super::idempotency::retry_key;
@@ -13,31 +14,20 @@ use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::parse_transaction;
 use crate::http::codec::query::Query;
-use crate::http::codec::response::{JsonObject, mark_replayed};
-use crate::http::openapi::schema::{ErrorResponse, TransactionBody, TransactionResponse};
+use crate::http::codec::response::{DoneBy, Raw, SuccessStatus, mark_replayed, serialized};
+use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaderErrors};
+use crate::http::openapi::parameters::{IdempotencyKey, WriteQuorum};
 use crate::replication::outcome::{TransactionRequest, Write, WriteError, Written};
-use crate::store::{
-    Comparison, Expected, LeaseId, RetryKey, Transaction, TransactionOp, TransactionResult, Value, Version,
-};
+use crate::store::{Comparison, Expected, LeaseId, RetryKey, Transaction, TransactionOp, TransactionResult};
 
 /// Compare, write, delete and read several keys in one step: all of it happens, or nothing. `then` is carried out if every comparison
 /// in `if` holds, else `else`.
-#[utoipa::path(post, path = "/txn", operation_id = "transact", tag = "store", request_body = TransactionBody,
-    params(
-        ("quorum" = Option<u64>, Query, minimum = 1, description = "As for /write"),
-        ("idempotency-key" = Option<String>, Header, description = "As for /write"),
-    ),
+#[utoipa::path(post, path = "/txn", operation_id = "transact", tag = "store", request_body = Transaction,
+    params(WriteQuorum, IdempotencyKey),
     responses(
         (status = 200, description = "One of the branches was carried out, and is on the quorum", body = TransactionResponse),
-        (status = 400, description = "`invalid_request`: nothing was stored", body = ErrorResponse),
-        (status = 408, description = "`request_timeout`: the body did not arrive; nothing was stored", body = ErrorResponse),
-        (status = 413, description = "`too_large`: nothing was stored", body = ErrorResponse),
-        (status = 415, description = "`unsupported_media_type`: nothing was stored", body = ErrorResponse),
-        (status = 421, description = "`not_leader`, with `leader`: nothing was stored", body = ErrorResponse),
-        (status = 422, description = "`idempotency_key_reused`: another request had that idempotency-key; nothing was stored", body = ErrorResponse),
-        (status = 503, description = "`unavailable`, with `reason`: nothing was stored, anywhere", body = ErrorResponse),
-        (status = 504, description = "`quorum_timeout`: all of it may be stored, or nothing", body = ErrorResponse),
-        (status = 507, description = "`store_full`: it would grow the store beyond MAX_STORE_BYTES; nothing was stored", body = ErrorResponse),
+        CommitErrors, LeaderErrors, GrowthErrors,
+        (status = 504, description = "`quorum_timeout`: all of it may be stored, or nothing"),
     ))]
 pub(crate) async fn transact(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(carry_out(&api, request).await)
@@ -63,14 +53,16 @@ async fn carry_out(api: &Api, request: Request) -> Result<Response, ApiError> {
         ));
     };
     let branch = transaction.branch(outcome.succeeded).iter().zip(&outcome.results);
-    let results: Vec<OpResponse<'_>> = branch.map(OpResponse::from).collect();
-    let answer = JsonObject::success(body.len() + 128)
-        .add("succeeded", &outcome.succeeded)
-        .add("version", &outcome.version)
-        .add("results", &results)
-        .add("acks", &written.acks)
-        .add("quorum", &written.quorum);
-    let mut response = answer.done_by(&api.node_id, written.done_by.as_deref()).finish();
+    let response = TransactionResponse {
+        status: SuccessStatus::Success,
+        succeeded: outcome.succeeded,
+        version: outcome.version,
+        results: branch.map(OpResult::from).collect(),
+        acks: written.acks,
+        quorum: written.quorum,
+        done_by: DoneBy::new(&api.node_id, written.done_by.as_deref()),
+    };
+    let mut response = serialized(&response, body.len());
     mark_replayed(&mut response, outcome.is_replayed);
     Ok(response)
 }
@@ -146,27 +138,50 @@ async fn write_in_transaction(
     Err(error.replayed(outcome.is_replayed))
 }
 
+/// The result of a transaction.
+#[derive(Serialize, ToSchema)]
+struct TransactionResponse<'a> {
+    status: SuccessStatus,
+    /// All comparisons held, so `then` was carried out.
+    succeeded: bool,
+    /// The last version that was given to a write; the store's, if nothing was written.
+    version: u64,
+    /// One for each operation of the branch, in order.
+    results: Vec<OpResult<'a>>,
+    /// Followers that had it when this was answered.
+    acks: usize,
+    /// The number of followers that was required.
+    quorum: usize,
+    #[serde(flatten)]
+    #[schema(inline)]
+    done_by: DoneBy<'a>,
+}
+
 /// The result of an operation.
-#[derive(Serialize)]
-struct OpResponse<'a> {
+#[derive(Serialize, ToSchema)]
+struct OpResult<'a> {
+    /// `write`, `delete` or `read`
     op: &'static str,
     key: &'a str,
+    /// Of a `read`: as it was sent.
     #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<&'a Value>,
+    #[schema(value_type = Option<serde_json::Value>)]
+    value: Option<Raw<'a>>,
+    /// The version that was given or read.
     #[serde(skip_serializing_if = "Option::is_none")]
-    version: Option<Version>,
+    version: Option<u64>,
     /// `false` if there was nothing to delete or to read.
     #[serde(skip_serializing_if = "Option::is_none")]
     found: Option<bool>,
 }
 
-impl<'a> From<(&'a TransactionOp, &'a TransactionResult)> for OpResponse<'a> {
-    fn from((operation, result): (&'a TransactionOp, &'a TransactionResult)) -> OpResponse<'a> {
+impl<'a> From<(&'a TransactionOp, &'a TransactionResult)> for OpResult<'a> {
+    fn from((operation, result): (&'a TransactionOp, &'a TransactionResult)) -> OpResult<'a> {
         let version = (result.version > 0).then_some(result.version);
-        OpResponse {
+        OpResult {
             op: operation.name(),
             key: operation.key(),
-            value: result.value.as_ref(),
+            value: result.value.as_ref().map(Raw),
             version,
             found: version.is_none().then_some(false),
         }

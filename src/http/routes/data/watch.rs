@@ -21,16 +21,18 @@ use axum::http::{HeaderMap, HeaderName};
 use axum::response::Response;
 use futures::future::{Either, pending};
 use futures::stream::{self, Stream, StreamExt};
+use serde::Serialize;
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
+use utoipa::ToSchema;
 
 use crate::config::parse_duration;
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::check_key;
 use crate::http::codec::query::Query;
-use crate::http::codec::response::{JsonObject, json, write_json};
-use crate::http::openapi::schema::{ErrorResponse, WatchResponse};
+use crate::http::codec::response::{Raw, SuccessStatus, json, write_json};
+use crate::http::openapi::errors::ServiceErrors;
 use crate::http::state::listing::{Listing, ListingCut};
 use crate::replication::Replication;
 use crate::replication::reason::Reason;
@@ -52,6 +54,60 @@ const POSITION_CHECK_MAX: Duration = Duration::from_secs(1);
 /// The header in which a browser says how far it is.
 pub(crate) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
+/// Changes, and how far they go.
+#[derive(Serialize, ToSchema)]
+struct WatchResponse<'a> {
+    status: SuccessStatus,
+    node_id: &'a str,
+    /// Oldest first; none if there was none in time.
+    events: Vec<WatchEvent<'a>>,
+    /// Pass this as `from` for what comes next.
+    version: u64,
+}
+
+/// A change of a key.
+#[derive(Serialize, ToSchema)]
+struct WatchEvent<'a> {
+    /// `put` or `delete`
+    event: &'static str,
+    #[serde(flatten)]
+    #[schema(inline)]
+    data: EventData<'a>,
+}
+
+/// The `data` of a server-sent event.
+#[derive(Serialize, ToSchema)]
+struct EventData<'a> {
+    key: &'a str,
+    /// Of a `put`: as it was sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<serde_json::Value>)]
+    value: Option<Raw<'a>>,
+    version: u64,
+    /// The first and the last version of the transaction that it belongs to, if it belongs to one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<u64>>)]
+    group: Option<Group>,
+    /// Of a `delete`: `deleted` or `expired`
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'static str>,
+}
+
+impl WatchEvent<'_> {
+    fn new(entry: &Entry, group: Option<Group>) -> WatchEvent<'_> {
+        let (event, value, reason) = match &entry.change {
+            Change::Put { value, .. } => ("put", Some(Raw(value)), None),
+            Change::Delete { reason: DeleteReason::Deleted } => ("delete", None, Some("deleted")),
+            Change::Delete { reason: DeleteReason::Expired } => ("delete", None, Some("expired")),
+        };
+        let group = group.filter(|group| !group.is_single());
+        WatchEvent {
+            event,
+            data: EventData { key: &entry.key, value, version: entry.version, group, reason },
+        }
+    }
+}
+
 /// Every change of a key, or of all keys with a prefix.
 #[utoipa::path(get, path = "/watch", tag = "store",
     params(
@@ -68,9 +124,8 @@ pub(crate) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event
         (status = 200, description =
             "Events without end: put, delete, synced, lagged, unavailable. With `wait` the changes so far, and the version to go on from",
             content((String = "text/event-stream"), (WatchResponse = "application/json"))),
-        (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 410, description = "`purged`, with `first`: the changes after that version are not kept any more, or it is of another history", body = ErrorResponse),
-        (status = 503, description = "`unavailable`, with `reason`", body = ErrorResponse),
+        ServiceErrors,
+        (status = 410, description = "`purged`, with `first`: the changes after that version are not kept any more, or it is of another history"),
     ))]
 pub(crate) async fn watch(State(api): State<Arc<Api>>, request: Request) -> Response {
     let (head, _) = request.into_parts();
@@ -259,19 +314,11 @@ fn slow_answer(api: Arc<Api>, watch: Watch, ends: Instant) -> Response {
 }
 
 fn page_text(api: &Api, watch: &mut Watch, changes: &[Recorded]) -> Bytes {
-    let mut events = vec![b'['];
-    for (nth, change) in changes.iter().enumerate() {
-        events.extend_from_slice(if nth == 0 { b"{\"event\":\"" } else { b",{\"event\":\"" });
-        events.extend_from_slice(name_of(&change.entry).as_bytes());
-        events.extend_from_slice(b"\",");
-        write_members(&mut events, &change.entry, change.group);
-    }
-    events.push(b']');
-    JsonObject::success(events.len() + 64)
-        .add("node_id", &*api.node_id)
-        .add_json("events", &events)
-        .add("version", &watch.position())
-        .text()
+    let events = changes.iter().map(|change| WatchEvent::new(&change.entry, Some(change.group))).collect();
+    let (status, version) = (SuccessStatus::Success, watch.position());
+    let mut text = Vec::with_capacity(changes.iter().map(|change| change.entry.size_bytes()).sum());
+    write_json(&mut text, &WatchResponse { status, node_id: &api.node_id, events, version });
+    text.into()
 }
 
 /// The next of the keys that are there. Returns true with the event that ends them.
@@ -337,21 +384,18 @@ fn encode(changes: &[Recorded]) -> Bytes {
     text.into()
 }
 
-fn name_of(change: &Entry) -> &'static str {
-    if change.change.is_delete() { "delete" } else { "put" }
-}
-
 /// Appends an event in the form of the standard, which has no line breaks within a line of data. What was there when the stream began
 /// has no id and no group.
 fn write_event(text: &mut Vec<u8>, change: &Entry, group: Option<Group>) {
     if group.is_some() {
         text.extend_from_slice(format!("id: {}\n", change.version).as_bytes());
     }
+    let WatchEvent { event, data } = WatchEvent::new(change, group);
     text.extend_from_slice(b"event: ");
-    text.extend_from_slice(name_of(change).as_bytes());
-    text.extend_from_slice(b"\ndata: {");
+    text.extend_from_slice(event.as_bytes());
+    text.extend_from_slice(b"\ndata: ");
     let begin = text.len();
-    write_members(text, change, group.unwrap_or(Group::single(change.version)));
+    write_json(text, &data);
     // Between the tokens of a value. A reader puts a line feed where each line ends, which is white space as well.
     if memchr::memchr2(b'\n', b'\r', &text[begin..]).is_some() {
         let members = text.split_off(begin);
@@ -359,27 +403,6 @@ fn write_event(text: &mut Vec<u8>, change: &Entry, group: Option<Group>) {
         text.extend_from_slice(lines.replace('\n', "\ndata: ").as_bytes());
     }
     text.extend_from_slice(b"\n\n");
-}
-
-/// Appends the members of a change, and the bracket that ends it.
-fn write_members(text: &mut Vec<u8>, change: &Entry, group: Group) {
-    text.extend_from_slice(b"\"key\":");
-    write_json(text, &*change.key);
-    if let Some(value) = change.change.value() {
-        text.extend_from_slice(b",\"value\":");
-        text.extend_from_slice(value.as_str().as_bytes());
-    }
-    text.extend_from_slice(b",\"version\":");
-    write_json(text, &change.version);
-    if !group.is_single() {
-        text.extend_from_slice(b",\"group\":");
-        write_json(text, &group);
-    }
-    text.extend_from_slice(match change.change {
-        Change::Put { .. } => b"}",
-        Change::Delete { reason: DeleteReason::Deleted } => b",\"reason\":\"deleted\"}",
-        Change::Delete { reason: DeleteReason::Expired } => b",\"reason\":\"expired\"}",
-    });
 }
 
 #[cfg(test)]

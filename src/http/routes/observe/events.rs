@@ -25,7 +25,7 @@ use super::{predict, status};
 use crate::http::Api;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
-use crate::http::openapi::schema::ErrorResponse;
+use crate::http::openapi::errors::InputErrors;
 use crate::http::routes::data::watch::event_source;
 use crate::http::state::STREAMS_MAX;
 use crate::http::state::counters::Totals;
@@ -58,8 +58,8 @@ const RELAY_RETRY: Duration = Duration::from_millis(250);
     responses(
         (status = 200, description = "Events without end: status, rates, predict, flight, log, event, lagged, unavailable",
             content_type = "text/event-stream", body = String),
-        (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 503, description = "`unavailable`: 32 streams are open already", body = ErrorResponse),
+        InputErrors,
+        (status = 503, description = "`unavailable`: 32 streams are open already"),
     ))]
 pub(crate) async fn events(State(api): State<Arc<Api>>, request: Request) -> Response {
     let (head, _) = request.into_parts();

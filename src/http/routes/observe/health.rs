@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
@@ -17,8 +16,8 @@ use crate::config::parse_duration;
 use crate::http::Api;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
-use crate::http::codec::response::{json, write_json};
-use crate::http::openapi::schema::{ErrorResponse, ReadyResponse};
+use crate::http::codec::response::serialized;
+use crate::http::openapi::errors::ServiceErrors;
 use crate::replication::backup::FolderState;
 use crate::replication::outcome::millis;
 use crate::replication::status::{
@@ -374,15 +373,27 @@ pub(crate) fn condition_name(condition: Condition) -> &'static str {
 #[utoipa::path(get, path = "/health", tag = "cluster",
     responses((status = 200, description = "`status` says how it is", body = HealthResponse)))]
 pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
-    let mut body = Vec::with_capacity(1024);
     let mut answer = HealthResponse::new(api.status(), &api.node_id);
     answer.backup = BackupResponse::new(api.backups.folder_state());
     let bytes = api.replication.memory_use().store.data;
     answer.store = Some(StoreResponse { bytes, max_bytes: api.memory.store_bytes });
     answer.state_hash = Some(api.replication.hash_check().findings().into());
     answer.build = Some(BuildResponse::new(api.replication.versions().own()));
-    write_json(&mut body, &answer);
-    json(Body::from(body))
+    serialized(&answer, 1024)
+}
+
+/// The status of `/ready`.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum ReadyStatus {
+    Ready,
+}
+
+/// The node can do its job now.
+#[derive(Serialize, ToSchema)]
+struct ReadyResponse<'a> {
+    status: ReadyStatus,
+    node_id: &'a str,
 }
 
 /// Check that this node can do its job now: a leader that has recovered and has its quorum of followers, a complete
@@ -390,18 +401,10 @@ pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
 #[utoipa::path(get, path = "/ready", tag = "cluster",
     params(("sync" = Option<String>, Query, description =
         "Wait that long, such as 5s (1m at most), until this node has everything that its leader had when it was asked")),
-    responses(
-        (status = 200, description = "It can", body = ReadyResponse),
-        (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 503, description = "`unavailable`, with `reason`", body = ErrorResponse),
-    ))]
+    responses((status = 200, description = "It can", body = ReadyResponse), ServiceErrors))]
 pub(crate) async fn ready(State(api): State<Arc<Api>>, uri: Uri) -> Response {
-    api.answer(check_ready(&api, &uri).await.map(|()| {
-        let mut body = Vec::from(br#"{"status":"ready","node_id":"#);
-        write_json(&mut body, &*api.node_id);
-        body.push(b'}');
-        json(Body::from(body))
-    }))
+    let response = ReadyResponse { status: ReadyStatus::Ready, node_id: &api.node_id };
+    api.answer(check_ready(&api, &uri).await.map(|()| serialized(&response, 0)))
 }
 
 async fn check_ready(api: &Api, uri: &Uri) -> Result<(), ApiError> {

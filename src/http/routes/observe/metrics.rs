@@ -25,7 +25,6 @@ use tokio::time::timeout;
 use super::predict::{self, PredictionResponse};
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
-use crate::http::openapi::schema::ErrorResponse;
 use crate::http::state::counters::Traffic;
 use crate::observe::predict::Prediction;
 use crate::observe::{BucketCounts, DurationBuckets, Observer};
@@ -72,7 +71,7 @@ struct Families(Vec<Family>);
     responses(
         (status = 200, description = "Metrics as text",
             content((String = "text/plain"), (String = "application/openmetrics-text"))),
-        (status = 500, description = "`internal`: they cannot be written", body = ErrorResponse),
+        (status = 500, description = "`internal`: they cannot be written"),
     ))]
 pub(crate) async fn metrics(State(api): State<Arc<Api>>, headers: HeaderMap) -> Response {
     // A leader adds what it predicts. That takes milliseconds, and not on this thread.

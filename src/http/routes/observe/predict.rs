@@ -12,17 +12,18 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use futures::stream;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::http::Api;
 use crate::http::codec::body;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::query::Query;
 use crate::http::codec::relay::relay;
-use crate::http::codec::response::{json, typed, write_json};
-use crate::http::openapi::predict_schema::{PredictResponse, RecommendResponse};
-use crate::http::openapi::schema::ErrorResponse;
-use crate::mode::Mode;
-use crate::observe::predict::{Prediction, Question, Slo, WhatIf, predict as compute, recommend as choose};
+use crate::http::codec::response::{SuccessStatus, serialized, typed};
+use crate::http::openapi::errors::PredictErrors;
+use crate::observe::predict::{
+    Prediction, Question, Recommendation, Slo, WhatIf, predict as compute, recommend as choose,
+};
 use crate::observe::rows::encode;
 use crate::replication::reason::Reason;
 use crate::replication::rows::{NotLeading, RecordedRows};
@@ -37,40 +38,57 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Rows that are written at a time.
 const ROWS_PER_CHUNK: usize = 256;
 
-/// An answer with what only the node knows.
-#[derive(Serialize)]
-pub(crate) struct PredictionResponse<T> {
-    status: &'static str,
-    node_id: String,
-    mode: Mode,
-    /// The followers that a write waits for unless it asks for another number.
-    write_quorum: usize,
-    /// The share of the writes that is recorded.
-    sampled: String,
+/// The cost and the guarantees of every quorum. docs/predict.md describes all of it.
+#[derive(Serialize, ToSchema)]
+#[schema(as = PredictResponse)]
+pub(crate) struct PredictionResponse {
     #[serde(flatten)]
-    content: T,
+    #[schema(inline)]
+    source: Source,
+    #[serde(flatten)]
+    #[schema(inline)]
+    content: Prediction,
 }
 
-impl<T: Serialize> PredictionResponse<T> {
-    fn new(api: &Api, recorded: &RecordedRows, content: T) -> PredictionResponse<T> {
-        let RecordedRows { every, mode, write_quorum, .. } = *recorded;
-        let sampled = match every {
+impl PredictionResponse {
+    /// Without what the node has added.
+    pub(crate) fn into_content(self) -> Prediction {
+        self.content
+    }
+}
+
+/// The smallest quorum that is fast and fresh enough.
+#[derive(Serialize, ToSchema)]
+struct RecommendResponse {
+    #[serde(flatten)]
+    #[schema(inline)]
+    source: Source,
+    #[serde(flatten)]
+    #[schema(inline)]
+    content: Recommendation,
+}
+
+/// The fields that only the node knows.
+#[derive(Serialize, ToSchema)]
+struct Source {
+    status: SuccessStatus,
+    node_id: String,
+    /// `quorum` or `raft`
+    mode: &'static str,
+    /// The followers that a write waits for unless it asks for another number.
+    write_quorum: u64,
+    /// The share of the writes that is recorded: `1 of 4`
+    sampled: String,
+}
+
+impl Source {
+    fn new(api: &Api, recorded: &RecordedRows) -> Source {
+        let sampled = match recorded.every {
             0 => "none: PREDICT_ROWS is 0".to_owned(),
             every => format!("1 of {every}"),
         };
-        let node_id = api.node_id.clone();
-        PredictionResponse { status: "success", node_id, mode, write_quorum, sampled, content }
-    }
-
-    /// Without what the node has added.
-    pub(crate) fn into_content(self) -> T {
-        self.content
-    }
-
-    fn finish(&self) -> Response {
-        let mut body = Vec::with_capacity(4096);
-        write_json(&mut body, self);
-        json(Body::from(body))
+        let (mode, write_quorum) = (recorded.mode.as_str(), recorded.write_quorum as u64);
+        Source { status: SuccessStatus::Success, node_id: api.node_id.clone(), mode, write_quorum, sampled }
     }
 }
 
@@ -85,9 +103,8 @@ impl<T: Serialize> PredictionResponse<T> {
             "Suppose another link: `follower3:delay=5ms..9ms`, `follower2:down`. May be repeated"),
     ),
     responses(
-        (status = 200, description = "A prediction for each quorum; none, and a message, if there are too few rows", body = PredictResponse),
-        (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 503, description = "`unavailable`: `no_leader`", body = ErrorResponse),
+        (status = 200, description = "A prediction for each quorum; none, and a message, if there are too few rows", body = PredictionResponse),
+        PredictErrors,
     ))]
 pub(crate) async fn predict(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(answer_prediction(&api, request).await)
@@ -107,11 +124,11 @@ async fn answer_prediction(api: &Arc<Api>, request: Request) -> Result<Response,
         let message = format!("r={}: there are {} followers to read", question.r, recorded.followers);
         return Err(ApiError::invalid(message));
     }
-    Ok(prediction(api, recorded, question).await?.finish())
+    Ok(serialized(&prediction(api, recorded, question).await?, 4096))
 }
 
 /// The prediction that the dashboard shows. `None` if this node does not lead.
-pub(crate) async fn for_page(api: &Arc<Api>) -> Option<PredictionResponse<Prediction>> {
+pub(crate) async fn for_page(api: &Arc<Api>) -> Option<PredictionResponse> {
     prediction(api, api.replication.rows().ok()?, Question::default()).await.ok()
 }
 
@@ -119,10 +136,10 @@ async fn prediction(
     api: &Api,
     recorded: RecordedRows,
     question: Question,
-) -> Result<PredictionResponse<Prediction>, ApiError> {
+) -> Result<PredictionResponse, ApiError> {
     aside(move || (compute(&recorded.rows, &question), recorded))
         .await
-        .map(|(prediction, recorded)| PredictionResponse::new(api, &recorded, prediction))
+        .map(|(content, recorded)| PredictionResponse { source: Source::new(api, &recorded), content })
 }
 
 /// Computes on a thread of its own.
@@ -169,8 +186,7 @@ fn parse_ms(name: &str, text: &str) -> Result<f64, String> {
     ),
     responses(
         (status = 200, description = "The quorum and the reason; null if none meets both limits", body = RecommendResponse),
-        (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 503, description = "`unavailable`: `no_leader`", body = ErrorResponse),
+        PredictErrors,
     ))]
 pub(crate) async fn recommend(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(answer_recommendation(&api, request).await)
@@ -195,16 +211,15 @@ async fn answer_recommendation(api: &Api, request: Request) -> Result<Response, 
         Err(not_leading) => return forward_to_leader(not_leading, &head).await,
     };
     let choose = move || (choose(&recorded.rows, &slo, recorded.write_quorum, below), recorded);
-    let (recommendation, recorded) = aside(choose).await?;
-    Ok(PredictionResponse::new(api, &recorded, recommendation).finish())
+    let (content, recorded) = aside(choose).await?;
+    Ok(serialized(&RecommendResponse { source: Source::new(api, &recorded), content }, 4096))
 }
 
 /// The rows that predictions are made from, for whoever wants to check them.
 #[utoipa::path(get, path = "/predict/rows", operation_id = "predict_rows", tag = "predict",
     responses(
         (status = 200, description = "A row a line, oldest first: see docs/predict.md", content_type = "application/x-ndjson", body = String),
-        (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 503, description = "`unavailable`: `no_leader`", body = ErrorResponse),
+        PredictErrors,
     ))]
 pub(crate) async fn rows(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(send_rows(&api, request).await)

@@ -5,30 +5,60 @@ use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::http::Api;
 use crate::http::codec::error::ApiError;
-use crate::http::codec::json::{ProbeBody, parse_probe};
+use crate::http::codec::json::{object, optional_duration};
 use crate::http::codec::query::Query;
-use crate::http::codec::response::JsonObject;
-use crate::http::openapi::predict_schema::{ProbeRequest, ProbeResponse};
-use crate::http::openapi::schema::ErrorResponse;
+use crate::http::codec::response::{SuccessStatus, serialized};
+use crate::http::openapi::errors::{BodyErrors, GrowthErrors, LeaderErrors};
 use crate::replication::outcome::WriteError;
 use crate::replication::status::Role;
+
+/// A write, and a read after it.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ProbeRequest {
+    /// The node to read at.
+    #[schema(example = "follower3")]
+    follower: String,
+    /// The time between the answer to the write and the read; 0 if it is not given.
+    #[schema(example = "5ms")]
+    after: Option<String>,
+    /// The followers that the write waits for; `WRITE_QUORUM`, if it is not given.
+    quorum: Option<u64>,
+}
+
+/// The result of the read; null if the follower did not answer.
+#[derive(Serialize, ToSchema)]
+struct ProbeResponse<'a> {
+    status: SuccessStatus,
+    follower: &'a str,
+    /// The version of the write.
+    version: u64,
+    quorum: u64,
+    /// The time from the answer to the write until the read was sent.
+    #[schema(required = true)]
+    sent_ms: Option<f64>,
+    /// The time from the answer to the write until the read was answered.
+    #[schema(required = true)]
+    seen_ms: Option<f64>,
+    /// True if it missed the write.
+    #[schema(required = true)]
+    stale: Option<bool>,
+    node_id: &'a str,
+}
 
 /// Write a key that is kept for this, and read it at a follower some time after the answer.
 #[utoipa::path(post, path = "/predict/probe", operation_id = "probe_staleness", tag = "predict", request_body = ProbeRequest,
     responses(
         (status = 200, description = "The write is on its quorum, and the follower was read", body = ProbeResponse),
-        (status = 400, description = "`invalid_request`: nothing was written", body = ErrorResponse),
-        (status = 404, description = "`not_found`: there is no such follower; nothing was written", body = ErrorResponse),
-        (status = 408, description = "`request_timeout`: the body did not arrive", body = ErrorResponse),
-        (status = 413, description = "`too_large`", body = ErrorResponse),
-        (status = 415, description = "`unsupported_media_type`", body = ErrorResponse),
-        (status = 421, description = "`not_leader`, with `leader`: nothing was written", body = ErrorResponse),
-        (status = 503, description = "`unavailable`, with `reason`: nothing was written", body = ErrorResponse),
-        (status = 504, description = "`quorum_timeout`: the write did not reach its quorum in time", body = ErrorResponse),
-        (status = 507, description = "`store_full`: it would grow the store beyond MAX_STORE_BYTES; nothing was stored", body = ErrorResponse),
+        BodyErrors, LeaderErrors, GrowthErrors,
+        (status = 404, description = "`not_found`: there is no such follower; nothing was written"),
+        (status = 503, description = "`unavailable`, with `reason`: nothing was written"),
+        (status = 504, description = "`quorum_timeout`: the write did not reach its quorum in time"),
     ))]
 pub(crate) async fn probe(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(answer_probe(&api, request).await)
@@ -38,7 +68,12 @@ async fn answer_probe(api: &Api, request: Request) -> Result<Response, ApiError>
     let (head, body) = request.into_parts();
     let body = api.read_body(&head.headers, body).await?;
     Query::parse(head.uri.query(), &[])?;
-    let ProbeBody { follower, after, quorum } = parse_probe(&body, api.bounds(), api.limits.write_timeout)?;
+    let ProbeRequest { follower, after, quorum } = object(&body, api.bounds())?;
+    let (after, after_max) =
+        (optional_duration("after", after)?.unwrap_or_default(), api.limits.write_timeout);
+    if after > after_max {
+        return Err(ApiError::invalid(format!("after must not exceed WRITE_TIMEOUT ({after_max:?})")));
+    }
     let status = api.replication.status();
     // In raft mode other members pass writes on, and do not know when the leader has answered.
     if status.role != Role::Leader {
@@ -48,12 +83,15 @@ async fn answer_probe(api: &Api, request: Request) -> Result<Response, ApiError>
     let probed = api.replication.probe(&api.observer, quorum, follower.clone().into(), after).await;
     let (written, read) = probed?;
     let ms = |duration: Duration| duration.as_micros() as f64 / 1e3;
-    let answer = JsonObject::success(128)
-        .add("follower", &follower)
-        .add("version", &written.version)
-        .add("quorum", &written.quorum)
-        .add("sent_ms", &read.as_ref().map(|read| ms(read.sent_after)))
-        .add("seen_ms", &read.as_ref().map(|read| ms(read.seen_after)))
-        .add("stale", &read.map(|read| read.is_stale));
-    Ok(answer.add("node_id", &*api.node_id).finish())
+    let response = ProbeResponse {
+        status: SuccessStatus::Success,
+        follower: &follower,
+        version: written.version,
+        quorum: written.quorum as u64,
+        sent_ms: read.as_ref().map(|read| ms(read.sent_after)),
+        seen_ms: read.as_ref().map(|read| ms(read.seen_after)),
+        stale: read.map(|read| read.is_stale),
+        node_id: &api.node_id,
+    };
+    Ok(serialized(&response, 0))
 }

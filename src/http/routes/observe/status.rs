@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, Request, State};
 use axum::http::Uri;
@@ -20,8 +19,8 @@ use crate::http::Api;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
 use crate::http::codec::relay::relay;
-use crate::http::codec::response::{json, write_json};
-use crate::http::openapi::schema::ErrorResponse;
+use crate::http::codec::response::{serialized, write_json};
+use crate::http::openapi::errors::InputErrors;
 use crate::replication::RestartAdvice;
 use crate::replication::history::{LogLine, LogOp, LogPage, LogRange, OpOutcome, TermOrEpoch};
 use crate::replication::reason::Reason;
@@ -244,9 +243,7 @@ impl NodeResponse {
 #[utoipa::path(get, path = "/api/status", tag = "cluster",
     responses((status = 200, description = "What this node knows", body = StatusResponse)))]
 pub(crate) async fn status(State(api): State<Arc<Api>>) -> Response {
-    let mut body = Vec::with_capacity(2048);
-    write_json(&mut body, &StatusResponse::new(api.status(), &api));
-    json(Body::from(body))
+    serialized(&StatusResponse::new(api.status(), &api), 2048)
 }
 
 /// The cluster as another node sees it: its own status, passed on. A page may not ask other nodes itself.
@@ -254,8 +251,8 @@ pub(crate) async fn status(State(api): State<Arc<Api>>) -> Response {
     params(("node_id" = String, Path, description = "A node that this one knows")),
     responses(
         (status = 200, description = "What that node knows", body = StatusResponse),
-        (status = 404, description = "`not_found`: no such node", body = ErrorResponse),
-        (status = 503, description = "`unavailable`: `unreachable`", body = ErrorResponse),
+        (status = 404, description = "`not_found`: no such node"),
+        (status = 503, description = "`unavailable`: `unreachable`"),
     ))]
 pub(crate) async fn status_of(
     State(api): State<Arc<Api>>,
@@ -401,10 +398,10 @@ impl From<LogLine> for LineResponse {
     ),
     responses(
         (status = 200, description = "A part of the log; also shorter than asked for where values are large", body = LogsResponse),
-        (status = 400, description = "`invalid_request`", body = ErrorResponse),
-        (status = 410, description = "`purged`, with `first`: the log no longer goes back that far", body = ErrorResponse),
-        (status = 421, description = "`not_leader`, with `leader`: in quorum mode only the leader keeps a log", body = ErrorResponse),
-        (status = 500, description = "`internal`: the log cannot be read", body = ErrorResponse),
+        InputErrors,
+        (status = 410, description = "`purged`, with `first`: the log no longer goes back that far"),
+        (status = 421, description = "`not_leader`, with `leader`: in quorum mode only the leader keeps a log"),
+        (status = 500, description = "`internal`: the log cannot be read"),
     ))]
 pub(crate) async fn logs(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(list(&api, request.uri()).await)
@@ -431,7 +428,5 @@ async fn list(api: &Api, uri: &Uri) -> Result<Response, ApiError> {
         next,
         entries: lines.into_iter().map(LineResponse::from).collect(),
     };
-    let mut body = Vec::with_capacity(4096);
-    write_json(&mut body, &answer);
-    Ok(json(Body::from(body)))
+    Ok(serialized(&answer, 4096))
 }

@@ -1,0 +1,185 @@
+//! The errors in `/openapi.json`: their body, and the groups of statuses that routes share.
+//!
+//! A route lists its groups, then its own errors as `(status = 404, description = "…")`. Of two entries with one status the later one
+//! counts. [`add_common_errors`](super::add_common_errors) gives every error its body.
+
+use std::collections::BTreeMap;
+
+use utoipa::openapi::schema::{Object, ObjectBuilder, Type};
+use utoipa::openapi::{RefOr, Response, ResponsesBuilder};
+use utoipa::{IntoResponses, ToSchema};
+
+use crate::http::codec::error::Code;
+use crate::replication::reason::Reason;
+
+/// `Group: IncludedGroup { status => description }`. The derive macro cannot include one group in another.
+macro_rules! groups {
+    ($($(#[$doc:meta])* $name:ident $(: $base:ident)? { $($status:literal => $text:literal),* $(,)? })*) => {$(
+        $(#[$doc])*
+        pub(crate) struct $name;
+
+        impl IntoResponses for $name {
+            fn responses() -> BTreeMap<String, RefOr<Response>> {
+                let responses = ResponsesBuilder::new()$(.responses_from_into_responses::<$base>())?;
+                responses$(.response(stringify!($status), Response::new($text)))*.build().into()
+            }
+        }
+    )*};
+}
+
+groups! {
+    /// Of a route that checks its input.
+    InputErrors { 400 => "`invalid_request`" }
+    /// Of a route that needs `CLUSTER_TOKEN`.
+    TokenErrors: InputErrors { 401 => "`unauthorized`: CLUSTER_TOKEN is set and was not sent" }
+    /// Of a route that a node cannot always serve.
+    ServiceErrors: InputErrors { 503 => "`unavailable`, with `reason`" }
+    /// Of a read of one key.
+    ReadErrors: ServiceErrors {
+        404 => "`key_not_found`",
+        421 => "`not_leader`, with `leader`: only the leader serves min_acks",
+        504 => "`not_enough_acks` or `not_caught_up`",
+    }
+    /// Of a route that takes a body.
+    BodyErrors {
+        400 => "`invalid_request`: nothing was stored or changed",
+        408 => "`request_timeout`: the body did not arrive; nothing was stored or changed",
+        413 => "`too_large`: nothing was stored or changed",
+        415 => "`unsupported_media_type`: nothing was stored or changed",
+    }
+    /// Of every request that is replicated and takes an idempotency key.
+    CommitErrors: BodyErrors {
+        422 => "`idempotency_key_reused`: another request had that idempotency-key; nothing was stored",
+        503 => "`unavailable`, with `reason`: nothing was stored, anywhere",
+        504 => "`quorum_timeout`, with `version`, `acks`, `quorum` if they are known: it may be stored",
+    }
+    /// Of a route that only the leader serves.
+    LeaderErrors { 421 => "`not_leader`, with `leader`: nothing was stored or changed" }
+    /// Of a request that may add data.
+    GrowthErrors { 507 => "`store_full`: it would grow the store beyond MAX_STORE_BYTES; nothing was stored" }
+    /// Of a request that names a lease.
+    LeaseErrors {
+        404 => "`lease_not_found`: it has ended; nothing was stored",
+        501 => "`not_supported`: quorum mode has no leases; nothing was stored",
+    }
+    /// Of a delete of one key.
+    DeleteErrors: CommitErrors {
+        404 => "`key_not_found`: nothing was stored",
+        412 => "`version_mismatch`, with `version`: nothing was stored",
+        421 => "`not_leader`, with `leader`: nothing was stored",
+        501 => "`not_supported`: quorum mode has no leases; nothing was stored",
+    }
+    /// Of a write of one key.
+    WriteErrors: DeleteErrors {
+        404 => "`lease_not_found`: nothing was stored",
+        507 => "`store_full`: it would grow the store beyond MAX_STORE_BYTES; nothing was stored",
+    }
+    /// Of a change that names a member of a raft cluster.
+    MemberErrors: LeaderErrors {
+        404 => "`not_found`: no member has this name",
+        503 => "`unavailable`: this node runs in quorum mode",
+        504 => "`quorum_timeout`: it is not known whether it was done",
+    }
+    /// Of a route that needs the leader's recorded writes.
+    PredictErrors: InputErrors { 503 => "`unavailable`: `no_leader`" }
+}
+
+/// The status of every error.
+#[derive(ToSchema)]
+#[schema(rename_all = "snake_case")]
+#[expect(dead_code, reason = "a schema only")]
+enum ErrorStatus {
+    Error,
+}
+
+/// An error. What is optional comes with some codes only.
+#[derive(ToSchema)]
+#[expect(dead_code, reason = "`ApiError` writes the body; a test below compares their fields")]
+pub(super) struct ErrorResponse {
+    status: ErrorStatus,
+    #[schema(schema_with = error_codes)]
+    error: String,
+    /// The cause, and what to do.
+    message: String,
+    node_id: String,
+    #[schema(schema_with = reasons)]
+    reason: Option<String>,
+    /// The version of the key, the one that the write was given, or the one up to which the node holds everything.
+    version: Option<u64>,
+    /// Followers that had it in time.
+    acks: Option<usize>,
+    /// Of `quorum_timeout`: the number of followers that was required.
+    quorum: Option<usize>,
+    /// Of `not_enough_acks`: the same.
+    min_acks: Option<usize>,
+    /// Of `not_caught_up`: the version that was waited for.
+    min_version: Option<u64>,
+    /// Of `not_leader`: the URL of the leader, if it is known.
+    leader: Option<String>,
+    /// Of `purged`: the oldest version or index that is kept.
+    first: Option<u64>,
+    /// Between nodes: the newest epoch that the node has promised to follow.
+    promised: Option<String>,
+    /// Between nodes: the start of the node.
+    incarnation: Option<String>,
+}
+
+fn error_codes() -> Object {
+    one_of("A word for programs.", Code::WORDS.iter().copied())
+}
+
+fn reasons() -> Object {
+    one_of("Of `unavailable`: why.", Reason::ALL.iter().map(|reason| reason.code()))
+}
+
+/// A text that is one of these words.
+fn one_of(description: &str, words: impl Iterator<Item = &'static str>) -> Object {
+    let text = ObjectBuilder::new().schema_type(Type::String).description(Some(description));
+    text.enum_values(Some(words)).build()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use serde_json::Value;
+    use utoipa::PartialSchema;
+
+    use super::*;
+    use crate::http::codec::error::ApiError;
+    use crate::replication::outcome::{ReadError, Unavailable, WriteError};
+    use crate::store::Purged;
+    use crate::wire::{Epoch, Incarnation, Refusal, RefusalReason};
+
+    fn members(object: &Value) -> BTreeSet<String> {
+        object.as_object().unwrap().keys().cloned().collect()
+    }
+
+    /// Keeps out a member of an error that a client generated from the document cannot read, and one that no error has.
+    #[tokio::test]
+    async fn errors_have_the_members_that_the_document_names() {
+        let refusal = Refusal {
+            reason: RefusalReason::StaleEpoch,
+            message: String::new(),
+            promised: Some(Epoch { number: 5, leader: Incarnation(6) }),
+            incarnation: Some(Incarnation(7)),
+        };
+        let errors: [ApiError; 7] = [
+            Unavailable::new(Reason::Recovering, "").into(),
+            WriteError::NotLeader { leader: None }.into(),
+            WriteError::Unknown { version: 9, acks: 1, quorum: 3 }.into(),
+            ReadError::NotEnoughAcks { version: 9, acks: 1, min_acks: 3 }.into(),
+            ReadError::NotCaughtUp { version: 9, min_version: 10 }.into(),
+            Purged { first: 9 }.into(),
+            refusal.into(),
+        ];
+        let mut sent = BTreeSet::new();
+        for error in errors {
+            let body = axum::body::to_bytes(error.into_response("n").into_body(), usize::MAX).await.unwrap();
+            sent.extend(members(&serde_json::from_slice(&body).unwrap()));
+        }
+        let schema = serde_json::to_value(ErrorResponse::schema()).unwrap();
+        assert_eq!(members(&schema["properties"]), sent);
+        assert_eq!(schema["required"], serde_json::json!(["status", "error", "message", "node_id"]));
+    }
+}

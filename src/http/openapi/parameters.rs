@@ -1,0 +1,44 @@
+//! The parameters that several routes take. One type each, because generated clients depend on their order in a route.
+
+use utoipa::IntoParams;
+
+macro_rules! parameters {
+    ($($(#[$attribute:meta])* $name:ident($place:ident, $word:literal, $kind:ident);)*) => {$(
+        #[derive(IntoParams)]
+        #[into_params(names($word), parameter_in = $place)]
+        #[expect(dead_code, reason = "`Query` and `conditions` parse the values")]
+        pub(crate) struct $name($(#[$attribute])* Option<$kind>);
+    )*};
+}
+
+parameters! {
+    /// This write alone waits for that many followers; below WRITE_QUORUM it promises only that many copies
+    #[param(minimum = 1)]
+    WriteQuorum(Query, "quorum", u64);
+    /// Only if the key's version is this one now (0: the key must not exist)
+    IfVersion(Query, "if_version", u64);
+    /// Delete the key after that time, such as 30s, unless it is written again: from 1s to 2592000s
+    WithTtl(Query, "ttl", String);
+    /// Raft mode: delete the key when this lease ends, unless it is written again without it
+    WithLease(Query, "lease", String);
+    /// `true` adds `latency_ms`, and `acknowledged_by`: the followers that had it by then, in the order of their acknowledgements
+    Trace(Query, "trace", bool);
+    /// `"V"`: as if_version=V; `*`: the key must exist
+    IfMatch(Header, "if-match", String);
+    /// `*`: as if_version=0, the key must not exist
+    IfNoneMatch(Header, "if-none-match", String);
+    /// The request may be sent again with this name, and is done once
+    IdempotencyKey(Header, "idempotency-key", String);
+    /// Ask that many complete nodes, this one included, and return the newest
+    #[param(minimum = 1)]
+    ReadQuorum(Query, "quorum", u64);
+    /// On the leader: wait until that many followers hold the version and have confirmed this leader since the read began
+    /// (linearizable from WRITE_QUORUM on)
+    #[param(minimum = 1)]
+    MinAcks(Query, "min_acks", u64);
+    /// Wait until this node holds every write up to this version
+    MinVersion(Query, "min_version", u64);
+    /// `local`, which is the default; in raft mode also `linearizable`: the response reflects every write acknowledged before the
+    /// read began (in quorum mode min_acks asks for that)
+    Consistency(Query, "consistency", String);
+}
