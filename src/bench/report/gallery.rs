@@ -102,7 +102,7 @@ fn throughput(rows: &[QuorumFigures], settings: &Settings) -> Picture {
              number divided by the mean latency."
         }
         Some(_) => {
-            "Successful writes. In an open loop they arrive at the rate that was asked for, and the cluster keeps \
+            "Successful writes. In an open loop they arrive at the requested rate, and the cluster keeps \
              up or does not."
         }
     };
@@ -125,13 +125,13 @@ fn delay(rows: &[QuorumFigures]) -> Picture {
             row.delay?.injected_p99_us_since_start
         }),
         millis("real, mean", solid(0, Marker::Disc), rows, |row| Some(row.delay?.injected_mean_us)),
-        millis("asked, mean", dashed(), rows, |row| Some(row.delay?.asked_mean_us)),
+        millis("drawn, mean", dashed(), rows, |row| Some(row.delay?.asked_mean_us)),
     ];
     Picture {
         name: "delay",
-        title: "The delay before a message to a follower: asked and real".into(),
+        title: "The delay before a message to a follower: drawn and real".into(),
         subtitle: String::new(),
-        caption: "For every write and follower the leader draws a delay. Then it waits: longer than asked where \
+        caption: "For every write and follower the leader draws a delay. Then it waits: longer than drawn where \
                   the machine is busy. The p99 is of all messages since the leader started, up to and with this \
                   quorum."
             .into(),

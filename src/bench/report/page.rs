@@ -157,7 +157,8 @@ fn throughput(rows: &[QuorumFigures]) -> Markup {
 }
 
 fn open_loop(rows: &[QuorumFigures]) -> Markup {
-    let head = ["asked, writes/s", "begun, writes/s", "late on average, ms", "late at most, ms", "not begun"];
+    let head =
+        ["requested, writes/s", "begun, writes/s", "late on average, ms", "late at most, ms", "not begun"];
     let problems = rows.iter().filter_map(|row| {
         let open_loop = row.open_loop.as_ref().filter(|open_loop| !open_loop.is_held)?;
         Some(format!("With quorum {} {}.", row.quorum, describe_problem(open_loop)))
@@ -180,7 +181,7 @@ fn open_loop(rows: &[QuorumFigures]) -> Markup {
 fn delay(rows: &[QuorumFigures]) -> Markup {
     let head = [
         "messages",
-        "asked, mean, ms",
+        "drawn, mean, ms",
         "real, mean, ms",
         "longer by, ms",
         "real, p50 so far, ms",

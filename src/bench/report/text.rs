@@ -108,7 +108,7 @@ fn rows(figures: &[QuorumFigures], settings: &Settings) -> Vec<Vec<String>> {
         columns.extend::<[Column; 5]>([
             (["ideal", "p50 ms"], |row| millis(row.ideal.map(|ideal| ideal.p50_us))),
             (["above", "ideal"], |row| more_millis(row.p50_above_ideal_us)),
-            (["delay", "asked"], |row| millis(row.delay.map(|delay| delay.asked_mean_us))),
+            (["delay", "drawn"], |row| millis(row.delay.map(|delay| delay.asked_mean_us))),
             (["delay", "real"], |row| millis(row.delay.map(|delay| delay.injected_mean_us))),
             (["delay", "p99 ms"], |row| {
                 millis(row.delay.and_then(|delay| delay.injected_p99_us_since_start))
@@ -174,7 +174,7 @@ mod tests {
 a cluster of its own: a leader and 5 followers, 0.1 to 1 ms delay to each
 
          mean    p50    p95    p99                     ideal   above  delay  delay   delay
-quorum     ms     ms     ms     ms  writes/s  errors  p50 ms   ideal  asked   real  p99 ms
+quorum     ms     ms     ms     ms  writes/s  errors  p50 ms   ideal  drawn   real  p99 ms
      1  0.500  0.500  0.950  0.990    12,346       0   0.400  -0.002      -      -       -
      2  1.001  1.000  1.901  1.981    12,346       0   0.400  -0.002      -      -       -
 
