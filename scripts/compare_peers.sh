@@ -1,23 +1,24 @@
 #!/usr/bin/env bash
-# This project beside others in one run. Quorum mode beside Redis with five replicas, a bare axum handler, and the plain
-# way to replicate; raft mode beside etcd, both with fsync.
+# Compares this project with others in one run: quorum mode with Valkey, a bare axum handler and the plain way to
+# replicate; raft mode with etcd, both with fsync.
 #
-#   scripts/compare_peers.sh                         everything, three times: about a quarter of an hour
+#   scripts/compare_peers.sh                         all rows of both modes, three times: about twenty minutes
+#   scripts/compare_peers.sh page --markdown docs/bench.md   every figure of that page
 #   scripts/compare_peers.sh compare                 quorum mode alone
 #   scripts/compare_peers.sh raft                    raft mode alone
 #   scripts/compare_peers.sh growth|scale            one half of scripts/how_cost_grows.sh
-#   scripts/compare_peers.sh compare --peers quorate,bare    not Redis, so nothing is installed
+#   scripts/compare_peers.sh compare --peers quorate,bare    not Valkey, so nothing is installed
 #   scripts/compare_peers.sh compare --help          rows, repetitions, seconds, where the lines of JSON go
 #
-# Installs redis-server and etcd-server with apt-get (Debian) if they are to be measured and are missing, without letting
-# their services start; they stay installed. Builds, measures on loopback alone, prints tables, and leaves no process
-# behind. How it measures stands in tools/measure and docs/bench.md.
+# Installs the systems that are to be measured and are missing: Valkey with micromamba into the target directory, etcd and
+# Redis with apt-get (Debian), without letting their services start. They stay installed. VALKEY_BIN and ETCD_BIN name other
+# servers. Builds, measures on loopback alone, prints tables, and leaves no process behind. docs/bench.md has the method.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 modes=(compare raft)
 case "${1:-}" in
-    compare | raft | growth | scale)
+    page | compare | raft | growth | scale)
         modes=("$1")
         shift
         ;;
@@ -62,9 +63,26 @@ install() {
     echo "installed, and its service not started: $* (apt-get purge removes it)" >&2
 }
 
+valkey_version=9.1.0
+valkey=${CARGO_TARGET_DIR:-target}/valkey
+if wants valkey 'page|compare|growth|scale' "$@" && [ -z "${VALKEY_BIN:-}" ] &&
+    [[ $("$valkey/bin/valkey-server" --version 2>/dev/null) != *"v=$valkey_version "* ]]; then
+    if command -v micromamba >/dev/null; then
+        micromamba create --quiet --yes --prefix "$(realpath --canonicalize-missing "$valkey")" \
+            --channel conda-forge "valkey-server=$valkey_version"
+    elif [[ " $* " != *" --peers"* && ${modes[0]} != page ]]; then
+        echo "there is no micromamba to install Valkey with: Redis takes its place" >&2
+        set -- "$@" --peers quorate,redis,bare,plain,raft,etcd,etcd-grpc
+    else
+        echo "Valkey is missing: install micromamba, or set VALKEY_BIN" >&2
+        exit 2
+    fi
+fi
+
 missing=()
-if wants redis 'compare|growth|scale' "$@" && ! command -v redis-server >/dev/null; then missing+=(redis-server); fi
-if wants etcd 'raft|scale' "$@" && ! command -v etcd >/dev/null; then missing+=(etcd-server); fi
+if [[ " $* " == *" --peers"* ]] && wants redis 'page|compare|growth|scale' "$@" &&
+    ! command -v redis-server >/dev/null; then missing+=(redis-server); fi
+if wants etcd 'page|raft|scale' "$@" && ! command -v "${ETCD_BIN:-etcd}" >/dev/null; then missing+=(etcd-server); fi
 if [ ${#missing[@]} -gt 0 ]; then
     # In a shell of its own, so that what it does at its end is done before the measuring begins.
     (install "${missing[@]}")

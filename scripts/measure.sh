@@ -1,17 +1,21 @@
 #!/usr/bin/env bash
 # Builds what is measured and what measures it, and runs the latter: scripts/measure.sh MODE [options].
+# `--quorate BINARY` measures a program that is already built. MEASURE_BIN names a kit that is, with `plain` in its directory.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# The program by itself first: built together with the examples it would get the features that only tests need.
-cargo build --quiet --release --bin quorate
-cargo build --quiet --release --example measure --example plain
-case " $* " in
-    *" --quorate"* | *" --commit"*) ;;
-    *)
+if [[ " $* " != *" --quorate"* ]]; then
+    # The program by itself: built together with the examples it would get the features that only tests need.
+    cargo build --quiet --release --bin quorate
+    if [[ " $* " != *" --commit"* ]]; then
         commit=$(git rev-parse --short=10 HEAD 2>/dev/null || echo unknown)
         git diff --quiet HEAD -- src Cargo.toml Cargo.lock 2>/dev/null || commit+=" with changes"
         set -- "$@" --commit "$commit"
-        ;;
-esac
-exec "${CARGO_TARGET_DIR:-target}/release/examples/measure" "$@"
+    fi
+    set -- "$@" --quorate "${CARGO_TARGET_DIR:-target}/release/quorate"
+fi
+[ -n "${MEASURE_BIN:-}" ] || cargo build --quiet --release --example measure --example plain
+
+valkey=${CARGO_TARGET_DIR:-target}/valkey/bin/valkey-server
+if [ -x "$valkey" ]; then export VALKEY_BIN=${VALKEY_BIN:-$valkey}; fi
+exec "${MEASURE_BIN:-${CARGO_TARGET_DIR:-target}/release/examples/measure}" "$@"

@@ -61,6 +61,7 @@ part_measure() {
   "${measure[@]}" growth --peers quorate --rows clients-1024,values-65536,slow
   "${measure[@]}" scale --peers quorate,raft --keys 10000
   "${measure[@]}" truth --delays 1
+  "${measure[@]}" page --peers quorate,bare,plain,raft --keys 10000
 }
 
 # The image with the optimised build that users get.

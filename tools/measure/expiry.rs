@@ -10,7 +10,7 @@ use quorate::observe::LatencyRecorder;
 use crate::client::Client;
 use crate::measure_promises;
 use crate::peers::{Cluster, Peer, Programs};
-use crate::report::{FigureRow, by_system};
+use crate::report::by_system;
 use crate::rows::Work;
 
 /// They are spread over this time.
@@ -23,11 +23,11 @@ const GONE_MAX: Duration = Duration::from_secs(60);
 /// The keys that expire begin with it.
 const PREFIX: &str = "exp0";
 
-const FIGURES: &[FigureRow] = &[
-    FigureRow { name: "keys that expire in one second", asked: "100,000" },
-    FigureRow { name: "p99 of other writes before, ms", asked: "–" },
-    FigureRow { name: "p99 of other writes meanwhile, ms", asked: "≤ 20" },
-    FigureRow { name: "the last one is gone after its time by, s", asked: "≤ 1" },
+const FIGURES: &[&str] = &[
+    "keys that expire in one second",
+    "p99 of other writes while no key expires, ms",
+    "p99 of other writes while the keys expire, ms",
+    "the last key outlives its TTL by, s",
 ];
 
 /// The keys, and the time from the first write until the first key expires: long enough to write all of them. etcd needs two requests for
@@ -84,7 +84,9 @@ async fn run(peer: Peer, leader: SocketAddr) -> std::io::Result<Figures> {
     });
     join_all(fill).await.into_iter().collect::<std::io::Result<()>>()?;
     if Instant::now() > first_expires {
-        return Err(std::io::Error::other("the machine is too slow: keys expired before all were written"));
+        return Err(std::io::Error::other(
+            "the machine is too slow: keys expired while others were still being written",
+        ));
     }
     let before = write_until(peer, leader, async || Ok(Instant::now() >= first_expires)).await?;
     // Not earlier: a node closes a connection on which nothing is said.

@@ -13,7 +13,7 @@ use std::io::{self, BufRead, BufReader};
 use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -21,13 +21,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate::bench::load::{LoadPhase, LoadWatch, RunLength};
-use quorate::bench::report::numbers::{figure as number, spread};
+use quorate::bench::report::numbers::figure as number;
 use quorate::bench::report::table::markdown;
 
 use crate::peers::{self, Peer, Programs};
-use crate::report::yes_or_no;
+use crate::report::with_spread;
 use crate::requests;
-use crate::rows::{BASE, TOLERANCE, Work};
+use crate::rows::{BASE, Work};
 
 /// How often a leader is killed, for each pair of time-outs.
 const KILLS: usize = 20;
@@ -46,8 +46,8 @@ const SYNCED_BYTES: usize = 1 << 20;
 const TIME_LIMIT: Duration = Duration::from_secs(60);
 /// Between two looks at a node.
 const POLL: Duration = Duration::from_millis(2);
-/// Election time-outs that are measured, with the bound that is asked for the next acknowledged write, in milliseconds.
-const TIME_OUTS: [([&str; 2], f64); 2] = [(["150ms", "300ms"], 550.0), (["75ms", "150ms"], 300.0)];
+/// The election timeouts that are measured: the defaults, and half of them.
+const TIMEOUTS: [[&str; 2]; 2] = [["150ms", "300ms"], ["75ms", "150ms"]];
 
 /// A line of a member's log, and when it was read.
 struct Said {
@@ -85,8 +85,7 @@ impl<'a> Members<'a> {
     }
 
     fn spawn(&mut self, nth: usize) -> Result<(), String> {
-        let mut command = Command::new("setpriv");
-        command.args(["--pdeathsig", "KILL", "--"]).env_clear();
+        let mut command = peers::command_that_ends_with_us();
         peers::raft(&mut command, nth, &self.addresses, &self.folder, self.programs);
         command.envs(self.settings.iter().map(|(name, value)| (name, value))).env("LOG", "info");
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
@@ -228,43 +227,35 @@ fn catch_up(members: &mut Members) -> Result<[f64; 2], String> {
     Ok([millis(all), millis(all - answered)])
 }
 
-/// Everything, as Markdown.
-pub(super) fn measure(programs: &Programs, commit: &str, machine: &str) -> Result<String, String> {
-    let mut text = format!("Commit {commit}; {machine}.\n\n");
-    let head = ["election time-outs", "moment", "median ms", "(least–most)", "asked", "met"];
+/// Kills so many leaders for each pair of timeouts, and returns a table of the times from the kill.
+pub(super) fn table(programs: &Programs, kills: usize) -> Result<String, String> {
+    let head = ["election timeouts", "kills", "election starts, ms", "new leader, ms", "next write, ms"];
     let mut table = vec![head.map(str::to_owned).to_vec()];
-    for ([min, max], asked) in TIME_OUTS {
+    for [min, max] in TIMEOUTS {
         let settings = [("ELECTION_TIMEOUT_MIN", min), ("ELECTION_TIMEOUT_MAX", max)];
         let mut members = Members::start(programs, &settings)?;
         let mut all: Vec<Moments> = Vec::new();
-        for nth in 1..=KILLS {
+        for nth in 1..=kills {
             all.push(fail_over(&mut members)?);
             eprintln!("{min}–{max}, kill {nth}: stands, leads, acknowledges after {:.0?} ms", all[nth - 1]);
         }
-        let moments = ["a member stands for election", "a member leads", "the next write is acknowledged"];
-        for (nth, moment) in moments.into_iter().enumerate() {
-            let [median, least, most] =
-                spread(all.iter().map(|moments| moments[nth])).unwrap_or([f64::NAN; 3]);
-            let asked = (nth == 2).then_some(asked);
-            table.push(vec![
-                format!("{min}–{max}"),
-                moment.to_owned(),
-                number(median),
-                format!("{}–{}", number(least), number(most)),
-                asked.map_or_else(String::new, |asked| format!("≤ {asked}")),
-                asked.map_or_else(String::new, |asked| yes_or_no(median <= asked * (1.0 + TOLERANCE))),
-            ]);
-        }
+        let moments = (0..3).map(|nth| with_spread(all.iter().map(|moments| moments[nth])));
+        table.push([format!("{min}–{max}"), kills.to_string()].into_iter().chain(moments).collect());
     }
-    let _ = writeln!(text, "{KILLS} kills of the leader each; from the kill:\n\n{}", markdown(&table));
+    Ok(markdown(&table))
+}
+
+/// Everything, as Markdown.
+pub(super) fn measure(programs: &Programs, commit: &str, machine: &str) -> Result<String, String> {
+    let table = table(programs, KILLS)?;
+    let mut text = format!("Commit {commit}; {machine}. Median (min–max), from the kill:\n\n{table}\n");
 
     let mut members = Members::start(programs, &[])?;
     let [all, answering] = catch_up(&mut members)?;
-    let met = yes_or_no(answering <= 500.0 * (1.0 + TOLERANCE));
     let _ = writeln!(
         text,
         "A member that missed {} entries has applied them {} ms after its process was started, {} ms after its first \
-         answer (asked: 500 ms; met: {met}).\n",
+         response.\n",
         number(ENTRIES_MISSED as f64),
         number(all),
         number(answering),
@@ -273,14 +264,7 @@ pub(super) fn measure(programs: &Programs, commit: &str, machine: &str) -> Resul
     drop(members);
 
     let members = Members::start(programs, &[])?;
-    let minute = long_load(&members, LONG)?;
-    let met = yes_or_no(minute.p999_ms <= 15.0 * (1.0 + TOLERANCE) && !minute.is_lead_changed);
-    let _ = writeln!(
-        text,
-        "{} s at 64 clients: {} (asked: p99.9 ≤ 15 ms and no change; met: {met}).\n",
-        LONG.as_secs(),
-        minute.text
-    );
+    let _ = writeln!(text, "{} s at 64 clients: {}.\n", LONG.as_secs(), long_load(&members, LONG)?);
     drop(members);
 
     let mut members = Members::start(programs, &[])?;
@@ -292,34 +276,23 @@ pub(super) fn measure(programs: &Programs, commit: &str, machine: &str) -> Resul
         eprintln!("disturbed, kill {nth}: acknowledges after {millis:.0} ms");
         acknowledged.push(millis);
     }
-    let [median, least, most] = spread(acknowledged.into_iter()).unwrap_or([f64::NAN; 3]);
     let synced = disturbance.end()?;
     let _ = writeln!(
         text,
         "{} s at 64 clients while {} threads compute without a pause and {SYNCERS} write {} MiB and sync it, again and \
-         again ({} times in all): {} (asked: no change; met: {}). Killed {DISTURBED_KILLS} times amid that, a leader was \
-         followed by the next acknowledged write after {} ms ({}–{}).",
+         again ({} times in all): {amid}. Killed {DISTURBED_KILLS} times amid that, a leader was followed by the next \
+         acknowledged write after {} ms.",
         DISTURBED.as_secs(),
         spinners(),
         SYNCED_BYTES >> 20,
         number(synced as f64),
-        amid.text,
-        yes_or_no(!amid.is_lead_changed),
-        number(median),
-        number(least),
-        number(most),
+        with_spread(acknowledged.into_iter()),
     );
     Ok(text)
 }
 
-/// What came of a load of some length.
-struct Seen {
-    text: String,
-    p999_ms: f64,
-    is_lead_changed: bool,
-}
-
-fn long_load(members: &Members, length: Duration) -> Result<Seen, String> {
+/// Runs a load of that length, and describes it.
+fn long_load(members: &Members, length: Duration) -> Result<String, String> {
     let leader = members.leader()?;
     let address = members.addresses[leader];
     let work = Work { followers: 2, quorum: None, ..BASE };
@@ -333,7 +306,7 @@ fn long_load(members: &Members, length: Duration) -> Result<Seen, String> {
     let seen = load.run(closed(length), &watch)?;
     let (term_after, applied_after) = (figure("term")?, figure("last_applied")?);
     let quantile = |quantile| seen.latency.quantile(quantile).map_or(f64::NAN, millis);
-    let text = format!(
+    Ok(format!(
         "{} writes/s in {} entries, {} errors; p50 {} ms, p99 {} ms, p99.9 {} ms, longest {} ms; {}",
         number(seen.latency.count() as f64 / seen.elapsed.as_secs_f64()),
         number((applied_after - applied) as f64),
@@ -343,8 +316,7 @@ fn long_load(members: &Members, length: Duration) -> Result<Seen, String> {
         number(quantile(0.999)),
         number(quantile(1.0)),
         if term == term_after { "the leader stayed the same" } else { "the leadership changed" },
-    );
-    Ok(Seen { text, p999_ms: quantile(0.999), is_lead_changed: term != term_after })
+    ))
 }
 
 /// Threads that do nothing but compute: twice as many as there are processors.

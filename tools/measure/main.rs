@@ -1,5 +1,4 @@
-//! The measuring kit behind `scripts/compare_peers.sh` and `scripts/how_cost_grows.sh`: this project beside others in
-//! one run, and how its cost grows.
+//! The measuring kit behind `scripts/measure.sh`: this project compared with others in one run, and how its cost grows.
 //!
 //! For every repetition, row and system a fresh cluster is started, every key written once, the load run unmeasured and
 //! then measured, and the cluster killed: systems take turns, so that a machine that changes its speed changes it for
@@ -7,13 +6,15 @@
 //! code is 0 unless something failed to run.
 //!
 //! ```text
-//!  rows     what is measured, what is asked of it  (pure)    peers  clusters: start, ready, CPU, end
-//!  report   medians and tables                     (pure)      slow   a slow link to one node
-//!  failover   what happens when something dies      requests   what each system is sent
-//!  truth      predictions beside what then happens
-//!  watches    what watches cost, and how far they are behind    client   one client, one request after the other
+//!  page       every figure of docs/bench.md           peers      clusters: start, ready, CPU, end
+//!  rows       what is measured (pure)                 requests   what each system is sent
+//!  report     medians and tables (pure)               grpc       the load for etcd's native protocol
+//!  pictures   charts of how the cost grows (pure)     client     one client, one request after the other
+//!  failover   what happens when something dies        slow       a slow link to one node
+//!  truth      predictions and what then happens
+//!  watches    what watches cost, and how far they are behind
 //!  expiry     what others notice when many keys expire
-//!  scale      a million keys: writes, memory, restarts          pictures   how the cost grows, drawn (pure)
+//!  scale      a million keys: writes, memory, restarts
 //! ```
 //!
 //! The load, the clocks and the tables are those of `quorate bench`.
@@ -21,6 +22,8 @@
 mod client;
 mod expiry;
 mod failover;
+mod grpc;
+mod page;
 mod peers;
 mod pictures;
 mod report;
@@ -33,14 +36,15 @@ mod watches;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{Parser, ValueEnum};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use quorate::bench::cost;
-use quorate::bench::load::{LoadPhase, LoadWatch, RunLength};
+use quorate::bench::load::{LoadFigures, LoadPhase, LoadWatch, RunLength};
 use quorate::bench::machine::MachineInfo;
 use quorate::bench::report::numbers::figure;
 
@@ -49,30 +53,34 @@ use report::{FOREIGN_CORES_MAX, Line};
 use rows::{Figures, Operation, Row, Work};
 use scale::{Scale, System};
 
-/// Files that a process may have open, if the system allows it: a client is one for the load and one for the leader.
-const OPEN_FILES: u64 = 8192;
+/// Files that a process may have open, if the system allows it: a client or a watch is one here and one in the leader.
+const OPEN_FILES: u64 = 32_768;
 /// The commit in lines about the binary of `--against`.
-const EARLIER: &str = "earlier build";
+const OTHER_BUILD: &str = "other build";
+/// The same in files that a release has written.
+const OTHER_BUILD_RELEASED: &str = "earlier build";
 /// How often a measurement is taken if other work disturbs it.
 const TRIES: usize = 3;
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Mode {
-    /// This project beside others
+    /// Every figure of docs/bench.md
+    Page,
+    /// Quorum mode compared with other systems
     Compare,
     /// This project with more clients, values, keys, followers, and with a slow one
     Growth,
-    /// Raft mode beside etcd, with fsync
+    /// Raft mode compared with etcd, with fsync
     Raft,
     /// Raft mode when leaders are killed, nodes catch up, and under a minute of load
     Failover,
-    /// What is predicted for every quorum, beside what a cluster with that quorum does
+    /// What is predicted for every quorum, compared with what a cluster with that quorum does
     Truth,
     /// What watches cost, and how far they are behind the writes
     Watches,
     /// What other writes notice when many keys expire at once
     Expiry,
-    /// A million keys: writes, memory and restarts, beside Redis and etcd
+    /// A million keys: writes, memory and restarts, compared with Valkey and etcd
     Scale,
 }
 
@@ -81,7 +89,7 @@ enum Mode {
 struct Args {
     mode: Mode,
     /// Systems to measure, where a row has them
-    #[arg(long, value_delimiter = ',', default_value = "quorate,redis,bare,plain,raft,etcd")]
+    #[arg(long, value_delimiter = ',', default_value = "quorate,valkey,bare,plain,raft,etcd,etcd-grpc")]
     peers: Vec<Peer>,
     /// Rows, or groups of rows (`write`, `clients`); all unless given. --list names them
     #[arg(long, value_delimiter = ',')]
@@ -92,17 +100,17 @@ struct Args {
     /// Truth: settings of the delays, at most 10
     #[arg(long, default_value_t = 10)]
     delays: usize,
-    /// Scale: the number of keys
+    /// Scale and page: the number of keys
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     keys: u64,
     /// How often everything is measured
     #[arg(long, default_value_t = 3)]
     repetitions: usize,
-    /// Measured time of each
-    #[arg(long, default_value_t = 3.0)]
+    /// Measured time of each (page: 1.5)
+    #[arg(long, default_value_t = 3.0, default_value_if("mode", "page", "1.5"))]
     seconds: f64,
-    /// Time of the same load before, which is not measured
-    #[arg(long, default_value_t = 1.0)]
+    /// Unmeasured time at the start of each (page: 0.5)
+    #[arg(long, default_value_t = 1.0, default_value_if("mode", "page", "0.5"))]
     warm_up: f64,
     /// Where the lines of JSON go, target/MODE.jsonl unless given
     #[arg(long)]
@@ -113,20 +121,26 @@ struct Args {
     /// Measure nothing: the tables of what is in the file
     #[arg(long)]
     report_only: bool,
-    /// A Markdown file to put the tables into, between the marks `measured: MODE`. Pictures go into the folder `growth` beside it
+    /// A Markdown file to put the tables into, between the marks `measured: MODE` or at its end. Charts go into its directory
     #[arg(long)]
     markdown: Option<PathBuf>,
     /// Another binary of this project
     #[arg(long)]
     quorate: Option<PathBuf>,
-    /// An earlier binary of this project: both are measured in turn, and a table compares them
+    /// The Valkey server
+    #[arg(long, env = "VALKEY_BIN", default_value = "valkey-server")]
+    valkey: PathBuf,
+    /// The etcd server
+    #[arg(long, env = "ETCD_BIN", default_value = "etcd")]
+    etcd: PathBuf,
+    /// A second binary of this project: both are measured in turn, and a table compares them
     #[arg(long)]
     against: Option<PathBuf>,
     /// A setting for its nodes, such as WORKER_THREADS=2
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parse_setting)]
     settings: Vec<(String, String)>,
     /// What was built, for the report
-    #[arg(long, default_value = "another build")]
+    #[arg(long, default_value = "unknown")]
     commit: String,
 }
 
@@ -146,26 +160,23 @@ fn main() -> ExitCode {
 }
 
 fn run(args: &Args) -> Result<(), String> {
+    allow_files().map_err(|error| format!("cannot raise the number of open files: {error}"))?;
+    let (programs, commit) = (programs(args)?, &args.commit);
+    let machine = machine(&programs, &args.peers);
     let (mode, all) = match args.mode {
-        Mode::Failover => {
-            allow_files().map_err(|error| format!("cannot ask for the number of open files: {error}"))?;
-            let text = failover::measure(&programs(args)?, &args.commit, &machine())?;
-            return publish(args, "failover", &text);
-        }
+        Mode::Page => return page::measure(args, &programs),
+        Mode::Failover => return publish(args, "failover", &failover::measure(&programs, commit, &machine)?),
         Mode::Truth => {
-            let text =
-                truth::measure(&programs(args)?, args.delays, args.repetitions, &args.commit, &machine())?;
+            let text = truth::measure(&programs, args.delays, args.repetitions, commit, &machine)?;
             return publish(args, "truth", &text);
         }
         Mode::Watches => {
-            let text = watches::measure(&programs(args)?, &args.peers, &args.commit, &machine())?;
-            return publish(args, "watches", &text);
+            return publish(args, "watches", &watches::measure(&programs, &args.peers, commit, &machine)?);
         }
         Mode::Expiry => {
-            let text = expiry::measure(&programs(args)?, &args.peers, &args.commit, &machine())?;
-            return publish(args, "expiry", &text);
+            return publish(args, "expiry", &expiry::measure(&programs, &args.peers, commit, &machine)?);
         }
-        Mode::Scale => return publish(args, "scale", &measure_scale(args)?),
+        Mode::Scale => return publish(args, "scale", &measure_scale(args, &machine)?),
         Mode::Compare => ("compare", rows::compare()),
         Mode::Growth => ("growth", rows::growth()),
         Mode::Raft => ("raft", rows::raft()),
@@ -180,16 +191,14 @@ fn run(args: &Args) -> Result<(), String> {
     let out = args.out.clone().unwrap_or_else(|| format!("target/{mode}.jsonl").into());
     let failed = if args.report_only { 0 } else { measure_all(args, &all, &out)? };
     let file = |path: &PathBuf, error| format!("{}: {error}", path.display());
-    let lines = fs::read_to_string(&out).map_err(|error| file(&out, error.to_string()))?;
-    let lines: Result<Vec<Line>, _> = lines.lines().map(serde_json::from_str).collect();
-    let lines = lines.map_err(|error| file(&out, error.to_string()))?;
-    let (earlier, lines): (Vec<Line>, Vec<Line>) = lines.into_iter().partition(|line| line.commit == EARLIER);
+    let is_other = |line: &Line| [OTHER_BUILD, OTHER_BUILD_RELEASED].contains(&line.commit.as_str());
+    let (other, lines): (Vec<Line>, Vec<Line>) = read_lines(&out)?.into_iter().partition(is_other);
     let mut text = report::report(&all, &lines, matches!(args.mode, Mode::Growth));
-    text += &report::compare_builds(&all, &lines, &earlier);
+    text += &report::compare_builds(&all, &lines, &other);
     publish(args, mode, &text)?;
     if let (Mode::Growth, Some(paper)) = (args.mode, &args.markdown) {
         let folder = paper.with_file_name(mode);
-        for (name, svg) in pictures::draw(&all, &lines, &earlier)? {
+        for (name, svg) in pictures::draw(&all, &lines, &other)? {
             let written =
                 fs::create_dir_all(&folder).and_then(|()| fs::write(folder.join(format!("{name}.svg")), svg));
             written.map_err(|error| file(&folder, error.to_string()))?;
@@ -198,26 +207,29 @@ fn run(args: &Args) -> Result<(), String> {
     if failed > 0 { Err(format!("{failed} measurements failed")) } else { Ok(()) }
 }
 
-/// Measures both modes, Redis and etcd with many keys, as far as they are asked for.
-fn measure_scale(args: &Args) -> Result<String, String> {
+fn read_lines(path: &Path) -> Result<Vec<Line>, String> {
+    let file = |error: String| format!("{}: {error}", path.display());
+    let text = fs::read_to_string(path).map_err(|error| file(error.to_string()))?;
+    text.lines().map(|line| serde_json::from_str(line).map_err(|error| file(error.to_string()))).collect()
+}
+
+/// Measures both modes, Valkey and etcd with many keys, as far as they are asked for.
+fn measure_scale(args: &Args, machine: &str) -> Result<String, String> {
     let mut systems = Vec::new();
-    for peer in [Peer::Quorate, Peer::Redis, Peer::Raft, Peer::Etcd]
+    for peer in [Peer::Quorate, Peer::Valkey, Peer::Redis, Peer::Raft, Peer::Etcd]
         .into_iter()
         .filter(|peer| args.peers.contains(peer))
     {
         systems.push(System { name: peer.to_string(), peer, programs: programs(args)? });
         if let Some(quorate) = args.against.clone().filter(|_| peer.is_own()) {
             let programs = Programs { quorate, ..programs(args)? };
-            systems.push(System { name: format!("{peer}, {EARLIER}"), peer, programs });
+            systems.push(System { name: format!("{peer}, {OTHER_BUILD}"), peer, programs });
         }
     }
     let Args { keys, repetitions, ref commit, .. } = *args;
     let scale = Scale { keys, repetitions, measured: lasting(args.seconds), warm_up: lasting(args.warm_up) };
     let (tables, keys) = (scale.measure(&systems)?, figure(keys as f64));
-    Ok(format!(
-        "Commit {commit}; {}; {keys} keys; median (least–most) of {repetitions} runs.\n{tables}",
-        machine()
-    ))
+    Ok(format!("Commit {commit}; {machine}; {keys} keys; median (min–max) of {repetitions} runs.\n{tables}"))
 }
 
 fn lasting(seconds: f64) -> RunLength {
@@ -256,6 +268,8 @@ fn programs(args: &Args) -> Result<Programs, String> {
     Ok(Programs {
         quorate: args.quorate.clone().unwrap_or_else(|| folder.join("../quorate")),
         plain: folder.join("plain"),
+        valkey: args.valkey.clone(),
+        etcd: args.etcd.clone(),
         data: folder.to_owned(),
         settings: args.settings.clone(),
     })
@@ -270,13 +284,15 @@ fn is_named(row: &Row, name: &str) -> bool {
 fn measure_all(args: &Args, all: &[Row], path: &Path) -> Result<usize, String> {
     let mut builds = vec![(args.commit.as_str(), programs(args)?)];
     if let Some(quorate) = &args.against {
-        builds.push((EARLIER, Programs { quorate: quorate.clone(), ..programs(args)? }));
+        builds.push((OTHER_BUILD, Programs { quorate: quorate.clone(), ..programs(args)? }));
+    }
+    if let Some(directory) = path.parent() {
+        fs::create_dir_all(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
     }
     let mut how = OpenOptions::new();
     how.create(true).append(args.append).write(true).truncate(!args.append);
     let mut out = how.open(path).map_err(|error| format!("{}: {error}", path.display()))?;
-    allow_files().map_err(|error| format!("cannot ask for the number of open files: {error}"))?;
-    let machine = machine();
+    let machine = machine(&builds[0].1, &args.peers);
     let mut failed = 0;
     for repetition in 1..=args.repetitions {
         for row in
@@ -293,7 +309,7 @@ fn measure_all(args: &Args, all: &[Row], path: &Path) -> Result<usize, String> {
                 in_turn.reverse();
             }
             for (peer, (commit, programs)) in in_turn {
-                let about = format!("{repetition} {:<14} {peer:<8} {commit}", row.name);
+                let about = format!("{repetition} {:<14} {peer:<9} {commit}", row.name);
                 for _ in 0..TRIES {
                     let figures = match measure(*peer, &row.work, programs, args) {
                         Ok(figures) => figures,
@@ -345,21 +361,32 @@ fn write_line(out: &mut File, line: &Line) -> std::io::Result<()> {
     writeln!(out, "{}", serde_json::to_string(line)?)
 }
 
+/// Runs a phase of a load, over connections that stay open from phase to phase.
+type Clients = Box<dyn FnMut(LoadPhase) -> Result<LoadFigures, String>>;
+
+fn clients(peer: Peer, work: &Work, addresses: &[SocketAddr]) -> Result<Clients, String> {
+    if peer == Peer::EtcdGrpc {
+        let mut load = grpc::Load::connect(work, addresses)?;
+        return Ok(Box::new(move |phase| load.run(phase)));
+    }
+    let mut load = requests::load(peer, work, addresses)?;
+    Ok(Box::new(move |phase| load.run(phase, &LoadWatch::default())))
+}
+
 /// One measurement on a cluster of its own.
 fn measure(peer: Peer, work: &Work, programs: &Programs, args: &Args) -> Result<Figures, String> {
     let cluster = Cluster::start(peer, work, programs)?;
-    let watch = LoadWatch::default();
     let filling = Work { operation: Operation::Write, ..work.clone() };
     let fill = LoadPhase { is_fill: true, ..LoadPhase::closed(RunLength::Requests(work.keys)) };
-    let filled = requests::load(peer, &filling, &[cluster.leader])?.run(fill, &watch)?;
+    let filled = clients(peer, &filling, &[cluster.leader])?(fill)?;
     if let Some(errors) = filled.errors.describe() {
         return Err(format!("keys could not be written: {errors}"));
     }
     let closed = |seconds| LoadPhase::closed(lasting(seconds));
-    let mut load = requests::load(peer, work, &cluster.targets(work.target))?;
-    load.run(closed(args.warm_up), &watch)?;
+    let mut run = clients(peer, work, &cluster.targets(work.target))?;
+    run(closed(args.warm_up))?;
     let before = Clocks::read(&cluster)?;
-    let seen = load.run(closed(args.seconds), &watch)?;
+    let seen = run(closed(args.seconds))?;
     let after = Clocks::read(&cluster)?;
     let operations = seen.latency.count();
     let latency =
@@ -413,25 +440,20 @@ fn busy(stat: &str) -> Duration {
     Duration::from_millis(ticks * 10)
 }
 
-/// The machine in a few words.
-fn machine() -> String {
-    let MachineInfo { processor, cores, kernel, .. } = MachineInfo::look();
+/// The machine in a few words, and the versions of the other systems among `peers`.
+fn machine(programs: &Programs, peers: &[Peer]) -> String {
+    let MachineInfo { processor, cores, memory_bytes, kernel, .. } = MachineInfo::look();
     let unknown = || "unknown".to_owned();
-    let mut text = format!(
-        "{} × {}, {}",
-        cores.unwrap_or(0),
-        processor.unwrap_or_else(unknown),
-        kernel.unwrap_or_else(unknown)
-    );
-    for (name, program, before) in [("Redis", "redis-server", "v="), ("etcd", "etcd", "etcd Version: ")] {
-        if let Ok(out) = Command::new(program).arg("--version").output()
-            && let Some((_, version)) = String::from_utf8_lossy(&out.stdout).split_once(before)
-            && let Some(version) = version.split_whitespace().next()
-        {
-            text += &format!(", {name} {version}");
-        }
+    let mut parts = vec![format!("{} × {}", cores.unwrap_or(0), processor.unwrap_or_else(unknown))];
+    parts.extend(memory_bytes.map(|bytes| format!("{:.0} GB", bytes as f64 / 1e9)));
+    parts.push(kernel.unwrap_or_else(unknown));
+    let others =
+        [("Valkey", Peer::Valkey), ("Redis", Peer::Redis), ("etcd", Peer::Etcd), ("etcd", Peer::EtcdGrpc)];
+    for (name, peer) in others.into_iter().filter(|(_, peer)| peers.contains(peer)) {
+        parts.extend(programs.version(peer).map(|version| format!("{name} {version}")));
     }
-    text
+    parts.dedup();
+    parts.join(", ")
 }
 
 #[cfg(test)]
@@ -448,6 +470,9 @@ mod tests {
         assert_eq!((named("keys"), named("clients-1"), named("key"), named("clients-1024")), (5, 1, 0, 1));
         assert!(Args::try_parse_from(["measure", "growth", "--set", "A"]).is_err());
         assert!(Args::try_parse_from(["measure", "compare", "--peers", "zookeeper"]).is_err());
+        let page = Args::try_parse_from(["measure", "page", "--peers", "redis,etcd-grpc"]).unwrap();
+        assert_eq!(page.peers, [Peer::Redis, Peer::EtcdGrpc]);
+        assert_eq!([args.seconds, page.seconds], [3.0, 1.5]);
     }
 
     #[test]

@@ -30,11 +30,13 @@ const STARTS: usize = 3;
 
 /// A system that is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "kebab-case")]
 pub(super) enum Peer {
     /// This project.
     Quorate,
-    /// Redis with replicas, `SET` and `WAIT`, nothing on disk.
+    /// Valkey with replicas, `SET` and `WAIT`, nothing on disk.
+    Valkey,
+    /// Redis, used in the same way.
     Redis,
     /// An axum handler over a map, no replication.
     Bare,
@@ -42,8 +44,10 @@ pub(super) enum Peer {
     Plain,
     /// This project in raft mode: on the disks of a majority.
     Raft,
-    /// etcd with its JSON gateway: the same promise.
+    /// etcd through its JSON gateway.
     Etcd,
+    /// etcd through its native gRPC.
+    EtcdGrpc,
 }
 
 impl Peer {
@@ -52,9 +56,14 @@ impl Peer {
         matches!(self, Peer::Quorate | Peer::Raft)
     }
 
+    /// Whether it is etcd, through either protocol.
+    fn is_etcd(self) -> bool {
+        matches!(self, Peer::Etcd | Peer::EtcdGrpc)
+    }
+
     /// Whether it syncs a write to disk before it answers.
     pub(super) fn is_durable(self) -> bool {
-        matches!(self, Peer::Raft | Peer::Etcd)
+        matches!(self, Peer::Raft | Peer::Etcd | Peer::EtcdGrpc)
     }
 }
 
@@ -62,11 +71,13 @@ impl Display for Peer {
     fn fmt(&self, to: &mut Formatter<'_>) -> fmt::Result {
         to.pad(match self {
             Peer::Quorate => "quorate",
+            Peer::Valkey => "valkey",
             Peer::Redis => "redis",
             Peer::Bare => "bare",
             Peer::Plain => "plain",
             Peer::Raft => "raft",
             Peer::Etcd => "etcd",
+            Peer::EtcdGrpc => "etcd-grpc",
         })
     }
 }
@@ -76,9 +87,32 @@ impl Display for Peer {
 pub(super) struct Programs {
     pub quorate: PathBuf,
     pub plain: PathBuf,
+    pub valkey: PathBuf,
+    pub etcd: PathBuf,
     /// Where folders for nodes' data are made: on a disk, not in memory.
     pub data: PathBuf,
     pub settings: Vec<(String, String)>,
+}
+
+impl Programs {
+    /// The program that runs the nodes of a system.
+    pub(super) fn of(&self, peer: Peer) -> &Path {
+        match peer {
+            Peer::Quorate | Peer::Raft => &self.quorate,
+            Peer::Valkey => &self.valkey,
+            Peer::Redis => Path::new("redis-server"),
+            Peer::Bare | Peer::Plain => &self.plain,
+            Peer::Etcd | Peer::EtcdGrpc => &self.etcd,
+        }
+    }
+
+    /// The version that this program reports. `None` if it does not run.
+    pub(super) fn version(&self, peer: Peer) -> Option<String> {
+        let output = Command::new(self.of(peer)).arg("--version").output().ok()?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        let mut words = text.split([' ', '=', '\n']);
+        words.find(|word| word.starts_with(|first: char| first.is_ascii_digit())).map(str::to_owned)
+    }
 }
 
 /// Which memory of a process.
@@ -124,7 +158,7 @@ impl Cluster {
         let mut cluster =
             Cluster { peer, leader, nodes: Vec::new(), commands: Vec::new(), slow: None, folder };
         // etcd's nodes talk to each other on ports of their own.
-        let peer_ports = if peer == Peer::Etcd { count } else { 0 };
+        let peer_ports = if peer.is_etcd() { count } else { 0 };
         let peer_ports = free_addresses(peer_ports).map_err(|error| format!("no free ports: {error}"))?;
         if let (LastFollower::Slow, Some(last)) = (work.last_follower, followers.last_mut()) {
             let slow = SlowLink::start(*last).map_err(|error| format!("no slow link: {error}"))?;
@@ -136,9 +170,13 @@ impl Cluster {
             let mut command = command_that_ends_with_us();
             match peer {
                 Peer::Quorate => quorate(&mut command, nth, address.port(), &followers, work, programs),
-                Peer::Redis => redis(&mut command, nth, address.port(), leader.port()),
+                Peer::Valkey | Peer::Redis => {
+                    redis(command.arg(programs.of(peer)), nth, address.port(), leader.port())
+                }
                 Peer::Raft => raft(&mut command, nth, &addresses, &cluster.folder, programs),
-                Peer::Etcd => etcd(&mut command, nth, *address, &peer_ports, &cluster.folder),
+                Peer::Etcd | Peer::EtcdGrpc => {
+                    etcd(command.arg(&programs.etcd), nth, *address, &peer_ports, &cluster.folder)
+                }
                 Peer::Bare | Peer::Plain => {
                     command.arg(&programs.plain).args(["--port", &address.port().to_string()]);
                     if nth == 0 && !followers.is_empty() {
@@ -149,7 +187,7 @@ impl Cluster {
                     }
                 }
             }
-            if peer == Peer::Etcd {
+            if peer.is_etcd() {
                 // It says a lot, and none of it is about what is measured.
                 command.stderr(Stdio::null());
             }
@@ -246,9 +284,10 @@ impl Cluster {
 }
 
 /// A command without a program yet, whose process the kernel kills if this one dies.
-fn command_that_ends_with_us() -> Command {
+pub(super) fn command_that_ends_with_us() -> Command {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "--"]).env_clear();
+    command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
     command
 }
 
@@ -318,7 +357,7 @@ pub(super) fn raft(
 fn etcd(command: &mut Command, nth: usize, address: SocketAddr, peers: &[SocketAddr], folder: &Path) {
     let url = |address: SocketAddr| format!("http://{address}");
     let members = peers.iter().enumerate().map(|(nth, peer)| format!("n{nth}={}", url(*peer)));
-    command.args(["etcd", "--name", &format!("n{nth}"), "--log-level", "error"]);
+    command.args(["--name", &format!("n{nth}"), "--log-level", "error"]);
     command.arg("--data-dir").arg(folder.join(format!("n{nth}")));
     command.args(["--listen-client-urls", &url(address), "--advertise-client-urls", &url(address)]);
     command.args(["--listen-peer-urls", &url(peers[nth]), "--initial-advertise-peer-urls", &url(peers[nth])]);
@@ -326,7 +365,7 @@ fn etcd(command: &mut Command, nth: usize, address: SocketAddr, peers: &[SocketA
 }
 
 fn redis(command: &mut Command, nth: usize, port: u16, leader_port: u16) {
-    command.args(["redis-server", "--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
+    command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
     // Replicas get their first copy at once and over the wire: nothing touches the disk.
     command.args(["--appendonly", "no", "--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "0"]);
     command.args(["--repl-diskless-load", "swapdb"]);
@@ -345,12 +384,14 @@ pub(super) fn free_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
 /// Whether a node answers and, if it is Redis or a member of a raft cluster, knows that many others.
 pub(super) fn is_ready(peer: Peer, address: SocketAddr, others: usize) -> bool {
     match peer {
-        Peer::Redis => {
+        Peer::Valkey | Peer::Redis => {
             let info = ask(address, "INFO replication\r\nQUIT\r\n").unwrap_or_default();
             let has_data = info.contains("role:master") || info.contains("master_link_status:up");
             has_data && info.matches("state=online").count() >= others
         }
-        Peer::Etcd => get(address, "/health").is_ok_and(|answer| answer.contains(r#""health":"true""#)),
+        Peer::Etcd | Peer::EtcdGrpc => {
+            get(address, "/health").is_ok_and(|answer| answer.contains(r#""health":"true""#))
+        }
         Peer::Raft => {
             let members = get(address, "/cluster/members").unwrap_or_default();
             members.matches(r#""voter""#).count() > others && answers_ready(address)
@@ -367,7 +408,7 @@ fn answers_ready(address: SocketAddr) -> bool {
 pub(super) fn leads(peer: Peer, address: SocketAddr) -> bool {
     match peer {
         Peer::Raft => get(address, "/health").is_ok_and(|answer| answer.contains(r#""role":"leader""#)),
-        Peer::Etcd => {
+        Peer::Etcd | Peer::EtcdGrpc => {
             let answer = send(address, "POST", "/v3/maintenance/status", "{}").unwrap_or_default();
             let id = |name: &str| answer.split_once(name)?.1.split(['"', ',']).find(|id| id.len() > 1);
             id(r#""member_id":"#).is_some_and(|own| id(r#""leader":"#) == Some(own))

@@ -3,6 +3,7 @@
 use quorate::bench::report::chart::{Chart, ChartLine};
 use quorate::bench::report::numbers::spread;
 
+use crate::OTHER_BUILD;
 use crate::report::{Line, of_one};
 use crate::rows::Row;
 
@@ -15,18 +16,18 @@ const GROUPS: [(&str, &str, &str); 5] = [
     ("slow", "One follower of five is slow or dead", "that follower, and the quorum"),
 ];
 
-/// The name and the SVG text of a picture for each group that was measured. `earlier` are the lines of an earlier build.
+/// The name and the SVG text of a picture for each group that was measured. `other` are the lines of `--against`.
 pub(super) fn draw(
     rows: &[Row],
     lines: &[Line],
-    earlier: &[Line],
+    other: &[Line],
 ) -> Result<Vec<(&'static str, String)>, String> {
     let mut pictures = Vec::new();
     for (group, title, x_label) in GROUPS {
         let rows: Vec<&Row> = rows.iter().filter(|row| row.group() == group).collect();
         let peers = rows.first().map_or(&[][..], |row| row.peers);
         let systems = peers.iter().map(|peer| (peer.to_string(), *peer, lines));
-        let systems = systems.chain(peers.first().map(|own| ("earlier build".to_owned(), *own, earlier)));
+        let systems = systems.chain(peers.first().map(|own| (OTHER_BUILD.to_owned(), *own, other)));
         let chart_lines = systems.map(|(name, peer, lines)| {
             let lines: Vec<&Line> = lines.iter().collect();
             let point =

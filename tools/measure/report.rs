@@ -10,7 +10,7 @@ use quorate::bench::report::table::markdown;
 use serde::{Deserialize, Serialize};
 
 use crate::peers::Peer;
-use crate::rows::{Asked, Figures, Measured, Row, judge};
+use crate::rows::{Figures, Row};
 
 /// With more than this the measurement was disturbed: it is repeated, and left out where others of its kind were not.
 pub(super) const FOREIGN_CORES_MAX: f64 = 0.25;
@@ -55,30 +55,30 @@ fn medians(all: &[&Figures]) -> Figures {
     }
 }
 
-/// A figure that a mode of its own measures on several systems.
-pub(super) struct FigureRow {
-    pub name: &'static str,
-    /// What is asked of it.
-    pub asked: &'static str,
+/// `median (min–max)` of some values, or a dash without any.
+pub(super) fn with_spread(values: impl Iterator<Item = f64>) -> String {
+    match spread(values) {
+        Some([median, min, max]) => format!("{} ({}–{})", number(median), number(min), number(max)),
+        None => "–".to_owned(),
+    }
 }
 
 /// A row for each figure, and a column for each system that was measured.
-pub(super) fn by_system(figures: &[FigureRow], systems: &[(impl Display, Vec<String>)]) -> String {
+pub(super) fn by_system(figures: &[&str], systems: &[(impl Display, Vec<String>)]) -> String {
     let names = systems.iter().map(|(peer, _)| peer.to_string());
-    let head = ["figure".to_owned(), "asked for".to_owned()].into_iter().chain(names).collect();
-    let row = |(nth, figure): (usize, &FigureRow)| {
+    let head = ["figure".to_owned()].into_iter().chain(names).collect();
+    let row = |(nth, figure): (usize, &&str)| {
         let measured = systems.iter().map(|(_, measured)| measured[nth].clone());
-        [figure.name.to_owned(), figure.asked.to_owned()].into_iter().chain(measured).collect()
+        [(*figure).to_owned()].into_iter().chain(measured).collect()
     };
     let rows: Vec<Vec<String>> = [head].into_iter().chain(figures.iter().enumerate().map(row)).collect();
     markdown(&rows)
 }
 
-/// The whole report: where and when, a table for each group of rows (or one for all), and what is asked.
+/// The whole report: build and machine, and a table for each group of rows (or one for all).
 pub(super) fn report(rows: &[Row], lines: &[Line], by_group: bool) -> String {
     let lines: Vec<&Line> = lines.iter().filter(|line| rows.iter().any(|row| row.name == line.row)).collect();
     let mut text = provenance(&lines);
-    let mut measured = Measured::new();
     let is_same_table = |a: &Row, b: &Row| !by_group || a.group() == b.group();
     for rows in rows.chunk_by(is_same_table) {
         let mut table = vec![HEAD.map(str::to_owned).to_vec()];
@@ -88,58 +88,80 @@ pub(super) fn report(rows: &[Row], lines: &[Line], by_group: bool) -> String {
                 if own.is_empty() {
                     continue;
                 }
-                let median = medians(&own);
-                table.push(cells(row, *peer, &own, &median));
-                measured.insert((row.name.clone(), *peer), median);
+                table.push(cells(row, *peer, &own, &medians(&own)));
             }
         }
         if table.len() > 1 {
             let _ = write!(text, "\n{}", markdown(&table));
         }
     }
-    let mut asked = vec![["work", "asked for", "bound", "measured", "met"].map(str::to_owned).to_vec()];
-    for row in rows {
-        for asked_for in &row.asked {
-            let Some(verdict) = judge(asked_for, row, rows, &measured) else { continue };
-            asked.push(vec![
-                row.title.clone(),
-                describe(asked_for, rows),
-                number(verdict.bound),
-                number(verdict.measured),
-                yes_or_no(verdict.is_met),
-            ]);
-        }
-    }
-    if asked.len() > 1 {
-        let _ = write!(text, "\n{}", markdown(&asked));
-    }
     text
 }
 
-/// A table of this build beside an earlier one, measured in turn; nothing if there are no lines of that.
-pub(super) fn compare_builds(rows: &[Row], lines: &[Line], earlier: &[Line]) -> String {
-    let head = ["work", "system", "operations/s", "earlier", "ratio", "CPU µs: nodes", "earlier", "ratio"];
-    let mut table = vec![head.map(str::to_owned).to_vec()];
-    let (lines, earlier): (Vec<&Line>, Vec<&Line>) = (lines.iter().collect(), earlier.iter().collect());
+/// A table that compares this build with that of `--against`; nothing if there are no lines of that.
+pub(super) fn compare_builds(rows: &[Row], lines: &[Line], other: &[Line]) -> String {
+    let figures = ["operations/s", "CPU µs: nodes", "p50 µs"].map(|name| [name, "other build", "ratio"]);
+    let head = ["work", "system"].into_iter().chain(figures.into_iter().flatten());
+    let mut table: Vec<Vec<String>> = vec![head.map(str::to_owned).collect()];
+    let (lines, other): (Vec<&Line>, Vec<&Line>) = (lines.iter().collect(), other.iter().collect());
     for (row, peer) in rows.iter().flat_map(|row| row.peers.iter().map(move |peer| (row, *peer))) {
-        let (now, before) = (of_one(&lines, row, peer), of_one(&earlier, row, peer));
-        if now.is_empty() || before.is_empty() {
+        let (this, other) = (of_one(&lines, row, peer), of_one(&other, row, peer));
+        if this.is_empty() || other.is_empty() {
             continue;
         }
-        let (now, before) = (medians(&now), medians(&before));
-        let pair = |now: f64, before: f64| [number(now), number(before), format!("{:.3}", now / before)];
-        let rates = pair(now.per_second, before.per_second);
-        let cpu = pair(now.nodes_cpu_us, before.nodes_cpu_us);
-        table.push([row.title.clone(), peer.to_string()].into_iter().chain(rates).chain(cpu).collect());
+        let (this, other) = (medians(&this), medians(&other));
+        let pairs = [
+            (this.per_second, other.per_second),
+            (this.nodes_cpu_us, other.nodes_cpu_us),
+            (this.p50_us, other.p50_us),
+        ];
+        let cells = pairs.map(|(this, other)| [number(this), number(other), format!("{:.3}", this / other)]);
+        table.push(
+            [row.title.clone(), peer.to_string()].into_iter().chain(cells.into_iter().flatten()).collect(),
+        );
     }
     if table.len() > 1 { format!("\n{}", markdown(&table)) } else { String::new() }
+}
+
+/// The table of the benchmark page: fewer figures than [`report`] has, each with its spread.
+pub(super) fn summary(rows: &[Row], lines: &[Line]) -> String {
+    let head = ["work", "system", "operations/s", "p50 µs", "p99 µs", "CPU µs"];
+    let mut table = vec![head.map(str::to_owned).to_vec()];
+    let lines: Vec<&Line> = lines.iter().collect();
+    for (row, peer) in rows.iter().flat_map(|row| row.peers.iter().map(move |peer| (row, *peer))) {
+        let own = of_one(&lines, row, peer);
+        if own.is_empty() {
+            continue;
+        }
+        let cell = |get: fn(&Figures) -> f64| with_spread(own.iter().map(|figures| get(figures)));
+        table.push(vec![
+            row.title.clone(),
+            marked(peer, &medians(&own)),
+            cell(|f| f.per_second),
+            cell(|f| f.p50_us),
+            cell(|f| f.p99_us),
+            cell(|f| f.nodes_cpu_us),
+        ]);
+    }
+    let errors: u64 = lines.iter().map(|line| line.figures.errors).sum();
+    let (table, disturbed) = (markdown(&table), disturbed(&lines));
+    format!("{table}\nFailed requests: {errors}. Disturbed runs: {disturbed} of {}.\n", lines.len())
+}
+
+fn disturbed(lines: &[&Line]) -> usize {
+    lines.iter().filter(|line| line.figures.foreign_cores > FOREIGN_CORES_MAX).count()
+}
+
+/// The system's name, with a star if its figures are of disturbed measurements.
+fn marked(peer: Peer, median: &Figures) -> String {
+    format!("{peer}{}", if median.foreign_cores > FOREIGN_CORES_MAX { "*" } else { "" })
 }
 
 const HEAD: [&str; 11] = [
     "work",
     "system",
     "operations/s",
-    "(least–most)",
+    "(min–max)",
     "p50 µs",
     "p99 µs",
     "CPU µs: nodes",
@@ -151,10 +173,9 @@ const HEAD: [&str; 11] = [
 
 fn cells(row: &Row, peer: Peer, own: &[&Figures], median: &Figures) -> Vec<String> {
     let [_, least, most] = spread(own.iter().map(|figures| figures.per_second)).unwrap_or([f64::NAN; 3]);
-    let mark = if median.foreign_cores > FOREIGN_CORES_MAX { "*" } else { "" };
     vec![
         row.title.clone(),
-        format!("{peer}{mark}"),
+        marked(peer, median),
         number(median.per_second),
         format!("{}–{}", number(least), number(most)),
         number(median.p50_us),
@@ -167,34 +188,14 @@ fn cells(row: &Row, peer: Peer, own: &[&Figures], median: &Figures) -> Vec<Strin
     ]
 }
 
-/// Whether what was asked is met.
-pub(super) fn yes_or_no(is_met: bool) -> String {
-    if is_met { "yes" } else { "**no**" }.to_owned()
-}
-
-/// In words: `operations/s ≥ 1.25 × redis`.
-fn describe(asked: &Asked, rows: &[Row]) -> String {
-    let sign = if asked.is_minimum { '≥' } else { '≤' };
-    let bound = match asked.of {
-        None => number(asked.bound),
-        Some((peer, None)) => format!("{} × {peer}", asked.bound),
-        Some((peer, Some(name))) => {
-            let title = rows.iter().find(|row| row.name == name).map_or(name, |row| &row.title);
-            let system = if peer.is_own() { String::new() } else { format!("{peer}, ") };
-            format!("{} × {system}{title}", asked.bound)
-        }
-    };
-    format!("{} {sign} {bound}", asked.figure.title())
-}
-
 fn provenance(lines: &[&Line]) -> String {
     let set = |get: fn(&Line) -> String| {
         lines.iter().map(|line| get(line)).collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>()
     };
-    let disturbed = lines.iter().filter(|line| line.figures.foreign_cores > FOREIGN_CORES_MAX).count();
+    let disturbed = disturbed(lines);
     format!(
         "Commit {}; {}; {} s measured each time. {disturbed} of {} measurements were disturbed by other work on the \
-         machine (more than {FOREIGN_CORES_MAX} processors) and are left out, or marked * where there are no others.\n",
+         machine (more than {FOREIGN_CORES_MAX} cores) and are left out, or marked * where there are no others.\n",
         set(|line| line.commit.clone()).join(", "),
         set(|line| line.machine.clone()).join("; "),
         set(|line| line.seconds.to_string()).join(", "),
@@ -202,12 +203,14 @@ fn provenance(lines: &[&Line]) -> String {
     )
 }
 
-/// Puts the report into a paper, between the marks that name it.
-pub(super) fn put_into(paper: &str, name: &str, report: &str) -> Result<String, String> {
+/// Puts the report into a page, between the marks that name it. A page without these marks gets them at its end.
+pub(super) fn put_into(page: &str, name: &str, report: &str) -> Result<String, String> {
     let (begin, end) = (format!("<!-- measured: {name} -->\n"), format!("<!-- end of {name} -->\n"));
-    let (before, rest) = paper.split_once(&begin).ok_or_else(|| format!("there is no line {begin}"))?;
-    let (_, after) = rest.split_once(&end).ok_or_else(|| format!("there is no line {end}"))?;
-    Ok(format!("{before}{begin}{report}{end}{after}"))
+    let Some((head, rest)) = page.split_once(&begin) else {
+        return Ok(format!("{page}\n{begin}{report}{end}"));
+    };
+    let (_, tail) = rest.split_once(&end).ok_or_else(|| format!("there is no line {end}"))?;
+    Ok(format!("{head}{begin}{report}{end}{tail}"))
 }
 
 #[cfg(test)]
@@ -235,17 +238,20 @@ mod tests {
         };
         assert!(has(&["16 clients, no delay", "quorate", "200,000", "100,000–300,000"]), "{text}");
         assert!(has(&["redis*", "200,000", "200,000–200,000"]), "{text}");
-        assert!(has(&["operations/s ≥ 1.1 × redis", "220,000", "200,000", "**no**"]), "{text}");
-        assert!(!text.contains("0.9 × bare"), "nothing was measured for it: {text}");
         assert!(text.starts_with("Commit abc; 2 × x; 3 s measured each time. 2 of 5 "), "{text}");
+
+        let text = summary(&compare(), &lines);
+        assert!(text.contains("| quorate | 200,000 (100,000–300,000) |"), "{text}");
+        assert!(text.contains("| redis*  | 200,000 (200,000–200,000) |"), "{text}");
+        assert!(text.ends_with("Failed requests: 0. Disturbed runs: 2 of 5.\n"), "{text}");
     }
 
     #[test]
     fn builds_are_compared_row_by_row() {
         let now = [line("write-16", Peer::Quorate, 110_000.0, 0.0), line("write-1", Peer::Quorate, 1.0, 0.0)];
-        let earlier = [line("write-16", Peer::Quorate, 100_000.0, 0.0)];
-        let text = compare_builds(&compare(), &now, &earlier);
-        assert!(text.contains("110,000 | 100,000 | 1.100"), "{text}");
+        let other = [line("write-16", Peer::Quorate, 100_000.0, 0.0)];
+        let text = compare_builds(&compare(), &now, &other);
+        assert!(text.contains("110,000 |     100,000 | 1.100"), "{text}");
         assert_eq!(text.lines().count(), 4, "{text}");
         assert_eq!(compare_builds(&compare(), &now, &[]), "");
     }
@@ -255,7 +261,9 @@ mod tests {
         let paper = "a\n<!-- measured: x -->\nold\n<!-- end of x -->\nb\n";
         let new = put_into(paper, "x", "new\n").unwrap();
         assert_eq!(new, "a\n<!-- measured: x -->\nnew\n<!-- end of x -->\nb\n");
-        assert!(put_into(paper, "y", "").is_err());
+        let added = put_into("a\n", "y", "new\n").unwrap();
+        assert_eq!(added, "a\n\n<!-- measured: y -->\nnew\n<!-- end of y -->\n");
+        assert!(put_into("<!-- measured: y -->\ntext\n", "y", "").is_err());
     }
 
     #[test]

@@ -16,7 +16,7 @@ use crate::peers::Peer;
 use crate::rows::{Operation, TRANSACTION_WRITES, Work};
 
 /// How long a client waits for an answer.
-const TIME_LIMIT: Duration = Duration::from_secs(10);
+pub(super) const TIME_LIMIT: Duration = Duration::from_secs(10);
 /// Bytes of an answer's body, at most: a value of the largest row, and what stands around it.
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// Bytes of an unexpected answer that are kept.
@@ -27,8 +27,9 @@ pub(super) fn load(peer: Peer, work: &Work, addresses: &[SocketAddr]) -> Result<
     let workload = Workload::new(work.keys, work.value_bytes, 1, 1);
     let host = addresses.first().ok_or("there is nobody to ask")?.to_string();
     let (request, read_answer): (RequestTemplate, ResponseReader) = match peer {
-        Peer::Redis => redis_write(work, &workload),
+        Peer::Valkey | Peer::Redis => redis_write(work, &workload),
         Peer::Etcd => etcd(work, &workload, &host),
+        Peer::EtcdGrpc => return Err("this measurement has no gRPC client".to_owned()),
         _ => (quorate(work, &workload, &host), Box::new(|bytes| quorate_answer(bytes, BODY_BYTES_MAX))),
     };
     let (addresses, clients) = (addresses.to_vec(), work.clients);
@@ -51,6 +52,14 @@ pub(super) fn write_all(peer: Peer, work: &Work, keys: Range<u64>) -> (&'static 
     let writes =
         list(&|key| format!(r#"{{"op":"write","key":"{KEY_PREFIX}{key:0digits$}","value":"{value}"}}"#));
     ("/txn", format!(r#"{{"then":[{writes}]}}"#))
+}
+
+/// An `MSET` of these keys of the work, and a `QUIT`, as inline commands of Valkey and Redis.
+pub(super) fn set_all(work: &Work, keys: Range<u64>) -> String {
+    let digits = Workload::new(work.keys, work.value_bytes, 1, 1).key_digits();
+    let value = "x".repeat(work.value_bytes);
+    let pairs: String = keys.map(|key| format!(" {KEY_PREFIX}{key:0digits$} {value}")).collect();
+    format!("MSET{pairs}\r\nQUIT\r\n")
 }
 
 /// The digits of a key and the characters of a value, as base64.

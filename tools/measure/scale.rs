@@ -1,6 +1,6 @@
 //! What a million keys cost: writes beside those to a hundred keys, memory, and the time that restarts take.
 //!
-//! Each repetition fills a new cluster of each system, in turn. A figure that a system has no counterpart of is left out: a Redis
+//! Each repetition fills a new cluster of each system, in turn. A figure that a system has no counterpart of is left out: a Valkey
 //! primary without a disk restarts empty, and empties its replicas.
 
 use std::collections::BTreeMap;
@@ -9,11 +9,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate::bench::load::{Load, LoadFigures, LoadPhase, LoadWatch, RunLength};
-use quorate::bench::report::numbers::{figure as number, spread};
 use quorate::observe::LatencyRecorder;
 
-use crate::peers::{Cluster, Memory, Peer, Programs, is_ready, send};
-use crate::report::{FigureRow, by_system};
+use crate::peers::{Cluster, Memory, Peer, Programs, ask, is_ready, send};
+use crate::report::{by_system, with_spread};
 use crate::requests;
 use crate::rows::Work;
 
@@ -33,30 +32,30 @@ const IDLE_WINDOW: Duration = Duration::from_millis(400);
 /// The load between two questions whether a follower is back.
 const RESYNC_POLL: RunLength = RunLength::Duration(Duration::from_millis(50));
 
-const IN_MEMORY: [FigureRow; 12] = [
-    FigureRow { name: "64 clients, 100 keys: writes/s", asked: "–" },
-    FigureRow { name: "first writes of all keys: writes/s", asked: "–" },
-    FigureRow { name: "÷ those with 100 keys", asked: "≥ 0.85" },
-    FigureRow { name: "the longest of them, ms", asked: "≤ 15" },
-    FigureRow { name: "memory of a follower then, MB", asked: "≤ 220" },
-    FigureRow { name: "memory of the leader, MB", asked: "≤ 220" },
-    FigureRow { name: "16 writers: p99, ms", asked: "–" },
-    FigureRow { name: "a follower killed and back under them, s", asked: "≤ 2" },
-    FigureRow { name: "their p99 meanwhile ÷ that before", asked: "≤ 2" },
-    FigureRow { name: "their writes/s meanwhile ÷ those before", asked: "–" },
-    FigureRow { name: "the leader killed and restarted, until writes, s", asked: "≤ 1.5" },
-    FigureRow { name: "a follower's peak memory meanwhile ÷ that before", asked: "≤ 1.25" },
+const IN_MEMORY: [&str; 12] = [
+    "64 clients, 100 keys: writes/s",
+    "first writes of all keys: writes/s",
+    "÷ those with 100 keys",
+    "the longest of them, ms",
+    "memory of a follower then, MB",
+    "memory of the leader, MB",
+    "16 writers: p99, ms",
+    "a follower killed and back under them, s",
+    "their p99 meanwhile ÷ steady state",
+    "their writes/s meanwhile ÷ steady state",
+    "the leader killed and restarted, until writes, s",
+    "a follower's peak memory meanwhile ÷ steady state",
 ];
 
-const ON_DISK: [FigureRow; 8] = [
-    FigureRow { name: "64 clients, 100 keys: writes/s", asked: "–" },
-    FigureRow { name: "all keys, at random: writes/s", asked: "–" },
-    FigureRow { name: "÷ those with 100 keys", asked: "≥ 0.9" },
-    FigureRow { name: "p99.9 with 100 keys, ms", asked: "–" },
-    FigureRow { name: "p99.9 with all keys, snapshots included, ms", asked: "≤ 15" },
-    FigureRow { name: "the longest of them, ms", asked: "–" },
-    FigureRow { name: "memory of the leader then, MB", asked: "–" },
-    FigureRow { name: "all three killed and restarted, until writes, s", asked: "≤ 2" },
+const ON_DISK: [&str; 8] = [
+    "64 clients, 100 keys: writes/s",
+    "all keys, at random: writes/s",
+    "÷ those with 100 keys",
+    "p99.9 with 100 keys, ms",
+    "p99.9 with all keys, snapshots included, ms",
+    "the longest of them, ms",
+    "memory of the leader then, MB",
+    "all three killed and restarted, until writes, s",
 ];
 
 /// The size of the measurement.
@@ -195,10 +194,29 @@ impl Scale {
 
 /// The median of one figure over all runs, and its range.
 fn cell(runs: &[Vec<f64>], row: usize) -> String {
-    match spread(runs.iter().filter_map(|figures| figures.get(row).copied())) {
-        Some([median, least, most]) => format!("{} ({}–{})", number(median), number(least), number(most)),
-        None => "–".to_owned(),
-    }
+    with_spread(runs.iter().filter_map(|figures| figures.get(row).copied()))
+}
+
+/// What a cluster that holds many keys takes, without any load.
+pub(super) struct Footprint {
+    pub leader_megabytes: f64,
+    pub follower_megabytes: f64,
+    /// From the kill of the leader (in raft mode, of all members) to the next acknowledged write. Only of this project.
+    pub restart_seconds: Option<f64>,
+}
+
+/// Fills a new cluster in batches, lets it settle, reads its memory, and restarts it.
+pub(super) fn footprint(peer: Peer, keys: u64, programs: &Programs) -> Result<Footprint, String> {
+    let work = Work { keys, value_bytes: VALUE_BYTES, ..Work::usual(peer) };
+    let mut cluster = Cluster::start(peer, &work, programs)?;
+    fill(peer, &work, cluster.leader)?;
+    seconds_until(Instant::now(), || is_idle(&cluster))?;
+    let follower = usize::from(cluster.address(0) == cluster.leader);
+    let (leader_megabytes, follower_megabytes) =
+        (cluster.leader_megabytes()?, cluster.megabytes(follower, Memory::Now)?);
+    let killed: &[usize] = if peer.is_durable() { &[0, 1, 2] } else { &[0] };
+    let restart_seconds = peer.is_own().then(|| restart(peer, &work, &mut cluster, killed)).transpose()?;
+    Ok(Footprint { leader_megabytes, follower_megabytes, restart_seconds })
 }
 
 fn load(peer: Peer, work: &Work, cluster: &Cluster) -> Result<Load, String> {
@@ -252,8 +270,13 @@ fn seconds_until(since: Instant, is_done: impl Fn() -> bool) -> Result<f64, Stri
 fn fill(peer: Peer, work: &Work, leader: SocketAddr) -> Result<(), String> {
     let write_some = |filler: u64| {
         (filler * KEYS_AT_ONCE..work.keys).step_by((FILLERS * KEYS_AT_ONCE) as usize).try_for_each(|first| {
-            let write = requests::write_all(peer, work, first..(first + KEYS_AT_ONCE).min(work.keys));
-            seconds_until(Instant::now(), || is_acknowledged(leader, &write)).map(drop)
+            let keys = first..(first + KEYS_AT_ONCE).min(work.keys);
+            let is_written = || match peer {
+                Peer::Valkey | Peer::Redis => ask(leader, &requests::set_all(work, keys.clone()))
+                    .is_ok_and(|response| response.starts_with("+OK")),
+                _ => is_acknowledged(leader, &requests::write_all(peer, work, keys.clone())),
+            };
+            seconds_until(Instant::now(), is_written).map(drop)
         })
     };
     thread::scope(|scope| {

@@ -13,7 +13,6 @@
 //!
 //! *What-if.* One follower is supposed to be slow, and really made slow in every other turn.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +24,7 @@ use serde_json::{Value, json};
 
 use crate::peers::{self, Cluster, Peer, Programs};
 use crate::requests;
-use crate::rows::{BASE, Work};
+use crate::rows::{BASE, DELAY, Work};
 
 /// The quorum at which predictions are made.
 const QUORUM: usize = 3;
@@ -100,32 +99,9 @@ pub(super) fn measure(
     let mut rows = vec![head.map(str::to_owned).to_vec()];
     let (mut all, mut all_again, mut all_stale) = (Tally::default(), Tally::default(), Tally::default());
     for (name, clients, rate, kept) in LOADS {
-        let mut programs = programs.clone();
-        for (name, value) in
-            [("PREDICT_ROWS", &*kept.to_string()), ("PROBE_READS", "300"), ("ALLOW_FAULTS", "1")]
-        {
-            programs.settings.push((name.to_owned(), value.to_owned()));
-        }
-        let work = Work { clients, quorum: None, has_delay: true, ..BASE };
-        let cluster = Cluster::start(Peer::Quorate, &work, &programs)?;
-        let run = Run { leader: cluster.leader, work, rate, kept };
+        let run = Run::start(programs, clients, rate, kept)?;
         for (min, max) in DELAYS_US.iter().take(settings_max) {
-            run.change(&json!({"min_delay": format!("{min}us"), "max_delay": format!("{max}us")}))?;
-            let (mut tally, mut again, mut stale) = (Tally::default(), Tally::default(), Tally::default());
-            for quorum in OTHERS.repeat(repetitions) {
-                let turns = run.load([QUORUM, quorum].map(|quorum| {
-                    let setting = json!({ "write_quorum": quorum }).to_string();
-                    ("PUT", "/config".to_owned(), setting)
-                }))?;
-                let (at_this, at_other) = in_turns(&turns, |row| row.quorum == QUORUM);
-                let writes = at_this.concat();
-                let (predicted, real) = (supposing(&writes, &[]), supposing(&at_other.concat(), &[]));
-                tally.add(latencies(&predicted, &real, quorum));
-                stale.add(staleness(&writes, &real, quorum, &[]));
-                let half = |nth| supposing(&every_other(&at_this, nth), &[]);
-                let halves = (half(0), half(1));
-                (1..=5).for_each(|quorum| again.add(latencies(&halves.0, &halves.1, quorum)));
-            }
+            let [tally, again, stale] = run.check_quorums((*min, *max), repetitions)?;
             rows.push(line(&format!("{name}, {min}–{max} µs"), tally, again, stale));
             all.add(tally);
             all_again.add(again);
@@ -148,6 +124,23 @@ pub(super) fn measure(
     Ok(report)
 }
 
+/// A table of the checks for single writes with the default delays, summed over the repetitions.
+pub(super) fn summary(programs: &Programs, repetitions: usize) -> Result<String, String> {
+    let (_, clients, rate, kept) = LOADS[0];
+    let delays_us = (DELAY.min.as_micros() as u64, DELAY.max.as_micros() as u64);
+    let [latency, floor, stale] =
+        Run::start(programs, clients, rate, kept)?.check_quorums(delays_us, repetitions)?;
+    let row = |name: &str, tally: Tally, close: String| {
+        vec![name.to_owned(), tally.checks.to_string(), Tally::share(tally.in_band, tally.checks), close]
+    };
+    Ok(markdown(&[
+        ["check", "count", "in the 95 % band", "within 10 %"].map(str::to_owned).to_vec(),
+        row("latency", latency, Tally::share(latency.close, latency.checks)),
+        row("noise floor", floor, Tally::share(floor.close, floor.checks)),
+        row("staleness", stale, "–".to_owned()),
+    ]))
+}
+
 fn line(name: &str, latency: Tally, again: Tally, stale: Tally) -> Vec<String> {
     vec![
         name.to_owned(),
@@ -166,7 +159,7 @@ type Rows = Vec<Arc<Row>>;
 
 /// A cluster under one kind of load.
 struct Run {
-    leader: SocketAddr,
+    cluster: Cluster,
     work: Work,
     rate: f64,
     /// Rows that the leader keeps.
@@ -174,6 +167,38 @@ struct Run {
 }
 
 impl Run {
+    fn start(programs: &Programs, clients: usize, rate: f64, kept: u32) -> Result<Run, String> {
+        let mut programs = programs.clone();
+        for (name, value) in
+            [("PREDICT_ROWS", &*kept.to_string()), ("PROBE_READS", "300"), ("ALLOW_FAULTS", "1")]
+        {
+            programs.settings.push((name.to_owned(), value.to_owned()));
+        }
+        let work = Work { clients, quorum: None, has_delay: true, ..BASE };
+        Ok(Run { cluster: Cluster::start(Peer::Quorate, &work, &programs)?, work, rate, kept })
+    }
+
+    /// Predicts and runs each of the other quorums with these delays. Returns the checks of latency, of the floor, and of staleness.
+    fn check_quorums(&self, (min, max): (u64, u64), repetitions: usize) -> Result<[Tally; 3], String> {
+        self.change(&json!({"min_delay": format!("{min}us"), "max_delay": format!("{max}us")}))?;
+        let [mut tally, mut again, mut stale] = [Tally::default(); 3];
+        for quorum in OTHERS.repeat(repetitions) {
+            let turns = self.load([QUORUM, quorum].map(|quorum| {
+                let setting = json!({ "write_quorum": quorum }).to_string();
+                ("PUT", "/config".to_owned(), setting)
+            }))?;
+            let (at_this, at_other) = in_turns(&turns, |row| row.quorum == QUORUM);
+            let writes = at_this.concat();
+            let (predicted, real) = (supposing(&writes, &[]), supposing(&at_other.concat(), &[]));
+            tally.add(latencies(&predicted, &real, quorum));
+            stale.add(staleness(&writes, &real, quorum, &[]));
+            let half = |nth| supposing(&every_other(&at_this, nth), &[]);
+            let halves = (half(0), half(1));
+            (1..=5).for_each(|quorum| again.add(latencies(&halves.0, &halves.1, quorum)));
+        }
+        Ok([tally, again, stale])
+    }
+
     /// Writes until the leader has only rows of this load, and returns them. Every other turn begins with the first request, and
     /// the others with the second.
     fn load(&self, ways: [(&str, String, String); 2]) -> Result<Rows, String> {
@@ -181,7 +206,7 @@ impl Run {
         let rows_per_s = self.rate.min(ROWS_PER_SECOND_MAX);
         let turns = 1.3 * f64::from(self.kept) / rows_per_s / TURN.as_secs_f64();
         let phase = LoadPhase { rate: Some(self.rate), ..LoadPhase::closed(RunLength::Duration(TURN)) };
-        let mut load = requests::load(Peer::Quorate, &self.work, &[self.leader])?;
+        let mut load = requests::load(Peer::Quorate, &self.work, &[self.cluster.leader])?;
         for (method, path, body) in ways.iter().cycle().take(turns.ceil() as usize) {
             self.ask(method, path, body)?;
             load.run(phase, &LoadWatch::default())?;
@@ -203,7 +228,7 @@ impl Run {
             "{method} {path} HTTP/1.0\r\ncontent-type: application/json\r\ncontent-length: {length}\r\n\r\n{body}"
         );
         let answer =
-            peers::ask(self.leader, &request).map_err(|error| format!("{method} {path}: {error}"))?;
+            peers::ask(self.cluster.leader, &request).map_err(|error| format!("{method} {path}: {error}"))?;
         match answer.split_once("\r\n\r\n") {
             Some((head, body)) if head.split(' ').nth(1) == Some("200") => Ok(body.to_owned()),
             _ => Err(format!("{method} {path}: {answer}")),

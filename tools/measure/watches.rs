@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use parking_lot::Mutex;
 use quorate::bench::load::{LoadPhase, LoadWatch, RunLength};
 use quorate::observe::LatencyRecorder;
@@ -19,7 +18,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use crate::client::Client;
 use crate::measure_promises;
 use crate::peers::{Cluster, Peer, Programs};
-use crate::report::{FigureRow, by_system};
+use crate::report::by_system;
 use crate::requests;
 use crate::rows::Work;
 
@@ -41,13 +40,13 @@ const WATCHED: Duration = Duration::from_secs(10);
 /// Versions that a new cluster may use for itself, at most.
 const OWN_VERSIONS: u64 = 1_000;
 
-const FIGURES: &[FigureRow] = &[
-    FigureRow { name: "10,000 that wait: memory of the leader, MB", asked: "≤ 100" },
-    FigureRow { name: "writes of 64 clients, with them ÷ without", asked: "≥ 0.98" },
-    FigureRow { name: "1,000 of one key, at 1,000 changes/s: delivered", asked: "100 %" },
-    FigureRow { name: "behind the acknowledgement, p50, ms", asked: "–" },
-    FigureRow { name: "p99, ms", asked: "≤ 50" },
-    FigureRow { name: "processor time of the nodes, µs a change and watch", asked: "–" },
+const FIGURES: &[&str] = &[
+    "10,000 idle watches: added memory of the leader, MB",
+    "writes of 64 clients, with them ÷ without",
+    "1,000 of one key, at 1,000 changes/s: delivered",
+    "behind the acknowledgement, p50, ms",
+    "p99, ms",
+    "CPU time of the nodes, µs per change and watch",
 ];
 
 /// Measures both, and returns a table.
@@ -57,11 +56,7 @@ pub(super) fn measure(
     commit: &str,
     machine: &str,
 ) -> Result<String, String> {
-    // A watch is a file here and one in the leader.
-    let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).map_err(|error| error.to_string())?;
-    setrlimit(Resource::RLIMIT_NOFILE, hard, hard).map_err(|error| error.to_string())?;
-    let mut programs = programs.clone();
-    programs.settings.push(("MAX_CONNECTIONS".into(), "20000".into()));
+    let programs = with_room(programs);
     let measured = measure_promises(peers, |peer| {
         let (ratio, megabytes) = idle(peer, &programs)?;
         let Behind { delivered, p50_ms, p99_ms, cpu_us } = busy(peer, &programs)?;
@@ -77,6 +72,28 @@ pub(super) fn measure(
     Ok(format!("Commit {commit}; {machine}.\n\n{}", by_system(FIGURES, &measured)))
 }
 
+/// The same programs, with a connection limit that admits all watches.
+fn with_room(programs: &Programs) -> Programs {
+    let mut programs = programs.clone();
+    programs.settings.push(("MAX_CONNECTIONS".into(), "20000".into()));
+    programs
+}
+
+/// The megabytes that [`IDLE`] watches add to the leader of a new cluster.
+pub(super) fn idle_megabytes(peer: Peer, programs: &Programs) -> Result<f64, String> {
+    let cluster = Cluster::start(peer, &Work::usual(peer), &with_room(programs))?;
+    open_idle(peer, &cluster).map(|(_, megabytes)| megabytes)
+}
+
+/// Opens [`IDLE`] watches at the leader. Returns them, and the megabytes that they add to it.
+fn open_idle(peer: Peer, cluster: &Cluster) -> Result<(Vec<TcpStream>, f64), String> {
+    let without = cluster.leader_megabytes()?;
+    let watches: Result<Vec<TcpStream>, _> =
+        (0..IDLE).map(|nth| open(peer, cluster.leader, &format!("idle{nth:08}"))).collect();
+    let watches = watches.map_err(|error| format!("a watch cannot be opened: {error}"))?;
+    Ok((watches, cluster.leader_megabytes()? - without))
+}
+
 /// The rate of writes with watches that wait, as a share of the rate without, and the memory that they take.
 fn idle(peer: Peer, programs: &Programs) -> Result<(f64, f64), String> {
     let (mut ratios, mut megabytes) = (Vec::new(), Vec::new());
@@ -90,11 +107,8 @@ fn idle(peer: Peer, programs: &Programs) -> Result<(f64, f64), String> {
         };
         load(MEASURED / 2)?;
         let before = load(MEASURED)?;
-        let memory = cluster.leader_megabytes()?;
-        let watches: Result<Vec<TcpStream>, _> =
-            (0..IDLE).map(|nth| open(peer, cluster.leader, &format!("idle{nth:08}"))).collect();
-        let watches = watches.map_err(|error| format!("a watch cannot be opened: {error}"))?;
-        megabytes.push(cluster.leader_megabytes()? - memory);
+        let (watches, added) = open_idle(peer, &cluster)?;
+        megabytes.push(added);
         let with = load(MEASURED)?;
         drop(watches);
         let after = load(MEASURED)?;
@@ -114,6 +128,7 @@ fn idle(peer: Peer, programs: &Programs) -> Result<(f64, f64), String> {
 /// Opens a watch of a key, and waits until it is open.
 fn open(peer: Peer, leader: SocketAddr, key: &str) -> std::io::Result<TcpStream> {
     let mut stream = TcpStream::connect(leader)?;
+    stream.set_read_timeout(Some(requests::TIME_LIMIT))?;
     let (request, begun) = match peer {
         Peer::Etcd => {
             let body = format!(r#"{{"create_request":{{"key":"{key}"}}}}"#);

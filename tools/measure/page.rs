@@ -1,0 +1,219 @@
+//! Every figure of docs/bench.md, from one build in one run.
+//!
+//! The page never mixes runs: it is written once, at the end, and a section whose measurement failed says so in place of its table.
+
+use std::fs;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Instant;
+
+use quorate::bench::report::numbers::{figure as number, thousands};
+use quorate::bench::report::table::markdown;
+use serde::Deserialize;
+
+use crate::peers::{self, Peer, Programs};
+use crate::report::{self, by_system, with_spread};
+use crate::rows::{self, Row};
+use crate::scale::{self, Footprint};
+use crate::{Args, failover, truth, watches};
+
+/// Leaders that are killed for each repetition: the random election timeout takes more samples than the other figures.
+const KILLS_PER_REPETITION: usize = 5;
+/// The chart of `quorate bench` that the page shows.
+const CHART: &str = "latency.svg";
+/// Names in `rows::compare` and `rows::raft`, and their titles on the page.
+const QUORUM_ROWS: &[(&str, &str)] = &[("write-1", "1 writer"), ("write-64", "64 writers")];
+const RAFT_ROWS: &[(&str, &str)] =
+    &[("write-1-3", "1 writer"), ("write-64-3", "64 writers"), ("linear-leader", "64 readers")];
+
+/// Measures one section, and returns its Markdown.
+type Section = fn(&Args, &Programs) -> Result<String, String>;
+
+/// The sections, by the names in their marks.
+const SECTIONS: [(&str, Section); 7] = [
+    ("setup", setup),
+    ("quorums", quorums),
+    ("quorum mode", |args, _| compare(args, rows::compare(), QUORUM_ROWS)),
+    ("raft mode", |args, _| compare(args, rows::raft(), RAFT_ROWS)),
+    ("elections", |args, programs| failover::table(programs, KILLS_PER_REPETITION * args.repetitions)),
+    ("memory", memory),
+    ("predictions", |args, programs| truth::summary(programs, args.repetitions)),
+];
+
+/// Prints all sections, and writes them into the file of `--markdown`.
+pub(super) fn measure(args: &Args, programs: &Programs) -> Result<(), String> {
+    if args.against.is_some() || !args.rows.is_empty() || args.list || args.append || args.report_only {
+        return Err("page takes none of --against, --rows, --list, --append and --report-only".to_owned());
+    }
+    // What would fail minutes later fails now.
+    for peer in args.peers.iter().chain([&Peer::Quorate]) {
+        let is_there = match peer {
+            Peer::Bare | Peer::Plain => programs.plain.exists(),
+            _ => programs.version(*peer).is_some(),
+        };
+        if !is_there {
+            return Err(format!("cannot run {}", programs.of(*peer).display()));
+        }
+    }
+    args.markdown.as_deref().map(read).transpose()?;
+
+    let (mut sections, mut failed) = (Vec::new(), Vec::new());
+    for (name, section) in SECTIONS {
+        let begun = Instant::now();
+        let text = section(args, programs).unwrap_or_else(|error| {
+            eprintln!("{name} FAILED: {error}");
+            failed.push(name);
+            "The measurement failed.\n".to_owned()
+        });
+        println!("\n{name} ({:.0} s):\n\n{text}", begun.elapsed().as_secs_f64());
+        sections.push((name, unpadded(&text)));
+    }
+    if let Some(path) = &args.markdown {
+        let put = |page: String, (name, text): &(&str, String)| report::put_into(&page, name, text);
+        let page = sections.iter().try_fold(read(path)?, put)?;
+        fs::write(path, page).map_err(|error| format!("{}: {error}", path.display()))?;
+    }
+    if failed.is_empty() { Ok(()) } else { Err(format!("failed: {}", failed.join(", "))) }
+}
+
+/// Markdown without the padding that aligns its tables in a terminal.
+fn unpadded(text: &str) -> String {
+    let line = |line: &str| match line.starts_with("|-") {
+        true => line.replace('-', "").replace("|:", "|---:").replace("||", "|---|").replace("||", "|---|"),
+        false => line.split_whitespace().collect::<Vec<_>>().join(" "),
+    };
+    text.lines().map(|text| line(text) + "\n").collect()
+}
+
+fn read(path: &Path) -> Result<String, String> {
+    fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))
+}
+
+fn setup(args: &Args, programs: &Programs) -> Result<String, String> {
+    let Args { commit, repetitions, seconds, warm_up, .. } = args;
+    let version = programs.version(Peer::Quorate).ok_or("quorate reports no version")?;
+    let settings: String = args.settings.iter().map(|(name, value)| format!(", `{name}={value}`")).collect();
+    let unoptimised =
+        if cfg!(debug_assertions) { " **The load and the baselines are debug builds.**" } else { "" };
+    Ok(format!(
+        "quorate {version}, commit {commit}{settings}; {}.\n\
+         Median (min–max) of {repetitions} runs; a load runs for {seconds} s after a warm-up of {warm_up} s.{unoptimised}\n",
+        crate::machine(programs, &args.peers)
+    ))
+}
+
+/// What the page takes from the `results.json` of `quorate bench`.
+#[derive(Deserialize)]
+struct Results {
+    quorums: Vec<Quorum>,
+}
+
+#[derive(Deserialize)]
+struct Quorum {
+    quorum: usize,
+    ideal: Ideal,
+    repeats: Vec<Repeat>,
+}
+
+#[derive(Deserialize)]
+struct Ideal {
+    p50_us: f64,
+}
+
+#[derive(Deserialize)]
+struct Repeat {
+    p50_us: f64,
+    p99_us: f64,
+    writes_per_s: f64,
+}
+
+/// Runs `quorate bench` with one writer, as a user would, and copies its chart into the page's directory.
+fn quorums(args: &Args, programs: &Programs) -> Result<String, String> {
+    let directory = tempfile::tempdir().map_err(|error| format!("no directory for a report: {error}"))?;
+    let mut bench = peers::command_that_ends_with_us();
+    bench.arg(&programs.quorate).args(["bench", "--writers", "1", "--report"]).arg(directory.path());
+    bench.args(["--repeats", &args.repetitions.to_string(), "--duration", &format!("{}s", args.seconds)]);
+    bench.envs(programs.settings.iter().cloned()).stdin(Stdio::null()).stdout(std::io::stderr());
+    let status = bench.status().map_err(|error| format!("cannot run setpriv: {error}"))?;
+    if !status.success() {
+        return Err(format!("quorate bench ended with {status}"));
+    }
+    let results: Results = serde_json::from_str(&read(&directory.path().join("results.json"))?)
+        .map_err(|error| format!("results.json: {error}"))?;
+    if let Some(page) = &args.markdown {
+        fs::copy(directory.path().join(CHART), page.with_file_name(CHART))
+            .map_err(|error| format!("{CHART}: {error}"))?;
+    }
+    let mut table =
+        vec![["quorum", "ideal p50 µs", "p50 µs", "p99 µs", "writes/s"].map(str::to_owned).to_vec()];
+    for Quorum { quorum, ideal, repeats } in results.quorums {
+        let cell = |get: fn(&Repeat) -> f64| with_spread(repeats.iter().map(get));
+        let (p50, p99, rate) = (cell(|r| r.p50_us), cell(|r| r.p99_us), cell(|r| r.writes_per_s));
+        table.push(vec![quorum.to_string(), number(ideal.p50_us), p50, p99, rate]);
+    }
+    Ok(markdown(&table))
+}
+
+/// The rows of these names, in this order and with these titles.
+fn choose(mut all: Vec<Row>, chosen: &[(&str, &str)]) -> Vec<Row> {
+    let take = |(name, title): &(&str, &str)| {
+        let row = all.swap_remove(all.iter().position(|row| row.name == *name)?);
+        Some(Row { title: (*title).to_owned(), ..row })
+    };
+    chosen.iter().filter_map(take).collect()
+}
+
+fn compare(args: &Args, all: Vec<Row>, chosen: &[(&str, &str)]) -> Result<String, String> {
+    let rows = choose(all, chosen);
+    let out = args.out.clone().unwrap_or_else(|| "target/page.jsonl".into());
+    // Each table has a file of its own.
+    let out = out.with_extension(format!("{}.jsonl", rows[0].peers[0]));
+    match crate::measure_all(args, &rows, &out)? {
+        0 => Ok(report::summary(&rows, &crate::read_lines(&out)?)),
+        failed => Err(format!("{failed} measurements failed")),
+    }
+}
+
+/// Many keys and idle watches. etcd has no column: filling it takes longer than all the other systems together.
+fn memory(args: &Args, programs: &Programs) -> Result<String, String> {
+    let peers = [Peer::Quorate, Peer::Valkey, Peer::Redis, Peer::Raft];
+    let mut columns = Vec::new();
+    for peer in peers.into_iter().filter(|peer| args.peers.contains(peer)) {
+        let mut runs = Vec::new();
+        for repetition in 1..=args.repetitions {
+            let Footprint { leader_megabytes, follower_megabytes, restart_seconds } =
+                scale::footprint(peer, args.keys, programs).map_err(|error| format!("{peer}: {error}"))?;
+            let watches = peer.is_own().then(|| watches::idle_megabytes(peer, programs)).transpose()?;
+            let figures = [Some(leader_megabytes), Some(follower_megabytes), restart_seconds, watches];
+            eprintln!("{repetition} {peer:<9} {figures:.2?}");
+            runs.push(figures);
+        }
+        columns.push((peer, (0..4).map(|nth| with_spread(runs.iter().filter_map(|run| run[nth]))).collect()));
+    }
+    let keys = thousands(args.keys as f64);
+    let [leader, follower, restart] =
+        ["leader, MB", "follower, MB", "restart, s"].map(|name| format!("{keys} keys: {name}"));
+    Ok(by_system(&[&leader, &follower, &restart, "10,000 idle watches, MB"], &columns))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_keeps_its_cells_and_alignment_without_padding() {
+        let table = "| a    | b  |     n |\n|------|----|------:|\n| long | 1  | 1 (2) |\n\nText.\n";
+        assert_eq!(unpadded(table), "| a | b | n |\n|---|---|---:|\n| long | 1 | 1 (2) |\n\nText.\n");
+    }
+
+    #[test]
+    fn the_page_has_the_marks_of_every_section_and_its_rows_exist() {
+        let page = include_str!("../../docs/bench.md");
+        for (name, _) in SECTIONS {
+            let written = report::put_into(page, name, "new table\n").unwrap();
+            assert!(!written.starts_with(page), "{name} is appended");
+        }
+        assert_eq!(choose(rows::compare(), QUORUM_ROWS).len(), QUORUM_ROWS.len());
+        assert_eq!(choose(rows::raft(), RAFT_ROWS).len(), RAFT_ROWS.len());
+    }
+}
