@@ -8,7 +8,7 @@ use clap::Parser;
 use quorate::cli::{self, Cli, CliError};
 
 /// A node makes and drops a handful of small things per request, some of which stay for long (values, the backlog): the
-/// system's allocator spends a tenth of the leader's time on that (docs/bench.md).
+/// system's allocator spends a tenth of the leader's time on that. jemalloc is as fast as this one, but needs `make` to build.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -14,7 +14,7 @@ use utoipa_axum::routes;
 
 use super::codec::error::{ApiError, Code};
 use super::codec::response::json;
-use super::middleware::{admission, auth, cors};
+use super::middleware::{admission, auth, cors, hosts};
 use super::openapi;
 use super::routes::admin::{backup, config, faults, members};
 use super::routes::data::{kv, lease, list, read_write, transaction, watch};
@@ -120,7 +120,8 @@ fn nearest(path: &str, paths: &[String]) -> Option<String> {
 async fn method_not_allowed(State(api): State<Arc<Api>>, request: Request) -> Response {
     let (method, path) = (request.method(), request.uri().path());
     let message = format!("{path} does not take {method}; the header `allow` says what it takes");
-    let failure = ApiError::new(Code::MethodNotAllowed, message);
+    let foreign = hosts::rejection(&api.allowed_hosts, request.headers());
+    let failure = foreign.unwrap_or_else(|| ApiError::new(Code::MethodNotAllowed, message));
     api.refuse(request, failure).await
 }
 

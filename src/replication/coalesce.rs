@@ -3,7 +3,7 @@
 //! A busy node has unread requests in its sockets. If a batch left without them, batches would shrink and each write would cost more,
 //! the faster the other nodes answer.
 
-/// Rounds in which other tasks run before a batch leaves, at most.
+/// Rounds in which other tasks run before a batch leaves, at most. One or six cost more CPU time per write.
 const COALESCE_ROUNDS_MAX: usize = 3;
 
 /// Lets other tasks run for as long as each round changes the count of `writes`. On an idle node this costs one poll of the sockets.

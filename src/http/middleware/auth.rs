@@ -94,7 +94,7 @@ fn denial(api: &Api, required: Principal, headers: &HeaderMap) -> Option<ApiErro
         let advice = "send `authorization: Bearer <CLUSTER_TOKEN>`; all nodes share one CLUSTER_TOKEN";
         return Some(ApiError::new(Code::Unauthorized, format!("{problem}: {advice}")));
     }
-    hosts::is_foreign(&api.allowed_hosts, headers).then(|| hosts::refusal(headers))
+    hosts::rejection(&api.allowed_hosts, headers)
 }
 
 fn check_token(headers: &HeaderMap, token: &str) -> Result<(), &'static str> {

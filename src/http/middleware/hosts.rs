@@ -12,7 +12,7 @@ use crate::http::codec::error::{ApiError, Code};
 
 /// Returns true if a browser sends the request to a name that is not this node's. `allowed` are the names under which browsers may
 /// open it.
-pub(crate) fn is_foreign(allowed: &[String], headers: &HeaderMap) -> bool {
+fn is_foreign(allowed: &[String], headers: &HeaderMap) -> bool {
     let Some(host) = headers.get(HOST) else { return false };
     // Most requests name an address, and all are asked. No domain ends with a number, so digits and dots are nobody's name.
     let mut name = host.as_bytes().iter().take_while(|byte| **byte != b':');
@@ -35,15 +35,13 @@ pub(crate) fn is_browser(headers: &HeaderMap) -> bool {
     headers.contains_key(ORIGIN) || (headers.contains_key(ACCEPT_LANGUAGE) && !is_node_fetch)
 }
 
-/// The error for a browser that has sent these headers.
-pub(crate) fn refusal(headers: &HeaderMap) -> ApiError {
-    let name = headers.get(HOST).and_then(|host| host.to_str().ok()).map_or("", without_port);
-    ApiError::new(
-        Code::ForbiddenHost,
-        format!(
-            "browsers may not open this node as {name:?}: add it to ALLOWED_HOSTS, or use localhost or an address"
-        ),
-    )
+/// The error for a request with these headers, if it is foreign.
+pub(crate) fn rejection(allowed: &[String], headers: &HeaderMap) -> Option<ApiError> {
+    is_foreign(allowed, headers).then(|| {
+        let name = headers.get(HOST).and_then(|host| host.to_str().ok()).map_or("", without_port);
+        let advice = "add it to ALLOWED_HOSTS, or use localhost or an address";
+        ApiError::new(Code::ForbiddenHost, format!("browsers may not open this node as {name:?}: {advice}"))
+    })
 }
 
 fn without_port(host: &str) -> &str {

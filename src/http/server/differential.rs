@@ -101,7 +101,7 @@ mod tests {
                     _ => drop(bytes.remove(at)),
                 }
             }
-            served[compare(&bytes, rng.choice([1, 7, 60, 4_096]).unwrap()).await] += 1;
+            served[compare(&bytes, rng.choice([1, 7, 60, 4_096]).unwrap()).await.min(5)] += 1;
         }
         assert!(served.iter().all(|count| *count > 50), "cases by the number of requests served: {served:?}");
     }

@@ -14,6 +14,9 @@ use crate::support::processes::{Client, Cluster, Process, TIME_LIMIT, until};
 const DEFAULTS: &str = "server { listen 127.0.0.1:8080; location / { proxy_pass http://127.0.0.1:8000; } }";
 const SHIPPED: &str = include_str!("../../../contrib/nginx/quorate.conf");
 
+/// A value that makes a request of exactly 1 MiB.
+const LARGEST_BYTES: usize = (1 << 20) - r#"{"key":"a","value":""}"#.len();
+
 /// An nginx in front of one node.
 struct Nginx {
     addr: SocketAddr,
@@ -60,11 +63,22 @@ impl Drop for Nginx {
 /// Makes the largest writes that a client may, and a small one after them.
 fn write_largest(leader: &Process) {
     for key in ["a", "b", "c"] {
-        let value = "x".repeat((1 << 20) - r#"{"key":"a","value":""}"#.len());
+        let value = "x".repeat(LARGEST_BYTES);
         for body in [json!({"key": key, "value": value}), json!({"key": "small", "value": key})] {
             let response = leader.post("/write", &body).unwrap();
             assert_eq!(response.status, 200, "{:.300}", response.body.to_string());
         }
+    }
+}
+
+fn assert_has_largest(node: &Process) {
+    until("the last write has arrived", || {
+        let small = node.get("/read?key=small")?.body;
+        (small["value"] == "c").then_some(()).ok_or(small.to_string())
+    });
+    for key in ["a", "b", "c"] {
+        let read = node.get(&format!("/read?key={key}")).unwrap().body;
+        assert_eq!(read["value"].as_str().map(str::len), Some(LARGEST_BYTES), "{key}");
     }
 }
 
@@ -84,8 +98,7 @@ fn quorum_mode_replicates_through_nginx() {
             cluster.kill(&[node]);
             cluster.restart(&[node]);
             cluster.wait_whole(0);
-            cluster.converged(&[0, 1]);
-            assert_eq!(cluster.nodes[node].get("/read?key=small").unwrap().body["value"], "c");
+            assert_has_largest(&cluster.nodes[node]);
         }
         let (streams, parts) = (nginx.logged("/replicate", 101), nginx.logged("/replicate", 202));
         assert_eq!((streams > 0, parts > 0), (server == SHIPPED, server == DEFAULTS), "{server}");
@@ -114,7 +127,7 @@ fn raft_mode_replicates_through_nginx() {
         (0..3).for_each(|_| write_largest(&members.nodes[1 - members.leader()]));
         members.nodes[2].start();
         members.wait_voters(3);
-        members.converged(&members.all());
+        members.nodes.iter().for_each(assert_has_largest);
         let logged = |path, status| proxies.iter().map(|nginx| nginx.logged(path, status)).sum::<usize>();
         assert!(logged("/raft/snapshot", 200) > 0);
         members.kill(&[0, 1, 2]);

@@ -10,8 +10,8 @@
 //! against losing that state later. It detects a copied, restored or truncated file whether the mark was synced or only
 //! written, because both are read through the same kernel. Only a power cut together with a lost end of the write-ahead
 //! log can leave a mark that is older than the last acknowledgement, by about [`super::MARK_SYNC_EVERY`] on
-//! a fast disk, and 16 times as long as a sync takes on a slow one, but no more than 5 s. A sync before every answer closed that gap, but cost a quarter of a lone write's time
-//! (docs/bench.md). Votes, and marks that go down, are synced at once.
+//! a fast disk, and 16 times as long as a sync takes on a slow one, but no more than 5 s. A sync before every response would close that
+//! gap, at a quarter of a lone write's time. Votes, and marks that go down, are synced at once.
 //!
 //! The file has two slots of one sector each. The slot that is certainly on disk is not touched until the other one is:
 //! a torn write never destroys the last synced mark. A slot is a line of JSON that people can read.
