@@ -2,6 +2,9 @@
 //!
 //! A duration needs a unit, because `MIN_DELAY=5` could be five seconds or five milliseconds. Zero needs none.
 //! Fractions are exact decimals (`0.1ms` is 100,000 ns, not a float near it).
+//!
+//! `humantime` does not fit: it rejects `0.0001h` and `1.0ns`, which releases accept, and reads the typing errors `5M` as five months
+//! and `1 2s` as twelve seconds.
 
 use std::time::Duration;
 
@@ -120,6 +123,10 @@ mod tests {
             ("1m", 60_000_000_000),
             ("1h", 3_600_000_000_000),
             ("7ns", 7),
+            ("1.0ns", 1),
+            ("100\u{3bc}s", 100_000),
+            ("0.5000000000min", 30_000_000_000),
+            ("0.0001h", 360_000_000),
         ] {
             assert_eq!(parse_duration(text), Ok(Duration::from_nanos(nanos)), "{text}");
         }
@@ -139,6 +146,7 @@ mod tests {
             "1.2.3s",
             "1ms 2s",
             "1day",
+            "5M",
             "0.1ns",
             "1e3ms",
             "99999999999h",

@@ -37,36 +37,12 @@ pub(super) fn check_name(name: &str) -> Option<String> {
     }
     let is_near = |known: &str| {
         let tolerated = if known.len() <= SHORT_NAME_CHARS { 1 } else { DISTANCE_MAX };
-        let difference = distance(name, known);
+        let difference = strsim::osa_distance(name, known);
         (difference <= tolerated).then_some(difference)
     };
     let near = SETTINGS.iter().filter_map(|setting| Some((is_near(setting.name)?, setting.name)));
     let (_, nearest) = near.min()?;
     Some(format!("{name} is not a setting and was ignored: did you mean {nearest}?"))
-}
-
-/// Characters to add, to leave out, to replace, or neighbours to exchange, to make one text of the other (the optimal
-/// string alignment distance).
-fn distance(one: &str, other: &str) -> usize {
-    let (one, other): (Vec<char>, Vec<char>) = (one.chars().collect(), other.chars().collect());
-    if one.len().abs_diff(other.len()) > DISTANCE_MAX {
-        return usize::MAX;
-    }
-    // Rows of the table for the last two characters of `one`, and for the next.
-    let (mut before, mut last): (Vec<usize>, Vec<usize>) = (Vec::new(), (0..=other.len()).collect());
-    for i in 1..=one.len() {
-        let mut next = vec![i];
-        for j in 1..=other.len() {
-            let replaced = last[j - 1] + usize::from(one[i - 1] != other[j - 1]);
-            let mut least = replaced.min(last[j] + 1).min(next[j - 1] + 1);
-            if i > 1 && j > 1 && one[i - 1] == other[j - 2] && one[i - 2] == other[j - 1] {
-                least = least.min(before[j - 2] + 1);
-            }
-            next.push(least);
-        }
-        (before, last) = (last, next);
-    }
-    last[other.len()]
 }
 
 #[cfg(test)]

@@ -127,7 +127,8 @@ const HOMES: &[(&str, &[&str])] = &[
     ("plotters", &["bench::report::picture"]),
     ("maud", &["http::routes::dashboard", "bench::report::page"]),
     ("prometheus_client", &["observe::buckets", "http::routes::observe::metrics"]),
-    ("humantime", &["bench::machine"]),
+    ("humantime", &["bench::machine", "node::backups"]),
+    ("strsim", &["config::unknown"]),
     ("tracing_subscriber", &["cli::logging"]),
     ("tempfile", &["cli::commands::backup", "cli::commands::cluster", "replication::raft::internals"]),
     (

@@ -3,6 +3,9 @@
 //! Logging never blocks the process. A task adds its line to the queue and continues. If the queue is full because
 //! nobody reads the pipe, or the line cannot be written because the disk is full or the pipe is closed, the line is
 //! dropped and counted, and the number is logged once writing works again.
+//!
+//! `tracing-appender` does not fit: it counts no failed writes, bounds its queue in lines and not in bytes, and with a full queue
+//! prints to stdout at exit, which blocks if that is the same pipe.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Write};
