@@ -7,8 +7,9 @@
         print(event["event"], event["key"])
 
 Changes carry an Idempotency-Key. So they are sent again, to one node after the other, until one answers, and are done once.
+A URL may have the path below which a proxy serves the node.
 """
-import json
+import contextlib
 import time
 import uuid
 
@@ -16,7 +17,10 @@ import requests
 
 
 class QuorateError(Exception):
-    """A node has refused: `code` says why, and `answer` is all that it said."""
+    """A request has failed: `code` says why, and `answer` is all that the node said.
+
+    The code is "no_answer" if no node has responded, and "unknown_outcome" if a change may have been made without a response.
+    """
 
     def __init__(self, status, answer):
         super().__init__(answer.get("message", f"status {status}"))
@@ -27,7 +31,7 @@ class Quorate:
     """A cluster, known by the addresses of some nodes. `patience` is how many seconds a request is tried for."""
 
     def __init__(self, *urls, patience=30):
-        self.urls, self.patience, self.session = list(urls), patience, requests.Session()
+        self.urls, self.patience, self.session = [url.rstrip("/") for url in urls], patience, requests.Session()
 
     def get(self, key, **parameters):
         """The value of a key and its version, or (None, 0). Parameters are those of /read, such as min_version=7."""
@@ -62,20 +66,45 @@ class Quorate:
 
     def _ask(self, method, path, timeout=5, **request):
         headers = {} if method == "GET" else {"idempotency-key": str(uuid.uuid4())}
-        deadline = time.monotonic() + self.patience
+        deadline, rejected_by, unknown = time.monotonic() + self.patience, set(), None
         while True:
-            try:
-                response = self.session.request(method, self.urls[0] + path, headers=headers, timeout=timeout, **request)
-                status, answer = response.status_code, response.json()
-            except (requests.RequestException, json.JSONDecodeError) as error:
-                status, answer = 503, {"error": "no_answer", "message": str(error)}
-            if status == 200:
-                return answer
-            leader = answer.get("leader") if status == 421 else None
-            if status not in (421, 502, 503, 504) or time.monotonic() > deadline:
-                raise QuorateError(status, answer)
-            if leader:
-                self.urls = [leader] + [url for url in self.urls if url != leader]
+            url = self.urls[0]
+            status, answer = self._send(method, url + path, headers=headers, timeout=timeout, **request)
+            if answer.get("error") != "no_answer":
+                if status == 200:
+                    return answer
+                # These hold for earlier attempts too.
+                if status in (404, 412, 422):
+                    raise QuorateError(status, answer)
+                is_final, may_be_made = status not in (421, 503, 504), status in (500, 504)
+            elif 300 <= status < 499 and status != 408:
+                # A proxy has not forwarded it, for its size perhaps. Another one may.
+                rejected_by.add(url)
+                is_final, may_be_made = rejected_by >= set(self.urls), False
             else:
-                self.urls = self.urls[1:] + self.urls[:1]
-                time.sleep(0.1)
+                is_final, may_be_made = False, True
+            if may_be_made and method != "GET":
+                unknown = QuorateError(status, answer if "node_id" in answer else {**answer, "error": "unknown_outcome"})
+            if is_final or time.monotonic() > deadline:
+                raise unknown or QuorateError(status, answer)
+            self.urls = self.urls[1:] + [url]
+            # Behind a proxy the leader's own address may be out of reach: the other URLs still get their turn.
+            leader = answer.get("leader") if status == 421 else None
+            if leader and leader not in self.urls:
+                self.urls.insert(0, leader)
+            time.sleep(0.1)
+
+    def _send(self, method, url, **request):
+        """The status and the JSON of a node's response. Whatever else comes, such as a proxy's page, is the error "no_answer"."""
+        status = 503
+        try:
+            response = self.session.request(method, url, allow_redirects=False, **request)
+            status = response.status_code
+            problem = f"status {status}, and the response is not a node's"
+            with contextlib.suppress(ValueError):
+                answer = response.json()
+                if isinstance(answer, dict) and ("node_id" in answer or "events" in answer):
+                    return status, answer
+        except requests.RequestException as error:
+            problem = str(error)
+        return status, {"error": "no_answer", "message": f"{url}: {problem}"}

@@ -1,38 +1,59 @@
 # A small client for quorate in a shell: source it, and change what you like. Needs curl 7.82 and jq.
 #
-#   QUORATE_URL=http://localhost:8000
+#   QUORATE_URL=http://localhost:8000     or several, with commas; each may have the path below which a proxy serves the node
 #   quorate_put greeting '"hello"'        prints the version
 #   quorate_get greeting                  prints the value
 #   quorate_watch app/ | while IFS= read -r event; do …; done
 #
-# A write carries an idempotency-key. So curl may send it again until there is an answer, and it is done once.
+# A write carries an idempotency-key. So it is sent again until there is a response, and it is done once. An error goes to stderr, and
+# is the exit code 1, or 6 if the write may have been stored.
 
 quorate_put() {
-  local body answers
+  local body
   body=$(jq --null-input --arg key "$1" --argjson value "$2" '{$key, $value}') || return
-  # It is sent again after 503, 504 and broken connections, and not after a refusal such as 400.
-  answers=$(curl --silent --show-error --retry 20 --retry-all-errors --retry-max-time 30 --json "$body" \
-    --header "idempotency-key: $(cat /proc/sys/kernel/random/uuid)" "$QUORATE_URL/write") || return
-  quorate_print .version <<<"$answers"
+  quorate_ask /write .version 30 --json "$body" --header "idempotency-key: $(cat /proc/sys/kernel/random/uuid)"
 }
 
 quorate_get() {
-  local answer
-  answer=$(curl --silent --show-error --get --data-urlencode "key=$1" "$QUORATE_URL/read") || return
-  quorate_print .value <<<"$answer"
+  quorate_ask /read .value 0 --get --data-urlencode "key=$1" || return 1
 }
 
-# A member of the last answer. An error goes to stderr, and is the exit code 1.
-quorate_print() {
-  jq --slurp "last | if .status == \"success\" then $1 else \"\(.error): \(.message)\n\" | halt_error(1) end"
+# quorate_ask ROUTE FIELD SECONDS CURL_ARGUMENT…: prints a field of the first node's response that settles the request. Asks every URL,
+# and again for SECONDS while a failure may pass.
+quorate_ask() {
+  local route=$1 field=$2 deadline=$((SECONDS + $3)) urls url response status problem may_pass failure=1
+  shift 3
+  IFS=, read -ra urls <<<"$QUORATE_URL"
+  while true; do
+    may_pass=
+    for url in "${urls[@]}"; do
+      response=$(curl --silent --show-error --max-time 10 --write-out '\n%{http_code}' "$@" "${url%/}$route") || response=$'\n000'
+      status=${response##*$'\n'} response=${response%$'\n'*}
+      # Only a node's own response has its name.
+      problem=$(jq --raw-output 'select(.node_id) | "\(.error): \(.message)"' <<<"$response" 2>/dev/null) || problem=
+      case ${problem:+node}$status in
+        node200) jq "$field" <<<"$response"; return ;;
+        node421) ;;
+        node503) may_pass=1 ;;
+        node500 | node504 | 408 | 499 | [025]??) may_pass=1 failure=6 ;;
+        node*) break 2 ;;
+      esac
+      problem=${problem:-"no_answer: $url: no node has responded (status $status)"}
+    done
+    if [ -z "$may_pass" ] || ((SECONDS >= deadline)); then break; fi
+    sleep 1
+  done
+  echo "$problem" >&2
+  return "$failure"
 }
 
 # The keys that begin with a text, and then every change of them: a line each, for ever. Whenever that begins again, because the node no
 # longer has the changes since it was asked last, the keys before `synced` are all that there are.
 quorate_watch() {
-  local last= id event data line pending
+  local last= id event data line pending urls url turn=0
+  IFS=, read -ra urls <<<"$QUORATE_URL"
   while true; do
-    id=$last event= data= pending=
+    id=$last event= data= pending= url=${urls[turn++ % ${#urls[@]}]}
     while IFS= read -r line; do
       case $line in
         'id: '*) id=${line#id: } ;;
@@ -52,7 +73,7 @@ quorate_watch() {
     done < <(
       # A node sends something every 15 seconds.
       curl --silent --show-error --fail --no-buffer --speed-limit 1 --speed-time 40 --write-out 'status: %{http_code}\n' \
-        --get --data-urlencode "prefix=$1" --data initial=true --header "last-event-id: $last" "$QUORATE_URL/watch"
+        --get --data-urlencode "prefix=$1" --data initial=true --header "last-event-id: $last" "${url%/}/watch"
     )
     sleep 1
   done

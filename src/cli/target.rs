@@ -3,7 +3,12 @@
 //! Several nodes are asked in turn, but only after a node that has certainly stored nothing: no connection, another
 //! leader, `unavailable`, or no answer to a request that changes nothing. No redirect is followed silently. This file
 //! knows the statuses and errors of the HTTP contract, but no types of the server.
-//! A request with an `Idempotency-Key` also moves on after an unknown outcome.
+//! A request that is safe to repeat also moves on after an unknown outcome.
+//!
+//! A response that is not a node's own counts as none. A gateway that redirects or rejects (3xx, 4xx) has not forwarded the request;
+//! after any other response of its own, the outcome of a change is unknown.
+
+mod base_url;
 
 use std::time::Duration;
 
@@ -14,7 +19,8 @@ use serde::{Deserialize, Serialize};
 use super::CliError;
 use super::output::{print, printable, remark};
 use crate::config::parse_duration;
-use crate::wire::{HttpClient, HttpResponse, PeerUrl, RequestError};
+use crate::wire::{HttpClient, HttpResponse, RequestError};
+pub(super) use base_url::BaseUrl;
 
 /// `--timeout` if it is not given.
 pub(super) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
@@ -23,10 +29,14 @@ const LEADER_HOPS_MAX: usize = 3;
 /// The longest `--timeout`.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// The advice after an unknown outcome.
+const MAY_BE_MADE: &str =
+    "The change may have been made, or may still be made: check before you send it again.";
+
 /// The node to talk to, and the form of its answers. Part of the arguments of every client command.
 #[derive(Args, Clone)]
 pub(super) struct Target {
-    /// The node to ask. Several, separated by commas, are tried in turn until one can do it
+    /// The node to ask, with a path if a proxy serves it below one. Several, separated by commas, are tried in turn until one can do it
     #[arg(
         id = "url",
         long = "url",
@@ -35,15 +45,18 @@ pub(super) struct Target {
         global = true,
         default_value = "http://127.0.0.1:8000",
         value_delimiter = ',',
-        value_parser = PeerUrl::parse
+        value_parser = BaseUrl::parse
     )]
-    pub(super) urls: Vec<PeerUrl>,
+    pub(super) urls: Vec<BaseUrl>,
     /// Print the node's answer as JSON, as it came
     #[arg(long, global = true)]
     pub(super) json: bool,
     /// Wait this long for the answer of a node, such as 500ms or 1m; a whole number alone is seconds [default: 10s; 60s for changes of members]
     #[arg(long, value_name = "DURATION", global = true, value_parser = parse_timeout)]
     pub(super) timeout: Option<Duration>,
+    /// A node has responded, so the URLs are right, and whatever a gateway responds from now on is an outage.
+    #[arg(skip)]
+    has_reached_node: bool,
 }
 
 fn parse_timeout(text: &str) -> Result<Duration, String> {
@@ -98,6 +111,15 @@ impl QueryParams {
     }
 }
 
+/// Whether a change may be sent again after an unknown outcome.
+pub(super) enum Retry {
+    Never,
+    /// It has this value as its `Idempotency-Key`.
+    Named(String),
+    /// It is a compare-and-swap, whose sender finds out by itself whether an earlier attempt was applied.
+    Conditional,
+}
+
 /// A request to any of the nodes.
 pub(super) enum NodeRequest<'a> {
     Get {
@@ -108,8 +130,7 @@ pub(super) enum NodeRequest<'a> {
         path: &'a str,
         query: QueryParams,
         body: Bytes,
-        /// Its `Idempotency-Key`: then it may be sent again.
-        retry_key: Option<String>,
+        retry: Retry,
     },
     /// The segments of the path are escaped when it is sent.
     Delete {
@@ -128,20 +149,31 @@ impl<'a> NodeRequest<'a> {
         body: &impl Serialize,
     ) -> Result<NodeRequest<'a>, CliError> {
         let body = serde_json::to_vec(body).map_err(|error| CliError::Failed(error.to_string()))?;
-        Ok(NodeRequest::Post { path, query, body: body.into(), retry_key: None })
+        Ok(NodeRequest::Post { path, query, body: body.into(), retry: Retry::Never })
     }
 
     /// The same request by this name.
-    pub(super) fn named(mut self, name: Option<String>) -> NodeRequest<'a> {
-        if let NodeRequest::Post { retry_key, .. } = &mut self {
-            *retry_key = name;
+    pub(super) fn named(self, name: Option<String>) -> NodeRequest<'a> {
+        self.retried(name.map_or(Retry::Never, |name| Retry::Named(header_value(name))))
+    }
+
+    pub(super) fn retried(mut self, how: Retry) -> NodeRequest<'a> {
+        if let NodeRequest::Post { retry, .. } = &mut self {
+            *retry = how;
         }
         self
     }
 
     /// Returns true if it is done once, however often it is sent.
     fn may_be_repeated(&self) -> bool {
-        matches!(self, NodeRequest::Post { retry_key: Some(_), .. })
+        matches!(self, NodeRequest::Post { retry: Retry::Named(_) | Retry::Conditional, .. })
+    }
+
+    fn retry_key(&self) -> Option<&str> {
+        match self {
+            NodeRequest::Post { retry: Retry::Named(name), .. } => Some(name),
+            _ => None,
+        }
     }
 
     pub(super) fn effect(&self) -> Effect {
@@ -151,21 +183,30 @@ impl<'a> NodeRequest<'a> {
         }
     }
 
-    /// Sends it to one node.
-    pub(super) async fn send(
-        &self,
-        client: &HttpClient,
-        url: &PeerUrl,
-    ) -> Result<HttpResponse, RequestError> {
-        match self {
+    /// Sends it to one URL. Returns the node's own response, whatever that says.
+    pub(super) async fn send(&self, client: &HttpClient, url: &BaseUrl) -> Result<HttpResponse, CliError> {
+        let sent = match self {
             NodeRequest::Get { path, query } => client.get(&format!("{url}{path}"), &query.pairs()).await,
-            NodeRequest::Post { path, query, body, retry_key } => {
+            NodeRequest::Post { path, query, body, .. } => {
                 let url = format!("{url}{path}");
-                client.post_named(&url, &query.pairs(), body.clone(), retry_key.as_deref()).await
+                client.post_named(&url, &query.pairs(), body.clone(), self.retry_key()).await
             }
             NodeRequest::Delete { path } => client.delete(url.as_str(), path).await,
-        }
+        };
+        let answer = sent.map_err(|error| not_answered(url, &error, self.effect()))?;
+        check_origin(url, answer, self.effect())
     }
+}
+
+/// `--retry-key` as the value of the header. Only a name with a space inside needs quotes; any other one is sent as it is, because
+/// escapes would make it another key.
+fn header_value(name: String) -> String {
+    let text = name.trim();
+    let is_quoted = text.starts_with('"') && text.ends_with('"');
+    if is_quoted || !text.contains(' ') {
+        return name;
+    }
+    format!("\"{}\"", text.replace('\\', r"\\").replace('"', r#"\""#))
 }
 
 impl Target {
@@ -175,11 +216,17 @@ impl Target {
     }
 
     /// Asks this node first from now on, and those last that came before it: they could not do it.
-    pub(super) fn prefer(&mut self, url: &PeerUrl) {
+    pub(super) fn prefer(&mut self, url: &BaseUrl) {
+        self.has_reached_node = true;
         match self.urls.iter().position(|known| known == url) {
             Some(place) => self.urls.rotate_left(place),
             None => self.urls.insert(0, url.clone()),
         }
+    }
+
+    /// The same options, for this URL alone.
+    pub(super) fn only(&self, url: BaseUrl) -> Target {
+        Target { urls: vec![url], ..self.clone() }
     }
 
     /// Sends a request to the first node that can do it, and returns that node with its answer, whatever that says.
@@ -187,44 +234,8 @@ impl Target {
         &self,
         token: Option<&str>,
         request: &NodeRequest<'_>,
-    ) -> Result<(PeerUrl, HttpResponse), CliError> {
-        let client = self.client(token)?;
-        let effect = request.effect();
-        // Of several nodes that could not do it, one that answered says more than one that was not there.
-        let mut answered = None;
-        let mut failure = CliError::Usage("--url names no node".into());
-        // If one of them may have done it, a refusal of the next one says only that it was not done there.
-        let mut unknown = None;
-        for (nth, url) in self.urls.iter().enumerate() {
-            let reason = match request.send(&client, url).await {
-                Ok(answer) if unknown.is_some() && !covers_earlier_attempts(&answer) => {
-                    format!("{url} has responded with {} {}", answer.status, printable(&error_code(&answer)))
-                }
-                Ok(answer) if has_stored_nothing(&answer) && self.urls.len() > 1 => {
-                    let reason = refused(&answer, effect).message().to_owned();
-                    answered = Some((url.clone(), answer));
-                    reason
-                }
-                Ok(answer) => return Ok((url.clone(), answer)),
-                Err(error) => {
-                    failure = not_answered(url, &error, effect);
-                    if matches!(failure, CliError::UnknownOutcome(_)) {
-                        if !request.may_be_repeated() {
-                            return Err(failure);
-                        }
-                        unknown = Some(failure.clone());
-                    }
-                    format!("{url}: {error}")
-                }
-            };
-            if let Some(next) = self.urls.get(nth + 1) {
-                remark(&format!("{reason}; trying {next}"));
-            }
-        }
-        match unknown {
-            Some(unknown) => Err(unknown),
-            None => answered.ok_or(failure),
-        }
+    ) -> Result<(BaseUrl, HttpResponse), CliError> {
+        self.send_in_turn(&self.client(token)?, request, &mut None).await
     }
 
     /// Sends a request that only the leader can answer; goes on to the leader that another node names, and says so.
@@ -232,17 +243,83 @@ impl Target {
         &self,
         token: Option<&str>,
         request: &NodeRequest<'_>,
-    ) -> Result<(PeerUrl, HttpResponse), CliError> {
+    ) -> Result<(BaseUrl, HttpResponse), CliError> {
+        self.send_to_leader_noting(token, request, &mut None).await
+    }
+
+    /// The same, and notes in `unknown` the last attempt that may have been applied without a response.
+    pub(super) async fn send_to_leader_noting(
+        &self,
+        token: Option<&str>,
+        request: &NodeRequest<'_>,
+        unknown: &mut Option<CliError>,
+    ) -> Result<(BaseUrl, HttpResponse), CliError> {
         let client = self.client(token)?;
-        let (mut url, mut answer) = self.send(token, request).await?;
+        let (mut url, mut answer) = self.send_in_turn(&client, request, unknown).await?;
         for _ in 0..LEADER_HOPS_MAX {
             let Some(leader) = leader_named_by(&answer).filter(|leader| *leader != url) else { break };
             remark(&format!("{url} is not the leader; asking {leader}"));
-            let sent = request.send(&client, &leader).await;
-            answer = sent.map_err(|error| not_answered(&leader, &error, request.effect()))?;
+            answer = self.attempt(&client, &leader, request, unknown).await?;
             url = leader;
         }
         Ok((url, answer))
+    }
+
+    async fn send_in_turn(
+        &self,
+        client: &HttpClient,
+        request: &NodeRequest<'_>,
+        unknown: &mut Option<CliError>,
+    ) -> Result<(BaseUrl, HttpResponse), CliError> {
+        // Of several nodes that could not do it, one that answered says more than one that was not there.
+        let mut answered = None;
+        let mut failures = Vec::new();
+        // If one of them may have done it, a refusal of the next one says only that it was not done there.
+        let is_open = |unknown: &Option<CliError>| unknown.is_some() && request.retry_key().is_some();
+        for (nth, url) in self.urls.iter().enumerate() {
+            let reason = match self.attempt(client, url, request, unknown).await {
+                Ok(answer) if is_open(unknown) && !covers_earlier_attempts(&answer) => {
+                    format!("{url} has responded with {} {}", answer.status, printable(&error_code(&answer)))
+                }
+                Ok(answer) if has_stored_nothing(&answer) && self.urls.len() > 1 => {
+                    let reason = refused(&answer, request.effect()).message().to_owned();
+                    answered = Some((url.clone(), answer));
+                    reason
+                }
+                Ok(answer) => return Ok((url.clone(), answer)),
+                Err(failure) => {
+                    if matches!(failure, CliError::UnknownOutcome(_)) {
+                        if !request.may_be_repeated() {
+                            return Err(failure);
+                        }
+                        answered.take_if(|_| is_open(unknown));
+                    }
+                    let reason = failure.message().lines().next().unwrap_or_default().to_owned();
+                    failures.push(failure);
+                    reason
+                }
+            };
+            if let Some(next) = self.urls.get(nth + 1) {
+                remark(&format!("{reason}; trying {next}"));
+            }
+        }
+        answered.ok_or_else(|| most_telling(failures))
+    }
+
+    async fn attempt(
+        &self,
+        client: &HttpClient,
+        url: &BaseUrl,
+        request: &NodeRequest<'_>,
+        unknown: &mut Option<CliError>,
+    ) -> Result<HttpResponse, CliError> {
+        request.send(client, url).await.map_err(|error| match error {
+            CliError::UnknownOutcome(_) => unknown.insert(error).clone(),
+            CliError::Failed(message) | CliError::Usage(message) if self.has_reached_node => {
+                CliError::Unavailable(message)
+            }
+            error => error,
+        })
     }
 
     /// Reads from the first node that answers.
@@ -266,7 +343,7 @@ impl Target {
             }
             Some(failure) => return Err(failure),
             None if self.json => as_line(answer),
-            None => show(answer).map_err(|error| not_understood(answer, &error))?,
+            None => show(answer).map_err(|error| not_understood(answer, &error, effect))?,
         };
         let printed = print(&text);
         printed.map_err(|error| match effect {
@@ -274,6 +351,17 @@ impl Target {
             Effect::Change => error.map(|message| format!("the change was made, but {message}")),
         })
     }
+}
+
+/// The failure to report when no URL has led to a node: an unknown outcome before all else, then one that may pass.
+fn most_telling(failures: Vec<CliError>) -> CliError {
+    let rank = |failure: &CliError| match failure {
+        CliError::UnknownOutcome(_) => 3,
+        CliError::Unavailable(_) => 2,
+        CliError::NoConnection(_) => 0,
+        _ => 1,
+    };
+    failures.into_iter().max_by_key(rank).unwrap_or_else(|| CliError::Usage("--url names no node".into()))
 }
 
 /// Returns true if the answer has a status of success.
@@ -302,21 +390,45 @@ impl ErrorBody {
     }
 }
 
-/// Returns true if the answer promises that nothing was stored and another node may be able to do it.
-fn has_stored_nothing(answer: &HttpResponse) -> bool {
-    let is_from_node = || ErrorBody::of(answer).is_some_and(|body| body.node_id.is_some());
-    matches!(answer.status, 421 | 503) && is_from_node()
+/// Returns true if a node wrote the response: its errors name it, and its successes are JSON objects.
+fn is_from_node(answer: &HttpResponse) -> bool {
+    match is_success(answer) {
+        true => answer.body.trim_ascii_start().starts_with(b"{"),
+        false => ErrorBody::of(answer).is_some_and(|body| body.node_id.is_some()),
+    }
 }
 
-/// Returns true if the response holds for earlier attempts with the same `Idempotency-Key` too.
+/// Passes on a node's own response, and makes an error of any other.
+pub(super) fn check_origin(
+    url: &BaseUrl,
+    answer: HttpResponse,
+    effect: Effect,
+) -> Result<HttpResponse, CliError> {
+    if is_from_node(&answer) {
+        return Ok(answer);
+    }
+    let error =
+        refused(&answer, effect).map(|text| format!("{url}: the response is not a quorate node's: {text}"));
+    Err(match error {
+        CliError::UnknownOutcome(text) => CliError::UnknownOutcome(format!("{text}\n{MAY_BE_MADE}")),
+        error => error,
+    })
+}
+
+/// Returns true if the answer promises that nothing was stored and another node may be able to do it.
+fn has_stored_nothing(answer: &HttpResponse) -> bool {
+    matches!(answer.status, 421 | 503) && is_from_node(answer)
+}
+
+/// Returns true if a node's response holds for earlier attempts with the same `Idempotency-Key` too.
 fn covers_earlier_attempts(answer: &HttpResponse) -> bool {
-    is_success(answer) || matches!(answer.status, 404 | 412 | 422 | 504) && ErrorBody::of(answer).is_some()
+    is_success(answer) || matches!(answer.status, 404 | 412 | 422 | 504)
 }
 
 /// The leader to which a node that does not lead sends the request.
-fn leader_named_by(answer: &HttpResponse) -> Option<PeerUrl> {
+fn leader_named_by(answer: &HttpResponse) -> Option<BaseUrl> {
     let body = ErrorBody::of(answer).filter(|_| answer.status == 421)?;
-    PeerUrl::parse(&body.leader?).ok()
+    BaseUrl::parse(&body.leader?).ok()
 }
 
 /// The code of the error in an answer; empty if it has none.
@@ -334,26 +446,26 @@ pub(super) fn refused(answer: &HttpResponse, effect: Effect) -> CliError {
             format!("{error}: {message} (the leader is {leader})")
         }
         Some(ErrorBody { error, message, .. }) => format!("{error}: {message}"),
-        None => format!("status {}: {}", answer.status, as_line(answer).trim_end()),
+        None => format!("status {}: {}", answer.status, excerpt(answer)),
     };
     let text = printable(&text);
     match answer.status {
         400 => CliError::Usage(text),
         401 => CliError::Failed(format!("{text}\nHere: set CLUSTER_TOKEN, or give --token")),
         404 if code == "key_not_found" => CliError::NoSuchKey(text),
-        412 => CliError::ConditionFailed(text),
+        412 if is_from_node => CliError::ConditionFailed(text),
         421 => CliError::Unavailable(text),
         501 if is_from_node => CliError::Failed(text),
         503 | 507 if is_from_node => CliError::Unavailable(text),
-        503 | 504 if effect == Effect::Read => CliError::Unavailable(text),
-        // Also of a gateway: what it has forwarded may have been carried out.
-        500.. if effect == Effect::Change => CliError::UnknownOutcome(text),
+        502..=504 if effect == Effect::Read => CliError::Unavailable(text),
+        // Also of a gateway: what it has forwarded may have been carried out. 408 and 499 are time-outs of some.
+        ..300 | 408 | 499.. if effect == Effect::Change => CliError::UnknownOutcome(text),
         _ => CliError::Failed(text),
     }
 }
 
 /// The error for a node that has not answered.
-pub(super) fn not_answered(url: &PeerUrl, error: &RequestError, effect: Effect) -> CliError {
+pub(super) fn not_answered(url: &BaseUrl, error: &RequestError, effect: Effect) -> CliError {
     match (error, effect) {
         (RequestError::NotSent(reason), _) => CliError::NoConnection(format!(
             "cannot connect to {url}: {reason}\nIs a node running there? `quorate cluster` starts a cluster on this \
@@ -362,19 +474,25 @@ pub(super) fn not_answered(url: &PeerUrl, error: &RequestError, effect: Effect) 
         (RequestError::NoResponse(reason), Effect::Read) => {
             CliError::NoConnection(format!("{url}: {reason}"))
         }
-        (RequestError::NoResponse(reason), Effect::Change) => CliError::UnknownOutcome(format!(
-            "{url}: {reason}\nThe change may have been made, or may still be made: check before you send it again."
-        )),
+        (RequestError::NoResponse(reason), Effect::Change) => {
+            CliError::UnknownOutcome(format!("{url}: {reason}\n{MAY_BE_MADE}"))
+        }
     }
 }
 
 /// A successful answer that is not one of the contract.
-pub(super) fn not_understood(answer: &HttpResponse, error: &serde_json::Error) -> CliError {
-    let body: String = as_line(answer).chars().take(200).collect();
-    CliError::Failed(printable(&format!(
-        "the answer is not one of a quorate node ({error}): {}",
-        body.trim_end()
-    )))
+pub(super) fn not_understood(answer: &HttpResponse, error: &serde_json::Error, effect: Effect) -> CliError {
+    let text = printable(&format!("the answer is not one of a quorate node ({error}): {}", excerpt(answer)));
+    match effect {
+        Effect::Read => CliError::Failed(text),
+        Effect::Change => CliError::UnknownOutcome(format!("{text}\n{MAY_BE_MADE}")),
+    }
+}
+
+/// The start of a foreign body, such as a page of HTML, on one line.
+fn excerpt(answer: &HttpResponse) -> String {
+    let text = String::from_utf8_lossy(&answer.body);
+    Vec::from_iter(text.split_whitespace()).join(" ").chars().take(200).collect()
 }
 
 #[cfg(test)]
@@ -430,6 +548,15 @@ mod tests {
             assert!(matches!(error, CliError::UnknownOutcome(_)), "{status} {body}: {error:?}");
             assert!(!has_stored_nothing(&answer(status, body)));
         }
+    }
+
+    #[test]
+    fn a_retry_key_is_quoted_only_if_it_has_a_space() {
+        for name in ["order-7", " order-7 ", r#"a"b\c"#, r#""a\"b""#, r#""order 7""#, "\""] {
+            assert_eq!(header_value(name.into()), name);
+        }
+        assert_eq!(header_value("order 7".into()), r#""order 7""#);
+        assert_eq!(header_value(r#"a "b" \"#.into()), r#""a \"b\" \\""#);
     }
 
     #[test]

@@ -63,7 +63,7 @@ const NARROW: &[(&str, &[&str])] = &[
             "cli::print",
         ],
     ),
-    ("cli::target", &["wire", "config", "address", "cli::output", "cli::CliError"]),
+    ("cli::target", &["wire", "config", "address", "cli::target", "cli::output", "cli::CliError"]),
     (
         "cli::commands::kv",
         &["wire", "config", "address", "cli::target", "cli::output", "cli::value", "cli::CliError"],

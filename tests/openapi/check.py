@@ -15,6 +15,7 @@ import urllib.request
 from pathlib import Path
 
 from cluster import Cluster
+from proxy import PrefixProxy
 
 SEED = os.environ.get("SEED", "1")
 # Each answer has a status, a content type and a form that the document names: a 5xx that it does not name fails.
@@ -101,6 +102,25 @@ def use_example(cluster, folder):
             assert store.get("example/a", min_version=version)[0] == 3
 
 
+def use_example_behind_proxies(cluster, folder):
+    """The same client passes over whatever a proxy responds, and does not take it for a node's promise."""
+    from quorate import Quorate, QuorateError
+
+    port = cluster.nodes[0].port
+    with PrefixProxy(port) as broken, PrefixProxy(port) as sound:
+        for status, code in ((502, "unknown_outcome"), (200, "unknown_outcome"), (413, "no_answer")):
+            broken.write_status = broken.read_status = status
+            version = Quorate(broken.url, sound.url).put("example/proxied", status)
+            assert Quorate(broken.url, sound.url).get("example/proxied", min_version=version) == (status, version)
+            # A follower's rejection does not speak for the attempt before it.
+            others = [cluster.nodes[1].url] if code == "unknown_outcome" else []
+            try:
+                Quorate(broken.url, *others, patience=0.05).put("example/proxied", 0)
+                raise AssertionError(f"{status} was taken for a success")
+            except QuorateError as error:
+                assert error.code == code, (status, error.code)
+
+
 def use_paper(cluster, folder):
     """Computes the predicted medians with the script in docs/predict.md, which stands there for whoever does not believe them."""
     deadline, prediction = time.monotonic() + 60, {"quorums": []}
@@ -122,6 +142,7 @@ def use_paper(cluster, folder):
 
 def main():
     checks = [("quorum", use_paper)]
+    checks += [("quorum", use_example_behind_proxies)]
     checks += [(mode, check) for mode in ("quorum", "raft") for check in (generate_client, use_client, use_example, try_out)]
     failed = 0
     for mode in ("quorum", "raft"):

@@ -15,9 +15,9 @@ use tempfile::NamedTempFile;
 
 use crate::cli::CliError;
 use crate::cli::output::{print, remark};
-use crate::cli::target::{Effect, Target, Token, not_answered, refused};
+use crate::cli::target::{BaseUrl, Effect, Target, Token, check_origin, not_answered, refused};
 use crate::store::backup::{Summary, verify};
-use crate::wire::{Download, Downloaded, PeerUrl};
+use crate::wire::{Download, Downloaded};
 
 /// The time for which a node may be silent, unless --timeout says otherwise.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -145,14 +145,17 @@ impl Destination {
 
 /// Asks a node for its backup.
 async fn begin(
-    url: &PeerUrl,
+    url: &BaseUrl,
     token: Option<&str>,
     idle_timeout: Duration,
     allow_stale: bool,
 ) -> Result<Download, CliError> {
     let get = async |target: &str| {
         let started = Download::start(&format!("{url}{target}"), token, idle_timeout).await;
-        started.map_err(|error| not_answered(url, &error, Effect::Read))
+        match started.map_err(|error| not_answered(url, &error, Effect::Read))? {
+            Downloaded::Refused(answer) => check_origin(url, answer, Effect::Read).map(Downloaded::Refused),
+            begun @ Downloaded::Begun(_) => Ok(begun),
+        }
     };
     let started = match get(if allow_stale { "/backup" } else { "/backup?fresh=true" }).await? {
         // A node of 0.1.0 does not know `fresh`.
@@ -177,7 +180,7 @@ async fn begin(
 
 /// Downloads a backup into a temporary file, and checks it.
 async fn save(
-    url: &PeerUrl,
+    url: &BaseUrl,
     mut download: Download,
     file: &Path,
     destination: &Destination,

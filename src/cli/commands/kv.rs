@@ -209,8 +209,8 @@ pub(crate) async fn data(args: DataArgs) -> Result<(), CliError> {
         }
         // All pages come from one node: another one may be behind it.
         target.urls = vec![url];
-        let page: DataPage =
-            serde_json::from_slice(&answer.body).map_err(|error| not_understood(&answer, &error))?;
+        let page: DataPage = serde_json::from_slice(&answer.body)
+            .map_err(|error| not_understood(&answer, &error, Effect::Read))?;
         let row = |(key, item): (&String, &DataItem)| {
             format!("{}\t{}\t{}\n", shown_key(key), item.version, shown_json(item.value.get()))
         };

@@ -146,7 +146,8 @@ async fn fetch(
     if !is_success(&answer) {
         return Err(refused(&answer, Effect::Read));
     }
-    let page = serde_json::from_slice(&answer.body).map_err(|error| not_understood(&answer, &error))?;
+    let page = serde_json::from_slice(&answer.body)
+        .map_err(|error| not_understood(&answer, &error, Effect::Read))?;
     // The pages that follow are asked of the node that answered first, as long as it is there.
     target.prefer(&url);
     Ok((answer, page))

@@ -215,8 +215,8 @@ async fn join(change: &MemberChange, node: &PeerUrl) -> Result<(), CliError> {
             struct Added {
                 member: MemberFields,
             }
-            let Added { member } =
-                serde_json::from_slice(&answer.body).map_err(|error| not_understood(&answer, &error))?;
+            let Added { member } = serde_json::from_slice(&answer.body)
+                .map_err(|error| not_understood(&answer, &error, Effect::Change))?;
             let done = format!("{} is a member and votes (storage id {})", member.node_id, member.storage_id);
             return change.finish(&answer, &done);
         }

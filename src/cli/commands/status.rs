@@ -11,10 +11,10 @@ use serde::Deserialize;
 
 use crate::cli::output::table;
 use crate::cli::target::{
-    Effect, NodeRequest, QueryParams, Target, as_line, is_success, not_answered, not_understood, refused,
+    BaseUrl, Effect, NodeRequest, QueryParams, Target, as_line, is_success, not_understood, refused,
 };
 use crate::cli::{CliError, print};
-use crate::wire::{HttpClient, HttpResponse, PeerUrl};
+use crate::wire::{HttpClient, HttpResponse};
 
 /// Arguments of `status`.
 #[derive(Args)]
@@ -90,7 +90,7 @@ pub(crate) async fn status(args: StatusArgs) -> Result<(), CliError> {
     }
     let mut health = parse(&answer)?;
     // A follower knows where its leader is. If that one does not answer, the follower's own view is shown.
-    if let Some(leader) = health.leader.as_deref().and_then(|leader| PeerUrl::parse(leader).ok()) {
+    if let Some(leader) = health.leader.as_deref().and_then(|leader| BaseUrl::parse(leader).ok()) {
         match fetch(&client, &leader).await {
             Ok(led) => {
                 health = parse(&led)?;
@@ -109,7 +109,7 @@ pub(crate) async fn status(args: StatusArgs) -> Result<(), CliError> {
         return print(&as_line(&answer));
     }
     let asked = health.followers.iter().map(async |follower| {
-        let url = PeerUrl::parse(&follower.url).map_err(CliError::Failed)?;
+        let url = BaseUrl::parse(&follower.url).map_err(CliError::Failed)?;
         parse(&fetch(&client, &url).await?)
     });
     let own: Vec<Option<HealthFields>> = join_all(asked).await.into_iter().map(Result::ok).collect();
@@ -129,18 +129,17 @@ fn versions<'a>(nodes: impl Iterator<Item = &'a HealthFields>) -> String {
     })
 }
 
-async fn fetch(client: &HttpClient, url: &PeerUrl) -> Result<HttpResponse, CliError> {
-    let answer = NodeRequest::get("/health").send(client, url).await;
-    let answer = answer.map_err(|error| not_answered(url, &error, Effect::Read))?;
+async fn fetch(client: &HttpClient, url: &BaseUrl) -> Result<HttpResponse, CliError> {
+    let answer = NodeRequest::get("/health").send(client, url).await?;
     if is_success(&answer) { Ok(answer) } else { Err(refused(&answer, Effect::Read)) }
 }
 
 fn parse(answer: &HttpResponse) -> Result<HealthFields, CliError> {
-    serde_json::from_slice(&answer.body).map_err(|error| not_understood(answer, &error))
+    serde_json::from_slice(&answer.body).map_err(|error| not_understood(answer, &error, Effect::Read))
 }
 
 /// The table, and below it what a person should know. `own` is what each follower says, if it answers.
-fn describe(url: &PeerUrl, health: &HealthFields, own: &[Option<HealthFields>]) -> String {
+fn describe(url: &BaseUrl, health: &HealthFields, own: &[Option<HealthFields>]) -> String {
     let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".into());
     let number = |number: Option<u64>| number.map_or_else(|| "-".into(), |number| number.to_string());
     // Names may repeat, and the asked node may be known under another address than the one that was used.
@@ -264,7 +263,7 @@ mod tests {
             }),
             None,
         ];
-        let text = describe(&PeerUrl::parse("l:1").unwrap(), &health, &own);
+        let text = describe(&BaseUrl::parse("l:1").unwrap(), &health, &own);
         assert_eq!(
             text,
             "NODE    ROLE      STATE            VERSION  LAG  URL\n\
@@ -290,7 +289,7 @@ mod tests {
             status: Some("healthy".into()),
             ..HealthFields::default()
         })];
-        let text = describe(&PeerUrl::parse("a:1").unwrap(), &health, &own);
+        let text = describe(&BaseUrl::parse("a:1").unwrap(), &health, &own);
         assert_eq!(
             text,
             "NODE  ROLE      STATE    VERSION  LAG  URL\n\
@@ -300,7 +299,7 @@ mod tests {
              \nterm 3, leader n0; the log is committed up to index 12, applied up to 11\n"
         );
         let alone = HealthFields { followers: Vec::new(), leader_id: None, ..health };
-        let text = describe(&PeerUrl::parse("a:1").unwrap(), &alone, &[]);
+        let text = describe(&BaseUrl::parse("a:1").unwrap(), &alone, &[]);
         assert!(!text.contains("acknowledged") && text.contains("term 3, leader -;"), "{text}");
     }
 }

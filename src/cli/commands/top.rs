@@ -147,7 +147,11 @@ async fn watch(
                         screen.problem = None;
                         screen.take(&mut text, &chunk);
                     }
-                    Ok(None) => break,
+                    // A node's events have no end, but a gateway's page has.
+                    Ok(None) => {
+                        screen.problem = Some(format!("{url} sends no events"));
+                        download = None;
+                    }
                     Err(error) => {
                         screen.problem = Some(format!("{url}: {error}"));
                         download = None;

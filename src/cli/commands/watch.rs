@@ -10,9 +10,11 @@ use serde_json::value::RawValue;
 
 use crate::cli::CliError;
 use crate::cli::output::{emit, remark, shown_json, shown_key};
-use crate::cli::target::{Effect, QueryParams, TIMEOUT_DEFAULT, Target, is_success, not_understood, refused};
+use crate::cli::target::{
+    BaseUrl, Effect, QueryParams, TIMEOUT_DEFAULT, Target, is_success, not_understood, refused,
+};
 use crate::units::format_duration;
-use crate::wire::{HttpResponse, PeerUrl};
+use crate::wire::HttpResponse;
 
 /// The status of a node that does not keep the changes any more.
 const GONE: u16 = 410;
@@ -83,7 +85,7 @@ impl Changes<'_> {
             failure = match self.poll(url).await {
                 Ok(answer) if is_success(&answer) => {
                     let page: WatchPage = serde_json::from_slice(&answer.body)
-                        .map_err(|error| not_understood(&answer, &error))?;
+                        .map_err(|error| not_understood(&answer, &error, Effect::Read))?;
                     self.target.prefer(url);
                     // Only ever forward: this node may be behind the last one.
                     self.position = self.position.max(Some(page.version));
@@ -91,8 +93,7 @@ impl Changes<'_> {
                 }
                 // One that was restarted has forgotten what another one still has.
                 Ok(answer) if answer.status == GONE => purged.insert(refused(&answer, Effect::Read)).clone(),
-                // Also of a gateway before a node that is down.
-                Ok(answer) if matches!(answer.status, 502..=504) => {
+                Ok(answer) if matches!(answer.status, 503 | 504) => {
                     CliError::Unavailable(format!("{url}: {}", refused(&answer, Effect::Read).message()))
                 }
                 Ok(answer) => return Err(refused(&answer, Effect::Read)),
@@ -116,7 +117,7 @@ impl Changes<'_> {
         }))
     }
 
-    async fn poll(&self, url: &PeerUrl) -> Result<HttpResponse, CliError> {
+    async fn poll(&self, url: &BaseUrl) -> Result<HttpResponse, CliError> {
         let wait = match self.position {
             // The response must come before the timeout of the request.
             Some(_) => (self.target.timeout.unwrap_or(TIMEOUT_DEFAULT) / 2).min(WAIT_MAX),
@@ -128,7 +129,7 @@ impl Changes<'_> {
             .with("prefix", self.prefix)
             .with("from", self.position)
             .with("wait", Some(format_duration(wait)));
-        Target { urls: vec![url.clone()], ..self.target.clone() }.get("/watch", query).await
+        self.target.only(url.clone()).get("/watch", query).await
     }
 }
 

@@ -27,14 +27,14 @@ fn urls<'a>(nodes: impl IntoIterator<Item = &'a Process>) -> String {
 }
 
 /// A process that prints changes.
-struct Watcher {
+pub(super) struct Watcher {
     process: Child,
     /// `None` once nobody reads them any more.
     lines: Option<BufReader<ChildStdout>>,
 }
 
 impl Watcher {
-    fn start(mut command: Command) -> Watcher {
+    pub(super) fn start(mut command: Command) -> Watcher {
         let mut process = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let lines = process.stdout.take().map(BufReader::new);
         Watcher { process, lines }
@@ -44,7 +44,7 @@ impl Watcher {
         Watcher::start(quorate(&[&["watch", "--timeout", "2s"], args].concat(), &[("QUORATE_URL", urls)]))
     }
 
-    fn line(&mut self) -> String {
+    pub(super) fn line(&mut self) -> String {
         let mut line = String::new();
         self.lines.as_mut().unwrap().read_line(&mut line).unwrap();
         line

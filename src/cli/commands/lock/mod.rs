@@ -32,11 +32,12 @@ use super::watch;
 use crate::cli::CliError;
 use crate::cli::output::remark;
 use crate::cli::target::{
-    Effect, NodeRequest, QueryParams, TIMEOUT_DEFAULT, Target, is_success, not_understood, refused,
+    BaseUrl, Effect, NodeRequest, QueryParams, Retry, TIMEOUT_DEFAULT, Target, is_success, not_understood,
+    refused,
 };
 use crate::node::host_name;
 use crate::units::{format_duration, parse_duration};
-use crate::wire::{HttpResponse, PeerUrl};
+use crate::wire::HttpResponse;
 use guard::GuardedCommand;
 pub(crate) use guard::guard;
 
@@ -117,6 +118,8 @@ pub(crate) struct Lock {
     version: u64,
     /// The time at which the request was sent that wrote it last.
     written_at: Instant,
+    /// The last request that may have been applied without a response.
+    unknown: Option<CliError>,
 }
 
 pub(crate) async fn lock(args: LockArgs) -> Result<(), CliError> {
@@ -154,7 +157,7 @@ impl Lock {
         // A renewal has a third of `ttl`: a node that does not answer must leave time for another one.
         target.timeout = Some(target.timeout.unwrap_or(TIMEOUT_DEFAULT).min(ttl / 6));
         let own = LockHolder { holder, id: format!("{:016x}", fastrand::u64(..)) };
-        Lock { target, name, ttl, own, version: 0, written_at: Instant::now() }
+        Lock { target, name, ttl, own, version: 0, written_at: Instant::now(), unknown: None }
     }
 
     /// Whom others see as the holder.
@@ -191,7 +194,7 @@ impl Lock {
                     return Err(CliError::Usage(message));
                 }
                 Ok(Claim::Taken { version, holder: Some(holder) }) => {
-                    replaces = 0;
+                    (replaces, self.unknown) = (0, None);
                     if holder != waits_for && deadline.is_none_or(|deadline| Instant::now() < deadline) {
                         remark(&format!("{} is held by {holder}: waiting", self.name));
                         waits_for.clone_from(&holder);
@@ -204,11 +207,12 @@ impl Lock {
                 Err(error)
                     if matches!(error, CliError::Unavailable(_) | CliError::UnknownOutcome(_))
                         || matches!(error, CliError::NoConnection(_))
-                            && (deadline.is_some() || !waits_for.is_empty()) =>
+                            && (deadline.is_some() || !waits_for.is_empty() || self.unknown.is_some()) =>
                 {
                     self.target.urls.rotate_left(1);
                     sleep(RETRY_PAUSE).await;
-                    error
+                    // That this attempt has stored nothing says nothing of an earlier one.
+                    self.unknown.clone().unwrap_or(error)
                 }
                 Err(error) => return Err(error),
             };
@@ -295,19 +299,16 @@ impl Lock {
     /// Releases the lock. Returns why it was lost, if it turns out that it was.
     pub(crate) async fn release(&mut self) -> Option<&'static str> {
         let overdue = (self.written_at.elapsed() >= self.ttl).then_some(STOPPED);
-        let mut may_be_released = false;
+        self.unknown = None;
         for _ in 0..RELEASE_TRIES {
             match self.delete(self.version).await {
                 Ok(Claim::Done(_)) => return None,
                 Ok(Claim::Free | Claim::Taken { .. }) => {
-                    return overdue.or((!may_be_released).then_some(GONE));
+                    return overdue.or(self.unknown.is_none().then_some(GONE));
                 }
                 // The last renewal was done, and its answer was not waited for.
                 Ok(Claim::Held(version)) => self.version = version,
-                Err(error) => {
-                    may_be_released |= matches!(error, CliError::UnknownOutcome(_));
-                    self.target.urls.rotate_left(1);
-                }
+                Err(_) => self.target.urls.rotate_left(1),
             }
         }
         remark(&format!("{} was not given back: it expires within {}", self.name, format_duration(self.ttl)));
@@ -320,24 +321,25 @@ impl Lock {
             .with("if_version", Some(version))
             .with("ttl", Some(format_duration(self.ttl)));
         let body = LockChange { key: &self.name, value: Some(&self.own) };
-        self.send(&NodeRequest::post("/write", query, &body)?).await
+        self.send(NodeRequest::post("/write", query, &body)?).await
     }
 
     async fn delete(&mut self, version: u64) -> Result<Claim, CliError> {
         let query = QueryParams::default().with("if_version", Some(version));
         let body = LockChange { key: &self.name, value: None };
-        self.send(&NodeRequest::post("/delete", query, &body)?).await
+        self.send(NodeRequest::post("/delete", query, &body)?).await
     }
 
-    async fn send(&mut self, request: &NodeRequest<'_>) -> Result<Claim, CliError> {
-        let (url, answer) = self.target.send_to_leader(None, request).await?;
+    async fn send(&mut self, request: NodeRequest<'_>) -> Result<Claim, CliError> {
+        let request = request.retried(Retry::Conditional);
+        let (url, answer) = self.target.send_to_leader_noting(None, &request, &mut self.unknown).await?;
         let version = |answer: &HttpResponse| {
             #[derive(Deserialize)]
             struct AtVersion {
                 version: u64,
             }
             let read: Result<AtVersion, _> = serde_json::from_slice(&answer.body);
-            read.map(|at| at.version).map_err(|error| not_understood(answer, &error))
+            read.map(|at| at.version).map_err(|error| not_understood(answer, &error, Effect::Read))
         };
         if is_success(&answer) {
             self.target.prefer(&url);
@@ -349,12 +351,13 @@ impl Lock {
                 self.find_holder(url, version(&answer)?).await
             }
             CliError::NoSuchKey(_) => Ok(Claim::Free),
+            error @ CliError::UnknownOutcome(_) => Err(self.unknown.insert(error).clone()),
             error => Err(error),
         }
     }
 
     /// The holder of the lock, as the node sees it that has refused a request because the key is at `version`.
-    async fn find_holder(&self, url: PeerUrl, version: u64) -> Result<Claim, CliError> {
+    async fn find_holder(&self, url: BaseUrl, version: u64) -> Result<Claim, CliError> {
         #[derive(Deserialize)]
         struct FoundLock<'a> {
             version: u64,
@@ -365,8 +368,7 @@ impl Lock {
             return Ok(Claim::Free);
         }
         let query = QueryParams::default().with("key", Some(&self.name)).with("min_version", Some(version));
-        let node = Target { urls: vec![url], ..self.target.clone() };
-        let answer = node.get("/read", query).await.map_err(|error| match error {
+        let answer = self.target.only(url).get("/read", query).await.map_err(|error| match error {
             // It has just answered.
             CliError::NoConnection(message) => CliError::Unavailable(message),
             error => error,
@@ -377,8 +379,8 @@ impl Lock {
                 error => Err(error),
             };
         }
-        let found: FoundLock<'_> =
-            serde_json::from_slice(&answer.body).map_err(|error| not_understood(&answer, &error))?;
+        let found: FoundLock<'_> = serde_json::from_slice(&answer.body)
+            .map_err(|error| not_understood(&answer, &error, Effect::Read))?;
         let holding: Option<LockHolder> = serde_json::from_str(found.value.get()).ok();
         Ok(match holding {
             Some(holding) if holding.id == self.own.id => Claim::Held(found.version),
