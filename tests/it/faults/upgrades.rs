@@ -168,6 +168,38 @@ fn assert_applied_once(node: &Process) {
 
 #[test]
 #[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn idempotency_keys_mean_the_same_to_nodes_of_2e27b1b() {
+    let version = |node: &Process, name: &str| {
+        let response = send(node, "PUT", "/kv/k", name, "1");
+        assert_eq!(response.status, 200, "{name}: {response:?}");
+        response.json()["version"].clone()
+    };
+    let (released_names, spaced) = ([r#""a\"b""#, r#"a"b"#, r#""a\\b""#, r"a\b"], r#""order \"7\"""#);
+    let check = |cluster: &mut Cluster, upgraded: usize| {
+        let before = released_names.map(|name| version(&cluster.nodes[upgraded], name));
+        let mut first = None;
+        // The second time it has the record from a node of 2e27b1b, in quorum mode.
+        for _ in 0..2 {
+            replace(&mut cluster.nodes[upgraded], PROGRAM);
+            let node = &cluster.nodes[upgraded];
+            until("it takes writes", || {
+                match node.post("/write", &serde_json::json!({"key": "x", "value": 1}))? {
+                    response if response.status == 200 => Ok(()),
+                    response => Err(format!("{response:?}")),
+                }
+            });
+            assert_eq!(released_names.map(|name| version(node, name)), before);
+            let now = version(node, spaced);
+            assert_eq!(*first.get_or_insert(now.clone()), now);
+            cluster.converged(&Vec::from_iter(0..cluster.nodes.len()));
+        }
+    };
+    check(&mut quorum_cluster("2e27b1b"), 0);
+    check(&mut raft_cluster("2e27b1b"), 0);
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
 fn quorum_mode_is_upgraded_from_2e27b1b_and_rolled_back() {
     for is_leader_first in [true, false] {
         let mut cluster = quorum_cluster("2e27b1b");

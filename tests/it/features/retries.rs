@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::raft::Members;
+use crate::cli::run;
 use crate::support::harness::{Raw, read_answer};
 use crate::support::processes::{Cluster, Process, until};
 
@@ -62,6 +63,25 @@ fn check_retries(cluster: &Cluster, first: usize, second: usize) {
     let take = r#"{"then":[{"op":"read","key":"a"},{"op":"delete","key":"a"}]}"#;
     assert_eq!(twice("POST", "/txn", take).1["results"][0]["value"], json!({"n": 1}));
     assert_eq!(twice("POST", "/api/command", r#"{"op":"write","key":"c","value":3}"#).0, 200);
+
+    // Structured-field strings, which differ from each other by a space or an escape.
+    for name in [r#""order 7""#, r#""order 7 ""#, r#""order \"7\"""#, r#""order \\7""#] {
+        let [before, after] = [first, second].map(|node| send(node, "PUT", "/kv/c", name, "3"));
+        assert_eq!((before.status, is_replayed(&before), is_replayed(&after)), (200, false, true), "{name}");
+    }
+    let put = |name: &str| {
+        let (code, stdout, stderr) =
+            run(&["put", "c", "3", "--json", "--retry-key", name, "--url", &first.url()], &[]);
+        assert_eq!(code, 0, "{stderr}");
+        serde_json::from_str::<Value>(&stdout).unwrap()["version"].clone()
+    };
+    for (option, header) in
+        [(r#"my "order" 8"#, r#""my \"order\" 8""#), (r#""order 9""#, r#""order 9""#), (r"a\b", r"a\b")]
+    {
+        let version = put(option);
+        let again = send(second, "POST", "/write", header, r#"{"key":"c","value":3}"#);
+        assert_eq!((is_replayed(&again), &again.json()["version"]), (true, &version), "{option}");
+    }
 
     let reused = send(first, "POST", "/write", "request-1", r#"{"key":"a","value":5}"#);
     assert_eq!((reused.status, &reused.json()["error"]), (422, &json!("idempotency_key_reused")));

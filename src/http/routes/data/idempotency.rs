@@ -25,7 +25,7 @@ pub(crate) fn retry_key(
     let name = value.to_str().ok().filter(|_| values.next().is_none()).and_then(parse_name);
     let name = name.ok_or_else(|| {
         ApiError::invalid(format!(
-            "idempotency-key: send it once, with 1 to {NAME_CHARS_MAX} visible characters, bare or in quotes; nothing was stored"
+            "idempotency-key: send it once, with 1 to {NAME_CHARS_MAX} visible ASCII characters, bare or in quotes; spaces need quotes, and \\ before each \\ or \" in them; nothing was stored"
         ))
     })?;
     let target = uri.path_and_query().map_or("", |target| target.as_str());
@@ -48,13 +48,31 @@ pub(crate) fn retry_key(
     Ok(Some(Box::new(retry)))
 }
 
-/// Bare and quoted are the same name.
+/// Bare and quoted are the same name. A space needs a valid structured-field string (RFC 9651, section 3.3.3).
+///
+/// Escapes stay in the name, as they do in the records of 2e27b1b. A string has only one spelling, so equal strings have equal names.
 fn parse_name(text: &str) -> Option<&str> {
     let text = text.trim();
-    let name = text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text);
-    let is_name =
-        (1..=NAME_CHARS_MAX).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_graphic());
-    is_name.then_some(name)
+    let quoted = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
+    let name = quoted.unwrap_or(text);
+    let is_valid = name.bytes().all(|byte| byte.is_ascii_graphic()) || quoted.is_some_and(is_string_content);
+    (is_valid && (1..=NAME_CHARS_MAX).contains(&name.len())).then_some(name)
+}
+
+/// Returns true if this may stand between the quotes of a structured-field string.
+fn is_string_content(text: &str) -> bool {
+    let mut bytes = text.bytes();
+    while let Some(byte) = bytes.next() {
+        let is_valid = match byte {
+            b'\\' => matches!(bytes.next(), Some(b'"' | b'\\')),
+            b'"' => false,
+            _ => matches!(byte, b' '..=b'~'),
+        };
+        if !is_valid {
+            return false;
+        }
+    }
+    true
 }
 
 #[cfg(test)]
@@ -71,5 +89,25 @@ mod tests {
             assert_eq!(parse_name(wrong), None, "{wrong}");
         }
         assert_eq!(parse_name(&long[1..]), Some(&long[1..]));
+    }
+
+    #[test]
+    fn a_structured_field_string_may_have_spaces_and_escapes() {
+        for name in ["order 7", " ", " order-7 ", r#"say \"hi\" \\"#] {
+            assert_eq!(parse_name(&format!("\"{name}\"")), Some(name));
+        }
+        for wrong in [r#""a b"#, r#""a "b""#, r#""a \b""#, r#""a b\""#, "\"a\tb\"", r#""a", "b""#, "\"ü b\""]
+        {
+            assert_eq!(parse_name(wrong), None, "{wrong}");
+        }
+    }
+
+    /// Keeps out a build that misses a record of 2e27b1b, because it reads the same header as another name.
+    #[test]
+    fn names_without_a_space_keep_their_backslashes_and_quotes() {
+        for name in [r#"a\"b"#, r"a\\b", r"a\b", r#"a"b"#, r"a\", r#""a";v=1"#] {
+            assert_eq!(parse_name(name), Some(name));
+            assert_eq!(parse_name(&format!("\"{name}\"")), Some(name));
+        }
     }
 }
