@@ -1,6 +1,6 @@
 // Everything that sends a command: try a write, break a link, change the members. Each part tells the server's answer.
 import { $, call, count, el, emit, fillTable, keepNodes, keepRows, latest, median, ms, nodeLabel, nodeName, on, percent,
-  pickedQuorum, say, set } from "./page.js";
+  pickedQuorum, say, set, urlOf } from "./page.js";
 
 // ---- Try it
 const form = $("command");
@@ -20,7 +20,7 @@ function showRequest() {
     part.hidden = part.disabled = !part.dataset.for.includes(form.op.value);
   }
   const { op, path, body } = request(), quote = (text) => `'${text.replaceAll("'", "'\\''")}'`;
-  say($("curl"), `curl ${body ? `--json ${quote(body)} ` : ""}${quote(location.origin + path)}`);
+  say($("curl"), `curl ${body ? `--json ${quote(body)} ` : ""}${quote(urlOf(path))}`);
   say($("send"), { write: "Write", read: "Read", delete: "Delete" }[op]);
 }
 showRequest();
@@ -31,10 +31,11 @@ $("copy").onclick = async () => {
   setTimeout(() => say($("copy"), "Copy"), 1500);
 };
 
-/** A write is stored, nowhere, or unknown. A time-out and a missing answer promise nothing; every other error does. */
-const outcomeOf = (status) => (status === 200 ? "stored" : status === 504 || status === 0 ? "unknown" : "nowhere");
+/** An error promises that nothing was stored, unless it is a time-out, a 500, or a 5xx of a proxy, which names no node. */
+const isRejected = (status, json) => (json.node_id ? ![500, 504].includes(status) : status >= 400 && status < 499 && status !== 408);
+const outcomeOf = (status, json) => (status === 200 && json.node_id ? "stored" : isRejected(status, json) ? "nowhere" : "unknown");
 function describe(op, status, json) {
-  if (status !== 200) return json.message + (status === 0 && op !== "read" ? " Read the key to find out." : "");
+  if (status !== 200 || !json.node_id) return json.message + (status === 0 && op !== "read" ? " Read the key to find out." : "");
   if (op === "read") return `${json.node_id} answered version ${count(json.version)} of this key.`;
   const after = json.latency_ms === undefined ? "" : ` after ${ms(json.latency_ms)}. They acknowledged in this order:`;
   return `Version ${count(json.version)} is on the leader and on ${json.acks} followers${after || "."}`;
@@ -43,15 +44,14 @@ form.onsubmit = async (event) => {
   event.preventDefault();
   const { op, method, path, body } = request();
   $("send").disabled = true;
-  const { status, json, text } = await call(method, path, body), outcome = op === "read" ? null : outcomeOf(status);
+  const { status, json, text } = await call(method, path, body), outcome = op === "read" ? null : outcomeOf(status, json);
   $("send").disabled = false;
   if (outcome) emit("sent", json.version); // it is replayed as soon as its row comes
   $("outcome").querySelectorAll("[data-outcome]").forEach((item) =>
     set(item, { "aria-current": item.dataset.outcome === outcome && "true" }));
   say($("answer-sentence"), describe(op, status, json), json.version);
-  if (status === 421 && /^https?:/.test(json.leader)) {
-    $("answer-sentence").append(" ", el("a", { href: json.leader }, "Open the leader's page"));
-  }
+  const namesLeader = status === 421 && /^https?:/.test(json.leader);
+  if (namesLeader) $("answer-sentence").append(" ", el("a", { href: json.leader }, "Open the leader's page"));
   const acknowledgement = (ack) => el("li", {}, nodeLabel(ack.node_id), say(el("span"), ` ${ms(ack.ms)}`, ack.ms));
   $("acks").replaceChildren(...(json.acknowledged_by ?? []).map(acknowledgement));
   say($("answer"), text).hidden = false;

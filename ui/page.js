@@ -136,13 +136,14 @@ function askToken() {
     dialog.onclose = () => { resolve(dialog.returnValue && form.token.value); form.reset(); };
   });
 }
+export const urlOf = (route) => new URL(`.${route}`, location.href).href; // a proxy may serve the node below a prefix
 /** Answers {status, json, text}. `json.message` says what went wrong; the status is 0 when no answer came. */
 export async function call(method, path, body) {
   const headers = {};
   if (body) headers["content-type"] = "application/json";
   if (token) headers.authorization = `Bearer ${token}`;
   try {
-    const response = await fetch(path, { method, headers, body }), text = await response.text();
+    const response = await fetch(urlOf(path), { method, headers, body }), text = await response.text();
     if (response.status === 401 && (token = await askToken())) return call(method, path, body);
     let json = { message: text };
     try { json = JSON.parse(text); } catch { /* not JSON: the text says what it is */ }

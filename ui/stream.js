@@ -11,7 +11,7 @@ let source = null, openedAt = 0, heardAt = 0;
 
 function open() {
   source?.close();
-  source = new EventSource("/api/events");
+  source = new EventSource("api/events");
   openedAt = Date.now();
   source.onerror = () => showContact(false);
   for (const kind of KINDS) {

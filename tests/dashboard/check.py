@@ -19,6 +19,7 @@ import honesty
 import rebinding
 from cluster import Cluster
 from page import PREDICTION_S, Page, until
+from proxy import PREFIX, PrefixProxy
 
 MARKUP = 'check/<img src=x onerror="window.isHacked = true"><b>bold</b>'
 CHECKS = {"quorum": [], "raft": []}
@@ -554,6 +555,41 @@ def nothing_moves_by_itself_with_reduced_motion(page, cluster):
     assert place() == before, "it moves"
     page.click("#step")
     assert place() != before, "a step does not move it"
+
+
+# ---- Behind a proxy
+
+@check("quorum", "raft")
+def works_below_a_path_prefix(page, cluster):
+    direct = page.url
+    with PrefixProxy(cluster.nodes[0].port) as proxy:
+        try:
+            page.open(proxy.url)
+            page.prepare("write", "check/prefix", "1")
+            assert f"'{proxy.url}write?" in page.text("#curl"), page.text("#curl")
+            assert page.send()[0] == "stored"
+            links = page.js("return [...document.querySelectorAll('footer a')].map(({ href }) => href)")
+            assert links and all(link.startswith(proxy.url) for link in links), links
+            assert {f"{PREFIX}api/events", f"{PREFIX}dashboard/page.js"} <= set(proxy.paths), proxy.paths
+            assert all(path.startswith(PREFIX) for path in proxy.paths), proxy.paths
+        finally:
+            page.open(direct)
+
+
+@check("quorum")
+def a_write_that_a_proxy_may_have_forwarded_is_unknown(page, cluster):
+    direct = page.url
+    with PrefixProxy(cluster.nodes[0].port) as proxy:
+        try:
+            page.open(proxy.url)
+            for status, outcome in ((502, "unknown"), (413, "nowhere"), (503, "unknown"), (200, "unknown")):
+                proxy.write_status = status
+                page.prepare("write", "check/prefix", "2")
+                page.click("#send")
+                until(lambda: page.text("#answer"), what="no response")
+                assert page.attribute("#outcome [aria-current]", "data-outcome") == outcome, status
+        finally:
+            page.open(direct)
 
 
 # ---- Other sites

@@ -89,9 +89,9 @@ class Page:
         self.js("""
             const ask = window.fetch;
             window.answers = [];
-            window.fetch = async (path, options) => {
-                const response = await ask(path, options);
-                window.answers.push([path, await response.clone().text()]);
+            window.fetch = async (url, options) => {
+                const response = await ask(url, options);
+                window.answers.push([url.replace(location.origin, ""), await response.clone().text()]);
                 return response;
             };
             """)

@@ -1,7 +1,7 @@
 //! The dashboard: one page, and the files that it needs. There is no build step, and the page asks no other host for anything.
 //!
 //! The server writes the state of the cluster into the page, so that it says something without JavaScript. The rest comes through
-//! `/api/events`.
+//! `/api/events`. Every URL of the page is relative, so that a proxy may serve the node below a path prefix.
 
 use std::sync::Arc;
 
@@ -123,7 +123,9 @@ mod tests {
     #[test]
     fn the_page_has_its_places_and_all_its_files() {
         assert!(PAGE.contains(VERDICT) && PAGE.contains(NODES));
-        for part in PAGE.split("\"/dashboard/").skip(1) {
+        assert!(!PAGE.contains("=\"/"), "an absolute path fails below a proxy's prefix");
+        assert!(PAGE.contains("\"dashboard/"));
+        for part in PAGE.split("\"dashboard/").skip(1) {
             let name = part.split('"').next().unwrap();
             assert!(FILES.iter().any(|(known, ..)| *known == name), "{name}");
         }

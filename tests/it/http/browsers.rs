@@ -19,7 +19,7 @@ async fn the_page_and_its_files_forbid_what_is_foreign() {
     };
     let page = get("/").await;
     let files: Vec<&str> =
-        page.body.split("\"/dashboard/").skip(1).filter_map(|rest| rest.split('"').next()).collect();
+        page.body.split("\"dashboard/").skip(1).filter_map(|rest| rest.split('"').next()).collect();
     assert!(files.len() > 3, "{files:?}");
     for path in std::iter::once("/".to_owned()).chain(files.iter().map(|name| format!("/dashboard/{name}"))) {
         let answer = get(&path).await;
