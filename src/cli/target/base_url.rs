@@ -1,0 +1,61 @@
+//! The value of `--url`: where a node's routes begin, at the node itself or below a path of a gateway.
+
+use std::fmt;
+
+use crate::wire::PeerUrl;
+
+/// `http://host:port` and an optional path prefix, without a trailing slash, so that a route can be appended.
+///
+/// It is no [`PeerUrl`], because nodes know each other by host and port alone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::cli) struct BaseUrl(String);
+
+impl BaseUrl {
+    /// Takes what [`PeerUrl::parse`] does, followed by any path.
+    pub(in crate::cli) fn parse(text: &str) -> Result<BaseUrl, String> {
+        let text = text.trim();
+        if text.contains(['?', '#']) {
+            return Err("it must have no query and no fragment".into());
+        }
+        if let Ok(origin) = PeerUrl::parse(text) {
+            return Ok(BaseUrl(origin.to_string()));
+        }
+        let host_at = text.find("://").map_or(0, |at| at + "://".len());
+        let path_at = text[host_at..].find('/').map_or(text.len(), |at| host_at + at);
+        let (origin, prefix) = text.split_at(path_at);
+        if prefix.contains(|c: char| c.is_whitespace() || c.is_control()) {
+            return Err("its path has a space or a control character: percent-encode it".into());
+        }
+        Ok(BaseUrl(format!("{}{}", PeerUrl::parse(origin)?, prefix.trim_end_matches('/'))))
+    }
+
+    pub(in crate::cli) fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for BaseUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_prefix_is_kept_without_its_trailing_slash() {
+        for (text, expected) in [
+            ("LocalHost:8001/", "http://localhost:8001"),
+            (" http://Host/KV-store/ ", "http://host:80/KV-store"),
+            ("[::1]:81/a/b", "http://[::1]:81/a/b"),
+        ] {
+            assert_eq!(BaseUrl::parse(text).unwrap().as_str(), expected);
+        }
+        for wrong in ["", "/a/b", "http:///a/b", "https://a/b", "a:1/b?c", "a:1/b#c", "u:p@a:1/b", "a:1/b c"]
+        {
+            assert!(BaseUrl::parse(wrong).is_err(), "{wrong} was accepted");
+        }
+    }
+}
