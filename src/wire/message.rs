@@ -440,8 +440,7 @@ mod tests {
     #[test]
     fn an_entry_with_an_unknown_field_is_rejected() {
         let error =
-            crate::wire::decode_compact::<WireEntry>(br#"{"key":"k","version":1,"value":1,"novel":1}"#)
-                .unwrap_err();
+            crate::wire::decode::<WireEntry>(br#"{"key":"k","version":1,"value":1,"novel":1}"#).unwrap_err();
         assert!(error.contains("unknown field `novel`"), "{error}");
     }
 

@@ -53,9 +53,7 @@ use serde::de::DeserializeOwned;
 pub(crate) use crate::address::PeerUrl;
 use crate::mode::Mode;
 pub use client::{HttpClient, HttpResponse, HttpResponse as Answer, RequestError};
-#[cfg(test)]
-pub(crate) use compact::tests::check_reader;
-pub(crate) use compact::{Compact, CompactReader, CompactWriter};
+pub(crate) use compact::CompactWriter;
 pub(crate) use data_page::{DataItem, DataPage};
 pub(crate) use download::{Download, Downloaded, RELAYED};
 pub(crate) use faults::FaultyTransport;
@@ -249,31 +247,15 @@ pub(crate) async fn call_timed<Request: Serialize, Reply: DeserializeOwned>(
 
 /// Reads a message or reply.
 pub(crate) fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
-    serde_json::from_str(utf8(json)?).map_err(|error| error.to_string())
-}
-
-/// The same, faster, for those that have a compact form.
-pub(crate) fn decode_compact<T: Compact>(json: &[u8]) -> Result<T, String> {
-    T::from_json(utf8(json)?)
-}
-
-/// Checks a message as a whole: of a slice, `serde_json` checks each text by itself, which takes longer.
-fn utf8(json: &[u8]) -> Result<&str, String> {
-    simdutf8::compat::from_utf8(json).map_err(|error| error.to_string())
+    // Checked as a whole: of a slice, `serde_json` checks each string by itself, which takes longer.
+    let json = simdutf8::compat::from_utf8(json).map_err(|error| error.to_string())?;
+    serde_json::from_str(json).map_err(|error| error.to_string())
 }
 
 /// Reads a message, or refuses it.
 pub(crate) fn parse_message<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
-    decode(body).map_err(unreadable)
-}
-
-/// The same, faster, for those that have a compact form.
-pub(crate) fn parse_compact<T: Compact>(body: &[u8]) -> Result<T, Refusal> {
-    decode_compact(body).map_err(unreadable)
-}
-
-fn unreadable(error: String) -> Refusal {
-    Refusal::new(RefusalReason::InvalidRequest, format!("the message cannot be parsed: {error}"))
+    let unreadable = |error| format!("the message cannot be parsed: {error}");
+    decode(body).map_err(|error| Refusal::new(RefusalReason::InvalidRequest, unreadable(error)))
 }
 
 /// A message or reply as JSON.

@@ -32,7 +32,7 @@ use crate::store::{PointInTimeView, Store, Version};
 use crate::tasks::spawn_background_thread;
 use crate::wire::{
     Addressee, Epoch, HeartbeatRequest, Incarnation, PeekReply, PeekRequest, PeerPath, PromiseReply, Refusal,
-    RefusalReason, ReplicateReply, Versions, call, encode, parse_compact, parse_message,
+    RefusalReason, ReplicateReply, Versions, call, encode, parse_message,
 };
 
 /// A follower's pure state behind its lock, and the reads that wait on it.
@@ -295,7 +295,7 @@ impl FollowerNode {
         match path {
             PeerPath::Replicate => {
                 let arrived_at = Instant::now();
-                let request = parse_compact(body)?;
+                let request = parse_message(body)?;
                 let reply = self.contact(|follower| follower.replicate(request, arrived_at))?;
                 let applied_in_us = u64::try_from(arrived_at.elapsed().as_micros()).ok();
                 Ok(ReplicateReply { applied_in_us, ..reply }.to_json())
@@ -313,7 +313,7 @@ impl FollowerNode {
                 Ok(encode(&PromiseReply { ages: self.expirations.ages().report(Instant::now()), ..reply }))
             }
             PeerPath::Snapshot => {
-                let request = parse_compact(body)?;
+                let request = parse_message(body)?;
                 let (reply, replaced) =
                     self.contact(|follower| follower.snapshot(request, Instant::now()))?;
                 // Dropping a large store takes long. Meanwhile this node must answer heartbeats.

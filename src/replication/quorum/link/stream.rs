@@ -17,8 +17,7 @@ use crate::replication::quorum::delay::DelayRange;
 use crate::replication::quorum::leader::Core;
 use crate::timer::Timer;
 use crate::wire::{
-    Addressee, CallError, CompactWriter, Header, Incarnation, Payload, PeerPath, ReplicateReply,
-    decode_compact,
+    Addressee, CallError, CompactWriter, Header, Incarnation, Payload, PeerPath, ReplicateReply, decode,
 };
 
 impl Link {
@@ -103,7 +102,7 @@ impl Link {
         let answer = self.shared.env.transport.post(url, PeerPath::Replicate, body, timeout).await;
         let reply = answer
             .and_then(|answer| answer.of(Addressee::Node(to.0)))
-            .and_then(|body| decode_compact::<ReplicateReply>(&body).map_err(CallError::Garbled));
+            .and_then(|body| decode::<ReplicateReply>(&body).map_err(CallError::Garbled));
         let error = match reply {
             Ok(reply) => {
                 let acked_at = Instant::now();

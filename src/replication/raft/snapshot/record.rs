@@ -20,7 +20,7 @@ use crate::replication::raft::format::values;
 use crate::replication::raft::types::dedup::DedupRecord;
 use crate::replication::raft::types::{Member, SnapshotMeta};
 use crate::store::{Checksum, Entry, Version};
-use crate::wire::{Compact, WireEntry, encode};
+use crate::wire::{WireEntry, encode};
 
 /// The kind of the first record.
 pub(crate) const HEAD: &str = "head";
@@ -60,7 +60,10 @@ impl Record {
     /// Reads a record of this kind. The error says what is wrong.
     pub(crate) fn parse(kind: &str, json: &str) -> Result<Record, String> {
         match kind {
-            ENTRY => Entry::try_from(WireEntry::from_json(json)?).map(Record::Entry),
+            ENTRY => {
+                Entry::try_from(serde_json::from_str::<WireEntry>(json).map_err(|error| error.to_string())?)
+                    .map(Record::Entry)
+            }
             WRITES => parse_strictly(json).map(Record::Writes),
             unknown => Err(format!("unknown variant `{unknown}` of record")),
         }

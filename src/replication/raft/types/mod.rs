@@ -20,7 +20,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::value::RawValue;
 
 use crate::store::{TransactionError, TransactionOutcome, Version};
-use crate::wire::Compact;
 use proposal::{Proposal, WireProposal};
 
 openraft::declare_raft_types!(
@@ -186,7 +185,8 @@ impl Command {
     }
 
     pub(super) fn parse(text: Arc<RawValue>) -> Result<Command, String> {
-        let listed = Vec::<WireProposal>::from_json(text.get())?;
+        let listed: Vec<WireProposal> =
+            serde_json::from_str(text.get()).map_err(|error| error.to_string())?;
         let (mut proposals, mut runs) = (Vec::with_capacity(listed.len()), Vec::new());
         for proposal in listed {
             if let Some([origin, start, sequence, settled]) = proposal.from {

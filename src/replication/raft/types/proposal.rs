@@ -5,7 +5,6 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::store::{Change, DeleteReason, Key, RetryKey, Transaction, Ttl, Value, Version, json_len};
-use crate::wire::{Compact, CompactReader};
 
 /// Bytes of a proposal's JSON beside its keys and values, at most, with its identity and its part of a forwarding
 /// message.
@@ -174,15 +173,6 @@ impl WireProposal {
     }
 }
 
-/// Only a plain write, which is what most of a log consists of.
-impl Compact for WireProposal {
-    fn read(reader: &mut CompactReader<'_>) -> Option<WireProposal> {
-        let key = Some(reader.skip(r#"{"op":"write","key":"#)?.key()?);
-        let value = Some(reader.skip(r#","value":"#)?.value()?);
-        reader.skip("}").map(|_| WireProposal { op: Op::Write, key, value, ..WireProposal::BLANK })
-    }
-}
-
 impl Serialize for Proposal {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         WireProposal::new(self, None).serialize(serializer)
@@ -198,8 +188,6 @@ impl<'de> Deserialize<'de> for Proposal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::json_text;
-    use crate::wire::check_reader;
 
     #[test]
     fn operations_that_say_two_things_are_refused() {
@@ -216,22 +204,6 @@ mod tests {
             r#"{"op":"write_once","key":"k","value":1,"if_version":1,"retry":["r",1,1000,1]}"#,
         ] {
             assert!(serde_json::from_str::<Proposal>(json).is_err(), "{json}");
-        }
-    }
-
-    #[test]
-    fn the_compact_reader_matches_serde_json() {
-        let rng = &mut fastrand::Rng::with_seed(1);
-        for _ in 0..100 {
-            let listed =
-                [(Some([1, 2, 3, 4]), None), (None, None), (None, Some(7))].map(|(from, if_version)| {
-                    let change = Change::put(Value::from_json_text(&json_text::value(rng)));
-                    WireProposal::new(
-                        &Operation { key: json_text::key(rng).into(), change, if_version }.into(),
-                        from,
-                    )
-                });
-            check_reader(&Vec::from(listed), rng);
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::address::PeerUrl;
 use crate::observe::REPEATED;
 use crate::store::{Store, Version};
 use crate::wire::{
-    Addressee, CallError, Header, Incarnation, PeerPath, PullReply, PullRequest, decode_compact, encode,
+    Addressee, CallError, Header, Incarnation, PeerPath, PullReply, PullRequest, decode, encode,
 };
 
 /// Tries of one page of a follower's store before that follower counts as gone.
@@ -120,7 +120,7 @@ fn next_after(page: &[u8]) -> Result<Option<String>, CallError> {
 }
 
 async fn store_page(page: &[u8], store: &Store) -> Result<(), CallError> {
-    let reply: PullReply = decode_compact(page).map_err(CallError::Garbled)?;
+    let reply: PullReply = decode(page).map_err(CallError::Garbled)?;
     for (nth, entry) in reply.entries.into_iter().enumerate() {
         store.apply(&entry.try_into().map_err(CallError::Garbled)?);
         // The next page is larger than what the system keeps of it: unless it is read meanwhile, its follower has to wait.
