@@ -13,33 +13,43 @@
 
 use std::io::{self, ErrorKind};
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use futures::{FutureExt, SinkExt, StreamExt};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_util::codec::{Decoder, Encoder, Framed, LengthDelimitedCodec};
+use bytes::{Buf, Bytes};
+use futures::{FutureExt, StreamExt};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio_util::codec::{FramedRead, LengthDelimitedCodec};
 
 use super::{Payload, PeerMark};
 
 /// The value of the `upgrade` header.
 pub(crate) const STREAM_PROTOCOL: &str = "quorate-stream/1";
 
-/// A larger message goes by POST, whose overhead it does not notice. Both ends keep buffers of up to this size.
+/// A larger message goes by POST, whose overhead it does not notice. The receiver keeps a buffer of up to this size.
 pub(super) const FRAME_BYTES_MAX: usize = 2 << 20;
 
 /// Either end of a stream.
-pub(crate) struct PeerStream<Io>(Framed<Io, Frames>);
+pub(crate) struct PeerStream<Io>(FramedRead<Io, LengthDelimitedCodec>);
 
 impl<Io: AsyncRead + AsyncWrite + Unpin> PeerStream<Io> {
     /// A frame of more than `frame_bytes_max` ends the stream. Its sender then posts the message, and learns the limit from the 413.
     pub(crate) fn new(io: Io, frame_bytes_max: usize) -> PeerStream<Io> {
         let mut codec = LengthDelimitedCodec::new();
         codec.set_max_frame_length(frame_bytes_max.min(FRAME_BYTES_MAX));
-        PeerStream(Framed::new(io, Frames(codec)))
+        PeerStream(FramedRead::new(io, codec))
     }
 
     /// Sends a message.
     pub(super) async fn send(&mut self, message: &Payload) -> io::Result<()> {
-        self.0.send(&message.parts().collect::<Vec<_>>()[..]).await
+        self.send_frame(&message.parts().collect::<Vec<_>>()).await
+    }
+
+    /// The codec's encoder would copy the pieces a second time, and keep a buffer as large as the largest frame.
+    async fn send_frame(&mut self, pieces: &[&[u8]]) -> io::Result<()> {
+        let length: usize = pieces.iter().map(|piece| piece.len()).sum();
+        let mut frame = Vec::with_capacity(size_of::<u32>() + length);
+        frame.extend(u32::try_from(length).map_err(io::Error::other)?.to_be_bytes());
+        pieces.iter().for_each(|piece| frame.extend_from_slice(piece));
+        self.0.get_mut().write_all(&frame).await?;
+        self.0.get_mut().flush().await
     }
 
     /// The next message. Cancel safe.
@@ -57,7 +67,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> PeerStream<Io> {
     pub(crate) async fn send_reply(&mut self, status: u16, mark: &PeerMark, body: &[u8]) -> io::Result<()> {
         let mark = mark.to_string();
         let length = u16::try_from(mark.len()).map_err(io::Error::other)?;
-        self.0.send(&[&status.to_be_bytes(), &length.to_be_bytes(), mark.as_bytes(), body][..]).await
+        self.send_frame(&[&status.to_be_bytes(), &length.to_be_bytes(), mark.as_bytes(), body]).await
     }
 
     /// The status, the mark and the body of the next reply.
@@ -72,29 +82,5 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> PeerStream<Io> {
     /// Returns true if the peer has closed an idle stream, or has sent something unasked.
     pub(super) fn is_over(&mut self) -> bool {
         self.0.next().now_or_never().is_some()
-    }
-}
-
-/// [`LengthDelimitedCodec`], whose own encoder would need the pieces of a frame joined first.
-struct Frames(LengthDelimitedCodec);
-
-impl Decoder for Frames {
-    type Item = BytesMut;
-    type Error = io::Error;
-
-    fn decode(&mut self, buffer: &mut BytesMut) -> io::Result<Option<BytesMut>> {
-        self.0.decode(buffer)
-    }
-}
-
-impl Encoder<&[&[u8]]> for Frames {
-    type Error = io::Error;
-
-    fn encode(&mut self, pieces: &[&[u8]], buffer: &mut BytesMut) -> io::Result<()> {
-        let length: usize = pieces.iter().map(|piece| piece.len()).sum();
-        buffer.reserve(size_of::<u32>() + length);
-        buffer.put_u32(length.try_into().map_err(io::Error::other)?);
-        pieces.iter().for_each(|piece| buffer.put_slice(piece));
-        Ok(())
     }
 }

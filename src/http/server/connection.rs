@@ -82,12 +82,14 @@ impl Connection {
             .header_read_timeout(None)
             // A connection keeps the buffer that a large body has grown, by default 400 kB. It only has to hold the largest head.
             .max_buf_size(HEAD_BYTES_MAX + 1024)
+            // A client may close its sending side once its request is sent (`nc` does), and still wants the response.
+            .half_close(true)
             .serve_connection(TokioIo::new(Guard::new(stream, self.clone())), service)
             .with_upgrades();
         let watch = &self.guard.watch;
         let mut stopping = pin!(stopping);
         let mut alarm = pin!(sleep_until(watch.deadline().unwrap_or_else(Instant::now)));
-        let (mut is_stopping, mut is_closing) = (false, false);
+        let mut is_closing = false;
         poll_fn(|context| {
             loop {
                 if let Poll::Ready(result) = Pin::new(&mut connection).poll(context) {
@@ -97,12 +99,9 @@ impl Connection {
                     return Poll::Ready(());
                 }
                 watch.wake(context.waker());
-                if !is_stopping && (watch.is_asked_to_close() || stopping.as_mut().poll(context).is_ready()) {
-                    is_stopping = true;
-                    watch.stop();
-                }
-                if !is_closing && (is_stopping || self.guard.has_ended()) {
+                if !is_closing && (watch.is_asked_to_close() || stopping.as_mut().poll(context).is_ready()) {
                     is_closing = true;
+                    watch.stop();
                     Pin::new(&mut connection).graceful_shutdown();
                     continue;
                 }

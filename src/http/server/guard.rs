@@ -4,17 +4,15 @@
 //! The guard follows the stream of requests, bodies included, without copying: `hyper` reads the bytes where they were
 //! received. Only a head that arrives in pieces is kept until it is complete. In place of a refused head, `hyper` gets
 //! a plain one that asks to close the connection, and the service answers that one with the [`InvalidHead`]. So the answer
-//! comes after those of the previous requests, and has the same form as all others. Nothing after it
-//! reaches `hyper`.
-//!
-//! `hyper` drops a handler when its connection ends. But a client may close its sending side and still want the response, as `nc` does,
-//! and a write must not be cut off halfway. So after a whole request `hyper` never sees the end, and the connection is shut down instead.
+//! comes after those of the previous requests, and has the same form as all others. After it the stream ends for
+//! `hyper`, whatever the client sends.
 //!
 //! A connection whose client may still be sending is closed in two steps: first the sending side, and then, once the
 //! client has closed its side or after [`LINGER`], the rest. A socket with unread bytes would be reset, and the client
 //! might not see the answer.
 
 use std::io;
+use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -45,14 +43,16 @@ pub(super) struct GuardState {
     /// The fault of the head behind them.
     rejected: Mutex<Option<Box<InvalidHead>>>,
     is_upgraded: AtomicBool,
-    /// Set when the client has stopped sending between two requests.
+    /// The response has no end, and the connection carries no further request.
+    is_endless: AtomicBool,
+    /// Set when the client has stopped sending during such a response.
     end: SetOnce<()>,
 }
 
 impl GuardState {
     pub(super) fn new(watch: Arc<ConnectionWatch>) -> GuardState {
-        let (accepted, rejected, is_upgraded, end) = Default::default();
-        GuardState { watch, accepted, rejected, is_upgraded, end }
+        let (accepted, rejected, is_upgraded, is_endless, end) = Default::default();
+        GuardState { watch, accepted, rejected, is_upgraded, is_endless, end }
     }
 
     /// Called for the next request. Returns its fault if it stands for the rejected one.
@@ -68,13 +68,9 @@ impl GuardState {
         self.is_upgraded.store(true, Ordering::Release);
     }
 
-    /// Returns true if no more requests will come.
-    pub(super) fn has_ended(&self) -> bool {
-        self.end.initialized()
-    }
-
-    /// Waits for that.
+    /// Waits until the client stops sending. All that it sends from now on is discarded.
     pub(super) async fn ended(&self) {
+        self.is_endless.store(true, Ordering::Relaxed);
         self.end.wait().await;
     }
 }
@@ -98,10 +94,8 @@ enum StreamPart {
     /// A body of which that many bytes are still to come.
     Body(u64),
     Chunks(Chunks),
-    /// Nothing that anybody reads, because a head was rejected.
-    Rejected,
-    /// The same within a body, which `hyper` finds to end early.
-    Broken,
+    /// Nothing that anybody reads.
+    Nothing,
 }
 
 impl<S, Owner: AsRef<GuardState>> Guard<S, Owner> {
@@ -155,19 +149,20 @@ impl<S, Owner: AsRef<GuardState>> Guard<S, Owner> {
                         at += length;
                         self.expected = StreamPart::Head;
                     }
+                    // `hyper` finds that the body ends early, and reports it to the handler.
                     Passed::Broken(length) => {
                         at += length - 1;
-                        self.expected = StreamPart::Broken;
+                        self.expected = StreamPart::Nothing;
                     }
                 },
-                StreamPart::Rejected | StreamPart::Broken => break,
+                StreamPart::Nothing => break,
             }
         }
         at
     }
 
     fn refuse(&mut self, fault: InvalidHead) {
-        self.expected = StreamPart::Rejected;
+        self.expected = StreamPart::Nothing;
         *self.state().rejected.lock() = Some(Box::new(fault));
     }
 
@@ -231,20 +226,13 @@ impl<S: AsyncRead + Unpin, Owner: AsRef<GuardState>> AsyncRead for Guard<S, Owne
         while buffer.filled().len() == before && buffer.remaining() > 0 {
             match guard.expected {
                 _ if guard.passable > 0 => guard.pass_kept(buffer),
-                // The substitute closes the connection.
-                StreamPart::Rejected => return Poll::Pending,
-                StreamPart::Broken => break,
+                StreamPart::Nothing => break,
                 _ if !guard.has_ended => ready!(guard.poll_more(context, buffer)),
-                // The task that polls this finds the end set, and shuts the connection down.
-                _ if guard.is_between_requests() => {
-                    let _ = guard.state().end.set(());
-                    return Poll::Pending;
-                }
-                StreamPart::Head => {
+                StreamPart::Head if !guard.is_between_requests() => {
                     guard.refuse(head::broken_off(&guard.kept));
                     guard.substitute();
                 }
-                StreamPart::Body(_) | StreamPart::Chunks(_) => break,
+                _ => break,
             }
         }
         Poll::Ready(Ok(()))
@@ -271,6 +259,17 @@ impl<S: AsyncRead + Unpin, Owner: AsRef<GuardState>> Guard<S, Owner> {
         }
         if passable > 0 || !self.is_between_requests() {
             self.state().watch.received();
+        }
+        Poll::Ready(())
+    }
+
+    /// Discards what the client sends, until it stops.
+    fn poll_end(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let mut bytes = [MaybeUninit::uninit(); LINGER_BUFFER_BYTES];
+        while !self.has_ended {
+            let mut buffer = ReadBuf::uninit(&mut bytes);
+            let read = ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer));
+            self.has_ended = read.is_err() || buffer.filled().is_empty();
         }
         Poll::Ready(())
     }
@@ -302,6 +301,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin, Owner: AsRef<GuardState>> AsyncWrite for
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // `hyper` does not read during a response, but it flushes whenever it is polled.
+        if self.state().is_endless.load(Ordering::Relaxed) && self.poll_end(context).is_ready() {
+            let _ = self.state().end.set(());
+        }
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
@@ -313,14 +316,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, Owner: AsRef<GuardState>> AsyncWrite for
                 return Poll::Ready(Ok(()));
             }
         }
-        let linger = guard.linger.get_or_insert_with(|| Box::pin(sleep(LINGER)));
-        let mut bytes = [0; LINGER_BUFFER_BYTES];
-        while linger.as_mut().poll(context).is_pending() {
-            let mut buffer = ReadBuf::new(&mut bytes);
-            let read = ready!(Pin::new(&mut guard.stream).poll_read(context, &mut buffer));
-            if read.is_err() || buffer.filled().is_empty() {
-                break;
-            }
+        if guard.linger.get_or_insert_with(|| Box::pin(sleep(LINGER))).as_mut().poll(context).is_pending() {
+            ready!(guard.poll_end(context));
         }
         Poll::Ready(Ok(()))
     }
