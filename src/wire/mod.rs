@@ -180,13 +180,13 @@ impl PeerPath {
 /// Why a call to a peer returned no usable answer.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CallError {
-    /// There was no connection. The peer has certainly not received the message.
+    /// There was no connection, or the peer has been silent for long. It has certainly not received the message.
     #[error("not sent: {0}")]
     NotSent(String),
     /// No answer: the peer may or may not have received the message.
     #[error("no answer: {0}")]
     NoResponse(String),
-    /// The peer answered that it did nothing, and why.
+    /// The peer answered that it did nothing with this copy of the message, and why.
     #[error("refused: {0}")]
     Refused(Refusal),
     /// The answer is not one this node understands.
@@ -200,7 +200,7 @@ pub enum CallError {
 /// Posts messages to peers and returns their answers.
 pub trait Transport: Send + Sync + 'static {
     /// Posts `body` (JSON) to `path` of `to` and returns the marked answer. Gives up after `deadline` with
-    /// [`CallError::NoResponse`]; the message may then still arrive, and any message may arrive more than once.
+    /// [`CallError::NoResponse`] if it has left; it may then still arrive, and any message may arrive more than once.
     /// Whoever sends a large body counts the time for its bytes in ([`transfer_time`], [`Pace`]); an answer that is coming in
     /// adds the time for its own to the deadline.
     fn post(

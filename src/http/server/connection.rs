@@ -42,7 +42,7 @@ pub(crate) struct Connection {
 /// What the connection knows of a request. The middleware finds it in the extensions.
 #[derive(Clone)]
 pub(crate) struct Arrival {
-    /// When the last byte so far came.
+    /// When its headers were complete.
     pub at: Instant,
     /// Why the guard has rejected the request that this one stands for.
     pub(in crate::http) fault: Option<Box<InvalidHead>>,

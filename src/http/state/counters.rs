@@ -84,7 +84,7 @@ impl Traffic {
         nth.map_or(&self.other, |nth| &self.routes[nth])
     }
 
-    /// Counts a response, which began so long after the last byte of its request had come.
+    /// Counts a response, which began so long after the headers of its request had come.
     pub(crate) fn count(&self, route: &RouteTraffic, method: &Method, status: StatusCode, took: Duration) {
         *route.by_status.lock().entry(status.as_u16()).or_default() += 1;
         route.durations.record(took);

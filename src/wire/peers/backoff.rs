@@ -17,55 +17,57 @@ const SILENCE_SHARE: u32 = 4;
 /// The longest pause, and so the longest that a peer which is back may go unnoticed.
 const BACKOFF_PAUSE_MAX: Duration = Duration::from_secs(1);
 
+/// A silence ends when nothing has been sent for this long: a lost message says nothing about the peer minutes later.
+const SILENCE_MEMORY: Duration = Duration::from_secs(3);
+
 /// The silence of one peer.
 #[derive(Default)]
 pub(super) struct Backoff {
-    /// The first message since the last response, and the earliest time for the next one.
-    silence: Mutex<Option<(Instant, Instant)>>,
+    silence: Mutex<Option<Silence>>,
     ended: Notify,
 }
 
-/// What may become of a message.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Turn {
-    /// It leaves.
-    Now,
-    /// It leaves as the only one for a while, to find out whether the peer is back.
-    Trial,
-    /// It stays.
-    None,
+struct Silence {
+    /// The first message since the last response.
+    since: Instant,
+    /// The last one.
+    sent_at: Instant,
+    /// The time until the next one may leave.
+    pause: Duration,
 }
 
 impl Backoff {
-    /// Waits for the turn of a message, until `until` at most.
-    pub(super) async fn turn(&self, until: Instant) -> Turn {
-        loop {
-            let (ended, now) = (self.ended.notified(), Instant::now());
-            let next_at = {
-                let mut silence = self.silence.lock();
-                let (since, next_at) = silence.get_or_insert((now, now));
-                let silent_for = now.saturating_duration_since(*since);
-                if silent_for < SILENCE_MIN {
-                    return Turn::Now;
-                }
-                if *next_at <= now {
-                    // Members that lost each other at the same moment must not stay in step.
-                    let pause = (silent_for / SILENCE_SHARE).min(BACKOFF_PAUSE_MAX);
-                    *next_at = now + pause.mul_f64(1.0 - fastrand::f64() / 4.0);
-                    return Turn::Trial;
-                }
-                if until <= now {
-                    return Turn::None;
-                }
-                *next_at
-            };
-            let _ = timeout_at(next_at.min(until), ended).await;
+    /// Returns true if a message may leave. One that is held back waits until `until` for a response to another one.
+    ///
+    /// A message that `is_optional` obeys a silence, but neither begins nor tests one. Its caller drops it as soon as faster peers have
+    /// responded, so it would make a healthy peer look silent.
+    pub(super) async fn admit(&self, is_optional: bool, until: Instant) -> bool {
+        let ended = self.ended.notified();
+        self.take_turn(is_optional, Instant::now()) || timeout_at(until, ended).await.is_ok()
+    }
+
+    fn take_turn(&self, is_optional: bool, now: Instant) -> bool {
+        let mut known = self.silence.lock();
+        known.take_if(|silence| now - silence.sent_at > SILENCE_MEMORY);
+        if is_optional {
+            return known.as_ref().is_none_or(|silence| silence.pause.is_zero());
         }
+        let silence = known.get_or_insert(Silence { since: now, sent_at: now, pause: Duration::ZERO });
+        if now - silence.sent_at < silence.pause {
+            return false;
+        }
+        silence.sent_at = now;
+        if now - silence.since >= SILENCE_MIN {
+            // Members that lost each other at the same moment must not stay in step.
+            let pause = ((now - silence.since) / SILENCE_SHARE).min(BACKOFF_PAUSE_MAX);
+            silence.pause = pause.mul_f64(1.0 - fastrand::f64() / 4.0);
+        }
+        true
     }
 
     /// Something has responded at the address.
     pub(super) fn reset(&self) {
-        if self.silence.lock().take().is_some_and(|(since, next_at)| since != next_at) {
+        if self.silence.lock().take().is_some_and(|silence| !silence.pause.is_zero()) {
             self.ended.notify_waiters();
         }
     }
@@ -82,18 +84,27 @@ mod tests {
         let backoff = Backoff::default();
         let mut sent = [0; 20];
         for millisecond in (0..20_000).step_by(10) {
-            let turn = backoff.turn(Instant::now()).await;
-            sent[millisecond / 1_000] += usize::from(turn != Turn::None);
+            sent[millisecond / 1_000] += usize::from(backoff.take_turn(false, Instant::now()));
             advance(Duration::from_millis(10)).await;
         }
         assert!(sent[0] > 50 && sent[4..].iter().all(|count| (1..=2).contains(count)), "{sent:?}");
-        assert_eq!(backoff.turn(Instant::now() + BACKOFF_PAUSE_MAX).await, Turn::Trial);
+        backoff.take_turn(false, Instant::now());
         let (begun, round_trip) = (Instant::now(), Duration::from_millis(5));
         let responds = async {
             sleep(round_trip).await;
             backoff.reset();
         };
-        assert_eq!(tokio::join!(backoff.turn(begun + BACKOFF_PAUSE_MAX), responds).0, Turn::Now);
+        assert!(tokio::join!(backoff.admit(false, begun + BACKOFF_PAUSE_MAX), responds).0);
         assert_eq!(begun.elapsed(), round_trip);
+    }
+
+    #[test]
+    fn neither_dropped_reads_nor_an_old_loss_delay_an_election() {
+        let (backoff, begun) = (Backoff::default(), Instant::now());
+        let at = |tenths: u32| begun + Duration::from_millis(100) * tenths;
+        assert!((0..100).all(|tenths| backoff.take_turn(true, at(tenths))));
+        assert!((0..3).all(|_| backoff.take_turn(false, at(100))));
+        assert!((0..3).all(|_| backoff.take_turn(false, at(600))), "the first three were lost");
+        assert!(backoff.take_turn(false, at(610)) && !backoff.take_turn(true, at(610)));
     }
 }

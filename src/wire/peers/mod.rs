@@ -35,7 +35,7 @@ use super::{
     STREAM_PROTOCOL, Transport, Versions, transfer_time,
 };
 use crate::net::Resolver;
-use backoff::{Backoff, Turn};
+use backoff::Backoff;
 use negotiation::{Negotiation, PROBE};
 use post::Progress;
 use streams::Streams;
@@ -84,6 +84,8 @@ struct Peer {
     /// A larger message is posted in parts of this size.
     part_bytes: AtomicUsize,
     backoff: Backoff,
+    /// Why the last message failed, which is also why others are held back.
+    last_failure: Mutex<String>,
     negotiation: Negotiation,
     used_at: Mutex<Instant>,
 }
@@ -135,6 +137,7 @@ impl HttpTransport {
             streams: Streams::default(),
             part_bytes: AtomicUsize::new(usize::MAX),
             backoff: Backoff::default(),
+            last_failure: Mutex::default(),
             negotiation: Negotiation::new(url.clone(), self.versions()),
             used_at: Mutex::new(Instant::now()),
         };
@@ -169,8 +172,13 @@ impl Transport for HttpTransport {
         async move {
             let (begun, progress) = (Instant::now(), Arc::<Progress>::default());
             *peer.used_at.lock() = begun;
+            let is_optional = matches!(path, PeerPath::Peek | PeerPath::RaftPeek);
             // A message that waited longer would have too little time left to succeed.
-            peer.wait_for_turn(begun + deadline / 2).await?;
+            if !peer.backoff.admit(is_optional, begun + deadline / 2).await {
+                let cause = peer.last_failure.lock();
+                return Err(CallError::NotSent(format!("earlier messages got no response: {cause}")));
+            }
+            let address = peer.first_address.load(Ordering::Relaxed);
             let mut call = pin!(peer.call(path, &body, &progress));
             let mut allowed = deadline;
             loop {
@@ -180,7 +188,13 @@ impl Transport for HttpTransport {
                 // A response that is arriving has the time that its bytes need.
                 let extended = deadline + transfer_time(progress.received.load(Ordering::Relaxed));
                 if extended <= allowed {
-                    return Err(failure(&progress, format!("nothing within {allowed:?}")));
+                    let error = peer.give_up(&progress, format!("nothing within {allowed:?}"));
+                    if matches!(error, CallError::NotSent(_)) {
+                        // The name's first address may be silent. Messages that fail together pass over it once.
+                        peer.first_address.fetch_max(address + 1, Ordering::Relaxed);
+                    }
+                    peer.close_idle();
+                    return Err(error);
                 }
                 allowed = extended;
             }
@@ -189,24 +203,17 @@ impl Transport for HttpTransport {
     }
 }
 
-/// The error of a message that is given up.
-fn failure(progress: &Progress, cause: String) -> CallError {
-    if progress.withdraw() { CallError::NotSent(cause) } else { CallError::NoResponse(cause) }
-}
-
 impl Peer {
-    async fn wait_for_turn(&self, until: Instant) -> Result<(), CallError> {
-        match self.backoff.turn(until).await {
-            Turn::Now => {}
-            // The name may refer to another machine by now, or its first address may be silent.
-            Turn::Trial => {
-                self.first_address.fetch_add(1, Ordering::Relaxed);
-                *self.client.lock() = None;
-                self.streams.close_idle();
-            }
-            Turn::None => return Err(CallError::NotSent("earlier messages got no response".into())),
-        }
-        Ok(())
+    /// The error of a message that is given up.
+    fn give_up(&self, progress: &Progress, cause: String) -> CallError {
+        self.last_failure.lock().clone_from(&cause);
+        if progress.withdraw() { CallError::NotSent(cause) } else { CallError::NoResponse(cause) }
+    }
+
+    /// After one connection has failed, the others may lead to a machine that is gone too.
+    fn close_idle(&self) {
+        *self.client.lock() = None;
+        self.streams.close_idle();
     }
 
     /// Sends a message, unless the peer's version may misread it.
@@ -247,6 +254,7 @@ impl Peer {
                 }
                 Err(Broken::Lost(error)) if std::mem::take(&mut may_repeat) => {
                     tracing::debug!(peer = %self.url, error, "a message is sent again");
+                    self.close_idle();
                 }
                 Err(broken) => break broken,
             }
@@ -259,7 +267,7 @@ impl Peer {
             self.backoff.reset();
             self.streams.reset_offers();
         }
-        Err(failure(progress, broken.to_string()))
+        Err(self.give_up(progress, broken.to_string()))
     }
 
     async fn attempt(
@@ -309,6 +317,11 @@ impl Peer {
                     self.url
                 );
                 Err(Broken::Lost("a proxy has rejected the message as too large".into()))
+            }
+            // A node that does not know parts. The proxy's limit may have been raised for it by the next message.
+            (415, _) => {
+                self.part_bytes.store(usize::MAX, Ordering::Relaxed);
+                Ok(response)
             }
             (status @ 400.., None) if is_offer => {
                 Err(Broken::Lost(format!("status {status} to the offer of a stream, without a peer's mark")))

@@ -147,7 +147,7 @@ fn clients_watch_and_keep_their_keys_through_nginx() {
         let mut client = Client::new(nginx.addr, TIME_LIMIT);
         let mut watch = TcpStream::connect(nginx.addr).unwrap();
         watch.set_read_timeout(Some(TIME_LIMIT)).unwrap();
-        write!(watch, "GET {prefix}/watch HTTP/1.0\r\nhost: localhost\r\n\r\n").unwrap();
+        write!(watch, "GET {prefix}/watch HTTP/1.0\r\n\r\n").unwrap();
         let mut events = BufReader::new(watch).lines().map(Result::unwrap);
         assert!(events.any(|line| line.starts_with("retry: ")));
         for (path, key) in [("a//b", "a//b"), ("a%2Fb/../c%20d%3F", "a/b/../c d?"), ("100%25", "100%")] {
