@@ -176,7 +176,7 @@ fn a_log_in_json_is_an_object_a_line() {
 #[test]
 fn the_trace_of_a_request_is_in_the_log_of_every_node_on_its_way() {
     let members =
-        Members::started(3, &[("LOG", "info,quorate::http=debug,quorate::replication::raft::writes=debug")]);
+        Members::started(3, &[("LOG", "info,quorate::http=debug,quorate::replication::raft::write=debug")]);
     let leader = members.leader();
     let (leader, follower) = (&members.nodes[leader], &members.nodes[(leader + 1) % 3]);
     let fail = |headers: &str| {
