@@ -313,12 +313,11 @@ impl ProcessConfig {
         MemoryConfig::SETTINGS.into_iter().chain([raw::names::PEER_STREAM])
     }
 
-    /// Reads them. `quorate serve` has rejected wrong values by then.
+    /// Reads them. A wrong value counts as not set.
     pub(crate) fn from_env() -> ProcessConfig {
         let value = |name: &str| Some((name.to_owned(), std::env::var_os(name)?.into_string().ok()?));
         let raw = read(ProcessConfig::settings().filter_map(|setting| value(setting.name)));
-        let mut check = values::Check { raw: &raw, errors: ConfigErrors::default() };
-        let peer_stream = check.switch(&raw::names::PEER_STREAM);
+        let peer_stream = raw::names::PEER_STREAM.given(&raw).map(str::trim) != Some("0");
         ProcessConfig { memory: MemoryConfig::of(&raw, available_memory()), peer_stream }
     }
 }
