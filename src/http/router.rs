@@ -74,6 +74,7 @@ fn described_routes() -> (Router<Arc<Api>>, OpenApi) {
         .routes(routes!(config::config, config::change))
         .routes(routes!(dashboard::page))
         .routes(routes!(dashboard::asset))
+        .routes(routes!(dashboard::module))
         .routes(routes!(members::members, members::add))
         .routes(routes!(members::remove))
         .routes(routes!(members::transfer));

@@ -55,24 +55,25 @@ class Node:
 
 
 class Cluster:
-    """A leader and five followers, or three members in raft mode. `with Cluster(…) as cluster:` ends them all."""
+    """A leader and five followers, or the members in raft mode. `with Cluster(…) as cluster:` ends them all."""
 
-    def __init__(self, program, mode, **settings):
-        """The settings are those of a leader in quorum mode."""
+    def __init__(self, program, mode, members=3, is_loaded=True, **settings):
+        """`members` counts in raft mode. The settings are those of a leader in quorum mode."""
         self.token = secrets.token_hex(16)
         self.folder = tempfile.TemporaryDirectory(prefix="quorate-dashboard-")
         self.log = open(f"{self.folder.name}/log", "w+")
         self.nodes, self.is_loaded, self.is_over = [], threading.Event(), threading.Event()
         self.is_raft = mode == "raft"
         try:
-            self.start_raft(program) if self.is_raft else self.start_quorum(program, settings)
+            self.start_raft(program, members) if self.is_raft else self.start_quorum(program, settings)
             self.wait_until_ready()
         except BaseException:
             self.end()
             raise
         # In quorum mode only the leader takes writes.
         self.writable = self.nodes if self.is_raft else self.nodes[:1]
-        self.is_loaded.set()
+        if is_loaded:
+            self.is_loaded.set()
         self.load = threading.Thread(target=self.write, daemon=True)
         self.load.start()
 
@@ -87,8 +88,8 @@ class Cluster:
                       **shared, **settings)
         self.nodes.insert(0, leader)
 
-    def start_raft(self, program):
-        ports = free_ports(3)
+    def start_raft(self, program, members):
+        ports = free_ports(members)
         peers = ",".join(f"http://127.0.0.1:{port}" for port in ports)
         for nth, port in enumerate(ports, 1):
             own = {"DATA_DIR": f"{self.folder.name}/node{nth}", "BACKUP_DIR": f"{self.folder.name}/backups",

@@ -1,4 +1,5 @@
 """The dashboard in a headless Chromium."""
+
 import json
 import os
 import re
@@ -9,7 +10,7 @@ from selenium import webdriver
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 
-# Until there is a prediction. Where a busy machine changes the latencies, older writes stop counting, and new ones have to come.
+# Until there is a prediction. Where a busy machine changes the latencies, older writes stop counting.
 PREDICTION_S = 30
 
 
@@ -28,7 +29,7 @@ class Page:
     """One browser. `with Page(url) as page:` ends it."""
 
     def __init__(self, url, flags=()):
-        self.url = url
+        self.url, self.shown, self.has_token = url, "tradeoff", False
         options = webdriver.ChromeOptions()
         options.binary_location = os.environ.get("CHROMIUM") or shutil.which("chromium")
         for flag in ("--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", *flags):
@@ -45,14 +46,34 @@ class Page:
         self.driver.quit()
 
     def open(self, url=None, width=1280, scheme="light", motion="no-preference"):
-        """Opens the page as a reader with these preferences sees it, and waits for the first event."""
+        """Opens the page as a reader with these preferences sees it, in the current view, and waits for a status."""
         features = {"prefers-color-scheme": scheme, "prefers-reduced-motion": motion}
         features = [{"name": name, "value": value} for name, value in features.items()]
         self.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
         self.resize(width, 900)
         self.url = url or self.url
-        self.driver.get(self.url)
-        until(lambda: self.text("#contact") == "Live", what="the page is not live")
+        self.load()
+        until(self.state, what="the page has no status")
+
+    def load(self) -> None:
+        # An address that differs only in its fragment would not load the page again.
+        self.driver.get("about:blank")
+        self.driver.get(f"{self.url}#{self.shown}")
+        self.has_token = False
+
+    def view(self, name: str) -> None:
+        """Follows the link to a view."""
+        self.shown = name
+        self.click(f"#views [href='#{name}']")
+        until(lambda: self.attribute("body", "data-view") == name, what=f"{name} is not shown")
+
+    def state(self) -> str | None:
+        """What the headline says of writes."""
+        return self.attribute("#headline", "data-state")
+
+    def errors(self) -> list[str]:
+        """What the browser's console has reported since the last call."""
+        return [entry["message"] for entry in self.driver.get_log("browser") if entry["level"] == "SEVERE"]
 
     def resize(self, width, height, scale=1):
         metrics = {"width": width, "height": height, "deviceScaleFactor": scale, "mobile": width < 500}
@@ -70,22 +91,29 @@ class Page:
         return self.js("return (await fetch(arguments[0])).json()", path)
 
     def post(self, path, body):
-        return self.js("""
+        return self.js(
+            """
             const headers = { "content-type": "application/json" };
             return (await fetch(arguments[0], { method: "POST", headers, body: arguments[1] })).json();
-            """, path, json.dumps(body))
+            """,
+            path,
+            json.dumps(body),
+        )
 
     def event(self, kind):
         """The next event of this kind, from a stream of its own. All streams of a cluster carry the same."""
-        return self.js("""
+        return self.js(
+            """
             const events = new EventSource("/api/events");
             const event = await new Promise((resolve) => events.addEventListener(arguments[0], resolve));
             events.close();
             return JSON.parse(event.data);
-            """, kind)
+            """,
+            kind,
+        )
 
     def keep_answers(self):
-        """Keeps what the server answers to this page from now on: under load, the next answer to the same question differs."""
+        """Keeps the responses to this page from now on: under load, the next one to the same request differs."""
         self.js("""
             const ask = window.fetch;
             window.answers = [];
@@ -97,7 +125,7 @@ class Page:
             """)
 
     def last_answer(self, start):
-        """The path of the last request that begins so, and the JSON of its answer; None if there was no such request."""
+        """The path of the last request that begins so, and the JSON of its response; None if there was none."""
         found = self.js("return window.answers.findLast(([path]) => path.startsWith(arguments[0])) ?? null", start)
         return found and (found[0], json.loads(found[1]))
 
@@ -112,13 +140,32 @@ class Page:
         """Answers the page, which asks for the token once."""
         until(lambda: self.js("return document.querySelector('#token').open"), what="the token is not asked for")
         self.find("#token input").send_keys(token, Keys.ENTER)
+        self.has_token = True
+
+    def operate(self, css: str, token: str) -> None:
+        """Clicks a control that needs the token."""
+        self.click(css)
+        if not self.has_token:
+            self.give_token(token)
+
+    def type(self, css: str, text: str) -> None:
+        """Replaces the text of a field by keyboard."""
+        self.find(css).send_keys(Keys.CONTROL, "a", Keys.NULL, text or Keys.BACKSPACE)
+
+    def boxes(self, css: str) -> list[list[float]]:
+        """The positions of elements in the document."""
+        script = """
+            const boxes = [...document.querySelectorAll(arguments[0])].map((each) => each.getBoundingClientRect());
+            return boxes.map(({ left, top }) => [Math.round(left), Math.round(top + scrollY)]);
+            """
+        return self.js(script, css)
 
     def await_write(self):
         """Waits until a recorded write is shown."""
         until(lambda: self.attribute("#marker", "data-value"), what="no write was recorded")
 
     def measured_writes(self):
-        """How many writes "Break it" has measured since the fault was applied."""
+        """How many writes "Break a link" has measured since the fault was applied."""
         found = re.search(r"(\d+) writes were measured", self.text("#fault-sentence"))
         return int(found[1]) if found else 0
 
@@ -126,37 +173,34 @@ class Page:
         return self.js("return document.querySelector(arguments[0])?.getAttribute(arguments[1])", css, name)
 
     def values(self, css):
-        """The rows of a table: of each cell the exact value that the page keeps beside its text, or else the text."""
-        return self.js("""
+        """The rows of a table: of each cell its exact value, or else its text."""
+        return self.js(
+            """
             const read = (cell) => cell.dataset.value ?? cell.textContent;
-            return [...document.querySelectorAll(`${arguments[0]} tbody tr`)].map((row) => [...row.cells].map(read));
-            """, css)
+            const rows = [...document.querySelectorAll(`${arguments[0]} tbody tr`)];
+            return rows.map((row) => [...row.cells].map(read));
+            """,
+            css,
+        )
 
     def click(self, css):
-        """Clicks an element, once. When a chart appears above it, the element may move away just before the mouse gets there:
-        then the click is repeated."""
-        def is_hit():
-            self.js("""
-                const element = document.querySelector(arguments[0]);
-                element.scrollIntoView({ block: 'center' });
-                window.isHit = false;
-                element.addEventListener('click', () => { window.isHit = true; }, { once: true, capture: true });
-                """, css)
-            self.find(css).click()
-            return self.js("return window.isHit")
-
-        until(is_hit, what=f"{css} takes no click")
+        self.js("document.querySelector(arguments[0]).scrollIntoView({ block: 'center' })", css)
+        self.find(css).click()
 
     def fill(self, css, text):
-        self.js("""
+        self.js(
+            """
             const field = document.querySelector(arguments[0]);
             field.value = arguments[1];
             field.dispatchEvent(new Event('input', { bubbles: true }));
-            """, css, text)
+            """,
+            css,
+            text,
+        )
 
     def choose(self, css, value):
         """Selects an option by its value."""
-        self.js("document.querySelector(`${arguments[0]} option[value='${arguments[1]}']`).selected = true", css, value)
+        self.js("document.querySelector(arguments[0]).selected = true", f"{css} option[value='{value}']")
 
     def rows(self):
         """The recorded writes."""
@@ -168,7 +212,8 @@ class Page:
         self.js("document.querySelector(`#command [name=op][value=${arguments[0]}]`).click()", op)
         self.fill("#command [name=key]", key)
         self.fill("#command [name=value]", value)
-        for name in self.js("return [...document.querySelectorAll('#parameters input:enabled')].map(({ name }) => name)"):
+        names = "return [...document.querySelectorAll('#parameters input:enabled')].map(({ name }) => name)"
+        for name in self.js(names):
             self.fill(f"#parameters :enabled [name={name}]", str(parameters.get(name, "")))
         self.js("document.querySelector('#answer').textContent = ''")
 

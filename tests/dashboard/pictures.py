@@ -1,28 +1,33 @@
 #!/usr/bin/env python3
-"""Takes the pictures of the dashboard's four main views, and writes them to docs/dashboard.
+"""Takes the screenshots of the dashboard's main views, and writes them to docs/dashboard.
 
     tests/dashboard/pictures.py QUORATE
 
 QUORATE is the program. scripts/dashboard_pictures.sh installs what this needs, and calls it.
 """
+
 import base64
 import signal
 import sys
 from pathlib import Path
 
 from cluster import Cluster
-from page import PREDICTION_S, Page, until
+from page import Page, until
 
 FOLDER = Path(__file__).parents[2] / "docs/dashboard"
-MARGIN = 20
+MARGIN = 12
 
 
 def take(page, name, first, last):
     """Writes a picture of the page from the top of one element to the bottom of another."""
-    top, bottom = page.js("""
+    top, bottom = page.js(
+        """
         const box = (css) => document.querySelector(css).getBoundingClientRect();
         return [box(arguments[0]).top + scrollY, box(arguments[1]).bottom + scrollY];
-        """, first, last)
+        """,
+        first,
+        last,
+    )
     top = max(0, top - MARGIN)
     clip = {"x": 0, "y": top, "width": 1280, "height": bottom + MARGIN - top, "scale": 1}
     answer = page.driver.execute_cdp_cmd("Page.captureScreenshot", {"clip": clip, "captureBeyondViewport": True})
@@ -40,17 +45,21 @@ def main(program):
         page.open(motion="reduce")
         page.resize(1280, 900, scale=1.5)
         until(lambda: page.text("#plane figcaption > span"), what="there is no prediction")
+        take(page, "quorums", "header", "#quorums")
+        take(page, "choice", "#choice", "#choice")
+        page.view("write")
         page.await_write()
-        take(page, "quorums", "header", "#curves .key")
-        take(page, "choice", ".question", "#curves .two")
         take(page, "write", "#flight", "#flight")
 
-        page.click("#presets button")
-        until(lambda: "Prediction" in page.text("#fault-sentence"), PREDICTION_S, "there is no prediction for the fault")
-        page.click("#apply")
-        page.give_token(cluster.token)
-        until(lambda: page.measured_writes() >= 200, 40, "nothing is measured")
-        take(page, "fault", "#faults", "#faults")
+        page.view("cluster")
+        page.operate("#map-nodes [data-key=follower4]", cluster.token)
+        until(lambda: page.state() == "at_risk", what="the follower is not isolated")
+        until(lambda: not page.text("#notice"), 10, "the notice stays")
+        take(page, "fault", "header", "#topology")
+
+        page.js("location.hash = '#keys?prefix=user/&key=user/10'")
+        until(lambda: page.text("#copies") and page.text("#key-rows"), what="there are no keys")
+        take(page, "keys", "#key-list", "#key-list")
 
 
 if __name__ == "__main__":

@@ -36,6 +36,7 @@ pub(crate) fn required(method: &Method, route: &str) -> Principal {
         | "/lease" | "/lease/keep_alive" | "/lease/revoke" | "/predict/probe" => Principal::Client,
         "/"
         | "/dashboard/{file}"
+        | "/dashboard/{directory}/{file}"
         | "/openapi.json"
         | "/health"
         | "/ready"

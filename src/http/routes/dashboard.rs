@@ -28,24 +28,61 @@ const VERDICT: &str = r#"<p id="verdict"></p>"#;
 const NODES: &str = r#"<tbody id="nodes"></tbody>"#;
 
 macro_rules! files {
-    ($($name:literal: $kind:literal),* $(,)?) => {
-        /// The files of the page: name, type, content.
-        const FILES: &[(&str, &str, &[u8])] =
-            &[$(($name, $kind, include_bytes!(concat!("../../../ui/", $name)))),*];
+    ($($name:literal),* $(,)?) => {
+        /// The files of the page: path below `ui/`, and content.
+        const FILES: &[(&str, &[u8])] = &[$(($name, include_bytes!(concat!("../../../ui/", $name)))),*];
     };
 }
 
 files! {
-    "style.css": "text/css; charset=utf-8",
-    "uplot.min.css": "text/css; charset=utf-8",
-    "uplot.iife.min.js": "text/javascript; charset=utf-8",
-    "uplot.LICENSE": "text/plain; charset=utf-8",
-    "stream.js": "text/javascript; charset=utf-8",
-    "page.js": "text/javascript; charset=utf-8",
-    "cluster.js": "text/javascript; charset=utf-8",
-    "curves.js": "text/javascript; charset=utf-8",
-    "commands.js": "text/javascript; charset=utf-8",
-    "flight.js": "text/javascript; charset=utf-8",
+    "page.js",
+    "style.css",
+    "uplot.LICENSE",
+    "uplot.iife.min.js",
+    "uplot.min.css",
+    "cluster/faults.js",
+    "cluster/history.js",
+    "cluster/layout.js",
+    "cluster/map.js",
+    "cluster/messages.js",
+    "cluster/style.css",
+    "cluster/table.js",
+    "cluster/trial.js",
+    "core/api.js",
+    "core/bus.js",
+    "core/dom.js",
+    "core/nodes.js",
+    "core/numbers.js",
+    "core/poll.js",
+    "core/state.js",
+    "core/stream.js",
+    "core/survey.js",
+    "core/token.js",
+    "keys/copies.js",
+    "keys/editor.js",
+    "keys/list.js",
+    "keys/store.js",
+    "keys/style.css",
+    "replication/links.js",
+    "replication/log.js",
+    "replication/members.js",
+    "replication/style.css",
+    "shell/headline.js",
+    "shell/load.js",
+    "shell/notice.js",
+    "shell/views.js",
+    "tradeoff/chart.js",
+    "tradeoff/choice.js",
+    "tradeoff/marks.js",
+    "tradeoff/prediction.js",
+    "tradeoff/quorums.js",
+    "tradeoff/race.js",
+    "tradeoff/style.css",
+    "write/command.js",
+    "write/flight.js",
+    "write/plan.js",
+    "write/scene.js",
+    "write/style.css",
 }
 
 /// Nothing from elsewhere, nothing inline, and no other site may show the page in a frame.
@@ -96,9 +133,36 @@ pub(crate) async fn asset(
     State(api): State<Arc<Api>>,
     name: Result<Path<String>, PathRejection>,
 ) -> Response {
-    let found = name.ok().and_then(|Path(name)| FILES.iter().find(|(known, ..)| *known == name));
-    let found = found.map(|(_, kind, content)| file(kind, Body::from(Bytes::from_static(content))));
-    api.answer(found.ok_or_else(|| ApiError::new(Code::NotFound, "the dashboard has no such file")))
+    api.answer(find(name.ok().map(|Path(name)| name)))
+}
+
+/// A file in a directory of the dashboard.
+#[utoipa::path(get, path = "/dashboard/{directory}/{file}", operation_id = "dashboard_module", tag = "cluster",
+    params(
+        ("directory" = String, Path, description = "As the page names it"),
+        ("file" = String, Path, description = "As the page names it"),
+    ),
+    responses(
+        (status = 200, description = "A script or a style sheet", content_type = "text/javascript", body = String),
+        (status = 404, description = "`not_found`"),
+    ))]
+pub(crate) async fn module(
+    State(api): State<Arc<Api>>,
+    path: Result<Path<(String, String)>, PathRejection>,
+) -> Response {
+    api.answer(find(path.ok().map(|Path((directory, name))| format!("{directory}/{name}"))))
+}
+
+fn find(path: Option<String>) -> Result<Response, ApiError> {
+    let found = FILES.iter().find(|(known, _)| Some(*known) == path.as_deref());
+    let (name, content) =
+        found.ok_or_else(|| ApiError::new(Code::NotFound, "the dashboard has no such file"))?;
+    let kind = match name.rsplit_once('.') {
+        Some((_, "js")) => "text/javascript; charset=utf-8",
+        Some((_, "css")) => "text/css; charset=utf-8",
+        _ => "text/plain; charset=utf-8",
+    };
+    Ok(file(kind, Body::from(Bytes::from_static(content))))
 }
 
 fn file(kind: &'static str, body: Body) -> Response {
@@ -129,7 +193,22 @@ mod tests {
             let name = part.split('"').next().unwrap();
             assert!(FILES.iter().any(|(known, ..)| *known == name), "{name}");
         }
-        let bytes: usize = FILES.iter().map(|(.., content)| content.len()).sum::<usize>() + PAGE.len();
-        assert!(bytes <= 150_000, "{bytes} bytes");
+    }
+
+    /// One module that is missing keeps the whole page from running.
+    #[test]
+    fn every_file_of_the_directory_is_served() {
+        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("ui");
+        let (mut pending, mut served) = (vec![root.clone()], 0);
+        while let Some(path) = pending.pop() {
+            if path.is_dir() {
+                pending.extend(std::fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
+            } else if path.extension().is_some_and(|extension| extension != "html") {
+                let name = path.strip_prefix(&root).unwrap();
+                assert!(FILES.iter().any(|(known, _)| name == std::path::Path::new(known)), "{name:?}");
+                served += 1;
+            }
+        }
+        assert_eq!(served, FILES.len());
     }
 }

@@ -15,7 +15,7 @@ const METHODS: [&str; 4] = ["get", "post", "put", "delete"];
 const OF_ANY_REQUEST: [u16; 8] = [400, 404, 405, 414, 417, 431, 501, 505];
 
 /// Answers that are no JSON, or a JSON text a line.
-const OF_OTHER_KINDS: [(&str, &str); 7] = [
+const OF_OTHER_KINDS: [(&str, &str); 8] = [
     ("/backup", "application/x-ndjson"),
     ("/predict/rows", "application/x-ndjson"),
     ("/api/events", "text/event-stream"),
@@ -23,6 +23,7 @@ const OF_OTHER_KINDS: [(&str, &str); 7] = [
     ("/metrics", "text/plain"),
     ("/", "text/html"),
     ("/dashboard/page.js", "text/javascript"),
+    ("/dashboard/core/bus.js", "text/javascript"),
 ];
 
 /// One request on a connection of its own, in HTTP/1.0, so that the answer ends with the connection.
@@ -256,6 +257,8 @@ fn check_any(document: &mut Document, node: &Process) {
         "/",
         "/dashboard/page.js",
         "/dashboard/none",
+        "/dashboard/core/bus.js",
+        "/dashboard/core/none",
         "/metrics",
         "/api/events",
         "/api/events?none=1",

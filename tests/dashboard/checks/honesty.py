@@ -1,0 +1,118 @@
+"""What the charts have to admit: what was measured and what predicted, from how many writes, and what is missing."""
+
+import re
+
+from cluster import Cluster
+from page import PREDICTION_S, Page, until
+from stage import RECORDER, STAGE, drawn, feed, prediction_of, prepared
+from suite import check
+
+
+def circles(page: Page, chart: str) -> tuple[int, int]:
+    """The numbers of hollow and of solid circles."""
+    found = [circle["isHollow"] for circle in (drawn(page, chart) or {"circles": []})["circles"]]
+    return sum(found), len(found) - sum(found)
+
+
+@check("tradeoff", "quorum")
+def what_is_predicted_is_hollow_and_what_is_measured_solid(page: Page, cluster: Cluster) -> None:
+    prediction = prediction_of(page)
+    with prepared(page, STAGE, RECORDER):
+        for is_measured in (True, False):
+            if not is_measured:
+                for each in prediction["quorums"]:
+                    each["measured"] = None
+            feed(page, "status", page.get("/api/status"))
+            feed(page, "predict", prediction)
+            names = ("p50_ms", "p95_ms", "p99_ms")
+            predicted = sum(bool(each[name]) for each in prediction["quorums"] for name in names)
+            measured = sum(bool((each["measured"] or {}).get(name)) for each in prediction["quorums"] for name in names)
+            wanted = predicted, measured
+            until(lambda wanted=wanted: circles(page, "cost") == wanted, what=f"{wanted} are not drawn")
+            assert (wanted[1] > 0) == is_measured, wanted
+
+
+@check("tradeoff", "quorum")
+def without_enough_writes_there_is_no_curve(page: Page, cluster: Cluster) -> None:
+    prediction = prediction_of(page)
+    message = "fewer than 200 independent writes"
+    with prepared(page, STAGE):
+        feed(page, "status", page.get("/api/status"))
+        feed(page, "predict", {**prediction, "n_eff": 199, "quorums": [], "message": message})
+        assert message in page.text("#too-few") and page.find("#too-few").is_displayed()
+        assert not page.find("#cost canvas").is_displayed()
+        feed(page, "predict", prediction)
+        until(lambda: page.find("#cost canvas").is_displayed(), what="the curves are not shown")
+
+
+@check("tradeoff", "quorum")
+def a_missing_figure_is_a_gap(page: Page, cluster: Cluster) -> None:
+    prediction = prediction_of(page)
+    wanted = len(prediction["quorums"])
+    for name in ("p50_ms", "p95_ms", "p99_ms", "measured", "ideal_p50_ms"):
+        prediction["quorums"][2][name] = None
+    with prepared(page, STAGE, RECORDER):
+        feed(page, "status", page.get("/api/status"))
+        feed(page, "predict", prediction)
+        lines = until(lambda: (drawn(page, "cost") or {}).get("lines"), what="nothing is drawn")
+        # The median of each quorum but the third, and nothing in the third's place.
+        assert "ML" + "M" + "L" * (wanted - 4) in lines and not any("LL" in line for line in lines), lines
+
+
+@check("tradeoff", "quorum")
+def a_share_measured_by_few_reads_is_no_dot(page: Page, cluster: Cluster) -> None:
+    prediction = prediction_of(page)
+    few, enough = (
+        {"t_ms": 0, "read_ms": 0.3, "p": p, "low": 0, "high": 0.5, "probes": probes, "expected": 0.25}
+        for p, probes in ((0, 19), (0.1, 20))
+    )
+    for each in prediction["quorums"]:
+        each["measured"] = {"writes": 100, "p50_ms": None, "p99_ms": None, "stale": [few, enough]}
+    with prepared(page, STAGE, RECORDER):
+        feed(page, "status", page.get("/api/status"))
+        # The page asks for the curve when a prediction comes.
+        feed(page, "predict", prediction)
+        until(lambda: page.attribute("#stale summary", "data-value"), PREDICTION_S, "there is no chart")
+        until(lambda: circles(page, "stale")[1] == 1, what="there is not exactly one dot")
+        assert "from at least 20 reads" in page.text("#stale figcaption"), page.text("#stale figcaption")
+
+
+@check("tradeoff", "quorum")
+def every_chart_says_how_many_writes_of_which_time(page: Page, cluster: Cluster) -> None:
+    until(lambda: page.attribute("#plane summary", "data-value"), PREDICTION_S, "there are no charts")
+    for chart in ("cost", "fresh", "losses", "stale", "plane"):
+        words = page.text(f"#{chart} summary")
+        assert re.fullmatch(r"[\d,]+ independent writes in [\d,]+ s, (just now|\d+ s ago)", words), words
+        assert float(page.attribute(f"#{chart} summary", "data-value")) > 0
+
+
+@check("tradeoff", "quorum")
+def axes_begin_at_zero_unless_they_are_logarithmic(page: Page, cluster: Cluster) -> None:
+    with prepared(page, RECORDER):
+        until(lambda: page.attribute("#plane summary", "data-value"), PREDICTION_S, "there are no charts")
+        for chart in ("cost", "fresh", "losses", "stale", "plane"):
+            texts = drawn(page, chart)["texts"]
+            is_from_zero = any(re.fullmatch(r"0( ms| %)?", text) for text in texts)
+            assert is_from_zero or any("log scale" in text for text in texts) or chart == "losses" and "1" in texts, (
+                texts
+            )
+
+
+@check("tradeoff", "quorum")
+def axis_labels_are_whole_and_a_clients_figures_are_told_apart(page: Page, cluster: Cluster) -> None:
+    prediction = prediction_of(page)
+    with prepared(page, STAGE, RECORDER):
+        for top, is_saturated in ((0.001, False), (100, True), (10_000, False)):
+            band = {"value": top, "low": top, "high": top}
+            for each in prediction["quorums"]:
+                each.update(p50_ms=band, p95_ms=band, p99_ms=band, client_p50_ms={**band, "value": top * 1.05})
+            feed(page, "predict", {**prediction, "saturated": is_saturated})
+            until(lambda top=top: f"{top} ms" in drawn(page, "cost")["texts"], what=f"there is no label {top} ms")
+            assert drawn(page, "cost")["clipped"] == [] and drawn(page, "cost")["squares"] == 5, drawn(page, "cost")
+            assert ("saturated" in page.text("#caveat")) == is_saturated
+        sentence = page.text("#cost figcaption")
+        assert "10,000\xa0msis the median at the leader" in sentence and "a median of 10,500" in sentence, sentence
+        for each in prediction["quorums"]:
+            del each["client_p50_ms"]
+        feed(page, "predict", prediction)
+        assert "client" not in page.text("#cost figcaption")

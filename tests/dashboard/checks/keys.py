@@ -1,0 +1,158 @@
+"""The view "Keys"."""
+
+import json
+from urllib.parse import urlencode
+
+from cluster import Cluster
+from page import Page, until
+from suite import MARKUP, check, follower_of, until_same
+
+DIGITS = '{"b":12345678901234567890.10,"1":"}\\",<b>x</b>"}'
+
+
+def put(page: Page, key: str, value: str = "1", query: str = "") -> int:
+    """Writes JSON text as it is, and returns the version."""
+    script = """
+        const request = { method: "POST", headers: { "content-type": "application/json" }, body: arguments[1] };
+        return (await (await fetch(arguments[0], request)).json()).version;
+        """
+    return page.js(script, f"/api/nodes/leader/write?{query}", f'{{"key":{json.dumps(key)},"value":{value}}}')
+
+
+def stored(page: Page, key: str) -> str:
+    return page.js("return (await fetch(arguments[0])).text()", f"/api/nodes/leader/read?{urlencode({'key': key})}")
+
+
+def browse(page: Page, **parameters: str) -> None:
+    page.js("location.hash = arguments[0]", f"#keys?{urlencode(parameters)}")
+
+
+def await_names(page: Page, wanted: list[str]) -> None:
+    def is_same() -> bool:
+        is_same.seen = wanted, [row[0] for row in page.values("#key-table")]
+        return wanted == is_same.seen[1]
+
+    until_same(is_same)
+
+
+def await_version(page: Page, version: int) -> None:
+    until(lambda: page.text("#editor-save") == f"Save if at version {version:,}", what="the key is not in the editor")
+
+
+def field(page: Page, name: str) -> str:
+    return page.find(f"#editor [name={name}]").get_property("value")
+
+
+@check("keys", "quorum", "raft")
+def keys_are_listed_by_prefix_in_pages_and_by_search(page: Page, cluster: Cluster) -> None:
+    # More below one prefix than one request lists, and names that a JavaScript object would reorder.
+    plain = sorted(str(nth) for nth in range(25))
+    names = [f"!deep/{nth}" for nth in range(120)] + plain + ["__proto__"]
+    for start in range(0, len(names), 50):
+        writes = [{"op": "write", "key": f"shop/{name}", "value": 1} for name in names[start : start + 50]]
+        assert page.post("/txn", {"then": writes})["status"] == "success"
+    until(lambda: page.boxes("#key-rows [data-key='shop/']"), what="the prefix is not listed")
+    page.click("#key-rows [data-key='shop/'] a")
+    await_names(page, ["!deep/", *plain[:19]])
+    page.click("#key-next")
+    await_names(page, [*plain[19:], "__proto__"])
+    assert page.attribute("#key-next", "disabled") is not None
+    page.click("#key-previous")
+    await_names(page, ["!deep/", *plain[:19]])
+    page.type("#key-filter [name=search]", "DEEP/11")
+    await_names(page, ["!deep/11", *(f"!deep/11{nth}" for nth in range(10))])
+    assert page.js("return location.hash") == "#keys?prefix=shop%2F&search=DEEP%2F11"
+    page.type("#key-filter [name=search]", "nothing")
+    until(lambda: page.text("#key-note") == "No key matches.", what="an empty result is not told")
+
+
+@check("keys", "quorum", "raft")
+def the_list_follows_changes_and_shows_ttl_and_lease(page: Page, cluster: Cluster) -> None:
+    browse(page, prefix="live/")
+    put(page, "live/a")
+    await_names(page, ["a"])
+    version = put(page, "live/a", DIGITS, "ttl=10m")
+    wanted = [["a", DIGITS, str(version), "10\xa0min"]]
+    until(lambda: page.values("#key-table") == wanted, what="the change is not shown")
+    if cluster.is_raft:
+        lease = page.post("/lease", {"ttl": "60s"})["lease"]
+        version = put(page, "live/a", "2", f"lease={lease}")
+        until(lambda: page.values("#key-table")[0][3] == lease, what="the lease is not shown")
+        page.click("#key-rows a")
+        await_version(page, version)
+        until(lambda: f"lease {lease}, which ends in" in page.text("#editor-state"), what="the lease is not named")
+        page.type("#editor [name=value]", "3")
+        page.click("#editor-save")
+        until(lambda: "Saved" in page.text("#editor-result"), what="it is not saved")
+        assert page.get(f"/lease?lease={lease}")["keys"] == ["live/a"], "an edit drops the lease"
+    page.post("/delete", {"key": "live/a"})
+    await_names(page, [])
+
+
+@check("keys", "quorum", "raft")
+def at_a_follower_an_edit_is_a_compare_and_swap(page: Page, cluster: Cluster) -> None:
+    page.open(follower_of(cluster).url + "/")
+    key = "edit/../a b?#%2F"
+    browse(page, key=key)
+    await_version(page, put(page, key, DIGITS, "ttl=10m"))
+    assert field(page, "value") == DIGITS and field(page, "ttl").endswith("s")
+    page.type("#editor [name=value]", "{")
+    page.click("#editor-save")
+    assert "not JSON" in page.text("#editor-result")
+    page.type("#editor [name=value]", "1.50")
+    theirs = put(page, key, '"theirs"', "ttl=10m")
+    page.click("#editor-save")
+    until(lambda: "Nothing was stored" in page.text("#editor-result"), what="the conflict is not told")
+    assert field(page, "value") == "1.50" and '"theirs"' in stored(page, key)
+    until(lambda: "meanwhile" in page.text("#editor-state"), what="the other change is not told")
+    page.click("#editor-reload")
+    await_version(page, theirs)
+    assert field(page, "value") == "theirs"
+    page.type("#editor [name=value]", "123")
+    page.click("#editor-save")
+    until(lambda: "Saved" in page.text("#editor-result"), what="it is not saved")
+    assert '"value":"123"' in stored(page, key) and "expires_in_ms" in stored(page, key)
+    page.click("#editor-delete")
+    page.driver.switch_to.alert.accept()
+    until(lambda: "key_not_found" in stored(page, key), what="it is not deleted")
+
+
+@check("keys", "quorum", "raft")
+def a_new_key_with_markup_stays_text_and_overwrites_nothing(page: Page, cluster: Cluster) -> None:
+    key = f"new/{MARKUP.replace('/', '')}"
+    for result in ("Saved", "Nothing was stored"):
+        browse(page, prefix="new/")
+        until(lambda: page.text("#editor-title") == "New key", what="the editor is not empty")
+        page.type("#editor [name=key]", key)
+        page.type("#editor [name=value]", MARKUP)
+        page.click("#editor-save")
+        until(lambda result=result: result in page.text("#editor-result"), what=f"{result} is not said")
+    page.click("#key-rows a")
+    wanted = json.dumps(MARKUP)
+    until(lambda: page.text("#copies").count(wanted) == len(cluster.nodes), what="the copies are not shown")
+    assert page.values("#key-table")[0][:2] == [key.removeprefix("new/"), wanted]
+    assert not page.js("return window.isHacked || document.querySelectorAll('img, #view-keys b').length")
+
+
+@check("keys", "quorum", "raft")
+def the_copy_of_an_isolated_node_differs(page: Page, cluster: Cluster) -> None:
+    leader = cluster.leader()
+    node = next(node for node in reversed(cluster.nodes) if node is not leader)
+    old = put(page, "copy", '"old"', f"quorum={len(cluster.nodes) - 1}")
+    until(lambda: node.get("/read?key=copy").get("version") == old, what="the node does not get the key")
+    page.view("cluster")
+    page.operate(f"#map-nodes [data-key='{node.name}']", cluster.token)
+    until(lambda: page.state() == "at_risk", what="it is not isolated")
+    try:
+        new = put(page, "copy", '"new"')
+        browse(page, key="copy")
+        script = """
+            const parts = (item) => [item.dataset.key, item.dataset.state, Number(item.children[1].dataset.value)];
+            return [...document.querySelectorAll("#copies li")].map(parts).sort();
+            """
+        wanted = sorted([each.name, *(("differs", old) if each is node else ("same", new))] for each in cluster.nodes)
+        until(lambda: page.js(script) == wanted, what="the copies are not shown as they are")
+    finally:
+        page.view("cluster")
+        page.click("#heal")
+        until(lambda: page.state() == "working", what="it is not repaired")

@@ -1,0 +1,90 @@
+"""The page as a whole: links, accessibility, proxies and other sites."""
+
+import importlib.util
+from pathlib import Path
+
+import rebinding
+from cluster import Cluster
+from page import Page, until
+from proxy import PREFIX, PrefixProxy
+from suite import VIEWS, await_curves, check, follower_of
+
+
+@check("keys", "quorum", "raft")
+def views_are_linkable_and_name_the_serving_node_and_the_mode(page: Page, cluster: Cluster) -> None:
+    node = follower_of(cluster)
+    page.open(node.url + "/")
+    assert page.text("#serving") == f"Served by {node.name} (follower) · {'raft' if cluster.is_raft else 'quorum'} mode"
+    until(lambda: page.state() == "working" and page.text("#fact-leader") == cluster.leader().name, what="no leader")
+    shown = "return [...document.querySelectorAll('.view')].filter((view) => view.offsetHeight).map(({ id }) => id)"
+    assert page.js(shown) == ["view-keys"]
+    page.view("write")
+    assert page.js(shown) == ["view-write"] and page.text("#views [aria-current]") == "Write"
+    page.driver.back()
+    until(lambda: page.js(shown) == ["view-keys"], what="Back does not return")
+    page.js("location.hash = 'unknown'")
+    until(lambda: page.js(shown) == ["view-tradeoff"], what="an unknown view is not the first")
+
+
+@check("tradeoff", "quorum", "raft")
+def axe_finds_nothing_serious_and_nothing_scrolls_sideways(page: Page, cluster: Cluster) -> None:
+    package = importlib.util.find_spec("axe_playwright_python")
+    axe = (Path(package.submodule_search_locations[0]) / "axe.min.js").read_text()
+    # The modes share all colours, so each takes one scheme.
+    page.open(scheme="dark" if cluster.is_raft else "light")
+    page.driver.execute_script(axe)
+    await_curves(page)
+    page.await_write()
+    page.js("for (const details of document.querySelectorAll('details')) details.open = true")
+    for view in VIEWS:
+        page.resize(1400, 900)
+        page.view(view)
+        found = page.js("""
+            const { violations } = await axe.run({ exclude: ["#log-table tbody"] }, { resultTypes: ["violations"] });
+            return violations.filter(({ impact }) => ['serious', 'critical'].includes(impact))
+              .map(({ id, nodes }) => [id, nodes[0].html.slice(0, 200)]);
+            """)
+        assert found == [], (view, found)
+        page.resize(360, 900)
+        until(lambda: page.js("return document.documentElement.scrollWidth") <= 360, 2, f"{view} does not fit")
+    page.open()
+
+
+@check("write", "quorum", "raft")
+def works_below_a_path_prefix(page: Page, cluster: Cluster) -> None:
+    direct = page.url
+    with PrefixProxy(follower_of(cluster).port) as proxy:
+        try:
+            page.open(proxy.url)
+            page.prepare("write", "check/prefix", "1")
+            assert f"'{proxy.url}" in page.text("#curl"), page.text("#curl")
+            assert page.send()[0] == "stored"
+            page.view("cluster")
+            until(lambda: any(path.endswith("/faults") for path in proxy.paths), what="no other node is asked")
+            links = page.js("return [...document.querySelectorAll('footer a')].map(({ href }) => href)")
+            assert links and all(link.startswith(proxy.url) for link in links), links
+            assert {f"{PREFIX}api/events", f"{PREFIX}dashboard/page.js"} <= set(proxy.paths), proxy.paths
+            assert all(path.startswith(PREFIX) for path in proxy.paths), proxy.paths
+        finally:
+            page.open(direct)
+
+
+@check("write", "quorum")
+def a_write_that_a_proxy_may_have_forwarded_is_unknown(page: Page, cluster: Cluster) -> None:
+    direct = page.url
+    with PrefixProxy(cluster.nodes[0].port) as proxy:
+        try:
+            page.open(proxy.url)
+            for status, outcome in ((502, "unknown"), (413, "nowhere"), (503, "unknown"), (200, "unknown")):
+                proxy.write_status = status
+                page.prepare("write", "check/prefix", "2")
+                page.click("#send")
+                until(lambda: page.text("#answer"), what="no response")
+                assert page.attribute("#outcome [aria-current]", "data-outcome") == outcome, status
+        finally:
+            page.open(direct)
+
+
+@check("write", "quorum", "raft")
+def a_page_under_a_foreign_name_cannot_pass_for_a_program(page: Page, cluster: Cluster) -> None:
+    rebinding.check(cluster)

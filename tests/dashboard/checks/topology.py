@@ -1,0 +1,171 @@
+"""The view "Cluster": the map, the nodes, and faults."""
+
+import json
+
+from cluster import Cluster, Node
+from page import PREDICTION_S, Page, until
+from selenium.webdriver.common.keys import Keys
+from suite import check, follower_of, number, until_same
+
+
+def on_map(node: Node) -> str:
+    return f"#map-nodes [data-key='{node.name}']"
+
+
+def cuts(cluster: Cluster) -> list[tuple[str, str]]:
+    """Every direction that is cut, as the nodes themselves say."""
+    lists = [(node.name, node.get("/faults")["faults"]) for node in cluster.nodes]
+    return [(name, fault["node_id"]) for name, faults in lists for fault in faults if fault["cut"] != "none"]
+
+
+def await_map(page: Page, node: Node, state: str) -> None:
+    until(lambda: page.attribute(on_map(node), "data-state") == state, what=f"{node.name} is not shown as {state}")
+
+
+@check("cluster", "quorum", "raft")
+def shows_the_headline_and_every_node_to_the_digit(page: Page, cluster: Cluster) -> None:
+    def is_same() -> bool:
+        status = cluster.leader().get("/api/status")
+        writes = status["writes"]
+        # The time since the last contact changes with every heartbeat, so it is left out.
+        nodes = [
+            [
+                node["state"],
+                str(node.get("acked_version", node.get("match_index"))),
+                str(node["lag"]),
+                json.dumps(node["restart"]["safe"]),
+            ]
+            for node in status["nodes"]
+        ]
+        wanted = [
+            nodes,
+            writes["headline"] + writes["detail"],
+            str(status["version"]),
+            str(status.get("term") or status["epoch"]),
+        ]
+        shown = [
+            [row[1:4] + row[5:] for row in page.values("#nodes-table")],
+            page.text("#verdict"),
+            page.attribute("#fact-version", "data-value"),
+            page.attribute("#fact-term" if cluster.is_raft else "#fact-epoch", "data-value"),
+        ]
+        is_same.seen = wanted, shown
+        return wanted == shown
+
+    with cluster.quiet():
+        until_same(is_same)
+    assert page.text("#nodes-table thead .num") == ("Log index" if cluster.is_raft else "Version")
+
+
+@check("cluster", "quorum")
+def a_node_has_one_colour_everywhere(page: Page, cluster: Cluster) -> None:
+    found = until(
+        lambda: page.js("""
+        const colours = {};
+        for (const label of document.querySelectorAll(".node")) {
+          const mark = label.querySelector("path"), { fill, stroke } = getComputedStyle(mark);
+          (colours[label.textContent.trim()] ??= []).push(`${fill} ${stroke} ${mark.getAttribute("d")}`);
+        }
+        return Object.values(colours).filter((marks) => marks.length > 1).length >= 5 ? colours : null;
+        """),
+        what="the followers are not named twice",
+    )
+    colours = [set(marks) for marks in found.values()]
+    assert all(len(marks) == 1 for marks in colours), found
+    assert len(set.union(*colours)) == len(colours), f"two nodes look the same: {found}"
+
+
+@check("cluster", "quorum", "raft")
+def the_map_has_every_link_and_messages_in_flight(page: Page, cluster: Cluster) -> None:
+    assert len(page.boxes("#map-nodes button")) == len(cluster.nodes)
+    assert len(page.boxes("#map-links g")) == (10 if cluster.is_raft else 5)
+    until(lambda: page.boxes("#map .message-entry") and page.boxes("#map .message-ack"), what="no write is drawn")
+    with cluster.quiet():
+        until(lambda: page.boxes("#map .message-heartbeat"), what="no heartbeat is drawn")
+
+
+@check("cluster", "quorum", "raft")
+def at_a_follower_a_click_isolates_a_node_and_enter_repairs_it(page: Page, cluster: Cluster) -> None:
+    page.open(follower_of(cluster).url + "/")
+    leader = cluster.leader()
+    node = next(node for node in reversed(cluster.nodes) if node is not leader)
+    before = page.boxes("#heal, #map-nodes .disc")
+    page.operate(on_map(node), cluster.token)
+    await_map(page, node, "isolated")
+    until(lambda: page.state() == "at_risk", what="the headline does not warn")
+    until(lambda: len(cuts(cluster)) == (8 if cluster.is_raft else 1), what="not all its links are cut")
+    assert all(node.name in cut for cut in cuts(cluster))
+    assert page.boxes("#heal, #map-nodes .disc") == before
+    page.find(on_map(node)).send_keys(Keys.ENTER)
+    until(lambda: not cuts(cluster) and page.state() == "working", what="it is not repaired")
+    await_map(page, node, "up")
+
+
+@check("cluster", "quorum")
+def an_isolated_leader_stops_writes_until_all_is_repaired(page: Page, cluster: Cluster) -> None:
+    page.operate(on_map(cluster.nodes[0]), cluster.token)
+    until(lambda: page.state() == "stopped" and len(cuts(cluster)) == 5, what="writes are not said to be stopped")
+    page.click("#heal")
+    until(lambda: not cuts(cluster) and page.state() == "working", what="it is not repaired")
+
+
+@check("cluster", "raft")
+def an_isolated_leaders_page_shows_the_election_and_repairs_every_node(page: Page, cluster: Cluster) -> None:
+    old = until(cluster.leader, what="there is no leader")
+    page.open(old.url + "/")
+    page.operate(on_map(old), cluster.token)
+    until(lambda: page.text("#fact-leader") not in (old.name, "none"), what="no new leader is shown")
+    until(lambda: page.state() == "at_risk", what="the headline is not the new leader's")
+    new = page.text("#fact-leader")
+    until(lambda: f"{new} leads in term" in page.text("#election"), what="the election is not told")
+    assert f"{new} won the election" in page.text("#events") and old.name in page.text("#remedy")
+    assert {sender for sender, _ in cuts(cluster)} == {node.name for node in cluster.nodes}
+    page.click("#heal")
+    until(lambda: not cuts(cluster) and page.state() == "working", what="not every node is repaired")
+
+
+@check("cluster", "quorum")
+def a_slow_follower_is_predicted_then_measured(page: Page, cluster: Cluster) -> None:
+    def medians(column: int) -> list[float | str]:
+        return [number(row[column]) for row in page.values("#fault-table")]
+
+    page.keep_answers()
+    page.click("#presets button")
+    # On a slow machine it is proportionally longer.
+    slow = number(page.js("return document.querySelector('#fault-links [data-name=high]').value"))
+    # The check before has changed the latencies, so new writes have to be recorded first.
+    until(lambda: "Prediction" in page.text("#fault-sentence"), PREDICTION_S, "there is no prediction for the fault")
+    assert page.get("/faults")["faults"][0]["delay_max_ms"] is None, "it is applied already"
+    predicted = medians(2)
+    _, answer = page.last_answer("/predict?r=1&t_ms=0&if=")
+    assert predicted == [each["p50_ms"]["value"] for each in answer["quorums"]], (predicted, answer)
+    page.operate("#apply", cluster.token)
+    until(lambda: page.get("/faults")["faults"][0]["delay_max_ms"] == slow, what="it is not applied")
+    until(lambda: page.measured_writes() >= 20, 15, "nothing is measured")
+    measured = medians(3)
+    assert predicted == medians(2), "the prediction changed after the fact"
+    # The slow one decides when all five have the write: after 5/9 to 9/9 of its longest delay, plus the round trip.
+    bounds = [slow * 5 / 9, slow * 5 / 3]
+    assert bounds[0] < predicted[4] < bounds[1] and bounds[0] < measured[4] < bounds[1], (predicted, measured)
+    assert measured[3] < measured[4], measured
+    page.click("#heal")
+    until(lambda: page.get("/faults")["faults"][0]["delay_max_ms"] is None, what="it is not repaired")
+
+
+@check("cluster", "quorum", "raft")
+def a_killed_node_is_lost_within_2_s_and_comes_back(page: Page, cluster: Cluster) -> None:
+    leader = cluster.leader()
+    node = next(node for node in reversed(cluster.nodes) if node is not leader and node.url not in page.url)
+
+    def state() -> str:
+        return page.attribute(f"#nodes tr[data-key='{node.name}']", "class")
+
+    assert state() == "up"
+    node.kill()
+    until(lambda: state() == "down", 2, "it is not said to be down")
+    until(lambda: f"{node.name} is down" in page.text("#events"), 1, "the loss is not among the events")
+    until(lambda: page.state() == "at_risk", 1, "the headline does not warn")
+    until(lambda: page.attribute(on_map(node), "data-state") == "down", 2, "the map does not show it")
+    node.start()
+    until(lambda: state() == "up", 8, "it is not said to be back")
+    until(lambda: page.state() == "working", what="the headline still warns")

@@ -1,0 +1,24 @@
+// The table of the nodes.
+import { on } from "../core/bus.js";
+import { $, say, set } from "../core/dom.js";
+import { keepNodes, positionOf } from "../core/nodes.js";
+import { count } from "../core/numbers.js";
+
+/** @type {(row: HTMLTableRowElement, node: import("../core/nodes.js").ClusterNode) => void} */
+function fillNode(row, node) {
+  const [name, state, position, lag, contact, restart] = row.children;
+  const { role, last_contact_ms: silence, restart: advice } = node;
+  set(row, { class: node.state });
+  say(name.lastChild, ["follower", node.node_id].includes(role) ? "" : ` ${role}`);
+  set(say(state, node.state.replace("_", " "), node.state), { title: node.problem });
+  say(position, count(positionOf(node)), positionOf(node));
+  say(lag, role === "leader" ? "–" : count(node.lag), node.lag);
+  const heard = silence < 1000 ? "now" : `${count(silence / 1000)} s ago`;
+  say(contact, role === "leader" || silence == null ? "–" : heard, silence);
+  say(restart, !advice ? "–" : advice.safe ? "Yes" : `No: ${advice.why}`, advice?.safe);
+}
+
+on("status", ({ nodes, epoch }) => {
+  keepNodes("nodes-table", nodes, fillNode);
+  say($("fact-epoch"), epoch ?? "", epoch);
+});

@@ -1,0 +1,164 @@
+// Creates, edits and deletes one key. Every change is a compare-and-swap on the version that the form was filled from.
+import { atLeader, call, get, outcomeOf } from "../core/api.js";
+import { isShown, latest, on } from "../core/bus.js";
+import { $, say, set } from "../core/dom.js";
+import { count, duration } from "../core/numbers.js";
+import { poll } from "../core/poll.js";
+import { replaceParameters } from "../shell/views.js";
+import { refreshList } from "./list.js";
+import { findLeases, readCopy } from "./store.js";
+
+/** @typedef {import("./store.js").Copy & {lease?: string}} Held */
+
+const form = $("editor");
+/** The open key, or "" for a new one. An <input> cannot hold every key: it drops line breaks. */
+let key = null;
+/** @type {Held | null} What the form was filled from. */
+let base = null;
+/** @type {Held | null} What the store has now. */
+let current = null;
+let isEdited = false;
+/** Counts the reader's actions: a read that began before one is out of date. */
+let actions = 0;
+
+/** @type {(text: string, isError?: boolean) => void} */
+function tell(text, isError = false) {
+  set(say($("editor-result"), text), { class: isError ? "bad" : null });
+}
+
+/** @type {(held: Held | null) => void} */
+function fill(held) {
+  [base, isEdited] = [held, false];
+  const json = held?.value ?? '""';
+  const text = json.startsWith('"') ? JSON.parse(json) : null;
+  // A <textarea> would turn a carriage return into a line feed.
+  const isText = text !== null && !text.includes("\r") && text.isWellFormed();
+  form.format.value = isText ? "text" : "json";
+  form.value.value = isText ? text : json;
+  // A write replaces the TTL and the lease, so they are sent again.
+  form.ttl.value = held?.expiresAt ? `${Math.max(1, Math.ceil((held.expiresAt - Date.now()) / 1000))}s` : "";
+  form.lease.value = held?.lease ?? "";
+}
+
+/** @type {() => string} */
+function describe() {
+  if (!key) return "It is created only if there is no such key.";
+  if (!current) return "Reading…";
+  if (current.error) return `It cannot be read: ${current.error}`;
+  if (!current.version) return base.version ? "It was deleted meanwhile." : "There is no such key.";
+  if (current.version !== base.version) return `It was changed to version ${count(current.version)} meanwhile.`;
+  const expiry = current.expiresAt ? `, expires in ${duration(current.expiresAt - Date.now())}` : "";
+  const leaseEnd = current.leaseEndsAt ? `, which ends in ${duration(current.leaseEndsAt - Date.now())}` : "";
+  const lease =
+    current.lease === undefined ? ", lease unknown" : current.lease && `, lease ${current.lease}${leaseEnd}`;
+  return `Version ${count(current.version)}${expiry}${lease}.`;
+}
+
+/** @type {() => void} */
+function show() {
+  say($("editor-title"), key ? "Edit a key" : "New key");
+  say($("editor-state"), describe(), current?.version);
+  say($("editor-save"), base?.version ? `Save if at version ${count(base.version)}` : "Create").disabled = !base;
+  $("editor-delete").disabled = !base?.version;
+  $("editor-reload").disabled = !key || !isEdited;
+  $("editor-new").disabled = !key;
+  form.key.readOnly = Boolean(key);
+}
+
+/**
+ * The leader's copy, or else the serving node's.
+ * @type {(name: string) => Promise<Held>}
+ */
+async function read(name) {
+  let held = await readCopy(atLeader("/read"), name);
+  if (held.error) held = await readCopy("/read", name);
+  if (!held.version || latest.status.mode !== "raft") return { ...held, lease: "" };
+  const isKnown = current?.version === held.version && current.lease !== undefined;
+  // The serving node lists the leases, and may not have this version yet.
+  const isListed = isKnown || (await readCopy("/read", name)).version === held.version;
+  const lease = isKnown ? current.lease : isListed ? (await findLeases())(name, held.version) : undefined;
+  const left = lease && (await get(`/lease?${new URLSearchParams({ lease })}`, 2000)).json.expires_in_ms;
+  return { ...held, lease, leaseEndsAt: left ? Date.now() + left : undefined };
+}
+
+const refresh = poll(
+  async () => {
+    if (!isShown("keys") || !key || !latest.status) return;
+    const before = actions;
+    const held = await read(key);
+    if (before !== actions) return;
+    current = held;
+    const isSame = base && held.version === base.version && held.lease === base.lease && !held.expiresAt;
+    if (!held.error && !isSame && (!isEdited || !base)) fill(held);
+    show();
+  },
+  () => (key && !current ? 100 : 1000),
+);
+
+/** @type {(op: "write" | "delete", options: Record<string, string>, body: string) => Promise<boolean>} */
+async function change(op, options, body) {
+  tell("");
+  const query = new URLSearchParams({ if_version: base.version, ...options });
+  const reply = await call("POST", atLeader(`/${op}?${query}`), body);
+  const { json } = reply;
+  const outcome = outcomeOf(reply);
+  actions++;
+  if (outcome === "stored") {
+    tell(op === "write" ? `Saved as version ${count(json.version)}.` : "Deleted.");
+    [base, isEdited] = [{ version: op === "write" ? json.version : 0 }, false];
+    current = null;
+  } else if (json.error === "version_mismatch") {
+    const found = json.version ? `the key is at version ${count(json.version)}` : "the key was deleted";
+    tell(`Nothing was stored: ${found}. Your text is kept${key ? "; Reload replaces it" : ""}.`, true);
+  } else tell(outcome === "unknown" ? `The outcome is unknown: ${json.message}` : json.message, true);
+  show();
+  refresh();
+  refreshList();
+  return outcome === "stored";
+}
+
+form.onsubmit = async (event) => {
+  event.preventDefault();
+  const name = key || form.key.value;
+  const value = form.format.value === "text" ? JSON.stringify(form.value.value) : form.value.value;
+  try {
+    JSON.parse(value);
+  } catch (error) {
+    return tell(`The value is not JSON (${error.message}). Correct it, or choose Text.`, true);
+  }
+  const given = ["ttl", "lease"].map((field) => [field, form[field].value.trim()]).filter(([, text]) => text);
+  const isStored = await change("write", Object.fromEntries(given), `{"key":${JSON.stringify(name)},"value":${value}}`);
+  if (!isStored || key || !isShown("keys")) return;
+  key = name;
+  replaceParameters({ key });
+};
+form.oninput = () => {
+  isEdited = true;
+  show();
+};
+$("editor-delete").onclick = () => confirm(`Delete ${key}?`) && change("delete", {}, JSON.stringify({ key }));
+$("editor-reload").onclick = () => {
+  if (current && !current.error) fill(current);
+  tell("");
+  show();
+};
+$("editor-new").onclick = () => {
+  replaceParameters({ key: "" });
+  form.key.focus();
+};
+
+on("view", ({ name, parameters }) => {
+  if (name !== "keys") return;
+  if ((parameters.key ?? "") !== key) {
+    [key, current] = [parameters.key ?? "", null];
+    actions++;
+    fill(key ? null : { version: 0 });
+    form.key.value = key;
+    tell("");
+    // On a narrow screen the editor is below the list.
+    if (key && form.getBoundingClientRect().top > innerHeight / 2) form.scrollIntoView({ block: "start" });
+  }
+  if (!key && !isEdited) form.key.value = parameters.prefix ?? "";
+  show();
+  refresh();
+});

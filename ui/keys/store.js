@@ -1,0 +1,117 @@
+// Reads keys. Values stay JSON text, since parsing would round numbers and reorder fields.
+import { get } from "../core/api.js";
+
+/** @typedef {{key: string, version: number}} Listed */
+/** @typedef {{name: string, isPrefix: boolean, version?: number}} Item */
+/**
+ * A node's copy of a key. `version` is 0 if there is no such key; `error` is set if the node could not be asked.
+ * @typedef {{version?: number, value?: string, expiresAt?: number, error?: string}} Copy
+ */
+
+const PAGE_ITEMS = 20;
+/** A search, or a look for leases, ends after this many keys. */
+const SCANNED_MAX = 20_000;
+const LEASES = "_quorate/lease/";
+/** Sorts after every other character in UTF-8, which is the order of keys. */
+const LAST = "\u{10FFFF}";
+
+/**
+ * The fields of a JSON object in their order, each value as its own text.
+ * @type {(text: string) => Map<string, string>}
+ */
+function rawFields(text) {
+  const fields = new Map();
+  let [depth, name, start] = [0, null, 0];
+  for (const { 0: token, index } of text.matchAll(/"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]/g)) {
+    if (depth === 1 && (token === "," || token === "}") && name !== null) {
+      fields.set(name, text.slice(start, index).trim());
+      name = null;
+    } else if (depth === 1 && token === ":") start = index + 1;
+    else if (depth === 1 && name === null && token[0] === '"') name = JSON.parse(token);
+    if (token === "{" || token === "[") depth++;
+    if (token === "}" || token === "]") depth--;
+  }
+  return fields;
+}
+
+/**
+ * `path` is that of `/read` at some node.
+ * @type {(path: string, key: string) => Promise<Copy>}
+ */
+export async function readCopy(path, key) {
+  const { status, json, text } = await get(`${path}?${new URLSearchParams({ key })}`, 2000);
+  if (json.error === "key_not_found") return { version: 0 };
+  if (status !== 200 || !json.version) return { error: json.message ?? `status ${status}` };
+  const expiresAt = json.expires_in_ms === undefined ? undefined : Date.now() + json.expires_in_ms;
+  return { version: json.version, value: rawFields(text).get("value"), expiresAt };
+}
+
+/**
+ * Keys of the serving node, in order.
+ * @type {(prefix: string, after: string, limit: number) => Promise<{keys: Listed[], next?: string}>}
+ */
+async function list(prefix, after, limit) {
+  const query = new URLSearchParams({ keys_only: true, limit, ...(prefix && { prefix }), ...(after && { after }) });
+  const { status, json, text } = await get(`/data?${query}`);
+  if (status !== 200 || !json.data) throw new Error(json.message ?? "The listing was cut off.");
+  const keys = [...rawFields(rawFields(text).get("data")).keys()];
+  return { keys: keys.map((key) => ({ key, version: json.data[key].version })), next: json.next };
+}
+
+/**
+ * A page of the keys below a prefix. Keys that share their next part up to a slash are one item; with `search`, the keys
+ * that contain it are listed instead. `next` is the `after` of the next page.
+ * @type {(prefix: string, search: string, after: string) => Promise<{items: Item[], next?: string, isCut?: boolean}>}
+ */
+export async function listPage(prefix, search, after) {
+  const items = [];
+  const endOf = ({ name, isPrefix }) => (isPrefix ? name + LAST : name);
+  for (let cursor = after, scanned = 0; ; ) {
+    const { keys, next } = await list(prefix, cursor, search ? 2000 : 100);
+    for (const { key, version } of keys) {
+      const slash = search ? -1 : key.indexOf("/", prefix.length);
+      const item =
+        slash < 0 ? { name: key, isPrefix: false, version } : { name: key.slice(0, slash + 1), isPrefix: true };
+      const isRepeated = item.isPrefix && (item.name === items.at(-1)?.name || endOf(item) === after);
+      if (isRepeated || !key.slice(prefix.length).toLowerCase().includes(search.toLowerCase())) continue;
+      if (items.length === PAGE_ITEMS) return { items, next: endOf(items.at(-1)) };
+      items.push(item);
+    }
+    if (next === undefined) return { items };
+    scanned += keys.length;
+    if (scanned >= SCANNED_MAX) return { items, next, isCut: true };
+    // The rest of a prefix is skipped, however many keys it has.
+    const last = items.at(-1);
+    cursor = last?.isPrefix && next.startsWith(last.name) && !next.startsWith(endOf(last)) ? endOf(last) : next;
+  }
+}
+
+/**
+ * Returns a function that gives the lease of a key at a version: "" for none, undefined if that cannot be told.
+ * A key belongs to a lease if the record `_quorate/lease/LEASE/KEY` has the version just before its own.
+ * @type {() => Promise<(key: string, version: number) => string | undefined>}
+ */
+export async function findLeases() {
+  const ties = new Map();
+  let cursor = "";
+  try {
+    while (cursor !== undefined && ties.size < SCANNED_MAX) {
+      const { keys, next } = await list(LEASES, cursor, 5000);
+      for (const { key, version } of keys) ties.set(version + 1, key.slice(LEASES.length));
+      cursor = next;
+    }
+  } catch {
+    // The cursor says that the listing is incomplete.
+  }
+  return (key, version) => {
+    const [, lease, tied] = /^([^/]+)\/(.*)$/s.exec(ties.get(version) ?? "") ?? [];
+    return tied === key ? lease : cursor === undefined ? "" : undefined;
+  };
+}
+
+/**
+ * The beginning of a long value.
+ * @type {(value: string, length: number) => string}
+ */
+export const shortened = (value, length) =>
+  value.length > length ? `${value.slice(0, length).toWellFormed()}…` : value;

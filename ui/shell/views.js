@@ -1,0 +1,39 @@
+// Shows one view at a time. The fragment names it, and may have parameters: `#keys?prefix=user/`.
+import { emit, latest } from "../core/bus.js";
+import { $, set } from "../core/dom.js";
+
+const links = [...document.querySelectorAll("#views a")];
+const names = links.map(({ hash }) => hash.slice(1));
+
+/** @type {() => void} */
+export function showView() {
+  const [, wanted, query] = /^#?([^?]*)\??(.*)$/s.exec(location.hash);
+  const name = names.includes(wanted) ? wanted : names[0];
+  for (const [i, each] of names.entries()) {
+    $(`view-${each}`).hidden = each !== name;
+    set(links[i], { "aria-current": each === name && "page" });
+  }
+  if (latest.view && latest.view.name !== name) scrollTo(0, 0);
+  document.body.dataset.view = name;
+  emit("view", { name, parameters: Object.fromEntries(new URLSearchParams(query)) });
+}
+
+/**
+ * A link to the current view with some parameters changed; empty ones are left out.
+ * @type {(changes: Record<string, string>) => string}
+ */
+export function linkWith(changes) {
+  const parameters = Object.entries({ ...latest.view.parameters, ...changes }).filter(([, value]) => value);
+  return `#${latest.view.name}${parameters.length ? `?${new URLSearchParams(parameters)}` : ""}`;
+}
+
+/**
+ * Changes parameters without an entry in the browser's history.
+ * @type {(changes: Record<string, string>) => void}
+ */
+export function replaceParameters(changes) {
+  history.replaceState(null, "", linkWith(changes));
+  showView();
+}
+
+addEventListener("hashchange", showView);

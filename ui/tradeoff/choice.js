@@ -1,0 +1,225 @@
+// "Which quorum do you need?": staleness against time, and cost against benefit, for the reader's target.
+import { atLeader, get } from "../core/api.js";
+import { isShown, latest, on } from "../core/bus.js";
+import { $, say } from "../core/dom.js";
+import { clamp, counted, listed, ms, nearest, percent } from "../core/numbers.js";
+import { poll } from "../core/poll.js";
+import { cell, chart, fromZero, shares } from "./chart.js";
+import { area, at, box, circle, estimate, label, line, px } from "./marks.js";
+import { isReached, pick, picked, quorums } from "./prediction.js";
+
+/** @typedef {import("./prediction.js").Quorum} Quorum */
+/** @typedef {{quorum: number, p99_ms: ?{value: number}, stale: ?{p: number}, is_fast: boolean, is_fresh: boolean}} Candidate */
+
+/** With fewer reads, a measured share says too little to be compared with its prediction. */
+const READS_MIN = 20;
+const NINES_MAX = 4;
+const form = $("slo");
+/** Predictions for reads that ask R followers, by R. */
+const wider = new Map();
+/** A prediction for the instants of `grid`, with the `advice` for `target`. */
+let detail = null;
+let cursorAt = 3;
+let lastR = 1;
+
+/** @type {(value: number) => number} */
+const round = (value) => Number(value.toPrecision(2));
+/** @type {(each: Quorum, t: number) => Record<string, number>} */
+const staleAt = ({ stale }, t) => nearest(stale, ({ t_ms }) => Math.abs(t_ms - t)) ?? {};
+/** @type {() => Quorum} */
+const shown = () => detail.quorums.find((each) => each.quorum === picked()?.quorum) ?? detail.quorums[0];
+
+/** @type {() => Promise<void>} */
+async function ask() {
+  if (!isShown("tradeoff") || !quorums().length || latest.prediction.isOutage) return;
+  // Where a quorum is not fresh within what the rows show, the slowest acknowledgements say how far to look.
+  const horizon = quorums().at(-1).p99_ms ?? quorums().at(-1).p50_ms;
+  const longest = Math.max(...quorums().map((each) => each.fresh_99_ms ?? horizon?.value ?? 0)) || 1;
+  if (!form.dataset.isEdited && !form.contains(document.activeElement) && !detail?.hasTail) {
+    // The first target is what the cluster does now.
+    form.p99_ms.value = round(((picked().p99_ms ?? picked().p50_ms)?.value ?? 1) * 1.2);
+    form.t_ms.value = round((picked().fresh_99_ms || longest) * 1.2);
+  }
+  const hasTail = detail?.hasTail || Boolean(picked().p99_ms);
+  const number = (text) => (text.trim() ? Number(text.replace(",", ".")) : Number.NaN);
+  const target = Object.fromEntries([...new FormData(form)].map(([name, text]) => [name, number(text)]));
+  const { t_ms, max_stale, p99_ms } = target;
+  if (!(t_ms >= 0 && max_stale >= 0 && max_stale <= 100 && p99_ms > 0)) {
+    say($("advice"), "The target needs two times in milliseconds, and a share from 0 to 100.");
+    return;
+  }
+  const grid = [...new Set(Array.from({ length: 13 }, (_, i) => round((longest * 1.2 * i) / 12)))];
+  // One R each time, because the leader works for each.
+  lastR = Math.min(quorums().length, lastR < quorums().length ? lastR + 1 : 2);
+  const [curves, advice, wide] = await Promise.all([
+    get(atLeader(`/predict?r=1&t_ms=${grid}`)),
+    // The chart shows every quorum, so the advice has to consider those below the running one too.
+    get(atLeader(`/predict/recommend?max_stale=${max_stale / 100}&t_ms=${t_ms}&p99_ms=${p99_ms}&below=true`)),
+    get(atLeader(`/predict?r=${lastR}&t_ms=${t_ms}`)),
+  ]);
+  if (advice.status === 400) say($("advice"), advice.json.message);
+  if (!curves.json.quorums?.length || !advice.json.candidates?.length) return;
+  if (detail?.target.t_ms !== t_ms) wider.clear();
+  wider.set(lastR, wide.json.quorums ?? []);
+  detail = { ...curves.json, grid, target, hasTail, advice: advice.json, receivedAt: Date.now() };
+  show();
+}
+
+/** @type {() => Array<Record<string, number>>} */
+const dots = () =>
+  (picked()?.measured?.stale ?? []).filter(
+    ({ probes, read_ms }) => probes >= READS_MIN && read_ms <= detail.grid.at(-1),
+  );
+
+const showFading = chart("stale", {
+  height: 250,
+  axes: [{ label: "ms after the response" }, { values: shares }],
+  scales: { x: { time: false }, y: { range: (_plot, _low, high) => [0, Math.max(0.05, high * 1.08)] } },
+  data: () => [detail.grid, detail.grid.map(() => staleAt(detail.quorums[0], 0).p ?? 0)], // the highest there is
+  draw(plot) {
+    const { grid } = detail;
+    const curve = (each, name) => grid.map((t) => [t, staleAt(each, t)[name]]);
+    area(plot, curve(shown(), "clock_low"), curve(shown(), "clock_high"), "tint");
+    area(plot, curve(shown(), "low"), curve(shown(), "high"), "band");
+    for (const each of detail.quorums.filter(isReached)) {
+      const isPicked = each === shown();
+      const first = staleAt(each, 0).p;
+      const [x, y] = at(plot, 0, first);
+      line(plot, curve(each, "p"), isPicked ? 2.5 : 1.5, isPicked ? "accent" : "faint");
+      if (first > 0.02) label(plot, String(each.quorum), [x + px(8), y - px(2)], isPicked ? "accent" : "soft");
+    }
+    for (const { read_ms, p, low, high, expected } of dots()) {
+      const ends = [low, high].map((y) => [read_ms, y]);
+      line(plot, ends, 1, "accent");
+      estimate(plot, read_ms, { value: expected }, { value: p }, "accent");
+    }
+    circle(plot, grid[cursorAt], staleAt(shown(), grid[cursorAt]).p, 4.5, "accent", false);
+  },
+  cursor: () => [0, detail.grid.at(-1), detail.grid[cursorAt]],
+  move(step) {
+    cursorAt = clamp(cursorAt + step, 0, detail.grid.length - 1);
+    show();
+  },
+  jump(time) {
+    cursorAt = detail.grid.indexOf(nearest(detail.grid, (t) => Math.abs(t - time)));
+    show();
+  },
+  text() {
+    const t = detail.grid[cursorAt];
+    if (!isReached(shown())) return `With quorum ${shown().quorum}, every write would time out.`;
+    const when = t ? `${ms(t)} after` : "at the instant of";
+    const reads = dots().map(({ probes }) => probes);
+    const measured = reads.length ? ` Each dot is measured from at least ${Math.min(...reads)} reads.` : "";
+    return `With quorum ${shown().quorum}, ${percent(staleAt(shown(), t).p)} of reads at a random follower are stale ${when} the response.${measured}`;
+  },
+  table() {
+    const predicted = (t) => [String(t), ...detail.quorums.map((each) => cell(staleAt(each, t).p, percent))];
+    const measured = ({ read_ms, p, probes, expected }) => [
+      `${read_ms}, measured`,
+      [`${percent(p)} of ${probes}`, p],
+      [`expected ${percent(expected)}`, expected],
+    ];
+    return [
+      ["ms after", ...detail.quorums.map((each) => `Quorum ${each.quorum}`)],
+      () => [...detail.grid.map(predicted), ...(picked()?.measured?.stale ?? []).map(measured)],
+    ];
+  },
+});
+
+/**
+ * 1 for 90 % fresh, 2 for 99 %: a log scale, on which good and very good can be told apart.
+ * @type {(stale: number) => number}
+ */
+const nines = (stale) => (stale > 0 ? Math.min(NINES_MAX, -Math.log10(stale)) : NINES_MAX);
+
+/**
+ * The chart draws the very figures that the advice was made from, so the two cannot disagree.
+ * @type {() => Candidate[]}
+ */
+const priced = () => detail.advice.candidates.filter((each) => each.p99_ms && each.stale);
+
+/** @type {(each: Candidate) => import("./marks.js").Point} */
+const pointOf = (each) => [each.p99_ms.value, nines(each.stale.p)];
+
+const showChoice = chart("plane", {
+  height: 250,
+  axes: [
+    { label: "p99 at the leader, ms" },
+    {
+      label: "fresh reads, log scale",
+      splits: () => [0, 1, 2, 3, 4],
+      values: () => ["0 %", "90 %", "99 %", "99.9 %", "100 %"],
+    },
+  ],
+  scales: { x: { time: false, range: fromZero }, y: { range: [0, NINES_MAX + 0.25] } },
+  data() {
+    const prices = priced().map((each) => each.p99_ms.value);
+    return [prices, prices.map(() => 1)];
+  },
+  draw(plot) {
+    const floor = nines(detail.target.max_stale / 100);
+    const right = Math.min(detail.target.p99_ms, plot.scales.x.max);
+    const [x, y] = at(plot, 0, floor);
+    box(plot, [0, floor], [right, plot.scales.y.max], "tint");
+    if (at(plot, right, 0)[0] - x > px(90)) label(plot, "your target", [x + px(8), y - px(11)], "soft");
+    // The Pareto front: quorums that no other one beats on both axes.
+    const points = priced().map(pointOf);
+    const beats = (a, b) => a[0] <= b[0] && a[1] >= b[1] && (a[0] < b[0] || a[1] > b[1]);
+    const front = points.filter((point) => !points.some((other) => beats(other, point)));
+    line(plot, front, 1.5, "faint");
+    // Reads of several followers take the newest copy: fresher at the same cost of a write.
+    for (const { p99_ms, stale } of [...wider.values()].flat()) {
+      if (p99_ms && stale.length) circle(plot, p99_ms.value, nines(stale[0].p), 3, "faint", false);
+    }
+    const isAdvised = (each) => each.quorum === detail.advice.quorum;
+    for (const each of priced().sort((a, b) => isAdvised(a) - isAdvised(b))) {
+      circle(plot, ...pointOf(each), 10, isAdvised(each) ? "accent" : "soft", isAdvised(each));
+      label(plot, String(each.quorum), at(plot, ...pointOf(each)), isAdvised(each) ? "paper" : "ink", "center");
+    }
+  },
+  cursor: () => [1, detail.n, shown().quorum],
+  move: (step) => pick(shown().quorum + step),
+  text() {
+    if (!priced().length) return "Too few writes were recorded to tell the slowest 1 %.";
+    const inside = priced().filter((each) => each.is_fast && each.is_fresh);
+    const names = listed(inside.map((each) => String(each.quorum)));
+    const subject = ["No quorum lies", `Quorum ${names} lies`][inside.length] ?? `Quorums ${names} lie`;
+    return `${subject} inside your target. Left is faster, up is fresher. Small rings: reads that ask several followers.`;
+  },
+  table() {
+    const row = (each) => [String(each.quorum), cell(each.p99_ms?.value, ms), cell(each.stale?.p, percent)];
+    return [
+      ["Quorum", "p99 at the leader", `Stale after ${detail.target.t_ms} ms`],
+      () => detail.advice.candidates.map(row),
+    ];
+  },
+});
+
+/** @type {() => string} */
+function advice() {
+  const { quorum, why } = detail.advice;
+  const [advised, running] = [quorum, detail.write_quorum].map((each) => detail.quorums[each - 1]?.losses_survived);
+  if (!(advised < running)) return why;
+  return `${why} It survives the loss of ${counted(advised, "node")}; the running quorum survives ${running}.`;
+}
+
+/** @type {() => void} */
+function show() {
+  if (!quorums().length) detail = null;
+  if (detail) cursorAt = Math.min(cursorAt, detail.grid.length - 1);
+  say($("advice"), detail ? advice() : "The advice needs recorded writes.", detail?.advice.quorum);
+  for (const showChart of [showFading, showChoice]) showChart(detail, detail?.receivedAt);
+}
+
+const refresh = poll(ask, () => 3000);
+form.onsubmit = (event) => event.preventDefault();
+form.onchange = () => {
+  form.dataset.isEdited = "true";
+  refresh();
+};
+on("view", refresh);
+on("pick", show);
+on("prediction", ({ predict, isOutage }) => {
+  if (!predict || isOutage) show();
+  else if (!detail) refresh();
+});

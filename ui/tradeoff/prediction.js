@@ -1,0 +1,51 @@
+// The prediction that the charts show, emitted as `prediction`, and the quorum that is picked in it.
+import { emit, latest, on, pickedQuorum } from "../core/bus.js";
+import { clamp } from "../core/numbers.js";
+
+/** @typedef {{quorum: number, stale: Array<Record<string, number>>} & Record<string, any>} Quorum */
+
+/** While there is no new prediction, the last one stays this long, faded and with its age. */
+const KEPT_MS = 60_000;
+let last = null;
+let receivedAt = 0;
+
+/** @type {() => Quorum[]} */
+export const quorums = () => latest.prediction?.predict?.quorums ?? [];
+
+/** @type {() => Quorum} */
+export const picked = () => quorums().find((each) => each.quorum === pickedQuorum()) ?? quorums()[0];
+
+/** @type {(quorum: number) => void} */
+export const pick = (quorum) => emit("pick", clamp(Math.round(quorum), 1, quorums().length));
+
+/**
+ * With followers down, a quorum may never be reached: it has no latency, and no response to be fresh after.
+ * @type {(each: Quorum) => boolean}
+ */
+export const isReached = (each) => each.stale.length > 0;
+
+/**
+ * Why no new writes can be recorded, if so.
+ * @type {() => string}
+ */
+function outage() {
+  const { status } = latest;
+  if (status?.writes.state === "stopped") return "No writes are recorded while writes are stopped.";
+  if (status?.isSecondHand) return "Predictions come from the leader, which this node does not follow.";
+  return status && status.role !== "leader"
+    ? "Predictions come from the leader, and there is no contact with one."
+    : "";
+}
+
+/** @type {() => void} */
+function publish() {
+  const shortage = outage() || latest.predict?.message || "";
+  const predict = shortage && Date.now() - receivedAt > KEPT_MS ? null : last;
+  emit("prediction", { predict, receivedAt, shortage, isOutage: outage() !== "" });
+}
+
+on("predict", (next) => {
+  if (next.quorums.length && !outage()) [last, receivedAt] = [next, Date.now()];
+  publish();
+});
+on("status", () => (outage() || latest.prediction?.isOutage) && publish());
