@@ -1,4 +1,4 @@
-//! The address of a node.
+//! The addresses of a node: for other nodes, and for clients.
 
 use std::fmt;
 
@@ -57,9 +57,57 @@ impl fmt::Display for PeerUrl {
     }
 }
 
+/// Where clients reach a node: `http` or `https`, perhaps below a path, without a trailing slash. Nodes never connect to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ClientUrl(Url);
+
+impl ClientUrl {
+    /// Takes a URL, or `host:port` for short. The error says what is wrong with it.
+    pub(crate) fn parse(text: &str) -> Result<ClientUrl, String> {
+        let text = text.trim();
+        let full = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
+        let url = Url::parse(&full).map_err(|error| error.to_string())?;
+        let problem = match url.scheme() {
+            "http" | "https" if !url.username().is_empty() || url.password().is_some() => {
+                "a user or password does not belong in it"
+            }
+            "http" | "https" if url.query().is_some() || url.fragment().is_some() => {
+                "it must have no query and no fragment"
+            }
+            "http" | "https"
+                if url.port() == Some(0) || matches!(url.host_str(), Some("0.0.0.0" | "[::]")) =>
+            {
+                "nobody can reach this address"
+            }
+            "http" | "https" => return Ok(ClientUrl(url)),
+            _ => "its scheme must be http or https",
+        };
+        Err(problem.to_owned())
+    }
+
+    pub(crate) fn host(&self) -> &str {
+        self.0.host_str().unwrap_or_default()
+    }
+
+    /// The normalised URL, in ASCII and without spaces.
+    pub(crate) fn as_str(&self) -> &str {
+        self.0.as_str().trim_end_matches('/')
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_address_for_clients_may_have_tls_and_a_path() {
+        let url = |text| ClientUrl::parse(text).map(|url| url.as_str().to_owned());
+        assert_eq!(url("LocalHost:8001").unwrap(), "http://localhost:8001");
+        assert_eq!(url(" https://kv.example.org/n 1/ ").unwrap(), "https://kv.example.org/n%201");
+        for nonsense in ["", "javascript://a/b", "a:0", "0.0.0.0:1", "a:1?x", "a:1#x", "u:p@a:1"] {
+            assert!(url(nonsense).is_err(), "{nonsense} was accepted");
+        }
+    }
 
     #[test]
     fn addresses_are_normalised_and_nonsense_is_refused() {

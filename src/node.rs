@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::address::PeerUrl;
+use crate::address::{ClientUrl, PeerUrl};
 use crate::config::{BackupConfig, Config, Limits, MemberConfig, ProcessConfig, RoleConfig};
 use crate::http::{self, ApiSetup};
 use crate::mode::Mode;
@@ -22,7 +22,9 @@ use crate::replication::quorum::{Environment, LeaderSettings, Quorum};
 use crate::replication::raft::{self, Raft};
 use crate::tasks::Tasks;
 use crate::timer::{ExactTimers, unix_ms};
-use crate::wire::{Faults, FaultyTransport, HttpTransport, Transport, TransportSettings, Versions};
+use crate::wire::{
+    ClientUrls, Faults, FaultyTransport, HttpTransport, Transport, TransportSettings, Versions,
+};
 
 /// A response of a peer may always be this large: the outcome of a forwarded transaction has up to 1 MiB of values, however small its request.
 const PEER_RESPONSE_BYTES_MIN: usize = 2 << 20;
@@ -62,17 +64,17 @@ pub enum StartError {
 }
 
 impl Node {
-    /// Binds, builds, starts to serve. `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES` and `PEER_STREAM` come from the
-    /// environment.
+    /// Binds, builds, starts to serve. `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES`, `PEER_STREAM` and
+    /// `ADVERTISE_CLIENT` come from the environment.
     pub async fn start(config: Config) -> Result<Node, StartError> {
-        let ProcessConfig { memory, peer_stream } = ProcessConfig::from_env();
+        let ProcessConfig { memory, peer_stream, advertise_client } = ProcessConfig::from_env();
         let address = SocketAddr::new(config.host, config.port);
         let bind = |error| StartError::Bind { address, error };
         let listener = Listener::bind(address).map_err(bind)?;
         let addr = listener.address().map_err(bind)?;
         let restore = open_restore(&config).await?;
         let (connections, replication_tasks) = (Tasks::new(), Tasks::new());
-        let context = NodeContext::new(&config, addr, peer_stream)?;
+        let context = NodeContext::new(&config, addr, peer_stream, advertise_client.clone())?;
         let replication = match &config.role {
             RoleConfig::Member(member) => {
                 Replication::Raft(start_raft(&config, member, &context, restore, &replication_tasks).await?)
@@ -108,8 +110,11 @@ impl Node {
             connections.spawn_until_stopped("backups", saving);
         }
         allowed_hosts.push(context.advertise.host().to_owned());
+        allowed_hosts.extend(advertise_client.map(|url| url.host().to_owned()));
         let router = http::router(ApiSetup {
             node_id,
+            addr,
+            client_urls: context.client_urls,
             cluster_token,
             limits: limits.clone(),
             memory,
@@ -172,6 +177,8 @@ struct NodeContext {
     transport: Arc<dyn Transport>,
     /// The address at which others reach this node.
     advertise: PeerUrl,
+    /// The addresses at which clients reach this node and the others.
+    client_urls: ClientUrls,
     /// The faults in messages that were set by hand.
     faults: Faults,
     /// The place where the node records its measurements.
@@ -180,26 +187,39 @@ struct NodeContext {
 
 impl NodeContext {
     /// For a node that listens at `addr`: that is its own address too, unless `ADVERTISE` is set.
-    fn new(config: &Config, addr: SocketAddr, peer_stream: bool) -> Result<NodeContext, StartError> {
+    fn new(
+        config: &Config,
+        addr: SocketAddr,
+        peer_stream: bool,
+        client_url: Option<ClientUrl>,
+    ) -> Result<NodeContext, StartError> {
         let mode = if matches!(config.role, RoleConfig::Member(_)) { Mode::Raft } else { Mode::Quorum };
+        let advertise = match &config.advertise {
+            Some(advertise) => advertise.clone(),
+            None => own_url(addr, host_name().as_deref()).map_err(StartError::Client)?,
+        };
+        let client_urls = ClientUrls::new(&advertise, client_url);
         let transport = HttpTransport::new(TransportSettings {
             token: config.cluster_token.clone(),
             reply_bytes_max: config.limits.max_peer_body_bytes.max(PEER_RESPONSE_BYTES_MIN),
             offers_streams: peer_stream,
             versions: Versions::new(mode),
+            client_urls: client_urls.clone(),
             resolver: Resolver::system(),
         });
         let transport: Arc<dyn Transport> = Arc::new(transport.map_err(StartError::Client)?);
-        let advertise = match &config.advertise {
-            Some(advertise) => advertise.clone(),
-            None => own_url(addr, host_name().as_deref()).map_err(StartError::Client)?,
-        };
         let faults = Faults::default();
         let transport = match config.allow_faults {
             true => Arc::new(FaultyTransport::new(transport, faults.clone(), mode == Mode::Raft)),
             false => transport,
         };
-        Ok(NodeContext { transport, advertise, faults, observer: Observer::new(config.observe.predict_rows) })
+        Ok(NodeContext {
+            transport,
+            advertise,
+            client_urls,
+            faults,
+            observer: Observer::new(config.observe.predict_rows),
+        })
     }
 }
 

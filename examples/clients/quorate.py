@@ -88,10 +88,11 @@ class Quorate:
             if is_final or time.monotonic() > deadline:
                 raise unknown or QuorateError(status, answer)
             self.urls = self.urls[1:] + [url]
-            # Behind a proxy the leader's own address may be out of reach: the other URLs still get their turn.
-            leader = answer.get("leader") if status == 421 else None
-            if leader and leader not in self.urls:
-                self.urls.insert(0, leader)
+            # The leader's address for clients comes first, then the one among the nodes. If both are out of reach, the other URLs
+            # still get their turn.
+            if status == 421:
+                named = [answer.get("leader"), answer.get("leader_peer")]
+                self.urls = [leader for leader in named if leader and leader not in self.urls] + self.urls
             time.sleep(0.1)
 
     def _send(self, method, url, **request):

@@ -11,6 +11,7 @@ use crate::wire::{HttpClient, PeerUrl};
 /// A node's health.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct NodeHealth {
+    node_id: Option<String>,
     /// `leader` or `follower`.
     pub role: Option<String>,
     /// `quorum` or `raft`.
@@ -40,6 +41,21 @@ impl NodeHealth {
     pub(super) fn followers(&self) -> Result<Vec<PeerUrl>, String> {
         let followers = self.followers.as_array().into_iter().flatten();
         followers.filter_map(|follower| follower["url"].as_str()).map(PeerUrl::parse).collect()
+    }
+
+    /// The address for clients of this leader's follower at `url`, if that follower responds there; else `url`. In a container the
+    /// address for clients may lead nowhere, or to another node.
+    pub(super) async fn reachable(&self, client: &HttpClient, url: &PeerUrl) -> PeerUrl {
+        if let Some(follower) =
+            self.followers.as_array().into_iter().flatten().find(|node| node["url"] == url.as_str())
+            && let Some(Ok(client_url)) = follower["client_url"].as_str().map(PeerUrl::parse)
+            && client_url != *url
+            && let Ok(found) = NodeHealth::fetch(client, &client_url).await
+            && found.node_id.as_deref() == follower["node_id"].as_str()
+        {
+            return client_url;
+        }
+        url.clone()
     }
 
     /// Returns true if this is a leader that has that many followers, all of them up.

@@ -36,7 +36,9 @@ impl MeasuredNodes {
             return Err(format!("{leader} is a {role}, and writes go to the leader"));
         }
         if followers.is_empty() {
-            followers = health.followers()?;
+            for url in health.followers()? {
+                followers.push(health.reachable(client, &url).await);
+            }
         }
         if followers.is_empty() {
             return Err(format!("{leader} does not name its followers: name them with --followers"));

@@ -257,10 +257,17 @@ impl Target {
         let client = self.client(token)?;
         let (mut url, mut answer) = self.send_in_turn(&client, request, unknown).await?;
         for _ in 0..LEADER_HOPS_MAX {
-            let Some(leader) = leader_named_by(&answer).filter(|leader| *leader != url) else { break };
+            let leaders: Vec<BaseUrl> = leader_named_by(&answer).filter(|leader| *leader != url).collect();
+            let Some(mut leader) = leaders.first() else { break };
             remark(&format!("{url} is not the leader; asking {leader}"));
-            answer = self.attempt(&client, &leader, request, unknown).await?;
-            url = leader;
+            let mut sent = self.attempt(&client, leader, request, unknown).await;
+            // Among the nodes, as in a container, the address for clients may lead nowhere.
+            if let (Err(CliError::NoConnection(_)), Some(other)) = (&sent, leaders.get(1)) {
+                remark(&format!("{leader} cannot be reached; trying {other}"));
+                sent = self.attempt(&client, other, request, unknown).await;
+                leader = other;
+            }
+            (url, answer) = (leader.clone(), sent?);
         }
         Ok((url, answer))
     }
@@ -382,6 +389,7 @@ struct ErrorBody {
     /// In every answer of a node; a gateway that answers by itself does not have it.
     node_id: Option<String>,
     leader: Option<String>,
+    leader_peer: Option<String>,
 }
 
 impl ErrorBody {
@@ -425,10 +433,11 @@ fn covers_earlier_attempts(answer: &HttpResponse) -> bool {
     is_success(answer) || matches!(answer.status, 404 | 412 | 422 | 504)
 }
 
-/// The leader to which a node that does not lead sends the request.
-fn leader_named_by(answer: &HttpResponse) -> Option<BaseUrl> {
-    let body = ErrorBody::of(answer).filter(|_| answer.status == 421)?;
-    BaseUrl::parse(&body.leader?).ok()
+/// The addresses of the leader to which a node that does not lead sends the request, the one for clients first.
+fn leader_named_by(answer: &HttpResponse) -> impl Iterator<Item = BaseUrl> + use<> {
+    let body = ErrorBody::of(answer).filter(|_| answer.status == 421);
+    let urls = body.into_iter().flat_map(|body| [body.leader, body.leader_peer]);
+    urls.filter_map(|url| BaseUrl::parse(&url?).ok())
 }
 
 /// The code of the error in an answer; empty if it has none.

@@ -3,6 +3,7 @@
 use super::raw::Setting;
 use super::raw::names::*;
 use super::values::Check;
+use crate::address::ClientUrl;
 
 impl Check<'_> {
     pub(super) fn switch(&mut self, setting: &Setting) -> bool {
@@ -14,6 +15,11 @@ impl Check<'_> {
                 false
             }
         }
+    }
+
+    pub(super) fn advertise_client(&mut self) -> Option<ClientUrl> {
+        let parsed = ClientUrl::parse(self.given(&ADVERTISE_CLIENT)?);
+        parsed.map_err(|problem| self.reject(&ADVERTISE_CLIENT, problem)).ok()
     }
 
     pub(super) fn allowed_hosts(&mut self) -> Vec<String> {

@@ -90,6 +90,7 @@ pub(super) fn check(raw: &RawConfig, errors: ConfigErrors) -> Result<Config, Con
         cors_origins: check.cors_origins(),
     };
     check.switch(&PEER_STREAM);
+    check.advertise_client();
     if check.errors.errors.is_empty() { Ok(config) } else { Err(check.errors) }
 }
 

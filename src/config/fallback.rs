@@ -12,7 +12,8 @@ use super::raw::{RawConfig, Setting};
 use super::{Loaded, MemoryConfig, read};
 
 /// The settings whose default is always safe.
-const HARMLESS: [Setting; 18] = [
+const HARMLESS: [Setting; 19] = [
+    ADVERTISE_CLIENT,
     MAX_MEMORY_BYTES,
     MAX_STORE_BYTES,
     LOG_FORMAT,

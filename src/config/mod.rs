@@ -23,7 +23,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::address::PeerUrl;
+use crate::address::{ClientUrl, PeerUrl};
 
 pub use crate::units::{format_duration, format_size, parse_duration, parse_size};
 pub use check::FOLLOWERS_MAX;
@@ -286,8 +286,8 @@ impl Config {
 
     /// The same from names and values. Unknown names are ignored, and of a name given twice the last counts.
     ///
-    /// A `Config` does not hold `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES` and `PEER_STREAM`: a node takes them from the
-    /// environment of its process. Here they only scale the defaults of buffers, and give a warning.
+    /// A `Config` does not hold `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES`, `PEER_STREAM` and `ADVERTISE_CLIENT`: a node
+    /// takes them from the environment of its process. Here they only scale the defaults of buffers, and give a warning.
     pub fn from_vars(vars: impl IntoIterator<Item = (String, String)>) -> Result<Config, Complaints> {
         let vars: Vec<(String, String)> = vars.into_iter().collect();
         let raw = read(vars.clone());
@@ -306,11 +306,13 @@ pub(crate) struct ProcessConfig {
     pub memory: MemoryConfig,
     /// `PEER_STREAM`.
     pub peer_stream: bool,
+    /// `ADVERTISE_CLIENT`.
+    pub advertise_client: Option<ClientUrl>,
 }
 
 impl ProcessConfig {
     fn settings() -> impl Iterator<Item = Setting> {
-        MemoryConfig::SETTINGS.into_iter().chain([raw::names::PEER_STREAM])
+        MemoryConfig::SETTINGS.into_iter().chain([raw::names::PEER_STREAM, raw::names::ADVERTISE_CLIENT])
     }
 
     /// Reads them. `quorate serve` has rejected wrong values by then.
@@ -319,7 +321,8 @@ impl ProcessConfig {
         let raw = read(ProcessConfig::settings().filter_map(|setting| value(setting.name)));
         let mut check = values::Check { raw: &raw, errors: ConfigErrors::default() };
         let peer_stream = check.switch(&raw::names::PEER_STREAM);
-        ProcessConfig { memory: MemoryConfig::of(&raw, available_memory()), peer_stream }
+        let advertise_client = check.advertise_client();
+        ProcessConfig { memory: MemoryConfig::of(&raw, available_memory()), peer_stream, advertise_client }
     }
 }
 

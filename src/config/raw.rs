@@ -59,6 +59,7 @@ settings! {
     host HOST = "127.0.0.1", "127.0.0.1", "IP address to listen on; other than loopback needs CLUSTER_TOKEN";
     port PORT = "5000", "5000", "port to listen on; 0 lets the system choose";
     advertise ADVERTISE = "", "node1.example.org:5000", "host:port under which others reach this node; the address it listens on if not set";
+    advertise_client ADVERTISE_CLIENT = "", "https://store.example.org/node1", "URL under which clients reach this node, for 421 responses and links; ADVERTISE if not set";
     followers FOLLOWERS = "", "http://127.0.0.1:8001,http://127.0.0.1:8002,http://127.0.0.1:8003", "leader: its followers, separated by commas";
     write_quorum WRITE_QUORUM = "3", "3", "followers that must hold a write before it is acknowledged; in raft mode a majority if not set";
     min_delay MIN_DELAY = "0.1ms", "0.1ms", "leader: shortest delay injected before an entry goes to a follower";

@@ -18,8 +18,8 @@ use super::middleware::{admission, auth, cors, hosts};
 use super::openapi;
 use super::routes::admin::{backup, config, faults, members};
 use super::routes::data::{kv, lease, list, read_write, transaction, watch};
-use super::routes::observe::{events, health, metrics, predict, probe, status};
-use super::routes::{dashboard, peer};
+use super::routes::observe::{events, health, load, metrics, predict, probe, status};
+use super::routes::{dashboard, nodes, peer};
 use super::state::{Api, ApiSetup};
 use crate::wire::PeerPath;
 
@@ -64,6 +64,7 @@ fn described_routes() -> (Router<Arc<Api>>, OpenApi) {
         .routes(routes!(status::status_of))
         .routes(routes!(status::logs))
         .routes(routes!(events::events))
+        .routes(routes!(load::load, load::switch))
         .routes(routes!(metrics::metrics))
         .routes(routes!(predict::predict))
         .routes(routes!(predict::recommend))
@@ -77,6 +78,9 @@ fn described_routes() -> (Router<Arc<Api>>, OpenApi) {
         .routes(routes!(members::members, members::add))
         .routes(routes!(members::remove))
         .routes(routes!(members::transfer));
+    let relay = get(nodes::pass_on).post(nodes::pass_on).put(nodes::pass_on).delete(nodes::pass_on);
+    routes = routes.route(nodes::PATH, relay);
+    routes.get_openapi_mut().paths.paths.insert(nodes::PATH.to_owned(), nodes::description());
     for path in PeerPath::ALL {
         let handler = move |State(api): State<Arc<Api>>, request: Request| peer::handle(api, path, request);
         routes = routes.route(path.as_str(), post(handler));

@@ -59,6 +59,12 @@ impl Replication {
         }
     }
 
+    /// The bytes that still fit into this node's store, if it is nearly full.
+    pub(crate) fn scarce_store_bytes(&self, memory: &MemoryConfig) -> Option<usize> {
+        let used = self.memory_use().store.data;
+        (used * 100 / memory.store_bytes >= WARNING_PERCENT).then(|| memory.store_bytes.saturating_sub(used))
+    }
+
     /// A warning if this node's store is nearly full.
     fn store_warning(&self, memory: &MemoryConfig) -> Option<String> {
         let percent = self.memory_use().store.data * 100 / memory.store_bytes;

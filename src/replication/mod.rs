@@ -17,6 +17,7 @@ mod diagnosis;
 mod expiry;
 pub(crate) mod hash_check;
 pub mod history;
+pub(crate) mod load;
 pub mod outcome;
 mod prober;
 pub mod quorum;
@@ -49,7 +50,7 @@ use reason::Reason;
 use rows::{NotLeading, RecordedRows};
 use status::{ClusterStatus, Condition, Role};
 use storage::StorageStatus;
-pub(crate) use verdict::RestartAdvice;
+pub(crate) use verdict::{Evidence, LeaderReport, RestartAdvice, Writes, WritesState};
 use watch::WatchPlace;
 
 /// A node's part in replication, whatever the mode. Cheap to clone.

@@ -66,7 +66,7 @@ reasons! {
     NoQuorum, "no_quorum", Nowhere, "raft mode: a majority of the members cannot be reached";
     NoCluster, "no_cluster", Nowhere, "raft mode: this node waits for one of `PEERS` to let it join; the message says what is missing";
     Removed, "removed", Nowhere, "this node was removed from its cluster; in raft mode it can join again with an empty `DATA_DIR`";
-    Unreachable, "unreachable", NotAWrite, "the node that is to be added, or whose status is requested, does not respond";
+    Unreachable, "unreachable", Nowhere, "the node that is to be added, or to which a request is relayed, cannot be reached";
     NotCaughtUp, "not_caught_up", NotAWrite, "this node did not catch up in time";
     FixedMembers, "fixed_members", NotAWrite, "quorum mode has no members to list or change";
     NotRecovering, "not_recovering", NotAWrite, "`/recover` was sent to a node that is not waiting, or named another epoch";

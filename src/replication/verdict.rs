@@ -1,7 +1,89 @@
-//! The first questions of an operator, answered in words: is the cluster well, how much more can it lose, and may a node be
-//! restarted now. PURE: it is worked out from a status alone.
+//! The first questions of an operator, in words: do writes work, how much more can the cluster lose, and may a node be restarted now.
+//! PURE: it is worked out from a status and some [`Evidence`].
+//!
+//! Only a leader hears from all nodes, so a follower repeats its leader's verdict. The words therefore never call the leader "this node".
 
+use serde::{Deserialize, Serialize};
+
+use super::outcome::Unavailable;
+use super::reason::Reason;
 use super::status::{ClusterStatus, Condition, ModeStatus, NodeState, NodeStatus, Role};
+
+/// The lag from which a node that is up counts as behind. Less is usual under load.
+const LAG_BEHIND: u64 = 10_000;
+
+/// A store with fewer free bytes counts as full. It hardly ever reaches its limit: the write that would is rejected.
+const STORE_FREE_MIN: usize = 1 << 10;
+
+const REJECTED: &str = "Writes are rejected.";
+const MAKE_ROOM: &str = "Delete keys, or raise MAX_STORE_BYTES on all nodes.";
+const REMOVE_FAULTS: &str = "Injected faults are in force: remove them with DELETE /faults.";
+
+/// Whether writes work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum WritesState {
+    Working,
+    /// They work, but a node is down or behind, or the cluster is degraded otherwise.
+    AtRisk,
+    /// They are rejected.
+    Stopped,
+    /// This node cannot tell. Also any state that a later release adds.
+    #[serde(other)]
+    Unknown,
+}
+
+/// Whether writes work, why not, and what to do.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub(crate) struct Writes {
+    pub state: WritesState,
+    /// One short sentence.
+    pub headline: String,
+    /// Why, and what may still be lost.
+    pub detail: String,
+    pub advice: Option<String>,
+}
+
+impl Writes {
+    fn new(state: WritesState, headline: &str, detail: String, advice: Option<String>) -> Writes {
+        Writes { state, headline: headline.to_owned(), detail, advice }
+    }
+
+    /// The same as one text, which begins with the cluster's condition while writes work.
+    pub(crate) fn verdict(&self) -> String {
+        let Writes { state, headline, detail, .. } = self;
+        match state {
+            WritesState::Working => format!("Healthy. {detail}"),
+            WritesState::AtRisk => format!("Degraded. {headline} {detail}"),
+            WritesState::Stopped | WritesState::Unknown => format!("{headline} {detail}"),
+        }
+    }
+}
+
+/// What a verdict needs besides the status.
+#[derive(Debug, Default)]
+pub(crate) struct Evidence {
+    /// Why this node would reject any write now.
+    pub rejection: Option<Unavailable>,
+    /// The bytes that still fit into this node's store, if it is nearly full.
+    pub store_free_bytes: Option<usize>,
+    /// `MAX_BODY_BYTES`.
+    pub write_bytes_max: usize,
+    /// Faults are injected into this node's messages.
+    pub has_faults: bool,
+    /// What the leader has just said, if another node leads.
+    pub leader: LeaderReport,
+}
+
+/// A leader's response to a request for its verdict.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum LeaderReport {
+    Verdict(Writes),
+    /// It runs a release that gives none.
+    TooOld,
+    #[default]
+    Missing,
+}
 
 /// The advice on restarting a node now.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,9 +120,52 @@ impl Census {
         Some(Census { members, up, needed, is_raft })
     }
 
-    fn noun(&self) -> &'static str {
-        if self.is_raft { "members" } else { "followers" }
+    /// What a write needs, and how many more failures it survives.
+    fn availability(&self) -> String {
+        let Census { members, up, needed, is_raft } = *self;
+        let noun = if is_raft { "members" } else { "followers" };
+        let are = if up == 1 { "is" } else { "are" };
+        let spare = match up.checked_sub(needed) {
+            None => "writes are rejected until more are back".to_owned(),
+            Some(0) => "one more failure stops writes".to_owned(),
+            Some(spare) => format!("writes continue if up to {spare} more fail"),
+        };
+        format!("A write needs {needed} of {members} {noun}; {up} {are} up: {spare}.")
     }
+
+    /// The further losses that every acknowledged write survives. The nodes that are missing may be the very ones that had it.
+    fn durability(&self) -> String {
+        let Census { members, up, needed, is_raft } = *self;
+        // In raft mode the rest must still be a majority.
+        let promised = if is_raft { (needed - 1).min((members - 1) / 2) } else { needed };
+        let more = if up < members { " more" } else { "" };
+        match promised.saturating_sub(members - up) {
+            0 if up == members => "An acknowledged write is lost with a single node.".to_owned(),
+            0 if is_raft => {
+                "Acknowledged writes are safe if the missing members return with their data.".to_owned()
+            }
+            0 => "Another lost node may take acknowledged writes with it.".to_owned(),
+            1 => format!("Any one{more} node may be lost without losing an acknowledged write."),
+            lost => {
+                format!("Any {lost}{more} nodes may be lost at once without losing an acknowledged write.")
+            }
+        }
+    }
+}
+
+/// What to do in raft mode when no majority is in contact.
+fn majority_advice(evidence: &Evidence) -> String {
+    match evidence.has_faults {
+        true => REMOVE_FAULTS.to_owned(),
+        false => "Start or reconnect the missing members. If their data is gone for good, see quorate recover --help.".to_owned(),
+    }
+}
+
+/// Another component's message as a sentence.
+fn sentence(message: &str) -> String {
+    let mut letters = message.trim_end_matches('.').chars();
+    let first = letters.next().map(|first| first.to_ascii_uppercase());
+    first.into_iter().chain(letters).chain(['.']).collect()
 }
 
 /// Returns true if a write may depend on a node.
@@ -53,40 +178,155 @@ fn counts(node: &NodeStatus, is_raft: bool) -> bool {
 }
 
 impl ClusterStatus {
-    /// The state of the cluster in a few sentences.
-    pub(crate) fn verdict(&self) -> String {
-        let Some(census) = Census::of(self) else {
-            let leader = match &self.leader {
-                Some(leader) => format!("The leader is {leader}; it knows the state of all nodes."),
-                None => "It knows no leader.".to_owned(),
-            };
-            return format!("This node is a {}. {leader}", self.role.as_str());
-        };
-        let state = match (self.condition, &self.message) {
-            (Condition::Healthy, _) => "Healthy.".to_owned(),
-            (Condition::Degraded, None) => "Degraded.".to_owned(),
-            (Condition::Degraded, Some(message)) => format!("Degraded: {message}."),
-            (Condition::Recovering, None) => {
-                return "The leader is recovering and takes no writes yet.".to_owned();
+    /// Whether writes work, as far as this node can tell.
+    pub(crate) fn writes(&self, evidence: Evidence) -> Writes {
+        match Census::of(self) {
+            Some(census) => self.writes_at_leader(&census, &evidence),
+            None => self.writes_at_follower(evidence),
+        }
+    }
+
+    fn writes_at_leader(&self, census: &Census, evidence: &Evidence) -> Writes {
+        use WritesState::{AtRisk, Stopped, Unknown, Working};
+        let detail = format!("{} {}", census.availability(), census.durability());
+        let is_short = census.up < census.needed;
+        match &evidence.rejection {
+            Some(Unavailable { reason: Reason::Recovering, message }) => {
+                return Writes::new(Stopped, REJECTED, sentence(message), Some(self.recovery_advice()));
             }
-            (Condition::Recovering, Some(message)) => return format!("Writes are refused: {message}."),
+            Some(Unavailable { reason: Reason::NoQuorum, .. }) if !is_short => {
+                let detail = "The leader cannot reach a majority of the members.".to_owned();
+                return Writes::new(Stopped, REJECTED, detail, Some(majority_advice(evidence)));
+            }
+            Some(Unavailable { reason: Reason::NoQuorum | Reason::FollowersDown, .. }) if is_short => {}
+            Some(Unavailable { message, .. }) => {
+                let advice = "If this lasts, see the leader's log.".to_owned();
+                return Writes::new(Stopped, REJECTED, sentence(message), Some(advice));
+            }
+            None if is_short && census.up + self.not_heard_yet() >= census.needed => {
+                let detail =
+                    "The leader was just elected, and too few members have responded yet.".to_owned();
+                return Writes::new(Unknown, "A new leader is taking over.", detail, None);
+            }
+            None => {}
+        }
+        if is_short && census.is_raft {
+            let detail = format!("{detail} If this leader alone is cut off, the others elect another one.");
+            return Writes::new(Stopped, REJECTED, detail, self.repair_advice(evidence));
+        }
+        if is_short {
+            return Writes::new(Stopped, REJECTED, detail, self.repair_advice(evidence));
+        }
+        if let Some(free) = evidence.store_free_bytes {
+            let (state, headline) = match free {
+                ..STORE_FREE_MIN => (Stopped, "Writes are rejected: the store is full."),
+                _ if free < evidence.write_bytes_max => {
+                    (AtRisk, "Only small writes work: the store is nearly full.")
+                }
+                _ => (AtRisk, "Writes work, but the store is nearly full."),
+            };
+            let room =
+                format!("{free} bytes are free, and a write that adds more is rejected; deletes work.");
+            let detail = if state == Stopped { room } else { format!("{room} {detail}") };
+            return Writes::new(state, headline, detail, Some(MAKE_ROOM.to_owned()));
+        }
+        let are =
+            |count: usize| if count == 1 { "1 node is".to_owned() } else { format!("{count} nodes are") };
+        let (headline, advice) = match (self.down().count(), self.behind().count()) {
+            (0, 0) if self.condition == Condition::Healthy => {
+                return Writes::new(Working, "Writes work.", detail, None);
+            }
+            (0, 0) => ("something needs attention".to_owned(), self.message.as_deref().map(sentence)),
+            (0, behind) => (format!("{} behind", are(behind)), self.repair_advice(evidence)),
+            (down, _) => (format!("{} down", are(down)), self.repair_advice(evidence)),
         };
-        let Census { members, up, needed, is_raft } = census;
-        let noun = census.noun();
-        let spare = match up.checked_sub(needed) {
-            None => "writes are refused until more are back".to_owned(),
-            Some(0) => "one more failure stops writes".to_owned(),
-            Some(spare) => format!("writes continue if up to {spare} more fail"),
+        Writes::new(AtRisk, &format!("Writes work, but {headline}."), detail, advice)
+    }
+
+    fn writes_at_follower(&self, evidence: Evidence) -> Writes {
+        let stopped = |detail, advice| Writes::new(WritesState::Stopped, REJECTED, detail, Some(advice));
+        let unknown = |headline, detail: &str, advice: &str| {
+            Writes::new(WritesState::Unknown, headline, detail.to_owned(), Some(advice.to_owned()))
         };
-        // What an acknowledged write survives does not depend on who is up now, but on how many nodes have it.
-        // In raft mode the rest must still be a majority.
-        let lost = if is_raft { (needed - 1).min((members - 1) / 2) } else { needed };
-        let lost = match lost {
-            0 => "An acknowledged write is on one node alone.".to_owned(),
-            1 => "Any node may be lost without losing an acknowledged write.".to_owned(),
-            lost => format!("Any {lost} nodes may be lost at once without losing an acknowledged write."),
-        };
-        format!("{state} A write needs {needed} of {members} {noun}; {up} are up: {spare}. {lost}")
+        let is_raft = matches!(self.mode, ModeStatus::Member(_));
+        let leader = self.nodes.iter().find(|node| node.role == Role::Leader);
+        match (&evidence.rejection, &evidence.leader) {
+            (Some(Unavailable { reason: Reason::NoLeader, .. }), _) => {
+                let voters = self.nodes.iter().filter(|node| counts(node, true)).count();
+                let detail = format!(
+                    "This member has no leader, and an election needs {} of {voters} members. Unless one ends in a moment, too many \
+                     are down, or this one is cut off while the others go on.",
+                    voters / 2 + 1
+                );
+                stopped(detail, majority_advice(&evidence))
+            }
+            (Some(Unavailable { message, .. }), _) => {
+                stopped(sentence(message), "Send writes to another member.".to_owned())
+            }
+            (None, LeaderReport::Verdict(writes)) => writes.clone(),
+            (None, LeaderReport::TooOld) => unknown(
+                "Only the leader knows whether writes work.",
+                "It runs an older release, which does not tell its followers.",
+                "Ask the leader.",
+            ),
+            (None, LeaderReport::Missing)
+                if is_raft || leader.is_some_and(|node| node.state == NodeState::Up) =>
+            {
+                unknown(
+                    "The leader does not respond.",
+                    "Its last message is recent, but this node cannot get its status. It may have just failed.",
+                    "If this lasts, check that the leader can be reached at its ADVERTISE.",
+                )
+            }
+            (None, LeaderReport::Missing) => unknown(
+                "No contact with the leader: writes have probably stopped.",
+                "Most likely the leader is down, and no other node takes writes in quorum mode. If only this follower is cut off, \
+                 writes go on without it.",
+                "Start the leader: it recovers the data from its followers, so restart none of them.",
+            ),
+        }
+    }
+
+    fn down(&self) -> impl Iterator<Item = &NodeStatus> {
+        self.followers().filter(|node| node.state == NodeState::Down)
+    }
+
+    fn behind(&self) -> impl Iterator<Item = &NodeStatus> {
+        self.followers().filter(|node| match node.state {
+            NodeState::CatchingUp => true,
+            NodeState::Up => node.lag >= Some(LAG_BEHIND),
+            NodeState::Down | NodeState::Unknown => false,
+        })
+    }
+
+    /// The members that count as down only because this leader is too new to have heard from them.
+    fn not_heard_yet(&self) -> usize {
+        self.down().filter(|node| node.missed_heartbeats.is_none() && node.problem.is_none()).count()
+    }
+
+    /// What to do about the nodes that are down or behind.
+    fn repair_advice(&self, evidence: &Evidence) -> Option<String> {
+        let down: Vec<&str> = self.down().map(NodeStatus::name).collect();
+        let behind: Vec<&str> = self.behind().map(NodeStatus::name).collect();
+        let steps: Vec<String> = [
+            evidence.has_faults.then(|| REMOVE_FAULTS.to_owned()),
+            (!down.is_empty()).then(|| format!("Start or reconnect {}.", down.join(", "))),
+            (!behind.is_empty()).then(|| format!("Wait for {} to catch up.", behind.join(", "))),
+        ]
+        .into_iter()
+        .flatten()
+        .collect();
+        (!steps.is_empty()).then(|| steps.join(" "))
+    }
+
+    fn recovery_advice(&self) -> String {
+        match &self.mode {
+            ModeStatus::Leader { recovery: Some(recovery), .. } if recovery.is_overdue => format!(
+                "Start the followers that it waits for. If their data is gone for good: quorate recover --accept-loss {}",
+                recovery.epoch
+            ),
+            _ => "Wait for it, and start the followers that are down.".to_owned(),
+        }
     }
 
     /// The advice on restarting a node now. `None` if this status cannot tell, because another node leads.
@@ -128,17 +368,66 @@ mod tests {
     use super::*;
     use crate::replication::status::led;
 
+    fn writes(followers: &[NodeState]) -> Writes {
+        led(3, followers).writes(Evidence::default())
+    }
+
     #[test]
     fn the_verdict_counts_what_may_still_go() {
-        use NodeState::{Down, Up};
-        let whole = led(3, &[Up; 5]).verdict();
+        use NodeState::{CatchingUp, Down, Up};
         assert_eq!(
-            whole,
+            writes(&[Up; 5]).verdict(),
             "Healthy. A write needs 3 of 5 followers; 5 are up: writes continue if up to 2 more fail. Any 3 nodes may be lost at \
              once without losing an acknowledged write."
         );
-        assert!(led(3, &[Up, Up, Up, Down, Down]).verdict().contains("one more failure stops writes"));
-        assert!(led(3, &[Up, Up, Down, Down, Down]).verdict().contains("refused until more are back"));
+        let behind = writes(&[Up, Up, Up, Up, CatchingUp]);
+        assert_eq!(
+            (behind.state, &*behind.headline),
+            (WritesState::AtRisk, "Writes work, but 1 node is behind.")
+        );
+        assert!(behind.detail.contains("Any 2 more nodes"), "{behind:?}");
+        assert_eq!(
+            writes(&[Up, Up, Up, Down, Down]).verdict(),
+            "Degraded. Writes work, but 2 nodes are down. A write needs 3 of 5 followers; 3 are up: one more failure stops writes. Any \
+             one more node may be lost without losing an acknowledged write."
+        );
+    }
+
+    #[test]
+    fn with_too_few_followers_no_further_loss_is_promised() {
+        use NodeState::{Down, Up};
+        let rejection = Some(Unavailable::new(Reason::FollowersDown, "too few"));
+        let short = led(3, &[Up, Up, Down, Down, Down]).writes(Evidence { rejection, ..Evidence::default() });
+        assert_eq!(
+            short.verdict(),
+            "Writes are rejected. A write needs 3 of 5 followers; 2 are up: writes are rejected until more are back. Another lost node \
+             may take acknowledged writes with it."
+        );
+        assert_eq!(
+            short.advice.unwrap(),
+            "Start or reconnect http://node3:1, http://node4:1, http://node5:1."
+        );
+    }
+
+    #[test]
+    fn every_rejection_stops_writes_although_all_nodes_are_up() {
+        for reason in Reason::ALL {
+            let rejection = Some(Unavailable::new(*reason, "why"));
+            let writes = led(1, &[NodeState::Up]).writes(Evidence { rejection, ..Evidence::default() });
+            assert!(writes.state == WritesState::Stopped && writes.advice.is_some(), "{reason}: {writes:?}");
+        }
+    }
+
+    #[test]
+    fn a_store_is_full_before_its_last_byte_is_used() {
+        let with_free = |bytes| {
+            let evidence =
+                Evidence { store_free_bytes: Some(bytes), write_bytes_max: 1 << 20, ..Evidence::default() };
+            led(1, &[NodeState::Up]).writes(evidence)
+        };
+        assert_eq!(with_free(90).state, WritesState::Stopped);
+        assert!(with_free(9_000).headline.starts_with("Only small writes work"));
+        assert!(with_free(9 << 20).headline.starts_with("Writes work, but"));
     }
 
     #[test]

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use reqwest::header::HeaderMap;
+use reqwest::{Method, StatusCode};
 
 use super::client::{CONNECT_TIMEOUT, HttpResponse, RequestError, builder, chain};
 use super::trace::{TRACEPARENT, TraceContext};
@@ -35,11 +37,21 @@ impl Download {
     /// The same for a request that another node got, and that needs no token.
     pub(crate) async fn relay(url: &str, idle_timeout: Duration) -> Result<Downloaded, RequestError> {
         let request = Download::client(None, idle_timeout)?.get(url).header(RELAYED, "1");
-        let request = match TraceContext::current() {
-            Some(trace) => request.header(TRACEPARENT, trace.as_str()),
-            None => request,
-        };
-        Download::send(request).await
+        Download::send(traced(request)).await
+    }
+
+    /// Sends a client's request on with these headers and no token of this node, once. The connection is new, so an error tells for
+    /// certain whether it may have arrived.
+    pub(crate) async fn pass_on(
+        method: Method,
+        url: &str,
+        headers: HeaderMap,
+        body: Bytes,
+        idle_timeout: Duration,
+    ) -> Result<(StatusCode, HeaderMap, Download), RequestError> {
+        let request = Download::client(None, idle_timeout)?.request(method, url).headers(headers).body(body);
+        let mut response = traced(request).send().await.map_err(|error| classify(&error))?;
+        Ok((response.status(), std::mem::take(response.headers_mut()), Download(response)))
     }
 
     fn client(token: Option<&str>, idle_timeout: Duration) -> Result<reqwest::Client, RequestError> {
@@ -51,10 +63,7 @@ impl Download {
     }
 
     async fn send(request: reqwest::RequestBuilder) -> Result<Downloaded, RequestError> {
-        let response = request.send().await.map_err(|error| match error.is_connect() {
-            true => RequestError::NotSent(chain(&error)),
-            false => RequestError::NoResponse(chain(&error)),
-        })?;
+        let response = request.send().await.map_err(|error| classify(&error))?;
         let status = response.status().as_u16();
         if status == 200 {
             return Ok(Downloaded::Begun(Download(response)));
@@ -66,5 +75,19 @@ impl Download {
     /// The next bytes; `None` after the last. An answer that is cut off is an error.
     pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, String> {
         self.0.chunk().await.map_err(|error| chain(&error))
+    }
+}
+
+fn traced(request: reqwest::RequestBuilder) -> reqwest::RequestBuilder {
+    match TraceContext::current() {
+        Some(trace) => request.header(TRACEPARENT, trace.as_str()),
+        None => request,
+    }
+}
+
+fn classify(error: &reqwest::Error) -> RequestError {
+    match error.is_connect() {
+        true => RequestError::NotSent(chain(error)),
+        false => RequestError::NoResponse(chain(error)),
     }
 }

@@ -26,6 +26,7 @@
 //! what they mean.
 
 mod client;
+mod client_urls;
 mod compact;
 mod data_page;
 mod download;
@@ -53,6 +54,7 @@ use serde::de::DeserializeOwned;
 pub(crate) use crate::address::PeerUrl;
 use crate::mode::Mode;
 pub use client::{HttpClient, HttpResponse, HttpResponse as Answer, RequestError};
+pub(crate) use client_urls::{ADDRESS_HEADER, ClientUrls};
 #[cfg(test)]
 pub(crate) use compact::tests::check_reader;
 pub(crate) use compact::{Compact, CompactReader, CompactWriter};

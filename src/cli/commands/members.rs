@@ -74,6 +74,7 @@ struct Members {
 struct MemberFields {
     node_id: String,
     url: String,
+    client_url: Option<String>,
     kind: String,
     is_leader: bool,
     storage_id: u64,
@@ -102,12 +103,20 @@ async fn list(target: &Target) -> Result<(), CliError> {
     let answer = target.get("/cluster/members", QueryParams::default()).await?;
     target.finish(&answer, Effect::Read, |answer| {
         let Members { members } = serde_json::from_slice(&answer.body)?;
-        let head = ["NODE", "KIND", "LEADER", "STORAGE ID", "URL"].map(String::from);
+        let differs =
+            |member: &MemberFields| member.client_url.as_ref().is_some_and(|url| *url != member.url);
+        let has_client_urls = members.iter().any(differs);
+        let head = ["NODE", "KIND", "LEADER", "STORAGE ID", "URL", "CLIENT URL"].map(String::from);
         let rows = members.into_iter().map(|member| {
             let leads = if member.is_leader { "yes" } else { "-" };
-            [member.node_id, member.kind, leads.into(), member.storage_id.to_string(), member.url]
+            let MemberFields { node_id, url, client_url, kind, storage_id, .. } = member;
+            [node_id, kind, leads.into(), storage_id.to_string(), url, client_url.unwrap_or_default()]
         });
-        Ok(table(&std::iter::once(head).chain(rows).collect::<Vec<_>>()))
+        let rows = std::iter::once(head).chain(rows);
+        Ok(match has_client_urls {
+            true => table(&rows.collect::<Vec<_>>()),
+            false => table(&rows.map(|[a, b, c, d, e, _]| [a, b, c, d, e]).collect::<Vec<_>>()),
+        })
     })
 }
 

@@ -9,7 +9,7 @@ use clap::Args;
 use futures::future::join_all;
 use serde::Deserialize;
 
-use crate::cli::output::table;
+use crate::cli::output::{printable, table};
 use crate::cli::target::{
     BaseUrl, Effect, NodeRequest, QueryParams, Target, as_line, is_success, not_understood, refused,
 };
@@ -38,11 +38,24 @@ struct HealthFields {
     last_applied: Option<u64>,
     write_quorum: Option<u64>,
     leader: Option<String>,
+    leader_client_url: Option<String>,
+    writes: Option<WritesFields>,
     message: Option<String>,
     followers: Vec<FollowerFields>,
     recovery: Option<RecoveryFields>,
     build: Option<BuildFields>,
     state_hash: StateHashFields,
+    /// The address at which it has responded.
+    #[serde(skip)]
+    reached_at: Option<String>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct WritesFields {
+    headline: String,
+    detail: String,
+    advice: Option<String>,
 }
 
 #[derive(Deserialize, Default)]
@@ -69,6 +82,7 @@ struct BuildFields {
 struct FollowerFields {
     node_id: Option<String>,
     url: String,
+    client_url: Option<String>,
     state: Option<String>,
     lag: Option<u64>,
 }
@@ -90,12 +104,10 @@ pub(crate) async fn status(args: StatusArgs) -> Result<(), CliError> {
     }
     let mut health = parse(&answer)?;
     // A follower knows where its leader is. If that one does not answer, the follower's own view is shown.
-    if let Some(leader) = health.leader.as_deref().and_then(|leader| BaseUrl::parse(leader).ok()) {
-        match fetch(&client, &leader).await {
-            Ok(led) => {
-                health = parse(&led)?;
-                (url, answer) = (leader, led);
-            }
+    if let Some(leader) = health.leader.clone() {
+        let is_leader = |found: &HealthFields| found.role.as_deref() == Some("leader");
+        match reach(&client, health.leader_client_url.as_deref(), &leader, is_leader).await {
+            Ok(led) => (url, answer, health) = led,
             Err(error) => {
                 let reason = error.message().lines().next().unwrap_or_default();
                 // What to do about a mismatch stays true without the leader.
@@ -109,8 +121,9 @@ pub(crate) async fn status(args: StatusArgs) -> Result<(), CliError> {
         return print(&as_line(&answer));
     }
     let asked = health.followers.iter().map(async |follower| {
-        let url = BaseUrl::parse(&follower.url).map_err(CliError::Failed)?;
-        parse(&fetch(&client, &url).await?)
+        let is_it = |found: &HealthFields| found.node_id == follower.node_id;
+        let (url, _, own) = reach(&client, follower.client_url.as_deref(), &follower.url, is_it).await?;
+        Ok::<_, CliError>(HealthFields { reached_at: Some(url.to_string()), ..own })
     });
     let own: Vec<Option<HealthFields>> = join_all(asked).await.into_iter().map(Result::ok).collect();
     print(&(describe(&url, &health, &own) + &versions(std::iter::once(&health).chain(own.iter().flatten()))))
@@ -129,9 +142,34 @@ fn versions<'a>(nodes: impl Iterator<Item = &'a HealthFields>) -> String {
     })
 }
 
-async fn fetch(client: &HttpClient, url: &BaseUrl) -> Result<HttpResponse, CliError> {
-    let answer = NodeRequest::get("/health").send(client, url).await?;
-    if is_success(&answer) { Ok(answer) } else { Err(refused(&answer, Effect::Read)) }
+/// The address at which a node has responded, its response, and the fields of that.
+type Reached = (BaseUrl, HttpResponse, HealthFields);
+
+/// Asks a node at its address for clients, and else at the one among the nodes. In a container the first may lead nowhere, or to another
+/// node, which `is_it` tells.
+async fn reach(
+    client: &HttpClient,
+    client_url: Option<&str>,
+    url: &str,
+    is_it: impl Fn(&HealthFields) -> bool,
+) -> Result<Reached, CliError> {
+    if let Some(client_url) = client_url.filter(|client_url| *client_url != url)
+        && let Ok(reached) = fetch(client, client_url).await
+        && is_it(&reached.2)
+    {
+        return Ok(reached);
+    }
+    fetch(client, url).await
+}
+
+async fn fetch(client: &HttpClient, url: &str) -> Result<Reached, CliError> {
+    let url = BaseUrl::parse(url).map_err(CliError::Failed)?;
+    let answer = NodeRequest::get("/health").send(client, &url).await?;
+    if !is_success(&answer) {
+        return Err(refused(&answer, Effect::Read));
+    }
+    let health = parse(&answer)?;
+    Ok((url, answer, health))
 }
 
 fn parse(answer: &HttpResponse) -> Result<HealthFields, CliError> {
@@ -157,7 +195,14 @@ fn describe(url: &BaseUrl, health: &HealthFields, own: &[Option<HealthFields>]) 
         "-".into(),
         url.to_string(),
     ]);
+    // A node that does not respond is shown with the kind of address that works here.
+    let is_among_nodes = health.followers.iter().zip(own).any(|(follower, own)| {
+        let reached_at = own.as_ref().and_then(|own| own.reached_at.as_ref());
+        reached_at == Some(&follower.url) && reached_at != follower.client_url.as_ref()
+    });
     for (follower, own) in health.followers.iter().zip(own) {
+        let reached_at = own.as_ref().and_then(|own| own.reached_at.clone());
+        let address = reached_at.or_else(|| follower.client_url.clone().filter(|_| !is_among_nodes));
         let state = match own {
             _ if mismatches.iter().any(|node| node.url == follower.url) => {
                 format!("{}, differs", or_dash(&follower.state))
@@ -175,10 +220,14 @@ fn describe(url: &BaseUrl, health: &HealthFields, own: &[Option<HealthFields>]) 
             state,
             number(own.as_ref().and_then(|own| own.version)),
             number(follower.lag),
-            follower.url.clone(),
+            address.unwrap_or_else(|| follower.url.clone()),
         ]);
     }
     let mut text = table(&rows);
+    if let Some(WritesFields { headline, detail, advice }) = &health.writes {
+        text.push('\n');
+        text.extend([headline, detail].into_iter().chain(advice).map(|line| printable(line) + "\n"));
+    }
     if let Some(quorum) = health.write_quorum {
         let epoch = health.epoch.as_ref().map(|epoch| format!("; epoch {epoch}")).unwrap_or_default();
         // A raft member that does not lead knows the quorum, and not how far the others are.

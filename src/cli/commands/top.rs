@@ -42,7 +42,8 @@ pub(crate) struct TopArgs {
 #[derive(Debug, Default)]
 struct Screen {
     status: StatusFields,
-    rates: RateFields,
+    /// `None` while no leader sends any: the last ones would be stale.
+    rates: Option<RateFields>,
     /// The newest first.
     happenings: Vec<String>,
     /// Why nothing newer is shown.
@@ -53,9 +54,21 @@ struct Screen {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct StatusFields {
+    role: String,
+    /// All that an older node says about writes.
     verdict: String,
+    writes: Option<WritesFields>,
     version: u64,
     nodes: Vec<NodeFields>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct WritesFields {
+    state: String,
+    headline: String,
+    detail: String,
+    advice: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -63,6 +76,7 @@ struct StatusFields {
 struct NodeFields {
     node_id: Option<String>,
     url: String,
+    client_url: Option<String>,
     role: String,
     state: String,
     acked_version: Option<u64>,
@@ -195,8 +209,11 @@ impl Screen {
         let data = field("data: ");
         // An event that this version does not understand is passed over: the next one may be clearer.
         match field("event: ") {
-            "status" => self.status = serde_json::from_str(data).unwrap_or(std::mem::take(&mut self.status)),
-            "rates" => self.rates = serde_json::from_str(data).unwrap_or(std::mem::take(&mut self.rates)),
+            "status" => {
+                self.status = serde_json::from_str(data).unwrap_or(std::mem::take(&mut self.status));
+                self.rates.take_if(|_| self.status.role != "leader");
+            }
+            "rates" => self.rates = serde_json::from_str(data).ok().or(self.rates.take()),
             "event" => {
                 if let Ok(HappeningFields { message }) = serde_json::from_str(data) {
                     self.happenings.insert(0, printable(&message));
@@ -210,23 +227,27 @@ impl Screen {
     fn draw(&self, frame: &mut Frame<'_>) {
         let nodes = self.status.nodes.len() as u16;
         let [verdict, rates, table, happenings, help] = Layout::vertical([
-            Constraint::Length(3),
+            Constraint::Length(6),
             Constraint::Length(2),
             Constraint::Length(nodes + 2),
             Constraint::Fill(1),
             Constraint::Length(1),
         ])
         .areas(frame.area());
-        let text = match &self.problem {
-            Some(problem) => Paragraph::new(printable(problem)).red(),
-            None => Paragraph::new(printable(&self.status.verdict)).bold(),
+        let text = match (&self.problem, &self.status.writes) {
+            (Some(problem), _) => Paragraph::new(printable(problem)).red(),
+            (None, Some(writes)) => Paragraph::new(writes.lines()),
+            (None, None) => Paragraph::new(printable(&self.status.verdict)).bold(),
         };
         frame.render_widget(text.wrap(Wrap { trim: true }), verdict);
-        let RateFields { writes_per_s, reads_per_s, refused_per_s, unknown_per_s } = self.rates;
-        let line = format!(
-            "version {}   writes/s {writes_per_s}   reads/s {reads_per_s}   refused/s {refused_per_s}   unknown/s {unknown_per_s}",
-            self.status.version
-        );
+        let mut line = format!("version {}", self.status.version);
+        if let (Some(RateFields { writes_per_s, reads_per_s, refused_per_s, unknown_per_s }), None) =
+            (&self.rates, &self.problem)
+        {
+            line += &format!(
+                "   writes/s {writes_per_s}   reads/s {reads_per_s}   refused/s {refused_per_s}   unknown/s {unknown_per_s}"
+            );
+        }
         frame.render_widget(Line::from(line), rates);
         let widths = [24, 10, 12, 14, 10, 12].map(Constraint::Min);
         let heads = ["NODE", "ROLE", "STATE", "VERSION", "LAG", "CONTACT"];
@@ -235,6 +256,18 @@ impl Screen {
         let lines: Vec<Line<'_>> = self.happenings.iter().map(|line| Line::from(line.as_str())).collect();
         frame.render_widget(Paragraph::new(lines), happenings);
         frame.render_widget(Line::from("q ends this").dim(), help);
+    }
+}
+
+impl WritesFields {
+    fn lines(&self) -> Vec<Line<'static>> {
+        let colour = match self.state.as_str() {
+            "working" => Color::Green,
+            "stopped" => Color::Red,
+            _ => Color::Yellow,
+        };
+        let rest = std::iter::once(&self.detail).chain(&self.advice).map(|text| Line::from(printable(text)));
+        std::iter::once(Line::from(printable(&self.headline)).bold().fg(colour)).chain(rest).collect()
     }
 }
 
@@ -251,7 +284,7 @@ impl NodeFields {
             None => self.state.clone(),
         };
         Row::new([
-            Cell::from(printable(self.node_id.as_deref().unwrap_or(&self.url))),
+            Cell::from(printable(self.node_id.as_ref().or(self.client_url.as_ref()).unwrap_or(&self.url))),
             Cell::from(self.role.as_str()),
             Cell::from(printable(&state)).style(Style::new().fg(colour)),
             Cell::from(number(self.acked_version.or(self.match_index))),
@@ -267,6 +300,23 @@ mod tests {
     use ratatui::backend::TestBackend;
 
     use super::*;
+
+    #[test]
+    fn an_outage_is_shown_in_words_and_colour_and_without_the_last_rates() {
+        let mut screen = Screen::default();
+        screen.take_event("event: rates\ndata: {\"writes_per_s\":24}");
+        let writes = r#"{"state":"stopped","headline":"Writes are rejected.","detail":"No leader.","advice":"Start them."}"#;
+        screen.take_event(&format!("event: status\ndata: {{\"role\":\"follower\",\"writes\":{writes}}}"));
+        let mut terminal = Terminal::new(TestBackend::new(90, 20)).unwrap();
+        terminal.draw(|frame| screen.draw(frame)).unwrap();
+        let shown = terminal.backend().to_string();
+        assert!(
+            ["Writes are rejected.", "No leader.", "Start them."].iter().all(|part| shown.contains(part)),
+            "{shown}"
+        );
+        assert!(!shown.contains("writes/s"), "{shown}");
+        assert_eq!(terminal.backend().buffer()[(0, 0)].fg, Color::Red);
+    }
 
     #[test]
     fn events_are_shown_however_they_are_cut() {

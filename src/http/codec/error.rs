@@ -16,7 +16,7 @@ use crate::replication::history::LogError;
 use crate::replication::outcome::{MemberError, ReadError, Unavailable, WriteError};
 use crate::replication::reason::{Reason, WriteStored};
 use crate::store::{LeaseId, Purged};
-use crate::wire::{Refusal, RefusalReason};
+use crate::wire::{ClientUrls, Refusal, RefusalReason};
 
 macro_rules! codes {
     ($($name:ident, $status:ident, $word:literal;)*) => {
@@ -242,6 +242,18 @@ impl ApiError {
             |leader| format!("send it to {leader}"),
         );
         ApiError::new(Code::NotLeader, format!("{what}; {next_step}")).with("leader", leader)
+    }
+
+    /// Names the leader by its address for clients, if it has one, and keeps the other one in `leader_peer`.
+    pub(crate) fn for_clients(mut self, client_urls: &ClientUrls) -> ApiError {
+        let Some(url) = self.details.get("leader").and_then(Value::as_str).map(str::to_owned) else {
+            return self;
+        };
+        let Some(client_url) = client_urls.of(&url).filter(|client_url| *client_url != url) else {
+            return self;
+        };
+        self.message = self.message.replace(&url, &format!("{client_url} (among the nodes: {url})"));
+        self.with("leader", client_url).with("leader_peer", url)
     }
 
     /// The answer.

@@ -21,17 +21,19 @@ pub(crate) async fn relay(
     timeout: Duration,
 ) -> Result<Response, RequestError> {
     match Download::relay(url, timeout).await? {
-        Downloaded::Begun(download) => {
-            let chunks = stream::try_unfold(download, |mut download| async {
-                let chunk = download.chunk().await.map_err(std::io::Error::other)?;
-                Ok::<_, std::io::Error>(chunk.map(|chunk| (chunk, download)))
-            });
-            Ok(typed(Body::from_stream(chunks), kind))
-        }
+        Downloaded::Begun(download) => Ok(typed(streamed(download, ()), kind)),
         Downloaded::Refused(answer) => {
             let mut response = json(Body::from(answer.body));
             *response.status_mut() = StatusCode::from_u16(answer.status).unwrap_or(StatusCode::BAD_GATEWAY);
             Ok(response)
         }
     }
+}
+
+/// The body of another node's response, as it arrives. `kept` is dropped with it.
+pub(crate) fn streamed<T: Send + 'static>(download: Download, kept: T) -> Body {
+    Body::from_stream(stream::try_unfold((download, kept), |(mut download, kept)| async {
+        let chunk = download.chunk().await.map_err(std::io::Error::other)?;
+        Ok::<_, std::io::Error>(chunk.map(|chunk| (chunk, (download, kept))))
+    }))
 }

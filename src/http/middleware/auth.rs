@@ -34,6 +34,8 @@ pub(crate) fn required(method: &Method, route: &str) -> Principal {
     match route {
         "/write" | "/delete" | "/read" | "/kv/{*key}" | "/txn" | "/data" | "/watch" | "/api/command"
         | "/lease" | "/lease/keep_alive" | "/lease/revoke" | "/predict/probe" => Principal::Client,
+        // The node that gets the request checks the token.
+        "/api/nodes/{node_id}/{*path}" => Principal::Client,
         "/"
         | "/dashboard/{file}"
         | "/openapi.json"
@@ -44,6 +46,7 @@ pub(crate) fn required(method: &Method, route: &str) -> Principal {
         | "/api/status/{node_id}"
         | "/api/logs"
         | "/api/events"
+        | "/api/load"
         | "/predict"
         | "/predict/recommend"
         | "/predict/rows"

@@ -114,8 +114,10 @@ pub(super) struct ErrorResponse {
     min_acks: Option<usize>,
     /// Of `not_caught_up`: the version that was waited for.
     min_version: Option<u64>,
-    /// Of `not_leader`: the URL of the leader, if it is known.
+    /// Of `not_leader`: the leader's URL for clients, if it is known.
     leader: Option<String>,
+    /// Of `not_leader`: its URL among the nodes, if that is another one.
+    leader_peer: Option<String>,
     /// Of `purged`: the oldest version or index that is kept.
     first: Option<u64>,
     /// Between nodes: the newest epoch that the node has promised to follow.
@@ -164,9 +166,12 @@ mod tests {
             promised: Some(Epoch { number: 5, leader: Incarnation(6) }),
             incarnation: Some(Incarnation(7)),
         };
+        let leader = crate::address::PeerUrl::parse("a:1").unwrap();
+        let client_urls = crate::wire::ClientUrls::new(&leader, crate::address::ClientUrl::parse("b:1").ok());
         let errors: [ApiError; 7] = [
             Unavailable::new(Reason::Recovering, "").into(),
-            WriteError::NotLeader { leader: None }.into(),
+            ApiError::from(WriteError::NotLeader { leader: Some(leader.to_string()) })
+                .for_clients(&client_urls),
             WriteError::Unknown { version: 9, acks: 1, quorum: 3 }.into(),
             ReadError::NotEnoughAcks { version: 9, acks: 1, min_acks: 3 }.into(),
             ReadError::NotCaughtUp { version: 9, min_version: 10 }.into(),

@@ -56,8 +56,8 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 #[utoipa::path(get, path = "/", operation_id = "dashboard", tag = "cluster",
     responses((status = 200, description = "A page for people", content_type = "text/html", body = String)))]
 pub(crate) async fn page(State(api): State<Arc<Api>>) -> Response {
-    let status = api.status();
-    let verdict = status.verdict();
+    let status = api.informed_status().await;
+    let verdict = api.writes(&status).verdict();
     // The first word says it: `Healthy.`, `Degraded:`.
     let (first, rest) = verdict.split_once(' ').unwrap_or((&verdict, ""));
     let verdict = html! { p #verdict { strong { (first) } " " (rest) } }.into_string();

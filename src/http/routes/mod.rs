@@ -3,5 +3,6 @@
 pub(crate) mod admin;
 pub(crate) mod dashboard;
 pub(crate) mod data;
+pub(crate) mod nodes;
 pub(crate) mod observe;
 pub(crate) mod peer;

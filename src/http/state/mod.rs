@@ -2,9 +2,11 @@
 
 mod body_budget;
 pub(crate) mod counters;
+mod leader_view;
 pub(crate) mod listing;
 mod live;
 
+use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -19,21 +21,30 @@ use super::codec::error::ApiError;
 use super::codec::{body, json};
 use crate::config::{Limits, MemoryConfig};
 use crate::observe::Observer;
-use crate::replication::Replication;
 use crate::replication::backup::Backups;
-use crate::replication::status::ClusterStatus;
+use crate::replication::load::Load;
+use crate::replication::status::{ClusterStatus, Role};
+use crate::replication::{Evidence, Replication, Writes};
 use crate::tasks::Tasks;
-use crate::wire::{Faults, Reassembly};
+use crate::wire::{ClientUrls, Faults, Reassembly};
 use body_budget::BodyBudget;
 use counters::Traffic;
+use leader_view::LeaderView;
 use listing::Listings;
 use live::Live;
 pub(super) use live::STREAMS_MAX;
+
+/// Requests that are relayed at a time. Each takes a second connection, which `MAX_CONNECTIONS` does not count.
+pub(super) const RELAYS_MAX: usize = 64;
 
 /// The parts of a node that the routes need.
 pub(crate) struct ApiSetup {
     /// In every answer.
     pub node_id: String,
+    /// The address that it listens on.
+    pub addr: SocketAddr,
+    /// The addresses at which clients reach this node and the others.
+    pub client_urls: ClientUrls,
     /// The token that peers must send, if it is set.
     pub cluster_token: Option<String>,
     /// Sizes and times of requests.
@@ -63,6 +74,10 @@ pub(crate) struct Api {
     setup: ApiSetup,
     pub(super) traffic: Traffic,
     pub(super) live: Live,
+    pub(super) leader_view: LeaderView,
+    pub(super) load: Load,
+    /// One for each request that may still be relayed.
+    pub(super) relays: Arc<Semaphore>,
     /// The long listings that are read.
     pub(super) listings: Listings,
     pub(super) bodies: BodyBudget,
@@ -86,6 +101,9 @@ impl Api {
         Api {
             traffic: Traffic::new(paths),
             live: Live::new(),
+            leader_view: LeaderView::default(),
+            load: Load::default(),
+            relays: Arc::new(Semaphore::new(RELAYS_MAX)),
             listings: Listings::new(&setup.limits),
             bodies: BodyBudget::new(setup.memory.bodies_bytes(), &setup.limits),
             parts: Mutex::default(),
@@ -122,6 +140,40 @@ impl Api {
             .with_warning(self.replication.with_store_warning(self.replication.status(), &self.memory))
     }
 
+    /// The same, after a follower has asked its leader for what [`Api::writes`] and [`Api::client_url`] need.
+    pub(super) async fn informed_status(&self) -> ClusterStatus {
+        let status = self.status();
+        let Some(leader) = status.leader.as_ref().filter(|_| status.role != Role::Leader) else {
+            return status;
+        };
+        self.leader_view.refresh(leader, &self.tasks).await;
+        self.status()
+    }
+
+    /// Whether writes work.
+    pub(super) fn writes(&self, status: &ClusterStatus) -> Writes {
+        status.writes(Evidence {
+            rejection: self.replication.takes_writes().err(),
+            store_free_bytes: self.replication.scarce_store_bytes(&self.memory),
+            write_bytes_max: self.limits.max_body_bytes,
+            has_faults: self.faults.as_ref().is_some_and(Faults::has_any),
+            leader: status.leader.as_ref().map(|leader| self.leader_view.report(leader)).unwrap_or_default(),
+        })
+    }
+
+    /// The address at which clients reach the node that other nodes reach at `url`.
+    pub(super) fn client_url(&self, url: &str) -> String {
+        // Followers rarely hear from each other, so the leader's word is the newer one. What it says of itself comes with its messages.
+        let listed = self.leader_view.find(|node| node.url == url && node.role != "leader");
+        let listed = listed.filter(|node| {
+            node.node_id.as_ref() != Some(&self.node_id) && self.replication.role() != Role::Leader
+        });
+        listed
+            .and_then(|node| node.client_url)
+            .or_else(|| self.client_urls.of(url))
+            .unwrap_or_else(|| url.to_owned())
+    }
+
     /// The limits for the JSON of a request.
     pub(super) fn bounds(&self) -> json::Bounds {
         let Limits { max_json_depth, max_number_chars, .. } = self.limits;
@@ -140,7 +192,7 @@ impl Api {
             if let Some(reason) = failure.reason() {
                 self.traffic.refused(reason);
             }
-            failure.into_response(&self.node_id)
+            failure.for_clients(&self.client_urls).into_response(&self.node_id)
         })
     }
 }

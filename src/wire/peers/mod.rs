@@ -31,8 +31,8 @@ use tokio::time::{Instant, timeout_at};
 use super::client::{Addresses, CONNECT_TIMEOUT, builder};
 use super::stream::FRAME_BYTES_MAX;
 use super::{
-    BUILD_HEADER, Build, CallError, PART_HEADER, Part, Payload, PeerPath, PeerResponse, PeerUrl,
-    STREAM_PROTOCOL, Transport, Versions, transfer_time,
+    ADDRESS_HEADER, BUILD_HEADER, Build, CallError, ClientUrls, MARK_HEADER, PART_HEADER, Part, Payload,
+    PeerPath, PeerResponse, PeerUrl, STREAM_PROTOCOL, Transport, Versions, transfer_time,
 };
 use crate::net::Resolver;
 use backoff::{Backoff, Turn};
@@ -68,6 +68,8 @@ pub(crate) struct TransportSettings {
     pub offers_streams: bool,
     /// This node's build, and where those of its peers are recorded.
     pub versions: Versions,
+    /// This node's address for clients, and where those of its peers are recorded.
+    pub client_urls: ClientUrls,
     /// Finds the peers that are given by name.
     pub resolver: Arc<Resolver>,
 }
@@ -295,6 +297,11 @@ impl Peer {
                 request = request.header(CONNECTION, "upgrade").header(UPGRADE, STREAM_PROTOCOL);
             }
             let response = post::send(request, "application/json", body, progress).await?;
+            // Without a mark it is a gateway's response, which says nothing about the node.
+            if response.headers().contains_key(MARK_HEADER) {
+                let address = response.headers().get(ADDRESS_HEADER).map(AsRef::as_ref);
+                self.settings.client_urls.record_response(&self.url, address);
+            }
             if is_offer && response.status() == StatusCode::SWITCHING_PROTOCOLS {
                 return self.streams.open(path, response).await;
             }
@@ -350,6 +357,7 @@ impl Peer {
             ),
         };
         let request = client.post([self.url.as_str(), path.as_str()].concat());
+        let request = request.header(ADDRESS_HEADER, &*self.settings.client_urls.header());
         Ok(request.header(BUILD_HEADER, &*self.settings.versions.header()))
     }
 }

@@ -9,7 +9,15 @@ use crate::wire::{Addressee, PeerMark, PeerStream};
 
 fn settings() -> TransportSettings {
     let (versions, resolver) = (Versions::new(Mode::Quorum), Resolver::system());
-    TransportSettings { token: None, reply_bytes_max: 1_000, offers_streams: true, versions, resolver }
+    let client_urls = ClientUrls::new(&PeerUrl::parse("own:1").unwrap(), None);
+    TransportSettings {
+        token: None,
+        reply_bytes_max: 1_000,
+        offers_streams: true,
+        versions,
+        client_urls,
+        resolver,
+    }
 }
 
 fn transport(token: Option<&str>) -> HttpTransport {

@@ -19,7 +19,7 @@ use crate::http::codec::query::Query;
 use crate::http::codec::response::{DoneResponse, done, serialized};
 use crate::http::openapi::errors::{BodyErrors, TokenErrors};
 use crate::http::routes::data::conditions;
-use crate::replication::status::ClusterStatus;
+use crate::replication::status::{ClusterStatus, ModeStatus};
 use crate::wire::{Cut, Fault, Faults};
 
 /// The faults in force.
@@ -118,6 +118,17 @@ impl Api {
         };
         let others = self.others_in(status).into_iter();
         others.filter_map(|(name, url)| Some((name, faults.of(&url)?))).collect()
+    }
+
+    /// The address of any other node of the cluster. In quorum mode only the leader knows them all.
+    pub(crate) async fn node_named(&self, node_id: &str) -> Result<PeerUrl, ApiError> {
+        let unknown = match self.other_node(node_id) {
+            Err(unknown) if matches!(self.replication.status().mode, ModeStatus::Follower { .. }) => unknown,
+            known => return known,
+        };
+        self.informed_status().await;
+        let listed = self.leader_view.find(|node| node.node_id.as_deref().unwrap_or(&node.url) == node_id);
+        listed.and_then(|node| PeerUrl::parse(&node.url).ok()).ok_or(unknown)
     }
 
     /// The address of the node of this name.

@@ -32,6 +32,8 @@ pub(crate) struct MembersResponse<'a> {
 struct MemberResponse {
     node_id: String,
     url: String,
+    /// Its URL for clients.
+    client_url: String,
     /// `voter` or `learner`
     kind: &'static str,
     is_leader: bool,
@@ -39,11 +41,11 @@ struct MemberResponse {
     storage_id: u64,
 }
 
-impl From<MemberInfo> for MemberResponse {
-    fn from(member: MemberInfo) -> MemberResponse {
+impl MemberResponse {
+    fn new(member: MemberInfo, api: &Api) -> MemberResponse {
         let MemberInfo { storage_id, node_id, url, is_voter, is_leader } = member;
         let kind = if is_voter { "voter" } else { "learner" };
-        MemberResponse { node_id, url, kind, is_leader, storage_id }
+        MemberResponse { node_id, client_url: api.client_url(&url), url, kind, is_leader, storage_id }
     }
 }
 
@@ -54,9 +56,10 @@ impl From<MemberInfo> for MemberResponse {
         (status = 503, description = "`unavailable`: this node runs in quorum mode"),
     ))]
 pub(crate) async fn members(State(api): State<Arc<Api>>) -> Response {
+    api.informed_status().await;
     let members = api.replication.members().map_err(ApiError::from);
     api.answer(members.map(|members| {
-        let members = members.into_iter().map(MemberResponse::from).collect();
+        let members = members.into_iter().map(|member| MemberResponse::new(member, &api)).collect();
         serialized(&MembersResponse { status: "success", node_id: &api.node_id, members }, 1024)
     }))
 }
@@ -100,7 +103,7 @@ async fn add_member(api: &Api, request: Request) -> Result<Response, ApiError> {
     Query::parse(head.uri.query(), &[])?;
     conditions::check_absent(&head.headers)?;
     let MemberRequest { url } = parse_strings(&body, api.bounds())?;
-    let member = api.replication.add_member(&url).await?.into();
+    let member = MemberResponse::new(api.replication.add_member(&url).await?, api);
     Ok(serialized(&AddedResponse { status: "success", node_id: &api.node_id, member }, 128))
 }
 

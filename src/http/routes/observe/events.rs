@@ -18,7 +18,7 @@ use futures::stream::{self, StreamExt};
 use serde::Serialize;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{OwnedSemaphorePermit, broadcast};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::status_diff::Observed;
 use super::{predict, status};
@@ -49,6 +49,9 @@ const LOG_LINES: usize = 64;
 
 /// The timeout for the leader's stream, which sends an event at least every second.
 const LEADER_EVENT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The time that the leader has to begin its stream. Meanwhile the reader gets nothing.
+const LEADER_OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pause before a follower asks for a leader's stream again.
 const RELAY_RETRY: Duration = Duration::from_millis(250);
@@ -123,9 +126,12 @@ fn relayed_events(api: Arc<Api>, permit: OwnedSemaphorePermit) -> impl stream::S
     let known = Observed::now(&api);
     stream::unfold((api, permit, known, None), |(api, permit, mut known, mut download)| async {
         loop {
-            if let Some((open, begun)) = &mut download {
+            // A leader that was cut off still sends events, and they say that writes have stopped.
+            let leader = api.replication.status().leader;
+            if let Some((open, begun)) = download.as_mut().filter(|_| leader == known.status.leader) {
                 let (open, begun): (&mut Download, &mut Vec<u8>) = (open, begun);
-                if let Ok(Some(bytes)) = open.chunk().await {
+                let Ok(chunk) = timeout(RELAY_RETRY, open.chunk()).await else { continue };
+                if let Ok(Some(bytes)) = chunk {
                     begun.extend_from_slice(&bytes);
                     // Whole events only: a reader would take one that is cut off for a short one.
                     let Some(end) = begun.windows(2).rposition(|pair| pair == b"\n\n") else { continue };
@@ -142,14 +148,15 @@ fn relayed_events(api: Arc<Api>, permit: OwnedSemaphorePermit) -> impl stream::S
             download = None;
             if let Some(leader) = &now.status.leader {
                 let url = format!("{leader}/api/events");
-                if let Ok(Downloaded::Begun(begun)) = Download::relay(&url, LEADER_EVENT_TIMEOUT).await {
+                let opening = timeout(LEADER_OPEN_TIMEOUT, Download::relay(&url, LEADER_EVENT_TIMEOUT));
+                if let Ok(Ok(Downloaded::Begun(begun))) = opening.await {
                     download = Some((begun, Vec::new()));
                 }
             }
             let mut events = Vec::new();
             if download.is_none() {
                 sleep(RELAY_RETRY).await;
-                events.extend(status_event(&api, &now.status));
+                events.extend(status_event(&api, &api.informed_status().await));
             }
             for happening in now.since(&known) {
                 events.extend(event(0, "event", &happening));

@@ -12,6 +12,7 @@ use utoipa::ToSchema;
 
 use super::build::BuildResponse;
 use super::state_hash::StateHashResponse;
+use super::writes::WritesResponse;
 use crate::config::parse_duration;
 use crate::http::Api;
 use crate::http::codec::error::ApiError;
@@ -38,6 +39,12 @@ pub(crate) struct HealthResponse {
     /// Why it is not healthy.
     #[serde(skip_serializing_if = "Option::is_none")]
     message: Option<String>,
+    /// Whether writes work.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    writes: Option<WritesResponse>,
+    /// The leader's URL for clients, if one is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    leader_client_url: Option<String>,
     /// The newest backup in `BACKUP_DIR`, on a node that leads and has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     backup: Option<BackupResponse>,
@@ -224,6 +231,9 @@ pub(crate) fn is_false(flag: &bool) -> bool {
 struct FollowerResponse {
     node_id: Option<String>,
     url: String,
+    /// Its URL for clients.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client_url: Option<String>,
     /// `up`, `catching_up` (it answers, and does not hold the whole state of this epoch yet) or `down`
     state: &'static str,
     /// Every version up to this one is acknowledged; null in raft mode, which has `match_index`.
@@ -274,6 +284,8 @@ impl HealthResponse {
             version: status.version,
             epoch,
             message: status.message.clone(),
+            writes: None,
+            leader_client_url: None,
             backup: None,
             state_hash: None,
             store: None,
@@ -336,6 +348,7 @@ impl FollowerResponse {
         FollowerResponse {
             node_id: node.node_id.clone(),
             url: node.url.clone(),
+            client_url: None,
             state: node.state.as_str(),
             acked_version: node.position.filter(|_| !is_raft),
             match_index: node.position.filter(|_| is_raft),
@@ -373,7 +386,18 @@ pub(crate) fn condition_name(condition: Condition) -> &'static str {
 #[utoipa::path(get, path = "/health", tag = "cluster",
     responses((status = 200, description = "`status` says how it is", body = HealthResponse)))]
 pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
-    let mut answer = HealthResponse::new(api.status(), &api.node_id);
+    let status = api.informed_status().await;
+    let (writes, leader_client_url) =
+        (api.writes(&status), status.leader.as_deref().map(|url| api.client_url(url)));
+    let mut answer = HealthResponse::new(status, &api.node_id);
+    (answer.writes, answer.leader_client_url) = (Some(writes.into()), leader_client_url);
+    if let DetailResponse::Leader { followers, .. } | DetailResponse::Member { followers, .. } =
+        &mut answer.detail
+    {
+        for follower in followers {
+            follower.client_url = Some(api.client_url(&follower.url));
+        }
+    }
     answer.backup = BackupResponse::new(api.backups.folder_state());
     let bytes = api.replication.memory_use().store.data;
     answer.store = Some(StoreResponse { bytes, max_bytes: api.memory.store_bytes });

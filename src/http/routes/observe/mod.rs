@@ -3,9 +3,11 @@
 pub(crate) mod build;
 pub(crate) mod events;
 pub(crate) mod health;
+pub(crate) mod load;
 pub(crate) mod metrics;
 pub(crate) mod predict;
 pub(crate) mod probe;
 pub(crate) mod state_hash;
 pub(crate) mod status;
 pub(crate) mod status_diff;
+pub(crate) mod writes;

@@ -14,6 +14,7 @@ use utoipa::ToSchema;
 
 use super::build::BuildResponse;
 use super::health::{QuorumMode, RaftMode, condition_name, is_false};
+use super::writes::WritesResponse;
 use crate::address::PeerUrl;
 use crate::http::Api;
 use crate::http::codec::error::ApiError;
@@ -44,8 +45,10 @@ pub(crate) struct StatusResponse<'a> {
     role: &'static str,
     #[serde(flatten)]
     own: OwnResponse,
-    /// The leader's URL, if one is known.
+    /// The leader's URL among the nodes, if one is known.
     leader: Option<String>,
+    /// Its URL for clients.
+    leader_client_url: Option<String>,
     /// As in `/health`.
     version: u64,
     /// Followers that must hold a write before it is acknowledged, if this node knows.
@@ -53,8 +56,11 @@ pub(crate) struct StatusResponse<'a> {
     /// Why this node is not healthy.
     #[serde(skip_serializing_if = "Option::is_none")]
     message: Option<String>,
-    /// The state of the cluster for people: what a write needs, how many nodes may still go, how many may be lost.
+    /// `writes` as one text.
     verdict: String,
+    /// Absent only in a status that is relayed from version 0.1.0.
+    #[schema(required = false)]
+    writes: WritesResponse,
     /// Every node that this one knows of, itself included: a leader and a raft member know all.
     nodes: Vec<NodeResponse>,
     /// The version of this node. Absent only in a status that is relayed from version 0.1.0.
@@ -100,7 +106,11 @@ enum OwnResponse {
 #[derive(Serialize, ToSchema)]
 struct NodeResponse {
     node_id: Option<String>,
+    /// Its URL among the nodes.
     url: String,
+    /// Its URL for clients and links. Absent only in a status that is relayed from version 0.1.0.
+    #[schema(required = false)]
+    client_url: String,
     role: &'static str,
     /// `up`, `catching_up`, `down`, or `unknown`: only a leader hears from all
     state: &'static str,
@@ -152,7 +162,7 @@ impl StatusResponse<'_> {
             let own = (node.node_id.as_deref() == Some(node_id)).then(|| versions.own().clone());
             of_peer.or(own).as_deref().map(BuildResponse::new)
         };
-        let verdict = status.verdict();
+        let writes = api.writes(&status);
         let restarts: Vec<_> = status.nodes.iter().map(|node| status.restart_advice(node)).collect();
         let ClusterStatus { condition, message, role, version, leader, write_quorum, nodes, mode, .. } =
             status;
@@ -163,13 +173,17 @@ impl StatusResponse<'_> {
             node_id,
             role: role.as_str(),
             own: OwnResponse::from(mode),
+            leader_client_url: leader.as_deref().map(|url| api.client_url(url)),
             leader,
             version,
             write_quorum,
             message,
-            verdict,
+            verdict: writes.verdict(),
+            writes: writes.into(),
             nodes: nodes
-                .map(|(node, restart)| NodeResponse::new(build_of(&node), node, restart, is_raft))
+                .map(|(node, restart)| {
+                    NodeResponse::new(build_of(&node), api.client_url(&node.url), node, restart, is_raft)
+                })
                 .collect(),
             build: BuildResponse::new(versions.own()),
         }
@@ -204,6 +218,7 @@ impl From<ModeStatus> for OwnResponse {
 impl NodeResponse {
     fn new(
         build: Option<BuildResponse>,
+        client_url: String,
         node: NodeStatus,
         restart: Option<RestartAdvice>,
         is_raft: bool,
@@ -226,6 +241,7 @@ impl NodeResponse {
         NodeResponse {
             node_id,
             url,
+            client_url,
             role: role.as_str(),
             state: state.as_str(),
             position,
@@ -243,7 +259,7 @@ impl NodeResponse {
 #[utoipa::path(get, path = "/api/status", tag = "cluster",
     responses((status = 200, description = "What this node knows", body = StatusResponse)))]
 pub(crate) async fn status(State(api): State<Arc<Api>>) -> Response {
-    serialized(&StatusResponse::new(api.status(), &api), 2048)
+    serialized(&StatusResponse::new(api.informed_status().await, &api), 2048)
 }
 
 /// The cluster as another node sees it: its own status, passed on. A page may not ask other nodes itself.
@@ -266,7 +282,7 @@ pub(crate) async fn status_of(
 }
 
 async fn ask_status(api: &Api, name: &str) -> Result<Response, ApiError> {
-    let url = api.other_node(name)?;
+    let url = api.node_named(name).await?;
     let answered = relay(&format!("{url}/api/status"), "application/json", STATUS_TIMEOUT).await;
     answered.map_err(|error| {
         let message = format!("{name} at {url} does not answer: {error}");

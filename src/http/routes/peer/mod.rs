@@ -17,15 +17,21 @@ use crate::http::Api;
 use crate::http::codec::body;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::response::json;
-use crate::wire::{BUILD_HEADER, Build, MARK_HEADER, PART_HEADER, Part, PeerPath, transfer_time_max};
+use crate::wire::{
+    ADDRESS_HEADER, BUILD_HEADER, Build, MARK_HEADER, PART_HEADER, Part, PeerPath, transfer_time_max,
+};
 
 const MARK: HeaderName = HeaderName::from_static(MARK_HEADER);
+const ADDRESS: HeaderName = HeaderName::from_static(ADDRESS_HEADER);
 const BUILD: HeaderName = HeaderName::from_static(BUILD_HEADER);
 
 /// Handles a POST.
 pub(crate) async fn handle(api: Arc<Api>, path: PeerPath, mut request: Request) -> Response {
     if let Err(failure) = check_build(&api, request.headers()) {
         return sign(&api, api.refuse(request, failure).await);
+    }
+    if let Some(address) = request.headers().get(ADDRESS) {
+        api.client_urls.record_sender(address.as_bytes());
     }
     let offer = stream::offer(&api, path, &mut request);
     let response = match (read_message(&api, request).await, offer) {
@@ -69,7 +75,7 @@ fn check_build(api: &Api, headers: &HeaderMap) -> Result<(), ApiError> {
     Ok(api.replication.versions().check_sender(&build)?)
 }
 
-/// Adds the mark and the build of this node. Every answer to another node has them, even to a wrong token: without the mark the answer would not
+/// Adds the mark, the build and the addresses of this node. Every answer to another node has them, even to a wrong token: without the mark the answer would not
 /// count as this node's.
 pub(crate) fn sign(api: &Api, mut response: Response) -> Response {
     // Read after the message was handled, which may have made this node a member.
@@ -78,6 +84,9 @@ pub(crate) fn sign(api: &Api, mut response: Response) -> Response {
     }
     if let Ok(build) = HeaderValue::from_maybe_shared(api.replication.versions().header()) {
         response.headers_mut().insert(BUILD, build);
+    }
+    if let Ok(address) = HeaderValue::from_maybe_shared(api.client_urls.header()) {
+        response.headers_mut().insert(ADDRESS, address);
     }
     response
 }

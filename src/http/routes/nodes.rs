@@ -1,0 +1,186 @@
+//! `/api/nodes/{node_id}/{*path}`: passes a request to a node of the cluster, because a page may call only the node that served it.
+//!
+//! The caller gains no right: the target checks the caller's own token, and this node has checked a browser's host. The target is named
+//! by the cluster and never by an address, and [`is_relayed`] lists neither this route nor those between nodes.
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, Request, State};
+use axum::http::header::{
+    ACCEPT, ALLOW, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH, RETRY_AFTER,
+    VARY, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
+};
+use axum::http::{HeaderMap, HeaderName};
+use axum::response::Response;
+use utoipa::openapi::path::PathItem;
+
+use super::data::idempotency::IDEMPOTENCY_KEY;
+use super::data::kv::EXPIRES_IN;
+use crate::http::Api;
+use crate::http::codec::error::{ApiError, Code};
+use crate::http::codec::relay::streamed;
+use crate::http::codec::response::REPLAYED;
+use crate::http::openapi::errors::WriteErrors;
+use crate::http::state::RELAYS_MAX;
+use crate::replication::reason::Reason;
+use crate::replication::status::{ClusterStatus, Role};
+use crate::wire::{Download, RequestError};
+
+/// The route.
+pub(crate) const PATH: &str = "/api/nodes/{node_id}/{*path}";
+
+const REQUEST_HEADERS: [HeaderName; 6] =
+    [ACCEPT, AUTHORIZATION, CONTENT_TYPE, IDEMPOTENCY_KEY, IF_MATCH, IF_NONE_MATCH];
+const RESPONSE_HEADERS: [HeaderName; 10] = [
+    ALLOW,
+    CONTENT_LENGTH,
+    CONTENT_TYPE,
+    ETAG,
+    EXPIRES_IN,
+    REPLAYED,
+    RETRY_AFTER,
+    VARY,
+    WWW_AUTHENTICATE,
+    X_CONTENT_TYPE_OPTIONS,
+];
+
+/// What the target gets beyond its own timeouts, so that its response comes first.
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(2);
+
+/// Pass a request to a node of the cluster, and return its response. That node asks for the token if its route needs it.
+#[utoipa::path(post, path = "/api/nodes/{node_id}/{*path}", tag = "cluster",
+    params(
+        ("node_id" = String, Path, description = "The name of a node, or `leader` for the current one"),
+        ("path" = String, Path, description = "With slashes: `kv/…`, `read`, `write`, `delete`, `data`, `faults…`, `config`, \
+            `api/status`, `api/load`, `predict…`, `cluster/leader` or `recover`"),
+    ),
+    request_body = Object,
+    responses(
+        (status = 200, description = "The response of that node", body = Object),
+        WriteErrors,
+        (status = 401, description = "`unauthorized`: the route of that node needs CLUSTER_TOKEN"),
+        (status = 404, description = "`not_found`: no such node, or the path is not relayed; or that node's own 404"),
+    ))]
+pub(crate) async fn pass_on(
+    State(api): State<Arc<Api>>,
+    names: Result<Path<(String, String)>, PathRejection>,
+    request: Request,
+) -> Response {
+    api.answer(relay(&api, names, request).await)
+}
+
+/// The description of [`pass_on`], for each method under a name of its own.
+pub(crate) fn description() -> PathItem {
+    let operation = |method: &str| {
+        let mut operation = <__path_pass_on as utoipa::Path>::operation();
+        operation.operation_id = Some(format!("relay_{method}"));
+        operation.tags = Some(vec!["cluster".to_owned()]);
+        operation.request_body.take_if(|_| matches!(method, "get" | "delete"));
+        Some(operation)
+    };
+    let mut item = PathItem::default();
+    [item.get, item.post, item.put, item.delete] = ["get", "post", "put", "delete"].map(operation);
+    item
+}
+
+async fn relay(
+    api: &Api,
+    names: Result<Path<(String, String)>, PathRejection>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (head, body) = request.into_parts();
+    let body = api.read_text(&head.headers, body).await?;
+    let Path((name, decoded)) = names.map_err(|error| ApiError::invalid(error.body_text()))?;
+    // As it came: in `kv/…` the encoding is a part of the key.
+    let path = head.uri.path().splitn(5, '/').nth(4).unwrap_or_default();
+    check_path(path, &decoded)?;
+    let base = base_url(api, &name).await?;
+    let permit = api.relays.clone().try_acquire_owned().map_err(|_| {
+        let message = format!("{RELAYS_MAX} requests are being relayed already: nothing was sent, try again");
+        ApiError::unavailable(Reason::Overloaded, message)
+    })?;
+    let query = head.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    // The client's URL parser would turn a backslash into a slash.
+    let url = format!("{base}/{}{query}", path.replace('\\', "%5C"));
+    let is_read = head.method.is_safe();
+    // A probe waits for its write, and then as long again.
+    let timeout =
+        if is_read { api.limits.read_timeout } else { api.limits.write_timeout * 2 } + TIMEOUT_MARGIN;
+    let sent =
+        Download::pass_on(head.method, &url, only(&head.headers, &REQUEST_HEADERS), body, timeout).await;
+    let (status, headers, download) = sent.map_err(|error| match error {
+        RequestError::NoResponse(cause) if !is_read => ApiError::new(
+            Code::QuorumTimeout,
+            format!("{name} has not responded, and may have carried the request out: check before you send it again ({cause})"),
+        ),
+        error => ApiError::unavailable(Reason::Unreachable, format!("{name} cannot be reached: {error}")),
+    })?;
+    let mut response = Response::new(streamed(download, permit));
+    (*response.status_mut(), *response.headers_mut()) = (status, only(&headers, &RESPONSE_HEADERS));
+    Ok(response)
+}
+
+/// Checks the path after the node's name, as it came and percent-decoded.
+fn check_path(path: &str, decoded: &str) -> Result<(), ApiError> {
+    if !is_relayed(path) {
+        return Err(ApiError::new(
+            Code::NotFound,
+            format!("/{path} is not relayed: send it to that node itself"),
+        ));
+    }
+    // Decoded, because a proxy between the nodes may decode the path before it resolves it.
+    if decoded.split(['/', '\\']).any(|segment| matches!(segment, "." | "..")) {
+        return Err(ApiError::invalid(
+            "a path with . or .. is not relayed: name such a key in read?key=, or in the body of write",
+        ));
+    }
+    Ok(())
+}
+
+fn is_relayed(path: &str) -> bool {
+    matches!(path.split_once('/'), Some(("kv" | "faults" | "predict", _)))
+        || matches!(
+            path,
+            "read"
+                | "write"
+                | "delete"
+                | "data"
+                | "faults"
+                | "config"
+                | "api/status"
+                | "api/load"
+                | "predict"
+                | "cluster/leader"
+                | "recover"
+        )
+}
+
+/// Where this node reaches the node of this name.
+async fn base_url(api: &Api, name: &str) -> Result<String, ApiError> {
+    let ClusterStatus { role, leader, .. } = api.replication.status();
+    match name {
+        "leader" if role == Role::Leader => Ok(own_url(api.addr)),
+        "leader" => leader.ok_or_else(|| {
+            ApiError::unavailable(Reason::NoLeader, "no leader is known: nothing was sent, try again")
+        }),
+        _ if name == api.node_id => Ok(own_url(api.addr)),
+        _ => Ok(api.node_named(name).await?.to_string()),
+    }
+}
+
+/// Not `ADVERTISE`: behind NAT a node may not reach itself there.
+fn own_url(mut addr: SocketAddr) -> String {
+    if addr.ip().is_unspecified() {
+        addr.set_ip(if addr.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+    }
+    format!("http://{addr}")
+}
+
+/// The headers of these names, repeated ones included.
+fn only(headers: &HeaderMap, names: &[HeaderName]) -> HeaderMap {
+    let kept = headers.iter().filter(|(name, _)| names.contains(name));
+    kept.map(|(name, value)| (name.clone(), value.clone())).collect()
+}

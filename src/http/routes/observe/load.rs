@@ -1,0 +1,113 @@
+//! `/api/load`: the switch of the load that the leader makes itself.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Request, State};
+use axum::response::Response;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use utoipa::ToSchema;
+
+use crate::http::Api;
+use crate::http::codec::body;
+use crate::http::codec::error::ApiError;
+use crate::http::codec::json::object;
+use crate::http::codec::query::Query;
+use crate::http::codec::relay::relay;
+use crate::http::codec::response::{SuccessStatus, serialized};
+use crate::http::openapi::errors::{BodyErrors, LeaderErrors, ServiceErrors, TokenErrors};
+use crate::http::routes::data::conditions;
+use crate::replication::load::WRITES_PER_S;
+use crate::replication::outcome::{MemberError, millis};
+use crate::replication::reason::Reason;
+use crate::replication::status::{ClusterStatus, Role};
+use crate::wire::RELAYED;
+
+/// The time that the leader has to respond to a follower.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The leader's own load.
+#[derive(Serialize, ToSchema)]
+struct LoadResponse<'a> {
+    status: SuccessStatus,
+    node_id: &'a str,
+    running: bool,
+    /// The rate while it runs. A slow cluster gets fewer.
+    writes_per_s: u32,
+    /// The time until it ends by itself; null unless it runs.
+    #[schema(required = true)]
+    ends_in_ms: Option<u64>,
+    /// Writes of the current or last run.
+    acknowledged: u64,
+    /// Its writes that were rejected or timed out.
+    failed: u64,
+}
+
+/// The position of the switch.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct LoadRequest {
+    running: bool,
+}
+
+/// Whether the leader makes a load of its own.
+#[utoipa::path(get, path = "/api/load", tag = "cluster",
+    responses((status = 200, description = "The leader's load", body = LoadResponse), ServiceErrors))]
+pub(crate) async fn load(State(api): State<Arc<Api>>, request: Request) -> Response {
+    api.answer(ask(&api, request).await)
+}
+
+async fn ask(api: &Api, request: Request) -> Result<Response, ApiError> {
+    let (head, body) = request.into_parts();
+    body::discard(&head.headers, body, api.limits.header_timeout).await;
+    Query::parse(head.uri.query(), &[])?;
+    let ClusterStatus { role, leader, .. } = api.replication.status();
+    if role == Role::Leader {
+        return Ok(show(api));
+    }
+    let no_leader = |why: String| {
+        ApiError::unavailable(Reason::NoLeader, format!("only the leader makes a load, and {why}"))
+    };
+    let leader = leader.filter(|_| !head.headers.contains_key(RELAYED));
+    let leader = leader.ok_or_else(|| no_leader("none is known".to_owned()))?;
+    let relayed = relay(&format!("{leader}/api/load"), "application/json", LEADER_TIMEOUT).await;
+    relayed.map_err(|error| no_leader(format!("{leader} does not respond: {error}")))
+}
+
+fn show(api: &Api) -> Response {
+    let state = api.load.state();
+    let response = LoadResponse {
+        status: SuccessStatus::Success,
+        node_id: &api.node_id,
+        running: state.ends_at.is_some(),
+        writes_per_s: WRITES_PER_S,
+        ends_in_ms: state.ends_at.map(|end| millis(end.saturating_duration_since(Instant::now()))),
+        acknowledged: state.acknowledged,
+        failed: state.failed,
+    };
+    serialized(&response, 0)
+}
+
+/// Start or stop writes to 64 hidden keys. They end after five minutes, or with the leadership.
+#[utoipa::path(put, path = "/api/load", operation_id = "switch_load", tag = "cluster", request_body = LoadRequest,
+    security((), ("cluster_token" = [])),
+    responses((status = 200, description = "The load from now on", body = LoadResponse), TokenErrors, BodyErrors, LeaderErrors))]
+pub(crate) async fn switch(State(api): State<Arc<Api>>, request: Request) -> Response {
+    api.answer(apply(&api, request).await)
+}
+
+async fn apply(api: &Api, request: Request) -> Result<Response, ApiError> {
+    let (head, body) = request.into_parts();
+    let body = api.read_body(&head.headers, body).await?;
+    Query::parse(head.uri.query(), &[])?;
+    conditions::check_absent(&head.headers)?;
+    let LoadRequest { running } = object(&body, api.bounds())?;
+    let ClusterStatus { role, leader, .. } = api.replication.status();
+    match (role, running) {
+        (Role::Leader, true) => api.load.start(&api.replication, &api.tasks),
+        (Role::Leader, false) => api.load.stop(),
+        _ => return Err(MemberError::NotLeader { leader }.into()),
+    }
+    Ok(show(api))
+}

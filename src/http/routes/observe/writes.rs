@@ -1,0 +1,25 @@
+//! `writes` in the status and in `/health`.
+
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::replication::{Writes, WritesState};
+
+/// Whether writes work, for people and for programs. A follower repeats what its leader says.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct WritesResponse {
+    /// `working`; `at_risk`: they work, but the cluster is degraded; `stopped`: they are rejected; `unknown`: this node cannot tell
+    #[schema(value_type = String)]
+    state: WritesState,
+    headline: String,
+    /// Why, and what may still be lost.
+    detail: String,
+    /// What to do.
+    advice: Option<String>,
+}
+
+impl From<Writes> for WritesResponse {
+    fn from(Writes { state, headline, detail, advice }: Writes) -> WritesResponse {
+        WritesResponse { state, headline, detail, advice }
+    }
+}
