@@ -53,13 +53,13 @@ class Page:
         self.resize(width, 900)
         self.url = url or self.url
         self.load()
-        until(self.state, what="the page has no status")
 
     def load(self) -> None:
         # An address that differs only in its fragment would not load the page again.
         self.driver.get("about:blank")
         self.driver.get(f"{self.url}#{self.shown}")
         self.has_token = False
+        until(lambda: self.attribute("#fact-version", "data-value"), what="the page has no status")
 
     def view(self, name: str) -> None:
         """Follows the link to a view."""

@@ -56,7 +56,6 @@ def prepared(page, *scripts):
     added = [page.driver.execute_cdp_cmd(add, {"source": f"{{{script}}}"})["identifier"] for script in scripts]
     try:
         page.load()
-        until(page.state, what="the page has no status")
         yield
     finally:
         for identifier in added:

@@ -45,7 +45,9 @@ function makeNode(node) {
 /** @type {(button: HTMLElement, node: ClusterNode) => void} */
 function fillNode(button, node) {
   const [state, words] = stateOf(node);
-  const role = ownStatus(node)?.role ?? (state === "down" ? "" : node.role);
+  const claimed = ownStatus(node)?.role ?? (state === "down" ? "" : node.role);
+  // A leader that is cut off does not learn that it was replaced.
+  const role = claimed === "leader" && ownStatus(node)?.term < latest.status.term ? "old leader" : claimed;
   const { x, y } = positionOnMap(node);
   const action = isIsolated(node) ? "Repair" : "Isolate";
   Object.assign(button.style, { left: `${x}%`, top: `${y}%` });

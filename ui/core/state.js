@@ -60,7 +60,14 @@ function publish() {
   const status = successor ?? known;
   if (status.role === "leader") roster = status.nodes;
   const nodes = status.role === "leader" ? status.nodes : completeNodes(status);
-  emit("status", { ...status, nodes, isSecondHand: Boolean(successor) });
+  const own = views.get(latest.serving.node_id)?.status;
+  emit("status", {
+    ...status,
+    nodes,
+    writes: status.writes ?? latest.serving.writes, // a leader of an older release has none
+    isSecondHand: Boolean(successor),
+    isCutOff: Boolean(successor && own && own.leader !== successor.leader),
+  });
 }
 
 /** @type {() => void} */

@@ -24,6 +24,7 @@ export const faults = new Map();
 
 const pending = new Set();
 const faultsAskedAt = new Map();
+let servedAt = 0;
 
 /**
  * Returns whether the node told its faults.
@@ -47,9 +48,11 @@ async function ask(node) {
   const name = nodeName(node);
   if (pending.has(name)) return;
   pending.add(name);
+  const askedAt = performance.now();
   const { status, json } = await get(atNode(node, "/api/status"), TIMEOUT_MS);
-  const isUnreachable = status === 0 || json.reason === "unreachable";
-  views.set(name, { status: status === 200 && json.nodes ? json : null, isUnreachable });
+  // Silence says something about that node only if the one that relays has responded meanwhile.
+  const isUnreachable = status === 0 ? servedAt > askedAt + 200 : json.reason === "unreachable";
+  if (status !== 0 || isUnreachable) views.set(name, { status: json.nodes ? json : null, isUnreachable });
   emit("survey");
   const isDue = performance.now() - (faultsAskedAt.get(name) ?? -Infinity) > FAULTS_EVERY_MS;
   if (status === 200 && isShown("cluster") && isDue && faults.get(name) !== null) await askFaults(node);
@@ -72,3 +75,6 @@ const survey = poll(
   () => (isShown("cluster") && latest.status?.mode === "raft" ? 300 : 1000), // an election is over in half a second
 );
 on("view", survey);
+on("serving", () => {
+  servedAt = performance.now();
+});

@@ -43,9 +43,11 @@ function offerNodes(nodes) {
   keepRows($("other-nodes"), others, nodeName, (node) => el("a", { href: address(node) }, nodeName(node)));
 }
 
-on("status", ({ writes, isSecondHand }) => {
-  const aside = `${latest.serving.node_id}, which serves this page, does not follow the current leader.`;
-  showWrites({ ...writes, advice: isSecondHand ? `${aside} ${writes.advice ?? ""}` : writes.advice });
+on("status", ({ writes, isCutOff }) => {
+  const aside = isCutOff ? `${latest.serving.node_id}, which serves this page, is cut off. ` : "";
+  // The server's advice is for a shell too, and the page has a button for that.
+  const advice = writes.advice?.replace("DELETE /faults", "“Repair all” under Cluster") ?? "";
+  showWrites({ ...writes, advice: aside + advice });
   showFacts();
 });
 

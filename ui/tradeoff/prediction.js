@@ -6,6 +6,8 @@ import { clamp } from "../core/numbers.js";
 
 /** While there is no new prediction, the last one stays this long, faded and with its age. */
 const KEPT_MS = 60_000;
+/** A gap as short as this, after a change of the latencies, is not worth a warning. */
+const UNNOTICED_MS = 3000;
 let last = null;
 let receivedAt = 0;
 
@@ -31,7 +33,7 @@ export const isReached = (each) => each.stale.length > 0;
 function outage() {
   const { status } = latest;
   if (status?.writes.state === "stopped") return "No writes are recorded while writes are stopped.";
-  if (status?.isSecondHand) return "Predictions come from the leader, which this node does not follow.";
+  if (status?.isCutOff) return "Predictions come from the leader, which this node does not follow.";
   return status && status.role !== "leader"
     ? "Predictions come from the leader, and there is no contact with one."
     : "";
@@ -39,8 +41,9 @@ function outage() {
 
 /** @type {() => void} */
 function publish() {
-  const shortage = outage() || latest.predict?.message || "";
-  const predict = shortage && Date.now() - receivedAt > KEPT_MS ? null : last;
+  const age = Date.now() - receivedAt;
+  const shortage = outage() || (age > UNNOTICED_MS && latest.predict?.message) || "";
+  const predict = shortage && age > KEPT_MS ? null : last;
   emit("prediction", { predict, receivedAt, shortage, isOutage: outage() !== "" });
 }
 

@@ -139,7 +139,7 @@ const showSafety = byQuorum("losses", {
   text() {
     const { losses_survived, copies_at_answer } = picked();
     const copies = copies_at_answer ? `; on average ${copies_at_answer.toFixed(1)} hold it at the response` : "";
-    return `${losses_survived === 1 ? "node" : "nodes"} of a complete cluster may be lost without losing the write${copies}.`;
+    return `${losses_survived === 1 ? "node" : "nodes"} may be lost at once without losing a new write${copies}.`;
   },
   table() {
     const row = (each) => [String(each.quorum), cell(each.losses_survived), cell(each.copies_at_answer)];

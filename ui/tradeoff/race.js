@@ -17,6 +17,7 @@ import { binomialQuantile, median, ms } from "../core/numbers.js";
 const RUNS = 100;
 /** The quantiles that stand for the instants of all reads. `/predict` takes 64 times at once. */
 const INSTANTS = 20;
+const WAIT_MAX_S = 8;
 const form = $("race");
 let race = 0;
 
@@ -111,7 +112,12 @@ form.onsubmit = async (event) => {
     showCount(reads);
   }
   if (!reads.length) return;
-  const expectation = await predict(reads, quorum, follower);
+  let expectation = await predict(reads, quorum, follower);
+  // The race itself may change the latencies, and then the leader needs some more writes.
+  for (let waited = 0; !expectation && waited < WAIT_MAX_S && latest.rates?.writes_per_s > 0; waited++) {
+    await new Promise((resolve) => setTimeout(resolve, 1000));
+    expectation = await predict(reads, quorum, follower);
+  }
   if (own === race) showComparison(reads.filter((read) => read.stale).length, quorum, expectation);
 };
 

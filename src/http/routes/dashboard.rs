@@ -18,12 +18,17 @@ use maud::{Markup, html};
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::response::typed;
+use crate::replication::Writes;
 use crate::replication::status::ClusterStatus;
 
-/// The page, with two places that the server fills in.
+/// The page, with the places that the server fills in.
 const PAGE: &str = include_str!("../../../ui/index.html");
 /// The place of the verdict.
 const VERDICT: &str = r#"<p id="verdict"></p>"#;
+/// The element that takes the colour of the verdict.
+const STATE: &str = r#"id="headline""#;
+/// The place of what to do.
+const ADVICE: &str = r#"<span id="remedy"></span>"#;
 /// The place of the nodes.
 const NODES: &str = r#"<tbody id="nodes"></tbody>"#;
 
@@ -94,11 +99,13 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
     responses((status = 200, description = "A page for people", content_type = "text/html", body = String)))]
 pub(crate) async fn page(State(api): State<Arc<Api>>) -> Response {
     let status = api.informed_status().await;
-    let verdict = api.writes(&status).verdict();
-    // The first word says it: `Healthy.`, `Degraded:`.
-    let (first, rest) = verdict.split_once(' ').unwrap_or((&verdict, ""));
-    let verdict = html! { p #verdict { strong { (first) } " " (rest) } }.into_string();
-    let page = PAGE.replacen(VERDICT, &verdict, 1).replacen(NODES, &nodes(&status).into_string(), 1);
+    let Writes { state, headline, detail, advice } = api.writes(&status);
+    let verdict = html! { p #verdict { strong { (headline) } span { (detail) } } }.into_string();
+    let advice = html! { span #remedy { (advice.unwrap_or_default()) } }.into_string();
+    // As a JSON string, the state has its quotes.
+    let state = format!("{STATE} data-state={}", serde_json::json!(state));
+    let page = PAGE.replacen(STATE, &state, 1).replacen(VERDICT, &verdict, 1).replacen(ADVICE, &advice, 1);
+    let page = page.replacen(NODES, &nodes(&status).into_string(), 1);
     file("text/html; charset=utf-8", Body::from(page))
 }
 
@@ -186,7 +193,7 @@ mod tests {
 
     #[test]
     fn the_page_has_its_places_and_all_its_files() {
-        assert!(PAGE.contains(VERDICT) && PAGE.contains(NODES));
+        assert!([STATE, VERDICT, ADVICE, NODES].iter().all(|place| PAGE.matches(place).count() == 1));
         assert!(!PAGE.contains("=\"/"), "an absolute path fails below a proxy's prefix");
         assert!(PAGE.contains("\"dashboard/"));
         for part in PAGE.split("\"dashboard/").skip(1) {

@@ -49,7 +49,8 @@ def a_survivor_of_3_in_5_says_that_writes_are_stopped(page: Page, cluster: Clust
     for node in lost:
         node.kill()
     until(lambda: page.state() == "stopped", 5, "writes are not said to be stopped")
-    assert "older" in page.text("#caveat") and page.text("#fact-leader") == "none"
+    assert "older" in page.text("#caveat")
+    until(lambda: page.text("#fact-leader") == "none", 3, "a leader is named")
     assert_is_alarming(page)
     page.view("cluster")
     until(lambda: len(page.boxes("#map [data-state=down]")) == 3, what="the map does not show the three")

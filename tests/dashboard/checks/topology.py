@@ -118,7 +118,8 @@ def an_isolated_leaders_page_shows_the_election_and_repairs_every_node(page: Pag
     until(lambda: page.state() == "at_risk", what="the headline is not the new leader's")
     new = page.text("#fact-leader")
     until(lambda: f"{new} leads in term" in page.text("#election"), what="the election is not told")
-    assert f"{new} won the election" in page.text("#events") and old.name in page.text("#remedy")
+    assert f"{new} won the election" in page.text("#events")
+    until(lambda: f"{old.name}, which serves this page" in page.text("#remedy"), 3, "the page's own node is not named")
     assert {sender for sender, _ in cuts(cluster)} == {node.name for node in cluster.nodes}
     page.click("#heal")
     until(lambda: not cuts(cluster) and page.state() == "working", what="not every node is repaired")
