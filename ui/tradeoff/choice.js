@@ -199,7 +199,8 @@ const showChoice = chart("plane", {
 function advice() {
   const { quorum, why } = detail.advice;
   const [advised, running] = [quorum, detail.write_quorum].map((each) => detail.quorums[each - 1]?.losses_survived);
-  if (!(advised < running)) return why;
+  if (quorum === null || quorum >= detail.write_quorum) return why;
+  if (advised === running) return `${why} In raft mode every write also waits for a majority.`;
   return `${why} It survives the loss of ${counted(advised, "node")}; the running quorum survives ${running}.`;
 }
 

@@ -6,9 +6,9 @@ import { atLeader, call, get } from "../core/api.js";
 import { latest, on, pickedQuorum } from "../core/bus.js";
 import { $, el, keepRows, say, set } from "../core/dom.js";
 import { nodeName } from "../core/nodes.js";
-import { binomialQuantile, median, ms } from "../core/numbers.js";
+import { binomialQuantile, clamp, median, ms } from "../core/numbers.js";
 
-/** @typedef {{stale: boolean, sent_ms: number, seen_ms: number}} Read */
+/** @typedef {{stale: boolean, sent_ms: number, seen_ms: number, expected?: ?number}} Read */
 /**
  * Counts of stale reads among RUNS.
  * @typedef {{expected: number, band: number[], clocks: number[], atResponse: number, instant: number}} Expectation
@@ -42,9 +42,12 @@ async function predict(reads, quorum, follower) {
   if (!stale?.length) return null;
   const mean = (instants, name) => instants.reduce((sum, t) => sum + stale[times.indexOf(t)][name], 0) / INSTANTS;
   const counts = (low, high) => [binomialQuantile(RUNS, low, 0.025), binomialQuantile(RUNS, high, 0.975)];
-  const [low, high] = [mean(halfway, "low"), mean(halfway, "high")];
+  // A read's own probability is better than the curve's, because it comes from the writes just before it.
+  const isEachExpected = reads.every(({ expected }) => Number.isFinite(expected));
+  const p = isEachExpected ? reads.reduce((sum, { expected }) => sum + expected, 0) / RUNS : mean(halfway, "p");
+  const [low, high] = ["low", "high"].map((end) => clamp(p + mean(halfway, end) - mean(halfway, "p"), 0, 1));
   return {
-    expected: RUNS * mean(halfway, "p"),
+    expected: RUNS * p,
     band: counts(low, high),
     clocks: counts(Math.min(low, mean(late, "clock_low")), Math.max(high, mean(early, "clock_high"))),
     atResponse: RUNS * stale[0].p,

@@ -149,6 +149,8 @@ def at_a_follower_a_race_is_compared_with_the_prediction_for_its_reads(page: Pag
     curve = prediction["quorums"][quorum - 1]["stale"]
     instants = [(read["sent_ms"] + read["seen_ms"]) / 2 for read in reads]
     wanted = sum(min(curve, key=lambda at, t=t: abs(at["t_ms"] - t))["p"] for t in instants)
+    if all(read.get("expected") is not None for read in reads):
+        wanted = sum(read["expected"] for read in reads)
     expected = float(page.attribute("#race-sentence", "data-value"))
     assert abs(expected - wanted) < 3, (expected, wanted)
     low, high = numbers(page.attribute("#race-track .band", "data-value"))
