@@ -12,6 +12,9 @@ class PrefixProxy(ThreadingHTTPServer):
     """`with PrefixProxy(port) as proxy:` ends it. While `read_status` or `write_status` is set, it responds to GET or
     POST with that status and a page of its own."""
 
+    # A browser opens six connections at once for the page's modules.
+    request_queue_size = 64
+
     def __init__(self, node_port: int) -> None:
         super().__init__(("127.0.0.1", 0), Forwarder)
         self.node_port = node_port

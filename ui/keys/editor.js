@@ -26,6 +26,9 @@ function tell(text, isError = false) {
   set(say($("editor-result"), text), { class: isError ? "bad" : null });
 }
 
+/** @type {(held: Held | null) => string} */
+const ttlLeft = (held) => (held?.expiresAt ? `${Math.max(1, Math.ceil((held.expiresAt - Date.now()) / 1000))}s` : "");
+
 /** @type {(held: Held | null) => void} */
 function fill(held) {
   [base, isEdited] = [held, false];
@@ -36,7 +39,8 @@ function fill(held) {
   form.format.value = isText ? "text" : "json";
   form.value.value = isText ? text : json;
   // A write replaces the TTL and the lease, so they are sent again.
-  form.ttl.value = held?.expiresAt ? `${Math.max(1, Math.ceil((held.expiresAt - Date.now()) / 1000))}s` : "";
+  form.ttl.defaultValue = ttlLeft(held);
+  form.ttl.value = form.ttl.defaultValue;
   form.lease.value = held?.lease ?? "";
 }
 
@@ -88,7 +92,7 @@ const refresh = poll(
     const held = await read(key);
     if (before !== actions) return;
     current = held;
-    const isSame = base && held.version === base.version && held.lease === base.lease && !held.expiresAt;
+    const isSame = base && held.version === base.version && held.lease === base.lease;
     if (!held.error && !isSame && (!isEdited || !base)) fill(held);
     show();
   },
@@ -125,6 +129,11 @@ form.onsubmit = async (event) => {
     JSON.parse(value);
   } catch (error) {
     return tell(`The value is not JSON (${error.message}). Correct it, or choose Text.`, true);
+  }
+  // The time spent editing does not prolong the key's life.
+  if (base.expiresAt && form.ttl.value === form.ttl.defaultValue) {
+    form.ttl.defaultValue = ttlLeft(base);
+    form.ttl.value = form.ttl.defaultValue;
   }
   const given = ["ttl", "lease"].map((field) => [field, form[field].value.trim()]).filter(([, text]) => text);
   const isStored = await change("write", Object.fromEntries(given), `{"key":${JSON.stringify(name)},"value":${value}}`);

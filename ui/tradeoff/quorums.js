@@ -72,9 +72,9 @@ const showCosts = byQuorum("cost", {
   text() {
     const { p99_ms, client_p50_ms, not_in_time } = picked();
     if (not_in_time.value > 0.5) return `${percent(not_in_time.value)} of writes would time out.`;
-    const slowest = p99_ms ? `99 % are within ${ms(p99_ms.value)}` : "too few writes to tell the slowest 1 %";
-    const client = client_p50_ms ? ` A client next to it would see a median of ${ms(client_p50_ms.value)}.` : "";
-    return `is the median at the leader; ${slowest}.${client}`;
+    const slowest = p99_ms ? `; 99 % are within ${ms(p99_ms.value)}` : "";
+    const client = client_p50_ms ? ` A nearby client would see a median of ${ms(client_p50_ms.value)}.` : "";
+    return `is the median at the leader${slowest}.${client}`;
   },
   table() {
     const plain = (value) => ms(value).replace("\u00a0ms", "");
