@@ -35,35 +35,36 @@ x-settings: &settings
   PEERS: n0:${MEMBER_PORT:-5000},n1:${MEMBER_PORT:-5000},n2:${MEMBER_PORT:-5000},n3:${MEMBER_PORT:-5000},n4:${MEMBER_PORT:-5000}
   EXPECT_NODES: "5"
   CLUSTER_TOKEN: ${CLUSTER_TOKEN:-local-only}
+  ALLOW_FAULTS: ${ALLOW_FAULTS:-0}
 
 services:
   n0:
     <<: *member
-    environment: { <<: *settings, NODE_ID: n0, ADVERTISE: "n0:${MEMBER_PORT:-5000}" }
+    environment: { <<: *settings, NODE_ID: n0, ADVERTISE: "n0:${MEMBER_PORT:-5000}", ADVERTISE_CLIENT: "127.0.0.1:${N0_PORT:-9000}" }
     volumes: ["n0:/data"]
     ports: ["127.0.0.1:${N0_PORT:-9000}:${MEMBER_PORT:-5000}"]
 
   n1:
     <<: *member
-    environment: { <<: *settings, NODE_ID: n1, ADVERTISE: "n1:${MEMBER_PORT:-5000}" }
+    environment: { <<: *settings, NODE_ID: n1, ADVERTISE: "n1:${MEMBER_PORT:-5000}", ADVERTISE_CLIENT: "127.0.0.1:${N1_PORT:-9001}" }
     volumes: ["n1:/data"]
     ports: ["127.0.0.1:${N1_PORT:-9001}:${MEMBER_PORT:-5000}"]
 
   n2:
     <<: *member
-    environment: { <<: *settings, NODE_ID: n2, ADVERTISE: "n2:${MEMBER_PORT:-5000}" }
+    environment: { <<: *settings, NODE_ID: n2, ADVERTISE: "n2:${MEMBER_PORT:-5000}", ADVERTISE_CLIENT: "127.0.0.1:${N2_PORT:-9002}" }
     volumes: ["n2:/data"]
     ports: ["127.0.0.1:${N2_PORT:-9002}:${MEMBER_PORT:-5000}"]
 
   n3:
     <<: *member
-    environment: { <<: *settings, NODE_ID: n3, ADVERTISE: "n3:${MEMBER_PORT:-5000}" }
+    environment: { <<: *settings, NODE_ID: n3, ADVERTISE: "n3:${MEMBER_PORT:-5000}", ADVERTISE_CLIENT: "127.0.0.1:${N3_PORT:-9003}" }
     volumes: ["n3:/data"]
     ports: ["127.0.0.1:${N3_PORT:-9003}:${MEMBER_PORT:-5000}"]
 
   n4:
     <<: *member
-    environment: { <<: *settings, NODE_ID: n4, ADVERTISE: "n4:${MEMBER_PORT:-5000}" }
+    environment: { <<: *settings, NODE_ID: n4, ADVERTISE: "n4:${MEMBER_PORT:-5000}", ADVERTISE_CLIENT: "127.0.0.1:${N4_PORT:-9004}" }
     volumes: ["n4:/data"]
     ports: ["127.0.0.1:${N4_PORT:-9004}:${MEMBER_PORT:-5000}"]
 

@@ -2,9 +2,9 @@
 #
 #   docker compose up --build --detach
 #
-# Everything is in memory. What changes all six services at once (CLUSTER_TOKEN, the image) makes all nodes anew, and an
-# empty cluster of them. The settings that one may want to change belong to the leader alone, for that reason:
-# WRITE_QUORUM, MIN_DELAY and MAX_DELAY make only the leader anew, and it finds everything at its followers.
+# Everything is in memory. What changes all six services at once (CLUSTER_TOKEN, ALLOW_FAULTS, the image) makes all nodes
+# anew, and an empty cluster of them. The settings that one may want to change belong to the leader alone, for that
+# reason: WRITE_QUORUM, MIN_DELAY and MAX_DELAY make only the leader anew, and it finds everything at its followers.
 
 x-node: &node
   image: ${QUORATE_IMAGE:-quorate}
@@ -30,6 +30,7 @@ x-node: &node
 x-follower: &follower
   ROLE: follower
   CLUSTER_TOKEN: ${CLUSTER_TOKEN:-local-only}
+  ALLOW_FAULTS: ${ALLOW_FAULTS:-0}
 
 services:
   leader:
@@ -40,8 +41,10 @@ services:
       NODE_ID: leader
       ROLE: leader
       ADVERTISE: leader:5000
+      ADVERTISE_CLIENT: "127.0.0.1:${LEADER_PORT:-8000}"
       FOLLOWERS: follower1:5000,follower2:5000,follower3:5000,follower4:5000,follower5:5000
       CLUSTER_TOKEN: ${CLUSTER_TOKEN:-local-only}
+      ALLOW_FAULTS: ${ALLOW_FAULTS:-0}
       WRITE_QUORUM: ${WRITE_QUORUM:-3}
       MIN_DELAY: ${MIN_DELAY:-0.1ms}
       MAX_DELAY: ${MAX_DELAY:-1ms}
@@ -49,27 +52,27 @@ services:
 
   follower1:
     <<: *node
-    environment: { <<: *follower, NODE_ID: follower1 }
+    environment: { <<: *follower, NODE_ID: follower1, ADVERTISE_CLIENT: "127.0.0.1:${FOLLOWER1_PORT:-8001}" }
     ports: ["127.0.0.1:${FOLLOWER1_PORT:-8001}:5000"]
 
   follower2:
     <<: *node
-    environment: { <<: *follower, NODE_ID: follower2 }
+    environment: { <<: *follower, NODE_ID: follower2, ADVERTISE_CLIENT: "127.0.0.1:${FOLLOWER2_PORT:-8002}" }
     ports: ["127.0.0.1:${FOLLOWER2_PORT:-8002}:5000"]
 
   follower3:
     <<: *node
-    environment: { <<: *follower, NODE_ID: follower3 }
+    environment: { <<: *follower, NODE_ID: follower3, ADVERTISE_CLIENT: "127.0.0.1:${FOLLOWER3_PORT:-8003}" }
     ports: ["127.0.0.1:${FOLLOWER3_PORT:-8003}:5000"]
 
   follower4:
     <<: *node
-    environment: { <<: *follower, NODE_ID: follower4 }
+    environment: { <<: *follower, NODE_ID: follower4, ADVERTISE_CLIENT: "127.0.0.1:${FOLLOWER4_PORT:-8004}" }
     ports: ["127.0.0.1:${FOLLOWER4_PORT:-8004}:5000"]
 
   follower5:
     <<: *node
-    environment: { <<: *follower, NODE_ID: follower5 }
+    environment: { <<: *follower, NODE_ID: follower5, ADVERTISE_CLIENT: "127.0.0.1:${FOLLOWER5_PORT:-8005}" }
     ports: ["127.0.0.1:${FOLLOWER5_PORT:-8005}:5000"]
 
 networks:

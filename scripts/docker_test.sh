@@ -8,8 +8,8 @@
 #   scripts/docker_test.sh             both clusters
 #   scripts/docker_test.sh raft        only the one of raft mode
 #
-# Needs a Docker engine, curl, and `docker compose` or `docker-compose`; where no registry of images is in reach, also what
-# scripts/base_images.sh needs. Image, project and ports are its own, so it runs beside a cluster that is up. Whatever
+# Needs a Docker engine, curl, Python with `requests`, and `docker compose` or `docker-compose`; where no registry of images is in
+# reach, also what scripts/base_images.sh needs. Image, project and ports are its own, so it runs beside a cluster that is up. Whatever
 # happens it leaves no container, network, volume or image behind. Images and layers of the build cache that were there before
 # stay: it removes what its own builds have made, by id, and lets the engine prune nothing.
 set -euo pipefail
@@ -29,8 +29,14 @@ log=$work/log
 passed=0
 
 export COMPOSE_PROJECT_NAME=$project QUORATE_IMAGE=$image
-# Ports chosen by the system. A container gets another one each time it starts.
-export LEADER_PORT=0 FOLLOWER1_PORT=0 FOLLOWER2_PORT=0 FOLLOWER3_PORT=0 FOLLOWER4_PORT=0 FOLLOWER5_PORT=0
+# Eleven free ports below those that the system hands out. The nodes name them to clients, so they must be known beforehand.
+used_ports=$(cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | awk '{ sub(/.*:/, "", $2); print $2 }' || true)
+ports=()
+for ((port = 20000 + $$ % 10000; ${#ports[@]} < 11; port++)); do
+  grep -qx "$(printf %04X "$port")" <<<"$used_ports" || ports+=("$port")
+done
+export LEADER_PORT=${ports[0]} FOLLOWER1_PORT=${ports[1]} FOLLOWER2_PORT=${ports[2]} FOLLOWER3_PORT=${ports[3]}
+export FOLLOWER4_PORT=${ports[4]} FOLLOWER5_PORT=${ports[5]} ALLOW_FAULTS=1
 unset WRITE_QUORUM CLUSTER_TOKEN MIN_DELAY MAX_DELAY
 
 # shellcheck source=scripts/account.sh
@@ -155,7 +161,7 @@ url() {
   echo "http://$address"
 }
 
-# Writers take the address from a file: it changes whenever the leader starts.
+# Writers take the address from a file.
 publish_leader() {
   url leader >"$work/leader.new"
   mv "$work/leader.new" "$work/leader"
@@ -166,6 +172,31 @@ in_node() {
   local node=$1
   shift
   docker exec "$(container "$node")" quorate "$@"
+}
+
+# A quorate command in the network of this machine, where the names of the containers mean nothing.
+on_host() { docker run --rm --network host "$image" "$@"; }
+
+# serves_the_host LEADER FOLLOWER NODES [OPTION…]: clients on this machine are given addresses that they can use. OPTION: of `bench`.
+serves_the_host() {
+  local leader follower count=$3 inside=$2 shown
+  leader=$(url "$1") follower=$(url "$2")
+  shift 3
+  shown=$(curl --silent --request PUT --oauth2-bearer local-only --json '{"running":false}' "$follower/api/load")
+  [[ $shown == *'"leader":"'"$leader"'"'* ]] || fail "a 421 does not name the leader's published port: $shown"
+  shown=$(on_host status --url "$follower") || fail "status has failed on the host: $shown"
+  if [[ $shown == *'no answer'* ]] || [ "$(grep -c ' http://127\.0\.0\.1:[0-9]*$' <<<"$shown")" -ne "$count" ]; then
+    fail "status does not reach all nodes from the host: $shown"
+  fi
+  shown=$(in_node "$inside" status) || fail "status has failed in a container: $shown"
+  if [[ $shown == *'no answer'* ]] || [ "$(grep -c ' http://[a-z0-9]*:500[01]$' <<<"$shown")" -ne "$count" ]; then
+    fail "status does not reach all nodes from a container: $shown"
+  fi
+  on_host bench --leader "$leader" --writes 50 --warmup 5 "$@" >>"$log" 2>&1 || fail "bench --leader has failed on the host"
+  PYTHONPATH=examples/clients python3 -B -c 'import quorate, sys; quorate.Quorate(sys.argv[1], patience=10).put("greeting", 1)' \
+    "$follower" >>"$log" 2>&1 || fail "the Python client does not write through a follower"
+  curl --silent --fail --output /dev/null "$follower/faults" || fail "ALLOW_FAULTS has not reached $inside"
+  ok "from the host, 421 responses, status, bench --leader and the Python client use the published ports"
 }
 
 is_healthy() { [ "$(docker inspect --format '{{.State.Health.Status}}' "$(container "$1")")" = healthy ]; }
@@ -334,6 +365,8 @@ sed '/^greeting\t/d' "$work/data.leader" >"$work/data"
 complaints=$(judge "$work/data" "$work"/account.[0-9])
 [ -z "$complaints" ] || fail "$complaints"
 ok "of $(count acked) acknowledged writes none is lost; $(count unknown) were unknown, $(count refused) refused"
+
+serves_the_host leader follower1 6
 
 # ---- the measurement --------------------------------------------------------------------------------------------------
 

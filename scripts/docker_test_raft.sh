@@ -7,7 +7,7 @@
 
 members=(n0 n1 n2 n3 n4)
 export QUORATE_COMPOSE=docker-compose.raft.yml
-export N0_PORT=0 N1_PORT=0 N2_PORT=0 N3_PORT=0 N4_PORT=0
+export N0_PORT=${ports[6]} N1_PORT=${ports[7]} N2_PORT=${ports[8]} N3_PORT=${ports[9]} N4_PORT=${ports[10]}
 unset MEMBER_PORT
 rm -f "$work"/account.[0-9] "$work/stop" "$work"/data*
 
@@ -154,3 +154,6 @@ cmp "$work/data.before" "$work/data.n0" || fail "other addresses have changed th
 for member in "${members[@]}"; do until_true 90 "a write at $member" written_at "$member"; done
 [ "$(curl --silent "$(url n0)/cluster/members" | grep -o ':5001"' | wc -l)" -eq 5 ] || fail "the membership names old addresses"
 ok "all five come back at other addresses, with their data"
+
+leader=$(leader_at n0)
+serves_the_host "$leader" "$(others "$leader" | sed -n 1p)" 5 --mode raft

@@ -30,7 +30,7 @@ fn write(node: &Process, query: &str, value: u32) -> Value {
 }
 
 /// The lines of a node's stream of events.
-fn events(addr: SocketAddr) -> impl Iterator<Item = String> {
+pub(crate) fn events(addr: SocketAddr) -> impl Iterator<Item = String> {
     let mut stream = TcpStream::connect(addr).unwrap();
     stream.set_read_timeout(Some(TIME_LIMIT)).unwrap();
     stream.write_all(b"GET /api/events HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();

@@ -16,3 +16,4 @@ mod nginx;
 pub(crate) mod openapi;
 pub(crate) mod pipelining;
 pub(crate) mod reasons;
+mod relay;

@@ -11,6 +11,7 @@ use crate::features::raft::Members;
 use crate::support::processes::{Cluster, Process, TIME_LIMIT, TOKEN, until};
 
 const METHODS: [&str; 4] = ["get", "post", "put", "delete"];
+const RELAY: &str = "/api/nodes/{node_id}/{path}";
 /// What any request may meet before it is known which operation it asks for.
 const OF_ANY_REQUEST: [u16; 8] = [400, 404, 405, 414, 417, 431, 501, 505];
 
@@ -73,7 +74,8 @@ impl Document {
     fn operation(&self, method: &str, path: &str) -> Option<(&str, &Value)> {
         let fits = |template: &str| {
             let (left, right) = (template.split('/'), path.split('/'));
-            left.clone().count() == right.clone().count()
+            (left.clone().count() == right.clone().count()
+                || template == RELAY && path.starts_with("/api/nodes/"))
                 && left.zip(right).all(|(left, right)| left.starts_with('{') || left == right)
         };
         let (template, item) = self.root["paths"].as_object().unwrap().iter().find(|(path, _)| fits(path))?;
@@ -267,6 +269,10 @@ fn check_any(document: &mut Document, node: &Process) {
         "/predict/rows",
         "/faults",
         "/config",
+        "/api/load",
+        "/api/nodes/leader/data",
+        "/api/nodes/leader/backup",
+        "/api/nodes/nobody/data",
     ] {
         document.check(node, "GET", target, "");
     }
@@ -322,6 +328,11 @@ fn check_any(document: &mut Document, node: &Process) {
         document.check(node, "DELETE", &path, "");
     }
     document.check(node, "DELETE", "/faults", "");
+    document.check(node, "PUT", "/api/load", r#"{"running":false}"#);
+    document.check(node, "PUT", "/api/load", "{}");
+    document.check(node, "POST", "/api/nodes/leader/write", r#"{"key":"other","value":1}"#);
+    document.check(node, "PUT", "/api/nodes/leader/api/load", r#"{"running":false}"#);
+    document.check(node, "DELETE", "/api/nodes/leader/faults", "");
     document.check(node, "PUT", "/kv/other", r#"["any value"]"#);
     document.check(node, "PUT", "/kv/other?if_version=99999", "1");
     document.check(node, "PUT", "/kv/other", "[");
@@ -332,6 +343,8 @@ fn check_any(document: &mut Document, node: &Process) {
     document.check(node, "PUT", "/config", r#"{"min_delay":"9ms","max_delay":"1ms"}"#);
     document.check(node, "PUT", "/config", r#"{"max_delay":"2ms"}"#);
     let paths: Vec<String> = document.root["paths"].as_object().unwrap().keys().cloned().collect();
+    // The relay leaves the body to its target.
+    let paths: Vec<String> = paths.into_iter().filter(|path| path != RELAY).collect();
     for path in
         paths.iter().filter(|path| document.operation("POST", path).is_some()).cloned().collect::<Vec<_>>()
     {
