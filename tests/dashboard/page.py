@@ -82,9 +82,9 @@ class Page:
     def js(self, script, *arguments):
         """Runs the body of an async function and returns its result."""
         body = f"const done = arguments[arguments.length - 1]; (async () => {{ {script} }})()"
-        failed = "(error) => done({ failed: String(error) })"
+        failed = "(error) => done({ thrown: String(error) })"
         result = self.driver.execute_async_script(f"{body}.then(done, {failed})", *arguments)
-        assert not (isinstance(result, dict) and "failed" in result), result
+        assert not (isinstance(result, dict) and "thrown" in result), result
         return result
 
     def get(self, path):
