@@ -147,17 +147,18 @@ fn the_events_of_a_raft_follower_leave_a_leader_that_is_cut_off() {
 
 fn check_full_store(cluster: &Cluster, leader: usize) {
     let follower = &cluster.nodes[(leader + 1) % cluster.nodes.len()];
-    let put = |key: usize, bytes: usize| {
-        cluster.nodes[leader]
-            .post("/write", &json!({"key": key.to_string(), "value": "v".repeat(bytes)}))
-            .unwrap()
-            .status
+    let leader = &cluster.nodes[leader];
+    let put = |key: usize| {
+        leader.post("/write", &json!({"key": key.to_string(), "value": "v".repeat(500)})).unwrap().status
     };
-    assert_eq!(put(0, 28 << 10), 200);
+    let is_nearly_full = |key: &usize| put(*key) == 200 && leader.health()["status"] == "degraded";
+    let last = (0..100).find(is_nearly_full).unwrap();
     says(follower, "at_risk", "Only small writes work");
-    assert_eq!((1..100).map(|key| put(key, 500)).find(|status| *status != 200), Some(507));
+    assert_eq!((last + 1..100).map(put).find(|status| *status != 200), Some(507));
     says(follower, "stopped", "the store is full");
-    assert_eq!(cluster.nodes[leader].post("/delete", &json!({"key": "0"})).unwrap().status, 200);
+    for key in 0..last {
+        assert_eq!(leader.post("/delete", &json!({"key": key.to_string()})).unwrap().status, 200);
+    }
     says(follower, "working", "Writes work.");
 }
 
