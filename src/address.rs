@@ -85,6 +85,7 @@ impl ClientUrl {
         Err(problem.to_owned())
     }
 
+    /// The name under which browsers open the node.
     pub(crate) fn host(&self) -> &str {
         self.0.host_str().unwrap_or_default()
     }

@@ -29,18 +29,21 @@ const IN_FLIGHT_MAX: usize = 32;
 #[derive(Clone, Default)]
 pub(crate) struct Load(Arc<Mutex<LoadState>>);
 
-/// The current run, or the last one.
+/// One run, from the moment at which it was switched on.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct LoadState {
     /// Tells the task of an earlier run that it is over.
     run: u64,
     /// `None` unless it runs.
     pub ends_at: Option<Instant>,
+    /// Writes that reached their quorum.
     pub acknowledged: u64,
+    /// Writes that were rejected or timed out.
     pub failed: u64,
 }
 
 impl Load {
+    /// The current run, or the last one.
     pub(crate) fn state(&self) -> LoadState {
         *self.0.lock()
     }

@@ -23,6 +23,7 @@ const REMOVE_FAULTS: &str = "Injected faults are in force: remove them with DELE
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum WritesState {
+    /// They work, and nothing is missing.
     Working,
     /// They work, but a node is down or behind, or the cluster is degraded otherwise.
     AtRisk,
@@ -36,11 +37,13 @@ pub(crate) enum WritesState {
 /// Whether writes work, why not, and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(crate) struct Writes {
+    /// For programs and for the colour.
     pub state: WritesState,
     /// One short sentence.
     pub headline: String,
     /// Why, and what may still be lost.
     pub detail: String,
+    /// What to do, if anything.
     pub advice: Option<String>,
 }
 
@@ -78,9 +81,11 @@ pub(crate) struct Evidence {
 /// A leader's response to a request for its verdict.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum LeaderReport {
+    /// It has given one.
     Verdict(Writes),
     /// It runs a release that gives none.
     TooOld,
+    /// It has not responded, or no longer leads.
     #[default]
     Missing,
 }
