@@ -110,8 +110,8 @@ const showFreshness = byQuorum("fresh", {
   big: () => (isReached(picked()) ? [percent(1 - picked().stale[0].p), picked().stale[0].p] : ["–"]),
   text() {
     if (!isReached(picked())) return "Every write would time out.";
-    const soon = picked().fresh_99_ms ? `; 99 % have it ${ms(picked().fresh_99_ms)} later` : "";
-    return `of the followers have the write at the instant of the response${soon}.`;
+    const soon = picked().fresh_99_ms ? `; 99 % do ${ms(picked().fresh_99_ms)} later` : "";
+    return `of reads at a random follower see it at the instant of the response${soon}.`;
   },
   table() {
     const row = ({ quorum, stale: [first] }) => [
