@@ -8,7 +8,7 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 
 /// One tick of `/proc/PID/stat`. The kernel shows 100 a second to user space, whatever it uses itself.
-const TICK: Duration = Duration::from_millis(10);
+pub(super) const TICK: Duration = Duration::from_millis(10);
 
 /// CPU time of this process so far, all its threads.
 pub fn own_cpu() -> Duration {

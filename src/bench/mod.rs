@@ -11,7 +11,7 @@
 //!  nodes      which cluster that is        cost       processor time
 //!  health     what nodes report            machine    the machine and the build
 //!  converge   waits, fetches               ideal      order statistics                             (pure)
-//!    compare  are the stores equal? (pure)
+//!    compare  are the stores equal? (pure) others     CPU time of other processes
 //! ```
 //!
 //! In raft mode nothing is delayed, so there is no ideal; the quorum that is measured is a majority's unless others are
@@ -36,6 +36,7 @@ pub mod ideal;
 pub mod load;
 pub mod machine;
 mod nodes;
+mod others;
 pub mod report;
 mod run;
 mod settings;

@@ -17,6 +17,7 @@ use super::load::{
     Load, LoadFigures, LoadOptions, LoadPhase, LoadWatch, RequestTemplate, RunLength, Workload,
     on_own_thread, quorate_answer,
 };
+use super::others::{CpuClocks, share_in_pause};
 use super::report::{QuorumFigures, Report, Round};
 use super::settings::Settings;
 use super::{QUESTION_TIMEOUT, cost};
@@ -59,6 +60,10 @@ pub(crate) async fn measure(
     let run = BenchRun { client, settings: &settings, address, pids, progress };
     let ideal = |quorum| settings.delay.map(|delay| ideal(quorum, settings.followers.len(), delay));
     let mut rounds: Vec<Vec<Round>> = quorums.iter().map(|_| Vec::new()).collect();
+    let began = if pids.is_empty() { None } else { CpuClocks::read(pids) };
+    if pids.is_empty() {
+        report.others_cpu_share = share_in_pause().await;
+    }
     for repeat in 1..=settings.repeats {
         let mut turn: Vec<usize> = (0..quorums.len()).collect();
         if repeat % 2 == 0 {
@@ -73,6 +78,9 @@ pub(crate) async fn measure(
                 (_, None) => None,
             };
             rounds[nth].push(round);
+            if let Some(began) = began {
+                report.others_cpu_share = CpuClocks::read(pids).and_then(|now| now.share_since(began));
+            }
             report.quorums = quorums
                 .iter()
                 .zip(&rounds)
@@ -82,6 +90,9 @@ pub(crate) async fn measure(
                 return Err(failure);
             }
         }
+    }
+    if let (true, Some(before)) = (pids.is_empty(), report.others_cpu_share) {
+        report.others_cpu_share = Some(before.midpoint(share_in_pause().await.unwrap_or(before)));
     }
     Ok(())
 }

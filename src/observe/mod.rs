@@ -12,7 +12,7 @@ mod recorder;
 pub mod rows;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -51,6 +51,8 @@ pub struct Observer {
     rows: Arc<Mutex<RowRecorder>>,
     next_answer: Arc<NextAnsweredWrite>,
     counted: Arc<Counted>,
+    /// The cycle of the newest write that has arrived; 0 for none.
+    cycle_us: Arc<AtomicU64>,
 }
 
 /// The counters of all writes at a leader, whether they have rows or not, for `/metrics`.
@@ -74,7 +76,13 @@ impl Observer {
     /// An observer that keeps `rows_max` rows; 0: none.
     pub fn new(rows_max: usize) -> Observer {
         let rows = Arc::new(Mutex::new(RowRecorder::new(rows_max)));
-        Observer { rows_max, rows, next_answer: Arc::default(), counted: Arc::default() }
+        Observer {
+            rows_max,
+            rows,
+            next_answer: Arc::default(),
+            counted: Arc::default(),
+            cycle_us: Arc::default(),
+        }
     }
 
     /// The counters of all writes.
@@ -90,6 +98,17 @@ impl Observer {
     /// Returns true if any rows are kept.
     pub(crate) fn is_on(&self) -> bool {
         self.rows_max > 0
+    }
+
+    /// Records that a client's write has arrived, `cycle` after the request before it on its connection.
+    pub(crate) fn arrived(&self, cycle: Option<Duration>) {
+        self.cycle_us.store(cycle.map_or(0, micros), Ordering::Relaxed);
+    }
+
+    /// The cycle for a row that begins: that of the newest write, unless another row has it. That may be another write than the
+    /// row's, which does not matter for a median, and spares every write from carrying its own.
+    pub(crate) fn take_cycle_us(&self) -> Option<u64> {
+        Some(self.cycle_us.swap(0, Ordering::Relaxed)).filter(|cycle_us| *cycle_us > 0)
     }
 
     /// Records that the write of `version` is being answered.

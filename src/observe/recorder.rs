@@ -85,6 +85,8 @@ pub(crate) struct NewRow {
     pub committed_at: Option<Instant>,
     /// The names of all followers, in the order of their links.
     pub followers: Vec<Arc<str>>,
+    /// See [`super::Observer::take_cycle_us`].
+    pub cycle_us: Option<u64>,
 }
 
 /// A recorded entry that has left for a follower.
@@ -135,6 +137,7 @@ type FollowerBits = u64;
 #[derive(Debug)]
 struct OpenRow {
     row: Row,
+    cycle_us: Option<u64>,
     arrived_at: Instant,
     /// No client waits any longer.
     given_up_at: Instant,
@@ -153,6 +156,8 @@ pub(crate) struct RowRecorder {
     rows_max: usize,
     open: VecDeque<OpenRow>,
     settled: VecDeque<Arc<Row>>,
+    /// One for each settled row.
+    cycles_us: VecDeque<Option<u64>>,
     acks: AckTimes,
 }
 
@@ -192,6 +197,7 @@ impl RowRecorder {
             rows_max,
             open: VecDeque::new(),
             settled: VecDeque::new(),
+            cycles_us: VecDeque::new(),
             acks: AckTimes::default(),
         }
     }
@@ -230,6 +236,7 @@ impl RowRecorder {
         };
         self.open.push_back(OpenRow {
             row,
+            cycle_us: begun.cycle_us,
             arrived_at: begun.arrived_at,
             given_up_at: begun.arrived_at + begun.timeout,
             awaited: serving,
@@ -289,12 +296,14 @@ impl RowRecorder {
     /// Settles the oldest rows, up to the first that still waits for a follower of `serving`.
     pub(crate) fn settle(&mut self, serving: FollowerBits, now: Instant) {
         let is_settled = |open: &mut OpenRow| open.awaited & serving == 0 || now > open.given_up_at;
-        while let Some(OpenRow { row, .. }) = self.open.pop_front_if(is_settled) {
+        while let Some(OpenRow { row, cycle_us, .. }) = self.open.pop_front_if(is_settled) {
             let answered_us = row.kth_ack_us(row.quorum).filter(|ack_us| *ack_us <= row.timeout_us);
             self.acks.record(&row);
             self.settled.push_back(Arc::new(Row { answered_us, ..row }));
+            self.cycles_us.push_back(cycle_us);
             if self.settled.len() > self.rows_max {
                 self.settled.pop_front();
+                self.cycles_us.pop_front();
             }
         }
     }
@@ -309,16 +318,25 @@ impl RowRecorder {
         self.settled.iter().cloned().collect()
     }
 
+    /// The cycles of the settled rows.
+    pub(crate) fn cycles_us(&self) -> Vec<Option<u64>> {
+        self.cycles_us.iter().copied().collect()
+    }
+
+    /// The row of a write, open or settled.
+    pub(crate) fn row(&self, version: u64) -> Option<&Row> {
+        match self.open.binary_search_by_key(&version, |open| open.row.version) {
+            Ok(at) => Some(&self.open[at].row),
+            Err(_) => {
+                Some(&self.settled[self.settled.binary_search_by_key(&version, |row| row.version).ok()?])
+            }
+        }
+    }
+
     /// The followers that have acknowledged a write so far, in the order in which they did.
     /// `None` if no row is kept of it.
     pub(crate) fn acknowledged_by(&self, version: u64) -> Option<Vec<Acknowledgement>> {
-        let open = self.open.binary_search_by_key(&version, |open| open.row.version);
-        let settled = || self.settled.binary_search_by_key(&version, |row| row.version);
-        let row = match (open, settled) {
-            (Ok(at), _) => &self.open[at].row,
-            (Err(_), settled) => &*self.settled[settled().ok()?],
-        };
-        let acks = row.followers.iter();
+        let acks = self.row(version)?.followers.iter();
         let acks = acks.filter_map(|times| {
             Some(Acknowledgement {
                 node_id: times.node_id.clone(),
@@ -371,6 +389,7 @@ mod tests {
             mode: Mode::Quorum,
             committed_at: None,
             followers: (0..FOLLOWERS).map(|nth| format!("f{nth}").into()).collect(),
+            cycle_us: Some(version),
         };
         rows.begin(begun, serving)
     }
@@ -458,6 +477,7 @@ mod tests {
         rows.settle(0, start);
         (101..=150).for_each(|version| assert!(begin(&mut rows, version, start, 0)));
         assert_eq!((rows.open.len(), rows.settled().len()), (1, 10));
+        assert!(rows.settled().iter().map(|row| Some(row.version)).eq(rows.cycles_us()));
     }
 
     #[test]

@@ -5,13 +5,14 @@
 
 use std::sync::Arc;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::mode::Mode;
 use crate::store::{Key, NewerFormat};
 
-/// The format of a row.
-const FORMAT: u32 = 1;
+/// The format of a line. 1 is a [`Row`] without a number, and 2 adds the fields of [`Additions`].
+const FORMAT: u32 = 2;
 
 /// Infinitely late.
 pub(crate) const NEVER: u64 = u64::MAX;
@@ -115,7 +116,35 @@ pub(crate) fn kth_ack_us(followers: &[FollowerTimes], k: usize) -> Option<u64> {
     }
 }
 
-/// Writes a row as one line of NDJSON, with its line feed.
+/// The fields of a line that [`Row`], which is public, cannot gain.
+#[derive(Serialize, Deserialize)]
+struct Additions {
+    format: Option<u32>,
+    /// The time between the arrivals of a write and of the request before it on its connection; `None` if there was none.
+    cycle_us: Option<u64>,
+}
+
+/// Writes a row and its cycle as one line of NDJSON, with its line feed.
+pub(crate) fn encode_with_cycle(row: &Row, cycle_us: Option<u64>) -> serde_json::Result<String> {
+    #[derive(Serialize)]
+    struct Line<'a> {
+        #[serde(flatten)]
+        row: &'a Row,
+        #[serde(flatten)]
+        additions: Additions,
+    }
+    let line = Line { row, additions: Additions { format: Some(FORMAT), cycle_us } };
+    Ok(serde_json::to_string(&line)? + "\n")
+}
+
+/// Reads the cycle of each row that [`decode`] reads. `None` if no line has a format with cycles.
+pub(crate) fn decode_cycles(text: &str) -> Result<Option<Vec<Option<u64>>>, String> {
+    let lines: Vec<Additions> = decode_lines(text)?;
+    let has_cycles = lines.iter().any(|line| line.format >= Some(2));
+    Ok(has_cycles.then(|| lines.iter().map(|line| line.cycle_us).collect()))
+}
+
+/// Writes a row as one line of NDJSON in format 1, with its line feed.
 ///
 /// # Errors
 /// None in practice: a row holds only numbers, texts and lists.
@@ -130,6 +159,10 @@ pub fn encode(row: &Row) -> serde_json::Result<String> {
 /// # Errors
 /// Names the first line that is not a row, and what is wrong with it.
 pub fn decode(text: &str) -> Result<Vec<Arc<Row>>, String> {
+    decode_lines(text)
+}
+
+fn decode_lines<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
     let lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty());
     let rows = lines.map(|(number, line)| {
         NewerFormat::check_json("the row", line.as_bytes(), FORMAT)
@@ -155,10 +188,21 @@ mod tests {
     }
 
     #[test]
+    fn rows_of_format_2_survive_byte_by_byte() {
+        let text = include_str!("../../tests/fixtures/formats/rows-2.ndjson");
+        let (rows, cycles_us) = (decode(text).unwrap(), decode_cycles(text).unwrap().unwrap());
+        assert!(cycles_us[0].is_none() && cycles_us[1..].iter().all(Option::is_some), "{cycles_us:?}");
+        let lines =
+            rows.iter().zip(cycles_us).map(|(row, cycle_us)| encode_with_cycle(row, cycle_us).unwrap());
+        assert_eq!(lines.collect::<String>(), text);
+        assert_eq!(decode_cycles(LINE), Ok(None));
+    }
+
+    #[test]
     fn a_row_of_a_newer_format_is_called_newer() {
-        for line in [r#"{"format":2}"#.to_owned(), LINE.replacen('{', r#"{"format":2,"#, 1)] {
+        for line in [r#"{"format":3}"#.to_owned(), LINE.replacen('{', r#"{"format":3,"#, 1)] {
             let error = decode(&line).unwrap_err();
-            assert!(error.starts_with("line 1: the row has format 2, which is newer"), "{error}");
+            assert!(error.starts_with("line 1: the row has format 3, which is newer"), "{error}");
         }
     }
 

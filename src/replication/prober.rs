@@ -98,7 +98,11 @@ impl Replication {
         let write = AnsweredWrite { version: written.version, key, arrived_at, answered_at };
         let peek = |follower, key| self.peek_at(follower, key);
         let probe = read_after(observer, &mut *ExactTimers.timer(), write, after, follower, peek).await;
-        let after_answer = |us| Duration::from_micros(us).saturating_sub(answered_at - arrived_at);
+        // Predictions count from the acknowledgement that completes the quorum, and a busy leader wakes this task much later.
+        let completed_us =
+            observer.recorder().row(written.version).and_then(|row| row.kth_ack_us(row.quorum));
+        let completed = completed_us.map_or(answered_at - arrived_at, Duration::from_micros);
+        let after_answer = |us| Duration::from_micros(us).saturating_sub(completed);
         let read = probe.map(|probe| ProbeRead {
             sent_after: after_answer(probe.sent_us),
             seen_after: after_answer(probe.seen_us),

@@ -10,6 +10,8 @@ use crate::observe::rows::Row;
 pub(crate) struct RecordedRows {
     /// Oldest first.
     pub rows: Vec<Arc<Row>>,
+    /// For each row: the cycle of a client's connection.
+    pub cycles_us: Vec<Option<u64>>,
     /// One write in that many is recorded now; 0: none.
     pub every: u64,
     /// The mode of the cluster.

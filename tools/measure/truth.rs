@@ -11,12 +11,15 @@
 //!
 //! *The floor.* Every other turn at quorum 3 is compared with those between them in the same way. Nothing differs there but the moment.
 //!
+//! *Clients.* Closed-loop clients write at quorum 3, the leader predicts `client_p50_ms`, and the same clients measure it at each quorum.
+//!
 //! *What-if.* One follower is supposed to be slow, and really made slow in every other turn.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::bench::load::{LoadPhase, LoadWatch, RunLength};
+use quorate::bench::report::numbers::spread;
 use quorate::bench::report::table::markdown;
 use quorate::observe::predict::{LatencyBand, Prediction, Question, WhatIf, predict};
 use quorate::observe::rows::{Row, decode};
@@ -54,6 +57,10 @@ const TURN: Duration = Duration::from_millis(500);
 const EXPECTED_MIN: f64 = 5.0;
 /// The follower that is made slow, and its delays in milliseconds.
 const SLOW: (&str, u64, u64) = ("follower3", 5, 9);
+
+/// The closed-loop clients, and the quorums, with which `client_p50_ms` is measured.
+const CLIENTS: [usize; 4] = [1, 4, 16, 64];
+const CLIENT_QUORUMS: [usize; 3] = [1, QUORUM, 5];
 
 /// How many checks there were, and how many held.
 #[derive(Clone, Copy, Default)]
@@ -116,7 +123,11 @@ pub(super) fn measure(
         all_stale.add(stale);
     }
     rows.push(line("all", all, all_again, all_stale));
-    let report = format!("Commit {commit}; {machine}.\n\n{}", markdown(&rows));
+    let report = format!(
+        "Commit {commit}; {machine}.\n\n{}\n{}",
+        markdown(&rows),
+        client_table(programs, repetitions)?
+    );
     // No machine is so restless: then the predictions are wrong.
     if 4 * all.close < all.checks || 4 * all_stale.in_band < all_stale.checks {
         return Err(format!("less than a quarter of the predictions hold:\n{report}"));
@@ -124,7 +135,7 @@ pub(super) fn measure(
     Ok(report)
 }
 
-/// A table of the checks for single writes with the default delays, summed over the repetitions.
+/// A table of the checks for single writes with the default delays, summed over the repetitions, and that of the clients.
 pub(super) fn summary(programs: &Programs, repetitions: usize) -> Result<String, String> {
     let (_, clients, rate, kept) = LOADS[0];
     let delays_us = (DELAY.min.as_micros() as u64, DELAY.max.as_micros() as u64);
@@ -133,12 +144,32 @@ pub(super) fn summary(programs: &Programs, repetitions: usize) -> Result<String,
     let row = |name: &str, tally: Tally, close: String| {
         vec![name.to_owned(), tally.checks.to_string(), Tally::share(tally.in_band, tally.checks), close]
     };
-    Ok(markdown(&[
+    let checks = markdown(&[
         ["check", "count", "in the 95 % band", "within 10 %"].map(str::to_owned).to_vec(),
         row("latency", latency, Tally::share(latency.close, latency.checks)),
         row("noise floor", floor, Tally::share(floor.close, floor.checks)),
         row("staleness", stale, "–".to_owned()),
-    ]))
+    ]);
+    Ok(format!("{checks}\n{}", client_table(programs, repetitions)?))
+}
+
+/// A table of `client_p50_ms` and of what clients measure, with the default delays: the medians of the repetitions.
+fn client_table(programs: &Programs, repetitions: usize) -> Result<String, String> {
+    let head = CLIENT_QUORUMS.map(|quorum| format!("quorum {quorum}: `client_p50_ms` / measured"));
+    let mut rows = vec![[&["closed-loop clients".to_owned()], &head[..]].concat()];
+    for clients in CLIENTS {
+        // Fewer rows than one client's load has, so that none of the turns at other quorums is left.
+        let run = Run::start(programs, clients, 0.0, 1_000)?;
+        let checks: Vec<_> = (0..repetitions).map(|_| run.check_clients()).collect::<Result<_, _>>()?;
+        let cell = |nth: usize| {
+            let median = |which: usize| Some(spread(checks.iter().map(|check| check[nth][which]))?[0]);
+            let (predicted, real) = median(0).zip(median(1))?;
+            Some(format!("{predicted:.2} / {real:.2} ({:+.0} %)", 100.0 * (predicted / real - 1.0)))
+        };
+        let cells = (0..CLIENT_QUORUMS.len()).map(|nth| cell(nth).unwrap_or_default());
+        rows.push(std::iter::once(clients.to_string()).chain(cells).collect());
+    }
+    Ok(markdown(&rows))
 }
 
 fn line(name: &str, latency: Tally, again: Tally, stale: Tally) -> Vec<String> {
@@ -197,6 +228,25 @@ impl Run {
             (1..=5).for_each(|quorum| again.add(latencies(&halves.0, &halves.1, quorum)));
         }
         Ok([tally, again, stale])
+    }
+
+    /// For each of [`CLIENT_QUORUMS`]: the median of a closed loop in milliseconds, as predicted and as measured afterwards.
+    fn check_clients(&self) -> Result<Vec<[f64; 2]>, String> {
+        let mut load = requests::load(Peer::Quorate, &self.work, &[self.cluster.leader])?;
+        let mut p50_ms = |quorum: usize, turns: u32| {
+            self.change(&json!({ "write_quorum": quorum }))?;
+            let seen =
+                load.run(LoadPhase::closed(RunLength::Duration(TURN * turns)), &LoadWatch::default())?;
+            seen.latency.summary().map(|latency| latency.p50_us / 1e3).ok_or("no write succeeded".to_owned())
+        };
+        p50_ms(QUORUM, 4)?;
+        let prediction: Value =
+            serde_json::from_str(&self.ask("GET", "/predict", "")?).map_err(|error| error.to_string())?;
+        let check = |quorum: usize| {
+            let predicted = prediction["quorums"][quorum - 1]["client_p50_ms"]["value"].as_f64();
+            Ok([predicted.ok_or_else(|| format!("no client_p50_ms in {prediction}"))?, p50_ms(quorum, 2)?])
+        };
+        CLIENT_QUORUMS.into_iter().map(check).collect()
     }
 
     /// Writes until the leader has only rows of this load, and returns them. Every other turn begins with the first request, and

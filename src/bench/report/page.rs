@@ -9,7 +9,7 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::numbers::{millis, more_millis, round, thousands};
 use super::picture::Picture;
-use super::text::{describe, describe_problem, equality, least_and_most, range};
+use super::text::{busy_machine, describe, describe_problem, equality, least_and_most, range};
 use super::{QuorumFigures, Report, Settings};
 use crate::bench::converge::Convergence;
 use crate::bench::load::RunLength;
@@ -46,6 +46,7 @@ pub(super) fn page(report: &Report, pictures: &[(Picture, String)]) -> String {
                 @if report.machine.build == Some("debug") {
                     p.warning { "This was a debug build. Its figures say little about a release build." }
                 }
+                @if let Some(warning) = busy_machine(report) { p.warning { "Warning: " (warning) "." } }
                 @if let Some(summary) = summary(rows) { p { (summary) } }
                 h2 { "Latency" }
                 (figure("latency"))

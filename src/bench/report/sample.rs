@@ -100,6 +100,7 @@ pub(super) fn report(quorums: Vec<QuorumFigures>) -> Report {
         machine,
         settings,
         quorums,
+        others_cpu_share: Some(0.02),
         failure: None,
     }
 }

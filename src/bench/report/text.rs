@@ -7,6 +7,7 @@ use super::{Cost, QuorumFigures, RepeatFigures, Report, Settings, table};
 use crate::bench::converge::Convergence;
 use crate::bench::ideal::Uniform;
 use crate::bench::load::{OpenLoop, RunLength};
+use crate::bench::others::SHARE_MAX;
 use crate::mode::Mode;
 use crate::observe::LatencySummary;
 
@@ -35,8 +36,21 @@ impl Report {
             text.push_str(&line);
             text.push('\n');
         }
+        if let Some(warning) = busy_machine(self) {
+            text.push_str(&format!("warning: {warning}\n"));
+        }
         text
     }
+}
+
+/// That other processes have spoiled the figures, if they have.
+pub(super) fn busy_machine(report: &Report) -> Option<String> {
+    let percent = 100.0 * report.others_cpu_share.filter(|share| *share > SHARE_MAX)?;
+    let when = if report.settings.is_own_cluster { "during" } else { "before and after" };
+    Some(format!(
+        "other processes used {percent:.0} % of this machine's CPU time {when} the run, so expect latencies to be too high \
+         and throughput too low; repeat it on an idle machine"
+    ))
 }
 
 /// The settings in two lines: the load, and the cluster.
@@ -218,6 +232,17 @@ the load took 0.02 s CPU, 10.0 µs a write; all nodes together 0.05 s, 25.0 µs 
             )
         );
         assert!(!text.contains("CPU"), "{text}");
+    }
+
+    #[test]
+    fn a_busy_machine_is_warned_of_in_the_text_and_on_the_page() {
+        for (share, is_warned) in [(None, false), (Some(0.1), false), (Some(0.47), true)] {
+            let report = Report { others_cpu_share: share, ..report(vec![row(1)]) };
+            for text in [report.text(), report.files().unwrap().remove(0).1] {
+                assert_eq!(text.contains("other processes used"), is_warned, "{text}");
+                assert_eq!(text.contains("used 47 % of this machine"), is_warned, "{text}");
+            }
+        }
     }
 
     #[test]

@@ -9,8 +9,8 @@ use serde::Deserialize;
 use crate::cli::output::table;
 use crate::cli::target::{Effect, QueryParams, Target};
 use crate::cli::{CliError, print};
-use crate::observe::predict::{Question, WhatIf, predict};
-use crate::observe::rows::decode;
+use crate::observe::predict::{Question, ROWS_MIN, WhatIf, outlook};
+use crate::observe::rows::{decode, decode_cycles};
 
 /// The rows to predict from, and the reads and writes to predict for.
 #[derive(Args)]
@@ -40,6 +40,11 @@ pub(crate) struct PredictArgs {
 #[derive(Deserialize)]
 struct PredictionFields {
     write_quorum: Option<u64>,
+    rows: usize,
+    n_eff: usize,
+    /// Absent at nodes of earlier releases.
+    #[serde(default)]
+    saturated: bool,
     quorums: Vec<QuorumFields>,
     message: Option<String>,
     note: Option<String>,
@@ -51,6 +56,7 @@ struct QuorumFields {
     p50_ms: Option<ValueField>,
     p95_ms: Option<ValueField>,
     p99_ms: Option<ValueField>,
+    client_p50_ms: Option<ValueField>,
     losses_survived: u64,
     fresh_99_ms: Option<f64>,
     stale: Vec<StaleFields>,
@@ -81,7 +87,8 @@ pub(crate) async fn run(args: PredictArgs) -> Result<(), CliError> {
         return args.target.finish(&answer, Effect::Read, |answer| describe(&answer.body));
     };
     let wrong = |error: String| CliError::Usage(format!("{}: {error}", file.display()));
-    let rows = decode(&read(file).map_err(|error| wrong(error.to_string()))?).map_err(wrong)?;
+    let text = read(file).map_err(|error| wrong(error.to_string()))?;
+    let (rows, cycles_us) = (decode(&text).map_err(wrong)?, decode_cycles(&text).map_err(wrong)?);
     let question = Question {
         r: args.r,
         times_ms: if args.t_ms.is_empty() { Question::default().times_ms } else { args.t_ms },
@@ -90,7 +97,8 @@ pub(crate) async fn run(args: PredictArgs) -> Result<(), CliError> {
         what_if: args.what_if,
     };
     let failed = |error: serde_json::Error| CliError::Failed(error.to_string());
-    let prediction = serde_json::to_string(&predict(&rows, &question)).map_err(failed)?;
+    let prediction =
+        serde_json::to_string(&outlook(&rows, cycles_us.as_deref(), &question)).map_err(failed)?;
     match args.target.json {
         true => print(&format!("{prediction}\n")),
         false => print(&describe(prediction.as_bytes()).map_err(failed)?),
@@ -108,7 +116,8 @@ fn read(file: &Path) -> std::io::Result<String> {
 
 /// A line for each quorum.
 fn describe(prediction: &[u8]) -> Result<String, serde_json::Error> {
-    let PredictionFields { write_quorum, quorums, message, note } = serde_json::from_slice(prediction)?;
+    let PredictionFields { write_quorum, rows: writes, n_eff, saturated, quorums, message, note } =
+        serde_json::from_slice(prediction)?;
     if let Some(message) = message {
         return Ok(format!("{message}\n"));
     }
@@ -122,7 +131,8 @@ fn describe(prediction: &[u8]) -> Result<String, serde_json::Error> {
         0.0 => "STALE AT ONCE".to_owned(),
         t_ms => format!("STALE AFTER {t_ms} MS"),
     };
-    let heads = ["QUORUM", "P50", "P95", "P99", &stale_head, "99 % FRESH AFTER", "LOSSES SURVIVED"];
+    let heads =
+        ["QUORUM", "P50", "P95", "P99", &stale_head, "99 % FRESH AFTER", "LOSSES SURVIVED", "CLIENT P50"];
     let mut rows = vec![heads.map(str::to_owned)];
     rows.extend(quorums.iter().map(|quorum| {
         [
@@ -133,9 +143,21 @@ fn describe(prediction: &[u8]) -> Result<String, serde_json::Error> {
             stale(quorum),
             time(quorum.fresh_99_ms),
             quorum.losses_survived.to_string(),
+            time(quorum.client_p50_ms.as_ref().map(|p50| p50.value)),
         ]
     }));
-    let now = write_quorum.map_or(String::new(), |now| format!("\nThis cluster runs with quorum {now}.\n"));
-    let note = note.map_or(String::new(), |note| format!("\n{note}\n"));
-    Ok(format!("{}{now}{note}", table(&rows)))
+    let remarks = [
+        Some(
+            "P50, P95 and P99 are at the leader. CLIENT P50 is at a client next to it, if all clients changed to that quorum."
+                .to_owned(),
+        ),
+        write_quorum.map(|now| format!("This cluster runs with quorum {now}.")),
+        saturated.then(|| "The cluster is saturated: writes mostly wait for each other, so a lower quorum would gain little.".to_owned()),
+        (n_eff < ROWS_MIN).then(|| {
+            format!("The figures are rough: {writes} writes count as {n_eff} independent ones. --json has the bands.")
+        }),
+        note,
+    ];
+    let remarks: Vec<String> = remarks.into_iter().flatten().collect();
+    Ok(format!("{}\n{}\n", table(&rows), remarks.join("\n")))
 }

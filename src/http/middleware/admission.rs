@@ -16,6 +16,7 @@ use crate::http::codec::body;
 use crate::http::codec::error::{ApiError, Code, LoggedError};
 use crate::http::routes::data::watch::event_source;
 use crate::http::server::connection::Arrival;
+use crate::http::state::counters::is_write;
 use crate::replication::reason::Reason;
 use crate::wire::{TRACEPARENT, TraceContext};
 
@@ -24,12 +25,15 @@ const CROWDED_DISCARD_MAX: Duration = Duration::from_millis(100);
 
 /// The middleware.
 pub(crate) async fn admit(State(api): State<Arc<Api>>, mut request: Request, next: Next) -> Response {
-    let Some(Arrival { at, fault, first_of }) = request.extensions_mut().remove() else {
+    let Some(Arrival { at, cycle, fault, first_of }) = request.extensions_mut().remove() else {
         return api.answer(Err(ApiError::new(Code::Internal, "the request has no connection")));
     };
     // Headers that were rejected name no route that could be trusted.
     let matched = request.extensions().get::<MatchedPath>().filter(|_| fault.is_none());
     let (route, method) = (api.traffic.route(matched.map(MatchedPath::as_str)), request.method().clone());
+    if is_write(&method, &route.path) == Some(true) {
+        api.observer.arrived(cycle);
+    }
     let trace = trace_of(request.headers());
     let logged_sender = tracing::enabled!(Level::DEBUG).then(|| auth::principal(&api, &request));
     let checked = fault.map_or_else(|| check_headers(&request), |fault| Err((*fault).into()));

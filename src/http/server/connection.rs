@@ -44,6 +44,8 @@ pub(crate) struct Connection {
 pub(crate) struct Arrival {
     /// When the last byte so far came.
     pub at: Instant,
+    /// The time since the request before it on this connection.
+    pub cycle: Option<Duration>,
     /// Why the guard has rejected the request that this one stands for.
     pub(in crate::http) fault: Option<Box<InvalidHead>>,
     /// The connection, if this is its first request.
@@ -129,14 +131,15 @@ impl Connection {
         request: Request<Incoming>,
     ) -> impl Future<Output = Result<Response, Infallible>> + use<'_> {
         let watch = &self.guard.watch;
-        let (is_first, at) = watch.work(!request.body().is_end_stream());
+        let (previous_at, at) = watch.work(!request.body().is_end_stream());
         let mut request = request.map(|body| match body.is_end_stream() {
             // Nothing to wait for, so nothing to allocate.
             true => body::Body::empty(),
             false => body::Body::new(RequestBody { body, watch: watch.clone() }),
         });
-        let (fault, first_of) = (self.guard.fault_of_next(), is_first.then(|| self.clone()));
-        request.extensions_mut().insert(Arrival { at, fault, first_of });
+        let (fault, first_of) = (self.guard.fault_of_next(), previous_at.is_none().then(|| self.clone()));
+        let cycle = previous_at.map(|previous_at| at - previous_at);
+        request.extensions_mut().insert(Arrival { at, cycle, fault, first_of });
         let version = request.version();
         router.clone().call(request).map(move |Ok(response)| {
             watch.rest();

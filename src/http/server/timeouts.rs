@@ -52,7 +52,8 @@ struct ConnectionState {
     /// The time at which a byte last came or went.
     active_at: Instant,
     has_begun: bool,
-    has_asked: bool,
+    /// The time at which the last request arrived.
+    asked_at: Option<Instant>,
     is_pinned: bool,
 }
 
@@ -66,7 +67,7 @@ impl ConnectionWatch {
             head_since: Some(now),
             active_at: now,
             has_begun: false,
-            has_asked: false,
+            asked_at: None,
             is_pinned: false,
         };
         let (is_asked_to_close, waker) = (AtomicBool::new(false), AtomicWaker::new());
@@ -116,13 +117,14 @@ impl ConnectionWatch {
         }
     }
 
-    /// A request is being worked on. Returns whether it is the first, and when its last byte so far came.
-    pub(crate) fn work(&self, has_body: bool) -> (bool, Instant) {
+    /// A request is being worked on. Returns when the one before it came, if any, and when its own last byte so far came.
+    pub(crate) fn work(&self, has_body: bool) -> (Option<Instant>, Instant) {
         let mut phase = self.phase.lock();
         phase.is_working = true;
         phase.is_receiving = has_body;
         phase.head_since = None;
-        (!std::mem::replace(&mut phase.has_asked, true), phase.active_at)
+        let at = phase.active_at;
+        (phase.asked_at.replace(at), at)
     }
 
     /// The request is complete, or the rest of it will not be read.

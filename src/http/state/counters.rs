@@ -139,7 +139,7 @@ impl Traffic {
 }
 
 /// Returns true for a change of a key, and false for a read of one.
-fn is_write(method: &Method, path: &str) -> Option<bool> {
+pub(crate) fn is_write(method: &Method, path: &str) -> Option<bool> {
     match (method, path) {
         (&Method::POST, "/write" | "/delete" | "/txn" | "/lease" | "/lease/keep_alive" | "/lease/revoke") => {
             Some(true)

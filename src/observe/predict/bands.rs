@@ -33,7 +33,7 @@ pub struct LatencyBand {
     pub value: f64,
     /// The lower end of the band.
     pub low: f64,
-    /// The upper end; `None` if it lies among writes that were never acknowledged.
+    /// The upper end; `None` if it lies among writes that were never acknowledged, or beyond all that were recorded.
     #[schema(required = true)]
     pub high: Option<f64>,
 }
@@ -153,7 +153,7 @@ impl Quantiles {
         mean(self.inflations.iter().flatten().copied())
     }
 
-    /// The median. Like the others it is `None` if it is infinite, or if the rows are too few for its band.
+    /// The median. Like the others it is `None` if it is infinite, or if even independent rows would be too few for its band.
     pub(super) fn p50(&self) -> Option<LatencyBand> {
         self.band(0)
     }
@@ -173,22 +173,19 @@ impl Quantiles {
     fn band(&self, index: usize) -> Option<LatencyBand> {
         let (level, rows) = (LEVELS[index], self.sorted_us.len() as f64);
         let value_us = at_rank(&self.sorted_us, level);
-        if value_us == NEVER {
+        if value_us == NEVER || !has_upper_end(level, rows) {
             return None;
         }
         // Few rows lie in a tail, and they seldom show its whole dependence. So it counts as at least average.
         let mean = self.inflation().unwrap_or(1.0);
         let inflation = self.inflations[index].map_or(mean, |own| own.max(mean));
         let effective_rows = rows / inflation;
-        if !has_upper_end(level, effective_rows.min(rows)) {
-            return None;
-        }
         let half_width = T_95 * (level * (1.0 - level) / effective_rows).sqrt();
         let high_us = at_rank(&self.sorted_us, level + half_width + 1.0 / rows);
         Some(LatencyBand {
             value: round_ms(value_us),
             low: round_ms(at_rank(&self.sorted_us, level - half_width)),
-            high: (high_us != NEVER).then(|| round_ms(high_us)),
+            high: (high_us != NEVER && has_upper_end(level, effective_rows)).then(|| round_ms(high_us)),
         })
     }
 }

@@ -16,7 +16,7 @@
 //!
 //! `by messages` is another way to count independent rows: the distinct messages to the follower that got fewest, divided by
 //! 1 + 2 times the sum of the autocorrelations of the latencies. It is wrong, because shared messages are what makes the
-//! latencies correlate: it counts them twice, and a busy cluster would hardly ever get a prediction.
+//! latencies correlate: it counts them twice.
 
 use std::sync::Arc;
 
@@ -93,9 +93,9 @@ impl Windows {
         for (figure, (level, band)) in [0.50, 0.95, 0.99].into_iter().zip(bands).enumerate() {
             let truth_us = all_us[(level * all_us.len() as f64) as usize];
             let truth_ms = truth_us as f64 / 1e3;
-            for band in answers().filter_map(band) {
-                let holds = band.low <= truth_ms && band.high.is_none_or(|high| truth_ms <= high);
-                coverage.bands[figure].count(holds);
+            // A band without an upper end holds too easily to count.
+            for (low, high) in answers().filter_map(band).filter_map(|band| Some((band.low, band.high?))) {
+                coverage.bands[figure].count((low..=high).contains(&truth_ms));
             }
             for series_us in series() {
                 coverage.naive[figure].count(is_in_naive_band(series_us, level, truth_us));
@@ -119,7 +119,7 @@ impl Windows {
 
 fn window(rows: Vec<Arc<Row>>) -> RowWindow {
     let followers = rows[0].followers.iter().map(|times| times.node_id.clone()).collect();
-    RowWindow { followers, rows, since_regime_s: None }
+    RowWindow { followers, unselected: rows.len(), rows, since_regime_s: None }
 }
 
 /// Returns true if the rank of the truth is as near to that of the quantile as it would be for independent rows.

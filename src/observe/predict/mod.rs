@@ -19,15 +19,17 @@
 //! ```
 //!
 //! # Caveats
-//! - A figure says what *one* write would have met with another quorum. If all clients changed theirs, the load would
-//!   change too: clients that are answered sooner write more.
+//! - A figure says what *one* write would have met at the leader with another quorum. If all clients changed theirs, the
+//!   load would change too: clients that are answered sooner write more. `client` has a model of that, and `outlook` joins both.
 //! - The bands cover the error of sampling under lasting conditions. A stall that happens once a minute is not in ten
 //!   seconds of rows, and not in their bands.
 //! - The clocks of the nodes are not synchronised. What that leaves open has a band of its own, `clock_low` to `clock_high`.
 
 mod bands;
 mod calibration;
+mod client;
 mod figures;
+mod outlook;
 mod recommend;
 mod regime;
 mod sample;
@@ -49,7 +51,9 @@ use utoipa::ToSchema;
 
 pub use bands::{LatencyBand, ShareBand};
 pub use calibration::{Calibration, Coverage, Measured, MeasuredStaleness};
+pub(crate) use outlook::{Outlook, outlook};
 pub use recommend::{Candidate, Recommendation, Slo, recommend};
+pub(crate) use staleness::expected_of_probe;
 pub use what_if::WhatIf;
 
 use crate::mode::Mode;
@@ -59,8 +63,8 @@ use calibration::Checks;
 use figures::Figures;
 use window::RowWindow;
 
-/// With fewer independent rows nothing is predicted.
-const EFFECTIVE_ROWS_MIN: f64 = 200.0;
+/// With fewer rows nothing is predicted. Rows that depend on each other count too: they widen the bands.
+pub(crate) const ROWS_MIN: usize = 200;
 
 /// Otherwise equal latencies of several quorums look like a mistake.
 const RAFT_NOTE: &str = "In raft mode a write is answered when a majority has it on disk, so each quorum below the majority costs and survives \
@@ -89,30 +93,24 @@ impl Default for Question {
     }
 }
 
-/// The answer to a [`Question`], as `GET /predict` gives it.
-#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
+/// The answer to a [`Question`], as `GET /predict` gives it, without `saturated` and `client_p50_ms`.
+#[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Prediction {
     /// The number of followers.
-    #[schema(value_type = u64)]
     pub n: usize,
     /// The number of rows that were used.
-    #[schema(value_type = u64)]
     pub rows: usize,
     /// The number of independent rows that would have given equally wide bands, on average. Never more than `rows`.
-    #[schema(value_type = u64)]
     pub n_eff: usize,
     /// The time between the oldest and the newest of the rows.
     pub window_s: f64,
     /// If older rows were left out because the latencies have changed since: the time from the change to the newest row.
-    #[schema(required = true)]
     pub since_regime_s: Option<f64>,
     /// The number of followers that a read asks.
-    #[schema(value_type = u64)]
     pub r: usize,
     /// One for each quorum, from 1. Empty if there is a `message`.
     pub quorums: Vec<QuorumPrediction>,
     /// The agreement of such predictions with measurements.
-    #[schema(value_type = serde_json::Value)]
     pub calibration: Calibration,
     /// Why nothing is predicted.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -122,24 +120,23 @@ pub struct Prediction {
     pub note: Option<&'static str>,
     /// The hypothetical changes of the question.
     #[serde(rename = "if", skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
-    #[schema(value_type = Vec<String>)]
     pub what_if: Vec<WhatIf>,
 }
 
 /// The costs of one quorum, and its benefits.
 #[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
-#[schema(as = QuorumResponse)]
 pub struct QuorumPrediction {
     /// The followers that a write waits for.
     #[schema(value_type = u64)]
     pub quorum: usize,
-    /// The median latency. It and the next two are `None` if they are infinite, or if the rows are too few for their bands.
+    /// The median latency at the leader: from reading a write until its quorum has acknowledged it, under the present load. It and
+    /// the next two are `None` if they are infinite, or if the rows are too few.
     #[schema(required = true)]
     pub p50_ms: Option<LatencyBand>,
-    /// The latency that 95 % of the writes do not exceed.
+    /// The latency at the leader that 95 % of the writes do not exceed.
     #[schema(required = true)]
     pub p95_ms: Option<LatencyBand>,
-    /// The latency that 99 % of the writes do not exceed.
+    /// The latency at the leader that 99 % of the writes do not exceed.
     #[schema(required = true)]
     pub p99_ms: Option<LatencyBand>,
     /// The ideal: the median latency if nothing but the injected delays took time. `None` if none are injected, or if it is
@@ -161,7 +158,7 @@ pub struct QuorumPrediction {
     /// The share of stale reads at each time of the question. Empty if too few writes are answered in time.
     #[schema(value_type = Vec<serde_json::Value>)]
     pub stale: Vec<StaleReads>,
-    /// The same as measured; `None` if no client asked for this quorum, and for hypothetical changes.
+    /// The same as measured at the leader; `None` if no client asked for this quorum, and for hypothetical changes.
     #[schema(value_type = Option<serde_json::Value>, required = true)]
     pub measured: Option<Measured>,
 }
@@ -187,14 +184,17 @@ pub struct StaleReads {
 ///
 /// The same rows and the same question give the same answer to the digit, wherever they are computed.
 pub fn predict(rows: &[Arc<Row>], question: &Question) -> Prediction {
-    let window = RowWindow::select(rows, question.prefix.as_deref().unwrap_or_default(), &question.what_if);
+    predict_in(&RowWindow::of(rows, question), question)
+}
+
+fn predict_in(window: &RowWindow, question: &Question) -> Prediction {
     let n = window.followers.len();
     let read_at = question.follower.as_deref().and_then(|name| window.index_of(name));
     let r = if read_at.is_some() { 1 } else { question.r.clamp(1, n.max(1)) };
     let times_us: Vec<u64> = question.times_ms.iter().map(|time_ms| (time_ms * 1e3).round() as u64).collect();
 
-    let figures = Figures::new(&window, read_at);
-    let message = unknown_follower(&window, question).or_else(|| shortage(&window, figures.effective_rows));
+    let figures = Figures::new(window, read_at);
+    let message = unknown_follower(window, question).or_else(|| shortage(window));
     let mut quorums = Vec::new();
     let mut calibration = Calibration::default();
     if message.is_none() {
@@ -232,23 +232,15 @@ fn unknown_follower(window: &RowWindow, question: &Question) -> Option<String> {
 }
 
 /// The message for too few rows, if they are.
-fn shortage(window: &RowWindow, effective_rows: f64) -> Option<String> {
-    let (rows, needed) = (window.rows.len(), EFFECTIVE_ROWS_MIN as usize);
+fn shortage(window: &RowWindow) -> Option<String> {
+    let rows = window.rows.len();
     if rows > 0 && window.followers.is_empty() {
         return Some("There are no followers, so there is no quorum to choose.".to_owned());
     }
-    if effective_rows >= EFFECTIVE_ROWS_MIN {
+    if rows >= ROWS_MIN {
         return None;
     }
-    let shortage = if rows < needed {
-        format!("{rows} writes have been recorded, and {needed} are needed.")
-    } else {
-        format!(
-            "The {rows} recorded writes say no more than {} independent ones, because many of them travelled in the same \
-             messages, and {needed} are needed.",
-            effective_rows as usize
-        )
-    };
+    let shortage = format!("{rows} writes have been recorded, and {ROWS_MIN} are needed.");
     Some(match window.since_regime_s {
         None => shortage,
         Some(since_s) => {

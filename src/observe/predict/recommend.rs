@@ -21,7 +21,7 @@ pub struct Slo {
     pub t_ms: f64,
     /// The number of followers that a read asks.
     pub r: usize,
-    /// The limit that 99 % of the writes must not exceed.
+    /// The limit that 99 % of the writes must not exceed at the leader.
     pub p99_ms: f64,
 }
 
@@ -43,7 +43,7 @@ pub struct Recommendation {
 pub struct Candidate {
     /// The followers that a write waits for.
     pub quorum: usize,
-    /// The latency that 99 % of the writes do not exceed; `None` if infinite, or if the rows do not carry it.
+    /// The latency at the leader that 99 % of the writes do not exceed; `None` if infinite, or if the rows do not carry it.
     pub p99_ms: Option<LatencyBand>,
     /// The stale reads; `None` if too few writes are answered in time.
     pub stale: Option<StaleReads>,
@@ -54,7 +54,7 @@ pub struct Candidate {
 }
 
 /// Finds the smallest quorum that meets `slo`. Quorums below `write_quorum` survive fewer losses than the cluster promises,
-/// so they are considered only if `below` is set.
+/// so they are chosen only if `below` is set. The reason speaks of them in any case.
 pub fn recommend(rows: &[Arc<Row>], slo: &Slo, write_quorum: usize, below: bool) -> Recommendation {
     let question = Question { r: slo.r, times_ms: vec![slo.t_ms], ..Question::default() };
     let prediction = predict(rows, &question);
@@ -62,12 +62,31 @@ pub fn recommend(rows: &[Arc<Row>], slo: &Slo, write_quorum: usize, below: bool)
         return Recommendation { quorum: None, why, candidates: Vec::new() };
     }
     let smallest = if below { 1 } else { write_quorum };
-    let considered = prediction.quorums.iter().filter(|prediction| prediction.quorum >= smallest);
-    let candidates: Vec<_> = considered.map(|prediction| Candidate::new(prediction, slo)).collect();
-    let best = candidates.iter().find(|candidate| candidate.is_fast && candidate.is_fresh);
-    let why = match best {
-        Some(best) => best.reason(slo),
-        None => obstacles(&candidates, slo),
+    let all: Vec<_> = prediction.quorums.iter().map(|prediction| Candidate::new(prediction, slo)).collect();
+    let (lower, candidates): (Vec<Candidate>, Vec<_>) = all.iter().partition(|one| one.quorum < smallest);
+    let Some(running) = candidates.first() else {
+        let why = "The write quorum is larger than the number of followers.".to_owned();
+        return Recommendation { quorum: None, why, candidates };
+    };
+    let best = candidates.iter().find(|candidate| candidate.is_within_limits());
+    // In raft mode a quorum below the majority is the majority by another name.
+    let is_other = |lower: &Candidate| (lower.p99_ms, lower.stale) != (running.p99_ms, running.stale);
+    let passed_over = lower.iter().find(|lower| lower.is_within_limits() && is_other(lower));
+    let excuse = "it keeps fewer copies than the running quorum, so it is chosen only with below=true";
+    let why = match (best, passed_over) {
+        (Some(best), None) => best.reason("is the smallest quorum within both limits", slo),
+        (Some(best), Some(lower)) => {
+            format!(
+                "{} {} is within them too, but {excuse}.",
+                best.reason("is within both limits", slo),
+                lower.quorum
+            )
+        }
+        (None, Some(lower)) => format!(
+            "No quorum from {smallest} up is within both limits. {} But {excuse}.",
+            lower.reason("is", slo)
+        ),
+        (None, None) => obstacles(&all, slo),
     };
     Recommendation { quorum: best.map(|best| best.quorum), why, candidates }
 }
@@ -84,14 +103,13 @@ impl Candidate {
         }
     }
 
-    /// Why this is the best one.
-    fn reason(&self, slo: &Slo) -> String {
-        let reason = format!(
-            "{} is the smallest quorum within both limits: {}, and {}.",
-            self.quorum,
-            self.latency(slo),
-            self.staleness(slo)
-        );
+    fn is_within_limits(&self) -> bool {
+        self.is_fast && self.is_fresh
+    }
+
+    /// A `claim` about this quorum, and the figures that support it.
+    fn reason(&self, claim: &str, slo: &Slo) -> String {
+        let reason = format!("{} {claim}: {}, and {}.", self.quorum, self.latency(slo), self.staleness(slo));
         let is_sure = self.p99_ms.and_then(|p99| p99.high).is_some_and(|high| high <= slo.p99_ms)
             && self.stale.is_some_and(|stale| stale.high <= slo.max_stale);
         match is_sure {
@@ -118,11 +136,9 @@ impl Candidate {
     }
 }
 
-/// Why no candidate is within both limits: what the ones that are within one of them lack.
+/// Why no candidate is within both limits: what the ones that are within one of them lack. There is at least one.
 fn obstacles(candidates: &[Candidate], slo: &Slo) -> String {
-    let (Some(smallest), Some(largest)) = (candidates.first(), candidates.last()) else {
-        return "The write quorum is larger than the number of followers.".to_owned();
-    };
+    let (smallest, largest) = (&candidates[0], &candidates[candidates.len() - 1]);
     let fast = match candidates.iter().rev().find(|candidate| candidate.is_fast) {
         Some(fast) => {
             format!("{} is the largest that is fast enough, but then {}", fast.quorum, fast.staleness(slo))
@@ -169,6 +185,20 @@ mod tests {
     }
 
     #[test]
+    fn the_reason_names_quorums_below_the_promise() {
+        for (max_stale, p99_ms, quorum, said) in [
+            (0.8, 2.0, Some(3), "1 is within them too, but it keeps fewer copies"),
+            (0.8, 1.0, None, "No quorum from 3 up is within both limits. 1 is: 99 % of writes take"),
+            (0.2, 1.0, None, "1 is the largest that is fast enough, but then 73"),
+            (0.4, 1.25, Some(3), "3 is the smallest quorum within both limits"),
+        ] {
+            let answer = answer(max_stale, p99_ms, 3, false);
+            assert_eq!((answer.quorum, answer.candidates[0].quorum), (quorum, 3));
+            assert!(answer.why.contains(said) && !answer.why.contains("None is fast"), "{}", answer.why);
+        }
+    }
+
+    #[test]
     fn the_reason_names_both_obstacles() {
         let between = answer(0.2, 1.0, 1, false);
         assert_eq!(between.quorum, None);
@@ -179,7 +209,7 @@ mod tests {
             between.why
         );
         let slow = answer(0.2, 0.1, 2, false);
-        assert!(slow.why.contains("None is fast enough: even with 2, "), "{}", slow.why);
+        assert!(slow.why.contains("None is fast enough: even with 1, "), "{}", slow.why);
         assert_eq!(answer(0.2, 1.0, 9, false).candidates, []);
     }
 

@@ -67,6 +67,7 @@ struct SimulatedLink {
 struct SimulatedWrite {
     client: usize,
     acks: usize,
+    cycle_us: Option<u64>,
     row: Row,
     /// The time at which each follower really shows it, which no leader knows.
     visible_us: Vec<u64>,
@@ -78,18 +79,26 @@ struct SimulatedLeader<'a> {
     events: BinaryHeap<Reverse<(u64, Event)>>,
     links: Vec<SimulatedLink>,
     entries: Vec<SimulatedWrite>,
+    /// The arrival of each client's last write.
+    wrote_at: Vec<Option<u64>>,
     free_at: f64,
     wandered: f64,
 }
 
 /// The rows of `count` writes. The first ones that the simulated leader gets are left out, because they all arrive at once.
 pub(super) fn rows(load: &SimulatedLoad, count: usize, seed: u64) -> Vec<Arc<Row>> {
+    recorded(load, count, seed).0
+}
+
+/// The same, and the cycles of their connections.
+pub(super) fn recorded(load: &SimulatedLoad, count: usize, seed: u64) -> (Vec<Arc<Row>>, Vec<Option<u64>>) {
     let mut leader = SimulatedLeader {
         load,
         rng: Rng::with_seed(seed),
         events: (0..load.clients).map(|client| Reverse((client as u64, Event::Write { client }))).collect(),
         links: load.delays_us.iter().map(|_| SimulatedLink::default()).collect(),
         entries: Vec::new(),
+        wrote_at: vec![None; load.clients],
         free_at: 0.0,
         wandered: 0.0,
     };
@@ -107,7 +116,8 @@ pub(super) fn rows(load: &SimulatedLoad, count: usize, seed: u64) -> Vec<Arc<Row
         }
     }
     let SimulatedLeader { entries, mut rng, .. } = leader;
-    entries.into_iter().skip(warm_up).map(|entry| Arc::new(probed(entry, &mut rng))).collect()
+    let cycles_us = entries.iter().skip(warm_up).map(|entry| entry.cycle_us).collect();
+    (entries.into_iter().skip(warm_up).map(|entry| Arc::new(probed(entry, &mut rng))).collect(), cycles_us)
 }
 
 impl SimulatedLeader<'_> {
@@ -146,7 +156,14 @@ impl SimulatedLeader<'_> {
             followers,
             probes: Vec::new(),
         };
-        self.entries.push(SimulatedWrite { client, acks: 0, row, visible_us: vec![0; self.links.len()] });
+        let cycle_us = self.wrote_at[client].replace(now_us).map(|before_us| now_us - before_us);
+        self.entries.push(SimulatedWrite {
+            client,
+            acks: 0,
+            cycle_us,
+            row,
+            visible_us: vec![0; self.links.len()],
+        });
     }
 
     /// Sends what is due, unless a message is under way.

@@ -5,13 +5,42 @@
 //! ("Probabilistically Bounded Staleness for Practical Partial Quorums", PVLDB 5, 2012) ask the same question, and draw
 //! latencies independently from measured distributions instead.
 
-use super::bands::{SeriesMean, mean};
+use std::sync::Arc;
+
+use super::bands::{SeriesMean, mean, round_share};
 use super::sample::{Sample, Visibility};
-use crate::observe::rows::NEVER;
+use crate::mode::Mode;
+use crate::observe::rows::{NEVER, Row};
 
 /// The share of stale reads that [`Staleness::fresh_after_us`] waits for. It is a little more than 1 %, because a sum of
 /// fractions that is exactly 1 % may be rounded up.
 const STALE_MAX: f64 = 0.01 + 1e-9;
+
+/// The newest rows that [`expected_of_probe`] uses. They are few, so that a series of probes on an idle cluster is soon judged by
+/// its own writes and not by an earlier load.
+const PROBE_ROWS: usize = 100;
+
+/// The probability that a read is stale which leaves the leader for `follower` `sent_ms` after a write has reached `quorum`.
+/// `None` with too few rows.
+///
+/// It is lower than the share of stale reads at `sent_ms`, which counts reads that *arrive* then. The read takes the same way as the
+/// write's message, and waits for the same follower, so it misses the write only if it leaves first. A raft member applies an
+/// entry some time after the message that commits it, so there the read also misses what left shortly before it.
+pub(crate) fn expected_of_probe(
+    rows: &[Arc<Row>],
+    quorum: usize,
+    follower: &str,
+    sent_ms: f64,
+) -> Option<f64> {
+    let is_missed = |row: &Arc<Row>| {
+        let times = row.followers.iter().find(|times| *times.node_id == *follower)?;
+        let sent_us = row.kth_ack_us(quorum)?.saturating_add((sent_ms * 1e3) as u64);
+        let visibility = if row.mode == Mode::Raft { Visibility::Halfway } else { Visibility::Earliest };
+        Some(f64::from(u8::from(visibility.of(times) > sent_us.min(NEVER - 1))))
+    };
+    let missed: Vec<f64> = rows.iter().rev().take(PROBE_ROWS).filter_map(is_missed).collect();
+    SeriesMean::of(missed.len(), |nth| missed[nth]).map(|share| round_share(share.value))
+}
 
 /// The staleness of reads after writes that wait for a certain quorum.
 pub(super) struct Staleness<'a> {

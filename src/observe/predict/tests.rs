@@ -3,7 +3,7 @@
 use fastrand::Rng;
 use proptest::prelude::*;
 
-use super::simulation::{SimulatedLoad, rows};
+use super::simulation::{SimulatedLoad, recorded, rows};
 use super::*;
 use crate::mode::Mode;
 use crate::observe::rows::{FollowerTimes, Probe, decode, encode};
@@ -132,6 +132,33 @@ fn a_file_of_rows_gives_the_same_digits() {
 }
 
 #[test]
+fn the_clients_side_only_adds_fields() {
+    let (rows, cycles_us) = recorded(&SimulatedLoad::new(8), 1000, 1);
+    let question = Question { what_if: vec!["follower2:down".parse().unwrap()], ..question(&[0.0]) };
+    let mut json = serde_json::to_value(outlook(&rows, Some(&cycles_us), &question)).unwrap();
+    assert_eq!(json.as_object_mut().unwrap().remove("saturated"), Some(false.into()));
+    for quorum in json["quorums"].as_array_mut().unwrap() {
+        let client = quorum.as_object_mut().unwrap().remove("client_p50_ms");
+        assert_eq!(client.is_some(), quorum["quorum"] != 5, "{quorum}");
+    }
+    assert_eq!(json, serde_json::to_value(predict(&rows, &question)).unwrap());
+}
+
+#[test]
+fn a_probe_is_expected_to_miss_the_messages_that_leave_after_it() {
+    let mut load = SimulatedLoad::new(8);
+    load.delays_us[4] = 3000.0..4000.0;
+    let rows = rows(&load, 1000, 1);
+    let expected = |quorum, follower, sent_ms| expected_of_probe(&rows, quorum, follower, sent_ms);
+    assert_eq!([0.0, 5.0].map(|sent_ms| expected(3, "follower5", sent_ms)), [Some(1.0), Some(0.0)]);
+    assert_eq!((expected(5, "follower5", 0.0), expected(3, "nobody", 0.0)), (Some(0.0), None));
+    // One of the four fast followers is not in the quorum, but some of its messages are in flight.
+    let fast = expected(3, "follower1", 0.0).unwrap();
+    assert!((0.05..0.22).contains(&fast), "{fast}");
+    assert_eq!(expected_of_probe(&rows[..5], 3, "follower1", 0.0), None);
+}
+
+#[test]
 fn the_json_has_the_documented_members() {
     let rows = rows(&SimulatedLoad::new(8), 1000, 1);
     let members = |prediction: &Prediction| {
@@ -159,10 +186,32 @@ fn a_message_says_why_nothing_is_predicted() {
     };
     assert_eq!(message(&[], &question(&[])), "0 writes have been recorded, and 200 are needed.");
     let few = rows(&SimulatedLoad { round_trip_us: (3000.0, 2000.0), ..SimulatedLoad::new(64) }, 1000, 1);
-    assert!(message(&few, &question(&[])).starts_with("The 1000 recorded writes say no more than "));
+    assert_eq!(message(&few[..199], &question(&[])), "199 writes have been recorded, and 200 are needed.");
     let other = Question { follower: Some("f9".into()), ..question(&[]) };
     let names = "follower1, follower2, follower3, follower4, follower5";
     assert_eq!(message(&few, &other), format!("No follower is named \"f9\": there are {names}."));
+}
+
+#[test]
+fn dependent_rows_give_wide_bands() {
+    let load = SimulatedLoad { round_trip_us: (3000.0, 2000.0), ..SimulatedLoad::new(64) };
+    let prediction = predict(&rows(&load, 1000, 1), &question(&[0.0]));
+    assert!(prediction.n_eff < ROWS_MIN && prediction.quorums.len() == 5, "{prediction:?}");
+    for quorum in prediction.quorums {
+        let (p50, p99) = (quorum.p50_ms.unwrap(), quorum.p99_ms.unwrap());
+        assert!(p50.high.unwrap() - p50.low > 0.05 * p50.value, "{p50:?}");
+        assert_eq!(p99.high, None, "so few independent rows do not bound the tail");
+    }
+}
+
+#[test]
+fn a_hiccup_at_the_end_of_a_load_leaves_a_prediction() {
+    let stalled = SimulatedLoad { delays_us: vec![5000.0..6000.0; 5], ..SimulatedLoad::new(8) };
+    let rows = [rows(&SimulatedLoad::new(8), 2000, 1), rows(&stalled, 100, 2)].concat();
+    let prediction = predict(&rows, &question(&[0.0]));
+    assert_eq!((prediction.rows, &prediction.message), (ROWS_MIN, &None));
+    let p50 = prediction.quorums[2].p50_ms.unwrap();
+    assert!(p50.low < 1.0 && p50.high > Some(5.0), "the band holds both regimes: {p50:?}");
 }
 
 #[test]
@@ -249,6 +298,11 @@ proptest! {
                 prop_assert!((0.0..=1.0).contains(&share), "{answer:?}");
             }
         }
+        let cycles_us: Vec<_> = rows.iter().map(|row| row.commit_us).collect();
+        for band in outlook(&rows, Some(&cycles_us), &question).quorums.iter().filter_map(|one| one.client_p50_ms) {
+            prop_assert!(0.0 <= band.low && band.low <= band.high.unwrap_or(f64::MAX), "{band:?}");
+        }
+        prop_assert!(expected_of_probe(&rows, r, "f1", t_ms).is_none_or(|share| (0.0..=1.0).contains(&share)));
         recommend(&rows, &Slo { max_stale: 0.1, t_ms, r, p99_ms: t_ms }, r, false);
     }
 }

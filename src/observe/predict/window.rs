@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::regime;
-use super::what_if::{WhatIf, apply};
+use super::what_if::apply;
+use super::{Question, ROWS_MIN, regime};
 use crate::observe::rows::Row;
 
 /// Rows of writes that met the same conditions, oldest first.
@@ -15,13 +15,17 @@ pub(super) struct RowWindow {
     pub rows: Vec<Arc<Row>>,
     /// If older rows were left out because the latencies have changed since: the time from the change to the newest row.
     pub since_regime_s: Option<f64>,
+    /// The number of newest rows that `rows` were selected from.
+    pub unselected: usize,
 }
 
 impl RowWindow {
-    /// Selects the rows since the last change of the cluster whose keys begin with `prefix`.
-    pub(super) fn select(rows: &[Arc<Row>], prefix: &str, what_if: &[WhatIf]) -> RowWindow {
+    /// Selects the rows since the last change of the cluster whose keys have the question's prefix.
+    pub(super) fn of(rows: &[Arc<Row>], question: &Question) -> RowWindow {
+        let (prefix, what_if) = (question.prefix.as_deref().unwrap_or_default(), &question.what_if[..]);
         let rows = newest_configuration(rows);
-        let start = regime::newest_start(rows);
+        // A hiccup at the end of a load looks like a change, and no later write would fill the window again.
+        let start = regime::newest_start(rows).min(rows.len().saturating_sub(ROWS_MIN));
         let rows = &rows[start..];
         let followers =
             rows.last().map(|row| row.followers.iter().map(|times| times.node_id.clone()).collect());
@@ -34,6 +38,7 @@ impl RowWindow {
             followers: followers.unwrap_or_default(),
             rows: changed.collect(),
             since_regime_s: (start > 0).then(|| span_s(rows)),
+            unselected: rows.len(),
         }
     }
 

@@ -79,6 +79,26 @@ fn predictions_offline_have_the_digits_of_the_server() {
         served.as_object_mut().unwrap().remove(name);
     }
     assert_eq!(offline, served);
+    let p50 = |name: &str| served["quorums"][1][name]["value"].as_f64().unwrap();
+    assert!(p50("client_p50_ms") >= p50("p50_ms") && served["saturated"] == false, "{served}");
+}
+
+#[test]
+fn a_row_has_the_time_since_the_request_before_it_on_its_connection() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let mut stream = BufReader::new(TcpStream::connect(cluster.nodes[0].addr()).unwrap());
+    stream.get_ref().set_read_timeout(Some(TIME_LIMIT)).unwrap();
+    for _ in 0..2 {
+        let request =
+            "PUT /kv/k HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\ncontent-length: 1\r\n\r\n1";
+        stream.get_mut().write_all(request.as_bytes()).unwrap();
+        stream.read_until(b'}', &mut Vec::new()).unwrap();
+        std::thread::sleep(std::time::Duration::from_millis(30));
+    }
+    let rows = cluster.nodes[0].text("GET", "/predict/rows", None).1;
+    let cycle_us = |row: &str| serde_json::from_str::<Value>(row).unwrap()["cycle_us"].as_u64();
+    let cycles_us: Vec<_> = rows.lines().map(cycle_us).collect();
+    assert!(matches!(cycles_us[..], [None, Some(30_000..)]), "{rows}");
 }
 
 #[test]
@@ -117,6 +137,14 @@ fn a_probe_tells_whether_a_follower_shows_a_write() {
     until("the rows have the reads", || {
         let (_, rows) = leader.text("GET", "/predict/rows", None);
         if rows.matches("\"stale\":").count() == 2 { Ok(()) } else { Err(rows) }
+    });
+
+    // Every write has reached that follower a second after its response.
+    let early = || probe(leader, json!({"follower": name, "quorum": 1})).body["expected"].clone();
+    assert_eq!(early(), Value::Null, "two rows are too few");
+    until("a probe says what to expect of it", || match early() {
+        expected if expected == 1.0 => Ok(()),
+        expected => Err(expected.to_string()),
     });
 
     let version = leader.health()["version"].clone();

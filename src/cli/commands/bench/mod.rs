@@ -122,6 +122,7 @@ async fn measure_all(
         machine: MachineInfo::look(),
         settings: args.settings(plan, nodes),
         quorums: Vec::new(),
+        others_cpu_share: None,
         failure: None,
     });
     let pids = cluster.map(LocalCluster::pids).unwrap_or_default();

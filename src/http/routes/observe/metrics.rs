@@ -26,7 +26,7 @@ use super::predict::{self, PredictionResponse};
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::state::counters::Traffic;
-use crate::observe::predict::Prediction;
+use crate::observe::predict::Outlook;
 use crate::observe::{BucketCounts, DurationBuckets, Observer};
 use crate::replication::hash_check::Findings;
 use crate::replication::status::{ClusterStatus, MemberStatus, ModeStatus, NodeState, Role};
@@ -100,7 +100,7 @@ async fn read_storage(api: &Arc<Api>) -> Option<StorageStatus> {
 
 fn render(
     api: &Api,
-    prediction: Option<Prediction>,
+    prediction: Option<Outlook>,
     storage_status: Option<StorageStatus>,
 ) -> Result<String, ApiError> {
     let status = api.replication.status();
@@ -411,9 +411,9 @@ fn latencies(observer: &Observer) -> [Family; 3] {
 }
 
 /// The share of stale reads, as predicted and as measured.
-fn staleness(prediction: &Prediction) -> Family {
+fn staleness(prediction: &Outlook) -> Family {
     let mut samples = Vec::new();
-    for quorum in &prediction.quorums {
+    for quorum in prediction.quorums.iter().map(|quorum| &quorum.at_leader) {
         let mut add = |t_ms: f64, source: &str, share: f64| {
             let labels = [
                 ("quorum", quorum.quorum.to_string()),

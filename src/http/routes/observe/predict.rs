@@ -21,10 +21,8 @@ use crate::http::codec::query::Query;
 use crate::http::codec::relay::relay;
 use crate::http::codec::response::{SuccessStatus, serialized, typed};
 use crate::http::openapi::errors::PredictErrors;
-use crate::observe::predict::{
-    Prediction, Question, Recommendation, Slo, WhatIf, predict as compute, recommend as choose,
-};
-use crate::observe::rows::encode;
+use crate::observe::predict::{Outlook, Question, Recommendation, Slo, WhatIf, outlook, recommend as choose};
+use crate::observe::rows::encode_with_cycle;
 use crate::replication::reason::Reason;
 use crate::replication::rows::{NotLeading, RecordedRows};
 use crate::wire::RELAYED;
@@ -47,12 +45,12 @@ pub(crate) struct PredictionResponse {
     source: Source,
     #[serde(flatten)]
     #[schema(inline)]
-    content: Prediction,
+    content: Outlook,
 }
 
 impl PredictionResponse {
     /// Without what the node has added.
-    pub(crate) fn into_content(self) -> Prediction {
+    pub(crate) fn into_content(self) -> Outlook {
         self.content
     }
 }
@@ -137,7 +135,7 @@ async fn prediction(
     recorded: RecordedRows,
     question: Question,
 ) -> Result<PredictionResponse, ApiError> {
-    aside(move || (compute(&recorded.rows, &question), recorded))
+    aside(move || (outlook(&recorded.rows, Some(&recorded.cycles_us), &question), recorded))
         .await
         .map(|(content, recorded)| PredictionResponse { source: Source::new(api, &recorded), content })
 }
@@ -180,7 +178,7 @@ fn parse_ms(name: &str, text: &str) -> Result<f64, String> {
     params(
         ("max_stale" = f64, Query, description = "The share of reads that may be stale, from 0 to 1"),
         ("t_ms" = f64, Query, description = "How long after the answer they are made, in milliseconds"),
-        ("p99_ms" = f64, Query, description = "What 99 % of the writes must not exceed, in milliseconds"),
+        ("p99_ms" = f64, Query, description = "What 99 % of the writes must not exceed at the leader, in milliseconds"),
         ("r" = Option<u64>, Query, minimum = 1, description = "Followers that a read asks; 1 if it is not given"),
         ("below" = Option<bool>, Query, description = "Consider quorums below WRITE_QUORUM too, which survive fewer losses"),
     ),
@@ -229,8 +227,8 @@ async fn send_rows(api: &Api, request: Request) -> Result<Response, ApiError> {
     let (head, body) = request.into_parts();
     body::discard(&head.headers, body, api.limits.header_timeout).await;
     Query::parse(head.uri.query(), &[])?;
-    let rows = match api.replication.rows() {
-        Ok(recorded) => recorded.rows,
+    let rows: Vec<_> = match api.replication.rows() {
+        Ok(recorded) => recorded.rows.into_iter().zip(recorded.cycles_us).collect(),
         Err(not_leading) => return forward_to_leader(not_leading, &head).await,
     };
     let chunks = stream::unfold(rows, |mut rows| async move {
@@ -238,7 +236,8 @@ async fn send_rows(api: &Api, request: Request) -> Result<Response, ApiError> {
             return None;
         }
         let rest = rows.split_off(rows.len().min(ROWS_PER_CHUNK));
-        let lines: Result<String, _> = rows.iter().map(|row| encode(row)).collect();
+        let lines: Result<String, _> =
+            rows.iter().map(|(row, cycle_us)| encode_with_cycle(row, *cycle_us)).collect();
         Some((lines.map(Bytes::from), rest))
     });
     Ok(typed(Body::from_stream(chunks), "application/x-ndjson"))

@@ -14,6 +14,7 @@ use crate::http::codec::json::{object, optional_duration};
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{SuccessStatus, serialized};
 use crate::http::openapi::errors::{BodyErrors, GrowthErrors, LeaderErrors};
+use crate::observe::predict::expected_of_probe;
 use crate::replication::outcome::WriteError;
 use crate::replication::status::Role;
 
@@ -48,6 +49,10 @@ struct ProbeResponse<'a> {
     /// True if it missed the write.
     #[schema(required = true)]
     stale: Option<bool>,
+    /// The probability that this very read misses the write, by the newest writes; null if they are too few. Its sum over several
+    /// probes is the number of stale ones to expect.
+    #[schema(required = true)]
+    expected: Option<f64>,
     node_id: &'a str,
 }
 
@@ -83,6 +88,12 @@ async fn answer_probe(api: &Api, request: Request) -> Result<Response, ApiError>
     let probed = api.replication.probe(&api.observer, quorum, follower.clone().into(), after).await;
     let (written, read) = probed?;
     let ms = |duration: Duration| duration.as_micros() as f64 / 1e3;
+    let expected = read.as_ref().and_then(|read| {
+        let mut rows = api.replication.rows().ok()?.rows;
+        // Its own row would give the outcome away.
+        rows.retain(|row| row.version != written.version);
+        expected_of_probe(&rows, written.quorum, &follower, ms(read.sent_after))
+    });
     let response = ProbeResponse {
         status: SuccessStatus::Success,
         follower: &follower,
@@ -91,6 +102,7 @@ async fn answer_probe(api: &Api, request: Request) -> Result<Response, ApiError>
         sent_ms: read.as_ref().map(|read| ms(read.sent_after)),
         seen_ms: read.as_ref().map(|read| ms(read.seen_after)),
         stale: read.map(|read| read.is_stale),
+        expected,
         node_id: &api.node_id,
     };
     Ok(serialized(&response, 0))

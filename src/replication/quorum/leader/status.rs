@@ -86,6 +86,7 @@ impl Shared {
         rows.settle(serving, Instant::now());
         RecordedRows {
             rows: rows.settled(),
+            cycles_us: rows.cycles_us(),
             every,
             mode: Mode::Quorum,
             write_quorum: self.write_quorum(),

@@ -262,6 +262,7 @@ impl Shared {
             mode: Mode::Quorum,
             committed_at: None,
             followers: names.map(name).collect(),
+            cycle_us: self.env.observer.take_cycle_us(),
         };
         self.env.observer.recorder().begin(begun, serving_bits(members));
     }

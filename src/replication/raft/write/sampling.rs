@@ -62,6 +62,7 @@ pub(crate) fn record_rows(
             mode: Mode::Raft,
             committed_at: Some(committed_at),
             followers: followers.iter().map(|follower| follower.node_id.clone()).collect(),
+            cycle_us: rows.observer().take_cycle_us(),
         };
         rows.committed(index, row, followers);
     }
@@ -78,9 +79,13 @@ pub(crate) fn recorded_rows(cluster: &Cluster) -> Result<RecordedRows, NotLeadin
     // Without new writes nobody else notices that a member is down, and its last rows would stay open.
     rows.settle(&followers);
     // Not within the expression below: `every` takes the lock that is always taken before this one.
-    let settled = rows.observer().recorder().settled();
+    let (settled, cycles_us) = {
+        let recorder = rows.observer().recorder();
+        (recorder.settled(), recorder.cycles_us())
+    };
     Ok(RecordedRows {
         rows: settled,
+        cycles_us,
         every: rows.every(),
         mode: Mode::Raft,
         write_quorum: cluster.quorum(None).map_or(0, |quorum| quorum.followers),
