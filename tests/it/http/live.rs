@@ -93,7 +93,7 @@ fn a_row_has_the_time_since_the_request_before_it_on_its_connection() {
             "PUT /kv/k HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\ncontent-length: 1\r\n\r\n1";
         stream.get_mut().write_all(request.as_bytes()).unwrap();
         stream.read_until(b'}', &mut Vec::new()).unwrap();
-        std::thread::sleep(std::time::Duration::from_millis(30));
+        std::thread::sleep(Duration::from_millis(30));
     }
     let rows = cluster.nodes[0].text("GET", "/predict/rows", None).1;
     let cycle_us = |row: &str| serde_json::from_str::<Value>(row).unwrap()["cycle_us"].as_u64();
