@@ -19,11 +19,11 @@ export RUSTFLAGS="-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4
 -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
 -Cllvm-args=-sanitizer-coverage-trace-compares -Ccodegen-units=16"
 built="${CARGO_TARGET_DIR:-$PWD/target}/fuzz"
-cargo build --profile fuzz --quiet --locked -p quorate-fuzz --target "$host" --target-dir "$built/build"
+cargo build --profile fuzz --quiet --locked -p quorate-fuzz --examples --target "$host" --target-dir "$built/build"
 
 run() {
   mkdir -p "$built/$1" "$built/found"
-  if "$built/build/$host/fuzz/$1" "$built/$1" "fuzz/seeds/$1" -max_total_time="$seconds" -timeout=10 -rss_limit_mb=2048 \
+  if "$built/build/$host/fuzz/examples/$1" "$built/$1" "fuzz/seeds/$1" -max_total_time="$seconds" -timeout=10 -rss_limit_mb=2048 \
     -artifact_prefix="$built/found/$1-" -print_final_stats=1 >"$built/$1.log" 2>&1; then
     printf 'fuzz: %s passed, %s inputs\n' "$1" "$(sed -n 's/^stat::number_of_executed_units: *//p' "$built/$1.log")"
   else

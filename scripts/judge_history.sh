@@ -5,6 +5,6 @@ set -eu
 history=$(realpath "$1")
 cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-$PWD/target}
-cargo build --quiet --locked -p quorate-judge
-"$target/debug/judge" --falsified "$history"
-"$target/debug/judge" "$history"
+cargo build --quiet --locked -p quorate-judge --example judge
+"$target/debug/examples/judge" --falsified "$history"
+"$target/debug/examples/judge" "$history"

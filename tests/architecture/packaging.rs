@@ -1,11 +1,13 @@
-//! What ships with the program: the container files and the vendored script.
+//! What ships with the program: the crate, the container files and the vendored script.
 
 use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use quorate::config::SETTINGS;
 use sha2::{Digest, Sha256};
 
-use crate::files::{read, root};
+use crate::files::{files, read, root};
 
 /// Variables that a Dockerfile or a compose file gives to nodes and that are no settings: `ENV A=1 B=2`, `A: 1`.
 fn check_environment(file: &str, known: &[&str]) -> Vec<String> {
@@ -44,4 +46,53 @@ fn the_vendored_script_is_as_it_was_published() {
     let script = fs::read(root().join("ui/uplot.iife.min.js")).unwrap();
     let published = "2d27e8ad3d228164525ce213f9dc716f39b4e3aee0cc773fb3491c96cf4921a2";
     assert_eq!(format!("{:x}", Sha256::digest(script)), published);
+}
+
+fn cargo(args: &str) -> String {
+    let output = Command::new(env!("CARGO")).args(args.split(' ')).current_dir(root()).output().unwrap();
+    assert!(output.status.success(), "cargo {args}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Keeps out "multiple packages with binaries" from `cargo install --git`.
+#[test]
+fn only_the_product_has_a_binary() {
+    let metadata: serde_json::Value =
+        serde_json::from_str(&cargo("metadata --offline --no-deps --format-version 1")).unwrap();
+    let packages = metadata["packages"].as_array().unwrap();
+    let targets = packages.iter().flat_map(|package| package["targets"].as_array().unwrap());
+    let binaries = targets.filter(|target| target["kind"][0] == "bin").map(|target| &target["name"]);
+    assert_eq!(Vec::from_iter(binaries), ["quorate"]);
+
+    // It also finds packages outside the workspace.
+    let nested = ["benches", "contrib", "examples", "fuzz", "scripts", "tests", "tools", "ui"];
+    let mut manifests =
+        nested.iter().flat_map(|directory| files(directory, "")).filter(|path| path.ends_with("Cargo.toml"));
+    let is_member = |path: &Path| {
+        packages.iter().any(|package| package["manifest_path"].as_str() == root().join(path).to_str())
+    };
+    assert_eq!(manifests.find(|path| !is_member(path)), None);
+}
+
+/// Keeps out a crate that builds only in the checkout: `cargo package` leaves out the directories of other packages.
+#[test]
+fn the_crate_has_every_file_that_its_sources_include() {
+    let listed = cargo("package --offline --list --allow-dirty");
+    let packaged: Vec<PathBuf> =
+        listed.lines().filter_map(|path| root().join(path).canonicalize().ok()).collect();
+    let mut needed =
+        [files("src", ""), files("ui", ""), files("tools", ""), vec!["build.rs".into()]].concat();
+    let sources = needed.len();
+    for source in [files("src", ".rs"), files("tools", ".rs")].concat() {
+        let text = read(&source);
+        let starts = ["include_str!(\"", "include_bytes!(\"", "#[path = \""];
+        let paths = starts
+            .iter()
+            .flat_map(|start| text.split(start).skip(1))
+            .filter_map(|rest| rest.split('"').next());
+        needed.extend(paths.map(|path| source.with_file_name(path)));
+    }
+    assert!(needed.len() > sources, "no include was found");
+    needed.retain(|path| !packaged.contains(&root().join(path).canonicalize().unwrap()));
+    assert_eq!(needed, Vec::<PathBuf>::new());
 }

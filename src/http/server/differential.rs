@@ -89,7 +89,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_guard_and_hyper_read_damaged_requests_alike() {
-        let requests = include_bytes!("../../../fuzz/seeds/requests/pipeline");
+        let requests = include_bytes!("../../../tests/fixtures/pipeline");
         let mut served = [0; 6];
         for seed in 0..3_000 {
             let (mut rng, mut bytes) = (fastrand::Rng::with_seed(seed), requests.to_vec());
