@@ -322,8 +322,17 @@ fn the_tour_is_true() {
 fn the_first_screen_of_the_readme_is_true() {
     let readme = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/README.md")).unwrap();
     let blocks = blocks(readme.split("\n## ").next().unwrap());
-    assert!(blocks[0].text.starts_with(&format!("{CARGO} cluster ")), "{}", blocks[0].text);
-    let cluster = Cluster::start(&["--followers", "5"]);
+    let commands = blocks
+        .iter()
+        .flat_map(|block| block.text.lines())
+        .map(|line| line.split(" #").next().unwrap().trim());
+    let commands = Vec::from_iter(commands);
+    for command in
+        ["cargo install --locked --path .", "quorate cluster", "docker compose up --build", "cargo test"]
+    {
+        assert!(commands.contains(&command), "{command}");
+    }
+    let cluster = Cluster::start(&[]);
     let ports = cluster.nodes.iter().map(|node| node.1.rsplit(':').next().unwrap().to_owned()).collect();
     let tour = Tour { ports, printed: String::new(), prelude: String::new(), counts_followers: true };
     tour.check(&blocks[1].text);
@@ -370,18 +379,31 @@ quorate() {
 }
 "#;
 
-/// Runs the recipes, but those of the `other` mode.
-fn check_recipes(cluster: &Cluster, other: &str) {
+/// Runs the recipes, but those of the `other` mode, on the cluster that the page starts in its line `nth_start`. Only the port of its
+/// introduction is changed, and the shell gets no variable that the page does not set.
+fn check_recipes(nth_start: usize, other: &str) {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/recipes.md")).unwrap();
-    let port = |url: &String| url.rsplit(':').next().unwrap().to_owned();
+    let (setup, page) = page.split_once("\n## ").unwrap();
+    assert!(!page.contains("localhost") && !page.contains("127.0.0.1"), "a recipe has an address of its own");
+    let [Block { text: starts, .. }, Block { text: export, .. }] = &blocks(setup)[..] else {
+        panic!("the page begins with the commands of two terminals")
+    };
+    let start = starts.lines().nth(nth_start).unwrap().split(" #").next().unwrap();
+    let (options, port) =
+        start.strip_prefix("quorate cluster ").unwrap().split_once(" --base-port ").unwrap();
+    let url = format!("http://127.0.0.1:{}", port.trim());
+    assert_eq!(*export, format!("export QUORATE_URL={url}\n"));
+    let cluster = Cluster::start(&Vec::from_iter(options.split(' ')));
+    let export = export.replace(&url, &cluster.nodes[0].1);
+
     let binary = std::path::Path::new(env!("CARGO_BIN_EXE_quorate"));
     let lost =
         std::env::temp_dir().join(format!("quorate-lost-{}-{:x}", std::process::id(), fastrand::u64(..)));
     let path = binary.parent().unwrap().display();
     let mut tour = Tour {
-        ports: cluster.nodes.iter().map(|node| port(&node.1)).collect(),
+        ports: Vec::new(),
         printed: String::new(),
-        prelude: format!("set -o pipefail; PATH=$PATH:{path}; LOST={}\n{LOSSY}", lost.display()),
+        prelude: format!("set -o pipefail; PATH={path}:$PATH; LOST={}\n{export}{LOSSY}", lost.display()),
         counts_followers: other == "raft",
     };
     tour.require_jq();
@@ -413,12 +435,12 @@ fn check_recipes(cluster: &Cluster, other: &str) {
 
 #[test]
 fn the_recipes_are_true_in_quorum_mode() {
-    check_recipes(&Cluster::start(&["--followers", "3"]), "raft");
+    check_recipes(0, "raft");
 }
 
 #[test]
 fn the_recipes_are_true_in_raft_mode() {
-    check_recipes(&Cluster::start(&["--mode", "raft", "--nodes", "3"]), "quorum");
+    check_recipes(1, "quorum");
 }
 
 #[test]
