@@ -18,6 +18,7 @@
 //!    address     [url]         where a node is
 //!    net                       the listener, and the resolver of host names
 //!    mode                      quorum or raft
+//!    input                     encodings, booleans and quorums as people write them
 //!    units                     durations and sizes as text
 //! ```
 //!
@@ -33,6 +34,7 @@ pub mod bench;
 pub mod cli;
 pub mod config;
 pub(crate) mod http;
+mod input;
 #[cfg(feature = "internals")]
 pub mod internals;
 pub mod mode;

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-const NANOS: [(&str, u64); 9] = [
+const NANOS: [(&str, u64); 10] = [
     ("ns", 1),
     ("us", 1_000),
     ("\u{b5}s", 1_000),  // the micro sign
@@ -18,14 +18,15 @@ const NANOS: [(&str, u64); 9] = [
     ("m", 60_000_000_000),
     ("min", 60_000_000_000),
     ("h", 3_600_000_000_000),
+    ("d", 86_400_000_000_000),
 ];
 
-/// Reads a duration: a decimal number and one of `ns`, `us`, `ms`, `s`, `m`, `h`. The error says what is wrong.
+/// Reads a duration: a decimal number and one of `ns`, `us`, `ms`, `s`, `m`, `h`, `d`. The error says what is wrong.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let text = text.trim();
     let (number, unit) = split_unit(text);
     if number.is_empty() {
-        return Err("it is not a duration: write a number and a unit (ns, us, ms, s, m, h)".into());
+        return Err("it is not a duration: write a number and a unit (ns, us, ms, s, m, h, d)".into());
     }
     let is_zero = number.bytes().all(|byte| byte == b'0');
     if unit.is_empty() && is_zero {
@@ -35,7 +36,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
         return Err(format!("the number has no unit: write {number}ms or {number}s"));
     }
     let Some((_, nanos)) = NANOS.iter().find(|(name, _)| *name == unit) else {
-        return Err(format!("the unit {unit:?} is not known: write ns, us, ms, s, m or h"));
+        return Err(format!("the unit {unit:?} is not known: write ns, us, ms, s, m, h or d"));
     };
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let is_digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
@@ -122,6 +123,7 @@ mod tests {
             (" 1.5 s ", 1_500_000_000),
             ("1m", 60_000_000_000),
             ("1h", 3_600_000_000_000),
+            ("7d", 604_800_000_000_000),
             ("7ns", 7),
             ("1.0ns", 1),
             ("100\u{3bc}s", 100_000),

@@ -9,6 +9,7 @@ use serde_json::value::RawValue;
 use super::CliError;
 use super::output::remark;
 use crate::config::format_size;
+use crate::input::{Content, to_utf8};
 
 /// The most that is read from a file or from standard input. A node refuses far less (`MAX_BODY_BYTES`); this only keeps
 /// an endless input from filling the memory here.
@@ -16,28 +17,35 @@ const VALUE_BYTES_MAX: usize = 64 << 20;
 
 /// Reads the value that `argument` stands for.
 pub(super) fn read(argument: &str, is_text: bool) -> Result<Box<RawValue>, CliError> {
-    let text = match argument.strip_prefix('@') {
+    if is_text {
+        let text = resolve(argument, Content::Text)?;
+        return serde_json::value::to_raw_value(&text).map_err(|error| CliError::Failed(error.to_string()));
+    }
+    let text = resolve(argument, Content::Json)?;
+    serde_json::from_str(&text).map_err(|error| not_json(&text, &error))
+}
+
+/// The text of the argument itself, of `@FILE`, or of standard input for `-`.
+pub(super) fn resolve(argument: &str, content: Content) -> Result<String, CliError> {
+    match argument.strip_prefix('@') {
         _ if argument == "-" => {
             if io::stdin().is_terminal() {
                 remark("reading the value from the terminal; Ctrl-D ends it");
             }
-            read_all(io::stdin().lock(), "standard input")?
+            read_all(io::stdin().lock(), "standard input", content)
         }
-        Some("") => return Err(usage("the value @ names no file: write @FILE")),
-        Some(literal) if literal.starts_with('@') => literal.to_owned(),
+        Some("") => Err(usage("the value @ names no file: write @FILE")),
+        Some(literal) if literal.starts_with('@') => Ok(literal.to_owned()),
         Some(path) => {
             let file = File::open(path).map_err(|error| usage(format!("cannot read {path}: {error}")))?;
-            read_all(file, path)?
+            read_all(file, path, content)
         }
-        None => argument.to_owned(),
-    };
-    if is_text {
-        return serde_json::value::to_raw_value(&text).map_err(|error| CliError::Failed(error.to_string()));
+        // `"$(cat FILE)"` keeps a byte order mark.
+        None => read_all(argument.as_bytes(), "the argument", content),
     }
-    serde_json::from_str(&text).map_err(|error| not_json(&text, &error))
 }
 
-fn read_all(input: impl Read, name: &str) -> Result<String, CliError> {
+fn read_all(input: impl Read, name: &str, content: Content) -> Result<String, CliError> {
     let mut bytes = Vec::new();
     input
         .take(VALUE_BYTES_MAX as u64 + 1)
@@ -49,9 +57,11 @@ fn read_all(input: impl Read, name: &str) -> Result<String, CliError> {
             format_size(VALUE_BYTES_MAX)
         )));
     }
-    String::from_utf8(bytes).map_err(|error| {
+    let bytes =
+        to_utf8(&bytes, content).map_err(|problem| usage(format!("cannot read {name}: {problem}")))?;
+    String::from_utf8(bytes.into_owned()).map_err(|error| {
         let at = error.utf8_error().valid_up_to();
-        usage(format!("{name} is not UTF-8 (byte {at}): encode it first, for example with base64"))
+        usage(format!("{name} is not UTF-8 (byte {at}): save text as UTF-8, and encode other data, for example with base64"))
     })
 }
 
@@ -99,9 +109,9 @@ mod tests {
 
     #[test]
     fn input_is_bounded_and_must_be_utf8() {
-        let endless = read_all(io::repeat(b'1'), "input").unwrap_err();
+        let endless = read_all(io::repeat(b'1'), "input", Content::Json).unwrap_err();
         assert!(endless.message().contains("64MiB"), "{endless:?}");
-        let binary = read_all(&b"ab\xff"[..], "input").unwrap_err();
+        let binary = read_all(&b"ab\xff"[..], "input", Content::Json).unwrap_err();
         assert!(binary.message().contains("not UTF-8 (byte 2)"), "{binary:?}");
     }
 }

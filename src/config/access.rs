@@ -3,17 +3,11 @@
 use super::raw::Setting;
 use super::raw::names::*;
 use super::values::Check;
+use crate::input::parse_bool;
 
 impl Check<'_> {
     pub(super) fn switch(&mut self, setting: &Setting) -> bool {
-        match self.given(setting).unwrap_or(setting.default) {
-            "1" => true,
-            "0" => false,
-            _ => {
-                self.reject(setting, "it must be 0 or 1");
-                false
-            }
-        }
+        self.read(setting, |text| parse_bool(text).map_err(|problem| format!("it {problem}")), |_| Ok(()))
     }
 
     pub(super) fn allowed_hosts(&mut self) -> Vec<String> {

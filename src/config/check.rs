@@ -13,6 +13,7 @@ use super::raw::names::*;
 use super::values::{Check, parse_peer};
 use super::{BackupConfig, Config, LeaderConfig, Limits, LogFormat, ObserveConfig, RoleConfig};
 use crate::address::PeerUrl;
+use crate::input::QuorumSize;
 use crate::units::{format_duration, format_size};
 
 /// Followers of one leader, at most.
@@ -253,7 +254,13 @@ impl Check<'_> {
             Some(NodeRole::Follower | NodeRole::Member) | None => Vec::new(),
             Some(NodeRole::Leader) => self.followers(),
         };
-        let write_quorum = self.number(&WRITE_QUORUM, 1..=FOLLOWERS_MAX);
+        let parse = |text: &str| {
+            let quorum =
+                text.parse::<QuorumSize>().map(|quorum| quorum.of(followers.len().clamp(1, FOLLOWERS_MAX)));
+            let quorum = quorum.ok().filter(|quorum| *quorum <= FOLLOWERS_MAX);
+            quorum.ok_or_else(|| format!("it must be a whole number from 1 to {FOLLOWERS_MAX}, or all"))
+        };
+        let write_quorum = self.read(&WRITE_QUORUM, parse, |_| Ok(()));
         // Wrong by itself: the example must fit these followers.
         let wrong = self.errors.errors.iter_mut().find(|wrong| wrong.variable == WRITE_QUORUM.name);
         if let Some(wrong) = wrong.filter(|_| !followers.is_empty()) {

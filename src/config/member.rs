@@ -8,6 +8,7 @@ use super::raw::names::*;
 use super::values::Check;
 use super::{MemberConfig, Synchronous};
 use crate::address::PeerUrl;
+use crate::input::QuorumSize;
 use crate::units::format_duration;
 
 impl Check<'_> {
@@ -19,14 +20,7 @@ impl Check<'_> {
         heartbeat: Duration,
     ) -> MemberConfig {
         let peers = self.given(&PEERS).map(|text| self.addresses(&PEERS, text, "member")).unwrap_or_default();
-        let bootstrap = match self.given(&BOOTSTRAP).unwrap_or(BOOTSTRAP.default) {
-            "1" | "true" => true,
-            "0" | "false" => false,
-            _ => {
-                self.reject(&BOOTSTRAP, "it must be 1 or 0");
-                false
-            }
-        };
+        let bootstrap = self.switch(&BOOTSTRAP);
         let expect_nodes =
             self.given(&EXPECT_NODES).map(|_| self.number(&EXPECT_NODES, 1..=EXPECT_NODES_MAX));
         let election_timeout_min = self.duration(&ELECTION_TIMEOUT_MIN, SHORTEST..=MINUTE);
@@ -61,13 +55,13 @@ impl Check<'_> {
         }
         let data_dir = self.given(&DATA_DIR).map_or_else(|| format!("./data/{node_id}"), str::to_owned);
         // Its form has been checked already, for either mode.
-        let write_quorum = self.given(&WRITE_QUORUM).and_then(|text| text.parse().ok());
+        let write_quorum = self.given(&WRITE_QUORUM).and_then(|text| text.parse::<QuorumSize>().ok());
         MemberConfig {
             data_dir: data_dir.into(),
             peers,
             bootstrap,
             expect_nodes,
-            write_quorum,
+            write_quorum: write_quorum.map(|quorum| quorum.of(usize::MAX)),
             election_timeout_min,
             election_timeout_max,
             snapshot_every,

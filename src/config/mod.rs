@@ -12,6 +12,7 @@ mod fallback;
 mod in_force;
 mod member;
 mod memory;
+mod quotes;
 mod raw;
 mod system;
 #[cfg(test)]
@@ -145,7 +146,7 @@ pub struct MemberConfig {
     pub bootstrap: bool,
     /// `EXPECT_NODES`; `None`: the node forms a cluster only if `BOOTSTRAP` says so.
     pub expect_nodes: Option<u64>,
-    /// `WRITE_QUORUM`; `None`: the followers that a majority needs.
+    /// `WRITE_QUORUM`; `None`: the followers that a majority needs; `usize::MAX`: all that vote.
     pub write_quorum: Option<usize>,
     /// `ELECTION_TIMEOUT_MIN`.
     pub election_timeout_min: Duration,
@@ -269,6 +270,7 @@ impl Loaded {
             }
         }
         vars.extend(overrides.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
+        warnings.extend(quotes::remove(&mut vars));
         fallback::load(vars, errors, warnings, available_memory())
     }
 
@@ -289,13 +291,14 @@ impl Config {
     /// A `Config` does not hold `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES` and `PEER_STREAM`: a node takes them from the
     /// environment of its process. Here they only scale the defaults of buffers, and give a warning.
     pub fn from_vars(vars: impl IntoIterator<Item = (String, String)>) -> Result<Config, Complaints> {
-        let vars: Vec<(String, String)> = vars.into_iter().collect();
+        let mut vars: Vec<(String, String)> = vars.into_iter().collect();
+        let mut warnings = quotes::remove(&mut vars);
         let raw = read(vars.clone());
         let misplaced = ProcessConfig::settings().filter(|setting| setting.given(&raw).is_some());
         let warn =
             |setting: Setting| format!("{} is enforced only if it is set in the environment", setting.name);
-        let loaded =
-            fallback::load(vars, ConfigErrors::default(), misplaced.map(warn).collect(), available_memory());
+        warnings.extend(misplaced.map(warn));
+        let loaded = fallback::load(vars, ConfigErrors::default(), warnings, available_memory());
         loaded.map(Loaded::log_warnings).map_err(|wrong| Complaints(wrong.errors))
     }
 }
@@ -316,7 +319,9 @@ impl ProcessConfig {
     /// Reads them. `quorate serve` has rejected wrong values by then.
     pub(crate) fn from_env() -> ProcessConfig {
         let value = |name: &str| Some((name.to_owned(), std::env::var_os(name)?.into_string().ok()?));
-        let raw = read(ProcessConfig::settings().filter_map(|setting| value(setting.name)));
+        let mut vars = Vec::from_iter(ProcessConfig::settings().filter_map(|setting| value(setting.name)));
+        quotes::remove(&mut vars);
+        let raw = read(vars);
         let mut check = values::Check { raw: &raw, errors: ConfigErrors::default() };
         let peer_stream = check.switch(&raw::names::PEER_STREAM);
         ProcessConfig { memory: MemoryConfig::of(&raw, available_memory()), peer_stream }

@@ -60,7 +60,7 @@ settings! {
     port PORT = "5000", "5000", "port to listen on; 0 lets the system choose";
     advertise ADVERTISE = "", "node1.example.org:5000", "host:port under which others reach this node; the address it listens on if not set";
     followers FOLLOWERS = "", "http://127.0.0.1:8001,http://127.0.0.1:8002,http://127.0.0.1:8003", "leader: its followers, separated by commas";
-    write_quorum WRITE_QUORUM = "3", "3", "followers that must hold a write before it is acknowledged; in raft mode a majority if not set";
+    write_quorum WRITE_QUORUM = "3", "3", "followers that must hold a write before it is acknowledged, or all; in raft mode a majority if not set";
     min_delay MIN_DELAY = "0.1ms", "0.1ms", "leader: shortest delay injected before an entry goes to a follower";
     max_delay MAX_DELAY = "1ms", "1ms", "leader: longest delay injected before an entry goes to a follower";
     data_dir DATA_DIR = "", "./data/node1", "raft mode: the folder of this node's data; ./data/<NODE_ID> if not set";

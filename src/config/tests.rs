@@ -232,7 +232,7 @@ fn wrong_settings_of_raft_mode_are_refused_by_name() {
     for (more, expected) in [
         (&[("ROLE", "leader")][..], &["ROLE"][..]),
         (&[("FOLLOWERS", "a:1")], &["FOLLOWERS"]),
-        (&[("BOOTSTRAP", "yes")], &["BOOTSTRAP"]),
+        (&[("BOOTSTRAP", "maybe")], &["BOOTSTRAP"]),
         (&[("PEERS", "a:1,b")], &["PEERS"]),
         (&[("PEERS", "a:1,http://A:1/")], &["PEERS"]),
         (&[("ELECTION_TIMEOUT_MIN", "300ms")], &["ELECTION_TIMEOUT_MIN"]),
@@ -355,4 +355,34 @@ fn common_mistakes_in_a_list_of_addresses_are_named() {
         let result = check(&[("MODE", mode)], &[]);
         assert_eq!(variables(&result), ["MODE"], "one mistake, one error: {result:?}");
     }
+}
+
+fn from_vars(vars: &[(&str, &str)]) -> Config {
+    Config::from_vars(vars.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))).unwrap()
+}
+
+#[test]
+fn every_setting_but_the_token_means_the_same_in_quotes() {
+    for setting in SETTINGS {
+        let load = |value: &str| {
+            let raft = ["DATA_DIR", "PEERS", "BOOTSTRAP"].contains(&setting.name);
+            let base = if raft { &[("MODE", "raft")] } else { LEADER };
+            format!("{:?}", from_vars(&[base, &[(setting.name, value)]].concat()))
+        };
+        for quote in ['"', '\''] {
+            let is_same = load(&format!("{quote}{}{quote}", setting.example)) == load(setting.example);
+            assert_eq!(is_same, setting.name != "CLUSTER_TOKEN", "{}", setting.name);
+        }
+    }
+}
+
+#[test]
+fn switches_and_the_quorum_take_words() {
+    let config = from_vars(&[LEADER, &[("WRITE_QUORUM", "all"), ("ALLOW_FAULTS", "true")]].concat());
+    assert!(config.allow_faults);
+    assert!(matches!(config.role, RoleConfig::Leader(LeaderConfig { write_quorum: 5, .. })));
+    let config = from_vars(&[("MODE", "raft"), ("WRITE_QUORUM", "ALL"), ("BOOTSTRAP", "Yes")]);
+    let RoleConfig::Member(member) = config.role else { panic!("not a member") };
+    assert_eq!((member.write_quorum, member.bootstrap), (Some(usize::MAX), true));
+    assert!(check(FOLLOWER, &[("WRITE_QUORUM", "all"), ("PEER_STREAM", "off")]).is_ok());
 }

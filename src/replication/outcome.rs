@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::reason::Reason;
+use crate::input::QuorumSize;
 use crate::store::{
     Change, Entry, Key, Transaction, TransactionError, TransactionOutcome, Value, Version, Versioned,
 };
@@ -15,7 +16,7 @@ pub struct Write {
     pub key: Key,
     /// The change of the key.
     pub change: Change,
-    /// The quorum for this write alone; `None` means `WRITE_QUORUM`.
+    /// The quorum for this write alone; `None` means `WRITE_QUORUM`, and `u64::MAX` all followers.
     pub quorum: Option<u64>,
     /// Only if the key's version is this one now (0: the key must not exist).
     pub if_version: Option<Version>,
@@ -50,7 +51,7 @@ impl Written {
 pub struct TransactionRequest {
     /// The transaction, already checked against the limits.
     pub transaction: Arc<Transaction>,
-    /// The quorum for this transaction alone; `None` means `WRITE_QUORUM`.
+    /// The quorum for this transaction alone; `None` means `WRITE_QUORUM`, and `u64::MAX` all followers.
     pub quorum: Option<u64>,
 }
 
@@ -133,8 +134,8 @@ pub enum WriteError {
 
 /// Checks `quorum=R` of a read against the nodes there are.
 pub(crate) fn check_read_quorum(asked: u64, nodes: usize) -> Result<usize, ReadError> {
-    match usize::try_from(asked) {
-        Ok(quorum) if (1..=nodes).contains(&quorum) => Ok(quorum),
+    match QuorumSize(asked).of(nodes) {
+        quorum if (1..=nodes).contains(&quorum) => Ok(quorum),
         _ => Err(ReadError::Invalid(format!(
             "quorum={asked}: for a read it counts nodes, this one included, so it must be from 1 to {nodes}"
         ))),

@@ -38,11 +38,13 @@ const COMPONENTS: &[Component] = &[
     component(0, "address", Some("url")),
     component(0, "net", None),
     component(0, "mode", None),
+    component(0, "input", None),
     component(0, "units", None),
 ];
 
 /// Imports on the same layer that are meant to be.
-const NEIGHBOURS: &[(&str, &str)] = &[("main", "cli"), ("store", "mode"), ("store", "units")];
+const NEIGHBOURS: &[(&str, &str)] =
+    &[("main", "cli"), ("store", "mode"), ("store", "units"), ("store", "input")];
 
 /// Modules that may import less than their layer would allow: only what begins with one of these.
 const NARROW: &[(&str, &[&str])] = &[
@@ -178,12 +180,15 @@ fn check_layers(source: &Source) -> Vec<String> {
     wrong.map(|target| format!("{} (layer {}) imports {target}", source.module, own.layer)).collect()
 }
 
+/// Any module may import `input`, so that none needs spellings of its own.
 fn check_narrow(source: &Source) -> Vec<String> {
     let rules = NARROW.iter().filter(|(module, _)| is_within(&source.module, module));
     rules
         .flat_map(|(module, allowed)| {
             let is_allowed = |target: &String| {
-                is_within(target, module) || allowed.iter().any(|prefix| is_within(target, prefix))
+                is_within(target, module)
+                    || is_within(target, "input")
+                    || allowed.iter().any(|prefix| is_within(target, prefix))
             };
             imports(source).into_iter().filter(move |target| !is_allowed(target))
         })

@@ -35,6 +35,8 @@ const PURE: &[&str] = &[
     "http/server/head.rs",
     "http/codec/json.rs",
     "http/codec/query.rs",
+    "input/encoding.rs",
+    "input/words.rs",
     "observe/buckets.rs",
     "observe/predict/bands.rs",
     "observe/predict/calibration.rs",

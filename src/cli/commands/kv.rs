@@ -13,6 +13,7 @@ use crate::cli::target::{
     Effect, NodeRequest, QueryParams, Target, Token, is_success, not_understood, refused,
 };
 use crate::cli::{CliError, value};
+use crate::input::QuorumSize;
 use crate::wire::{DataItem, DataPage, Epoch, HttpResponse};
 
 /// Entries that `data` asks for at a time.
@@ -21,9 +22,9 @@ const PAGE_ENTRIES: u64 = 1_000;
 /// Options of a write.
 #[derive(Args)]
 struct WriteOptions {
-    /// Wait for N followers to hold this write, instead of WRITE_QUORUM
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    quorum: Option<u64>,
+    /// Wait for N followers, or all, to hold this write, instead of WRITE_QUORUM
+    #[arg(long, value_name = "N")]
+    quorum: Option<QuorumSize>,
     /// Only if the key is at version V now (0: if it does not exist); otherwise the exit code is 4
     #[arg(long, value_name = "V")]
     if_version: Option<u64>,
@@ -119,12 +120,12 @@ pub(crate) struct GetArgs {
     /// Raft mode: the answer reflects every write that was acknowledged before
     #[arg(long, conflicts_with_all = ["quorum", "min_acks"])]
     linearizable: bool,
-    /// Ask R nodes, this one included, and print the newest value
-    #[arg(long, value_name = "R", value_parser = clap::value_parser!(u64).range(1..))]
-    quorum: Option<u64>,
-    /// Quorum mode, at the leader: wait until N followers hold the answer. Linearizable if N is at least WRITE_QUORUM
-    #[arg(long, value_name = "N", conflicts_with = "quorum", value_parser = clap::value_parser!(u64).range(1..))]
-    min_acks: Option<u64>,
+    /// Ask R nodes or all, this one included, and print the newest value
+    #[arg(long, value_name = "R")]
+    quorum: Option<QuorumSize>,
+    /// Quorum mode, at the leader: wait until N followers, or all, hold the answer. Linearizable if N is at least WRITE_QUORUM
+    #[arg(long, value_name = "N", conflicts_with = "quorum")]
+    min_acks: Option<QuorumSize>,
     /// Wait until the node holds every write up to version V
     #[arg(long, value_name = "V")]
     min_version: Option<u64>,

@@ -1,6 +1,5 @@
 //! `quorate predict`: what every quorum would cost and buy. A node is asked, or the same digits are worked out from a file of rows.
 
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -9,6 +8,7 @@ use serde::Deserialize;
 use crate::cli::output::table;
 use crate::cli::target::{Effect, QueryParams, Target};
 use crate::cli::{CliError, print};
+use crate::input;
 use crate::observe::predict::{Question, WhatIf, predict};
 use crate::observe::rows::decode;
 
@@ -98,12 +98,10 @@ pub(crate) async fn run(args: PredictArgs) -> Result<(), CliError> {
 }
 
 fn read(file: &Path) -> std::io::Result<String> {
-    if file.as_os_str() != "-" {
-        return std::fs::read_to_string(file);
+    if file.as_os_str() == "-" {
+        return std::io::read_to_string(input::reader(std::io::stdin().lock())?);
     }
-    let mut text = String::new();
-    std::io::stdin().read_to_string(&mut text)?;
-    Ok(text)
+    std::io::read_to_string(input::reader(std::io::BufReader::new(std::fs::File::open(file)?))?)
 }
 
 /// A line for each quorum.

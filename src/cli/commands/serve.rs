@@ -185,7 +185,7 @@ fn settings_help() -> String {
         }
     }
     text.push_str(
-        "\nSizes are in bytes, or with KiB, MiB, GiB; durations need a unit (but 0):\nns, us, ms, s, m, h.",
+        "\nSizes are in bytes, or with KiB, MiB, GiB; durations need a unit (but 0):\nns, us, ms, s, m, h, d.",
     );
     text
 }

@@ -1,12 +1,13 @@
 //! `quorate txn`: several keys compared, changed and read in one step.
 
 use clap::Args;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use crate::cli::output::{shown_json, shown_key};
 use crate::cli::target::{Effect, NodeRequest, QueryParams, Target};
 use crate::cli::{CliError, value};
+use crate::input::{Content, QuorumSize};
 
 /// Arguments of `txn`.
 #[derive(Args)]
@@ -16,9 +17,9 @@ pub(crate) struct TxnArgs {
     /// For example {"if":[{"key":"a","version":3}],"then":[{"op":"write","key":"a","value":1},{"op":"delete","key":"b"}],
     /// "else":[{"op":"read","key":"a"}]}. If a comparison in `if` does not hold, `else` is carried out and the exit code is 4.
     transaction: String,
-    /// Wait for N followers to hold what it writes, instead of WRITE_QUORUM
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    quorum: Option<u64>,
+    /// Wait for N followers, or all, to hold what it writes, instead of WRITE_QUORUM
+    #[arg(long, value_name = "N")]
+    quorum: Option<QuorumSize>,
     /// Names the request: sent again with the same name, it is done once
     #[arg(long, value_name = "NAME")]
     retry_key: Option<String>,
@@ -39,8 +40,13 @@ struct OpFields<'a> {
     op: String,
     key: String,
     version: Option<u64>,
-    #[serde(borrow)]
+    #[serde(borrow, default, deserialize_with = "present")]
     value: Option<&'a RawValue>,
+}
+
+/// `null` is a value too, unlike a missing field.
+fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de RawValue>, D::Error> {
+    <&RawValue>::deserialize(deserializer).map(Some)
 }
 
 impl OpFields<'_> {
@@ -54,8 +60,11 @@ impl OpFields<'_> {
 pub(crate) async fn txn(args: TxnArgs) -> Result<(), CliError> {
     let TxnArgs { transaction, quorum, retry_key, target } = args;
     // No path of a file begins like this.
-    let is_text = transaction == "-" || transaction.trim_start().starts_with('{');
-    let body = value::read(&if is_text { transaction } else { format!("@{transaction}") }, false)?;
+    let is_path = transaction != "-" && !transaction.trim_start().starts_with(['{', '@', '\u{feff}']);
+    let text = value::resolve(&if is_path { format!("@{transaction}") } else { transaction }, Content::Json)?;
+    let body: &RawValue = serde_json::from_str(&text).map_err(|error| {
+        CliError::Usage(format!("the transaction is not JSON: {error}\nNothing was sent."))
+    })?;
     let request =
         NodeRequest::post("/txn", QueryParams::default().with("quorum", quorum), &body)?.named(retry_key);
     let (_, answer) = target.send(None, &request).await?;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::input::unquote;
 use crate::wire::PeerUrl;
 
 /// `http://host:port` and an optional path prefix, without a trailing slash, so that a route can be appended.
@@ -13,7 +14,11 @@ pub(in crate::cli) struct BaseUrl(String);
 impl BaseUrl {
     /// Takes what [`PeerUrl::parse`] does, followed by any path.
     pub(in crate::cli) fn parse(text: &str) -> Result<BaseUrl, String> {
-        let text = text.trim();
+        let text = unquote(text).unwrap_or(text).trim();
+        // A list was split at its commas before, and a path may end with a quote.
+        if text.starts_with(['"', '\'']) {
+            return Err("it begins with a quote: remove the quotes around the list".into());
+        }
         if text.contains(['?', '#']) {
             return Err("it must have no query and no fragment".into());
         }
@@ -49,6 +54,7 @@ mod tests {
         for (text, expected) in [
             ("LocalHost:8001/", "http://localhost:8001"),
             (" http://Host/KV-store/ ", "http://host:80/KV-store"),
+            ("\"http://host:81/a\"", "http://host:81/a"),
             ("[::1]:81/a/b", "http://[::1]:81/a/b"),
         ] {
             assert_eq!(BaseUrl::parse(text).unwrap().as_str(), expected);

@@ -3,15 +3,17 @@
 //! The body of a refused request is still read from the socket, up to a limit. Closing a socket with unread bytes sends
 //! a reset, which can destroy the answer before the client has seen why it was refused.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
-use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, EXPECT};
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::HeaderMap;
+use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, EXPECT};
 use futures::{Stream, StreamExt, TryStreamExt};
 
 use super::error::{ApiError, Code};
-use super::json;
+use super::media_type;
+use crate::input::{self, Content};
 
 /// Bytes of a refused body that are read and discarded, so that its sender receives the answer.
 const DISCARD_BYTES_MAX: usize = 16 << 20;
@@ -29,7 +31,7 @@ pub(crate) fn read(
     read_checked(headers, body, bytes_max, time_limit, check_type(headers))
 }
 
-/// The same for a body of text, for which [`is_text`] holds.
+/// The same for a body of any type.
 pub(crate) fn read_text(
     headers: &HeaderMap,
     body: Body,
@@ -39,15 +41,23 @@ pub(crate) fn read_text(
     read_checked(headers, body, bytes_max, time_limit, check_encoding(headers))
 }
 
-/// Returns true if a body is said to be `text/plain`, in UTF-8.
-pub(crate) fn is_text(headers: &HeaderMap) -> bool {
-    let mut types = headers.get_all(CONTENT_TYPE).iter();
-    let (Some(Ok(kind)), None) = (types.next().map(HeaderValue::to_str), types.next()) else { return false };
-    let mut parts = kind.split(';').map(str::trim);
-    let is_text = parts.next().is_some_and(|essence| essence.eq_ignore_ascii_case("text/plain"));
-    let charset =
-        parts.find_map(|part| part.split_once('=').filter(|(name, _)| name.eq_ignore_ascii_case("charset")));
-    is_text && charset.is_none_or(|(_, charset)| charset.trim_matches('"').eq_ignore_ascii_case("utf-8"))
+/// Makes UTF-8 of a client's body, which may have a byte order mark.
+pub(crate) fn decode(
+    headers: &HeaderMap,
+    body: Bytes,
+    content: Content,
+    bytes_max: usize,
+) -> Result<Bytes, ApiError> {
+    if !input::is_utf16(&body) {
+        media_type::check_unmarked(headers)?;
+    }
+    match input::to_utf8(&body, content).map_err(|problem| format!("the body cannot be read: {problem}"))? {
+        Cow::Borrowed(rest) if rest.len() == body.len() => Ok(body),
+        Cow::Borrowed(rest) => Ok(body.slice_ref(rest)),
+        // UTF-8 may be half as long again.
+        Cow::Owned(converted) if converted.len() > bytes_max => Err(too_large(bytes_max)),
+        Cow::Owned(converted) => Ok(converted.into()),
+    }
 }
 
 async fn read_checked(
@@ -78,13 +88,7 @@ pub(crate) fn announced_bytes(headers: &HeaderMap) -> Option<usize> {
 
 /// Checks that the body is said to be JSON, without a content encoding.
 fn check_type(headers: &HeaderMap) -> Result<(), ApiError> {
-    let mut types = headers.get_all(CONTENT_TYPE).iter();
-    let content_type = types.next();
-    if types.next().is_some() {
-        return Err(ApiError::invalid("the request has two content-type headers; send one"));
-    }
-    json::check_content_type(content_type.map(AsRef::as_ref))
-        .map_err(|problem| ApiError::new(Code::UnsupportedMediaType, problem))?;
+    media_type::check_json(headers)?;
     check_encoding(headers)
 }
 
@@ -170,6 +174,9 @@ pub(crate) fn too_large(bytes_max: usize) -> ApiError {
 
 #[cfg(test)]
 mod tests {
+    use axum::http::HeaderValue;
+    use axum::http::header::CONTENT_TYPE;
+
     use super::*;
 
     async fn status_of(headers: &[(axum::http::HeaderName, &'static str)], body: Body) -> Result<Bytes, u16> {

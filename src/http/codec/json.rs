@@ -17,6 +17,7 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use crate::config::parse_duration;
+use crate::input::{Content, to_utf8};
 use crate::store::Transaction;
 use crate::wire::Epoch;
 
@@ -106,7 +107,8 @@ fn check_field(name: &str) -> Result<(), String> {
 
 /// The same for a body that is otherwise ignored, whatever it is.
 pub(crate) fn check_ignored(body: &[u8]) -> Result<(), String> {
-    let fields: BTreeMap<String, Option<IgnoredAny>> = serde_json::from_slice(body).unwrap_or_default();
+    let body = to_utf8(body, Content::Json).unwrap_or_default();
+    let fields: BTreeMap<String, Option<IgnoredAny>> = serde_json::from_slice(&body).unwrap_or_default();
     fields.iter().filter(|(_, value)| value.is_some()).try_for_each(|(name, _)| check_field(name))
 }
 
@@ -205,26 +207,11 @@ pub(crate) fn check_key(key: &str, bytes_max: usize) -> Result<(), String> {
     }
 }
 
-/// Checks that a content type is JSON. Parameters do no harm, unless they name an encoding other than UTF-8.
-pub(crate) fn check_content_type(content_type: Option<&[u8]>) -> Result<(), String> {
-    let hint = "send the header `content-type: application/json` (curl: --json instead of -d)";
-    let Some(content_type) = content_type else {
-        return Err(format!("the request has no content type: {hint}"));
-    };
-    let text = String::from_utf8_lossy(content_type);
-    let mut parts = text.split(';').map(str::trim);
-    let essence = parts.next().unwrap_or_default();
-    if !essence.eq_ignore_ascii_case("application/json") {
-        return Err(format!("content type {essence:?} is not supported: {hint}"));
-    }
-    for parameter in parts {
-        let Some((name, value)) = parameter.split_once('=') else { continue };
-        let value = value.trim_matches('"');
-        if name.trim_end().eq_ignore_ascii_case("charset") && !value.eq_ignore_ascii_case("utf-8") {
-            return Err(format!("charset {value:?} is not supported: JSON is sent as UTF-8; {hint}"));
-        }
-    }
-    Ok(())
+/// Returns true if a value without a content type is meant as JSON. One that begins like an object, an array or a string is, so that a
+/// typing error in it is reported and not stored as text.
+pub(crate) fn is_meant_as_json(body: &[u8]) -> bool {
+    matches!(body.trim_ascii_start().first(), None | Some(b'{' | b'[' | b'"'))
+        || serde_json::from_slice::<IgnoredAny>(body).is_ok()
 }
 
 /// Reads a body that is one JSON value of any kind.
@@ -437,29 +424,6 @@ mod tests {
             .is_ok()
         );
         assert!(parse(r#"{"key":"k","value":{"123456789012345678901":1}}"#).is_ok());
-    }
-
-    #[test]
-    fn json_is_asked_for_and_other_encodings_are_refused() {
-        let check = |text: &str| check_content_type(Some(text.as_bytes()));
-        for good in [
-            "application/json",
-            "Application/JSON;charset=utf-8",
-            "application/json; charset=\"UTF-8\"",
-            "application/json ; x=y",
-        ] {
-            assert_eq!(check(good), Ok(()), "{good}");
-        }
-        for bad in [
-            "",
-            "text/plain",
-            "application/jsonp",
-            "application/x-www-form-urlencoded",
-            "application/json;charset=latin1",
-        ] {
-            assert!(check(bad).unwrap_err().contains("--json"), "{bad}");
-        }
-        assert!(check_content_type(None).is_err());
     }
 
     #[test]

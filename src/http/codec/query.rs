@@ -3,6 +3,8 @@
 
 use std::borrow::Cow;
 
+use crate::input::{QuorumSize, parse_bool};
+
 /// The parameters of one request: each known, each at most once.
 #[derive(Debug)]
 pub(crate) struct Query<'a> {
@@ -47,13 +49,18 @@ impl<'a> Query<'a> {
         self.pairs.iter().find(|(known, _)| *known == name).map(|(_, value)| &**value)
     }
 
-    /// A parameter that is `true` or `false`; false if it is not there.
+    /// A parameter that is a boolean; false if it is not there.
     pub(crate) fn flag(&self, name: &str) -> Result<bool, String> {
-        match self.text(name) {
-            None | Some("false") => Ok(false),
-            Some("true") => Ok(true),
-            Some(other) => Err(format!("{name} must be true or false, not {other:?}")),
-        }
+        let Some(text) = self.text(name) else { return Ok(false) };
+        parse_bool(text).map_err(|problem| format!("{name} {problem}, not {text:?}"))
+    }
+
+    /// A parameter that counts nodes, as the number in a [`QuorumSize`].
+    pub(crate) fn quorum(&self, name: &str) -> Result<Option<u64>, String> {
+        let Some(text) = self.text(name) else { return Ok(None) };
+        let quorum =
+            text.parse::<QuorumSize>().map_err(|problem| format!("{name} {problem}, not {text:?}"))?;
+        if quorum == QuorumSize::ALL { Ok(Some(quorum.0)) } else { self.number(name, 1) }
     }
 
     /// A parameter that must be a whole number of at least `min`.

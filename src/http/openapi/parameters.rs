@@ -12,7 +12,7 @@ macro_rules! parameters {
 }
 
 parameters! {
-    /// This write alone waits for that many followers; below WRITE_QUORUM it promises only that many copies
+    /// This write alone waits for that many followers, or `all`; below WRITE_QUORUM it promises only that many copies
     #[param(minimum = 1)]
     WriteQuorum(Query, "quorum", u64);
     /// Only if the key's version is this one now (0: the key must not exist)
@@ -29,10 +29,10 @@ parameters! {
     IfNoneMatch(Header, "if-none-match", String);
     /// The request may be sent again with this name, and is done once
     IdempotencyKey(Header, "idempotency-key", String);
-    /// Ask that many complete nodes, this one included, and return the newest
+    /// Ask that many complete nodes or `all`, this one included, and return the newest
     #[param(minimum = 1)]
     ReadQuorum(Query, "quorum", u64);
-    /// On the leader: wait until that many followers hold the version and have confirmed this leader since the read began
+    /// On the leader: wait until that many followers, or `all`, hold the version and have confirmed this leader since the read began
     /// (linearizable from WRITE_QUORUM on)
     #[param(minimum = 1)]
     MinAcks(Query, "min_acks", u64);

@@ -12,12 +12,14 @@ use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use axum::http::HeaderMap;
 use axum::response::Response;
+use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::codec::error::ApiError;
 use super::codec::{body, json};
 use crate::config::{Limits, MemoryConfig};
+use crate::input::Content;
 use crate::observe::Observer;
 use crate::replication::Replication;
 use crate::replication::backup::Backups;
@@ -102,10 +104,24 @@ impl Api {
     ) -> impl Future<Output = Result<Bytes, ApiError>> {
         self.bodies.read(headers, body, |body| {
             body::read(headers, body, self.limits.max_body_bytes, self.limits.header_timeout)
+                .map(|read| body::decode(headers, read?, Content::Json, self.limits.max_body_bytes))
         })
     }
 
-    /// The same for a request whose body is text.
+    /// The same for a value, whose type the caller has checked.
+    pub(super) fn read_value(
+        &self,
+        headers: &HeaderMap,
+        body: Body,
+        content: Content,
+    ) -> impl Future<Output = Result<Bytes, ApiError>> {
+        self.bodies.read(headers, body, move |body| {
+            body::read_text(headers, body, self.limits.max_body_bytes, self.limits.header_timeout)
+                .map(move |read| body::decode(headers, read?, content, self.limits.max_body_bytes))
+        })
+    }
+
+    /// The same for a body of any type, which is returned as it came.
     pub(super) fn read_text(
         &self,
         headers: &HeaderMap,

@@ -11,7 +11,8 @@
 //!
 //! Every line ends with a line break, the last one too. The SHA-256 is over every byte before the tail's line, in
 //! lower-case hex; it also names the backup. A value's text is kept byte for byte: in `value` as it is, or as a JSON
-//! text in `value_text` where it has line breaks, which would end the line.
+//! text in `value_text` where it has line breaks, which would end the line. A reader also takes a copy that an editor or a
+//! transfer has given CRLF, a byte order mark, UTF-16, or more or fewer line breaks after the tail.
 //!
 //! The backup holds every write up to `version` and nothing above. Deleted keys are not in it. Readers ignore members of
 //! the head that they do not know, and refuse every line of a kind that they do not know: a later program may add kinds

@@ -9,14 +9,18 @@ use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
 use super::{BackupError, BackupHead, FORMAT, LINE_BYTES_MAX, Summary, Tail, check_entry, hex, is_plain};
+use crate::input::{self, Decoder};
 use crate::store::reserved::clients_key;
 use crate::store::{Change, Entry, Key, Store, Ttl, Value, Version};
 
 /// Reads a backup entry by entry.
 pub(crate) struct BackupReader<R> {
-    input: R,
+    input: BufReader<Decoder<R>>,
     head: BackupHead,
+    /// Of the lines with LF as their end, whatever a copy has made of that.
     hasher: Sha256,
+    /// Of the lines as they are, once one has ended with CRLF: another program may have written and sealed them so.
+    verbatim: Option<Sha256>,
     line: Vec<u8>,
     /// The number of the line that was read last.
     number: u64,
@@ -42,12 +46,12 @@ struct ReadRecord {
 
 impl<R: BufRead> BackupReader<R> {
     /// Reads the head.
-    pub(crate) fn open(mut input: R) -> Result<BackupReader<R>, BackupError> {
+    pub(crate) fn open(input: R) -> Result<BackupReader<R>, BackupError> {
         #[derive(Deserialize)]
         struct Format {
             backup: u32,
         }
-        let mut line = Vec::new();
+        let (mut input, mut line) = (input::reader(input)?, Vec::new());
         // No head is as long as this: what has no line breaks must not be read whole.
         input.by_ref().take(64 << 10).read_until(b'\n', &mut line)?;
         let Ok(Format { backup }) = serde_json::from_slice(&line) else {
@@ -61,11 +65,11 @@ impl<R: BufRead> BackupReader<R> {
         if backup != FORMAT || !line.ends_with(b"\n") {
             return Err(damaged("the head is not whole".into()));
         }
-        let hasher = Sha256::new_with_prefix(&line);
-        Ok(BackupReader {
+        let mut reader = BackupReader {
             input,
             head,
-            hasher,
+            hasher: Sha256::new(),
+            verbatim: None,
             line,
             number: 1,
             count: 0,
@@ -73,7 +77,27 @@ impl<R: BufRead> BackupReader<R> {
             longest_key_bytes: 0,
             longest_value_bytes: 0,
             sha256: None,
-        })
+        };
+        reader.hash_line();
+        Ok(reader)
+    }
+
+    /// No value loses a CR here: those with line breaks are written with escapes.
+    fn hash_line(&mut self) {
+        let without_crlf = self.line.strip_suffix(b"\r\n");
+        if without_crlf.is_some() && self.verbatim.is_none() {
+            self.verbatim = Some(self.hasher.clone());
+        }
+        if let Some(verbatim) = &mut self.verbatim {
+            verbatim.update(&self.line);
+        }
+        match without_crlf {
+            Some(content) => {
+                self.hasher.update(content);
+                self.hasher.update(b"\n");
+            }
+            None => self.hasher.update(&self.line),
+        }
     }
 
     /// The head.
@@ -92,16 +116,18 @@ impl<R: BufRead> BackupReader<R> {
         if read == 0 {
             return Err(self.damaged("it ends without its tail: it was cut off"));
         }
-        if !self.line.ends_with(b"\n") {
+        let is_tail = self.line.starts_with(b"{\"count\":");
+        // Editors and `$(…)` drop the last line break.
+        if !(self.line.ends_with(b"\n") || (is_tail && self.line.ends_with(b"}"))) {
             return Err(self.damaged("the line is cut off"));
         }
-        if self.line.starts_with(b"{\"count\":") {
+        if is_tail {
             return self.finish().map(|()| None);
         }
         if !self.line.starts_with(b"{\"key\":") {
             return Err(self.unknown_kind());
         }
-        self.hasher.update(&self.line);
+        self.hash_line();
         let record: ReadRecord =
             serde_json::from_slice(&self.line).map_err(|error| self.damaged(&error.to_string()))?;
         let value = match (record.value, record.value_text) {
@@ -148,14 +174,16 @@ impl<R: BufRead> BackupReader<R> {
             return Err(self.damaged(&what));
         }
         let sha256 = hex(&std::mem::take(&mut self.hasher).finalize());
-        if tail.sha256 != sha256 {
+        let verbatim = self.verbatim.take().map(|hasher| hex(&hasher.finalize()));
+        if tail.sha256 != sha256 && verbatim.as_ref() != Some(&tail.sha256) {
             return Err(self.damaged(&format!("the checksum is {sha256}, the tail says {}", tail.sha256)));
         }
-        if !self.input.fill_buf()?.is_empty() {
+        let mut rest = self.input.by_ref().bytes();
+        if rest.find(|byte| !matches!(byte, Ok(b'\r' | b'\n'))).transpose()?.is_some() {
             self.number += 1;
             return Err(self.damaged("there is something after the tail"));
         }
-        self.sha256 = Some(sha256);
+        self.sha256 = Some(tail.sha256);
         Ok(())
     }
 

@@ -93,8 +93,9 @@ fn every_damaged_byte_and_every_cut_is_refused() {
             bad[at] ^= flip;
             assert!(read(&bad).is_err(), "byte {at} in {:?}", String::from_utf8_lossy(&bad));
         }
-        assert!(read(&good[..at]).is_err(), "cut at {at}");
-        assert!(read(&[&good[..at], &good[at + 1..]].concat()).is_err(), "without byte {at}");
+        let is_needed = at + 1 < good.len();
+        assert_eq!(read(&good[..at]).is_err(), is_needed, "cut at {at}");
+        assert_eq!(read(&[&good[..at], &good[at + 1..]].concat()).is_err(), is_needed, "without byte {at}");
         refused += 5;
     }
     assert!(refused > 200);
@@ -118,7 +119,8 @@ fn moved_repeated_and_missing_lines_are_refused() {
             assert!(read(&repeated.concat()).is_err(), "line {from} repeated at {to}");
         }
     }
-    for garbage in [&b"\n"[..], b" ", b"{}\n", b"{\"key\":\"z\",\"version\":1,\"value\":1}\n", &good, b"\0"] {
+    for garbage in [&b"\nx"[..], b" ", b"{}\n", b"{\"key\":\"z\",\"version\":1,\"value\":1}\n", &good, b"\0"]
+    {
         assert!(read(&[&good, garbage].concat()).is_err(), "{garbage:?} after the tail");
     }
 }
@@ -189,4 +191,23 @@ fn a_stream_writes_one_version_amid_writes() {
     assert_eq!((summary.count, summary.head.version), (499, 502));
     assert!(entries.iter().all(|entry| entry.change.value().unwrap().as_str() == "\"before\""));
     assert!(!stream.fill(&mut chunk, 1000).unwrap() && chunk.is_empty(), "nothing after the tail");
+}
+
+#[test]
+fn a_copy_with_other_line_ends_or_another_encoding_is_the_same_backup() {
+    let entries = [entry("a\r", 2, "\"ü😀\""), entry("k", 7, "[\r\n1]")];
+    let good = String::from_utf8(write(&head(7), &entries)).unwrap();
+    let crlf = good.replace('\n', "\r\n");
+    let marked = format!("\u{feff}{crlf}");
+    let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let (mixed, longer) = (good.replacen('\n', "\r\n", 2), format!("{crlf}\r\n"));
+    let copies = [&crlf, &marked, &mixed, &longer, good.trim_end()].map(str::as_bytes);
+    for copy in copies.into_iter().chain([&*utf16]) {
+        assert_eq!(read(copy).unwrap(), read(good.as_bytes()).unwrap());
+    }
+    let damaged = read(crlf.replace('ü', "u").as_bytes()).unwrap_err();
+    assert!(damaged.to_string().contains("checksum"), "{damaged}");
+
+    let lines: Vec<&str> = crlf.split('\n').take(3).collect();
+    assert_eq!(read(&sealed(&lines, 2)).unwrap().1, entries, "sealed with its CRs");
 }

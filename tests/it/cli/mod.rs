@@ -100,10 +100,8 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn start(args: &[&str]) -> Cluster {
-        let args: Vec<&str> = ["cluster", "--base-port", "0", "--log", "warn"]
-            .into_iter()
-            .chain(args.iter().copied())
-            .collect();
+        let args: Vec<&str> =
+            ["cluster", "--base-port", "0"].into_iter().chain(args.iter().copied()).collect();
         let mut child = quorate(&args, &[])
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -181,6 +179,17 @@ fn a_cluster_prints_its_dashboard_first_and_it_answers() {
         let addr = url.strip_suffix('/').expect(url).parse().unwrap();
         let (status, page) = Client::new(addr, DEADLINE).send_text("GET", "/", None).unwrap();
         assert!(status == 200 && page.contains("<p id=\"verdict\"><strong>"), "{status}: {page}");
+    }
+}
+
+#[test]
+fn a_healthy_cluster_prints_only_its_summary_and_then_warnings() {
+    for args in [&["--followers", "2"][..], &["--mode", "raft", "--nodes", "3"]] {
+        let mut cluster = Cluster::start(args);
+        kill_process(pid_of(cluster.nodes[2].2), Signal::KILL).unwrap();
+        // A node's log is in order, so the lines of its start would have come by now.
+        let lines = [cluster.printed.clone(), cluster.read_to(" WARN ")].concat();
+        assert!(!lines.iter().any(|line| line.contains(" INFO ")), "{lines:#?}");
     }
 }
 

@@ -354,7 +354,8 @@ fn two_hundred_damaged_files_are_refused() {
                 "flip"
             }
             1 => {
-                bad.truncate(at);
+                // The last line break is optional.
+                bad.truncate(at.min(good.len() - 2));
                 "cut"
             }
             2 => {

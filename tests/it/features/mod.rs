@@ -6,6 +6,7 @@ pub(crate) mod backup;
 pub(crate) mod backup_retention;
 pub(crate) mod expiry;
 pub(crate) mod full_store;
+mod input;
 pub(crate) mod leases;
 pub(crate) mod raft;
 pub(crate) mod removals;

@@ -116,12 +116,11 @@ fn check_resource(node: &Process, reads: &str) {
         (path, JSON, "{", 400),
         (path, JSON, "", 400),
         (path, JSON, "1 2", 400),
-        (path, "", "1", 415),
+        (path, "content-type: image/png\r\n", "1", 415),
         (path, "content-type: text/plain; charset=latin-1\r\n", "1", 415),
         ("/kv/", JSON, "1", 404),
         ("/kv/%zz", JSON, "1", 400),
         ("/kv/%ff", JSON, "1", 400),
-        ("/kv/k?lease=5", JSON, "1", 400),
     ] {
         assert_eq!(ask(addr, "PUT", target, headers, body).status, status, "{target} {headers} {body}");
     }
@@ -281,7 +280,7 @@ fn check_listings(node: &Process, count: usize) {
     let counted = list("prefix=user/&count_only=true").json();
     assert_eq!((&counted["count"], counted.get("data")), (&json!(count), None));
     assert_eq!(list("count_only=true").json()["count"], count + 1);
-    for wrong in ["count_only=true&limit=5", "count_only=true&keys_only=true", "count_only=1", "keys_only="] {
+    for wrong in ["count_only=true&limit=5", "count_only=true&keys_only=true", "count_only=2", "keys_only="] {
         assert_eq!(list(wrong).status, 400, "{wrong}");
     }
 }

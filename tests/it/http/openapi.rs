@@ -228,7 +228,7 @@ fn check_any(document: &mut Document, node: &Process) {
         "/data?limit=0",
         "/data?keys_only=true",
         "/data?count_only=true",
-        "/data?count_only=yes",
+        "/data?count_only=maybe",
         "/watch",
         "/watch?none=1",
         "/watch?prefix=k&wait=1ms",

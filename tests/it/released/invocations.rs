@@ -83,6 +83,7 @@ fn a_readiness_probe_may_add_parameters() {
     let nodes = Nodes::start("quorum", None);
     for (query, status) in [
         ("_=1798190350", 200),
+        ("_=417d", 200),
         ("verbose&from=0", 200),
         ("_=1&sync=5s", 200),
         ("_=1&sync=x", 400),

@@ -15,6 +15,7 @@ use clap::Args;
 use crate::cli::process::signals::StopSignals;
 use crate::cli::{CliError, print};
 use crate::config::{FOLLOWERS_MAX, format_duration, parse_duration};
+use crate::input::QuorumSize;
 use crate::mode::Mode;
 
 pub(crate) use local::{ClusterOptions, LocalCluster, NodeExit};
@@ -36,10 +37,10 @@ pub(crate) struct ClusterArgs {
     /// [default: a temporary one]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Followers that must hold a write before it is acknowledged [default: 3, or N if that is less; raft mode: the
+    /// Followers that must hold a write before it is acknowledged, or all [default: 3, or N if that is less; raft mode: the
     /// followers that a majority needs]
-    #[arg(long, value_name = "W")]
-    write_quorum: Option<usize>,
+    #[arg(long, value_name = "W", value_parser = |text: &str| QuorumSize::parse(text, 0))]
+    write_quorum: Option<QuorumSize>,
     /// Shortest delay injected before an entry goes to a follower (quorum mode) [default: 0.1ms]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     min_delay: Option<Duration>,
@@ -50,8 +51,8 @@ pub(crate) struct ClusterArgs {
     /// mode: 9000, or those that the members of --data have]
     #[arg(long, value_name = "PORT")]
     base_port: Option<u16>,
-    /// The filter of the nodes' logs, as LOG of `serve`
-    #[arg(long, value_name = "FILTER", default_value = "info")]
+    /// The filter of the nodes' logs, as LOG of `serve`; info shows their starts and elections
+    #[arg(long, value_name = "FILTER", default_value = "warn")]
     log: String,
 }
 
@@ -104,7 +105,7 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
     };
     let options = ClusterOptions {
         followers,
-        write_quorum: args.write_quorum.unwrap_or(if is_raft {
+        write_quorum: args.write_quorum.map(|quorum| quorum.of(followers)).unwrap_or(if is_raft {
             followers.div_ceil(2)
         } else {
             followers.clamp(1, 3)

@@ -16,6 +16,7 @@ use crate::http::codec::query::Query;
 use crate::http::codec::response::{SuccessStatus, serialized};
 use crate::http::openapi::errors::{BodyErrors, TokenErrors};
 use crate::http::routes::data::conditions;
+use crate::input::QuorumSize;
 use crate::replication::Replication;
 use crate::replication::quorum::Quorum;
 
@@ -36,8 +37,9 @@ struct ConfigResponse<'a> {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct ConfigRequest {
+    /// A number of followers, or `"all"`.
     #[schema(value_type = Option<u64>)]
-    write_quorum: Option<usize>,
+    write_quorum: Option<serde_json::Value>,
     #[schema(example = "0.1ms")]
     min_delay: Option<String>,
     #[schema(example = "1ms")]
@@ -118,6 +120,14 @@ async fn apply(api: &Api, request: Request) -> Result<Response, ApiError> {
         )));
     }
     let followers = quorum.status().followers().count();
+    let write_quorum = write_quorum.map(|wanted| {
+        let text = wanted.as_str().map_or_else(|| wanted.to_string(), str::to_owned);
+        let size = QuorumSize::parse(&text, 0).map(|size| size.of(followers));
+        size.map_err(|_| {
+            format!("write_quorum must be a whole number from 1 to {followers}, or \"all\", not {wanted}")
+        })
+    });
+    let write_quorum = write_quorum.transpose()?;
     if let Some(wrong) = write_quorum.filter(|wanted| !(1..=followers).contains(wanted)) {
         let message =
             format!("write_quorum={wrong}: it counts followers, so it must be from 1 to {followers}");

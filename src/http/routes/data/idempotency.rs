@@ -5,8 +5,8 @@ use axum::http::{HeaderMap, HeaderName, Method, Uri};
 
 use super::reserved::check_retry;
 use crate::http::Api;
-use crate::http::codec::body::is_text;
 use crate::http::codec::error::{ApiError, Code};
+use crate::http::codec::media_type::is_released_text;
 use crate::store::{RetryKey, Ttl};
 
 /// The header with a client's name for its request.
@@ -17,8 +17,18 @@ const NAME_CHARS_MAX: usize = 128;
 /// The name of a request, if it has one, and what another request of that name must agree with.
 pub(crate) fn retry_key(
     api: &Api,
+    head: (&Method, &Uri, &HeaderMap),
+    body: &[u8],
+) -> Result<Option<Box<RetryKey>>, ApiError> {
+    retry_key_of(api, head, body, || is_released_text(head.2))
+}
+
+/// The same where `is_text` tells whether the body is stored as text.
+pub(crate) fn retry_key_of(
+    api: &Api,
     (method, uri, headers): (&Method, &Uri, &HeaderMap),
     body: &[u8],
+    is_text: impl FnOnce() -> bool,
 ) -> Result<Option<Box<RetryKey>>, ApiError> {
     let mut values = headers.get_all(IDEMPOTENCY_KEY).iter();
     let Some(value) = values.next() else { return Ok(None) };
@@ -31,7 +41,7 @@ pub(crate) fn retry_key(
     let target = uri.path_and_query().map_or("", |target| target.as_str());
     let mut parts = vec![method.as_str().as_bytes(), target.as_bytes(), body];
     // What else decides about the outcome, where it is given.
-    if is_text(headers) {
+    if is_text() {
         parts.push(b"text");
     }
     let conditions = [IF_MATCH, IF_NONE_MATCH];

@@ -11,7 +11,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::Response;
 
 use super::conditions::{self, TEXT_SUFFIX, Tag};
-use super::idempotency::retry_key;
+use super::idempotency::{retry_key, retry_key_of};
 use super::read_write::{
     DeleteResponse, WriteParameters, WriteResponse, parse_read_options, store, time_left,
 };
@@ -19,7 +19,8 @@ use super::reserved::check_read;
 use crate::http::Api;
 use crate::http::codec::body;
 use crate::http::codec::error::{ApiError, Code};
-use crate::http::codec::json::{check_ignored, check_key, parse_value, utf8};
+use crate::http::codec::json::{check_ignored, check_key, is_meant_as_json, parse_value, utf8};
+use crate::http::codec::media_type::{self, MediaType};
 use crate::http::codec::query::{Query, decode_path};
 use crate::http::codec::response::{json, typed};
 use crate::http::openapi::errors::{DeleteErrors, ReadErrors, WriteErrors};
@@ -27,6 +28,7 @@ use crate::http::openapi::parameters::{
     Consistency, IdempotencyKey, IfMatch, IfNoneMatch, IfVersion, MinAcks, MinVersion, ReadQuorum, Trace,
     WithLease, WithTtl, WriteQuorum,
 };
+use crate::input::Content;
 use crate::store::Value;
 
 /// The part of a path before the key.
@@ -112,15 +114,23 @@ pub(crate) async fn put(State(api): State<Arc<Api>>, request: Request) -> Respon
 
 async fn write(api: &Api, request: Request) -> Result<Response, ApiError> {
     let (head, body) = request.into_parts();
-    let is_text = body::is_text(&head.headers);
-    let body = match is_text {
-        true => api.read_text(&head.headers, body).await?,
-        false => api.read_body(&head.headers, body).await?,
+    let kind = match media_type::of_value(&head.headers) {
+        Ok(kind) => kind,
+        Err(failure) => {
+            return Err(Box::pin(body::refuse(&head.headers, body, api.limits.header_timeout, failure)).await);
+        }
     };
-    let retry = retry_key(api, (&head.method, &head.uri, &head.headers), &body)?;
+    let content = if kind == MediaType::Text { Content::Text } else { Content::Json };
+    let body = api.read_value(&head.headers, body, content).await?;
+    let is_text = kind == MediaType::Text || (kind == MediaType::Unspecified && !is_meant_as_json(&body));
+    let retry = retry_key_of(api, (&head.method, &head.uri, &head.headers), &body, || is_text)?;
+    let explain = |problem: String| match kind {
+        MediaType::Unspecified => format!("{problem}; to store it as text, send `content-type: text/plain`"),
+        _ => problem,
+    };
     let value = match is_text {
         true => text_value(&body, api.limits.max_body_bytes)?,
-        false => Value::from_json_text(parse_value(&body, api.bounds())?.get()),
+        false => Value::from_json_text(parse_value(&body, api.bounds()).map_err(explain)?.get()),
     };
     let key = key_of(api, &head.uri)?;
     store(api, key.into(), Some(value), WriteParameters::parse(head.uri.query(), &head.headers)?, retry).await

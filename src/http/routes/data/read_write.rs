@@ -32,7 +32,7 @@ use crate::http::openapi::parameters::{
 use crate::observe::Acknowledgement;
 use crate::replication::Replication;
 use crate::replication::outcome::{Found, ReadOptions, Write, millis};
-use crate::store::{Change, Expected, Key, LeaseId, RetryKey, Ttl, Value, Version};
+use crate::store::{Change, Expected, Key, RetryKey, Ttl, Value, Version};
 
 /// A write that its quorum holds.
 #[derive(Serialize, ToSchema)]
@@ -122,7 +122,8 @@ pub(crate) struct WriteParameters {
     must_exist: bool,
     is_traced: bool,
     ttl: Option<Ttl>,
-    lease: Option<LeaseId>,
+    /// Not parsed yet: a mode without leases rejects any.
+    lease: Option<Box<str>>,
 }
 
 impl WriteParameters {
@@ -133,12 +134,12 @@ impl WriteParameters {
         }
         let condition = conditions::of_write(headers, query.number("if_version", 0)?)?;
         Ok(WriteParameters {
-            quorum: query.number("quorum", 1)?,
+            quorum: query.quorum("quorum")?,
             if_version: if let Some(Expected::Version(version)) = condition { Some(version) } else { None },
             must_exist: condition == Some(Expected::Exists(true)),
             is_traced: query.flag("trace")?,
             ttl: query.text("ttl").map(Ttl::parse).transpose()?,
-            lease: query.text("lease").map(parse_lease).transpose()?,
+            lease: query.text("lease").map(Box::from),
         })
     }
 }
@@ -175,8 +176,11 @@ pub(crate) async fn store(
     retry: Option<Box<RetryKey>>,
 ) -> Result<Response, ApiError> {
     let WriteParameters { quorum, if_version, must_exist, is_traced, ttl, lease } = options;
-    if let Some(lease) = lease {
+    if lease.is_some() {
         check_mode(api)?;
+    }
+    let lease = lease.map(|text| parse_lease(&text)).transpose()?;
+    if let Some(lease) = lease {
         check_lease(api, lease)?;
     }
     let change = match value.clone() {
@@ -272,8 +276,8 @@ pub(crate) fn time_left(api: &Api, key: &str, found: &Found) -> Option<u64> {
 /// The guarantees that a query asks for.
 pub(crate) fn parse_read_options(api: &Api, query: &Query<'_>) -> Result<ReadOptions, ApiError> {
     let options = ReadOptions {
-        quorum: query.number("quorum", 1)?,
-        min_acks: query.number("min_acks", 1)?,
+        quorum: query.quorum("quorum")?,
+        min_acks: query.quorum("min_acks")?,
         min_version: query.number("min_version", 0)?,
         is_linearizable: query.text("consistency") == Some("linearizable"),
     };

@@ -44,7 +44,7 @@ async fn carry_out(api: &Api, request: Request) -> Result<Response, ApiError> {
     transaction.reads_versions = false;
     check_transaction(api, &transaction)?;
     let transaction = Arc::new(transaction);
-    let request = TransactionRequest { transaction: transaction.clone(), quorum: query.number("quorum", 1)? };
+    let request = TransactionRequest { transaction: transaction.clone(), quorum: query.quorum("quorum")? };
     let written = transact_once(api, request).await?;
     let Some(outcome) = &written.transaction else {
         return Err(ApiError::new(

@@ -411,7 +411,8 @@ async fn check_ready(api: &Api, uri: &Uri) -> Result<(), ApiError> {
     // Probes add parameters of their own, such as cache busters. One with a duration may be a mistyped `sync`, and is rejected.
     let is_meant = |pair: &&str| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        name == "sync" || parse_duration(value).is_ok_and(|wait| !wait.is_zero())
+        // `7d` is rather hexadecimal than a wait.
+        name == "sync" || (!value.ends_with('d') && parse_duration(value).is_ok_and(|wait| !wait.is_zero()))
     };
     let meant = Vec::from_iter(uri.query().unwrap_or_default().split('&').filter(is_meant)).join("&");
     let query = Query::parse(Some(&meant), &["sync"])?;

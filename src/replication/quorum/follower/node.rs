@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::state::{FORMER, Follower};
 use crate::config::Limits;
+use crate::input::QuorumSize;
 use crate::mode::Mode;
 use crate::replication::capacity::MemoryUse;
 use crate::replication::diagnosis::wrong_mode;
@@ -243,6 +244,10 @@ impl FollowerNode {
         self.complete_store().map_err(ReadError::Unavailable)?;
         let nodes = self.known_nodes();
         let count = usize::from(nodes.leader.is_some()) + nodes.followers.len();
+        if QuorumSize(asked) == QuorumSize::ALL && (nodes.leader.is_none() || nodes.followers.is_empty()) {
+            let message = "quorum=all: this follower has not yet heard from its leader which nodes there are; try again";
+            return Err(ReadError::Unavailable(Unavailable::new(Reason::QuorumNotReached, message)));
+        }
         let wanted = check_read_quorum(asked, count.max(1))?;
         let _place = self.waiting_reads.enter().map_err(ReadError::Unavailable)?;
         let own = async { self.core.lock().follower.peek(key) };

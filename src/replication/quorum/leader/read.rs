@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::wait::Waited;
 use super::{Core, Shared};
+use crate::input::QuorumSize;
 use crate::replication::outcome::{Found, ReadError, ReadOptions, Unavailable, check_read_quorum};
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::read_quorum::{KnownNodes, read_quorum};
@@ -60,7 +61,7 @@ impl Shared {
             return self.read_own_copy(key);
         };
         let count = self.follower_count();
-        let Some(min_acks) = usize::try_from(asked).ok().filter(|n| (1..=count).contains(n)) else {
+        let Some(min_acks) = Some(QuorumSize(asked).of(count)).filter(|n| (1..=count).contains(n)) else {
             return Err(ReadError::Invalid(format!(
                 "min_acks={asked}: it counts followers, so it must be from 1 to {count}"
             )));

@@ -8,6 +8,7 @@ use super::precondition::{FailedPrecondition, precondition};
 use super::wait::Waited;
 use super::{Core, Shared};
 use crate::address::PeerUrl;
+use crate::input::QuorumSize;
 use crate::mode::Mode;
 use crate::observe::NewRow;
 use crate::replication::outcome::{Unavailable, Write, WriteError, Written};
@@ -268,16 +269,16 @@ impl Shared {
 
     /// The followers that a write waits for which asks for this quorum, or for none. It was checked.
     pub(super) fn quorum_of(&self, asked: Option<u64>) -> usize {
-        asked.map_or_else(|| self.write_quorum(), |quorum| quorum as usize)
+        asked.map_or_else(|| self.write_quorum(), |quorum| QuorumSize(quorum).of(self.follower_count()))
     }
 
     /// Refuses a write that asks for a quorum that this cluster does not have.
     pub(super) fn check_quorum(&self, quorum: Option<u64>) -> Result<(), WriteError> {
         let count = self.follower_count();
         match quorum {
-            Some(asked) if !(1..=count as u64).contains(&asked) => Err(WriteError::Invalid(format!(
-                "quorum={asked}: it counts followers, so it must be from 1 to {count}"
-            ))),
+            Some(asked) if !(1..=count).contains(&QuorumSize(asked).of(count)) => Err(WriteError::Invalid(
+                format!("quorum={asked}: it counts followers, so it must be from 1 to {count}"),
+            )),
             _ => Ok(()),
         }
     }

@@ -25,6 +25,7 @@ use super::network::peers::Peers;
 use super::storage::Database;
 use super::types::settings::Settings;
 use super::types::{Member, StorageId, Types};
+use crate::input::QuorumSize;
 use crate::replication::outcome::{MemberInfo, Unavailable, WriteError, millis};
 use crate::replication::reason::Reason;
 use crate::replication::status::{NodeState, NodeStatus, Role};
@@ -201,8 +202,8 @@ impl Cluster {
         // Together with the leader, `voters / 2` followers are more than half of the voters.
         let (majority, followers) = (voters / 2, voters.saturating_sub(1));
         let (asked, name) = match (asked, self.settings.member.write_quorum) {
-            (Some(asked), _) => (usize::try_from(asked).unwrap_or(usize::MAX), "quorum"),
-            (None, Some(asked)) => (asked, "WRITE_QUORUM"),
+            (Some(asked), _) => (QuorumSize(asked).of(followers), "quorum"),
+            (None, Some(asked)) => (QuorumSize(asked as u64).of(followers), "WRITE_QUORUM"),
             (None, None) => (majority, ""),
         };
         if asked > followers {

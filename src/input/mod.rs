@@ -1,0 +1,8 @@
+//! Input as people type and save it. Requests, files, standard input, options and settings all pass through here, so a spelling that
+//! one of them accepts works in all. Durations and sizes are in `units`.
+
+mod encoding;
+mod words;
+
+pub(crate) use encoding::{Content, Decoder, is_utf16, reader, to_utf8};
+pub(crate) use words::{QuorumSize, parse_bool, unquote};
