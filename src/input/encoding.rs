@@ -3,6 +3,7 @@
 //! Nothing is guessed or replaced. That rules out `encoding_rs_io`, which turns damaged input into U+FFFD.
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, Chain, Cursor, ErrorKind, Read};
 
 const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
@@ -61,13 +62,15 @@ pub(crate) fn reader<R: BufRead>(mut input: R) -> io::Result<BufReader<Decoder<R
     input.by_ref().take(CHAR_BYTES_MAX as u64).read_to_end(&mut start)?;
     let (mark_bytes, order) = detect(&start).map_err(invalid)?;
     let input = Cursor::new(start.split_off(mark_bytes)).chain(input);
-    Ok(BufReader::new(Decoder { input, order }))
+    Ok(BufReader::new(Decoder { input, order, converted: VecDeque::new() }))
 }
 
-/// Yields whole characters only, so it needs the buffer that [`reader`] puts around it.
+/// Passes UTF-8 through, and converts UTF-16.
 pub(crate) struct Decoder<R> {
     input: Chain<Cursor<Vec<u8>>, R>,
     order: Option<ByteOrder>,
+    /// UTF-8 that was not read yet: a buffer may end within a character.
+    converted: VecDeque<u8>,
 }
 
 impl<R: BufRead> Decoder<R> {
@@ -84,17 +87,16 @@ impl<R: BufRead> Decoder<R> {
 impl<R: BufRead> Read for Decoder<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let Some(order) = self.order else { return self.input.read(buffer) };
-        let mut filled = 0;
-        while let Some(room) = buffer.get_mut(filled..filled + CHAR_BYTES_MAX)
+        while self.converted.len() < buffer.len()
             && let Some(first) = self.unit(order)?
         {
             let second = if (0xD800..0xDC00).contains(&first) { self.unit(order)? } else { None };
             let Some(Ok(character)) = char::decode_utf16([first].into_iter().chain(second)).next() else {
                 return Err(invalid("it begins as UTF-16, but has half of a surrogate pair"));
             };
-            filled += character.encode_utf8(room).len();
+            self.converted.extend(character.encode_utf8(&mut [0; CHAR_BYTES_MAX]).bytes());
         }
-        Ok(filled)
+        self.converted.read(buffer)
     }
 }
 
