@@ -198,6 +198,8 @@ impl<R: BufRead> BackupReader<R> {
                     self.number, self.head.program
                 ))
             }
+            Some(name) if name == "key" || name == "count" => self
+                .damaged("its spaces or the order of its fields were changed, and the checksum covers both"),
             Some(name) => self.damaged(&format!("no record begins with {name:?}")),
             None => self.damaged("it is not a record"),
         }

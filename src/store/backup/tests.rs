@@ -208,6 +208,9 @@ fn a_copy_with_other_line_ends_or_another_encoding_is_the_same_backup() {
     let damaged = read(crlf.replace('ü', "u").as_bytes()).unwrap_err();
     assert!(damaged.to_string().contains("checksum"), "{damaged}");
 
+    let reformatted = read(good.replace("{\"key\"", "{ \"key\"").as_bytes()).unwrap_err();
+    assert!(reformatted.to_string().contains("its spaces"), "{reformatted}");
+
     let lines: Vec<&str> = crlf.split('\n').take(3).collect();
     assert_eq!(read(&sealed(&lines, 2)).unwrap().1, entries, "sealed with its CRs");
 }
