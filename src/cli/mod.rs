@@ -42,7 +42,7 @@ enum CliCommand {
     /// Print the value of a key
     #[command(after_help = EXIT_CODES_SHORT)]
     Get(commands::kv::GetArgs),
-    /// Delete a key
+    /// Delete a key, or all keys with a prefix atomically
     #[command(after_help = EXIT_CODES_SHORT)]
     Delete(commands::kv::DeleteArgs),
     /// Compare, change and read several keys in one step: all of it happens, or nothing
@@ -72,6 +72,9 @@ enum CliCommand {
     /// Print every change of some keys, as it becomes final: version, put or delete, key, value
     #[command(after_help = EXIT_CODES_SHORT)]
     Watch(commands::watch::WatchArgs),
+    /// Raft mode: grant, keep alive, revoke and show leases, whose keys are deleted together when they end
+    #[command(after_help = format!("{EXIT_CODES_SHORT}. A lease that has ended is 3 too."))]
+    Lease(commands::lease::LeaseArgs),
     /// Run a command while it holds a lock, so that one at a time runs, on whatever machine
     #[command(after_help = commands::lock::LOCK_EXIT_CODES)]
     Lock(commands::lock::LockArgs),
@@ -133,6 +136,7 @@ fn run_command(command: CliCommand) -> Result<(), CliError> {
         CliCommand::Recover(args) => block_on(commands::recover::recover(args)),
         CliCommand::Log(args) => block_on(commands::log::log(args)),
         CliCommand::Watch(args) => block_on(commands::watch::watch(args)),
+        CliCommand::Lease(args) => block_on(commands::lease::lease(args)),
         CliCommand::Lock(args) => block_on(commands::lock::lock(args)),
         CliCommand::Elect(args) => block_on(commands::elect::elect(args)),
         CliCommand::Exec(args) => process::child::exec(args),

@@ -116,7 +116,7 @@ pub(super) enum Retry {
     Never,
     /// It has this value as its `Idempotency-Key`.
     Named(String),
-    /// It is a compare-and-swap, whose sender finds out by itself whether an earlier attempt was applied.
+    /// A repeat does no harm, or it is a compare-and-swap, whose sender finds out by itself whether an earlier attempt was applied.
     Conditional,
 }
 

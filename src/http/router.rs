@@ -17,7 +17,7 @@ use super::codec::response::json;
 use super::middleware::{admission, auth, cors, hosts};
 use super::openapi;
 use super::routes::admin::{backup, config, faults, members};
-use super::routes::data::{kv, lease, list, read_write, transaction, watch};
+use super::routes::data::{delete_prefix, kv, lease, list, read_write, transaction, watch};
 use super::routes::observe::{events, health, metrics, predict, probe, status};
 use super::routes::{dashboard, peer};
 use super::state::{Api, ApiSetup};
@@ -47,6 +47,7 @@ fn described_routes() -> (Router<Arc<Api>>, OpenApi) {
     let mut routes = OpenApiRouter::with_openapi(openapi::description())
         .routes(routes!(read_write::write))
         .routes(routes!(read_write::delete))
+        .routes(routes!(delete_prefix::delete_prefix))
         .routes(routes!(read_write::read))
         .routes(routes!(kv::get, kv::put, kv::delete))
         .routes(routes!(transaction::transact))

@@ -123,6 +123,33 @@ impl Replication {
         Ok(self.own_store()?.open_listing(prefix, after, preserved_bytes_max))
     }
 
+    /// Calls `open`, which opens a listing, so that the listing has the guarantees asked for. `quorum` is none of them.
+    pub(crate) async fn list_with<T, E: From<ReadError>>(
+        &self,
+        options: ReadOptions,
+        open: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        // `min_acks` concerns what was read, and the other options the state before the read.
+        let (before, confirm) = match (self, options.min_acks) {
+            (Replication::Quorum(quorum), Some(min_acks)) => {
+                (ReadOptions { min_acks: None, ..options }, Some(quorum.confirm_listing(min_acks)))
+            }
+            _ => (options, None),
+        };
+        if before != ReadOptions::default() {
+            // The store only advances, so whatever holds for a read holds for a later listing. No key is empty.
+            match self.read("", before).await {
+                Ok(_) | Err(ReadError::KeyNotFound) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let listing = open.await?;
+        if let Some(confirm) = confirm {
+            confirm.await?;
+        }
+        Ok(listing)
+    }
+
     /// Returns this node's store.
     pub(crate) fn own_store(&self) -> Result<Arc<Store>, Unavailable> {
         match self {

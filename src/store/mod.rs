@@ -75,7 +75,9 @@ pub(crate) use state_hash::HashProgress;
 use state_hash::Hashing;
 pub(crate) use txn::Decided;
 pub(crate) use txn::json_equality::Skips;
+pub(crate) use txn::leased::{ClientTransaction, OpLeases};
 pub use txn::outcome::{TransactionError, TransactionOutcome, TransactionResult};
+pub(crate) use txn::resolution::GroupLimits;
 pub use txn::{Comparison, Expected, Transaction, TransactionOp};
 pub(crate) use view::{PointInTimeView, ViewBudget, ViewError};
 

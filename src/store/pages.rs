@@ -48,6 +48,14 @@ impl Store {
         self.scan(Scope::now(prefix, Scanned::Live), after, limit, usize::MAX, &mut RequestCursor::default())
     }
 
+    /// The first `limit` keys of clients that begin with `prefix`: never a node's own records, even if the prefix names them.
+    pub(super) fn listed_keys(&self, prefix: &str, limit: usize) -> Vec<Key> {
+        let _whole = self.between_groups();
+        let scope = Scope::now(prefix, Scanned::Listed);
+        let entries = self.scan(scope, None, limit, usize::MAX, &mut RequestCursor::default());
+        entries.into_iter().map(|entry| entry.key).collect()
+    }
+
     /// The next entries after key `after` in key order, tombstones included, until they reach `bytes_max` (at least
     /// one entry, if there is one). What snapshots are made of.
     pub(crate) fn snapshot_page(&self, after: Option<&str>, bytes_max: usize) -> Vec<Entry> {

@@ -170,7 +170,7 @@ pub(super) fn root_cause(error: &reqwest::Error) -> &(dyn std::error::Error + 's
     cause
 }
 
-fn with_query(url: &str, query: &[(&str, &str)]) -> Result<reqwest::Url, RequestError> {
+pub(super) fn with_query(url: &str, query: &[(&str, &str)]) -> Result<reqwest::Url, RequestError> {
     let mut url =
         reqwest::Url::parse(url).map_err(|error| RequestError::NotSent(format!("{url}: {error}")))?;
     if !query.is_empty() {

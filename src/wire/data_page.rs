@@ -7,9 +7,9 @@ use serde_json::value::RawValue;
 
 /// One page of `GET /data`.
 #[derive(Debug, Deserialize)]
-pub(crate) struct DataPage {
+pub(crate) struct DataPage<Item = DataItem> {
     /// Keys in order, and what is held for them.
-    pub data: BTreeMap<String, DataItem>,
+    pub data: BTreeMap<String, Item>,
     /// Pass it as `after` to get the next page; `None` on the last one.
     pub next: Option<String>,
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::client::{CONNECT_TIMEOUT, HttpResponse, RequestError, builder, chain};
+use super::client::{CONNECT_TIMEOUT, HttpResponse, RequestError, builder, chain, with_query};
 use super::trace::{TRACEPARENT, TraceContext};
 
 /// In requests that a node passes on. The node that gets one must not pass it on again: a leader that gives others a loopback
@@ -30,6 +30,15 @@ impl Download {
         idle_timeout: Duration,
     ) -> Result<Downloaded, RequestError> {
         Download::send(Download::client(token, idle_timeout)?.get(url)).await
+    }
+
+    /// The same without a token, and with query parameters, which are escaped here.
+    pub(crate) async fn query(
+        url: &str,
+        query: &[(&str, &str)],
+        idle_timeout: Duration,
+    ) -> Result<Downloaded, RequestError> {
+        Download::start(with_query(url, query)?.as_str(), None, idle_timeout).await
     }
 
     /// The same for a request that another node got, and that needs no token.

@@ -35,6 +35,8 @@ pub(crate) enum Feature {
     LegacyKeys,
     /// Without it, a member cannot read a snapshot that lists removed nodes.
     Removals,
+    /// Without it, a raft leader would append a prefix delete unresolved (`store/txn/resolution.rs`). Only the leader needs it.
+    Resolution,
 }
 
 impl Feature {
@@ -49,6 +51,7 @@ impl Feature {
         Feature::QuorumChange,
         Feature::LegacyKeys,
         Feature::Removals,
+        Feature::Resolution,
     ];
 
     /// Returns true if a node of protocol 2 lacks it.
@@ -65,6 +68,7 @@ impl Feature {
             Feature::QuorumChange => "quorum_change",
             Feature::LegacyKeys => "legacy_keys",
             Feature::Removals => "removals",
+            Feature::Resolution => "resolution",
         }
     }
 

@@ -85,6 +85,8 @@ const PURE: &[&str] = &[
     "store/reserved.rs",
     "store/idempotency/key.rs",
     "store/txn/mod.rs",
+    "store/txn/leased.rs",
+    "store/txn/resolution.rs",
     "store/view.rs",
     "units.rs",
     "wire/compact.rs",

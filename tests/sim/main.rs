@@ -18,6 +18,7 @@ mod linearizability;
 mod network;
 mod partition;
 mod past;
+mod prefixes;
 mod quorum;
 mod raft;
 mod seeds;

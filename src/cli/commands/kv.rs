@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -55,7 +56,7 @@ pub(crate) struct PutArgs {
     /// Delete the key after that time, such as 30s, unless it is written again
     #[arg(long, value_name = "DURATION")]
     ttl: Option<String>,
-    /// Raft mode: delete the key when this lease ends, unless it is written again without it. `POST /lease` begins one
+    /// Raft mode: delete the key when this lease ends, unless it is written again without it. `quorate lease grant` creates one
     #[arg(long, value_name = "LEASE", conflicts_with = "ttl")]
     lease: Option<String>,
     #[command(flatten)]
@@ -82,7 +83,14 @@ pub(crate) async fn put(args: PutArgs) -> Result<(), CliError> {
 #[derive(Args)]
 pub(crate) struct DeleteArgs {
     /// The key
-    key: String,
+    #[arg(required_unless_present_any = ["prefix", "all"])]
+    key: Option<String>,
+    /// Delete all keys that begin with this text, atomically; that there are none is no error
+    #[arg(long, value_name = "TEXT", conflicts_with_all = ["key", "if_version"])]
+    prefix: Option<String>,
+    /// Delete every key, atomically
+    #[arg(long, conflicts_with_all = ["key", "prefix", "if_version"])]
+    all: bool,
     #[command(flatten)]
     options: WriteOptions,
     #[command(flatten)]
@@ -90,10 +98,33 @@ pub(crate) struct DeleteArgs {
 }
 
 pub(crate) async fn delete(args: DeleteArgs) -> Result<(), CliError> {
-    let body = BTreeMap::from([("key", &args.key)]);
+    let Some(key) = &args.key else { return delete_prefix(args).await };
+    let body = BTreeMap::from([("key", key)]);
     let request = NodeRequest::post("/delete", args.options.query(), &body)?.named(args.options.retry_key);
     let (_, answer) = args.target.send(None, &request).await?;
     args.target.finish(&answer, Effect::Change, |answer| written(answer, "deleted"))
+}
+
+async fn delete_prefix(args: DeleteArgs) -> Result<(), CliError> {
+    #[derive(Deserialize)]
+    struct DeletedFields {
+        deleted: u64,
+    }
+    let body = match args.prefix.as_deref() {
+        Some("") => return Err(CliError::Usage("--prefix is empty: to delete every key, use --all".into())),
+        Some(prefix) => serde_json::json!({"prefix": prefix}),
+        None => serde_json::json!({"all": args.all}),
+    };
+    let request =
+        NodeRequest::post("/delete_prefix", args.options.query(), &body)?.named(args.options.retry_key);
+    let (_, response) = args.target.send(None, &request).await?;
+    args.target.finish(&response, Effect::Change, |response| {
+        match serde_json::from_slice::<DeletedFields>(&response.body)?.deleted {
+            0 => Ok("deleted 0 keys\n".into()),
+            1 => written(response, "deleted 1 key"),
+            count => written(response, &format!("deleted {count} keys, the last")),
+        }
+    })
 }
 
 fn written(answer: &HttpResponse, verb: &str) -> Result<String, serde_json::Error> {
@@ -108,6 +139,42 @@ fn written(answer: &HttpResponse, verb: &str) -> Result<String, serde_json::Erro
     Ok(format!("{verb} as version {version}, acknowledged by {acks} {followers} (quorum {quorum})\n"))
 }
 
+/// The guarantees of a read or a listing.
+#[derive(Args)]
+struct ConsistencyOptions {
+    /// Raft mode: the answer reflects every write that was acknowledged before
+    #[arg(long, conflicts_with = "min_acks")]
+    linearizable: bool,
+    /// Quorum mode, at the leader: wait until N followers hold the answer. Linearizable if N is at least WRITE_QUORUM
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    min_acks: Option<u64>,
+    /// Wait until the node holds every write up to version V
+    #[arg(long, value_name = "V")]
+    min_version: Option<u64>,
+}
+
+impl ConsistencyOptions {
+    fn query(&self) -> QueryParams {
+        QueryParams::default()
+            .with("min_acks", self.min_acks)
+            .with("min_version", self.min_version)
+            .with("consistency", self.linearizable.then_some("linearizable"))
+    }
+
+    /// Adds the option of the other mode to an error of `command`.
+    fn advise(&self, error: CliError, command: &str) -> CliError {
+        match (&error, self.linearizable, self.min_acks) {
+            (CliError::Usage(message), true, _) if message.contains("MODE=raft") => error.map(|message| {
+                format!("{message}\nHere: `quorate {command} --min-acks N`, with the leader's --url")
+            }),
+            (CliError::Usage(_), _, Some(_)) => {
+                error.map(|message| format!("{message}\nIn raft mode, --linearizable is the option for that"))
+            }
+            _ => error,
+        }
+    }
+}
+
 /// Arguments of `get`. Without options, the node answers with its own copy.
 #[derive(Args)]
 pub(crate) struct GetArgs {
@@ -116,18 +183,11 @@ pub(crate) struct GetArgs {
     /// Print a value that is a JSON string as text, with nothing added
     #[arg(long, conflicts_with = "json")]
     text: bool,
-    /// Raft mode: the answer reflects every write that was acknowledged before
-    #[arg(long, conflicts_with_all = ["quorum", "min_acks"])]
-    linearizable: bool,
     /// Ask R nodes, this one included, and print the newest value
-    #[arg(long, value_name = "R", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "R", conflicts_with_all = ["linearizable", "min_acks"], value_parser = clap::value_parser!(u64).range(1..))]
     quorum: Option<u64>,
-    /// Quorum mode, at the leader: wait until N followers hold the answer. Linearizable if N is at least WRITE_QUORUM
-    #[arg(long, value_name = "N", conflicts_with = "quorum", value_parser = clap::value_parser!(u64).range(1..))]
-    min_acks: Option<u64>,
-    /// Wait until the node holds every write up to version V
-    #[arg(long, value_name = "V")]
-    min_version: Option<u64>,
+    #[command(flatten)]
+    consistency: ConsistencyOptions,
     #[command(flatten)]
     target: Target,
 }
@@ -138,12 +198,7 @@ pub(crate) async fn get(args: GetArgs) -> Result<(), CliError> {
         #[serde(borrow)]
         value: &'a RawValue,
     }
-    let query = QueryParams::default()
-        .with("key", Some(&args.key))
-        .with("quorum", args.quorum)
-        .with("min_acks", args.min_acks)
-        .with("min_version", args.min_version)
-        .with("consistency", args.linearizable.then_some("linearizable"));
+    let query = args.consistency.query().with("key", Some(&args.key)).with("quorum", args.quorum);
     let answer = args.target.get("/read", query).await?;
     let mut is_no_text = false;
     let printed = args.target.finish(&answer, Effect::Read, |answer| {
@@ -159,15 +214,7 @@ pub(crate) async fn get(args: GetArgs) -> Result<(), CliError> {
     if is_no_text {
         return Err(CliError::Failed("the value is not a JSON string: print it without --text".into()));
     }
-    printed.map_err(|error| match (&error, args.linearizable, args.min_acks) {
-        (CliError::Usage(message), true, _) if message.contains("MODE=raft") => error.map(|message| {
-            format!("{message}\nHere: `quorate get KEY --min-acks N`, with the leader's --url")
-        }),
-        (CliError::Usage(_), _, Some(_)) => {
-            error.map(|message| format!("{message}\nIn raft mode, --linearizable is the option for that"))
-        }
-        _ => error,
-    })
+    printed.map_err(|error| args.consistency.advise(error, "get KEY"))
 }
 
 /// Arguments of `data`.
@@ -182,14 +229,21 @@ pub(crate) struct DataArgs {
     /// At most N keys; if there are more, a line on stderr says how to go on
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
+    /// Print only the keys, one a line
+    #[arg(long)]
+    keys_only: bool,
+    #[command(flatten)]
+    consistency: ConsistencyOptions,
     #[command(flatten)]
     target: Target,
 }
 
 pub(crate) async fn data(args: DataArgs) -> Result<(), CliError> {
-    let DataArgs { prefix, mut after, limit, mut target } = args;
+    let DataArgs { prefix, mut after, limit, keys_only, consistency, mut target } = args;
     let query = |limit, after: &Option<String>| {
-        QueryParams::default()
+        consistency
+            .query()
+            .with("keys_only", keys_only.then_some(true))
             .with("prefix", prefix.as_ref())
             .with("limit", limit)
             .with("after", after.as_ref())
@@ -205,20 +259,17 @@ pub(crate) async fn data(args: DataArgs) -> Result<(), CliError> {
             NodeRequest::Get { path: "/data", query: query(Some(left.min(PAGE_ENTRIES)), &after) };
         let (url, answer) = target.send(None, &page_request).await?;
         if !is_success(&answer) {
-            return Err(refused(&answer, Effect::Read));
+            return Err(consistency.advise(refused(&answer, Effect::Read), "data"));
         }
         // All pages come from one node: another one may be behind it.
         target.urls = vec![url];
-        let page: DataPage = serde_json::from_slice(&answer.body)
+        let (rows, next) = rows_of(&answer.body, keys_only)
             .map_err(|error| not_understood(&answer, &error, Effect::Read))?;
-        let row = |(key, item): (&String, &DataItem)| {
-            format!("{}\t{}\t{}\n", shown_key(key), item.version, shown_json(item.value.get()))
-        };
-        if emit(&page.data.iter().map(row).collect::<String>())?.is_break() {
+        if emit(&rows.concat())?.is_break() {
             return Ok(());
         }
-        left = left.saturating_sub(page.data.len() as u64);
-        match page.next {
+        left = left.saturating_sub(rows.len() as u64);
+        match next {
             Some(next) if left == 0 => {
                 let prefix =
                     prefix.map(|prefix| format!(" --prefix {}", shell_word(&prefix))).unwrap_or_default();
@@ -230,6 +281,19 @@ pub(crate) async fn data(args: DataArgs) -> Result<(), CliError> {
             _ => return Ok(()),
         }
     }
+}
+
+/// The lines of a page of `/data`, and its `next`.
+fn rows_of(body: &[u8], is_keys_only: bool) -> Result<(Vec<String>, Option<String>), serde_json::Error> {
+    if is_keys_only {
+        let page: DataPage<IgnoredAny> = serde_json::from_slice(body)?;
+        return Ok((page.data.keys().map(|key| format!("{}\n", shown_key(key))).collect(), page.next));
+    }
+    let page: DataPage = serde_json::from_slice(body)?;
+    let row = |(key, item): (&String, &DataItem)| {
+        format!("{}\t{}\t{}\n", shown_key(key), item.version, shown_json(item.value.get()))
+    };
+    Ok((page.data.iter().map(row).collect(), page.next))
 }
 
 /// Lets a quorum cluster's leader go on without the followers that it waits for.

@@ -7,6 +7,7 @@ pub(crate) mod cluster;
 pub(crate) mod elect;
 pub(crate) mod generate;
 pub(crate) mod kv;
+pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod log;
 pub(crate) mod members;

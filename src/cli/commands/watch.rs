@@ -1,6 +1,9 @@
 //! `quorate watch`: every change of some keys, a line each. Resumes by itself when its node is lost, silent or cut off.
 //!
-//! It asks for one answer at a time, each from the version of the last one on, so any node can give the next.
+//! It asks for one answer at a time, each from the version of the last one on, so any node can give the next. Only the listing of
+//! `--initial` comes from a stream.
+
+mod initial;
 
 use std::time::Duration;
 
@@ -36,6 +39,9 @@ pub(crate) struct WatchArgs {
     /// Begin with the changes after version V, if they are still kept, and not with those from now on
     #[arg(long, value_name = "V")]
     from: Option<u64>,
+    /// Begin with a put for each existing key, in key order, and a line `synced` with the version that they show
+    #[arg(long, conflicts_with = "from")]
+    initial: bool,
     #[command(flatten)]
     target: Target,
 }
@@ -49,7 +55,8 @@ struct WatchPage {
 #[derive(Deserialize)]
 struct WatchedChange {
     event: String,
-    key: String,
+    /// `synced` has none.
+    key: Option<String>,
     value: Option<Box<RawValue>>,
     version: u64,
 }
@@ -62,7 +69,8 @@ impl WatchedChange {
             None if self.event == "put" => "null".into(),
             None => "-".into(),
         };
-        format!("{}\t{}\t{}\t{value}\n", self.version, shown_key(&self.event), shown_key(&self.key))
+        let key = self.key.as_deref().map_or_else(|| "-".into(), shown_key);
+        format!("{}\t{}\t{key}\t{value}\n", self.version, shown_key(&self.event))
     }
 }
 
@@ -73,6 +81,8 @@ struct Changes<'a> {
     prefix: Option<&'a str>,
     /// All changes up to this version are delivered. `None` until a node has said which version is the present one.
     position: Option<u64>,
+    /// The existing keys come before the first change.
+    is_initial: bool,
 }
 
 impl Changes<'_> {
@@ -111,7 +121,7 @@ impl Changes<'_> {
         Err(purged.map(|message| {
             format!(
                 "{message}\nThe changes after version {} cannot be delivered: `quorate data` prints what is there, and \
-                 `quorate watch` what changes from now on",
+                 `quorate watch --initial` that and every later change",
                 self.position.unwrap_or_default()
             )
         }))
@@ -119,6 +129,10 @@ impl Changes<'_> {
 
     async fn poll(&self, url: &BaseUrl) -> Result<HttpResponse, CliError> {
         let wait = match self.position {
+            None if self.is_initial => {
+                let timeout = self.target.timeout.unwrap_or(TIMEOUT_DEFAULT);
+                return initial::list(url, self.key, self.prefix, timeout).await;
+            }
             // The response must come before the timeout of the request.
             Some(_) => (self.target.timeout.unwrap_or(TIMEOUT_DEFAULT) / 2).min(WAIT_MAX),
             // If the node were lost during this wait, the next one would begin later, and skip changes.
@@ -135,8 +149,13 @@ impl Changes<'_> {
 
 /// Waits until a key is deleted after `version`. Returns earlier if no node can tell.
 pub(crate) async fn wait_for_delete(target: &Target, key: &str, version: u64) {
-    let mut changes =
-        Changes { target: target.clone(), key: Some(key), prefix: None, position: Some(version) };
+    let mut changes = Changes {
+        target: target.clone(),
+        key: Some(key),
+        prefix: None,
+        position: Some(version),
+        is_initial: false,
+    };
     let is_delete = |event: &RawValue| {
         serde_json::from_str::<WatchedChange>(event.get()).is_ok_and(|change| change.event == "delete")
     };
@@ -149,9 +168,15 @@ pub(crate) async fn wait_for_delete(target: &Target, key: &str, version: u64) {
 }
 
 pub(crate) async fn watch(args: WatchArgs) -> Result<(), CliError> {
-    let WatchArgs { key, prefix, from, target } = args;
+    let WatchArgs { key, prefix, from, initial, target } = args;
     let is_json = target.json;
-    let mut changes = Changes { target, key: key.as_deref(), prefix: prefix.as_deref(), position: from };
+    let mut changes = Changes {
+        target,
+        key: key.as_deref(),
+        prefix: prefix.as_deref(),
+        position: from,
+        is_initial: initial,
+    };
     let mut is_waiting_for_nodes = false;
     loop {
         let events = match changes.next().await {

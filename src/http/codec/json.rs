@@ -17,7 +17,7 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use crate::config::parse_duration;
-use crate::store::Transaction;
+use crate::store::{ClientTransaction, OpLeases, Transaction};
 use crate::wire::Epoch;
 
 /// How a condition is sent.
@@ -153,10 +153,11 @@ pub(crate) fn parse_transaction(
     key_bytes_max: usize,
     ops_max: usize,
     bounds: Bounds,
-) -> Result<Transaction, String> {
+) -> Result<(Transaction, OpLeases<String>), String> {
     // It has two members more, which only nodes set.
-    let transaction: Transaction =
+    let transaction: ClientTransaction =
         object(body, bounds).map_err(|error| error.replace(", `retry`, `reads_versions`", ""))?;
+    let (transaction, leases) = transaction.split();
     if transaction.retry.is_some() {
         return Err("unknown field `retry`: send the header idempotency-key".into());
     }
@@ -165,7 +166,7 @@ pub(crate) fn parse_transaction(
     }
     transaction.check(ops_max)?;
     transaction.keys().try_for_each(|key| check_key(key, key_bytes_max))?;
-    Ok(transaction)
+    Ok((transaction, leases))
 }
 
 /// An epoch to give up.

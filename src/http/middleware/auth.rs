@@ -32,6 +32,7 @@ pub(crate) enum Principal {
 pub(crate) fn required(method: &Method, route: &str) -> Principal {
     let is_read = method == Method::GET || method == Method::HEAD;
     match route {
+        "/delete_prefix" => Principal::Client,
         "/write" | "/delete" | "/read" | "/kv/{*key}" | "/txn" | "/data" | "/watch" | "/api/command"
         | "/lease" | "/lease/keep_alive" | "/lease/revoke" | "/predict/probe" => Principal::Client,
         "/"

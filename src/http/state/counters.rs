@@ -141,9 +141,11 @@ impl Traffic {
 /// Returns true for a change of a key, and false for a read of one.
 fn is_write(method: &Method, path: &str) -> Option<bool> {
     match (method, path) {
-        (&Method::POST, "/write" | "/delete" | "/txn" | "/lease" | "/lease/keep_alive" | "/lease/revoke") => {
-            Some(true)
-        }
+        (
+            &Method::POST,
+            "/write" | "/delete" | "/delete_prefix" | "/txn" | "/lease" | "/lease/keep_alive"
+            | "/lease/revoke",
+        ) => Some(true),
         (&Method::GET | &Method::HEAD, "/read") => Some(false),
         _ if !path.starts_with("/kv/") => None,
         (&Method::PUT | &Method::DELETE, _) => Some(true),

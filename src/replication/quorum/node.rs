@@ -205,6 +205,14 @@ impl Quorum {
         }
     }
 
+    /// Waits until `min_acks` followers hold all that a listing shows which was opened before.
+    pub(crate) async fn confirm_listing(&self, min_acks: u64) -> Result<(), ReadError> {
+        match &*self.0 {
+            Side::Leader(shared) => shared.confirm_listing(min_acks).await,
+            Side::Follower(node) => Err(ReadError::NotLeader { leader: node.leader_url() }),
+        }
+    }
+
     /// A page of this node's own live entries, in key order.
     pub fn page(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<Page, Unavailable> {
         Ok(Page { entries: self.own_store()?.page(prefix, after, limit) })

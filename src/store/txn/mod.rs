@@ -3,10 +3,13 @@
 //! [`Transaction::decide`] says what a transaction does to a store. Whoever orders the writes calls it and applies the entries that it
 //! returns as one group ([`Store::begin_group`](super::Store::begin_group)), so that nobody sees a part of them.
 //!
-//! `outcome` is its result, and `json_equality` compares values for its conditions.
+//! `outcome` is its result, and `json_equality` compares values for its conditions. `leased` and `resolution` express
+//! writes with a lease and prefix deletes as transactions.
 
 pub(crate) mod json_equality;
+pub(crate) mod leased;
 pub(crate) mod outcome;
+pub(crate) mod resolution;
 
 use std::collections::BTreeMap;
 
@@ -145,8 +148,10 @@ impl Transaction {
         outcome: &TransactionOutcome,
         held: impl Fn(&str) -> Option<Versioned>,
     ) -> Option<TransactionOutcome> {
-        let with_value = |(operation, result): (&TransactionOp, &TransactionResult)| match operation {
-            TransactionOp::Read { key }
+        // A prefix delete that was resolved a second time may have fewer operations than its first outcome has results.
+        let mut operations = self.branch(outcome.succeeded).iter();
+        let with_value = |result: &TransactionResult| match operations.next() {
+            Some(TransactionOp::Read { key })
                 if result.version > 0 && result.value.is_none() && !self.reads_versions =>
             {
                 let held = held(key).filter(|held| held.version == result.version)?;
@@ -154,7 +159,7 @@ impl Transaction {
             }
             _ => Some(result.clone()),
         };
-        let results = self.branch(outcome.succeeded).iter().zip(&outcome.results).map(with_value);
+        let results = outcome.results.iter().map(with_value);
         Some(TransactionOutcome { results: results.collect::<Option<_>>()?, ..*outcome })
     }
 
@@ -384,6 +389,9 @@ struct WireTransactionOp {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(example = "30s")]
     ttl: Option<String>,
+    /// Of a `write` in raft mode: the key is deleted when this lease ends, unless it is written again without it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lease: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -398,7 +406,10 @@ impl TryFrom<WireTransactionOp> for TransactionOp {
     type Error = String;
 
     fn try_from(wire: WireTransactionOp) -> Result<TransactionOp, String> {
-        let WireTransactionOp { op, key, value, ttl } = wire;
+        let WireTransactionOp { op, key, value, ttl, lease: None } = wire else {
+            // Only a client's request has one (see `leased`). In a log it would be of a newer format.
+            return Err("unknown field `lease`".into());
+        };
         let ttl = ttl.map(|ttl| Ttl::parse(&ttl)).transpose()?;
         match (op, value) {
             (OpName::Write, Some(value)) => {
@@ -423,14 +434,12 @@ impl From<TransactionOp> for WireTransactionOp {
     fn from(operation: TransactionOp) -> WireTransactionOp {
         match operation {
             TransactionOp::Change { key, change } => {
+                let op = if change.is_delete() { OpName::Delete } else { OpName::Write };
                 let ttl = change.ttl().map(|ttl| ttl.to_string());
-                match change.into_value() {
-                    Some(value) => WireTransactionOp { op: OpName::Write, key, value: Some(value), ttl },
-                    None => WireTransactionOp { op: OpName::Delete, key, value: None, ttl: None },
-                }
+                WireTransactionOp { op, key, value: change.into_value(), ttl, lease: None }
             }
             TransactionOp::Read { key } => {
-                WireTransactionOp { op: OpName::Read, key, value: None, ttl: None }
+                WireTransactionOp { op: OpName::Read, key, value: None, ttl: None, lease: None }
             }
         }
     }
@@ -611,6 +620,7 @@ mod tests {
             (r#"{"then":[{"op":"write","key":"a","value":1,"ttl":"1ms"}]}"#, "from 1s"),
             (r#"{"then":[{"op":"swap","key":"a"}]}"#, "unknown variant"),
             (r#"{"when":[]}"#, "unknown field"),
+            (r#"{"then":[{"op":"write","key":"a","value":1,"lease":"x"}]}"#, "unknown field `lease`"),
             (r#"{"then":[{"op":"read","key":"a","if_version":1}]}"#, "unknown field"),
         ] {
             let refused = parse(text).unwrap_err();

@@ -6,6 +6,7 @@
 )]
 
 pub(crate) mod commands;
+pub(crate) mod etcd;
 pub(crate) mod gateways;
 pub(crate) mod lock;
 pub(crate) mod operator;

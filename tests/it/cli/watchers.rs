@@ -51,7 +51,7 @@ impl Watcher {
     }
 
     /// Its exit code, and what it wrote to stderr.
-    fn end(mut self) -> (i32, String) {
+    pub(super) fn end(mut self) -> (i32, String) {
         (exit_code(&mut self.process), text_of(&mut self.process.stderr.take().unwrap()))
     }
 }

@@ -282,6 +282,35 @@ fn a_feature_waits_until_every_member_has_it() {
     }
 }
 
+/// Shows V1.
+#[test]
+fn a_prefix_delete_needs_a_new_leader_but_no_new_follower() {
+    let proxies = Proxies::new();
+    let (members, disguises) = unstarted_raft_cluster(&proxies, Plays::Itself);
+    let members = members.start();
+    let leader = members.leader();
+    let (follower, body) = (&members.nodes[(leader + 1) % 3], json!({"prefix": "plain"}));
+    follower.wait_ready();
+    let delete_while_old = |old: usize| {
+        *disguises[old].plays.lock() = Plays::Protocol2;
+        assert_eq!(members.nodes[leader].text("PUT", "/kv/plain?quorum=2", Some("1")).0, 200);
+        let response = follower.post("/delete_prefix", &body).unwrap();
+        *disguises[old].plays.lock() = Plays::Itself;
+        response
+    };
+    let rejected = delete_while_old(leader);
+    assert!(
+        rejected.status == 503 && rejected.body.to_string().contains("`resolution` on the leader"),
+        "{rejected:?}"
+    );
+    assert_eq!(delete_while_old((leader + 2) % 3).body["deleted"], 1);
+    drop(members);
+
+    let (cluster, _disguise) = quorum_cluster(&proxies, 2, Plays::Protocol2);
+    cluster.wait_whole(0);
+    assert_eq!(cluster.nodes[0].post("/delete_prefix", &json!({"all": true})).unwrap().body["deleted"], 1);
+}
+
 #[test]
 fn a_legacy_key_is_deleted_only_once_every_node_can() {
     let (backup, proxies) = (crate::released::backup_with_legacy_keys(), Proxies::new());
@@ -320,6 +349,7 @@ fn a_legacy_key_is_deleted_only_once_every_node_can() {
     cluster.restart(&[2, 1, 0]);
     cluster.wait_whole(0);
     assert_rejected(&cluster.nodes[0]);
+    assert_eq!(cluster.nodes[0].post("/delete_prefix", &json!({"all": true})).unwrap().status, 503);
     plays(&disguise, Plays::Itself, &cluster.nodes[0]);
     assert_eq!(cluster.nodes[0].post("/delete", &json!({"key": "_quorate/retry/"})).unwrap().status, 200);
     assert_eq!(send(&cluster.nodes[0], "POST", "/delete", "once", &delete.to_string()).status, 200);

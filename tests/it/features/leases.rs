@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::raft::Members;
+use super::retries::send;
 use crate::support::processes::{Answer, Cluster, Process, until};
 
 fn post(node: &Process, target: &str, body: &Value) -> Answer {
@@ -119,4 +120,69 @@ fn quorum_mode_says_what_to_use_instead() {
     let cluster = Cluster::start(1, 1, &[]);
     let answer = post(&cluster.nodes[0], "/lease", &json!({"ttl": "5s"}));
     assert!(answer.status == 501 && answer.body["message"].as_str().unwrap().contains("ttl="), "{answer:?}");
+    let leased = json!({"then": [{"op": "write", "key": "a", "value": 1, "lease": "1"}]});
+    assert_eq!(post(&cluster.nodes[0], "/txn", &leased).status, 501);
+}
+
+#[test]
+fn writes_of_a_transaction_take_leases_in_both_branches() {
+    let members = Members::started(3, &[("MAX_BODY_BYTES", "4KiB")]);
+    let leader = members.leader();
+    let (node, other) = (&members.nodes[(leader + 1) % 3], &members.nodes[leader]);
+    let [one, two] = ["1h", "2h"].map(|ttl| grant(node, ttl));
+    let put = |key: &str, lease: Option<&str>| json!({"op": "write", "key": key, "value": 1, "lease": lease});
+    let read = json!({"op": "read", "key": "a"});
+    let transaction = |holds: bool, then: &[&Value], otherwise: &[&Value]| json!({"if": [{"key": "absent", "exists": !holds}], "then": then, "else": otherwise});
+    let keys_of = |lease: &str| other.get(&format!("/lease?lease={lease}")).unwrap().body["keys"].clone();
+    let data = || other.get("/data?consistency=linearizable").unwrap().body["data"].clone();
+    let [a, b, c, d] = [put("a", Some(&one)), put("b", None), put("c", Some(&two)), put("d", Some(&one))];
+
+    // The results are those of the client's operations, without ties and reads of leases.
+    for (holds, then, otherwise, keys) in [
+        (true, &[&a, &b, &c, &read][..], &[&read][..], &["a", "b", "c", "a"][..]),
+        (false, &[&a], &[&read], &["a"]),
+        (false, &[&c], &[&d, &read, &b], &["d", "a", "b"]),
+        (true, &[&a], &[&b], &["a"]),
+        (true, &[&b], &[&c], &["b"]),
+    ] {
+        let (response, data) = (post(node, "/txn", &transaction(holds, then, otherwise)).body, data());
+        let results = response["results"].as_array().unwrap_or_else(|| panic!("{response}"));
+        let shown: Vec<_> =
+            results.iter().map(|result| (result["key"].clone(), result["version"].clone())).collect();
+        let expected: Vec<_> = keys.iter().map(|key| (json!(key), data[key]["version"].clone())).collect();
+        assert_eq!((&response["succeeded"], shown), (&json!(holds), expected));
+    }
+    assert_eq!([keys_of(&one), keys_of(&two)], [json!(["a", "d"]), json!(["c"])]);
+    let once = transaction(false, &[], &[&d]).to_string();
+    let first = send(node, "POST", "/txn", "before", &once).json();
+
+    assert_eq!(post(node, "/lease/revoke", &json!({"lease": one})).status, 200);
+    let left = data();
+    assert_eq!(left.as_object().unwrap().keys().collect::<Vec<_>>(), ["b", "c"]);
+    assert_eq!(send(other, "POST", "/txn", "before", &once).json()["results"], first["results"]);
+
+    // Neither branch runs once a lease has ended, whichever of them names it.
+    let branches = [(&[&c, &a][..], &[&read][..]), (&[&a], &[&b]), (&[&b], &[&c, &d]), (&[&a], &[])];
+    for (nth, (then, otherwise)) in branches.into_iter().enumerate() {
+        for holds in [true, false] {
+            let (body, name) = (transaction(holds, then, otherwise), format!("{nth}-{holds}"));
+            assert_eq!(post(node, "/txn", &body).body["error"], "lease_not_found", "{body}");
+            for is_replayed in [false, true] {
+                let response = send(node, "POST", "/txn", &name, &body.to_string());
+                assert!(response.status == 404 && response.body.contains(&one), "{response:?}");
+                assert_eq!(response.head.contains("idempotency-replayed"), is_replayed);
+            }
+        }
+    }
+    let long = ["x", "y", "z"].map(|name| put(&name.repeat(1_000), Some(&two)));
+    for (then, status) in [
+        (json!([put("e", Some("7"))]), 400),
+        (json!([{"op": "write", "key": "e", "value": 1, "lease": two, "ttl": "5s"}]), 400),
+        (json!([{"op": "delete", "key": "c", "lease": two}]), 400),
+        (json!([put("_quorate/lease/e", Some(&two))]), 400),
+        (json!(long), 413),
+    ] {
+        assert_eq!(post(node, "/txn", &json!({"then": then})).status, status, "{then}");
+    }
+    assert_eq!(data(), left);
 }

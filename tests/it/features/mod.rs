@@ -7,6 +7,8 @@ pub(crate) mod backup_retention;
 pub(crate) mod expiry;
 pub(crate) mod full_store;
 pub(crate) mod leases;
+pub(crate) mod listing_consistency;
+pub(crate) mod prefix_delete;
 pub(crate) mod raft;
 pub(crate) mod removals;
 pub(crate) mod retries;

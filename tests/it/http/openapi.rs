@@ -226,6 +226,8 @@ fn check_any(document: &mut Document, node: &Process) {
         "/data",
         "/data?limit=1",
         "/data?limit=0",
+        "/data?min_acks=1",
+        "/data?consistency=linearizable",
         "/data?keys_only=true",
         "/data?count_only=true",
         "/data?count_only=yes",
@@ -278,6 +280,9 @@ fn check_any(document: &mut Document, node: &Process) {
         ("/write", r#"{"key":"other","value":"text"}"#),
         ("/delete", r#"{"key":"other"}"#),
         ("/delete", r#"{"key":"none"}"#),
+        ("/delete_prefix", r#"{"prefix":"none"}"#),
+        ("/delete_prefix", r#"{"prefix":""}"#),
+        ("/txn", r#"{"then":[{"op":"write","key":"k","value":1,"lease":"10000-00000000000000ff"}]}"#),
         (
             "/txn",
             r#"{"if":[{"key":"k","exists":true}],"then":[{"op":"write","key":"other","value":[]},{"op":"read","key":"k"}]}"#,

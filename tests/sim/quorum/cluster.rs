@@ -746,7 +746,17 @@ impl Sim {
                     Err(_) => None,
                 }
             };
-            let what = expiry::try_one(&mut rng, number, write, read).await;
+            let transact = |transaction: Transaction| async move {
+                let leader = self.inner.lock().leader.clone()?;
+                let request = TransactionRequest { transaction: transaction.into(), quorum: None };
+                let written =
+                    leader.killed.run_until_cancelled(leader.quorum.transact(request)).await?.ok()?;
+                written.transaction.filter(|_| written.quorum >= leader.write_quorum.most())
+            };
+            let what = match rng.u8(..3) {
+                0 => crate::prefixes::try_delete(&mut rng, number, transact).await,
+                _ => expiry::try_one(&mut rng, number, write, read).await,
+            };
             self.network.count(what);
             self.trace(format!("{number}: {what}"));
             sleep(Duration::from_millis(rng.u64(1..50))).await;

@@ -12,7 +12,7 @@ use crate::seeds::{self, Outcome};
 
 const SEEDS: u64 = 1_000;
 
-const MUST_HAPPEN: [&str; 42] = [
+const MUST_HAPPEN: [&str; 43] = [
     "state hashes agreed",
     "clusters that begin with a backup",
     "long way",
@@ -55,13 +55,14 @@ const MUST_HAPPEN: [&str; 42] = [
     "requests of two clients done once",
     "expiring keys seen",
     "expired keys seen",
+    "deleted prefixes seen",
 ];
 
 fn run_seed(seed: u64, verbose: bool) -> Outcome {
     seeds::run(seed, cluster::run(Plan { verbose, ..Plan::from_seed(seed) }))
 }
 
-/// Shows Q9, Q18, R16, G5, G14, G17.
+/// Shows Q9, Q18, R16, G5, G14, G17, G21.
 #[test]
 fn a_thousand_seeds_keep_every_promise() {
     seeds::run_all("quorum", SEEDS, &MUST_HAPPEN, run_seed);

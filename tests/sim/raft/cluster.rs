@@ -556,8 +556,8 @@ impl Sim {
         }
     }
 
-    /// Writes keys that expire, or end with a lease, and looks for them at any member, as long as there are clients that write. One
-    /// client does both: two would ask more of some networks than a cluster can do there.
+    /// Writes keys that expire, or end with a lease or a prefix, and looks for them at any member, as long as there are clients that write.
+    /// One client does it all: two would ask more of some networks than a cluster can do there.
     async fn let_expire(&self, mut rng: fastrand::Rng) {
         while self.inner.lock().operations_left > 0 {
             let [writer, reader] = [0; 2].map(|_| self.places[rng.usize(..self.places.len())].member());
@@ -565,15 +565,19 @@ impl Sim {
                 sleep(Duration::from_millis(rng.u64(1..50))).await;
                 continue;
             };
-            let is_lease = rng.u8(..3) == 0;
+            let kind = rng.u8(..4);
             let number = {
                 let oracle = &mut self.inner.lock().oracle;
-                oracle.others += if is_lease { expiry::LEASE_VERSIONS / 2 } else { 1 };
+                oracle.others += if kind < 2 { expiry::LEASE_VERSIONS / 2 } else { 1 };
                 oracle.new_value()
             };
-            let what = match is_lease {
-                true => let_lease_end(&mut rng, number, &writer).await,
-                false => let_key_expire(&mut rng, number, &writer, &reader).await,
+            let what = match kind {
+                0 => expiry::try_lease(&mut rng, number, |request| outcome_at(&writer, request)).await,
+                1 => {
+                    crate::prefixes::try_delete(&mut rng, number, |request| outcome_at(&writer, request))
+                        .await
+                }
+                _ => let_key_expire(&mut rng, number, &writer, &reader).await,
             };
             self.network.count(what);
             self.trace(format!("{number}: {what}"));
@@ -1454,15 +1458,12 @@ async fn let_key_expire(
     expiry::try_one(rng, number, write, read).await
 }
 
-async fn let_lease_end(rng: &mut fastrand::Rng, number: Number, member: &Member) -> &'static str {
-    let transact = |transaction: Transaction| {
-        let member = member.clone();
-        async move {
-            let request = TransactionRequest { transaction: transaction.into(), quorum: None };
-            while_alive(&member, member.raft.transact(request)).await?.ok()?.transaction
-        }
-    };
-    expiry::try_lease(rng, number, transact).await
+async fn outcome_at(
+    member: &Member,
+    transaction: Transaction,
+) -> Option<Arc<quorate::store::TransactionOutcome>> {
+    let request = TransactionRequest { transaction: transaction.into(), quorum: None };
+    while_alive(member, member.raft.transact(request)).await?.ok()?.transaction
 }
 
 /// The outcome of it, unless the member died first.

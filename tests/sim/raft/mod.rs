@@ -21,7 +21,7 @@ use crate::seeds::{self, Outcome};
 
 const SEEDS: u64 = 300;
 
-const MUST_HAPPEN: [&str; 65] = [
+const MUST_HAPPEN: [&str; 66] = [
     "state hashes agreed",
     "clusters that begin with a backup",
     "long way",
@@ -80,6 +80,7 @@ const MUST_HAPPEN: [&str; 65] = [
     "requests of two clients done once",
     "expiring keys seen",
     "expired keys seen",
+    "deleted prefixes seen",
     "leases seen",
     "ended leases seen",
     "reads linearizable",
@@ -93,7 +94,7 @@ fn run_seed(seed: u64, verbose: bool) -> Outcome {
     seeds::run(seed, cluster::run(Plan { verbose, ..Plan::from_seed(seed) }))
 }
 
-/// Shows Q20, R16, R17, R18, R19, R22, R29, G14, G17.
+/// Shows Q20, R16, R17, R18, R19, R22, R29, G14, G17, G21.
 #[test]
 fn hundreds_of_raft_seeds_keep_every_promise() {
     seeds::run_all("raft", SEEDS, &MUST_HAPPEN, run_seed);

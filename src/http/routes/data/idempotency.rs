@@ -7,6 +7,7 @@ use super::reserved::check_retry;
 use crate::http::Api;
 use crate::http::codec::body::is_text;
 use crate::http::codec::error::{ApiError, Code};
+use crate::replication::outcome::{TransactionRequest, Written};
 use crate::store::{RetryKey, Ttl};
 
 /// The header with a client's name for its request.
@@ -46,6 +47,13 @@ pub(crate) fn retry_key(
     check_retry(api, &retry)?;
     // In a box: few requests have one, and the future of each would hold room for it.
     Ok(Some(Box::new(retry)))
+}
+
+/// Carries out a transaction. Of one with an idempotency key, an error advises to send it again.
+pub(crate) async fn transact_once(api: &Api, request: TransactionRequest) -> Result<Written, ApiError> {
+    let is_repeatable = request.transaction.retry.is_some();
+    let result = api.replication.transact(request).await;
+    result.map_err(|error| ApiError::from_write(error, is_repeatable))
 }
 
 /// Bare and quoted are the same name. A space needs a valid structured-field string (RFC 9651, section 3.3.3).

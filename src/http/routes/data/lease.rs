@@ -9,9 +9,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::conditions;
-use super::idempotency::retry_key;
+use super::idempotency::{retry_key, transact_once};
 use super::reserved::check_lease;
-use super::transaction::transact_once;
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::parse_strings;

@@ -13,12 +13,15 @@ use futures::stream;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::read_write::parse_read_options;
 use crate::http::Api;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{Raw, SuccessStatus, json, serialized, write_json};
 use crate::http::openapi::errors::InputErrors;
+use crate::http::openapi::parameters::{Consistency, MinAcks, MinVersion};
 use crate::http::state::listing::{Listing, ListingCut, PAGE_BYTES};
+use crate::replication::outcome::ReadOptions;
 use crate::replication::reason::Reason;
 use crate::store::{Entry, Key, Version, is_shown};
 
@@ -30,6 +33,19 @@ const COUNTED_AT_ONCE: u64 = 256;
 
 /// Bytes that are collected before they are sent (one more entry may be added).
 const CHUNK_BYTES: usize = 64 << 10;
+
+/// `quorum` is known only to be rejected with advice.
+const PARAMETERS: &[&str] = &[
+    "prefix",
+    "limit",
+    "after",
+    "keys_only",
+    "count_only",
+    "min_acks",
+    "min_version",
+    "consistency",
+    "quorum",
+];
 
 /// A node's entries, or a page of them.
 // Serialized for a count. With `data` it may be as large as the store, so `DataStream` writes the same fields piece by piece.
@@ -69,27 +85,31 @@ struct DataEntry<'a> {
         ("after" = Option<String>, Query, description = "Only keys after this one: `next` of the page before"),
         ("keys_only" = Option<bool>, Query, description = "Without the values"),
         ("count_only" = Option<bool>, Query, description = "Only how many there are, without `data`"),
+        MinAcks, MinVersion, Consistency,
     ),
     responses(
         (status = 200, description = "The entries as they were at one moment", body = DataResponse),
         InputErrors,
-        (status = 503, description = "`unavailable`: this node was never complete since its start"),
+        (status = 421, description = "`not_leader`, with `leader`: only the leader serves min_acks"),
+        (status = 503, description = "`unavailable`, with `reason`: for example, this node was never complete since its start"),
+        (status = 504, description = "`not_enough_acks` or `not_caught_up`"),
     ))]
 pub(crate) async fn data(State(api): State<Arc<Api>>, request: Request) -> Response {
     api.answer(list(&api, request.uri()).await)
 }
 
 async fn list(api: &Api, uri: &Uri) -> Result<Response, ApiError> {
-    let query = Query::parse(uri.query(), &["prefix", "limit", "after", "keys_only", "count_only"])?;
+    let query = Query::parse(uri.query(), PARAMETERS)?;
+    let options = listing_options(api, &query)?;
     let (has_values, is_count) = (!query.flag("keys_only")?, query.flag("count_only")?);
     if is_count {
-        return count(api, &query).await;
+        return count(api, &query, options).await;
     }
     let limit = query.number("limit", 1)?.unwrap_or(u64::MAX);
     let prefix = query.text("prefix").unwrap_or_default().to_owned();
     let after: Option<Key> = query.text("after").map(Key::from);
     // Opened before the answer begins, because its HTTP status cannot change afterwards.
-    let scan = Scan::open(api, prefix, after.as_deref(), limit).await?;
+    let scan = api.replication.list_with(options, Scan::open(api, prefix, after.as_deref(), limit)).await?;
     let (role, version) = (api.replication.role(), scan.version);
 
     let mut buffer = Vec::with_capacity(1024);
@@ -112,15 +132,25 @@ async fn list(api: &Api, uri: &Uri) -> Result<Response, ApiError> {
     }))))
 }
 
+fn listing_options(api: &Api, query: &Query<'_>) -> Result<ReadOptions, ApiError> {
+    if query.text("quorum").is_some() {
+        return Err(ApiError::invalid(
+            "a listing shows one node, so it takes no quorum. To see every acknowledged write, use consistency=linearizable in raft \
+             mode, and in quorum mode min_acks=N at the leader, N at least WRITE_QUORUM; to see your own, use min_version",
+        ));
+    }
+    parse_read_options(api, query)
+}
+
 /// Counts the keys with a prefix.
-async fn count(api: &Api, query: &Query<'_>) -> Result<Response, ApiError> {
+async fn count(api: &Api, query: &Query<'_>, options: ReadOptions) -> Result<Response, ApiError> {
     if let Some(other) = ["limit", "after", "keys_only"].into_iter().find(|name| query.text(name).is_some()) {
         return Err(ApiError::invalid(format!(
             "count_only counts all keys with the prefix: leave {other} out"
         )));
     }
     let prefix = query.text("prefix").unwrap_or_default().to_owned();
-    let mut scan = Scan::open(api, prefix, None, u64::MAX).await?;
+    let mut scan = api.replication.list_with(options, Scan::open(api, prefix, None, u64::MAX)).await?;
     let mut count = 0_u64;
     while scan.next().map_err(cut_off)?.is_some() {
         count += 1;

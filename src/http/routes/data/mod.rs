@@ -1,6 +1,7 @@
 //! Routes that read and write keys.
 
 pub(crate) mod conditions;
+pub(crate) mod delete_prefix;
 pub(crate) mod idempotency;
 pub(crate) mod kv;
 pub(crate) mod lease;

@@ -8,14 +8,15 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::conditions;
-use super::idempotency::retry_key;
-use super::reserved::check_transaction;
+use super::idempotency::{retry_key, transact_once};
+use super::lease::{check_mode, parse_lease};
+use super::reserved::{check_lease, check_transaction};
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::parse_transaction;
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{DoneBy, Raw, SuccessStatus, mark_replayed, serialized};
-use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaderErrors};
+use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaderErrors, LeaseErrors};
 use crate::http::openapi::parameters::{IdempotencyKey, WriteQuorum};
 use crate::replication::outcome::{TransactionRequest, Write, WriteError, Written};
 use crate::store::{Comparison, Expected, LeaseId, RetryKey, Transaction, TransactionOp, TransactionResult};
@@ -26,7 +27,7 @@ use crate::store::{Comparison, Expected, LeaseId, RetryKey, Transaction, Transac
     params(WriteQuorum, IdempotencyKey),
     responses(
         (status = 200, description = "One of the branches was carried out, and is on the quorum", body = TransactionResponse),
-        CommitErrors, LeaderErrors, GrowthErrors,
+        CommitErrors, LeaderErrors, GrowthErrors, LeaseErrors,
         (status = 504, description = "`quorum_timeout`: all of it may be stored, or nothing"),
     ))]
 pub(crate) async fn transact(State(api): State<Arc<Api>>, request: Request) -> Response {
@@ -39,12 +40,29 @@ async fn carry_out(api: &Api, request: Request) -> Result<Response, ApiError> {
     let query = Query::parse(head.uri.query(), &["quorum"])?;
     conditions::check_absent(&head.headers)?;
     let limits = &api.limits;
-    let mut transaction = parse_transaction(&body, limits.max_key_bytes, limits.txn_ops_max, api.bounds())?;
+    let (mut transaction, leases) =
+        parse_transaction(&body, limits.max_key_bytes, limits.txn_ops_max, api.bounds())?;
     transaction.retry = retry_key(api, (&head.method, &head.uri, &head.headers), &body)?.map(|retry| *retry);
     transaction.reads_versions = false;
     check_transaction(api, &transaction)?;
+    let leases = leases.parse(|name| {
+        check_mode(api)?;
+        let lease = parse_lease(name)?;
+        check_lease(api, lease).map(|()| lease)
+    })?;
     let transaction = Arc::new(transaction);
-    let request = TransactionRequest { transaction: transaction.clone(), quorum: query.number("quorum", 1)? };
+    let stored = leases.attach(&transaction).map_or_else(|| transaction.clone(), Arc::new);
+    // A message between nodes has room for one body, and a tie repeats its key.
+    let tie_bytes = stored.size_bytes() - transaction.size_bytes();
+    if tie_bytes > 0 && body.len() + tie_bytes > limits.max_body_bytes {
+        return Err(ApiError::new(
+            Code::TooLarge,
+            format!(
+                "its leases add {tie_bytes} bytes to the transaction, which then exceeds MAX_BODY_BYTES; nothing was stored"
+            ),
+        ));
+    }
+    let request = TransactionRequest { transaction: stored, quorum: query.number("quorum", 1)? };
     let written = transact_once(api, request).await?;
     let Some(outcome) = &written.transaction else {
         return Err(ApiError::new(
@@ -52,7 +70,9 @@ async fn carry_out(api: &Api, request: Request) -> Result<Response, ApiError> {
             "the transaction was carried out, but its outcome was not told",
         ));
     };
-    let branch = transaction.branch(outcome.succeeded).iter().zip(&outcome.results);
+    let results = leases.results(outcome);
+    let results = results.map_err(|ended| ApiError::no_such_lease(ended).replayed(outcome.is_replayed))?;
+    let branch = transaction.branch(outcome.succeeded).iter().zip(results);
     let response = TransactionResponse {
         status: SuccessStatus::Success,
         succeeded: outcome.succeeded,
@@ -65,13 +85,6 @@ async fn carry_out(api: &Api, request: Request) -> Result<Response, ApiError> {
     let mut response = serialized(&response, body.len());
     mark_replayed(&mut response, outcome.is_replayed);
     Ok(response)
-}
-
-/// Carries out a transaction. Of one with an idempotency key, an error advises to send it again.
-pub(crate) async fn transact_once(api: &Api, request: TransactionRequest) -> Result<Written, ApiError> {
-    let is_repeatable = request.transaction.retry.is_some();
-    let result = api.replication.transact(request).await;
-    result.map_err(|error| ApiError::from_write(error, is_repeatable))
 }
 
 /// Stores a write that belongs to a lease, that may be sent again, or whose key must exist. What goes with it is stored in the same step.

@@ -59,12 +59,7 @@ impl Shared {
         let Some(asked) = options.min_acks else {
             return self.read_own_copy(key);
         };
-        let count = self.follower_count();
-        let Some(min_acks) = usize::try_from(asked).ok().filter(|n| (1..=count).contains(n)) else {
-            return Err(ReadError::Invalid(format!(
-                "min_acks={asked}: it counts followers, so it must be from 1 to {count}"
-            )));
-        };
+        let min_acks = self.check_min_acks(asked)?;
         // Read under the lock that asks for the confirmation: whoever confirms this round does so after the copy was
         // read.
         let (round, held, forgotten) = {
@@ -80,6 +75,31 @@ impl Shared {
                 Err(ReadError::Unavailable(unavailable))
             }
         }
+    }
+
+    /// Waits until `asked` followers hold every write so far and have confirmed this leader, which covers a listing that was opened before.
+    pub(crate) async fn confirm_listing(&self, asked: u64) -> Result<(), ReadError> {
+        let deadline = Instant::now() + self.settings.limits.read_timeout;
+        let min_acks = self.check_min_acks(asked)?;
+        let (round, version) = {
+            let mut core = self.core.lock();
+            (self.ask_confirmation(&mut core), core.version)
+        };
+        // A listing shows which keys are absent too, and any delete may be the cause.
+        let everything = [Dependency::Absence(version)];
+        self.wait_held(&everything, round, min_acks, deadline).await.map_err(|waited| match waited {
+            Waited::Deadline { acks } => ReadError::NotEnoughAcks { version, acks, min_acks },
+            Waited::Overloaded(cause) | Waited::NotServing(cause) => ReadError::Unavailable(cause),
+        })
+    }
+
+    fn check_min_acks(&self, asked: u64) -> Result<usize, ReadError> {
+        let count = self.follower_count();
+        usize::try_from(asked).ok().filter(|n| (1..=count).contains(n)).ok_or_else(|| {
+            ReadError::Invalid(format!(
+                "min_acks={asked}: it counts followers, so it must be from 1 to {count}"
+            ))
+        })
     }
 
     /// Returns what the leader holds for a key, once W followers have confirmed this leader. Otherwise a replaced

@@ -13,7 +13,8 @@ use super::write::{GroupOptions, Stored, json_bytes};
 use crate::replication::outcome::{TransactionRequest, Unavailable, WriteError, Written};
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::reason::Reason;
-use crate::store::{Companion, Decided, Entry, TransactionOutcome};
+use crate::store::{Companion, Decided, Entry, GroupLimits, Transaction, TransactionOutcome};
+use crate::wire::Feature;
 
 /// The result of a transaction at the leader.
 struct CarriedOut {
@@ -83,12 +84,17 @@ impl Shared {
             depends_on.push(Dependency::new(held.as_ref(), forgotten));
             held
         };
-        let decided = request
-            .transaction
-            .decide(core.version, &self.store.skips, held, |max| self.surplus_requests(max));
+        let resolved = self.resolve(&request.transaction)?;
+        let transaction = resolved.as_ref().unwrap_or(&request.transaction);
+        let decided =
+            transaction.decide(core.version, &self.store.skips, held, |max| self.surplus_requests(max));
         let Decided { outcome, bookkeeping, entries, companion } = decided?;
         if outcome.is_replayed {
             return Ok(CarriedOut { outcome, quorum, kind: CarriedOutKind::Replayed { depends_on } });
+        }
+        if resolved.is_some() {
+            // It depends on the absence of every other key with the prefix, which any earlier delete may have caused.
+            depends_on = vec![Dependency::Absence(core.version)];
         }
         let count = bookkeeping.len() + entries.len();
         if count == 0 {
@@ -120,6 +126,22 @@ impl Shared {
         let stored = self.append(&mut core, entries, options, now);
         assert_eq!(stored.version, outcome.version, "Q9: a transaction has other versions than were decided");
         Ok(CarriedOut { outcome, quorum, kind: CarriedOutKind::Stored(stored) })
+    }
+
+    /// The deletes that a prefix delete consists of; `None` for any other transaction. To be called under the lock.
+    fn resolve(&self, transaction: &Transaction) -> Result<Option<Transaction>, WriteError> {
+        if !transaction.is_unresolved() {
+            return Ok(None);
+        }
+        let limits = &self.settings.limits;
+        // An idempotency record takes a version, and so may the floor that makes room for it.
+        let keys = (limits.max_tail as usize).saturating_sub(if transaction.retry.is_some() { 2 } else { 0 });
+        let resolved = transaction.resolve(&self.store, GroupLimits { bytes: limits.max_body_bytes, keys });
+        let resolved = resolved.map_err(WriteError::Invalid)?;
+        // There may be legacy keys among them.
+        let enabled = self.versions.enable(&Feature::of_transaction(&resolved), &self.membership.followers);
+        enabled.map_err(|message| WriteError::Refused(Unavailable::new(Reason::FollowersDown, message)))?;
+        Ok(Some(resolved))
     }
 }
 

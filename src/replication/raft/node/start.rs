@@ -146,6 +146,7 @@ pub(crate) async fn start(settings: Settings, env: Environment) -> Result<Member
     let shared = MemberShared {
         writes: Writes::start(
             cluster.clone(),
+            reader.clone(),
             write_start,
             facts.vote.map_or(0, |vote| vote.term),
             cluster.settings.limits.batch_max_bytes,

@@ -89,6 +89,11 @@ impl Proposal {
             }
     }
 
+    /// Returns true if the leader must resolve it before it appends it.
+    pub(crate) fn is_unresolved(&self) -> bool {
+        matches!(self, Proposal::Transaction(transaction) if transaction.is_unresolved())
+    }
+
     /// A key that it is about, for people.
     pub(crate) fn first_key(&self) -> Option<&Key> {
         match self {

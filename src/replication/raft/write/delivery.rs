@@ -26,10 +26,11 @@ use super::capacity::Capacity;
 use super::features::{enable_for, fit_for_leader};
 use super::forwarding::{Calls, forward};
 use super::origin::Origin;
+use super::resolution::{Resolver, append};
 use super::sampling::record_rows;
 use crate::replication::outcome::{Unavailable, WriteError};
 use crate::replication::raft::cluster::{Cluster, LEADER_POLL_INTERVAL, Leader, poll_until};
-use crate::replication::raft::types::{Command, Identified, WriteId};
+use crate::replication::raft::types::{Command, Identified, LogId, WriteId};
 use crate::replication::reason::Reason;
 
 /// The longest pause after an attempt with an unknown outcome, because each attempt may have appended an entry.
@@ -40,6 +41,7 @@ pub(crate) async fn deliver(
     cluster: Arc<Cluster>,
     origin: Arc<Origin>,
     capacity: Arc<OnceLock<Capacity>>,
+    resolver: Arc<Resolver>,
     batch: Vec<Pending>,
 ) {
     let own = batch.iter().filter(|pending| pending.forwarded.is_none()).count();
@@ -87,7 +89,13 @@ pub(crate) async fn deliver(
         let leadership = leader.as_ref().map(Leader::leadership);
         let attempted = match leader {
             Some(leader) if leader.is_self => {
-                propose(&cluster, &origin, capacity.get(), &leader, batch).await
+                if batch.iter().any(|write| write.pending.proposal.is_unresolved()) {
+                    Box::pin(propose_resolved(&cluster, &origin, capacity.get(), &resolver, &leader, batch))
+                        .await
+                } else {
+                    let _turn = resolver.shared_turn().await;
+                    propose(&cluster, &origin, capacity.get(), &leader, None, batch).await
+                }
             }
             Some(leader) => {
                 let (fit, held) = fit_for_leader(&cluster, &leader.url, batch).await;
@@ -130,17 +138,70 @@ pub(crate) async fn deliver(
     }
 }
 
-/// Appends a batch as the leader. Returns the writes without a known outcome.
+/// Appends a batch with writes that must be resolved. Each of those is an entry of its own, because it may fill a message, and depends on
+/// the one before it.
+async fn propose_resolved(
+    cluster: &Cluster,
+    origin: &Origin,
+    capacity: Option<&Capacity>,
+    resolver: &Resolver,
+    leader: &Leader,
+    batch: Vec<InFlight>,
+) -> Attempted {
+    if let Err(refusal) = cluster.check_quorum() {
+        return refuse_all(batch, &refusal);
+    }
+    let (unresolved, ordinary): (Vec<_>, Vec<_>) =
+        batch.into_iter().partition(|write| write.pending.proposal.is_unresolved());
+    let mut attempted = {
+        let _turn = resolver.shared_turn().await;
+        propose(cluster, origin, capacity, leader, None, ordinary).await
+    };
+    let deadline = unresolved.iter().map(|write| write.pending.deadline).max().unwrap_or_else(Instant::now);
+    let mut barrier = resolver.barrier(cluster, leader, deadline).await;
+    for mut write in unresolved.into_iter().filter(|write| !write.pending.reply.is_closed()) {
+        let Some(held) = &barrier else {
+            attempted.left.push(write);
+            continue;
+        };
+        let request = match held.resolve(cluster, &write.pending.proposal) {
+            Ok(resolved) => std::mem::replace(&mut write.pending.proposal, resolved),
+            Err(error) => {
+                attempted.left.extend(refuse(write, error));
+                continue;
+            }
+        };
+        let Attempted { left, unknown } =
+            propose(cluster, origin, capacity, leader, Some(held.log_id), vec![write]).await;
+        for mut write in left {
+            // The next attempt meets another state.
+            write.pending.proposal = request.clone();
+            attempted.left.push(write);
+        }
+        if unknown.is_some() {
+            // The log may hold an entry that the store does not show.
+            (barrier, attempted.unknown) = (None, unknown);
+        }
+    }
+    attempted
+}
+
+fn refuse_all(batch: Vec<InFlight>, refusal: &Unavailable) -> Attempted {
+    let refused = |write| refuse(write, WriteError::Refused(refusal.clone()));
+    Attempted::nothing(batch.into_iter().filter_map(refused).collect())
+}
+
+/// Appends a batch as the leader, in the term of `barrier` if there is one. Returns the writes without a known outcome.
 async fn propose(
     cluster: &Cluster,
     origin: &Origin,
     capacity: Option<&Capacity>,
     leader: &Leader,
+    barrier: Option<LogId>,
     batch: Vec<InFlight>,
 ) -> Attempted {
     if let Err(refusal) = cluster.check_quorum() {
-        let refused = |write| refuse(write, WriteError::Refused(refusal.clone()));
-        return Attempted::nothing(batch.into_iter().filter_map(refused).collect());
+        return refuse_all(batch, &refusal);
     }
     let (batch, mut left) = match capacity {
         Some(capacity) => capacity.admit(cluster, batch).await,
@@ -178,7 +239,7 @@ async fn propose(
     let written = tokio::select! {
         biased;
         // Polled first, so that an outcome that has arrived is not reported as unknown.
-        written = timeout_at(deadline, cluster.core.client_write(command)) => written,
+        written = timeout_at(deadline, append(cluster, command, barrier)) => written,
         // After the leadership is lost, openraft answers only when the entry is committed or discarded, which may take long.
         () = poll_until(|| !cluster.leads_in(leader.term)) => {
             return abandon(left, admitted, "this node is no longer the leader".to_owned());

@@ -11,6 +11,8 @@ use crate::wire::Feature;
 fn needed_by(proposal: &Proposal) -> Vec<Feature> {
     match proposal {
         Proposal::Write(operation) => Feature::of_change(&operation.key, &operation.change).to_vec(),
+        // Only on its way to the leader: what that appends is resolved, and needs no such feature of the others.
+        Proposal::Transaction(transaction) if transaction.is_unresolved() => vec![Feature::Resolution],
         Proposal::Transaction(transaction) => Feature::of_transaction(transaction),
     }
 }
@@ -38,8 +40,9 @@ pub(crate) async fn fit_for_leader(
             fit.push(write);
             continue;
         };
+        let nodes = if feature == Feature::Resolution { "the leader" } else { "every node" };
         let message = format!(
-            "this request needs the feature `{}` on every node, but {url} runs {build}: nothing was stored; upgrade that node and try again",
+            "this request needs the feature `{}` on {nodes}, but {url} runs {build}: nothing was stored; upgrade that node and try again",
             feature.name()
         );
         held.extend(refuse(write, WriteError::Refused(Unavailable::new(Reason::FollowersDown, message))));

@@ -10,7 +10,8 @@
 //! with the load. `delivery.rs` describes how a batch gets to the leader, and what happens when its outcome is unknown.
 //!
 //! `batch` tracks the writes of one batch, `forwarding` sends it to the leader, and `origin` gives each write its identity. At the
-//! leader, `capacity` and `features` reject what must not be appended, and `sampling` records writes for predictions.
+//! leader, `capacity` and `features` reject what must not be appended, `resolution` turns prefix deletes into transactions, and
+//! `sampling` records writes for predictions.
 
 pub(crate) mod batch;
 pub(crate) mod capacity;
@@ -18,6 +19,7 @@ pub(crate) mod delivery;
 pub(crate) mod features;
 pub(crate) mod forwarding;
 pub(crate) mod origin;
+pub(crate) mod resolution;
 pub(crate) mod sampling;
 
 use std::sync::{Arc, OnceLock};
@@ -33,6 +35,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::cluster::Cluster;
 use super::cluster::voters::RequiredAcks;
+use super::machine::Reader;
 use super::network::message::{RaftWriteRequest, WriteReply, WriteResult};
 use super::types::proposal::Proposal;
 use super::types::{Outcome, WriteId};
@@ -45,6 +48,7 @@ use batch::{BATCH_WRITES_MAX, Delivered, Failed, Pending, undecided};
 use capacity::Capacity;
 use delivery::deliver;
 use origin::{Attempts, Origin};
+use resolution::Resolver;
 
 /// Writes that wait to leave, at most.
 pub(super) const WRITE_QUEUE_MAX: usize = 16_384;
@@ -52,6 +56,8 @@ pub(super) const WRITE_QUEUE_MAX: usize = 16_384;
 pub(super) const BATCHES_IN_FLIGHT: usize = 2;
 /// Messages under way at a time with writes that wait for more than a majority.
 const PATIENT_BATCHES_IN_FLIGHT: usize = 8;
+/// Bytes of the JSON of an operation's result beside its value, at most. A prefix delete has thousands of results.
+const RESULT_BYTES_MAX: usize = 42;
 
 /// The queue. Cheap to clone.
 #[derive(Clone)]
@@ -68,6 +74,7 @@ impl Writes {
     /// node, and `last_term` the last term that it knew before.
     pub(super) fn start(
         cluster: Arc<Cluster>,
+        reader: Reader,
         start: u64,
         last_term: u64,
         batch_bytes_max: usize,
@@ -80,6 +87,7 @@ impl Writes {
             cluster: cluster.clone(),
             origin,
             capacity: capacity.clone(),
+            resolver: Arc::new(Resolver::new(reader)),
             waiting,
             bytes_max: batch_bytes_max,
         };
@@ -211,7 +219,7 @@ fn fit_into_a_reply(results: &mut [WriteResult], bytes_max: usize) {
     let mut bytes = 0;
     for result in results {
         if let WriteResult::Written { transaction: Some(outcome), .. } = result {
-            let added = outcome.read_bytes();
+            let added = outcome.read_bytes() + outcome.results.len() * RESULT_BYTES_MAX;
             if bytes > 0 && bytes + added > bytes_max {
                 *result = WriteResult::Undecided("its outcome did not fit into the answer".to_owned());
             } else {
@@ -226,6 +234,7 @@ struct Batches {
     cluster: Arc<Cluster>,
     origin: Arc<Origin>,
     capacity: Arc<OnceLock<Capacity>>,
+    resolver: Arc<Resolver>,
     waiting: mpsc::Receiver<Pending>,
     bytes_max: usize,
 }
@@ -282,7 +291,8 @@ impl Batches {
     }
 
     fn deliver(&self, batch: Vec<Pending>) -> BoxFuture<'static, ()> {
-        Box::pin(deliver(self.cluster.clone(), self.origin.clone(), self.capacity.clone(), batch))
+        let (capacity, resolver) = (self.capacity.clone(), self.resolver.clone());
+        Box::pin(deliver(self.cluster.clone(), self.origin.clone(), capacity, resolver, batch))
     }
 
     /// Takes the waiting writes, up to the limits.

@@ -1,0 +1,190 @@
+//! `quorate lease`: grants, renews, revokes and shows leases.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use serde::Deserialize;
+use tokio::time::{Instant, sleep_until};
+
+use crate::cli::CliError;
+use crate::cli::output::{remark, shown_key};
+use crate::cli::process::signals::StopSignals;
+use crate::cli::target::{
+    Effect, NodeRequest, QueryParams, Retry, TIMEOUT_DEFAULT, Target, error_code, is_success, refused,
+};
+use crate::store::LeaseId;
+use crate::units::format_duration;
+use crate::wire::HttpResponse;
+
+/// Renewals within a lease's TTL. One of them may wait for a silent node until the next is due.
+const RENEWALS_PER_TTL: u32 = 3;
+/// The pause after a renewal that has failed.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Arguments of `lease`.
+#[derive(Args)]
+pub(crate) struct LeaseArgs {
+    #[command(subcommand)]
+    command: LeaseCommand,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Subcommand)]
+enum LeaseCommand {
+    /// Create a lease and print its id, for `quorate put --lease`
+    Grant {
+        /// The time for which it lives without a renewal, such as 10s
+        ttl: String,
+        /// An idempotency key: sent again with the same one, the request creates no second lease
+        #[arg(long, value_name = "NAME")]
+        retry_key: Option<String>,
+    },
+    /// Renew a lease three times per TTL until stopped, which does not revoke it. Exits with 3 if the lease has ended
+    KeepAlive {
+        /// The id that `grant` printed
+        #[arg(value_parser = parse_lease)]
+        lease: LeaseId,
+        /// Renew it once, and exit
+        #[arg(long)]
+        once: bool,
+    },
+    /// End a lease now, and delete its keys atomically
+    Revoke {
+        /// The id that `grant` printed
+        #[arg(value_parser = parse_lease)]
+        lease: LeaseId,
+        /// An idempotency key: sent again with the same one, the request gets the same response
+        #[arg(long, value_name = "NAME")]
+        retry_key: Option<String>,
+    },
+    /// Print the TTL of a lease, its remaining time and its keys, as the node knows them
+    Show {
+        /// The id that `grant` printed
+        #[arg(value_parser = parse_lease)]
+        lease: LeaseId,
+    },
+}
+
+fn parse_lease(text: &str) -> Result<LeaseId, &'static str> {
+    LeaseId::parse(text).ok_or("a lease is what `quorate lease grant` prints, such as 10000-00000000000000ff")
+}
+
+#[derive(Deserialize)]
+struct LeaseFields {
+    lease: String,
+    ttl_ms: u64,
+    #[serde(default)]
+    expires_in_ms: u64,
+    #[serde(default)]
+    keys: Vec<String>,
+}
+
+pub(crate) async fn lease(args: LeaseArgs) -> Result<(), CliError> {
+    let LeaseArgs { command, target } = args;
+    let time = |ms| format_duration(Duration::from_millis(ms));
+    match command {
+        LeaseCommand::Grant { ttl, retry_key } => {
+            let request = post("/lease", ("ttl", ttl))?.named(retry_key);
+            let (_, response) = target.send(None, &request).await?;
+            finish(&target, &response, Effect::Change, |granted| format!("{}\n", shown_key(&granted.lease)))
+        }
+        LeaseCommand::KeepAlive { lease, once } => keep_alive(target, lease, once).await,
+        LeaseCommand::Revoke { lease, retry_key } => {
+            let request = post("/lease/revoke", ("lease", lease.to_string()))?.named(retry_key);
+            let (_, response) = target.send(None, &request).await?;
+            finish(&target, &response, Effect::Change, |_| format!("revoked {lease} and deleted its keys\n"))
+        }
+        LeaseCommand::Show { lease } => {
+            let response = target.get("/lease", QueryParams::default().with("lease", Some(lease))).await?;
+            finish(&target, &response, Effect::Read, |shown| {
+                let keys: String =
+                    shown.keys.iter().map(|key| format!("key\t{}\n", shown_key(key))).collect();
+                format!("ttl\t{}\nleft\t{}\n{keys}", time(shown.ttl_ms), time(shown.expires_in_ms))
+            })
+        }
+    }
+}
+
+fn post<'a>(path: &'a str, field: (&str, String)) -> Result<NodeRequest<'a>, CliError> {
+    NodeRequest::post(path, QueryParams::default(), &BTreeMap::from([field]))
+}
+
+fn finish(
+    target: &Target,
+    response: &HttpResponse,
+    effect: Effect,
+    show: impl FnOnce(LeaseFields) -> String,
+) -> Result<(), CliError> {
+    let printed =
+        target.finish(response, effect, |response| serde_json::from_slice(&response.body).map(show));
+    printed.map_err(|error| classify(error, response))
+}
+
+/// A lease that has ended has the exit code of a missing key.
+fn classify(error: CliError, response: &HttpResponse) -> CliError {
+    match error_code(response).as_str() {
+        "lease_not_found" => CliError::NoSuchKey(error.message().to_owned()),
+        _ => error,
+    }
+}
+
+async fn keep_alive(mut target: Target, lease: LeaseId, is_once: bool) -> Result<(), CliError> {
+    let (ttl, started) = (lease.ttl().duration(), Instant::now());
+    let period = ttl / RENEWALS_PER_TTL;
+    // A second renewal does no harm, so the next node is asked after an unknown outcome too.
+    let request = post("/lease/keep_alive", ("lease", lease.to_string()))?.retried(Retry::Conditional);
+    let show = |_| format!("renewed {lease} for {}\n", format_duration(ttl));
+    if is_once {
+        let (_, response) = target.send(None, &request).await?;
+        return finish(&target, &response, Effect::Change, show);
+    }
+    target.timeout = Some(target.timeout.unwrap_or(TIMEOUT_DEFAULT.min(period)));
+    let mut signals = StopSignals::catch()?;
+    let renewing = async {
+        // The first failure ends the command: it is more likely a mistake than an outage. Only this renewal is printed, because a
+        // reader that stalls must not cost the lease.
+        let (url, response) = target.send(None, &request).await?;
+        finish(&target, &response, Effect::Change, show)?;
+        target.prefer(&url);
+        sleep_until(started + period).await;
+        Err(renew_until_ended(&mut target, &request, period).await)
+    };
+    tokio::select! {
+        ended = renewing => ended,
+        _ = signals.next() => Ok(()),
+    }
+}
+
+/// Outlasts any outage: a lease does not expire while there is no leader, so only the cluster can say that it has ended.
+async fn renew_until_ended(target: &mut Target, request: &NodeRequest<'_>, period: Duration) -> CliError {
+    let mut is_failing = false;
+    loop {
+        let sent_at = Instant::now();
+        let failure = match target.send(None, request).await {
+            Ok((url, response)) if is_success(&response) => {
+                target.prefer(&url);
+                if std::mem::take(&mut is_failing) {
+                    remark("the lease is renewed again");
+                }
+                sleep_until(sent_at + period).await;
+                continue;
+            }
+            Ok((_, response)) => classify(refused(&response, Effect::Change), &response),
+            Err(failure) => failure,
+        };
+        if !matches!(
+            failure,
+            CliError::Unavailable(_) | CliError::UnknownOutcome(_) | CliError::NoConnection(_)
+        ) {
+            return failure;
+        }
+        if !std::mem::replace(&mut is_failing, true) {
+            remark(&format!("{}; trying again", failure.message().lines().next().unwrap_or_default()));
+        }
+        // A 504 ends a round at the node that gave it, which may be the only one that is cut off.
+        target.urls.rotate_left(1);
+        sleep_until(Instant::now() + RETRY_PAUSE).await;
+    }
+}

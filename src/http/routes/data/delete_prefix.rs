@@ -1,0 +1,101 @@
+//! `/delete_prefix`: deletes all keys with a prefix atomically.
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::response::Response;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::conditions;
+use super::idempotency::{retry_key, transact_once};
+use crate::http::Api;
+use crate::http::codec::error::{ApiError, Code};
+use crate::http::codec::json;
+use crate::http::codec::query::Query;
+use crate::http::codec::response::{DoneBy, SuccessStatus, mark_replayed, serialized};
+use crate::http::openapi::errors::{CommitErrors, LeaderErrors};
+use crate::http::openapi::parameters::{IdempotencyKey, WriteQuorum};
+use crate::replication::outcome::TransactionRequest;
+use crate::store::Transaction;
+
+/// The keys to delete: a `prefix`, or `all`.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct DeletePrefixRequest {
+    /// The keys that begin with this. An empty one needs `all`.
+    #[schema(example = "jobs/")]
+    prefix: Option<String>,
+    /// `true` deletes every key.
+    all: Option<bool>,
+}
+
+/// A prefix delete that its quorum holds.
+#[derive(Serialize, ToSchema)]
+struct DeletePrefixResponse<'a> {
+    status: SuccessStatus,
+    prefix: &'a str,
+    /// The number of keys that were deleted.
+    deleted: usize,
+    /// The version of the last delete; the store's, if there was none.
+    version: u64,
+    /// Followers that had it at the time of the response.
+    acks: usize,
+    /// The number of followers that was required.
+    quorum: usize,
+    #[serde(flatten)]
+    #[schema(inline)]
+    done_by: DoneBy<'a>,
+}
+
+/// Delete all keys with a prefix atomically. A prefix with too many keys is 400, and nothing is deleted.
+#[utoipa::path(post, path = "/delete_prefix", tag = "store", request_body = DeletePrefixRequest,
+    params(WriteQuorum, IdempotencyKey),
+    responses(
+        (status = 200, description = "No key had the prefix at `version`, and the quorum holds that", body = DeletePrefixResponse),
+        CommitErrors, LeaderErrors,
+        (status = 504, description = "`quorum_timeout`: all of the keys may be deleted, or none"),
+    ))]
+pub(crate) async fn delete_prefix(State(api): State<Arc<Api>>, request: Request) -> Response {
+    api.answer(delete(&api, request).await)
+}
+
+async fn delete(api: &Api, request: Request) -> Result<Response, ApiError> {
+    let (head, body) = request.into_parts();
+    let body = api.read_body(&head.headers, body).await?;
+    let quorum = Query::parse(head.uri.query(), &["quorum"])?.number("quorum", 1)?;
+    conditions::check_absent(&head.headers)?;
+    let prefix = checked_prefix(json::object(&body, api.bounds())?, api.limits.max_key_bytes)?;
+    let retry = retry_key(api, (&head.method, &head.uri, &head.headers), &body)?.map(|retry| *retry);
+    let transaction = Transaction { retry, ..Transaction::delete_prefix(prefix.clone()) }.into();
+    let written = transact_once(api, TransactionRequest { transaction, quorum }).await?;
+    let Some(outcome) = written.transaction.as_deref().filter(|outcome| outcome.succeeded) else {
+        return Err(ApiError::new(Code::Internal, "the leader has not reported the outcome of the delete"));
+    };
+    let response = DeletePrefixResponse {
+        status: SuccessStatus::Success,
+        prefix: &prefix,
+        deleted: outcome.results.len(),
+        version: outcome.version,
+        acks: written.acks,
+        quorum: written.quorum,
+        done_by: DoneBy::new(&api.node_id, written.done_by.as_deref()),
+    };
+    let mut response = serialized(&response, prefix.len());
+    mark_replayed(&mut response, outcome.is_replayed);
+    Ok(response)
+}
+
+/// An unset variable in a script must not empty the store.
+fn checked_prefix(request: DeletePrefixRequest, bytes_max: usize) -> Result<String, String> {
+    let prefix = request.prefix.unwrap_or_default();
+    match (prefix.is_empty(), request.all.unwrap_or_default()) {
+        (true, true) => Ok(prefix),
+        (true, false) => {
+            Err("`prefix` is empty or missing: nothing was deleted; to delete every key, send {\"all\":true}"
+                .into())
+        }
+        (false, true) => Err("`all` deletes every key, and excludes a `prefix`: nothing was deleted".into()),
+        (false, false) => json::check_key(&prefix, bytes_max).map(|()| prefix),
+    }
+}
