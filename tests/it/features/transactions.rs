@@ -108,7 +108,10 @@ fn check_refusals(writer: &Process) {
         (json!({"then": [{"op": "write", "key": "x"}]}), "needs a `value`"),
         (json!({"then": [{"op": "write", "key": "", "value": 1}]}), "empty"),
         (json!({"then": [{"op": "write", "key": "x", "value": 1, "ttl": "1ms"}]}), "from 1s"),
-        (json!({"then": [{"op": "write", "key": "x", "value": 1, "lease": 3}]}), "lease"),
+        (
+            json!({"then": [{"op": "write", "key": "x", "value": 1, "lifetime": 3}]}),
+            "unknown field `lifetime`",
+        ),
         (json!({"when": []}), "when"),
         (json!({"else": vec![read; 129]}), "TXN_OPS_MAX"),
         (json!([]), "object"),
