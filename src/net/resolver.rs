@@ -2,7 +2,7 @@
 //!
 //! `getaddrinfo` blocks, cannot be cancelled, and may take longer than any message waits. So each name is looked up once at a time, on a
 //! thread of its own, and the result is kept even if every caller has given up. While a lookup is slow or fails, the last good addresses
-//! serve.
+//! serve. Such an address may belong to another node by now, so a name is looked up again while its connections are in use.
 
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -17,6 +17,9 @@ use tokio::time::{Instant, timeout_at};
 /// How long a lookup delays connections to a name that has known addresses. A healthy server responds within it, so a node that has
 /// moved is found at the first attempt.
 const LOOKUP_PATIENCE: Duration = Duration::from_millis(50);
+
+/// The time between two lookups of a name whose connections are in use.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Names that are remembered: far more than a cluster has nodes.
 const NAMES_MAX: usize = 1_024;
@@ -37,6 +40,10 @@ struct Name {
     error: String,
     /// The start of the lookup in flight.
     pending_since: Option<Instant>,
+    /// The end of the last lookup.
+    looked_up_at: Option<Instant>,
+    /// The lookups that have withdrawn an address.
+    moves: u64,
 }
 
 impl Resolver {
@@ -62,6 +69,29 @@ impl Resolver {
         }
         let name = self.names.entry(host.to_owned()).or_default().clone();
         let mut result = name.subscribe();
+        let since = self.look_up(host, &name);
+        if name.borrow().addresses.is_empty() {
+            let _ = result.changed().await;
+        } else {
+            let _ = timeout_at(since + LOOKUP_PATIENCE, result.changed()).await;
+        }
+        let Name { addresses, error, .. } = &*name.borrow();
+        if addresses.is_empty() { Err(io::Error::other(error.clone())) } else { Ok(addresses.clone()) }
+    }
+
+    /// How often `host` has lost an address. A connection that was made at another count may lead to a stranger. Keeps the count
+    /// current for as long as it is called, and never waits.
+    pub(crate) fn moves(&self, host: &str) -> u64 {
+        let Some(name) = self.names.get(host) else { return 0 };
+        let Name { moves, looked_up_at, .. } = *name.borrow();
+        if looked_up_at.is_some_and(|at| at.elapsed() >= REFRESH_INTERVAL) {
+            self.look_up(host, &name);
+        }
+        moves
+    }
+
+    /// Starts a lookup unless one is in flight, and returns its start.
+    fn look_up(&self, host: &str, name: &watch::Sender<Name>) -> Instant {
         let (now, mut since) = (Instant::now(), None);
         // Only results wake those who wait.
         name.send_if_modified(|name| {
@@ -70,15 +100,9 @@ impl Resolver {
             false
         });
         if since.is_none() {
-            self.start_lookup(host, &name);
+            self.start_lookup(host, name);
         }
-        if name.borrow().addresses.is_empty() {
-            let _ = result.changed().await;
-        } else {
-            let _ = timeout_at(since.unwrap_or(now) + LOOKUP_PATIENCE, result.changed()).await;
-        }
-        let Name { addresses, error, .. } = &*name.borrow();
-        if addresses.is_empty() { Err(io::Error::other(error.clone())) } else { Ok(addresses.clone()) }
+        since.unwrap_or(now)
     }
 
     fn start_lookup(&self, host: &str, name: &watch::Sender<Name>) {
@@ -95,10 +119,11 @@ impl Resolver {
 
 impl Name {
     fn record(&mut self, found: io::Result<Vec<IpAddr>>) {
-        self.pending_since = None;
+        (self.pending_since, self.looked_up_at) = (None, Some(Instant::now()));
         match found {
             Ok(addresses) if addresses.is_empty() => self.error = "the name has no address".into(),
             Ok(addresses) => {
+                self.moves += u64::from(self.addresses.iter().any(|old| !addresses.contains(old)));
                 self.addresses = addresses;
                 self.addresses.sort_unstable();
             }

@@ -16,7 +16,7 @@ mod tests;
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -80,6 +80,8 @@ struct Peer {
     client: Mutex<Option<Client>>,
     /// The position of the name's address that is tried first.
     first_address: AtomicUsize,
+    /// [`Resolver::moves`] when the kept connections were last closed for it.
+    moves: AtomicU64,
     streams: Streams,
     /// A larger message is posted in parts of this size.
     part_bytes: AtomicUsize,
@@ -134,6 +136,7 @@ impl HttpTransport {
             settings: self.settings.clone(),
             client: Mutex::default(),
             first_address: AtomicUsize::new(0),
+            moves: AtomicU64::new(self.settings.resolver.moves(url.host())),
             streams: Streams::default(),
             part_bytes: AtomicUsize::new(usize::MAX),
             backoff: Backoff::default(),
@@ -178,6 +181,7 @@ impl Transport for HttpTransport {
                 let cause = peer.last_failure.lock();
                 return Err(CallError::NotSent(format!("earlier messages got no response: {cause}")));
             }
+            peer.follow_name();
             let address = peer.first_address.load(Ordering::Relaxed);
             let mut call = pin!(peer.call(path, &body, &progress));
             let mut allowed = deadline;
@@ -193,7 +197,7 @@ impl Transport for HttpTransport {
                         // The name's first address may be silent. Messages that fail together pass over it once.
                         peer.first_address.fetch_max(address + 1, Ordering::Relaxed);
                     }
-                    peer.close_idle();
+                    peer.close_connections();
                     return Err(error);
                 }
                 allowed = extended;
@@ -210,10 +214,19 @@ impl Peer {
         if progress.withdraw() { CallError::NotSent(cause) } else { CallError::NoResponse(cause) }
     }
 
-    /// After one connection has failed, the others may lead to a machine that is gone too.
-    fn close_idle(&self) {
+    /// Another node may have the address that the name has lost, and would keep a connection alive by responding.
+    fn follow_name(&self) {
+        let moves = self.settings.resolver.moves(self.url.host());
+        if self.moves.swap(moves, Ordering::Relaxed) != moves {
+            self.close_connections();
+            self.streams.reset_offers();
+        }
+    }
+
+    /// After one connection has failed, the others may lead to a machine that is gone too. One in use is closed after its response.
+    fn close_connections(&self) {
         *self.client.lock() = None;
-        self.streams.close_idle();
+        self.streams.close();
     }
 
     /// Sends a message, unless the peer's version may misread it.
@@ -254,7 +267,7 @@ impl Peer {
                 }
                 Err(Broken::Lost(error)) if std::mem::take(&mut may_repeat) => {
                     tracing::debug!(peer = %self.url, error, "a message is sent again");
-                    self.close_idle();
+                    self.close_connections();
                 }
                 Err(broken) => break broken,
             }
@@ -298,13 +311,14 @@ impl Peer {
         let response = if body.len() > part_bytes {
             self.post_parts(path, body, part_bytes, progress).await?
         } else {
+            let generation = self.streams.generation();
             let mut request = self.request(path)?;
             if is_offer {
                 request = request.header(CONNECTION, "upgrade").header(UPGRADE, STREAM_PROTOCOL);
             }
             let response = post::send(request, "application/json", body, progress).await?;
             if is_offer && response.status() == StatusCode::SWITCHING_PROTOCOLS {
-                return self.streams.open(path, response).await;
+                return self.streams.open(path, response, generation).await;
             }
             post::read(response, self.settings.reply_bytes_max, progress).await?
         };

@@ -1,6 +1,7 @@
 //! The sender's streams to one peer, and when it offers another one.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -23,6 +24,7 @@ pub(super) struct Stream {
     frames: PeerStream<Upgraded>,
     build: Option<Arc<Build>>,
     used_at: Instant,
+    generation: u64,
 }
 
 /// The streams that no message uses now.
@@ -32,6 +34,8 @@ pub(super) struct Streams {
     idle: Mutex<Vec<Box<Stream>>>,
     /// The time and the pause of the last offer, unless a stream has worked since.
     offer: Mutex<Option<(Instant, Duration)>>,
+    /// Counts the calls of [`Streams::close`]. A stream of an earlier generation is not kept.
+    generation: AtomicU64,
 }
 
 impl Streams {
@@ -62,11 +66,21 @@ impl Streams {
         *self.offer.lock() = None;
     }
 
+    pub(super) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Relaxed)
+    }
+
     /// Takes the connection of a 101 over, and reads the reply to the message that made the offer.
-    pub(super) async fn open(&self, path: PeerPath, response: Response) -> Result<RawResponse, Broken> {
+    pub(super) async fn open(
+        &self,
+        path: PeerPath,
+        response: Response,
+        generation: u64,
+    ) -> Result<RawResponse, Broken> {
         let build = post::build_of(&response)?;
         let frames = PeerStream::new(response.upgrade().await?, FRAME_BYTES_MAX);
-        let reply = self.reply(Box::new(Stream { path, frames, build, used_at: Instant::now() })).await?;
+        let reply =
+            self.reply(Box::new(Stream { path, frames, build, used_at: Instant::now(), generation })).await?;
         self.reset_offers();
         Ok(reply)
     }
@@ -87,13 +101,15 @@ impl Streams {
         let response = RawResponse { status, mark: Some(mark), build: stream.build.clone(), body };
         stream.used_at = Instant::now();
         let mut idle = self.idle.lock();
-        if idle.len() < IDLE_CONNECTIONS_MAX {
+        if idle.len() < IDLE_CONNECTIONS_MAX && stream.generation == self.generation() {
             idle.push(stream);
         }
         Ok(response)
     }
 
-    pub(super) fn close_idle(&self) {
+    /// Closes the idle streams now, and the others after their reply.
+    pub(super) fn close(&self) {
+        self.generation.fetch_add(1, Ordering::Relaxed);
         self.idle.lock().clear();
     }
 }

@@ -313,3 +313,53 @@ async fn a_name_is_reached_in_spite_of_a_slow_lookup_and_a_silent_first_address(
         reached = tokio::time::timeout(TIME_LIMIT * 6, reached) => reached.unwrap(),
     }
 }
+
+/// Responds to every message, as a POST or on a stream, with the mark of `node`.
+async fn respond_as(node: u64, listener: TcpListener) {
+    let mut connections = tokio::task::JoinSet::new();
+    loop {
+        let mut connection = listener.accept().await.unwrap().0;
+        connections.spawn(async move {
+            while connection.peek(&mut [0]).await.is_ok_and(|count| count > 0) {
+                if !hear(&mut connection, "\r\n\r\nx").await.contains("upgrade") {
+                    say_with(&mut connection, "200 OK", &format!("quorate-peer: {node}/\r\n"), "{}").await;
+                    continue;
+                }
+                connection.write_all(SWITCHING).await.unwrap();
+                let mut stream = PeerStream::new(connection, 1_000);
+                let mark = PeerMark { node, cluster: String::new() };
+                while stream.send_reply(200, &mark, b"{}").await.is_ok() && stream.receive().await.is_ok() {
+                    // Other messages then find this stream in use.
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+                return;
+            }
+        });
+    }
+}
+
+/// Containers that leave a network and join it again may exchange their addresses.
+#[tokio::test]
+async fn connections_leave_an_address_that_has_passed_to_another_node() {
+    let old = TcpListener::bind("127.0.0.2:0").await.unwrap();
+    let port = old.local_addr().unwrap().port();
+    let new = TcpListener::bind(("127.0.0.3", port)).await.unwrap();
+    let last_byte = Arc::new(std::sync::atomic::AtomicU8::new(2));
+    let dns = last_byte.clone();
+    let resolver = Resolver::new(move |_| Ok(vec![[127, 0, 0, dns.load(Ordering::Relaxed)].into()]));
+    let transport = HttpTransport::new(TransportSettings { resolver, ..settings() }).unwrap();
+    let url = PeerUrl::parse(&format!("peer.test:{port}")).unwrap();
+    let reach = async |path, node| {
+        let post = || transport.post(&url, path, Bytes::from_static(b"x").into(), TIME_LIMIT);
+        while post().await.unwrap().mark.node != node {}
+    };
+    let moved = async {
+        tokio::join!(reach(PeerPath::Replicate, 2), reach(PeerPath::Heartbeat, 2));
+        last_byte.store(3, Ordering::Relaxed);
+        tokio::join!(reach(PeerPath::Replicate, 3), reach(PeerPath::Heartbeat, 3));
+    };
+    tokio::select! {
+        _ = futures::future::join(respond_as(2, old), respond_as(3, new)) => unreachable!(),
+        moved = tokio::time::timeout(TIME_LIMIT * 6, moved) => moved.unwrap(),
+    }
+}
