@@ -26,6 +26,7 @@
 //! what they mean.
 
 mod client;
+mod client_urls;
 mod compact;
 mod data_page;
 mod download;
@@ -53,6 +54,7 @@ use serde::de::DeserializeOwned;
 pub(crate) use crate::address::PeerUrl;
 use crate::mode::Mode;
 pub use client::{HttpClient, HttpResponse, HttpResponse as Answer, RequestError};
+pub(crate) use client_urls::{ADDRESS_HEADER, ClientUrls};
 pub(crate) use compact::CompactWriter;
 pub(crate) use data_page::{DataItem, DataPage};
 pub(crate) use download::{Download, Downloaded, RELAYED};

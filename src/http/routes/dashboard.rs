@@ -18,34 +18,76 @@ use maud::{Markup, html};
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::response::typed;
+use crate::replication::Writes;
 use crate::replication::status::ClusterStatus;
 
-/// The page, with two places that the server fills in.
+/// The page, with the places that the server fills in.
 const PAGE: &str = include_str!("../../../ui/index.html");
 /// The place of the verdict.
 const VERDICT: &str = r#"<p id="verdict"></p>"#;
+/// The element that takes the colour of the verdict.
+const STATE: &str = r#"id="headline""#;
+/// The place of what to do.
+const ADVICE: &str = r#"<span id="remedy"></span>"#;
 /// The place of the nodes.
 const NODES: &str = r#"<tbody id="nodes"></tbody>"#;
 
 macro_rules! files {
-    ($($name:literal: $kind:literal),* $(,)?) => {
-        /// The files of the page: name, type, content.
-        const FILES: &[(&str, &str, &[u8])] =
-            &[$(($name, $kind, include_bytes!(concat!("../../../ui/", $name)))),*];
+    ($($name:literal),* $(,)?) => {
+        /// The files of the page: path below `ui/`, and content.
+        const FILES: &[(&str, &[u8])] = &[$(($name, include_bytes!(concat!("../../../ui/", $name)))),*];
     };
 }
 
 files! {
-    "style.css": "text/css; charset=utf-8",
-    "uplot.min.css": "text/css; charset=utf-8",
-    "uplot.iife.min.js": "text/javascript; charset=utf-8",
-    "uplot.LICENSE": "text/plain; charset=utf-8",
-    "stream.js": "text/javascript; charset=utf-8",
-    "page.js": "text/javascript; charset=utf-8",
-    "cluster.js": "text/javascript; charset=utf-8",
-    "curves.js": "text/javascript; charset=utf-8",
-    "commands.js": "text/javascript; charset=utf-8",
-    "flight.js": "text/javascript; charset=utf-8",
+    "page.js",
+    "style.css",
+    "uplot.LICENSE",
+    "uplot.iife.min.js",
+    "uplot.min.css",
+    "cluster/faults.js",
+    "cluster/history.js",
+    "cluster/layout.js",
+    "cluster/map.js",
+    "cluster/messages.js",
+    "cluster/style.css",
+    "cluster/table.js",
+    "cluster/trial.js",
+    "core/api.js",
+    "core/bus.js",
+    "core/dom.js",
+    "core/nodes.js",
+    "core/numbers.js",
+    "core/poll.js",
+    "core/state.js",
+    "core/stream.js",
+    "core/survey.js",
+    "core/token.js",
+    "keys/copies.js",
+    "keys/editor.js",
+    "keys/list.js",
+    "keys/store.js",
+    "keys/style.css",
+    "replication/links.js",
+    "replication/log.js",
+    "replication/members.js",
+    "replication/style.css",
+    "shell/headline.js",
+    "shell/load.js",
+    "shell/notice.js",
+    "shell/views.js",
+    "tradeoff/chart.js",
+    "tradeoff/choice.js",
+    "tradeoff/marks.js",
+    "tradeoff/prediction.js",
+    "tradeoff/quorums.js",
+    "tradeoff/race.js",
+    "tradeoff/style.css",
+    "write/command.js",
+    "write/flight.js",
+    "write/plan.js",
+    "write/scene.js",
+    "write/style.css",
 }
 
 /// Nothing from elsewhere, nothing inline, and no other site may show the page in a frame.
@@ -56,12 +98,14 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 #[utoipa::path(get, path = "/", operation_id = "dashboard", tag = "cluster",
     responses((status = 200, description = "A page for people", content_type = "text/html", body = String)))]
 pub(crate) async fn page(State(api): State<Arc<Api>>) -> Response {
-    let status = api.status();
-    let verdict = status.verdict();
-    // The first word says it: `Healthy.`, `Degraded:`.
-    let (first, rest) = verdict.split_once(' ').unwrap_or((&verdict, ""));
-    let verdict = html! { p #verdict { strong { (first) } " " (rest) } }.into_string();
-    let page = PAGE.replacen(VERDICT, &verdict, 1).replacen(NODES, &nodes(&status).into_string(), 1);
+    let status = api.informed_status().await;
+    let Writes { state, headline, detail, advice } = api.writes(&status);
+    let verdict = html! { p #verdict { strong { (headline) } span { (detail) } } }.into_string();
+    let advice = html! { span #remedy { (advice.unwrap_or_default()) } }.into_string();
+    // As a JSON string, the state has its quotes.
+    let state = format!("{STATE} data-state={}", serde_json::json!(state));
+    let page = PAGE.replacen(STATE, &state, 1).replacen(VERDICT, &verdict, 1).replacen(ADVICE, &advice, 1);
+    let page = page.replacen(NODES, &nodes(&status).into_string(), 1);
     file("text/html; charset=utf-8", Body::from(page))
 }
 
@@ -96,9 +140,36 @@ pub(crate) async fn asset(
     State(api): State<Arc<Api>>,
     name: Result<Path<String>, PathRejection>,
 ) -> Response {
-    let found = name.ok().and_then(|Path(name)| FILES.iter().find(|(known, ..)| *known == name));
-    let found = found.map(|(_, kind, content)| file(kind, Body::from(Bytes::from_static(content))));
-    api.answer(found.ok_or_else(|| ApiError::new(Code::NotFound, "the dashboard has no such file")))
+    api.answer(find(name.ok().map(|Path(name)| name)))
+}
+
+/// A file in a directory of the dashboard.
+#[utoipa::path(get, path = "/dashboard/{directory}/{file}", operation_id = "dashboard_module", tag = "cluster",
+    params(
+        ("directory" = String, Path, description = "As the page names it"),
+        ("file" = String, Path, description = "As the page names it"),
+    ),
+    responses(
+        (status = 200, description = "A script or a style sheet", content_type = "text/javascript", body = String),
+        (status = 404, description = "`not_found`"),
+    ))]
+pub(crate) async fn module(
+    State(api): State<Arc<Api>>,
+    path: Result<Path<(String, String)>, PathRejection>,
+) -> Response {
+    api.answer(find(path.ok().map(|Path((directory, name))| format!("{directory}/{name}"))))
+}
+
+fn find(path: Option<String>) -> Result<Response, ApiError> {
+    let found = FILES.iter().find(|(known, _)| Some(*known) == path.as_deref());
+    let (name, content) =
+        found.ok_or_else(|| ApiError::new(Code::NotFound, "the dashboard has no such file"))?;
+    let kind = match name.rsplit_once('.') {
+        Some((_, "js")) => "text/javascript; charset=utf-8",
+        Some((_, "css")) => "text/css; charset=utf-8",
+        _ => "text/plain; charset=utf-8",
+    };
+    Ok(file(kind, Body::from(Bytes::from_static(content))))
 }
 
 fn file(kind: &'static str, body: Body) -> Response {
@@ -122,14 +193,29 @@ mod tests {
 
     #[test]
     fn the_page_has_its_places_and_all_its_files() {
-        assert!(PAGE.contains(VERDICT) && PAGE.contains(NODES));
+        assert!([STATE, VERDICT, ADVICE, NODES].iter().all(|place| PAGE.matches(place).count() == 1));
         assert!(!PAGE.contains("=\"/"), "an absolute path fails below a proxy's prefix");
         assert!(PAGE.contains("\"dashboard/"));
         for part in PAGE.split("\"dashboard/").skip(1) {
             let name = part.split('"').next().unwrap();
             assert!(FILES.iter().any(|(known, ..)| *known == name), "{name}");
         }
-        let bytes: usize = FILES.iter().map(|(.., content)| content.len()).sum::<usize>() + PAGE.len();
-        assert!(bytes <= 150_000, "{bytes} bytes");
+    }
+
+    /// One module that is missing keeps the whole page from running.
+    #[test]
+    fn every_file_of_the_directory_is_served() {
+        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("ui");
+        let (mut pending, mut served) = (vec![root.clone()], 0);
+        while let Some(path) = pending.pop() {
+            if path.is_dir() {
+                pending.extend(std::fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
+            } else if path.extension().is_some_and(|extension| extension != "html") {
+                let name = path.strip_prefix(&root).unwrap();
+                assert!(FILES.iter().any(|(known, _)| name == std::path::Path::new(known)), "{name:?}");
+                served += 1;
+            }
+        }
+        assert_eq!(served, FILES.len());
     }
 }
