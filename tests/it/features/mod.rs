@@ -7,6 +7,7 @@ pub(crate) mod backup_retention;
 mod client_urls;
 pub(crate) mod expiry;
 pub(crate) mod full_store;
+mod input;
 pub(crate) mod leases;
 pub(crate) mod raft;
 pub(crate) mod removals;
