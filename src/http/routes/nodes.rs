@@ -54,8 +54,8 @@ const TIMEOUT_MARGIN: Duration = Duration::from_secs(2);
 #[utoipa::path(post, path = "/api/nodes/{node_id}/{*path}", tag = "cluster",
     params(
         ("node_id" = String, Path, description = "The name of a node, or `leader` for the current one"),
-        ("path" = String, Path, description = "With slashes: `kv/…`, `read`, `write`, `delete`, `data`, `faults…`, `config`, \
-            `api/status`, `api/load`, `predict…`, `cluster/leader` or `recover`"),
+        ("path" = String, Path, description = "With slashes: `kv/…`, `read`, `write`, `delete`, `delete_prefix`, `data`, `faults…`, \
+            `config`, `api/status`, `api/load`, `predict…`, `cluster/leader` or `recover`"),
     ),
     request_body = Object,
     responses(
@@ -147,6 +147,7 @@ fn is_relayed(path: &str) -> bool {
             "read"
                 | "write"
                 | "delete"
+                | "delete_prefix"
                 | "data"
                 | "faults"
                 | "config"

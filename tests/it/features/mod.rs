@@ -9,6 +9,8 @@ pub(crate) mod expiry;
 pub(crate) mod full_store;
 mod input;
 pub(crate) mod leases;
+pub(crate) mod listing_consistency;
+pub(crate) mod prefix_delete;
 pub(crate) mod raft;
 pub(crate) mod removals;
 pub(crate) mod retries;
