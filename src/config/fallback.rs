@@ -12,8 +12,9 @@ use super::raw::{RawConfig, Setting};
 use super::{Loaded, MemoryConfig, read};
 
 /// The settings whose default is always safe.
-const HARMLESS: [Setting; 19] = [
+const HARMLESS: [Setting; 20] = [
     PEER_STREAM,
+    ADVERTISE_CLIENT,
     MAX_MEMORY_BYTES,
     MAX_STORE_BYTES,
     LOG_FORMAT,

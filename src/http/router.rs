@@ -17,9 +17,9 @@ use super::codec::response::json;
 use super::middleware::{admission, auth, cors, hosts};
 use super::openapi;
 use super::routes::admin::{backup, config, faults, members};
-use super::routes::data::{kv, lease, list, read_write, transaction, watch};
-use super::routes::observe::{events, health, metrics, predict, probe, status};
-use super::routes::{dashboard, peer};
+use super::routes::data::{delete_prefix, kv, lease, list, read_write, transaction, watch};
+use super::routes::observe::{events, health, load, metrics, predict, probe, status};
+use super::routes::{dashboard, nodes, peer};
 use super::state::{Api, ApiSetup};
 use crate::wire::PeerPath;
 
@@ -47,6 +47,7 @@ fn described_routes() -> (Router<Arc<Api>>, OpenApi) {
     let mut routes = OpenApiRouter::with_openapi(openapi::description())
         .routes(routes!(read_write::write))
         .routes(routes!(read_write::delete))
+        .routes(routes!(delete_prefix::delete_prefix))
         .routes(routes!(read_write::read))
         .routes(routes!(kv::get, kv::put, kv::delete))
         .routes(routes!(transaction::transact))
@@ -64,6 +65,7 @@ fn described_routes() -> (Router<Arc<Api>>, OpenApi) {
         .routes(routes!(status::status_of))
         .routes(routes!(status::logs))
         .routes(routes!(events::events))
+        .routes(routes!(load::load, load::switch))
         .routes(routes!(metrics::metrics))
         .routes(routes!(predict::predict))
         .routes(routes!(predict::recommend))
@@ -74,9 +76,13 @@ fn described_routes() -> (Router<Arc<Api>>, OpenApi) {
         .routes(routes!(config::config, config::change))
         .routes(routes!(dashboard::page))
         .routes(routes!(dashboard::asset))
+        .routes(routes!(dashboard::module))
         .routes(routes!(members::members, members::add))
         .routes(routes!(members::remove))
         .routes(routes!(members::transfer));
+    let relay = get(nodes::pass_on).post(nodes::pass_on).put(nodes::pass_on).delete(nodes::pass_on);
+    routes = routes.route(nodes::PATH, relay);
+    routes.get_openapi_mut().paths.paths.insert(nodes::PATH.to_owned(), nodes::description());
     for path in PeerPath::ALL {
         let handler = move |State(api): State<Arc<Api>>, request: Request| peer::handle(api, path, request);
         routes = routes.route(path.as_str(), post(handler));

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use reqwest::header::HeaderMap;
+use reqwest::{Method, StatusCode};
 
-use super::client::{CONNECT_TIMEOUT, HttpResponse, RequestError, builder, chain};
+use super::client::{CONNECT_TIMEOUT, HttpResponse, RequestError, builder, chain, with_query};
 use super::trace::{TRACEPARENT, TraceContext};
 
 /// In requests that a node passes on. The node that gets one must not pass it on again: a leader that gives others a loopback
@@ -32,14 +34,33 @@ impl Download {
         Download::send(Download::client(token, idle_timeout)?.get(url)).await
     }
 
+    /// The same without a token, and with query parameters, which are escaped here.
+    pub(crate) async fn query(
+        url: &str,
+        query: &[(&str, &str)],
+        idle_timeout: Duration,
+    ) -> Result<Downloaded, RequestError> {
+        Download::start(with_query(url, query)?.as_str(), None, idle_timeout).await
+    }
+
     /// The same for a request that another node got, and that needs no token.
     pub(crate) async fn relay(url: &str, idle_timeout: Duration) -> Result<Downloaded, RequestError> {
         let request = Download::client(None, idle_timeout)?.get(url).header(RELAYED, "1");
-        let request = match TraceContext::current() {
-            Some(trace) => request.header(TRACEPARENT, trace.as_str()),
-            None => request,
-        };
-        Download::send(request).await
+        Download::send(traced(request)).await
+    }
+
+    /// Sends a client's request on with these headers and no token of this node, once. The connection is new, so an error tells for
+    /// certain whether it may have arrived.
+    pub(crate) async fn pass_on(
+        method: Method,
+        url: &str,
+        headers: HeaderMap,
+        body: Bytes,
+        idle_timeout: Duration,
+    ) -> Result<(StatusCode, HeaderMap, Download), RequestError> {
+        let request = Download::client(None, idle_timeout)?.request(method, url).headers(headers).body(body);
+        let mut response = traced(request).send().await.map_err(|error| classify(&error))?;
+        Ok((response.status(), std::mem::take(response.headers_mut()), Download(response)))
     }
 
     fn client(token: Option<&str>, idle_timeout: Duration) -> Result<reqwest::Client, RequestError> {
@@ -51,10 +72,7 @@ impl Download {
     }
 
     async fn send(request: reqwest::RequestBuilder) -> Result<Downloaded, RequestError> {
-        let response = request.send().await.map_err(|error| match error.is_connect() {
-            true => RequestError::NotSent(chain(&error)),
-            false => RequestError::NoResponse(chain(&error)),
-        })?;
+        let response = request.send().await.map_err(|error| classify(&error))?;
         let status = response.status().as_u16();
         if status == 200 {
             return Ok(Downloaded::Begun(Download(response)));
@@ -66,5 +84,19 @@ impl Download {
     /// The next bytes; `None` after the last. An answer that is cut off is an error.
     pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, String> {
         self.0.chunk().await.map_err(|error| chain(&error))
+    }
+}
+
+fn traced(request: reqwest::RequestBuilder) -> reqwest::RequestBuilder {
+    match TraceContext::current() {
+        Some(trace) => request.header(TRACEPARENT, trace.as_str()),
+        None => request,
+    }
+}
+
+fn classify(error: &reqwest::Error) -> RequestError {
+    match error.is_connect() {
+        true => RequestError::NotSent(chain(error)),
+        false => RequestError::NoResponse(chain(error)),
     }
 }

@@ -32,10 +32,14 @@ pub(crate) enum Principal {
 pub(crate) fn required(method: &Method, route: &str) -> Principal {
     let is_read = method == Method::GET || method == Method::HEAD;
     match route {
+        "/delete_prefix" => Principal::Client,
         "/write" | "/delete" | "/read" | "/kv/{*key}" | "/txn" | "/data" | "/watch" | "/api/command"
         | "/lease" | "/lease/keep_alive" | "/lease/revoke" | "/predict/probe" => Principal::Client,
+        // The node that gets the request checks the token.
+        "/api/nodes/{node_id}/{*path}" => Principal::Client,
         "/"
         | "/dashboard/{file}"
+        | "/dashboard/{directory}/{file}"
         | "/openapi.json"
         | "/health"
         | "/ready"
@@ -44,6 +48,7 @@ pub(crate) fn required(method: &Method, route: &str) -> Principal {
         | "/api/status/{node_id}"
         | "/api/logs"
         | "/api/events"
+        | "/api/load"
         | "/predict"
         | "/predict/recommend"
         | "/predict/rows"

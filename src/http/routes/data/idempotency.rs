@@ -5,8 +5,9 @@ use axum::http::{HeaderMap, HeaderName, Method, Uri};
 
 use super::reserved::check_retry;
 use crate::http::Api;
-use crate::http::codec::body::is_text;
 use crate::http::codec::error::{ApiError, Code};
+use crate::http::codec::media_type::is_released_text;
+use crate::replication::outcome::{TransactionRequest, Written};
 use crate::store::{RetryKey, Ttl};
 
 /// The header with a client's name for its request.
@@ -17,8 +18,18 @@ const NAME_CHARS_MAX: usize = 128;
 /// The name of a request, if it has one, and what another request of that name must agree with.
 pub(crate) fn retry_key(
     api: &Api,
+    head: (&Method, &Uri, &HeaderMap),
+    body: &[u8],
+) -> Result<Option<Box<RetryKey>>, ApiError> {
+    retry_key_of(api, head, body, || is_released_text(head.2))
+}
+
+/// The same where `is_text` tells whether the body is stored as text.
+pub(crate) fn retry_key_of(
+    api: &Api,
     (method, uri, headers): (&Method, &Uri, &HeaderMap),
     body: &[u8],
+    is_text: impl FnOnce() -> bool,
 ) -> Result<Option<Box<RetryKey>>, ApiError> {
     let mut values = headers.get_all(IDEMPOTENCY_KEY).iter();
     let Some(value) = values.next() else { return Ok(None) };
@@ -31,7 +42,7 @@ pub(crate) fn retry_key(
     let target = uri.path_and_query().map_or("", |target| target.as_str());
     let mut parts = vec![method.as_str().as_bytes(), target.as_bytes(), body];
     // What else decides about the outcome, where it is given.
-    if is_text(headers) {
+    if is_text() {
         parts.push(b"text");
     }
     let conditions = [IF_MATCH, IF_NONE_MATCH];
@@ -46,6 +57,13 @@ pub(crate) fn retry_key(
     check_retry(api, &retry)?;
     // In a box: few requests have one, and the future of each would hold room for it.
     Ok(Some(Box::new(retry)))
+}
+
+/// Carries out a transaction. Of one with an idempotency key, an error advises to send it again.
+pub(crate) async fn transact_once(api: &Api, request: TransactionRequest) -> Result<Written, ApiError> {
+    let is_repeatable = request.transaction.retry.is_some();
+    let result = api.replication.transact(request).await;
+    result.map_err(|error| ApiError::from_write(error, is_repeatable))
 }
 
 /// Bare and quoted are the same name. A space needs a valid structured-field string (RFC 9651, section 3.3.3).
