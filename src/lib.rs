@@ -10,9 +10,9 @@
 //! 4  bench                 measures a cluster as its clients see it; a cargo feature
 //!    node                  composition root: builds store, replication and router; owns every task; start and stop
 //! 3  http          [axum]  routes <-> calls; the only place that knows status codes
-//! 2  replication           Replication { Quorum, Raft }: what a mode promises, and the answers both give
-//!      quorum              a fixed leader, W acknowledgements, everything in memory
-//!      raft    [openraft]  an elected leader; log and votes on disk, in SQLite [rusqlite]
+//! 2  replication           Replication { Quorum, Raft }: what a mode promises, the answers both give, and their storage in SQLite
+//!      quorum              a fixed leader, W acknowledgements; followers may keep a journal on disk
+//!      raft    [openraft]  an elected leader; log and votes on disk
 //! 1  wire [reqwest] · observe [hdrhistogram] · tasks [tokio-util] · timer · config [envy]    independent of each other
 //! 0  store                 the versioned map, in the order of its keys; no clock, no task, no log
 //!    address     [url]         where a node is

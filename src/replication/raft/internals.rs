@@ -6,10 +6,10 @@ use std::fs;
 use tempfile::TempDir;
 
 use super::snapshot::SnapshotStore;
-use super::snapshot::frames::FrameWriter;
 use super::snapshot::record::{END, End, HEAD, Record, SnapshotHead};
-use super::storage::HighWaterMark;
 use super::types::SnapshotMeta;
+use crate::replication::storage::HighWaterMark;
+use crate::replication::storage::frames::FrameWriter;
 use crate::store::Checksum;
 
 /// Bytes as they are. And their lines as records of a file whose checksums are right, so that more than the first check is reached.

@@ -25,7 +25,7 @@ use crate::replication::hash_check::PeekOrHash;
 use crate::replication::outcome::MemberInfo;
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::machine::Reader;
-use crate::replication::raft::storage::disk::Disk;
+use crate::replication::storage::disk::Disk;
 use crate::store::{AgeReport, Ages, Checksum};
 use crate::wire::PeerPath;
 
@@ -135,7 +135,7 @@ fn load(path: &Path, cluster_id: Option<&str>) -> io::Result<AgeReport> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replication::raft::storage::testing::Folder;
+    use crate::replication::storage::testing::Folder;
 
     /// A flipped bit could make a key older than it is.
     #[test]

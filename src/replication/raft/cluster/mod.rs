@@ -22,13 +22,13 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::Consensus;
 use super::network::addresses::Sender;
 use super::network::peers::Peers;
-use super::storage::Database;
 use super::types::settings::Settings;
 use super::types::{Member, StorageId, Types};
 use crate::input::QuorumSize;
 use crate::replication::outcome::{MemberInfo, Unavailable, WriteError, millis};
 use crate::replication::reason::Reason;
 use crate::replication::status::{NodeState, NodeStatus, Role};
+use crate::replication::storage::Database;
 use timing::advice;
 use voters::{RequiredAcks, acks_of, count_voters, has_vote};
 

@@ -64,8 +64,8 @@ mod tests {
     use futures::poll;
 
     use super::*;
-    use crate::replication::raft::storage::disk::Disk;
-    use crate::replication::raft::storage::testing::Folder;
+    use crate::replication::storage::disk::Disk;
+    use crate::replication::storage::testing::Folder;
     use crate::store::{Change, Key, PointInTimeView, Transaction, Ttl, Value};
 
     fn live_keys(view: &PointInTimeView) -> usize {

@@ -31,14 +31,14 @@ use tokio::time::Instant;
 
 use super::snapshot::record::SnapshotHead;
 use super::snapshot::{SnapshotFile, SnapshotStore, Throttle};
-use super::storage::Database;
-use super::storage::disk::Disk;
 use super::types::dedup::{Dedup, Verdict};
 use super::types::proposal::{Operation, Proposal};
 use super::types::runtime;
 use super::types::{Command, LogId, Outcome, Outcomes, SnapshotMeta, StoredMembership, Types, WriteId};
 use crate::config::Limits;
 use crate::replication::expiry::Expirations;
+use crate::replication::storage::Database;
+use crate::replication::storage::disk::Disk;
 use crate::replication::watch::Watches;
 use crate::store::{
     Ages, Companion, Decided, Entry, Group, Store, Transaction, TransactionOutcome, Version, lease_of,

@@ -33,8 +33,8 @@ use crate::observe::REPEATED;
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::network::message::{Introduction, Willing};
 use crate::replication::raft::network::peers::Peers;
-use crate::replication::raft::storage::Database;
 use crate::replication::raft::types::StorageId;
+use crate::replication::storage::Database;
 use crate::wire::CallError;
 
 /// The pause before a node that waits to restore a backup asks the others again.

@@ -12,7 +12,6 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::super::cluster::Cluster;
-use super::super::storage::Database;
 use super::super::types::StorageId;
 use super::bootstrap::form_if_first;
 use super::discovery::greet_all;
@@ -21,6 +20,7 @@ use crate::observe::REPEATED;
 use crate::replication::diagnosis::diagnose;
 use crate::replication::raft::cluster::voters::has_vote;
 use crate::replication::raft::network::message::{JoinReply, JoinRequest};
+use crate::replication::storage::Database;
 use crate::wire::{CallError, PeerPath, RefusalReason};
 
 /// The pause between the requests of a node that wants to join.

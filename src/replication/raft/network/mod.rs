@@ -55,10 +55,10 @@ use super::format::rpc::{
     VoteResponse,
 };
 use super::snapshot::{Frames, SnapshotFile};
-use super::storage::disk::Disk;
 use super::storage::log::limited;
 use super::types::{Member, StorageId, Types, Vote};
 use crate::observe::REPEATED;
+use crate::replication::storage::disk::Disk;
 use crate::wire::{CallError, Pace, PeerPath, RefusalReason};
 use heartbeat::Heartbeats;
 use message::{PartRecord, RaftSnapshotPart, SnapshotPartReply};
@@ -487,7 +487,6 @@ mod tests {
     use super::super::SimulatedDisk;
     use super::super::snapshot;
     use super::super::snapshot::record::Record;
-    use super::super::storage::testing::Folder;
     use super::super::types::{LogEntry, LogId, SnapshotMeta};
     use super::addresses::{Sender as PeerSender, Start};
     use super::message::{HelloReply, Message};
@@ -496,6 +495,7 @@ mod tests {
     use super::*;
     use crate::address::PeerUrl;
     use crate::observe::Observer;
+    use crate::replication::storage::testing::Folder;
     use crate::tasks::Tasks;
     use crate::wire::Payload;
     use crate::wire::{PeerMark, PeerResponse, Transport, encode};

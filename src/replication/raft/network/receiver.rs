@@ -29,9 +29,9 @@ use crate::replication::raft::format::rpc::{
 };
 use crate::replication::raft::format::unknown::explain_refusal;
 use crate::replication::raft::snapshot::IncomingSnapshot;
-use crate::replication::raft::storage::disk::Disk;
 use crate::replication::raft::storage::log::Log;
 use crate::replication::raft::types::{LogId, Types, Vote};
+use crate::replication::storage::disk::Disk;
 use crate::tasks::Tasks;
 use crate::wire::{Refusal, RefusalReason, encode};
 

@@ -24,8 +24,6 @@ use super::membership::{add_member, check_complete, remove_member};
 use super::network::message::{RaftWriteRequest, ReadIndexReply, ReadIndexRequest};
 use super::read::barrier::check_current;
 use super::read::{newest_of, peek};
-use super::storage::CommitStats;
-use super::storage::disk::{disk_space, folder_bytes};
 use super::types::proposal::{Operation, Proposal};
 use super::types::settings::Settings;
 use super::write::capacity::Capacity;
@@ -44,7 +42,9 @@ use crate::replication::outcome::{
 use crate::replication::reason::Reason;
 use crate::replication::rows::{NotLeading, RecordedRows};
 use crate::replication::status::{ClusterStatus, Role};
+use crate::replication::storage::CommitStats;
 use crate::replication::storage::StorageStatus;
+use crate::replication::storage::disk::{disk_space, folder_bytes};
 use crate::replication::watch::WatchPlace;
 use crate::store::{Key, Store, Version};
 use crate::wire::{PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message};

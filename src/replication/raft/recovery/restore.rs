@@ -31,13 +31,13 @@ use crate::replication::backup::{Restore, version_after_loss};
 use crate::replication::raft::machine::Machine;
 use crate::replication::raft::snapshot;
 use crate::replication::raft::snapshot::SnapshotStore;
-use crate::replication::raft::storage::disk::Disk;
 use crate::replication::raft::storage::log::Log;
-use crate::replication::raft::storage::{
-    Database, Facts, FoundedOn, Founding, Identity, LogPosition, OpenError, Opened, VoteRecord, exists,
-    open_unchanged,
-};
+use crate::replication::raft::storage::{exists, open_unchanged};
 use crate::replication::raft::types::{LogEntry, LogId, Member, STORAGE_ID_MAX, StorageId};
+use crate::replication::storage::disk::Disk;
+use crate::replication::storage::{
+    Database, Facts, FoundedOn, Founding, Identity, LogPosition, OpenError, Opened, VoteRecord,
+};
 use crate::store::Version;
 use crate::timer::unix_ms;
 
@@ -431,10 +431,11 @@ mod tests {
     use super::*;
     use crate::config::Synchronous;
     use crate::mode::Mode;
-    use crate::replication::raft::storage::testing::Folder;
-    use crate::replication::raft::storage::{LogRow, open};
+    use crate::replication::raft::storage::open;
     use crate::replication::raft::types::Command;
     use crate::replication::raft::types::proposal::Operation;
+    use crate::replication::storage::LogRow;
+    use crate::replication::storage::testing::Folder;
     use crate::store::backup::{BackupHead, written};
     use crate::store::{Entry as StoreEntry, Value};
 

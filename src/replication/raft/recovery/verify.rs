@@ -12,7 +12,7 @@
 use std::io;
 
 use crate::replication::raft::snapshot::record::SnapshotHead;
-use crate::replication::raft::storage::{Database, Facts, Identity, LogPosition};
+use crate::replication::storage::{Database, Facts, Identity, LogPosition};
 
 /// Checks the snapshot in use, with head `head`, against the database. The error says what does not match and what to
 /// do.
@@ -106,10 +106,11 @@ mod tests {
 
     use super::*;
     use crate::config::Synchronous;
-    use crate::replication::raft::storage::disk::Disk;
-    use crate::replication::raft::storage::testing::Folder;
-    use crate::replication::raft::storage::{LogRow, Opened, open};
+    use crate::replication::raft::storage::open;
     use crate::replication::raft::types::{LogId, Member, SnapshotMeta, StoredMembership};
+    use crate::replication::storage::disk::Disk;
+    use crate::replication::storage::testing::Folder;
+    use crate::replication::storage::{LogRow, Opened};
 
     fn identity(cluster_id: Option<&str>) -> Identity {
         let cluster_id = cluster_id.map(str::to_owned);

@@ -1,18 +1,16 @@
 //! A snapshot on disk: the state after one entry of the log, in a file that is either complete or absent.
 //!
-//! The file is a sequence of typed records ([`record`]), each framed by its length ([`frames`]). A value keeps the text
+//! The file is a sequence of typed records ([`record`]), each framed by its length ([`FrameWriter`]). A value keeps the text
 //! that a client sent, which may contain line breaks, so no reader searches for the end of a line.
 //!
 //! A snapshot is written beside the one in use (`snapshot.new`), synced, *read back and compared with what was to be
 //! written*, and renamed; then the folder is synced. Only then is the log behind it purged, so `snapshot` is always a
 //! file that was complete and readable when it got its name. A snapshot from the network is checked in the same way.
 //! This module owns the files; `background::compaction` decides when a snapshot is made, `machine` writes and loads it, and
-//! `network` transfers it. `throttle` paces the writing, and `layout1` reads the older format.
+//! `network` transfers it. [`Throttle`] paces the writing, and `layout1` reads the older format.
 
-pub(crate) mod frames;
 mod layout1;
 pub(crate) mod record;
-mod throttle;
 
 use std::fmt::Display;
 use std::fs::{self, File};
@@ -24,13 +22,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::format::unknown::{explain, names_unknown, parse_strictly};
-use super::storage::disk::sync_folder;
 use super::types::SnapshotMeta;
 use super::types::dedup::Dedup;
+use crate::replication::storage::disk::sync_folder;
+use crate::replication::storage::frames::{Frame, FrameReader, FrameWriter};
+pub(crate) use crate::replication::storage::throttle::Throttle;
 use crate::store::{Checksum, NewerFormat, Store, Version};
-use frames::{Frame, FrameReader, FrameWriter};
 use record::{END, End, HEAD, Record, SnapshotHead};
-pub(crate) use throttle::Throttle;
 
 /// The file layout that this program writes as long as it suffices, so that members of 2e27b1b can be sent the file. It also reads
 /// [`layout1`].
@@ -507,10 +505,10 @@ impl IncomingSnapshot {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::storage::testing::Folder;
     use super::*;
     use crate::replication::raft::format::values::Encoded;
     use crate::replication::raft::types::LogId;
+    use crate::replication::storage::testing::Folder;
     use crate::store::{Change, Entry, Value, json_text};
     use crate::wire::WireEntry;
 

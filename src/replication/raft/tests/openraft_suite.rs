@@ -12,12 +12,12 @@ use openraft::{RaftSnapshotBuilder, StorageError};
 
 use crate::config::Synchronous;
 use crate::replication::raft::machine::Machine;
-use crate::replication::raft::storage::disk::Disk;
 use crate::replication::raft::storage::log::Log;
-use crate::replication::raft::storage::testing::Folder;
 use crate::replication::raft::storage::{Opened, open};
 use crate::replication::raft::types::proposal::Operation;
 use crate::replication::raft::types::{Command, LogEntry, LogId, Types, Vote};
+use crate::replication::storage::disk::Disk;
+use crate::replication::storage::testing::Folder;
 use crate::store::{Change, Value, json_text};
 
 struct Folders;

@@ -23,8 +23,6 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::super::format::rpc::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
-use super::super::storage::testing::Folder;
-use super::super::storage::{Opened, open};
 use super::super::types::{LogEntry, LogId, Member, StorageId, Vote};
 use super::super::{Disk, Environment, Raft, Settings, SimulatedDisk};
 use super::{At, at, log_id};
@@ -33,7 +31,9 @@ use crate::config::{Limits, MemberConfig, Synchronous};
 use crate::observe::Observer;
 use crate::replication::raft::network::message::{JoinRequest, Message, RaftHeader};
 use crate::replication::raft::storage::log::Log;
+use crate::replication::raft::storage::{Opened, open};
 use crate::replication::status::{MemberStatus, ModeStatus, NodeStatus, Role};
+use crate::replication::storage::testing::Folder;
 use crate::store;
 use crate::tasks::Tasks;
 use crate::wire::{CallError, Payload, PeerMark, PeerPath, PeerResponse, Refusal, Transport, encode};

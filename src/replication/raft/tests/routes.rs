@@ -17,9 +17,7 @@ use super::super::format::rpc::{
     AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use super::super::snapshot;
-use super::super::snapshot::frames::Frame;
 use super::super::snapshot::record::Record;
-use super::super::storage::testing::Folder;
 use super::super::types::{SnapshotMeta, StorageId, StoredMembership, Vote};
 use super::played::*;
 use super::{entry, log_id, put, write};
@@ -32,6 +30,8 @@ use crate::replication::raft::network::message::{
 use crate::replication::raft::types::proposal::Operation;
 use crate::replication::reason::Reason;
 use crate::replication::status::Role;
+use crate::replication::storage::frames::Frame;
+use crate::replication::storage::testing::Folder;
 use crate::store;
 use crate::wire::{PeekRequest, PeerPath, Refusal, RefusalReason, encode};
 

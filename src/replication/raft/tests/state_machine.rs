@@ -9,13 +9,13 @@ use openraft::{EntryPayload, Membership};
 
 use super::super::format::values::Encoded;
 use super::super::machine::{Applied, Machine, Reader};
-use super::super::storage::testing::Folder;
 use super::super::types::{Command, Identified, LogEntry, WriteId};
 use super::played::members;
 use super::{at, entry, log_id, write};
 use crate::replication::history::OpOutcome;
-use crate::replication::raft::storage::disk::Disk;
 use crate::replication::raft::types::proposal::Operation;
+use crate::replication::storage::disk::Disk;
+use crate::replication::storage::testing::Folder;
 use crate::store;
 
 /// A machine, and what it has applied.

@@ -16,13 +16,14 @@ use tokio::time::Instant;
 
 use super::super::machine::Machine;
 use super::super::snapshot;
-use super::super::storage::testing::Folder;
-use super::super::storage::{Database, Facts, LogPosition, LogRow, OpenError, Opened, VoteRecord, open};
 use super::super::types::{LogEntry, SnapshotMeta, Types};
 use super::{At, at, entry, log_id, write};
 use crate::config::Synchronous;
-use crate::replication::raft::storage::disk::{Disk, SimulatedDisk};
 use crate::replication::raft::storage::log::Log;
+use crate::replication::raft::storage::open;
+use crate::replication::storage::disk::{Disk, SimulatedDisk};
+use crate::replication::storage::testing::Folder;
+use crate::replication::storage::{Database, Facts, LogPosition, LogRow, OpenError, Opened, VoteRecord};
 use crate::tasks::Tasks;
 
 fn position((term, index): At) -> LogPosition {

@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 use super::super::format::row::parse_command;
 use super::super::format::rpc::VoteResponse;
 use super::super::snapshot::SnapshotStore;
-use super::super::snapshot::frames::FrameWriter;
 use super::super::snapshot::record::Record;
-use super::super::storage::testing::Folder;
 use super::played::*;
 use crate::replication::raft::network::message::SnapshotPartReply;
+use crate::replication::storage::frames::FrameWriter;
+use crate::replication::storage::testing::Folder;
 use crate::store::Checksum;
 use crate::wire::{PeerPath, RefusalReason, encode};
 

@@ -8,19 +8,27 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use rusqlite::config::DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
 use rusqlite::{Connection, MAIN_DB, TransactionBehavior};
 
-use super::super::snapshot;
 use super::disk::{Disk, sync_folder};
-use super::error::{Fault, OpenError};
+use super::error::{Fault, OpenError, OtherMode};
 use super::layout::{LAYOUT, check_tables, create_tables};
 use super::node_state::NodeState;
 use super::writer::Writer;
-use super::{DATABASE_FILE, Database, Facts, HighWaterMark, Identity, STARTS, WRITE_START};
+use super::{Database, Facts, HighWaterMark, Identity, STARTS, WRITE_START, database_file};
 use crate::config::Synchronous;
+use crate::mode::Mode;
 use crate::store::NewerFormat;
 
-const WAL_FILE: &str = "raft.sqlite-wal";
 const MARK_FILE: &str = "mark";
 const LOCK_FILE: &str = "lock";
+
+/// What a directory is for.
+#[derive(Clone, Copy)]
+pub(crate) struct Contents {
+    /// The mode of its node.
+    pub mode: Mode,
+    /// Fails if the mode's own files cannot be read or have a newer format. Called before anything is changed.
+    pub check_formats: fn(&Path) -> io::Result<()>,
+}
 
 /// A database that has been opened, and what it held.
 pub struct Opened {
@@ -36,21 +44,22 @@ pub struct Opened {
     pub is_start_counted: bool,
 }
 
-/// Returns true if this folder contains a node's data.
-pub fn exists(folder: &Path) -> bool {
+/// Returns true if this folder contains the data of a node in this mode.
+pub(crate) fn exists(folder: &Path, mode: Mode) -> bool {
     // If that cannot be told, opening it says why.
-    folder.join(DATABASE_FILE).try_exists().unwrap_or(true)
+    folder.join(database_file(mode)).try_exists().unwrap_or(true)
 }
 
 /// Opens the folder, or makes it with the id `storage_id` if there is none or it is empty. Checks every row, and migrates an older
 /// layout. Blocks.
-pub fn open(
+pub(crate) fn open(
     folder: &Path,
+    contents: Contents,
     storage_id: u64,
     synchronous: Synchronous,
     disk: &Disk,
 ) -> Result<Opened, OpenError> {
-    let (mut writer, identity, facts, start) = load(folder, storage_id, synchronous)?;
+    let (mut writer, identity, facts, start) = load(folder, contents, storage_id, synchronous)?;
     let migrates = writer.state.is_layout_1;
     // On disk before another node learns of this start: otherwise the next one could have the same numbers.
     let is_start_counted = match writer.save_state() {
@@ -60,18 +69,23 @@ pub fn open(
             tracing::warn!("the number of this start cannot be written to {}: {error}", folder.display());
             false
         }
-        Err(fault) => return Err(fault.in_folder(folder)),
+        Err(fault) => return Err(fault.in_folder(folder, contents.mode)),
     };
     if migrates {
-        tracing::info!(folder = %folder.display(), "{DATABASE_FILE} was migrated to layout {LAYOUT}");
+        tracing::info!(folder = %folder.display(), "{} was migrated to layout {LAYOUT}", database_file(contents.mode));
     }
     let database = start_thread(folder, writer, disk)?;
     Ok(Opened { database, identity, facts, start, is_start_counted })
 }
 
 /// The same, but the database stays as it is until the first write, so the release that wrote it can still open it. Blocks.
-pub(crate) fn open_unchanged(folder: &Path, storage_id: u64, disk: &Disk) -> Result<Opened, OpenError> {
-    let (writer, identity, facts, start) = load(folder, storage_id, Synchronous::Full)?;
+pub(crate) fn open_unchanged(
+    folder: &Path,
+    contents: Contents,
+    storage_id: u64,
+    disk: &Disk,
+) -> Result<Opened, OpenError> {
+    let (writer, identity, facts, start) = load(folder, contents, storage_id, Synchronous::Full)?;
     let database = start_thread(folder, writer, disk)?;
     Ok(Opened { database, identity, facts, start, is_start_counted: false })
 }
@@ -84,12 +98,14 @@ fn start_thread(folder: &Path, writer: Writer, disk: &Disk) -> Result<Database, 
 /// Locks and checks the folder. The numbers of this start, of which [`Opened::start`] is returned, wait for the first transaction.
 fn load(
     folder: &Path,
+    Contents { mode, check_formats }: Contents,
     storage_id: u64,
     synchronous: Synchronous,
 ) -> Result<(Writer, Identity, Facts, u64), OpenError> {
     let system = |error| OpenError::Folder { folder: folder.to_owned(), error };
     let damaged = |what: String| OpenError::Damaged { folder: folder.to_owned(), what };
-    let failed = |fault: Fault| fault.in_folder(folder);
+    let failed = |fault: Fault| fault.in_folder(folder, mode);
+    let name = database_file(mode);
     create_folder(folder).map_err(system)?;
     let permissions = fs::metadata(folder).map_err(system)?.permissions();
     if permissions.readonly() {
@@ -97,24 +113,28 @@ fn load(
     }
     // SQLite locks only its own file. This lock covers the mark and the snapshots too.
     let lock = lock(folder)?;
-    let (database, mark) = (folder.join(DATABASE_FILE), folder.join(MARK_FILE));
-    check_access(folder).map_err(system)?;
-    snapshot::check_format(folder).map_err(system)?;
+    let (database, mark) = (folder.join(name), folder.join(MARK_FILE));
+    let other = database_file(if mode == Mode::Raft { Mode::Quorum } else { Mode::Raft });
+    if folder.join(other).exists() {
+        return Err(system(io::Error::other(OtherMode(other))));
+    }
+    check_access(folder, name).map_err(system)?;
+    check_formats(folder).map_err(system)?;
     let has_mark = mark.exists();
     if has_mark {
         HighWaterMark::check_format(&mark).map_err(system)?;
     }
     // Checked before SQLite opens the file, because that would create an empty one.
     if has_mark && !database.exists() {
-        return Err(damaged(format!("{DATABASE_FILE} is missing")));
+        return Err(damaged(format!("{name} is missing")));
     }
-    let mut connection = connect(folder).map_err(failed)?;
+    let mut connection = connect(folder, name).map_err(failed)?;
     // A database without a number is new or damaged, which `prepare` finds out.
     if let Some(found) = NodeState::foreign_layout(&connection) {
-        NewerFormat::check(DATABASE_FILE, found, LAYOUT).map_err(|newer| system(newer.into()))?;
+        NewerFormat::check(name, found, LAYOUT).map_err(|newer| system(newer.into()))?;
     }
     let state = prepare(&mut connection, storage_id, has_mark, synchronous).map_err(failed)?;
-    let mut writer = Writer::new(connection, state, folder.to_owned(), lock);
+    let mut writer = Writer::new(connection, state, folder.to_owned(), mode, lock);
     let (identity, facts) = writer.load().map_err(failed)?;
     let there = writer.acknowledged();
     // The mark is created after the database, and before anything is acknowledged.
@@ -125,7 +145,7 @@ fn load(
         false if there.last.is_none() && there.vote.is_none() => {
             HighWaterMark::create(folder, MARK_FILE).map_err(system)?
         }
-        false => return Err(damaged(format!("{MARK_FILE} is missing beside {DATABASE_FILE}"))),
+        false => return Err(damaged(format!("{MARK_FILE} is missing beside {name}"))),
     };
     if !mark.acknowledged().is_held_by(&there) {
         let what = format!("it acknowledged {}, and holds {there}", mark.acknowledged());
@@ -144,7 +164,13 @@ fn load(
 /// For a test: a database that may not grow beyond that many pages.
 #[cfg(test)]
 pub(super) fn open_with_pages(folder: &Path, pages_max: u32) -> Result<Opened, OpenError> {
-    let opened = open(folder, 0, Synchronous::Full, &Disk::Threads)?;
+    let opened = open(
+        folder,
+        Contents { mode: Mode::Raft, check_formats: |_| Ok(()) },
+        0,
+        Synchronous::Full,
+        &Disk::Threads,
+    )?;
     let (done, set) = std::sync::mpsc::channel();
     opened.database.send(super::Request::LimitPages { pages_max, done });
     let _ = set.recv();
@@ -174,8 +200,8 @@ fn create_folder(folder: &Path) -> io::Result<()> {
 }
 
 /// Fails with the system's reason if a file cannot be read and written. SQLite gives none, or silently opens the file read-only.
-fn check_access(folder: &Path) -> io::Result<()> {
-    for name in [DATABASE_FILE, WAL_FILE, MARK_FILE] {
+fn check_access(folder: &Path, database: &str) -> io::Result<()> {
+    for name in [database, &format!("{database}-wal"), MARK_FILE] {
         if let Err(error) = File::options().read(true).write(true).open(folder.join(name))
             && error.kind() != io::ErrorKind::NotFound
         {
@@ -186,9 +212,9 @@ fn check_access(folder: &Path) -> io::Result<()> {
 }
 
 /// Opens the database in such a way that reading and closing it changes no file.
-fn connect(folder: &Path) -> Result<Connection, Fault> {
-    let has_wal = folder.join(WAL_FILE).exists();
-    let connection = Connection::open(folder.join(DATABASE_FILE))?;
+fn connect(folder: &Path, database: &str) -> Result<Connection, Fault> {
+    let has_wal = folder.join(format!("{database}-wal")).exists();
+    let connection = Connection::open(folder.join(database))?;
     // Closing moves the write-ahead log into the database and removes it. That is wanted only for the empty one that a read creates.
     connection.set_db_config(SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, has_wal)?;
     // Set before WAL mode, so that SQLite keeps the index of the write-ahead log in memory and not in a shared file.

@@ -12,7 +12,10 @@ use super::disk::SimulatedDisk;
 use super::testing::Folder;
 use super::*;
 use crate::config::Synchronous;
+use crate::replication::raft::storage::open;
 use crate::tasks::Tasks;
+
+const DATABASE_FILE: &str = database_file(Mode::Raft);
 
 fn row(term: u64, index: u64) -> LogRow {
     let command = RawValue::from_string(format!("[{{\"entry\":{index},\"term\":{term}}}]")).unwrap();

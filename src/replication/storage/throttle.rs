@@ -41,7 +41,7 @@ impl Throttle {
     }
 
     /// Counts a record, and rests if it is time to. Blocks.
-    pub(super) fn count_record(&mut self) {
+    pub(crate) fn count_record(&mut self) {
         let Throttle::On { log_growth, records, since } = self else { return };
         *records += 1;
         if records.is_multiple_of(RECORDS_AT_ONCE) {

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use rusqlite::ErrorCode;
 
-use super::DATABASE_FILE;
+use super::database_file;
+use crate::mode::Mode;
 use crate::store::NewerFormat;
 
 /// Why a folder of data cannot be used. Every message names the folder and what to do.
@@ -46,7 +47,7 @@ pub enum OpenError {
     /// The database lacks state that the node has acknowledged.
     #[error(
         "the data folder {} has lost its newest entries: {what}; a node that went on would have forgotten what it \
-         promised. Was {DATABASE_FILE} put back from a copy, or is {DATABASE_FILE}-wal missing or damaged? Remove this member \
+         promised. Was raft.sqlite put back from a copy, or is raft.sqlite-wal missing or damaged? Remove this member \
          from the cluster, and let the node join again with an empty folder", .folder.display()
     )]
     Behind {
@@ -68,9 +69,16 @@ pub enum OpenError {
     },
 }
 
+/// The directory holds the database of the other mode.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "it holds the data of the other MODE ({0}); nothing was changed: check MODE and DATA_DIR, and move data between the modes with a backup"
+)]
+pub(super) struct OtherMode(pub &'static str);
+
 fn advice(error: &io::Error) -> &'static str {
     match error.get_ref() {
-        Some(cause) if cause.is::<NewerFormat>() => "",
+        Some(cause) if cause.is::<NewerFormat>() || cause.is::<OtherMode>() => "",
         _ => {
             "; check DATA_DIR, its owner and its permissions, those of its files, and the free space and inodes of its disk"
         }
@@ -92,8 +100,8 @@ pub(super) enum Fault {
 
 impl Fault {
     /// The error that names the file and says what to do.
-    pub(super) fn in_folder(self, folder: &Path) -> OpenError {
-        let (folder, what) = (folder.to_owned(), format!("{DATABASE_FILE}: {self}"));
+    pub(super) fn in_folder(self, folder: &Path, mode: Mode) -> OpenError {
+        let (folder, what) = (folder.to_owned(), format!("{}: {self}", database_file(mode)));
         match self {
             Fault::Damaged(_) => OpenError::Damaged { folder, what },
             Fault::Locked => OpenError::InUse { folder },

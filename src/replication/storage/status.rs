@@ -1,13 +1,13 @@
-//! The state of the data folder of a member in raft mode, for `/metrics`.
+//! The state of the data directory of a node, for `/metrics`.
 
 use crate::observe::BucketCounts;
 
-/// The folder of data of a member in raft mode.
+/// The data directory of a raft member, or of a follower in quorum mode.
 #[derive(Clone, Debug)]
 pub(crate) struct StorageStatus {
     /// Times of transactions until they were on disk, their syncs included.
     pub transactions: BucketCounts,
-    /// Snapshots that this member has written since it started.
+    /// Snapshots that this node has written since it started.
     pub snapshots: u64,
     /// Bytes of its files.
     pub bytes: u64,

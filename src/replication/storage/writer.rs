@@ -22,6 +22,7 @@ use super::{
     STARTS, UNFINISHED, VoteRecord, WAS_MEMBER, WAS_REMOVED,
 };
 use crate::config::Synchronous;
+use crate::mode::Mode;
 use crate::observe::LatencyRecorder;
 
 /// The commit index is written with other data, but not more often than this.
@@ -66,6 +67,7 @@ pub(super) struct Writer {
     /// Set before anything is written.
     mark: Option<HighWaterMark>,
     folder: PathBuf,
+    mode: Mode,
     pub(super) state: NodeState,
     pub(super) facts: Facts,
     /// No transaction was begun yet, so the files are as they were found.
@@ -91,12 +93,14 @@ impl Writer {
         connection: Connection,
         state: NodeState,
         folder: PathBuf,
+        mode: Mode,
         lock: std::fs::File,
     ) -> Writer {
         Writer {
             connection,
             mark: None,
             folder,
+            mode,
             state,
             facts: Facts::default(),
             is_untouched: true,
@@ -278,7 +282,7 @@ impl Writer {
 
     fn fail(&mut self, fault: Fault) {
         let reason = match fault {
-            Fault::Damaged(_) => fault.in_folder(&self.folder).to_string(),
+            Fault::Damaged(_) => fault.in_folder(&self.folder, self.mode).to_string(),
             _ => format!("the database in {} can no longer be written: {fault}", self.folder.display()),
         };
         tracing::error!("{reason}");
