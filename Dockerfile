@@ -24,7 +24,7 @@ RUN cargo build --release --locked --bin quorate && mkdir /build/empty
 FROM gcr.io/distroless/cc-debian12:nonroot
 LABEL org.opencontainers.image.title=quorate
 COPY --from=build /build/target/release/quorate /usr/local/bin/quorate
-# For a volume with the data of a member of raft mode: a new one takes the owner of the folder that it is mounted over.
+# For a volume with a node's data: a new one takes the owner of the folder that it is mounted over.
 COPY --from=build --chown=65532:65532 /build/empty /data
 # Within a container loopback reaches nobody. On any other address a node wants CLUSTER_TOKEN.
 ENV HOST=0.0.0.0 PORT=5000

@@ -2,9 +2,8 @@
 #
 #   docker compose up --build --detach
 #
-# Everything is in memory. What changes all six services at once (CLUSTER_TOKEN, ALLOW_FAULTS, the image) makes all nodes
-# anew, and an empty cluster of them. The settings that one may want to change belong to the leader alone, for that
-# reason: WRITE_QUORUM, MIN_DELAY and MAX_DELAY make only the leader anew, and it finds everything at its followers.
+# Each follower keeps its data in a volume: `restart`, and `down` and `up`, keep it, and `down --volumes` removes it. The leader needs
+# none. WRITE_QUORUM, DURABILITY, MIN_DELAY and MAX_DELAY belong to the leader alone, so a change replaces only that container.
 
 x-node: &node
   image: ${QUORATE_IMAGE:-quorate}
@@ -22,13 +21,14 @@ x-node: &node
     timeout: 3s
     retries: 3
     start_period: 5s
-  # It writes no file and needs no privilege.
+  # It writes to its volume alone and needs no privilege.
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
 x-follower: &follower
   ROLE: follower
+  DATA_DIR: /data
   CLUSTER_TOKEN: ${CLUSTER_TOKEN:-local-only}
   ALLOW_FAULTS: ${ALLOW_FAULTS:-0}
 
@@ -46,6 +46,7 @@ services:
       CLUSTER_TOKEN: ${CLUSTER_TOKEN:-local-only}
       ALLOW_FAULTS: ${ALLOW_FAULTS:-0}
       WRITE_QUORUM: ${WRITE_QUORUM:-3}
+      DURABILITY: ${DURABILITY:-memory}
       MIN_DELAY: ${MIN_DELAY:-0.1ms}
       MAX_DELAY: ${MAX_DELAY:-1ms}
     ports: ["127.0.0.1:${LEADER_PORT:-8000}:5000"]
@@ -53,27 +54,39 @@ services:
   follower1:
     <<: *node
     environment: { <<: *follower, NODE_ID: follower1, ADVERTISE_CLIENT: "127.0.0.1:${FOLLOWER1_PORT:-8001}" }
+    volumes: ["follower1:/data"]
     ports: ["127.0.0.1:${FOLLOWER1_PORT:-8001}:5000"]
 
   follower2:
     <<: *node
     environment: { <<: *follower, NODE_ID: follower2, ADVERTISE_CLIENT: "127.0.0.1:${FOLLOWER2_PORT:-8002}" }
+    volumes: ["follower2:/data"]
     ports: ["127.0.0.1:${FOLLOWER2_PORT:-8002}:5000"]
 
   follower3:
     <<: *node
     environment: { <<: *follower, NODE_ID: follower3, ADVERTISE_CLIENT: "127.0.0.1:${FOLLOWER3_PORT:-8003}" }
+    volumes: ["follower3:/data"]
     ports: ["127.0.0.1:${FOLLOWER3_PORT:-8003}:5000"]
 
   follower4:
     <<: *node
     environment: { <<: *follower, NODE_ID: follower4, ADVERTISE_CLIENT: "127.0.0.1:${FOLLOWER4_PORT:-8004}" }
+    volumes: ["follower4:/data"]
     ports: ["127.0.0.1:${FOLLOWER4_PORT:-8004}:5000"]
 
   follower5:
     <<: *node
     environment: { <<: *follower, NODE_ID: follower5, ADVERTISE_CLIENT: "127.0.0.1:${FOLLOWER5_PORT:-8005}" }
+    volumes: ["follower5:/data"]
     ports: ["127.0.0.1:${FOLLOWER5_PORT:-8005}:5000"]
+
+volumes:
+  follower1:
+  follower2:
+  follower3:
+  follower4:
+  follower5:
 
 networks:
   quorate:

@@ -37,7 +37,7 @@ for ((port = 20000 + $$ % 10000; ${#ports[@]} < 11; port++)); do
 done
 export LEADER_PORT=${ports[0]} FOLLOWER1_PORT=${ports[1]} FOLLOWER2_PORT=${ports[2]} FOLLOWER3_PORT=${ports[3]}
 export FOLLOWER4_PORT=${ports[4]} FOLLOWER5_PORT=${ports[5]} ALLOW_FAULTS=1
-unset WRITE_QUORUM CLUSTER_TOKEN MIN_DELAY MAX_DELAY
+unset WRITE_QUORUM DURABILITY CLUSTER_TOKEN MIN_DELAY MAX_DELAY
 
 # shellcheck source=scripts/account.sh
 . scripts/account.sh
@@ -368,6 +368,22 @@ ok "of $(count acked) acknowledged writes none is lost; $(count unknown) were un
 
 serves_the_host leader follower1 6
 
+# ---- the disks --------------------------------------------------------------------------------------------------------
+
+# kept_after WHAT: all six come back with what they held.
+kept_after() {
+  until_true 60 "the leader to be ready after $1" is_ready leader
+  until_true 30 "all six to be equal after $1" are_equal
+  cmp "$work/data.before" "$work/data.leader" || fail "$1 has changed the data"
+  ok "$1 keeps the data"
+}
+cp "$work/data.leader" "$work/data.before"
+run scripts/compose.sh restart || fail "the cluster was not restarted"
+kept_after "restart"
+run scripts/compose.sh down || fail "the cluster did not go down"
+run scripts/compose.sh up --no-build --detach || fail "the cluster did not come up again"
+kept_after "down and up"
+
 # ---- the measurement --------------------------------------------------------------------------------------------------
 
 is_measured() {
@@ -377,10 +393,11 @@ is_measured() {
 run scripts/quorum_latency.sh "$work/there" --writes 200 --warmup 20 || fail "the composed cluster was not measured"
 is_measured "$work/there" || fail "not all five quorums were measured"
 [ -n "$(container leader)" ] || fail "the measurement has taken the cluster down"
-run scripts/compose.sh down || fail "the cluster did not go down"
+run scripts/compose.sh down --volumes || fail "the cluster did not go down"
 run scripts/quorum_latency.sh "$work/own" --writes 200 --warmup 20 || fail "no cluster was started and measured"
 is_measured "$work/own" || fail "not all five quorums were measured"
 [ -z "$(container leader)" ] || fail "the measurement has left its cluster behind"
+run scripts/compose.sh down --volumes || fail "the volumes were not removed"
 ok "quorum_latency.sh measures a cluster that is there, and one that it starts and takes down"
 
 # shellcheck source=scripts/docker_test_raft.sh

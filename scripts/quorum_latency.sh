@@ -4,8 +4,8 @@
 #   scripts/quorum_latency.sh [DIR [OPTION…]]      DIR: target/quorum_latency; OPTION: of `quorate bench`
 #
 # The load is made by `quorate bench` in a container of its own on the cluster's network, quorum by quorum from 1 to 5. A
-# cluster that is up is measured as it is, and keeps the keys that were written; where there is none, one is started for
-# the measurement and taken down after it. Exit code 1 if a follower ends up different from the leader.
+# cluster that is up is measured as it is; where there is none, one is started for the measurement and taken down after it.
+# Either way its volumes keep the keys that were written. Exit code 1 if a follower ends up different from the leader.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/..")
 compose=$root/scripts/compose.sh

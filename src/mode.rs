@@ -1,6 +1,7 @@
-//! The mode of a cluster.
+//! The mode of a cluster, and the durability of its writes.
 
 use std::fmt;
+use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {
-    /// A fixed leader, everything in memory, injected delays.
+    /// A fixed leader, a write quorum, injected delays.
     Quorum,
     /// An elected leader, log and votes on disk.
     Raft,
@@ -25,6 +26,46 @@ impl Mode {
 }
 
 impl fmt::Display for Mode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+/// Where the quorum must hold a write before it is acknowledged. Raft mode always waits for the disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Durability {
+    /// In memory. Followers that have a disk sync it a moment later.
+    #[default]
+    Memory,
+    /// Synced to disk, with every write before it.
+    Disk,
+}
+
+impl Durability {
+    /// As settings, parameters and responses name it.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Durability::Memory => "memory",
+            Durability::Disk => "disk",
+        }
+    }
+}
+
+impl FromStr for Durability {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Durability, String> {
+        let is_named = |known: &Durability| text.eq_ignore_ascii_case(known.as_str());
+        [Durability::Memory, Durability::Disk]
+            .into_iter()
+            .find(is_named)
+            .ok_or_else(|| "must be memory or disk".into())
+    }
+}
+
+impl fmt::Display for Durability {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(self.as_str())
     }

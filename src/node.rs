@@ -11,14 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::address::{ClientUrl, PeerUrl};
-use crate::config::{BackupConfig, Config, Limits, MemberConfig, ProcessConfig, RoleConfig};
+use crate::config::{BackupConfig, Config, DiskConfig, Limits, MemberConfig, ProcessConfig, RoleConfig};
 use crate::http::{self, ApiSetup};
 use crate::mode::Mode;
 use crate::net::{Listener, Resolver};
 use crate::observe::Observer;
 use crate::replication::Replication;
 use crate::replication::backup::{BackupLimits, Backups, Restore};
-use crate::replication::quorum::{Environment, LeaderSettings, Quorum};
+use crate::replication::quorum::{DiskSettings, Environment, LeaderSettings, Quorum};
 use crate::replication::raft::{self, Raft};
 use crate::tasks::Tasks;
 use crate::timer::{ExactTimers, unix_ms};
@@ -58,16 +58,16 @@ pub enum StartError {
     /// The backup to begin with cannot be used.
     #[error("{0}")]
     Restore(String),
-    /// The data of a raft node cannot be used.
+    /// The data directory cannot be used, in either mode.
     #[error(transparent)]
     Raft(#[from] raft::StartError),
 }
 
 impl Node {
-    /// Binds, builds, starts to serve. `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES`, `PEER_STREAM` and
-    /// `ADVERTISE_CLIENT` come from the environment.
+    /// Binds, builds, starts to serve. `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES`, `PEER_STREAM`,
+    /// `ADVERTISE_CLIENT`, `DURABILITY` and, with `ROLE=follower`, `DATA_DIR` come from the environment.
     pub async fn start(config: Config) -> Result<Node, StartError> {
-        let ProcessConfig { memory, peer_stream, advertise_client } = ProcessConfig::from_env();
+        let ProcessConfig { memory, peer_stream, advertise_client, disk } = ProcessConfig::from_env();
         let address = SocketAddr::new(config.host, config.port);
         let bind = |error| StartError::Bind { address, error };
         let listener = Listener::bind(address).map_err(bind)?;
@@ -79,7 +79,9 @@ impl Node {
             RoleConfig::Member(member) => {
                 Replication::Raft(start_raft(&config, member, &context, restore, &replication_tasks).await?)
             }
-            _ => build_quorum(&config, &context, restore, &replication_tasks),
+            _ => {
+                Replication::Quorum(start_quorum(&config, disk, &context, restore, &replication_tasks).await?)
+            }
         };
         replication.limit_memory(memory);
         connections.spawn_until_stopped("store warnings", replication.clone().log_store_warnings(memory));
@@ -152,6 +154,7 @@ impl Node {
         if !self.connections.join(self.shutdown_timeout).await {
             tracing::warn!("requests were still open after SHUTDOWN_TIMEOUT and were cut off");
         }
+        self.service.close().await;
         self.replication.cancel();
         if !self.replication.join(REPLICATION_STOP_TIMEOUT).await {
             tracing::warn!("replication did not stop in time and was aborted");
@@ -262,13 +265,14 @@ async fn start_raft(
     Ok(Raft::start(settings, env).await?)
 }
 
-/// Builds this node's part in quorum mode; its tasks go into `tasks`.
-fn build_quorum(
+/// Starts this node's part in quorum mode; its tasks go into `tasks`.
+async fn start_quorum(
     config: &Config,
+    disk: DiskConfig,
     context: &NodeContext,
     restore: Option<Restore>,
     tasks: &Tasks,
-) -> Replication {
+) -> Result<Quorum, StartError> {
     let env = Environment {
         node_id: config.node_id.clone(),
         advertise: context.advertise.clone(),
@@ -281,12 +285,21 @@ fn build_quorum(
         faults: context.faults.clone(),
     };
     let limits = config.limits.clone();
-    Replication::Quorum(match &config.role {
-        RoleConfig::Leader(leader) => {
-            Quorum::leader(LeaderSettings { leader: leader.clone(), limits, restore }, env)
+    match (&config.role, disk.data_dir) {
+        (RoleConfig::Leader(leader), _) => Ok(Quorum::leader_with(
+            LeaderSettings { leader: leader.clone(), limits, restore },
+            disk.durability,
+            env,
+        )),
+        (_, None) => Ok(Quorum::follower(limits, env)),
+        (_, Some(directory)) => {
+            let folder = directory.display().to_string();
+            let disk = DiskSettings::new(directory, disk.checkpoint_every_bytes, raft::Disk::Threads);
+            let follower = Quorum::follower_with_disk(limits, disk, env).await;
+            // `StartError` is exhaustive in the released library, and this variant is the one about data directories.
+            follower.map_err(|error| raft::StartError::Load { folder, error }.into())
         }
-        RoleConfig::Follower | RoleConfig::Member(_) => Quorum::follower(limits, env),
-    })
+    }
 }
 
 #[cfg(test)]

@@ -51,6 +51,9 @@ pub(crate) struct Report {
     pub settings: Settings,
     /// The measurements, quorum by quorum.
     pub quorums: Vec<QuorumFigures>,
+    /// The same with `durability=disk`, if both were measured.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub disk_quorums: Vec<QuorumFigures>,
     /// The share (0 to 1) of all cores that other processes used: during the run, or around it if the cluster is not its own.
     pub others_cpu_share: Option<f64>,
     /// Why it did not come to its end, if so.

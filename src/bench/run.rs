@@ -21,6 +21,7 @@ use super::others::{CpuClocks, share_in_pause};
 use super::report::{QuorumFigures, Report, Round};
 use super::settings::Settings;
 use super::{QUESTION_TIMEOUT, cost};
+use crate::mode::Durability;
 use crate::wire::{HttpClient, PeerUrl};
 
 /// Bytes that an answer may have beyond the value it repeats.
@@ -59,19 +60,25 @@ pub(crate) async fn measure(
     let address = reachable(&settings.leader).await?;
     let run = BenchRun { client, settings: &settings, address, pids, progress };
     let ideal = |quorum| settings.delay.map(|delay| ideal(quorum, settings.followers.len(), delay));
-    let mut rounds: Vec<Vec<Round>> = quorums.iter().map(|_| Vec::new()).collect();
+    // Those on disk come after the others.
+    let durabilities =
+        [settings.durability].into_iter().chain(settings.adds_disk.then_some(Some(Durability::Disk)));
+    let cases: Vec<Case> = durabilities
+        .flat_map(|durability| quorums.iter().map(move |&quorum| Case { quorum, durability }))
+        .collect();
+    let mut rounds: Vec<Vec<Round>> = cases.iter().map(|_| Vec::new()).collect();
     let began = if pids.is_empty() { None } else { CpuClocks::read(pids) };
     if pids.is_empty() {
         report.others_cpu_share = share_in_pause().await;
     }
     for repeat in 1..=settings.repeats {
-        let mut turn: Vec<usize> = (0..quorums.len()).collect();
+        let mut turn: Vec<usize> = (0..cases.len()).collect();
         if repeat % 2 == 0 {
             turn.reverse();
         }
         for nth in turn {
-            let quorum = quorums[nth];
-            let round = run.measure(quorum, repeat).await?;
+            let quorum = cases[nth].quorum;
+            let round = run.measure(cases[nth], repeat).await?;
             let failure = match (round.load.latency.count(), round.convergence.failure()) {
                 (_, Some(failure)) => Some(format!("after quorum {quorum}: {failure}")),
                 (0, None) => Some(format!("not one write succeeded with quorum {quorum}")),
@@ -81,11 +88,13 @@ pub(crate) async fn measure(
             if let Some(began) = began {
                 report.others_cpu_share = CpuClocks::read(pids).and_then(|now| now.share_since(began));
             }
-            report.quorums = quorums
-                .iter()
-                .zip(&rounds)
-                .filter_map(|(quorum, rounds)| QuorumFigures::of(*quorum, ideal(*quorum), rounds))
-                .collect();
+            let figures = |rounds: &[Vec<Round>]| {
+                let of_quorums = quorums.iter().zip(rounds);
+                of_quorums
+                    .filter_map(|(quorum, rounds)| QuorumFigures::of(*quorum, ideal(*quorum), rounds))
+                    .collect()
+            };
+            (report.quorums, report.disk_quorums) = (figures(&rounds), figures(&rounds[quorums.len()..]));
             if let Some(failure) = failure {
                 return Err(failure);
             }
@@ -95,6 +104,13 @@ pub(crate) async fn measure(
         report.others_cpu_share = Some(before.midpoint(share_in_pause().await.unwrap_or(before)));
     }
     Ok(())
+}
+
+/// What the writes of one measurement ask for.
+#[derive(Clone, Copy)]
+struct Case {
+    quorum: usize,
+    durability: Option<Durability>,
 }
 
 /// The parts that all measurements of a run have in common.
@@ -108,12 +124,12 @@ struct BenchRun<'a> {
 
 impl BenchRun<'_> {
     /// Measures one quorum once.
-    async fn measure(&self, quorum: usize, repeat: u64) -> Result<Round, String> {
+    async fn measure(&self, case: Case, repeat: u64) -> Result<Round, String> {
         let Settings { leader, followers, value_bytes, converge_timeout, .. } = self.settings;
-        *self.progress.round.lock() = Some(RoundProgress { quorum, repeat, began: None });
+        *self.progress.round.lock() = Some(RoundProgress { quorum: case.quorum, repeat, began: None });
         let delays_before = NodeHealth::fetch(self.client, leader).await?.delays();
         let (warm, warmed) = oneshot::channel();
-        let load = on_own_thread(self.progress.load.clone(), self.load(quorum, repeat, warm));
+        let load = on_own_thread(self.progress.load.clone(), self.load(case, repeat, warm));
         let note_warm = async {
             // Nothing comes if the load fails before.
             let began = warmed.await.ok();
@@ -135,13 +151,14 @@ impl BenchRun<'_> {
     /// The load of one measurement, and what it cost the nodes. It blocks its thread, and says when it is warm.
     fn load(
         &self,
-        quorum: usize,
+        Case { quorum, durability }: Case,
         repeat: u64,
         warm: oneshot::Sender<Instant>,
     ) -> impl FnOnce(&LoadWatch) -> Result<(LoadFigures, Option<Duration>), String> + use<> {
         let settings = self.settings;
         // Values of its own, so that nodes are not found equal because of what an earlier measurement wrote.
-        let run = (repeat << 32) + quorum as u64;
+        let run = (repeat << 32) + (u64::from(durability == Some(Durability::Disk)) << 16) + quorum as u64;
+        let durability = durability.map(|durability| format!("&durability={durability}")).unwrap_or_default();
         let workload = Workload::new(settings.keys, settings.value_bytes, settings.seed, run);
         let max_body_bytes = settings.value_bytes + ANSWER_BYTES;
         let options = LoadOptions {
@@ -149,7 +166,11 @@ impl BenchRun<'_> {
             clients: settings.writers,
             timeout: settings.request_timeout,
             workload,
-            request: RequestTemplate::write(&workload, settings.leader.authority(), Some(quorum)),
+            request: RequestTemplate::write_to(
+                &workload,
+                settings.leader.authority(),
+                &format!("/write?quorum={quorum}{durability}"),
+            ),
             read_answer: Box::new(move |bytes| quorate_answer(bytes, max_body_bytes)),
         };
         let warm_up = LoadPhase::closed(RunLength::Requests(settings.warmup_writes));

@@ -7,7 +7,7 @@ use serde::{Serialize, Serializer};
 
 use super::ideal::Uniform;
 use super::load::{RunLength, as_seconds};
-use crate::mode::Mode;
+use crate::mode::{Durability, Mode};
 use crate::wire::PeerUrl;
 
 /// The settings of a run.
@@ -15,6 +15,11 @@ use crate::wire::PeerUrl;
 pub(crate) struct Settings {
     /// The mode of the cluster.
     pub mode: Mode,
+    /// What the writes of `quorums` ask for; `None` leaves it to the cluster.
+    pub durability: Option<Durability>,
+    /// Each quorum is measured with `durability=disk` too.
+    #[serde(skip)]
+    pub adds_disk: bool,
     /// The node that takes the writes.
     pub leader: PeerUrl,
     /// The nodes that should equal it afterwards.

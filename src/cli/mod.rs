@@ -66,6 +66,9 @@ enum CliCommand {
     /// Go on in spite of loss: without followers that a leader waits for, or with one member of a raft cluster
     #[command(after_help = EXIT_CODES_SHORT)]
     Recover(commands::recover::RecoverArgs),
+    /// Quorum mode: run a replacement for a leader whose machine is gone, with the settings that a follower knows
+    #[command(after_help = EXIT_CODES_SHORT)]
+    Promote(commands::promote::PromoteArgs),
     /// Print the log: a line an operation, with index, term, version, state, operation, key and value
     #[command(after_help = EXIT_CODES_SHORT)]
     Log(commands::log::LogArgs),
@@ -134,6 +137,7 @@ fn run_command(command: CliCommand) -> Result<(), CliError> {
         CliCommand::Health(args) => block_on(commands::status::health(args)),
         CliCommand::Backup(args) => block_on(commands::backup::backup(args)),
         CliCommand::Recover(args) => block_on(commands::recover::recover(args)),
+        CliCommand::Promote(args) => block_on(commands::promote::promote(args)),
         CliCommand::Log(args) => block_on(commands::log::log(args)),
         CliCommand::Watch(args) => block_on(commands::watch::watch(args)),
         CliCommand::Lease(args) => block_on(commands::lease::lease(args)),

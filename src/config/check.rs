@@ -92,6 +92,7 @@ pub(super) fn check(raw: &RawConfig, errors: ConfigErrors) -> Result<Config, Con
     };
     check.switch(&PEER_STREAM);
     check.advertise_client();
+    check.durability();
     if check.errors.errors.is_empty() { Ok(config) } else { Err(check.errors) }
 }
 

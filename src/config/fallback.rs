@@ -9,7 +9,7 @@ use super::errors::ConfigErrors;
 use super::in_force::in_force;
 use super::raw::names::*;
 use super::raw::{RawConfig, Setting};
-use super::{Loaded, MemoryConfig, read};
+use super::{DiskConfig, Loaded, MemoryConfig, read};
 
 /// The settings whose default is always safe.
 const HARMLESS: [Setting; 20] = [
@@ -72,6 +72,7 @@ pub(super) fn load(
             let memory = MemoryConfig::of(&raw, available);
             memory.scale(&raw, &mut config);
             warnings.extend(memory.warning());
+            warnings.extend(DiskConfig::warning(&raw));
             Ok(Loaded { in_force: in_force(&raw, &config, &memory), config, warnings })
         }
         // A warning is often the very reason for an error about a setting that is missing.

@@ -26,7 +26,7 @@ impl Check<'_> {
         let election_timeout_min = self.duration(&ELECTION_TIMEOUT_MIN, SHORTEST..=MINUTE);
         let election_timeout_max = self.duration(&ELECTION_TIMEOUT_MAX, SHORTEST..=MINUTE);
         let snapshot_every = self.number(&SNAPSHOT_EVERY, 10..=10_000_000);
-        let snapshot_every_bytes = self.size(&SNAPSHOT_EVERY_BYTES, 1 << 16..=1 << 40) as u64;
+        let snapshot_every_bytes = self.snapshot_every_bytes();
         let unsynced_max_bytes = self.size(&UNSYNCED_MAX_BYTES, 1 << 16..=64 << 30);
         let synchronous = match self.given(&SYNCHRONOUS).unwrap_or(SYNCHRONOUS.default) {
             "normal" => Synchronous::Normal,

@@ -7,6 +7,7 @@
 mod access;
 mod check;
 mod defaults;
+mod disk;
 mod errors;
 mod fallback;
 mod in_force;
@@ -28,6 +29,7 @@ use crate::address::{ClientUrl, PeerUrl};
 
 pub use crate::units::{format_duration, format_size, parse_duration, parse_size};
 pub use check::FOLLOWERS_MAX;
+pub(crate) use disk::DiskConfig;
 pub(crate) use errors::ConfigErrors;
 pub use errors::{Complaints, ConfigError as Complaint};
 pub(crate) use in_force::InForce;
@@ -288,13 +290,15 @@ impl Config {
 
     /// The same from names and values. Unknown names are ignored, and of a name given twice the last counts.
     ///
-    /// A `Config` does not hold `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES`, `PEER_STREAM` and `ADVERTISE_CLIENT`: a node
-    /// takes them from the environment of its process. Here they only scale the defaults of buffers, and give a warning.
+    /// A `Config` does not hold `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES`, `PEER_STREAM`, `ADVERTISE_CLIENT`,
+    /// `DURABILITY` and a follower's `DATA_DIR`: a node takes them from the environment of its process. Here they only scale the defaults of buffers, and give a warning.
     pub fn from_vars(vars: impl IntoIterator<Item = (String, String)>) -> Result<Config, Complaints> {
         let mut vars: Vec<(String, String)> = vars.into_iter().collect();
         let mut warnings = quotes::remove(&mut vars);
         let raw = read(vars.clone());
-        let misplaced = ProcessConfig::settings().filter(|setting| setting.given(&raw).is_some());
+        let misplaced = ProcessConfig::settings()
+            .chain(DiskConfig::of(&raw).in_use())
+            .filter(|setting| setting.given(&raw).is_some());
         let warn =
             |setting: Setting| format!("{} is enforced only if it is set in the environment", setting.name);
         warnings.extend(misplaced.map(warn));
@@ -311,6 +315,8 @@ pub(crate) struct ProcessConfig {
     pub peer_stream: bool,
     /// `ADVERTISE_CLIENT`.
     pub advertise_client: Option<ClientUrl>,
+    /// The disks of quorum mode.
+    pub disk: DiskConfig,
 }
 
 impl ProcessConfig {
@@ -321,14 +327,27 @@ impl ProcessConfig {
     /// Reads them. A wrong value counts as not set.
     pub(crate) fn from_env() -> ProcessConfig {
         let value = |name: &str| Some((name.to_owned(), std::env::var_os(name)?.into_string().ok()?));
-        let mut vars = Vec::from_iter(ProcessConfig::settings().filter_map(|setting| value(setting.name)));
+        let mut vars = Vec::from_iter(
+            ProcessConfig::settings().chain(DiskConfig::SETTINGS).filter_map(|setting| value(setting.name)),
+        );
         quotes::remove(&mut vars);
         let raw = read(vars);
         let mut check = values::Check { raw: &raw, errors: ConfigErrors::default() };
         let peer_stream = check.switch(&raw::names::PEER_STREAM);
         let advertise_client = check.advertise_client();
-        ProcessConfig { memory: MemoryConfig::of(&raw, available_memory()), peer_stream, advertise_client }
+        ProcessConfig {
+            memory: MemoryConfig::of(&raw, available_memory()),
+            peer_stream,
+            advertise_client,
+            disk: DiskConfig::of(&raw),
+        }
     }
+}
+
+/// The value of a variable in this process's environment, unless it is empty.
+pub(crate) fn env_value(name: &str) -> Option<String> {
+    let value = std::env::var_os(name)?.into_string().ok()?;
+    Some(crate::input::unquote(&value).unwrap_or(&value).trim().to_owned()).filter(|value| !value.is_empty())
 }
 
 fn read(vars: impl IntoIterator<Item = (String, String)>) -> RawConfig {

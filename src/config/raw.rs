@@ -52,7 +52,7 @@ macro_rules! settings {
 }
 
 settings! {
-    mode MODE = "quorum", "quorum", "how writes are replicated: quorum (in memory, a fixed leader) or raft (on disk, an elected one)";
+    mode MODE = "quorum", "quorum", "how writes are replicated: quorum (a fixed leader) or raft (an elected one)";
     role ROLE = "", "leader", "quorum mode: leader or follower; required";
     node_id NODE_ID = "", "follower1", "the node's name in answers and logs; <role>-<port> or node-<port> if not set";
     server_id SERVER_ID = "", "follower1", "another name for NODE_ID";
@@ -62,16 +62,17 @@ settings! {
     advertise_client ADVERTISE_CLIENT = "", "https://store.example.org/node1", "URL under which clients reach this node, for 421 responses and links; ADVERTISE if not set";
     followers FOLLOWERS = "", "http://127.0.0.1:8001,http://127.0.0.1:8002,http://127.0.0.1:8003", "leader: its followers, separated by commas";
     write_quorum WRITE_QUORUM = "3", "3", "followers that must hold a write before it is acknowledged, or all; in raft mode a majority if not set";
+    durability DURABILITY = "memory", "disk", "leader: where the quorum must hold a write that does not say: memory or disk";
     min_delay MIN_DELAY = "0.1ms", "0.1ms", "leader: shortest delay injected before an entry goes to a follower";
     max_delay MAX_DELAY = "1ms", "1ms", "leader: longest delay injected before an entry goes to a follower";
-    data_dir DATA_DIR = "", "./data/node1", "raft mode: the folder of this node's data; ./data/<NODE_ID> if not set";
+    data_dir DATA_DIR = "", "./data/node1", "directory of this node's data; if not set, a follower keeps it in memory only, and a raft member in ./data/<NODE_ID>";
     peers PEERS = "", "127.0.0.1:9000,127.0.0.1:9001", "raft mode: members to ask when this node joins; none: form a cluster";
     bootstrap BOOTSTRAP = "0", "1", "raft mode: 1 forms a cluster if DATA_DIR is empty and all of PEERS answer that they belong to none";
     expect_nodes EXPECT_NODES = "", "3", "raft mode: nodes of a new cluster, this one included; it is formed once all of them see each other";
     election_timeout_min ELECTION_TIMEOUT_MIN = "150ms", "150ms", "raft mode: shortest random wait before an election, after ELECTION_TIMEOUT_MAX without the leader";
     election_timeout_max ELECTION_TIMEOUT_MAX = "300ms", "300ms", "raft mode: longest random wait, and the time without the leader before a member votes";
     snapshot_every SNAPSHOT_EVERY = "10000", "10000", "raft mode: entries of the log between snapshots";
-    snapshot_every_bytes SNAPSHOT_EVERY_BYTES = "64MiB", "64MiB", "raft mode: bytes of the log between snapshots, if they come first";
+    snapshot_every_bytes SNAPSHOT_EVERY_BYTES = "64MiB", "64MiB", "bytes of the raft log between snapshots, if they come first, and of a follower's journal between checkpoints";
     unsynced_max_bytes UNSYNCED_MAX_BYTES = "64MiB", "64MiB", "raft mode: bytes of entries that wait for the leader's disk before writes are refused";
     synchronous SYNCHRONOUS = "full", "full", "raft mode: how a commit is synced: full; normal and off may lose what was acknowledged in a power cut";
     heartbeat_interval HEARTBEAT_INTERVAL = "100ms", "100ms", "time between heartbeats, and until one counts as missed; 50ms in raft mode";

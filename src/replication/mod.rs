@@ -1,13 +1,12 @@
 //! The two replication modes, with one interface.
 //!
-//! *Quorum mode* ([`quorum`]): a fixed leader, everything in memory. A write is answered once `WRITE_QUORUM` followers
-//! hold it. It survives the loss of that many nodes at once, whichever they are. If all nodes are lost, all data is
-//! lost.
+//! *Quorum mode* ([`quorum`]): a fixed leader. A write is answered once `WRITE_QUORUM` followers hold it, in memory or on
+//! disk. It survives the loss of that many nodes at once, whichever they are, and on disk a power cut of all.
 //!
 //! *Raft mode* ([`raft`]): an elected leader and a log on disk. A write is answered once a majority has it on disk. It
 //! survives the loss of any minority, and a power cut of all members.
 //!
-//! The two share [`outcome`], [`status`], [`history`], `diagnosis`, [`backup`], the store and the wire, and never import each
+//! The two share [`outcome`], [`status`], [`history`], `diagnosis`, [`backup`], [`storage`], the store and the wire, and never import each
 //! other.
 
 pub mod backup;
@@ -36,6 +35,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use crate::mode::Durability;
 use crate::observe::Acknowledgement;
 use crate::store::{Key, PointInTimeView, RetryKey, Store, Version};
 use crate::wire::{Epoch, PeerMark, PeerPath, Refusal, Versions};
@@ -63,6 +63,29 @@ pub(crate) enum Replication {
 }
 
 impl Replication {
+    /// A handle whose writes ask for this durability, or for the default. Raft mode always waits for the disk.
+    pub(crate) fn with_durability(&self, durability: Option<Durability>) -> Replication {
+        match self {
+            Replication::Quorum(quorum) => Replication::Quorum(quorum.with_durability(durability)),
+            Replication::Raft(_) => self.clone(),
+        }
+    }
+
+    /// The followers' disks, in quorum mode.
+    pub(crate) fn durability(&self) -> Option<quorum::DurabilityStatus> {
+        match self {
+            Replication::Quorum(quorum) => Some(quorum.durability()),
+            Replication::Raft(_) => None,
+        }
+    }
+
+    /// Finishes a follower's journal, once no more messages arrive. A raft member has nothing unsynced that it has acknowledged.
+    pub(crate) async fn close(&self) {
+        if let Replication::Quorum(quorum) = self {
+            quorum.close().await;
+        }
+    }
+
     /// Stores a write and waits for its quorum.
     pub(crate) async fn write(&self, write: Write) -> Result<Written, WriteError> {
         match self {
@@ -210,10 +233,10 @@ impl Replication {
         }
     }
 
-    /// The folder of data, in raft mode.
+    /// The data directory, if this node has one.
     pub(crate) fn storage(&self) -> Option<StorageStatus> {
         match self {
-            Replication::Quorum(_) => None,
+            Replication::Quorum(quorum) => quorum.storage(),
             Replication::Raft(raft) => Some(raft.storage()),
         }
     }

@@ -138,6 +138,9 @@ impl ReplicateReply {
         if let Some(micros) = self.applied_in_us {
             writer.text(r#","applied_in_us":"#).number(micros);
         }
+        if let Some(version) = self.synced_through {
+            writer.text(r#","synced_through":"#).number(version);
+        }
         writer.finish().into_bytes()
     }
 }
@@ -200,14 +203,14 @@ mod tests {
                 writer.finish().into_bytes()
             };
             let json = written(CompactWriter::replicate(header, b, c, &groups));
-            check(&ReplicateRequest { header, floor: b, stable: c, groups, entries: entries.clone() }, &json);
+            check(&ReplicateRequest { header, floor: b, stable: c, groups, sync_through: None, entries: entries.clone() }, &json);
             let json = written(CompactWriter::snapshot_page(header, b, c));
             let part = SnapshotPart::Page { number: c, entries: entries.clone() };
             check(&SnapshotRequest { header, snapshot: b, part }, &json);
             let (status, next) = (Success::Success, entries.last().map(|last| last.key.to_string()));
             let reply = PullReply { status, node_id: "n".into(), next, entries };
             check(&reply, &reply.to_json());
-            let reply = ReplicateReply { status, node_id: "n".into(), applied_through: a, applied_in_us: Some(b) };
+            let reply = ReplicateReply { status, node_id: "n".into(), applied_through: a, applied_in_us: Some(b), synced_through: rng.bool().then_some(c) };
             check(&reply, &reply.to_json());
         }
     }

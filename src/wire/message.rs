@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Epoch, Incarnation};
 use crate::address::PeerUrl;
+use crate::mode::Durability;
 use crate::store::{
     AgeReport, Change, Checksum, Companion, DeleteReason, Entry, Group, Key, Ttl, Value, Version, json_len,
 };
@@ -35,8 +36,8 @@ pub(crate) struct Membership {
     /// Counts the changes of this record within an epoch: a late message must not bring an older one back.
     #[serde(default)]
     pub revision: u64,
-    /// Followers that had never been complete in this epoch when this was recorded, with their incarnations. One that
-    /// is blank in the same start later has acknowledged nothing in between either.
+    /// Followers that had never been complete in this epoch when this was recorded, with their directories or else their
+    /// incarnations. One that is blank under the same name later has acknowledged nothing in between either.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     // The name in messages stays, so that builds of different ages understand each other.
     #[serde(rename = "uncounted")]
@@ -44,6 +45,36 @@ pub(crate) struct Membership {
     /// The SHA-256 of the backup that the cluster began with, if it began with one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<String>,
+    /// Nodes of 2e27b1b drop it. They have no disk.
+    #[serde(default)]
+    pub disk: DiskTerms,
+}
+
+/// The terms of an epoch that matter only where followers have disks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct DiskTerms {
+    /// Names the cluster: the incarnation of its first leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<Incarnation>,
+    /// The leader's `DURABILITY`.
+    pub durability: Durability,
+    /// A client has asked for `memory` although the default is `disk`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_memory_writes: bool,
+    /// `memory` writes above this version may have been lost before this epoch. Recorded until an epoch serves.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_lost_above: Option<Version>,
+    /// The last epoch that began with an accepted loss. Older data may hold what was given up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub loss_accepted_in: Option<Epoch>,
+}
+
+impl DiskTerms {
+    /// Returns true if nothing is acknowledged before it is synced.
+    pub(crate) fn is_all_synced(&self) -> bool {
+        self.durability == Durability::Disk && !self.has_memory_writes
+    }
 }
 
 impl Membership {
@@ -66,6 +97,9 @@ pub(crate) struct PromiseRequest {
     pub epoch: Epoch,
     /// The address of the new leader.
     pub leader: PeerUrl,
+    /// Its cluster, once it knows that. A follower whose directory is of another one rejects the request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<Incarnation>,
 }
 
 /// The state of a follower that promises.
@@ -77,6 +111,9 @@ pub(crate) struct PromiseReply {
     pub node_id: String,
     /// The follower's incarnation.
     pub incarnation: Incarnation,
+    /// The id of its data directory, if it has one. Unlike the incarnation it outlasts a restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directory: Option<Incarnation>,
     /// The highest epoch it has promised, now.
     pub promised: Epoch,
     /// Its last complete state; `None` from a blank follower.
@@ -99,6 +136,9 @@ pub(crate) struct CompleteState {
     /// No tombstone above this version was dropped from it. `None` if that is not known, as from nodes of earlier versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forgotten_through: Option<Version>,
+    /// It was loaded after an unclean stop, and may lack what the follower acknowledged from memory.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stale: bool,
 }
 
 /// The state that a snapshot adds to: that of a follower when it promised the epoch.
@@ -123,6 +163,9 @@ pub(crate) struct ReplicateRequest {
     /// The groups of several entries among them, in the order of the entries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<Group>,
+    /// In place of entries: wait a moment for every version up to this one, and sync before responding.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sync_through: Option<Version>,
     /// The entries, in any order; but those of a group follow one another.
     pub entries: Vec<WireEntry>,
 }
@@ -139,6 +182,9 @@ pub(crate) struct ReplicateReply {
     /// Microseconds from the arrival of the request until its entries could be read here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied_in_us: Option<u64>,
+    /// Every version up to this one is on the follower's disk, in a complete state of this epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub synced_through: Option<Version>,
 }
 
 /// `POST /heartbeat`: a sign of life.
@@ -168,6 +214,9 @@ pub(crate) struct HeartbeatReply {
     pub node_id: String,
     /// Every version up to this one is held in the last complete state.
     pub applied_through: Version,
+    /// Every version up to this one is on the follower's disk, in a complete state of this epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub synced_through: Option<Version>,
 }
 
 /// `POST /snapshot`: one part of a snapshot, to be staged beside the store in use.

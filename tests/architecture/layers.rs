@@ -68,7 +68,7 @@ const NARROW: &[(&str, &[&str])] = &[
     ("cli::target", &["wire", "config", "address", "cli::target", "cli::output", "cli::CliError"]),
     (
         "cli::commands::kv",
-        &["wire", "config", "address", "cli::target", "cli::output", "cli::value", "cli::CliError"],
+        &["wire", "config", "address", "mode", "cli::target", "cli::output", "cli::value", "cli::CliError"],
     ),
     ("cli::commands::log", &["wire", "config", "address", "cli::target", "cli::output", "cli::CliError"]),
     (

@@ -13,7 +13,7 @@ use serde::Deserialize;
 
 use crate::peers::{self, Peer, Programs};
 use crate::report::{self, by_system, with_spread};
-use crate::rows::{self, Row};
+use crate::rows::{self, Disks, Row};
 use crate::scale::{self, Footprint};
 use crate::{Args, failover, truth, watches};
 
@@ -23,6 +23,11 @@ const KILLS_PER_REPETITION: usize = 5;
 const CHART: &str = "latency.svg";
 /// Names in `rows::compare` and `rows::raft`, and their titles on the page.
 const QUORUM_ROWS: &[(&str, &str)] = &[("write-1", "1 writer"), ("write-64", "64 writers")];
+const DISK_ROWS: &[(&str, &str)] = &[
+    ("memory-64", "64 writers, `memory`"),
+    ("disk-64", "64 writers, `disk`"),
+    ("disk-1", "1 writer, `disk`"),
+];
 const RAFT_ROWS: &[(&str, &str)] =
     &[("write-1-3", "1 writer"), ("write-64-3", "64 writers"), ("linear-leader", "64 readers")];
 
@@ -30,10 +35,11 @@ const RAFT_ROWS: &[(&str, &str)] =
 type Section = fn(&Args, &Programs) -> Result<String, String>;
 
 /// The sections, by the names in their marks.
-const SECTIONS: [(&str, Section); 7] = [
+const SECTIONS: [(&str, Section); 8] = [
     ("setup", setup),
     ("quorums", quorums),
     ("quorum mode", |args, _| compare(args, rows::compare(), QUORUM_ROWS)),
+    ("disks", |args, _| compare(args, rows::compare(), DISK_ROWS)),
     ("raft mode", |args, _| compare(args, rows::raft(), RAFT_ROWS)),
     ("elections", |args, programs| failover::table(programs, KILLS_PER_REPETITION * args.repetitions)),
     ("memory", memory),
@@ -176,19 +182,27 @@ fn compare(args: &Args, all: Vec<Row>, chosen: &[(&str, &str)]) -> Result<String
 
 /// Many keys and idle watches. etcd has no column: filling it takes longer than all the other systems together.
 fn memory(args: &Args, programs: &Programs) -> Result<String, String> {
-    let peers = [Peer::Quorate, Peer::Valkey, Peer::Redis, Peer::Raft];
+    let peers = [Peer::Quorate, Peer::Valkey, Peer::Redis, Peer::Raft].map(|peer| (peer, Disks::None));
     let mut columns = Vec::new();
-    for peer in peers.into_iter().filter(|peer| args.peers.contains(peer)) {
+    for (peer, disks) in peers
+        .into_iter()
+        .chain([(Peer::Quorate, Disks::Background)])
+        .filter(|(peer, _)| args.peers.contains(peer))
+    {
         let mut runs = Vec::new();
         for repetition in 1..=args.repetitions {
             let Footprint { leader_megabytes, follower_megabytes, restart_seconds } =
-                scale::footprint(peer, args.keys, programs).map_err(|error| format!("{peer}: {error}"))?;
-            let watches = peer.is_own().then(|| watches::idle_megabytes(peer, programs)).transpose()?;
+                scale::footprint(peer, disks, args.keys, programs)
+                    .map_err(|error| format!("{peer}: {error}"))?;
+            let watches = (peer.is_own() && disks == Disks::None)
+                .then(|| watches::idle_megabytes(peer, programs))
+                .transpose()?;
             let figures = [Some(leader_megabytes), Some(follower_megabytes), restart_seconds, watches];
             eprintln!("{repetition} {peer:<9} {figures:.2?}");
             runs.push(figures);
         }
-        columns.push((peer, (0..4).map(|nth| with_spread(runs.iter().filter_map(|run| run[nth]))).collect()));
+        let name = if disks == Disks::None { peer.to_string() } else { format!("{peer} with disks") };
+        columns.push((name, (0..4).map(|nth| with_spread(runs.iter().filter_map(|run| run[nth]))).collect()));
     }
     let keys = thousands(args.keys as f64);
     let [leader, follower, restart] =
@@ -214,6 +228,7 @@ mod tests {
             assert!(!written.starts_with(page), "{name} is appended");
         }
         assert_eq!(choose(rows::compare(), QUORUM_ROWS).len(), QUORUM_ROWS.len());
+        assert_eq!(choose(rows::compare(), DISK_ROWS).len(), DISK_ROWS.len());
         assert_eq!(choose(rows::raft(), RAFT_ROWS).len(), RAFT_ROWS.len());
     }
 }

@@ -17,7 +17,7 @@ use clap::ValueEnum;
 use quorate::bench::cost;
 use serde::{Deserialize, Serialize};
 
-use crate::rows::{DELAY, LastFollower, Target, Work};
+use crate::rows::{DELAY, Disks, LastFollower, Target, Work};
 use crate::slow::SlowLink;
 
 /// Time for a cluster to be ready, and between two looks.
@@ -168,10 +168,21 @@ impl Cluster {
         let followers: Vec<String> = followers.iter().map(ToString::to_string).collect();
         for (nth, address) in addresses.iter().enumerate() {
             let mut command = command_that_ends_with_us();
+            let directory = cluster.folder.join(format!("n{nth}"));
             match peer {
-                Peer::Quorate => quorate(&mut command, nth, address.port(), &followers, work, programs),
+                Peer::Quorate => {
+                    quorate(&mut command, nth, address.port(), &followers, work, programs);
+                    command.envs((nth > 0 && work.disks != Disks::None).then_some(("DATA_DIR", directory)));
+                    command.envs((work.disks == Disks::Synced).then_some(("DURABILITY", "disk")));
+                }
                 Peer::Valkey | Peer::Redis => {
-                    redis(command.arg(programs.of(peer)), nth, address.port(), leader.port())
+                    redis(command.arg(programs.of(peer)), nth, address.port(), leader.port());
+                    if work.disks != Disks::None {
+                        std::fs::create_dir_all(&directory)
+                            .map_err(|error| format!("no directory: {error}"))?;
+                        let sync = if work.disks == Disks::Synced { "always" } else { "everysec" };
+                        command.args(["--appendonly", "yes", "--appendfsync", sync, "--dir"]).arg(directory);
+                    }
                 }
                 Peer::Raft => raft(&mut command, nth, &addresses, &cluster.folder, programs),
                 Peer::Etcd | Peer::EtcdGrpc => {
@@ -385,7 +396,11 @@ pub(super) fn free_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
 pub(super) fn is_ready(peer: Peer, address: SocketAddr, others: usize) -> bool {
     match peer {
         Peer::Valkey | Peer::Redis => {
-            let info = ask(address, "INFO replication\r\nQUIT\r\n").unwrap_or_default();
+            let info = ask(address, "INFO replication persistence\r\nQUIT\r\n").unwrap_or_default();
+            // A replica begins its append-only file with a rewrite, and confirms no sync until that has ended.
+            if info.contains("aof_rewrite_in_progress:1") || info.contains("aof_rewrite_scheduled:1") {
+                return false;
+            }
             let has_data = info.contains("role:master") || info.contains("master_link_status:up");
             has_data && info.matches("state=online").count() >= others
         }

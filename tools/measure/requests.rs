@@ -13,7 +13,7 @@ use quorate::bench::load::{
 };
 
 use crate::peers::Peer;
-use crate::rows::{Operation, TRANSACTION_WRITES, Work};
+use crate::rows::{Disks, Operation, TRANSACTION_WRITES, Work};
 
 /// How long a client waits for an answer.
 pub(super) const TIME_LIMIT: Duration = Duration::from_secs(10);
@@ -142,25 +142,29 @@ fn etcd(work: &Work, workload: &Workload, host: &str) -> (RequestTemplate, Respo
     (body.posted_to(host, path), Box::new(read))
 }
 
-/// `SET` and `WAIT` in one pipeline; fewer copies than the quorum are no success.
+/// `SET` and `WAIT` or `WAITAOF` in one pipeline; fewer copies than the quorum are no success.
 fn redis_write(work: &Work, workload: &Workload) -> (RequestTemplate, ResponseReader) {
     let digits = workload.key_digits();
     let copies = work.quorum.unwrap_or(0);
     let start = format!("*3\r\n$3\r\nSET\r\n${}\r\n{KEY_PREFIX}", KEY_PREFIX.len() + digits);
     let middle = format!("\r\n${}\r\n", work.value_bytes);
-    let end = format!("\r\n*3\r\n$4\r\nWAIT\r\n$1\r\n{copies}\r\n$4\r\n1000\r\n");
+    let is_synced = work.disks == Disks::Synced;
+    let wait = if is_synced { "*4\r\n$7\r\nWAITAOF\r\n$1\r\n0" } else { "*3\r\n$4\r\nWAIT" };
+    let end = format!("\r\n{wait}\r\n$1\r\n{copies}\r\n$4\r\n1000\r\n");
     let read = move |bytes: &[u8]| {
         let mut lines = bytes.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n"));
-        let (Some(set), Some(wait)) = (lines.next(), lines.next()) else { return Ok(None) };
+        let (Some(set), Some(mut wait)) = (lines.next(), lines.next()) else { return Ok(None) };
+        let mut length = set.len() + wait.len();
+        // An array of the local syncs and the replicas' syncs.
+        if wait == b"*2\r\n" {
+            let (Some(local), Some(replicas)) = (lines.next(), lines.next()) else { return Ok(None) };
+            (wait, length) = (replicas, length + local.len() + replicas.len());
+        }
         let held = wait
             .strip_prefix(b":")
             .and_then(|digits| std::str::from_utf8(digits.trim_ascii()).ok()?.parse().ok());
         let is_success = set == b"+OK\r\n" && held.is_some_and(|held: usize| held >= copies);
-        Ok(Some(LoadResponse {
-            length: set.len() + wait.len(),
-            is_last: false,
-            outcome: judge(is_success, bytes),
-        }))
+        Ok(Some(LoadResponse { length, is_last: false, outcome: judge(is_success, bytes) }))
     };
     (RequestTemplate::new(&start, digits, &middle, work.value_bytes, &end), Box::new(read))
 }
@@ -192,6 +196,8 @@ mod tests {
             (etcd(Operation::Write), "HTTP/1.1 503 No\r\ncontent-length: 8\r\n\r\nrevision", false),
             (redis_write(&work(Operation::Write), &workload).1, "+OK\r\n:3\r\n", true),
             (redis_write(&work(Operation::Write), &workload).1, "+OK\r\n:2\r\n", false),
+            (redis_write(&work(Operation::Write), &workload).1, "+OK\r\n*2\r\n:1\r\n:3\r\n", true),
+            (redis_write(&work(Operation::Write), &workload).1, "+OK\r\n*2\r\n:3\r\n:1\r\n", false),
             (redis_write(&work(Operation::Write), &workload).1, "-READONLY\r\n:5\r\n", false),
         ] {
             for end in 0..text.len() {

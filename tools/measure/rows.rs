@@ -57,6 +57,18 @@ pub(super) struct Work {
     /// 0.1 to 1 ms before each message to a follower.
     pub has_delay: bool,
     pub last_follower: LastFollower,
+    /// Not of raft mode and etcd, which always sync.
+    pub disks: Disks,
+}
+
+/// The use that followers make of a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Disks {
+    None,
+    /// Writes are acknowledged from memory: `durability=memory`, or `appendfsync everysec` and `WAIT`.
+    Background,
+    /// Writes wait for the syncs of their quorum: `durability=disk`, or `appendfsync always` and `WAITAOF`.
+    Synced,
 }
 
 /// The condition of one of the followers.
@@ -80,6 +92,7 @@ pub(super) const BASE: Work = Work {
     value_bytes: 64,
     has_delay: false,
     last_follower: LastFollower::Fast,
+    disks: Disks::None,
 };
 
 impl Work {
@@ -159,6 +172,10 @@ pub(super) fn compare() -> Vec<Row> {
         let work = Work { clients, ..BASE };
         row(format!("write-{clients}"), title, &[Quorate, Valkey, Redis, Bare, Plain], work)
     };
+    let on_disk = |name: &str, clients: usize, disks| {
+        let title = format!("{}, followers with disks, `{name}`", titled(clients, "client"));
+        row(format!("{name}-{clients}"), title, &[Quorate, Valkey], Work { clients, disks, ..BASE })
+    };
     let [put, retry] = retries(["put-64", "retry-64"], "64 clients", &[Quorate], BASE);
     vec![
         delayed(1),
@@ -169,6 +186,9 @@ pub(super) fn compare() -> Vec<Row> {
         writes(16),
         writes(256),
         writes(1),
+        on_disk("memory", 64, Disks::Background),
+        on_disk("disk", 64, Disks::Synced),
+        on_disk("disk", 1, Disks::Synced),
         large(4),
         large(64),
         large(512),

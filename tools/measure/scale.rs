@@ -14,7 +14,7 @@ use quorate::observe::LatencyRecorder;
 use crate::peers::{Cluster, Memory, Peer, Programs, ask, is_ready, send};
 use crate::report::{by_system, with_spread};
 use crate::requests;
-use crate::rows::Work;
+use crate::rows::{Disks, Work};
 
 const VALUE_BYTES: usize = 100;
 /// As many as a transaction may write, here and in etcd, unless a setting says otherwise.
@@ -201,21 +201,27 @@ fn cell(runs: &[Vec<f64>], row: usize) -> String {
 pub(super) struct Footprint {
     pub leader_megabytes: f64,
     pub follower_megabytes: f64,
-    /// From the kill of the leader (in raft mode, of all members) to the next acknowledged write. Only of this project.
+    /// From the kill of the leader (with disks, of all nodes) to the next acknowledged write. Only of this project.
     pub restart_seconds: Option<f64>,
 }
 
 /// Fills a new cluster in batches, lets it settle, reads its memory, and restarts it.
-pub(super) fn footprint(peer: Peer, keys: u64, programs: &Programs) -> Result<Footprint, String> {
-    let work = Work { keys, value_bytes: VALUE_BYTES, ..Work::usual(peer) };
+pub(super) fn footprint(
+    peer: Peer,
+    disks: Disks,
+    keys: u64,
+    programs: &Programs,
+) -> Result<Footprint, String> {
+    let work = Work { keys, value_bytes: VALUE_BYTES, disks, ..Work::usual(peer) };
     let mut cluster = Cluster::start(peer, &work, programs)?;
     fill(peer, &work, cluster.leader)?;
     seconds_until(Instant::now(), || is_idle(&cluster))?;
     let follower = usize::from(cluster.address(0) == cluster.leader);
     let (leader_megabytes, follower_megabytes) =
         (cluster.leader_megabytes()?, cluster.megabytes(follower, Memory::Now)?);
-    let killed: &[usize] = if peer.is_durable() { &[0, 1, 2] } else { &[0] };
-    let restart_seconds = peer.is_own().then(|| restart(peer, &work, &mut cluster, killed)).transpose()?;
+    let killed =
+        Vec::from_iter(if peer.is_durable() || disks != Disks::None { 0..=work.followers } else { 0..=0 });
+    let restart_seconds = peer.is_own().then(|| restart(peer, &work, &mut cluster, &killed)).transpose()?;
     Ok(Footprint { leader_megabytes, follower_megabytes, restart_seconds })
 }
 

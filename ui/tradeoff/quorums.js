@@ -16,6 +16,11 @@ const styleOf = (each) => (each === picked() ? "accent" : "soft");
 const numbers = () => quorums().map((each) => each.quorum);
 /** @type {(y: (each: import("./prediction.js").Quorum) => ?number) => import("./marks.js").Point[]} */
 const series = (y) => quorums().map((each) => [each.quorum, y(each)]);
+/**
+ * The median with durability=disk, if the followers' disks reach this quorum.
+ * @type {(each: import("./prediction.js").Quorum) => number | undefined}
+ */
+const onDisk = ({ quorum }) => latest.prediction?.predict?.disk?.find((each) => each.quorum === quorum)?.p50_ms;
 /** @type {(plot: uPlot, splits: number[]) => string[]} */
 const texts = (_plot, splits) => splits.map(String);
 
@@ -45,7 +50,7 @@ const showCosts = byQuorum("cost", {
     // What is far above the medians leaves the chart at the top: the sentence and the table name it.
     const limit = 4 * Math.max(...quorums().map((each) => each.p50_ms?.value ?? 0)) || Infinity;
     const highest = (each) => Math.max(...QUANTILES.map((name) => each[name]?.high ?? each[name]?.value ?? 0));
-    const top = (each) => Math.max(Math.min(limit, highest(each)), each.client_p50_ms?.value ?? 0);
+    const top = (each) => Math.max(Math.min(limit, highest(each)), each.client_p50_ms?.value ?? 0, onDisk(each) ?? 0);
     return [numbers(), quorums().map(top)];
   },
   draw(plot) {
@@ -64,6 +69,12 @@ const showCosts = byQuorum("cost", {
     for (const { quorum, client_p50_ms } of quorums()) {
       if (client_p50_ms) square(plot, quorum - 0.24, client_p50_ms.value, "client");
     }
+    line(plot, series(onDisk), 2, "warn");
+    const synced = quorums().findLast(onDisk);
+    if (synced) {
+      const [x, y] = at(plot, synced.quorum, onDisk(synced));
+      label(plot, "disk", [x, y - px(10)], "warn", "center");
+    }
     plot.ctx.setLineDash([px(1.5), px(3.5)]);
     const ideal = series((each) => each.ideal_p50_ms);
     line(plot, ideal, 1.5, "soft");
@@ -74,7 +85,8 @@ const showCosts = byQuorum("cost", {
     if (not_in_time.value > 0.5) return `${percent(not_in_time.value)} of writes would time out.`;
     const slowest = p99_ms ? `; 99 % are within ${ms(p99_ms.value)}` : "";
     const client = client_p50_ms ? ` A nearby client would see a median of ${ms(client_p50_ms.value)}.` : "";
-    return `is the median at the leader${slowest}.${client}`;
+    const disk = onDisk(picked()) ? ` in memory (${ms(onDisk(picked()))} on disk)` : "";
+    return `is the median at the leader${disk}${slowest}.${client}`;
   },
   table() {
     const plain = (value) => ms(value).replace("\u00a0ms", "");
@@ -88,9 +100,10 @@ const showCosts = byQuorum("cost", {
       band(each.measured?.p99_ms, ` of ${each.measured?.writes}`),
       cell(each.ideal_p50_ms, ms),
       each.client_p50_ms ? band(each.client_p50_ms) : "–",
+      cell(onDisk(each), ms),
     ];
     const heads = ["Quorum", "p50 at the leader", "p95", "p99", "p99 measured", "p50 ideal", "p50 at a client"];
-    return [heads, () => quorums().map(row)];
+    return [[...heads, "p50 on disk"], () => quorums().map(row)];
   },
 });
 
@@ -174,6 +187,7 @@ function show() {
   say($("too-few"), isOutage || !predict ? reason : "");
   $("load-offer").hidden = isOutage;
   say($("caveat"), predict && shortage ? `These charts are older. ${reason}` : saturation);
+  $("disk-legend").hidden = !predict?.disk;
   showPicker();
   for (const showChart of [showCosts, showFreshness, showSafety]) showChart(predict, receivedAt);
   const { bands, held } = predict?.calibration?.coverage ?? {};

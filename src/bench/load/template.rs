@@ -85,10 +85,14 @@ impl RequestTemplate {
     /// `POST /write` to a node, for this quorum or for the node's own.
     pub fn write(workload: &Workload, host: &str, quorum: Option<usize>) -> RequestTemplate {
         let path = quorum.map_or("/write".to_owned(), |quorum| format!("/write?quorum={quorum}"));
+        RequestTemplate::write_to(workload, host, &path)
+    }
+
+    /// The same for this path and query.
+    pub(crate) fn write_to(workload: &Workload, host: &str, path: &str) -> RequestTemplate {
         let before_key = format!("{{\"key\":\"{KEY_PREFIX}");
         let (digits, value_bytes) = (workload.key_digits(), workload.value_bytes);
-        RequestTemplate::new(&before_key, digits, "\",\"value\":\"", value_bytes, "\"}")
-            .posted_to(host, &path)
+        RequestTemplate::new(&before_key, digits, "\",\"value\":\"", value_bytes, "\"}").posted_to(host, path)
     }
 
     /// The request of this number, for this key or for a random one.

@@ -58,6 +58,13 @@ pub(super) fn page(report: &Report, pictures: &[(Picture, String)]) -> String {
                 (figure("throughput"))
                 (throughput(rows))
                 @if report.settings.rate_per_s.is_some() { (open_loop(rows)) }
+                @if !report.disk_quorums.is_empty() {
+                    h2 { "With durability=disk" }
+                    (latency(&report.disk_quorums))
+                    (throughput(&report.disk_quorums))
+                    (convergence(&report.disk_quorums))
+                    (errors(&report.disk_quorums))
+                }
                 @if report.settings.mode == Mode::Quorum {
                     h2 { "Injected delay" }
                     (figure("delay"))

@@ -66,6 +66,8 @@ pub(super) fn report(quorums: Vec<QuorumFigures>) -> Report {
     let node = |nth| PeerUrl::parse(&format!("127.0.0.1:800{nth}")).unwrap();
     let settings = Settings {
         mode: Mode::Quorum,
+        durability: None,
+        adds_disk: false,
         leader: node(0),
         followers: (1..=5).map(node).collect(),
         is_own_cluster: true,
@@ -100,6 +102,7 @@ pub(super) fn report(quorums: Vec<QuorumFigures>) -> Report {
         machine,
         settings,
         quorums,
+        disk_quorums: Vec::new(),
         others_cpu_share: Some(0.02),
         failure: None,
     }

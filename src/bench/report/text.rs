@@ -16,9 +16,22 @@ impl Report {
     pub(crate) fn text(&self) -> String {
         let mut text = describe(&self.settings);
         text.push_str("\n\n");
-        text.push_str(&table::plain(&rows(&self.quorums, &self.settings)));
+        text.push_str(&self.section(&self.quorums));
+        if !self.disk_quorums.is_empty() {
+            text.push_str(&format!("\nwith durability=disk:\n\n{}", self.section(&self.disk_quorums)));
+        }
+        if let Some(warning) = busy_machine(self) {
+            text.push_str(&format!("warning: {warning}\n"));
+        }
+        text
+    }
+
+    /// The table of these measurements, and the lines below it.
+    fn section(&self, quorums: &[QuorumFigures]) -> String {
+        let mut text = String::new();
+        text.push_str(&table::plain(&rows(quorums, &self.settings)));
         text.push('\n');
-        for row in &self.quorums {
+        for row in quorums {
             let quorum = row.quorum;
             if let Some(errors) = row.errors.describe() {
                 let without = if row.latency.is_some() { ", which no latency includes" } else { "" };
@@ -28,16 +41,13 @@ impl Report {
                 text.push_str(&format!("quorum {quorum}: {}\n", describe_problem(open_loop)));
             }
         }
-        if let Some(line) = equality(&self.quorums) {
+        if let Some(line) = equality(quorums) {
             text.push_str(&line);
             text.push('\n');
         }
-        if let Some(line) = costs(&self.quorums) {
+        if let Some(line) = costs(quorums) {
             text.push_str(&line);
             text.push('\n');
-        }
-        if let Some(warning) = busy_machine(self) {
-            text.push_str(&format!("warning: {warning}\n"));
         }
         text
     }
@@ -80,7 +90,11 @@ pub(super) fn describe(settings: &Settings) -> String {
         false => format!("the leader {} and {} followers", settings.leader, settings.followers.len()),
     };
     let delays = settings.delay.map_or(String::new(), |delay| format!(", {} delay to each", range(delay)));
-    format!("{repeats}{amount} of {bytes} bytes on {keys} keys for each quorum; {load}\n{cluster}{delays}")
+    let durability =
+        settings.durability.map(|durability| format!("; durability={durability}")).unwrap_or_default();
+    format!(
+        "{repeats}{amount} of {bytes} bytes on {keys} keys for each quorum; {load}\n{cluster}{delays}{durability}"
+    )
 }
 
 /// Why an open loop cannot be said to have asked for its rate.

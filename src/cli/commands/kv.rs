@@ -15,6 +15,7 @@ use crate::cli::target::{
 };
 use crate::cli::{CliError, value};
 use crate::input::QuorumSize;
+use crate::mode::Durability;
 use crate::wire::{DataItem, DataPage, Epoch, HttpResponse};
 
 /// Entries that `data` asks for at a time.
@@ -26,6 +27,9 @@ struct WriteOptions {
     /// Wait for N followers, or all, to hold this write, instead of WRITE_QUORUM
     #[arg(long, value_name = "N")]
     quorum: Option<QuorumSize>,
+    /// Wait until the quorum holds it in memory, or has synced it to disk, instead of the leader's DURABILITY
+    #[arg(long, value_enum, ignore_case = true)]
+    durability: Option<Durability>,
     /// Only if the key is at version V now (0: if it does not exist); otherwise the exit code is 4
     #[arg(long, value_name = "V")]
     if_version: Option<u64>,
@@ -36,7 +40,10 @@ struct WriteOptions {
 
 impl WriteOptions {
     fn query(&self) -> QueryParams {
-        QueryParams::default().with("quorum", self.quorum).with("if_version", self.if_version)
+        QueryParams::default()
+            .with("quorum", self.quorum)
+            .with("durability", self.durability)
+            .with("if_version", self.if_version)
     }
 }
 

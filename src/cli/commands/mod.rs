@@ -12,6 +12,7 @@ pub(crate) mod lock;
 pub(crate) mod log;
 pub(crate) mod members;
 pub(crate) mod predict;
+pub(crate) mod promote;
 pub(crate) mod recover;
 pub(crate) mod serve;
 pub(crate) mod status;

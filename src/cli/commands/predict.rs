@@ -46,8 +46,16 @@ struct PredictionFields {
     #[serde(default)]
     saturated: bool,
     quorums: Vec<QuorumFields>,
+    #[serde(default)]
+    disk: Vec<DiskFields>,
     message: Option<String>,
     note: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct DiskFields {
+    quorum: u64,
+    p50_ms: f64,
 }
 
 #[derive(Deserialize)]
@@ -114,7 +122,7 @@ fn read(file: &Path) -> std::io::Result<String> {
 
 /// A line for each quorum.
 fn describe(prediction: &[u8]) -> Result<String, serde_json::Error> {
-    let PredictionFields { write_quorum, rows: writes, n_eff, saturated, quorums, message, note } =
+    let PredictionFields { write_quorum, rows: writes, n_eff, saturated, quorums, disk, message, note } =
         serde_json::from_slice(prediction)?;
     if let Some(message) = message {
         return Ok(format!("{message}\n"));
@@ -144,7 +152,10 @@ fn describe(prediction: &[u8]) -> Result<String, serde_json::Error> {
             time(quorum.client_p50_ms.as_ref().map(|p50| p50.value)),
         ]
     }));
+    let on_disk: Vec<String> =
+        disk.iter().map(|each| format!("quorum {}: {} ms", each.quorum, each.p50_ms)).collect();
     let remarks = [
+        (!disk.is_empty()).then(|| format!("The table is for durability=memory. P50 with durability=disk: {}.", on_disk.join(", "))),
         Some(
             "P50, P95 and P99 are at the leader. CLIENT P50 is at a client next to it, if all clients changed to that quorum."
                 .to_owned(),

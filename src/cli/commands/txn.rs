@@ -8,6 +8,7 @@ use crate::cli::output::{shown_json, shown_key};
 use crate::cli::target::{Effect, NodeRequest, QueryParams, Target};
 use crate::cli::{CliError, value};
 use crate::input::{Content, QuorumSize};
+use crate::mode::Durability;
 
 /// Arguments of `txn`.
 #[derive(Args)]
@@ -20,6 +21,9 @@ pub(crate) struct TxnArgs {
     /// Wait for N followers, or all, to hold what it writes, instead of WRITE_QUORUM
     #[arg(long, value_name = "N")]
     quorum: Option<QuorumSize>,
+    /// Wait until the quorum holds it in memory, or has synced it to disk, instead of the leader's DURABILITY
+    #[arg(long, value_enum, ignore_case = true)]
+    durability: Option<Durability>,
     /// Names the request: sent again with the same name, it is done once
     #[arg(long, value_name = "NAME")]
     retry_key: Option<String>,
@@ -58,15 +62,19 @@ impl OpFields<'_> {
 }
 
 pub(crate) async fn txn(args: TxnArgs) -> Result<(), CliError> {
-    let TxnArgs { transaction, quorum, retry_key, target } = args;
+    let TxnArgs { transaction, quorum, durability, retry_key, target } = args;
     // No path of a file begins like this.
     let is_path = transaction != "-" && !transaction.trim_start().starts_with(['{', '@', '\u{feff}']);
     let text = value::resolve(&if is_path { format!("@{transaction}") } else { transaction }, Content::Json)?;
     let body: &RawValue = serde_json::from_str(&text).map_err(|error| {
         CliError::Usage(format!("the transaction is not JSON: {error}\nNothing was sent."))
     })?;
-    let request =
-        NodeRequest::post("/txn", QueryParams::default().with("quorum", quorum), &body)?.named(retry_key);
+    let request = NodeRequest::post(
+        "/txn",
+        QueryParams::default().with("quorum", quorum).with("durability", durability),
+        &body,
+    )?
+    .named(retry_key);
     let (_, answer) = target.send(None, &request).await?;
     let succeeded = serde_json::from_slice::<TxnResponse<'_>>(&answer.body).map(|outcome| outcome.succeeded);
     target.finish(&answer, Effect::Change, |answer| {

@@ -91,6 +91,7 @@ fn check_field(name: &str) -> Result<(), String> {
     let is_if = plain.starts_with("if") && !name.chars().nth(2).is_some_and(|next| next.is_ascii_lowercase());
     let place = match &*plain {
         "quorum" => "/write?quorum=1",
+        "durability" => "/write?durability=disk",
         "ttl" => "/write?ttl=30s",
         "lease" => "/write?lease=ID",
         "consistency" | "minversion" | "minacks" => "/read?key=k&min_version=1",

@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 
 use crate::input::{QuorumSize, parse_bool};
+use crate::mode::Durability;
 
 /// The parameters of one request: each known, each at most once.
 #[derive(Debug)]
@@ -61,6 +62,13 @@ impl<'a> Query<'a> {
         let quorum =
             text.parse::<QuorumSize>().map_err(|problem| format!("{name} {problem}, not {text:?}"))?;
         if quorum == QuorumSize::ALL { Ok(Some(quorum.0)) } else { self.number(name, 1) }
+    }
+
+    /// The parameter `durability`.
+    pub(crate) fn durability(&self) -> Result<Option<Durability>, String> {
+        let parse =
+            |text: &str| text.parse().map_err(|problem| format!("durability {problem}, not {text:?}"));
+        self.text("durability").map(parse).transpose()
     }
 
     /// A parameter that must be a whole number of at least `min`.

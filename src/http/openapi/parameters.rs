@@ -29,6 +29,8 @@ parameters! {
     IfNoneMatch(Header, "if-none-match", String);
     /// The request may be sent again with this name, and is done once
     IdempotencyKey(Header, "idempotency-key", String);
+    /// `memory` or `disk`: where the quorum must hold the write; the leader's DURABILITY if not given. Raft mode always waits for the disk
+    WithDurability(Query, "durability", String);
     /// Ask that many complete nodes or `all`, this one included, and return the newest
     #[param(minimum = 1)]
     ReadQuorum(Query, "quorum", u64);

@@ -25,8 +25,9 @@ use crate::input::Content;
 use crate::observe::Observer;
 use crate::replication::backup::Backups;
 use crate::replication::load::Load;
+use crate::replication::quorum::DurabilityStatus;
 use crate::replication::status::{ClusterStatus, Role};
-use crate::replication::{Evidence, Replication, Writes};
+use crate::replication::{Evidence, Replication, Writes, WritesState};
 use crate::tasks::Tasks;
 use crate::wire::{ClientUrls, Faults, Reassembly};
 use body_budget::BodyBudget;
@@ -168,13 +169,19 @@ impl Api {
 
     /// Whether writes work.
     pub(super) fn writes(&self, status: &ClusterStatus) -> Writes {
-        status.writes(Evidence {
+        let mut writes = status.writes(Evidence {
             rejection: self.replication.takes_writes().err(),
             store_free_bytes: self.replication.scarce_store_bytes(&self.memory),
             write_bytes_max: self.limits.max_body_bytes,
             has_faults: self.faults.as_ref().is_some_and(Faults::has_any),
             leader: status.leader.as_ref().map(|leader| self.leader_view.report(leader)).unwrap_or_default(),
-        })
+        });
+        if let Some(DurabilityStatus::Leader(leader)) = self.replication.durability()
+            && let Some(note) = leader.note().filter(|_| writes.state != WritesState::Stopped)
+        {
+            writes.detail = format!("{} {note}", writes.detail);
+        }
+        writes
     }
 
     /// The address at which clients reach the node that other nodes reach at `url`.

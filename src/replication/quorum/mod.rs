@@ -4,7 +4,7 @@
 //!
 //! A leader sends every write to all followers and answers its client after W = `WRITE_QUORUM` acknowledgements. Links
 //! delay, reorder, lose and repeat messages. Nodes are killed, frozen and restarted, and a restarted node has lost its
-//! memory, because nothing is on disk. A naive version fails in quiet ways: replicas diverge when a newer write
+//! memory. A naive version fails in quiet ways: replicas diverge when a newer write
 //! overtakes an older one, a late duplicate restores a deleted key, a restarted follower still counts towards quorums
 //! it has forgotten, and a restarted leader assigns versions a second time.
 //!
@@ -13,6 +13,9 @@
 //! Once a client has an acknowledgement from W followers, any W nodes may be lost at once, the leader included, and the
 //! write survives. The cluster must then become complete again before the next loss: a restarted node is blank until
 //! the others have restored it.
+//!
+//! A follower may have a disk. A write with `durability=disk` is answered once W followers have synced it and all before it, so it
+//! survives a power cut of all nodes, with up to W − 1 disks lost. A clean stop of all nodes loses no write at all.
 //!
 //! ```text
 //!  client ── POST /write ──▶ leader: lock { admission · version · backlog · store · tally }
@@ -47,31 +50,34 @@
 //!    continues. The two have different types up to the status code.
 //! 7. *Refusals depend on a version.* A failed `if_version`, or a delete of a missing key, is answered only after W
 //!    followers hold the version it depends on and have confirmed the leader. Otherwise the answer is `unavailable`.
-//! 8. *Tail.* No version is assigned more than `MAX_TAIL` above what W followers hold without gaps. A new leader skips
-//!    `MAX_TAIL` versions, so that no version is ever assigned twice.
+//! 8. *Tail.* No version is assigned more than `MAX_TAIL` above what W followers hold without gaps, on disk if they have one.
+//!    A new leader skips `MAX_TAIL` versions, so that no version is ever assigned twice.
 //! 9. *Start.* [`recovery::decide`] says which answers a starting leader needs, and which quorums it inherits.
 //! 10. *Tombstones* are dropped below the backlog's floor: by the leader once W followers hold every version up to
 //!     there, by a follower once it holds them itself, and never from a snapshot that is being received. A
 //!     missing key may then have been deleted at any version up to the last tombstone dropped, so that "no such key"
 //!     depends on all of these.
+//! 11. *Disks.* A follower syncs its promise, its membership and an installed snapshot before it responds (`follower::disk`). After an
+//!     unclean stop it is *stale*: a starting leader takes its data, but does not trust it to hold what it acknowledged from memory.
 //!
 //! # Modules
 //!
-//! These are pure, with time and randomness as arguments: [`backlog`], [`progress`], [`tally`], [`version_set`],
+//! These are pure, with time and randomness as arguments: [`backlog`], [`progress`], [`tally`], [`syncs`], [`version_set`],
 //! [`dependency`], [`follower::state`], [`recovery::decide`], [`delay::Schedule`], `link::outbox`. These act on their
 //! decisions: `leader`, `link`, `recovery::run`, `read_quorum`.
 //!
 //! # Caveats
 //!
 //! The leader stores a write first, so a plain read may show a write that no quorum holds yet, and that is lost if the
-//! leader dies. A restarted follower has forgotten its promise, so a replaced leader that has not learned of its
+//! leader dies. A restarted follower without a disk has forgotten its promise, so a replaced leader that has not learned of its
 //! successor could win it back. That requires two leaders at once, which is an operator's mistake: until the old leader
-//! reaches a follower that has promised its successor, it may acknowledge writes that are lost. If all nodes are lost at
-//! once, all data is lost.
+//! reaches a follower that has promised its successor, it may acknowledge writes that are lost. Without disks, the loss of
+//! all nodes at once is the loss of all data.
 
 pub(crate) mod backlog;
 pub(crate) mod delay;
 pub(crate) mod dependency;
+mod durability;
 pub(crate) mod follower;
 #[cfg(feature = "internals")]
 pub(crate) mod internals;
@@ -80,6 +86,7 @@ mod link;
 pub(crate) mod progress;
 mod read_quorum;
 pub(crate) mod recovery;
+pub(crate) mod syncs;
 pub(crate) mod tally;
 pub(crate) mod version_set;
 
@@ -94,6 +101,9 @@ use crate::replication::backup::Restore;
 use crate::tasks::Tasks;
 use crate::timer::Timers;
 use crate::wire::{Faults, Transport};
+pub use durability::PossibleLoss;
+pub(crate) use durability::{DurabilityStatus, LeaderDurability};
+pub use follower::DiskSettings;
 pub use node::Quorum;
 
 /// The world around a node: replaced by a simulation in tests.

@@ -14,9 +14,9 @@ use tokio::time::Instant;
 use super::delay::DelayRange;
 use super::follower::FollowerNode;
 use super::leader::Shared;
-use super::{Environment, LeaderSettings, recovery};
+use super::{DiskSettings, DurabilityStatus, Environment, LeaderSettings, PossibleLoss, recovery};
 use crate::config::{Limits, MemoryConfig};
-use crate::mode::Mode;
+use crate::mode::{Durability, Mode};
 use crate::observe::Acknowledgement;
 use crate::replication::backup::{Lineage, Viewed};
 use crate::replication::capacity::MemoryUse;
@@ -30,6 +30,7 @@ use crate::replication::outcome::{
 use crate::replication::reason::Reason;
 use crate::replication::rows::{NotLeading, RecordedRows};
 use crate::replication::status::{ClusterStatus, Role};
+use crate::replication::storage::StorageStatus;
 use crate::replication::watch::WatchPlace;
 use crate::store::{Key, RetryKey, Store, Version};
 use crate::tasks::Tasks;
@@ -39,7 +40,11 @@ use crate::wire::{
 
 /// A node of quorum mode. Cheap to clone.
 #[derive(Clone)]
-pub struct Quorum(Arc<Side>);
+pub struct Quorum(
+    Arc<Side>,
+    /// The durability of the writes through this handle; `None` for the leader's default.
+    Option<Durability>,
+);
 
 enum Side {
     Leader(Arc<Shared>),
@@ -49,7 +54,12 @@ enum Side {
 impl Quorum {
     /// A leader. It starts to recover at once.
     pub fn leader(settings: LeaderSettings, env: Environment) -> Quorum {
-        let shared = Arc::new(Shared::new(settings, env));
+        Quorum::leader_with(settings, Durability::Memory, env)
+    }
+
+    /// The same with this `DURABILITY`.
+    pub fn leader_with(settings: LeaderSettings, durability: Durability, env: Environment) -> Quorum {
+        let shared = Arc::new(Shared::new(settings, durability, env));
         shared.env.tasks.spawn_until_stopped("recovery", recovery::recover(shared.clone()));
         shared.env.tasks.spawn_until_stopped("watches", shared.watches.clone().dispatch());
         let (expiring, deletes) = (shared.expirations.clone(), shared.clone());
@@ -62,7 +72,7 @@ impl Quorum {
 
     fn start(side: Side, tasks: &Tasks) -> Quorum {
         let side = Arc::new(side);
-        let quorum = Quorum(side.clone());
+        let quorum = Quorum(side.clone(), None);
         tasks.spawn_until_stopped("hash check", compare_states(side.clone()));
         tasks.spawn_until_stopped("watch contact", async move {
             match &*side {
@@ -143,12 +153,74 @@ impl Quorum {
         Quorum::start(Side::Follower(Box::new(FollowerNode::new(limits, env))), &tasks)
     }
 
+    /// A follower that keeps its data on disk, with what its directory holds. The error says what to do.
+    pub async fn follower_with_disk(
+        limits: Limits,
+        disk: DiskSettings,
+        env: Environment,
+    ) -> Result<Quorum, String> {
+        let tasks = env.tasks.clone();
+        let quorum =
+            Quorum::start(Side::Follower(Box::new(FollowerNode::open(limits, env, disk).await?)), &tasks);
+        let side = quorum.0.clone();
+        tasks.spawn_until_stopped("disk", async move {
+            if let Side::Follower(node) = &*side {
+                node.keep_disk().await;
+            }
+        });
+        Ok(quorum)
+    }
+
+    /// Stops a follower cleanly: it accepts nothing more, and syncs all that it has acknowledged. Its tasks must still run.
+    pub async fn close(&self) {
+        if let Side::Follower(node) = &*self.0 {
+            node.close().await;
+        }
+    }
+
+    /// A handle of the same node whose writes ask for this durability, or for the leader's default.
+    pub fn with_durability(&self, durability: Option<Durability>) -> Quorum {
+        Quorum(self.0.clone(), durability)
+    }
+
+    /// The `memory` writes that the start of this leader may have missed.
+    pub fn possible_loss(&self) -> Option<PossibleLoss> {
+        match &*self.0 {
+            Side::Leader(shared) => shared.core.lock().possible_loss,
+            Side::Follower(_) => None,
+        }
+    }
+
+    /// The disks as this node sees them.
+    pub(crate) fn durability(&self) -> DurabilityStatus {
+        match &*self.0 {
+            Side::Leader(shared) => DurabilityStatus::Leader(shared.durability()),
+            Side::Follower(node) => node.durability(),
+        }
+    }
+
+    /// See [`Shared::sync_times`]. A follower has none.
+    pub(crate) fn sync_times(&self) -> Vec<Vec<Duration>> {
+        match &*self.0 {
+            Side::Leader(shared) => shared.sync_times(),
+            Side::Follower(_) => Vec::new(),
+        }
+    }
+
+    /// The data directory of a follower that has one.
+    pub(crate) fn storage(&self) -> Option<StorageStatus> {
+        match &*self.0 {
+            Side::Leader(_) => None,
+            Side::Follower(node) => node.storage(),
+        }
+    }
+
     /// Stores a write and waits for its quorum.
     pub async fn write(&self, write: Write) -> Result<Written, WriteError> {
         match &*self.0 {
             Side::Leader(shared) => {
                 shared.enable(Feature::of_change(&write.key, &write.change)).map_err(WriteError::Refused)?;
-                shared.write(write).await
+                shared.write(write, shared.durability_of(self.1).await).await
             }
             Side::Follower(node) => Err(WriteError::NotLeader { leader: node.leader_url() }),
         }
@@ -167,7 +239,7 @@ impl Quorum {
                 if needed.iter().any(|features| shared.enable(features).is_err()) {
                     return Err(write);
                 }
-                shared.write_once(write, retry).await
+                shared.write_once(write, retry, shared.durability_of(self.1).await).await
             }
             Side::Follower(_) => Err(write),
         }
@@ -178,7 +250,7 @@ impl Quorum {
         match &*self.0 {
             Side::Leader(shared) => {
                 shared.enable_for(&request)?;
-                shared.transact(request).await
+                shared.transact(request, shared.durability_of(self.1).await).await
             }
             Side::Follower(node) => Err(WriteError::NotLeader { leader: node.leader_url() }),
         }
@@ -326,7 +398,8 @@ impl Quorum {
             Side::Leader(shared) => {
                 let core = shared.core.lock();
                 shared.check_serving(&core)?;
-                shared.check_followers(&core, shared.write_quorum())
+                shared.check_followers(&core, shared.write_quorum())?;
+                shared.check_disks(&core, shared.write_quorum(), shared.default_durability())
             }
             Side::Follower(node) => node.ready(),
         }
@@ -376,7 +449,7 @@ impl Quorum {
                 )),
                 _ => Err(Refusal::new(RefusalReason::InvalidRequest, wrong_mode("quorum", "raft"))),
             },
-            Side::Follower(node) => node.handle(path, &body),
+            Side::Follower(node) => node.handle(path, &body).await,
         }
     }
 

@@ -61,6 +61,9 @@ pub(crate) struct Progress {
     incarnation: Option<Incarnation>,
     node_id: Option<Arc<str>>,
     held: VersionSet,
+    /// The id of the data directory with which it promised last. It outlasts a restart, as the directory does.
+    directory: Option<Incarnation>,
+    synced: Version,
     missed: u32,
     missed_max: u32,
     /// It answers heartbeats, and does not refuse them.
@@ -93,6 +96,8 @@ impl Progress {
             incarnation: None,
             node_id: None,
             held: VersionSet::default(),
+            directory: None,
+            synced: 0,
             missed: 0,
             missed_max,
             reachable: false,
@@ -124,6 +129,33 @@ impl Progress {
     /// The versions that it has acknowledged. They count only if [`Progress::is_complete`].
     pub(crate) fn held(&self) -> &VersionSet {
         &self.held
+    }
+
+    /// The id of its data directory, if it has one.
+    pub(crate) fn directory(&self) -> Option<Incarnation> {
+        self.directory
+    }
+
+    /// Records the directory that it has named in a promise.
+    pub(crate) fn set_directory(&mut self, directory: Option<Incarnation>) {
+        self.directory = directory;
+    }
+
+    /// It has synced every version up to this one; `None` without a disk. It counts only if [`Progress::is_complete`].
+    pub(crate) fn synced(&self) -> Option<Version> {
+        self.directory.map(|_| self.synced)
+    }
+
+    /// A later leader finds every version up to this one here, if it finds any data. Without a disk a restart leaves none.
+    pub(crate) fn kept(&self) -> Version {
+        self.synced().unwrap_or(self.held.through())
+    }
+
+    /// Records that it has synced every version up to `through`. Returns whether that is new.
+    pub(crate) fn note_synced(&mut self, through: Version) -> bool {
+        let is_new = self.directory.is_some() && through > self.synced;
+        self.synced = self.synced.max(through);
+        is_new
     }
 
     /// Heartbeats missed in a row.
@@ -259,6 +291,7 @@ impl Progress {
         self.state = LinkState::Unknown;
         self.incarnation = None;
         self.held = VersionSet::default();
+        self.synced = 0;
         self.confirmed = 0;
         self.failing = None;
         self.snapshot_problem = None;

@@ -4,10 +4,12 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use crate::store::Version;
 
 /// The versions in `1..=through`, and ranges above it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VersionSet {
     through: Version,
     /// First → last, both inclusive; disjoint, not touching each other, and all above `through + 1`.

@@ -116,3 +116,16 @@ def axis_labels_are_whole_and_a_clients_figures_are_told_apart(page: Page, clust
             del each["client_p50_ms"]
         feed(page, "predict", prediction)
         assert "client" not in page.text("#cost figcaption")
+
+
+@check("tradeoff", "quorum")
+def the_cost_of_the_disk_is_shown_where_followers_have_one(page: Page, cluster: Cluster) -> None:
+    prediction = prediction_of(page)
+    with prepared(page, STAGE, RECORDER):
+        disk = [{"quorum": quorum, "writes": 50, "p50_ms": 100 * quorum, "p95_ms": None} for quorum in range(1, 6)]
+        feed(page, "predict", {**prediction, "disk": disk})
+        until(lambda: "disk" in (drawn(page, "cost") or {"texts": []})["texts"], what="there is no line for the disk")
+        assert drawn(page, "cost")["clipped"] == [], drawn(page, "cost")
+        assert "ms on disk" in page.text("#cost figcaption") and page.find("#disk-legend").is_displayed()
+        feed(page, "predict", prediction)
+        assert "disk" not in page.text("#cost figcaption") and not page.find("#disk-legend").is_displayed()

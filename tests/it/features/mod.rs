@@ -5,6 +5,7 @@ pub(crate) mod alerts;
 pub(crate) mod backup;
 pub(crate) mod backup_retention;
 mod client_urls;
+pub(crate) mod durability;
 pub(crate) mod expiry;
 pub(crate) mod full_store;
 mod input;

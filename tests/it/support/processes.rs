@@ -383,6 +383,27 @@ impl Cluster {
         cluster
     }
 
+    /// The same with a directory for each follower below `folder`, and none of them started.
+    pub(crate) fn with_disks(
+        followers: usize,
+        write_quorum: usize,
+        folder: &std::path::Path,
+        settings: &[(&str, &str)],
+    ) -> Cluster {
+        let turn = Turn::take();
+        let mut nodes = vec![Process::new(&[("ROLE", "leader")])];
+        nodes.extend((1..=followers).map(|nth| {
+            Process::new(&[
+                ("ROLE", "follower"),
+                ("DATA_DIR", &folder.join(format!("f{nth}")).to_string_lossy()),
+            ])
+        }));
+        nodes.iter_mut().for_each(|node| settings.iter().for_each(|(name, value)| node.set(name, value)));
+        let mut cluster = Cluster { nodes, kills: 0, _turn: turn };
+        cluster.configure_leader(0, &Vec::from_iter(1..=followers), write_quorum);
+        cluster
+    }
+
     /// So many nodes of raft mode, none of them started, with data in a folder each below `folder`. The first forms a cluster
     /// when it is started, the others ask all of them to let them join.
     pub(crate) fn members(count: usize, folder: &std::path::Path, settings: &[(&str, &str)]) -> Cluster {

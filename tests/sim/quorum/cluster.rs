@@ -4,6 +4,7 @@
 //! at once. Messages, links and clocks it treats as it likes.
 
 mod deadlines;
+mod disks;
 mod overtaking;
 mod partial;
 mod swaps;
@@ -19,6 +20,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate::address::PeerUrl;
 use quorate::config::{LeaderConfig, Limits};
+use quorate::mode::Durability;
 use quorate::observe::Observer;
 use quorate::replication::backup::Restore;
 use quorate::replication::outcome::{
@@ -91,6 +93,8 @@ pub struct Plan {
     pub max_delay: Duration,
     /// The version of the backup that the cluster begins with, without the changes in it.
     pub past_from: Option<Version>,
+    /// The followers have disks, and this is the leaders' `DURABILITY`.
+    pub disks: Option<Durability>,
     /// Prints the history as it happens.
     pub verbose: bool,
 }
@@ -115,6 +119,7 @@ impl Plan {
             max_delay: Duration::from_millis([8, 60][rng.usize(..2)]),
             // Versions begin with the clock, or after those of the backup.
             past_from: [None, None, Some(0), Some(5_000_000)][rng.usize(..4)],
+            disks: None,
             verbose: false,
         }
     }
@@ -129,6 +134,8 @@ struct LeaderHandle {
     killed: CancellationToken,
     members: Vec<PeerUrl>,
     write_quorum: Arc<ChangingQuorum>,
+    /// The highest version that a leader had assigned which ended before this one began.
+    assigned_before: Version,
 }
 
 /// W of a leader. While it changes, the hand keeps to the smaller one, and clients count on the larger one.
@@ -202,6 +209,7 @@ struct Inner {
     watched: Vec<WatchLog>,
     operations_left: u64,
     starts: u64,
+    ledger: disks::Ledger,
     trace: Vec<String>,
 }
 
@@ -216,7 +224,7 @@ pub struct Sim {
     inner: Arc<Mutex<Inner>>,
     /// What each leader is told to begin with.
     restore: Option<Restore>,
-    _folder: Arc<Folder>,
+    folder: Arc<Folder>,
 }
 
 impl Addressee for Quorum {
@@ -239,8 +247,13 @@ impl Addressee for Quorum {
 pub async fn run(plan: Plan) -> Outcome {
     let sim = Sim::new(plan);
     sim.network.set_way(sim.plan.way);
+    sim.start_missing_followers(sim.pool.iter()).await;
     sim.start_leader();
     let clients = Tasks::new();
+    if sim.plan.disks.is_some() {
+        let sim = sim.clone();
+        clients.spawn("ledger", async move { sim.keep_ledger().await });
+    }
     for n in 0..CLIENTS {
         let (sim, seed) = (sim.clone(), sim.plan.seed.wrapping_mul(31).wrapping_add(n as u64));
         clients.spawn("client", async move { sim.client(fastrand::Rng::with_seed(seed)).await });
@@ -295,6 +308,7 @@ impl Sim {
             watched: Vec::new(),
             operations_left: plan.operations,
             starts: 0,
+            ledger: disks::Ledger::default(),
             trace: Vec::new(),
         };
         let folder = Folder::new();
@@ -308,20 +322,16 @@ impl Sim {
             });
             past.save(&folder)
         });
-        let sim = Sim {
+        Sim {
             network,
             tasks,
             started: Instant::now(),
             pool: Arc::new(pool),
             inner: Arc::new(Mutex::new(inner)),
             restore,
-            _folder: Arc::new(folder),
+            folder: Arc::new(folder),
             plan,
-        };
-        for url in sim.pool.clone().iter() {
-            sim.start_follower(url);
         }
-        sim
     }
 
     fn trace(&self, line: String) {
@@ -357,6 +367,15 @@ impl Sim {
         let env = self.environment(url.as_str(), url, &tasks);
         self.network.put(url, Quorum::follower(limits(), env));
         self.inner.lock().follower_tasks.insert(url.clone(), tasks);
+    }
+
+    async fn start_missing_followers(&self, urls: impl Iterator<Item = &PeerUrl>) {
+        for url in urls.filter(|url| self.network.node(url).is_none()) {
+            match self.plan.disks {
+                Some(_) => self.start_on_disk(url).await,
+                None => self.start_follower(url),
+            }
+        }
     }
 
     /// Starts a leader at an address of its own, with the plan's settings or others. A list may change as it likes, but
@@ -406,19 +425,20 @@ impl Sim {
             },
             restore: self.restore.clone(),
         };
-        let quorum = Quorum::leader(settings, env);
+        let quorum = Quorum::leader_with(settings, self.plan.disks.unwrap_or_default(), env);
         self.network.put(&url, quorum.clone());
         self.network.count("epochs");
         self.trace(format!("start {url} of {} at W={write_quorum}", members.len()));
         let write_quorum = ChangingQuorum::new(write_quorum);
-        let handle =
-            LeaderHandle { url, quorum, tasks, killed: CancellationToken::new(), members, write_quorum };
+        let (killed, assigned_before) = (CancellationToken::new(), self.inner.lock().ledger.assigned);
+        let handle = LeaderHandle { url, quorum, tasks, killed, members, write_quorum, assigned_before };
         self.inner.lock().leader = Some(handle);
     }
 
     async fn kill_leader(&self, handle: LeaderHandle) {
         self.trace(format!("kill {}", handle.url));
         self.count_snapshots(&handle);
+        self.note_leader(&handle);
         self.network.remove(&handle.url);
         handle.killed.cancel();
         handle.tasks.cancel();
@@ -845,6 +865,7 @@ impl Sim {
                 6 => self.usurp().await,
                 7 | 8 => self.change_quorum().await,
                 9 => self.cut_partially().await,
+                10..=12 if self.plan.disks == Some(Durability::Disk) => self.cut_power().await,
                 _ => self.lose_memory().await,
             }
         }
@@ -943,12 +964,12 @@ impl Sim {
             nodes.truncate(rng.usize(1..=leader.write_quorum.least()));
             (nodes, rng.u64(0..300))
         };
-        let takes_leader = victims.contains(&None);
+        let (takes_leader, least) = (victims.contains(&None), leader.write_quorum.least());
         self.inner.lock().holders =
             leader.members.iter().filter(|url| !victims.contains(&Some((*url).clone()))).cloned().collect();
         for url in victims.iter().flatten() {
             self.network.remove(url);
-            let tasks = self.inner.lock().follower_tasks.remove(url);
+            let tasks = self.inner.lock().follower_tasks.get(url).cloned();
             if let Some(tasks) = tasks {
                 tasks.cancel();
             }
@@ -960,10 +981,9 @@ impl Sim {
             self.kill_leader(leader).await;
             self.network.count("leader restart");
         }
+        self.lose_disks(victims.iter().flatten(), least).await;
         sleep(Duration::from_millis(wait)).await;
-        for url in victims.iter().flatten() {
-            self.start_follower(url);
-        }
+        self.start_missing_followers(victims.iter().flatten()).await;
         if takes_leader {
             self.start_leader();
             self.kill_while_recovering().await;
@@ -1101,11 +1121,7 @@ impl Sim {
         if self.inner.lock().leader.is_none() {
             self.start_leader();
         }
-        for url in self.pool.iter() {
-            if self.network.node(url).is_none() {
-                self.start_follower(url);
-            }
-        }
+        self.start_missing_followers(self.pool.iter()).await;
         self.trace("healed".into());
     }
 
@@ -1135,6 +1151,7 @@ impl Sim {
         }
         self.trace(format!("final {data:?}"));
         self.inner.lock().oracle.check_final(&data);
+        self.judge_ledger(&leader);
         self.judge_watches(&leader, &data).await;
         let write = Write {
             key: "last".into(),

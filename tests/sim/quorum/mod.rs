@@ -7,6 +7,7 @@ mod cluster;
 mod oracle;
 
 use cluster::Plan;
+use quorate::mode::Durability;
 
 use crate::seeds::{self, Outcome};
 
@@ -72,4 +73,39 @@ fn a_thousand_seeds_keep_every_promise() {
 #[test]
 fn two_runs_of_one_seed_are_the_same() {
     seeds::run_twice(&[3, 17, 4_242], |seed| run_seed(seed, false));
+}
+
+const SEEDS_WITH_DISKS: u64 = 300;
+
+const MUST_HAPPEN_WITH_DISKS: [&str; 13] = [
+    "power cuts",
+    "clean stops of all",
+    "lost disks",
+    "stale disks",
+    "starts from a checkpoint",
+    "memory writes lost and reported",
+    "two leaders",
+    "leader killed while recovering",
+    "quorum raised",
+    "quorum lowered",
+    "transactions sent again",
+    "deleted prefixes seen",
+    "changes watched",
+];
+
+fn run_seed_with_disks(seed: u64, verbose: bool) -> Outcome {
+    let disks = Some(if seed % 4 == 1 { Durability::Memory } else { Durability::Disk });
+    seeds::run(seed, cluster::run(Plan { verbose, disks, ..Plan::from_seed(seed) }))
+}
+
+/// Shows Q21, Q22, Q23, Q24.
+#[test]
+fn followers_with_disks_keep_every_promise_through_power_cuts() {
+    seeds::run_all("quorum with disks", SEEDS_WITH_DISKS, &MUST_HAPPEN_WITH_DISKS, run_seed_with_disks);
+}
+
+/// Shows G4.
+#[test]
+fn two_runs_of_one_seed_with_disks_are_the_same() {
+    seeds::run_twice(&[2, 5], |seed| run_seed_with_disks(seed, false));
 }

@@ -13,7 +13,7 @@ use crate::bench::ideal::Uniform;
 use crate::bench::load::RunLength;
 use crate::bench::{MeasuredNodes, Settings};
 use crate::config::parse_duration;
-use crate::mode::Mode;
+use crate::mode::{Durability, Mode};
 
 /// Followers of a cluster of its own, at most, and unless another number is asked for.
 const MAX_FOLLOWERS: u64 = 64;
@@ -29,9 +29,13 @@ const DEFAULT_DELAY: Uniform = Uniform { min: Duration::from_micros(100), max: D
 /// from the request to the answer. Exit code 1 if a follower differs from the leader afterwards.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct BenchArgs {
-    /// The cluster's mode: quorum (in memory, injected delays) or raft (on disk, no delays)
+    /// The cluster's mode: quorum (injected delays) or raft (on disk, no delays)
     #[arg(long, value_name = "MODE", value_enum, default_value_t = Mode::Quorum)]
     pub mode: Mode,
+    /// Quorum mode: the durability of the writes, or both in turn. Gives the followers of its own cluster disks, in TMPDIR
+    /// [default: the cluster's; its own has no disks]
+    #[arg(long, value_enum, ignore_case = true)]
+    pub durability: Option<Durabilities>,
     /// Measurements of every quorum: the quorums take turns, and the report shows how much the repetitions differ
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = count(1, 1000))]
     pub repeats: u64,
@@ -97,6 +101,14 @@ pub(crate) struct BenchArgs {
     pub report: Option<PathBuf>,
 }
 
+/// The value of `--durability`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Durabilities {
+    Memory,
+    Disk,
+    Both,
+}
+
 fn count(min: u64, max: u64) -> RangedU64ValueParser<u64> {
     RangedU64ValueParser::new().range(min..=max)
 }
@@ -155,6 +167,7 @@ impl BenchArgs {
                 self.nodes.unwrap_or(DEFAULT_MEMBERS) - 1,
                 vec![
                     ("--follower-count", self.follower_count.is_some()),
+                    ("--durability", self.durability.is_some()),
                     ("--min-delay", self.min_delay.is_some()),
                     ("--max-delay", self.max_delay.is_some()),
                 ],
@@ -209,6 +222,10 @@ impl BenchArgs {
     pub(super) fn settings(&self, plan: &Plan, nodes: MeasuredNodes) -> Settings {
         Settings {
             mode: self.mode,
+            durability: self
+                .durability
+                .map(|asked| if asked == Durabilities::Disk { Durability::Disk } else { Durability::Memory }),
+            adds_disk: self.durability == Some(Durabilities::Both),
             leader: nodes.leader,
             followers: nodes.followers,
             is_own_cluster: matches!(plan.target, MeasuredCluster::Own { .. }),

@@ -46,10 +46,12 @@ async fn bench(args: BenchArgs, text: &mut String) -> Result<(), CliError> {
     let output = ReportOutput::open(args.json.as_deref(), args.report.as_deref()).map_err(CliError::Usage)?;
     let mut interrupt = StopSignals::catch()?;
     // Outlives the nodes that write there.
-    let data = (args.mode == Mode::Raft).then(|| Temporary::new("bench")).transpose()?;
+    let data = (args.mode == Mode::Raft || args.durability.is_some())
+        .then(|| Temporary::new("bench"))
+        .transpose()?;
     let cluster = match plan.target {
         MeasuredCluster::Own { followers } => Some(tokio::select! {
-            cluster = start(plan.delay, followers, data.as_ref()) => cluster?,
+            cluster = start(args.mode, plan.delay, followers, data.as_ref()) => cluster?,
             _ = interrupt.next() => return Err(interrupted()),
         }),
         MeasuredCluster::Foreign { .. } => None,
@@ -82,11 +84,13 @@ async fn bench(args: BenchArgs, text: &mut String) -> Result<(), CliError> {
 
 /// Its own cluster. Its `WRITE_QUORUM` is 1, so that every quorum asked for is the one that is waited for.
 async fn start(
+    mode: Mode,
     delay: Option<Uniform>,
     followers: usize,
-    raft_data: Option<&Temporary>,
+    data: Option<&Temporary>,
 ) -> Result<LocalCluster, CliError> {
     let (min_delay, max_delay) = delay.map_or_else(Default::default, |delay| (delay.min, delay.max));
+    let data_in = |of: Mode| data.filter(|_| mode == of).map(|folder| folder.path().to_owned());
     let options = ClusterOptions {
         followers,
         write_quorum: 1,
@@ -94,7 +98,8 @@ async fn start(
         max_delay,
         ports: Ports::Any,
         log: "warn".into(),
-        raft_data: raft_data.map(|folder| folder.path().to_owned()),
+        raft_data: data_in(Mode::Raft),
+        follower_data: data_in(Mode::Quorum),
         quiet: true,
         env: Vec::new(),
     };
@@ -122,6 +127,7 @@ async fn measure_all(
         machine: MachineInfo::look(),
         settings: args.settings(plan, nodes),
         quorums: Vec::new(),
+        disk_quorums: Vec::new(),
         others_cpu_share: None,
         failure: None,
     });

@@ -7,9 +7,15 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::{LocalCluster, Ports};
+use crate::mode::Mode;
 
 /// The file in the folder.
-const FILE: &str = "cluster.json";
+fn file(mode: Mode) -> &'static str {
+    match mode {
+        Mode::Raft => "cluster.json",
+        Mode::Quorum => "quorum-cluster.json",
+    }
+}
 
 /// The members of a folder.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,8 +25,15 @@ pub(super) struct Holding {
 }
 
 /// Reads what the folder holds; `None` if no cluster has been ready there. Fails if that cannot be read.
-pub(super) fn read(folder: &Path) -> Result<Option<Holding>, String> {
-    let path = folder.join(FILE);
+pub(super) fn read(folder: &Path, mode: Mode) -> Result<Option<Holding>, String> {
+    let other = if mode == Mode::Raft { Mode::Quorum } else { Mode::Raft };
+    if folder.join(file(other)).exists() {
+        return Err(format!(
+            "--data: {} holds a cluster of --mode {other}: say that, or choose another directory",
+            folder.display()
+        ));
+    }
+    let path = folder.join(file(mode));
     let text = match std::fs::read(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -33,20 +46,28 @@ pub(super) fn read(folder: &Path) -> Result<Option<Holding>, String> {
 }
 
 /// Records what this cluster keeps in the folder.
-pub(super) fn write(folder: &Path, cluster: &LocalCluster) -> Result<(), String> {
+pub(super) fn write(folder: &Path, mode: Mode, cluster: &LocalCluster) -> Result<(), String> {
     let port = |url: &crate::wire::PeerUrl| url.authority().rsplit_once(':')?.1.parse().ok();
     let ports: Vec<u16> =
         std::iter::once(&cluster.leader).chain(&cluster.followers).filter_map(port).collect();
     let holding = Holding { ports };
-    let path = folder.join(FILE);
+    let path = folder.join(file(mode));
     let text = serde_json::to_vec(&holding).map_err(|error| error.to_string())?;
     std::fs::write(&path, text).map_err(|error| format!("--data: cannot write {}: {error}", path.display()))
 }
 
 impl Holding {
     /// Refuses to start fewer members than the folder holds, or its members at other ports.
-    pub(super) fn check(&self, folder: &Path, nodes: usize, ports: &Ports) -> Result<(), String> {
+    pub(super) fn check(&self, folder: &Path, mode: Mode, nodes: usize, ports: &Ports) -> Result<(), String> {
         let folder = folder.display();
+        if nodes < self.ports.len() && mode == Mode::Quorum {
+            return Err(format!(
+                "--followers {}: {folder} holds {}, and the missing ones may have the only copies of a write: leave --followers out, or \
+                 choose another directory",
+                nodes - 1,
+                self.ports.len() - 1
+            ));
+        }
         if nodes < self.ports.len() {
             return Err(format!(
                 "--nodes {nodes}: {folder} holds {} members, and with fewer of them there may be no majority: leave --nodes \
@@ -75,7 +96,7 @@ mod tests {
     #[test]
     fn other_ports_or_fewer_members_than_recorded_are_refused() {
         let held = Holding { ports: vec![9000, 9001, 9002] };
-        let check = |nodes, ports| held.check(Path::new("d"), nodes, &ports);
+        let check = |nodes, ports| held.check(Path::new("d"), Mode::Raft, nodes, &ports);
         assert_eq!(check(3, Ports::From(9000)), Ok(()));
         assert_eq!(check(3, Ports::Held(held.ports.clone())), Ok(()));
         assert_eq!(check(5, Ports::From(9000)), Ok(()), "more may join");
@@ -88,8 +109,8 @@ mod tests {
     #[test]
     fn a_damaged_cluster_record_is_named() {
         let folder = tempfile::tempdir().unwrap();
-        assert_eq!(read(folder.path()), Ok(None));
-        std::fs::write(folder.path().join(FILE), "{").unwrap();
-        assert!(read(folder.path()).unwrap_err().contains(FILE));
+        assert_eq!(read(folder.path(), Mode::Raft), Ok(None));
+        std::fs::write(folder.path().join(file(Mode::Raft)), "{").unwrap();
+        assert!(read(folder.path(), Mode::Raft).unwrap_err().contains(file(Mode::Raft)));
     }
 }

@@ -63,6 +63,8 @@ pub(crate) struct ClusterOptions {
     /// Raft mode, with a folder of data for each node below this one; `None` is quorum mode. What quorum mode alone has is then
     /// not used, and the leader that is spoken of is the node that forms the cluster.
     pub raft_data: Option<PathBuf>,
+    /// Quorum mode, with a directory for each follower below this one; `None` keeps everything in memory.
+    pub follower_data: Option<PathBuf>,
     /// More settings for every node; they win over those made from the fields above.
     pub env: Vec<(String, String)>,
 }
@@ -210,6 +212,12 @@ impl LocalCluster {
             ]);
         } else {
             env.push(("ROLE", "follower".to_owned()));
+            env.extend(
+                options
+                    .follower_data
+                    .as_ref()
+                    .map(|data| ("DATA_DIR", data.join(id).to_string_lossy().into_owned())),
+            );
         }
         let ours = env.into_iter().map(|(name, value)| (name.to_owned(), value));
         ours.chain(options.env.iter().cloned()).collect()

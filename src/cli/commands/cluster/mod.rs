@@ -16,7 +16,7 @@ use crate::cli::process::signals::StopSignals;
 use crate::cli::{CliError, print};
 use crate::config::{FOLLOWERS_MAX, format_duration, parse_duration};
 use crate::input::QuorumSize;
-use crate::mode::Mode;
+use crate::mode::{Durability, Mode};
 
 pub(crate) use local::{ClusterOptions, LocalCluster, NodeExit};
 pub(crate) use ports::Ports;
@@ -24,7 +24,7 @@ pub(crate) use ports::Ports;
 /// Arguments of `cluster`.
 #[derive(Args)]
 pub(crate) struct ClusterArgs {
-    /// The cluster's mode: quorum (in memory, a fixed leader) or raft (on disk, an elected one)
+    /// The cluster's mode: quorum (a fixed leader) or raft (an elected one)
     #[arg(long, value_enum, default_value_t = Mode::Quorum)]
     mode: Mode,
     /// Followers beside the leader (quorum mode) [default: 5]
@@ -33,10 +33,13 @@ pub(crate) struct ClusterArgs {
     /// Members (raft mode) [default: 5]
     #[arg(long, value_name = "N")]
     nodes: Option<usize>,
-    /// A folder for the data of all members, kept for the next time, which then has the same ports and members (raft mode)
-    /// [default: a temporary one]
+    /// A directory for the data of all nodes, kept for the next time, which then has the same ports and nodes [default: in memory; a
+    /// temporary one in raft mode and with --durability]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
+    /// Where the quorum must hold a write that does not say, as DURABILITY; gives the followers disks (quorum mode) [default: memory]
+    #[arg(long, value_enum, ignore_case = true)]
+    durability: Option<Durability>,
     /// Followers that must hold a write before it is acknowledged, or all [default: 3, or N if that is less; raft mode: the
     /// followers that a majority needs]
     #[arg(long, value_name = "W", value_parser = |text: &str| QuorumSize::parse(text, 0))]
@@ -68,10 +71,9 @@ impl ClusterArgs {
                 ],
                 "quorum mode; in raft mode say --nodes, and there are no injected delays",
             ),
-            Mode::Quorum => (
-                vec![("--nodes", self.nodes.is_some()), ("--data", self.data.is_some())],
-                "--mode raft; in quorum mode say --followers, and everything is in memory",
-            ),
+            Mode::Quorum => {
+                (vec![("--nodes", self.nodes.is_some())], "--mode raft; in quorum mode say --followers")
+            }
         };
         match others.into_iter().find(|(_, is_given)| *is_given) {
             Some((flag, _)) => Err(format!("{flag} belongs to {other}")),
@@ -85,9 +87,12 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
     let mut signals = StopSignals::catch()?;
     args.check_mode().map_err(CliError::Usage)?;
     let is_raft = args.mode == Mode::Raft;
-    let temporary = (is_raft && args.data.is_none()).then(|| Temporary::new("cluster")).transpose()?;
+    let temporary = ((is_raft || args.durability.is_some()) && args.data.is_none())
+        .then(|| Temporary::new("cluster"))
+        .transpose()?;
+    let data = args.data.clone().or(temporary.as_ref().map(|folder| folder.path().to_owned()));
     let held = match &args.data {
-        Some(folder) => holding::read(folder).map_err(CliError::Usage)?,
+        Some(folder) => holding::read(folder, args.mode).map_err(CliError::Usage)?,
         None => None,
     };
     let ports = match (args.base_port, &held) {
@@ -98,7 +103,9 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
     };
     let followers = match is_raft {
         true => args.nodes.or(held.as_ref().map(|held| held.ports.len())).unwrap_or(5).checked_sub(1),
-        false => Some(args.followers.unwrap_or(5)),
+        false => {
+            Some(args.followers.or(held.as_ref().map(|held| held.ports.len().saturating_sub(1))).unwrap_or(5))
+        }
     };
     let Some(followers) = followers else {
         return Err(CliError::Usage("--nodes 0: a cluster has at least one member".into()));
@@ -113,18 +120,19 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
         min_delay: args.min_delay.unwrap_or(Duration::from_micros(100)),
         max_delay: args.max_delay.unwrap_or(Duration::from_millis(1)),
         ports,
-        raft_data: match &temporary {
-            Some(folder) => Some(folder.path().to_owned()),
-            None => args.data.clone().filter(|_| is_raft),
-        },
+        raft_data: data.clone().filter(|_| is_raft),
+        follower_data: data.filter(|_| !is_raft),
         log: args.log,
         quiet: false,
         // It is there to be tried out, and whoever sets a fault needs the token.
-        env: vec![("ALLOW_FAULTS".into(), "1".into())],
+        env: vec![
+            ("ALLOW_FAULTS".into(), "1".into()),
+            ("DURABILITY".into(), args.durability.unwrap_or_default().to_string()),
+        ],
     };
     check(&options).map_err(CliError::Usage)?;
     if let (Some(folder), Some(held)) = (&args.data, &held) {
-        held.check(folder, followers + 1, &options.ports).map_err(CliError::Usage)?;
+        held.check(folder, args.mode, followers + 1, &options.ports).map_err(CliError::Usage)?;
     }
     options.ports.find(options.followers + 1).map_err(CliError::Usage)?;
     // Dropped half-way by a signal, the start kills what it has started.
@@ -135,7 +143,7 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
         }
     };
     if let Some(folder) = &args.data {
-        holding::write(folder, &cluster).map_err(CliError::Failed)?;
+        holding::write(folder, args.mode, &cluster).map_err(CliError::Failed)?;
     }
     // Whether anybody can read it or not, the cluster runs.
     let _ = print(&announcement(&cluster, &options));
@@ -262,6 +270,7 @@ mod tests {
             max_delay: Duration::ZERO,
             ports: Ports::Any,
             raft_data: None,
+            follower_data: None,
             log: "info".into(),
             quiet: true,
             env: Vec::new(),
@@ -279,11 +288,15 @@ mod tests {
             let words = std::iter::once("cluster").chain(line.split_whitespace());
             <ClusterCli as clap::Parser>::parse_from(words).args.check_mode()
         };
-        for right in ["", "--followers 3 --min-delay 0ms", "--mode raft --nodes 3 --data x --write-quorum 2"]
-        {
+        for right in [
+            "",
+            "--data x --durability disk",
+            "--followers 3 --min-delay 0ms",
+            "--mode raft --nodes 3 --data x --write-quorum 2",
+        ] {
             assert_eq!(check(right), Ok(()), "{right}");
         }
-        for wrong in ["--nodes 3", "--data x", "--mode raft --followers 3", "--mode raft --max-delay 1ms"] {
+        for wrong in ["--nodes 3", "--mode raft --followers 3", "--mode raft --max-delay 1ms"] {
             assert!(check(wrong).is_err(), "{wrong}");
         }
     }

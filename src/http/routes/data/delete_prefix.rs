@@ -15,7 +15,7 @@ use crate::http::codec::json;
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{DoneBy, SuccessStatus, mark_replayed, serialized};
 use crate::http::openapi::errors::{CommitErrors, LeaderErrors};
-use crate::http::openapi::parameters::{IdempotencyKey, WriteQuorum};
+use crate::http::openapi::parameters::{IdempotencyKey, WithDurability, WriteQuorum};
 use crate::replication::outcome::TransactionRequest;
 use crate::store::Transaction;
 
@@ -50,7 +50,7 @@ struct DeletePrefixResponse<'a> {
 
 /// Delete all keys with a prefix atomically. A prefix with too many keys is 400, and nothing is deleted.
 #[utoipa::path(post, path = "/delete_prefix", tag = "store", request_body = DeletePrefixRequest,
-    params(WriteQuorum, IdempotencyKey),
+    params(WriteQuorum, IdempotencyKey, WithDurability),
     responses(
         (status = 200, description = "No key had the prefix at `version`, and the quorum holds that", body = DeletePrefixResponse),
         CommitErrors, LeaderErrors,
@@ -63,12 +63,14 @@ pub(crate) async fn delete_prefix(State(api): State<Arc<Api>>, request: Request)
 async fn delete(api: &Api, request: Request) -> Result<Response, ApiError> {
     let (head, body) = request.into_parts();
     let body = api.read_body(&head.headers, body).await?;
-    let quorum = Query::parse(head.uri.query(), &["quorum"])?.quorum("quorum")?;
+    let query = Query::parse(head.uri.query(), &["quorum", "durability"])?;
+    let (quorum, replication) =
+        (query.quorum("quorum")?, api.replication.with_durability(query.durability()?));
     conditions::check_absent(&head.headers)?;
     let prefix = checked_prefix(json::object(&body, api.bounds())?, api.limits.max_key_bytes)?;
     let retry = retry_key(api, (&head.method, &head.uri, &head.headers), &body)?.map(|retry| *retry);
     let transaction = Transaction { retry, ..Transaction::delete_prefix(prefix.clone()) }.into();
-    let written = transact_once(api, TransactionRequest { transaction, quorum }).await?;
+    let written = transact_once(&replication, TransactionRequest { transaction, quorum }).await?;
     let Some(outcome) = written.transaction.as_deref().filter(|outcome| outcome.succeeded) else {
         return Err(ApiError::new(Code::Internal, "the leader has not reported the outcome of the delete"));
     };

@@ -7,6 +7,7 @@ use super::reserved::check_retry;
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::media_type::is_released_text;
+use crate::replication::Replication;
 use crate::replication::outcome::{TransactionRequest, Written};
 use crate::store::{RetryKey, Ttl};
 
@@ -60,9 +61,12 @@ pub(crate) fn retry_key_of(
 }
 
 /// Carries out a transaction. Of one with an idempotency key, an error advises to send it again.
-pub(crate) async fn transact_once(api: &Api, request: TransactionRequest) -> Result<Written, ApiError> {
+pub(crate) async fn transact_once(
+    replication: &Replication,
+    request: TransactionRequest,
+) -> Result<Written, ApiError> {
     let is_repeatable = request.transaction.retry.is_some();
-    let result = api.replication.transact(request).await;
+    let result = replication.transact(request).await;
     result.map_err(|error| ApiError::from_write(error, is_repeatable))
 }
 

@@ -26,7 +26,7 @@ use crate::http::codec::response::{json, typed};
 use crate::http::openapi::errors::{DeleteErrors, ReadErrors, WriteErrors};
 use crate::http::openapi::parameters::{
     Consistency, IdempotencyKey, IfMatch, IfNoneMatch, IfVersion, MinAcks, MinVersion, ReadQuorum, Trace,
-    WithLease, WithTtl, WriteQuorum,
+    WithDurability, WithLease, WithTtl, WriteQuorum,
 };
 use crate::input::Content;
 use crate::store::Value;

@@ -17,7 +17,7 @@ use crate::http::codec::json::parse_strings;
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{DoneBy, SuccessStatus, mark_replayed, serialized};
 use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaseErrors, ServiceErrors};
-use crate::http::openapi::parameters::IdempotencyKey;
+use crate::http::openapi::parameters::{IdempotencyKey, WithDurability};
 use crate::replication::Replication;
 use crate::replication::outcome::{TransactionRequest, Unavailable, Written};
 use crate::replication::reason::Reason;
@@ -71,7 +71,7 @@ impl LeaseResponse<'_> {
 
 /// Begin a lease: keys that are written with it are deleted in one step when it ends.
 #[utoipa::path(post, path = "/lease", operation_id = "grant_lease", tag = "store", request_body = NewLeaseRequest,
-    params(IdempotencyKey),
+    params(IdempotencyKey, WithDurability),
     responses(
         (status = 200, description = "It has begun", body = LeaseResponse),
         CommitErrors, GrowthErrors,
@@ -84,7 +84,7 @@ pub(crate) async fn grant(State(api): State<Arc<Api>>, request: Request) -> Resp
 
 /// Let the whole time of a lease begin again.
 #[utoipa::path(post, path = "/lease/keep_alive", operation_id = "keep_lease_alive", tag = "store", request_body = LeaseRequest,
-    params(IdempotencyKey),
+    params(IdempotencyKey, WithDurability),
     responses(
         (status = 200, description = "Its time begins again", body = LeaseResponse),
         CommitErrors, LeaseErrors,
@@ -96,7 +96,7 @@ pub(crate) async fn keep_alive(State(api): State<Arc<Api>>, request: Request) ->
 
 /// End a lease now, with all its keys.
 #[utoipa::path(post, path = "/lease/revoke", operation_id = "revoke_lease", tag = "store", request_body = LeaseRequest,
-    params(IdempotencyKey),
+    params(IdempotencyKey, WithDurability),
     responses(
         (status = 200, description = "It has ended, and its keys are deleted", body = LeaseResponse),
         CommitErrors, LeaseErrors,
@@ -142,7 +142,7 @@ async fn grant_lease(api: &Api, request: Request) -> Result<Response, ApiError> 
         let is_repeatable = request.transaction.retry.is_some();
         return Err(ApiError::from_write(request.refused_unseen(unavailable), is_repeatable));
     }
-    let written = transact_once(api, request).await?;
+    let written = transact_once(&api.replication, request).await?;
     let granted = written.transaction.as_deref().and_then(LeaseId::granted).ok_or_else(|| {
         ApiError::new(Code::Internal, "another lease has the same name: try again; nothing was stored")
     })?;
@@ -165,7 +165,7 @@ async fn renew(api: &Api, request: Request) -> Result<Response, ApiError> {
     let (LeaseRequest { lease }, retry) = read_request(api, request).await?;
     let lease = parse_lease(&lease)?;
     check_lease(api, lease)?;
-    let written = transact_once(api, transaction_request(lease.renewal(true), retry)).await?;
+    let written = transact_once(&api.replication, transaction_request(lease.renewal(true), retry)).await?;
     match &written.transaction {
         Some(outcome) if !outcome.succeeded => {
             Err(ApiError::no_such_lease(lease).replayed(outcome.is_replayed))
@@ -178,7 +178,7 @@ async fn end(api: &Api, request: Request) -> Result<Response, ApiError> {
     let (LeaseRequest { lease }, retry) = read_request(api, request).await?;
     let lease = parse_lease(&lease)?;
     check_lease(api, lease)?;
-    let written = transact_once(api, transaction_request(lease.revocation(), retry)).await?;
+    let written = transact_once(&api.replication, transaction_request(lease.revocation(), retry)).await?;
     match &written.transaction {
         Some(outcome) if outcome.results.iter().all(|result| result.version == 0) => {
             Err(ApiError::no_such_lease(lease).replayed(outcome.is_replayed))
@@ -198,7 +198,7 @@ async fn read_request<T: DeserializeOwned>(
 ) -> Result<(T, Option<RetryKey>), ApiError> {
     let (head, body) = request.into_parts();
     let body = api.read_body(&head.headers, body).await?;
-    Query::parse(head.uri.query(), &[])?;
+    Query::parse(head.uri.query(), &["durability"])?.durability()?;
     check_mode(api)?;
     conditions::check_absent(&head.headers)?;
     let parsed = parse_strings(&body, api.bounds())?;

@@ -27,8 +27,9 @@ use crate::http::codec::response::{
 use crate::http::openapi::errors::{BodyErrors, DeleteErrors, ReadErrors, TokenErrors, WriteErrors};
 use crate::http::openapi::parameters::{
     Consistency, IdempotencyKey, IfMatch, IfNoneMatch, IfVersion, MinAcks, MinVersion, ReadQuorum, Trace,
-    WithLease, WithTtl, WriteQuorum,
+    WithDurability, WithLease, WithTtl, WriteQuorum,
 };
+use crate::mode::Durability;
 use crate::observe::Acknowledgement;
 use crate::replication::Replication;
 use crate::replication::outcome::{Found, ReadOptions, Write, millis};
@@ -85,7 +86,7 @@ struct AckResponse {
 
 /// Store a value; answered once the quorum of followers holds it.
 #[utoipa::path(post, path = "/write", tag = "store", request_body = WriteBody,
-    params(WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey),
+    params(WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability),
     responses((status = 200, description = "On the leader and on the quorum", body = WriteResponse), WriteErrors))]
 pub(crate) async fn write(State(api): State<Arc<Api>>, mut request: Request) -> Response {
     api.answer(change(&api, &mut request, true).await)
@@ -102,7 +103,7 @@ struct DeleteRequest {
 
 /// Delete a key; answered once the quorum of followers knows.
 #[utoipa::path(post, path = "/delete", tag = "store", request_body = DeleteRequest,
-    params(WriteQuorum, IfVersion, Trace, IfMatch, IfNoneMatch, IdempotencyKey),
+    params(WriteQuorum, IfVersion, Trace, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability),
     responses((status = 200, description = "On the leader and on the quorum", body = DeleteResponse), DeleteErrors))]
 pub(crate) async fn delete(State(api): State<Arc<Api>>, mut request: Request) -> Response {
     api.answer(change(&api, &mut request, false).await)
@@ -118,6 +119,7 @@ async fn change(api: &Api, request: &mut Request, is_write: bool) -> Result<Resp
 /// The parameters of a write beside key and value.
 pub(crate) struct WriteParameters {
     quorum: Option<u64>,
+    durability: Option<Durability>,
     if_version: Option<Version>,
     must_exist: bool,
     is_traced: bool,
@@ -128,13 +130,14 @@ pub(crate) struct WriteParameters {
 
 impl WriteParameters {
     pub(crate) fn parse(query: Option<&str>, headers: &HeaderMap) -> Result<WriteParameters, ApiError> {
-        let query = Query::parse(query, &["quorum", "if_version", "trace", "ttl", "lease"])?;
+        let query = Query::parse(query, &["quorum", "if_version", "trace", "ttl", "lease", "durability"])?;
         if query.text("ttl").is_some() && query.text("lease").is_some() {
             return Err(ApiError::invalid("ttl and lease exclude each other: a lease has a time of its own"));
         }
         let condition = conditions::of_write(headers, query.number("if_version", 0)?)?;
         Ok(WriteParameters {
             quorum: query.quorum("quorum")?,
+            durability: query.durability()?,
             if_version: if let Some(Expected::Version(version)) = condition { Some(version) } else { None },
             must_exist: condition == Some(Expected::Exists(true)),
             is_traced: query.flag("trace")?,
@@ -175,7 +178,7 @@ pub(crate) async fn store(
     options: WriteParameters,
     retry: Option<Box<RetryKey>>,
 ) -> Result<Response, ApiError> {
-    let WriteParameters { quorum, if_version, must_exist, is_traced, ttl, lease } = options;
+    let WriteParameters { quorum, durability, if_version, must_exist, is_traced, ttl, lease } = options;
     if lease.is_some() {
         check_mode(api)?;
     }
@@ -193,9 +196,10 @@ pub(crate) async fn store(
     check_change(api, &key, &change, retry.as_deref())?;
     let write = Write { key: key.clone(), change, quorum, if_version, is_traced };
     let traced_since = is_traced.then(Instant::now);
+    let replication = api.replication.with_durability(durability);
     let written = match (&retry, lease) {
-        (None, None) if !must_exist => api.replication.write(write).await?,
-        _ => Box::pin(write_with_more(api, write, retry, lease, must_exist)).await?,
+        (None, None) if !must_exist => replication.write(write).await?,
+        _ => Box::pin(write_with_more(&replication, write, retry, lease, must_exist)).await?,
     };
     let ms = |duration: Duration| duration.as_micros() as f64 / 1e3;
     let ack =
@@ -336,7 +340,7 @@ struct CommandResponse {
 #[utoipa::path(post, path = "/api/command", operation_id = "command", tag = "store", request_body = CommandRequest,
     params(
         ("quorum" = Option<u64>, Query, minimum = 1, description = "As for /write, /delete or /read"),
-        IfVersion, MinAcks, MinVersion, Consistency, IfMatch, IfNoneMatch, IdempotencyKey,
+        IfVersion, MinAcks, MinVersion, Consistency, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability,
     ),
     responses(
         (status = 200, description = "As /write, /delete or /read answer", body = CommandResponse),

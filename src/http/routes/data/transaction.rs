@@ -17,14 +17,15 @@ use crate::http::codec::json::parse_transaction;
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{DoneBy, Raw, SuccessStatus, mark_replayed, serialized};
 use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaderErrors, LeaseErrors};
-use crate::http::openapi::parameters::{IdempotencyKey, WriteQuorum};
+use crate::http::openapi::parameters::{IdempotencyKey, WithDurability, WriteQuorum};
+use crate::replication::Replication;
 use crate::replication::outcome::{TransactionRequest, Write, WriteError, Written};
 use crate::store::{Comparison, Expected, LeaseId, RetryKey, Transaction, TransactionOp, TransactionResult};
 
 /// Compare, write, delete and read several keys in one step: all of it happens, or nothing. `then` is carried out if every comparison
 /// in `if` holds, else `else`.
 #[utoipa::path(post, path = "/txn", operation_id = "transact", tag = "store", request_body = Transaction,
-    params(WriteQuorum, IdempotencyKey),
+    params(WriteQuorum, IdempotencyKey, WithDurability),
     responses(
         (status = 200, description = "One of the branches was carried out, and is on the quorum", body = TransactionResponse),
         CommitErrors, LeaderErrors, GrowthErrors, LeaseErrors,
@@ -37,7 +38,7 @@ pub(crate) async fn transact(State(api): State<Arc<Api>>, request: Request) -> R
 async fn carry_out(api: &Api, request: Request) -> Result<Response, ApiError> {
     let (head, body) = request.into_parts();
     let body = api.read_body(&head.headers, body).await?;
-    let query = Query::parse(head.uri.query(), &["quorum"])?;
+    let query = Query::parse(head.uri.query(), &["quorum", "durability"])?;
     conditions::check_absent(&head.headers)?;
     let limits = &api.limits;
     let (mut transaction, leases) =
@@ -63,7 +64,7 @@ async fn carry_out(api: &Api, request: Request) -> Result<Response, ApiError> {
         ));
     }
     let request = TransactionRequest { transaction: stored, quorum: query.quorum("quorum")? };
-    let written = transact_once(api, request).await?;
+    let written = transact_once(&api.replication.with_durability(query.durability()?), request).await?;
     let Some(outcome) = &written.transaction else {
         return Err(ApiError::new(
             Code::Internal,
@@ -89,26 +90,25 @@ async fn carry_out(api: &Api, request: Request) -> Result<Response, ApiError> {
 
 /// Stores a write that belongs to a lease, that may be sent again, or whose key must exist. What goes with it is stored in the same step.
 pub(crate) async fn write_with_more(
-    api: &Api,
+    replication: &Replication,
     write: Write,
     retry: Option<Box<RetryKey>>,
     lease: Option<LeaseId>,
     must_exist: bool,
 ) -> Result<Written, ApiError> {
     let write = match &retry {
-        Some(retry) if lease.is_none() && !must_exist => match api.replication.write_once(write, retry).await
-        {
+        Some(retry) if lease.is_none() && !must_exist => match replication.write_once(write, retry).await {
             Ok(result) => return result.map_err(|error| ApiError::from_write(error, true)),
             Err(write) => write,
         },
         _ => write,
     };
     // In a box of its own: nearly all writes with a key are done by now.
-    Box::pin(write_in_transaction(api, write, retry, lease, must_exist)).await
+    Box::pin(write_in_transaction(replication, write, retry, lease, must_exist)).await
 }
 
 async fn write_in_transaction(
-    api: &Api,
+    replication: &Replication,
     write: Write,
     retry: Option<Box<RetryKey>>,
     lease: Option<LeaseId>,
@@ -137,7 +137,7 @@ async fn write_in_transaction(
         None => transaction.then.push(TransactionOp::Change { key, change }),
     }
     let request = TransactionRequest { transaction: transaction.into(), quorum };
-    let written = transact_once(api, request).await?;
+    let written = transact_once(replication, request).await?;
     let Some(outcome) = written.transaction.as_deref().filter(|outcome| !outcome.succeeded) else {
         return Ok(written);
     };

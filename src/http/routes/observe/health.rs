@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use super::build::BuildResponse;
+use super::durability::{DurabilityResponse, LeaderSettingsResponse};
 use super::state_hash::StateHashResponse;
 use super::writes::WritesResponse;
 use crate::config::parse_duration;
@@ -21,6 +22,7 @@ use crate::http::codec::response::serialized;
 use crate::http::openapi::errors::ServiceErrors;
 use crate::replication::backup::FolderState;
 use crate::replication::outcome::millis;
+use crate::replication::quorum::DurabilityStatus;
 use crate::replication::status::{
     ClusterStatus, Condition, DelayStatus, MemberStatus, ModeStatus, NodeStatus, RecoveryStatus, Role,
 };
@@ -77,6 +79,8 @@ enum DetailResponse {
         /// The reason why a leader that starts does not serve yet.
         #[serde(skip_serializing_if = "Option::is_none")]
         recovery: Option<RecoveryResponse>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        durability: Option<DurabilityResponse>,
     },
     /// A follower.
     Follower {
@@ -88,6 +92,11 @@ enum DetailResponse {
         last_contact_ms: Option<u64>,
         /// The epoch in which its store was last complete.
         data_epoch: Option<String>,
+        /// Every version up to this one is on its disk. Absent without `DATA_DIR`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        synced_version: Option<u64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        leader_settings: Option<LeaderSettingsResponse>,
     },
     /// A member in raft mode.
     Member {
@@ -238,6 +247,9 @@ struct FollowerResponse {
     state: &'static str,
     /// Every version up to this one is acknowledged; null in raft mode, which has `match_index`.
     acked_version: Option<u64>,
+    /// Quorum mode: every version up to this one is on its disk. Absent if it has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    synced_version: Option<u64>,
     /// Raft mode: its log is known to agree with the leader's, on its disk, up to this index.
     #[serde(skip_serializing_if = "Option::is_none")]
     match_index: Option<u64>,
@@ -309,6 +321,7 @@ impl DetailResponse {
                 delays: delays.into(),
                 snapshots,
                 recovery: recovery.map(RecoveryResponse::from),
+                durability: None,
             },
             ModeStatus::Follower { data_epoch, .. } => DetailResponse::Follower {
                 mode: QuorumMode::Quorum,
@@ -316,6 +329,8 @@ impl DetailResponse {
                 leader,
                 last_contact_ms,
                 data_epoch: data_epoch.map(|epoch| epoch.to_string()),
+                synced_version: None,
+                leader_settings: None,
             },
             ModeStatus::Member(member) => {
                 let MemberStatus { term, voted_for, leader_id, storage_id, cluster_id, .. } = *member;
@@ -341,6 +356,26 @@ impl DetailResponse {
             }
         }
     }
+
+    fn add_disks(&mut self, disks: Option<DurabilityStatus>) {
+        match (self, disks) {
+            (
+                DetailResponse::Leader { followers, durability, .. },
+                Some(DurabilityStatus::Leader(leader)),
+            ) => {
+                *durability = Some((&leader).into());
+                followers
+                    .iter_mut()
+                    .zip(leader.followers)
+                    .for_each(|(follower, synced)| follower.synced_version = synced);
+            }
+            (
+                DetailResponse::Follower { synced_version, leader_settings, .. },
+                Some(DurabilityStatus::Follower { synced_version: synced, terms }),
+            ) => (*synced_version, *leader_settings) = (synced, terms.map(Into::into)),
+            _ => {}
+        }
+    }
 }
 
 impl FollowerResponse {
@@ -351,6 +386,7 @@ impl FollowerResponse {
             client_url: None,
             state: node.state.as_str(),
             acked_version: node.position.filter(|_| !is_raft),
+            synced_version: None,
             match_index: node.position.filter(|_| is_raft),
             lag: node.lag.unwrap_or_default(),
             missed_heartbeats: node.missed_heartbeats,
@@ -398,6 +434,7 @@ pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
             follower.client_url = Some(api.client_url(&follower.url));
         }
     }
+    answer.detail.add_disks(api.replication.durability());
     answer.backup = BackupResponse::new(api.backups.folder_state());
     let bytes = api.replication.memory_use().store.data;
     answer.store = Some(StoreResponse { bytes, max_bytes: api.memory.store_bytes });

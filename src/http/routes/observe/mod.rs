@@ -1,6 +1,7 @@
 //! Routes that report on a cluster.
 
 pub(crate) mod build;
+mod durability;
 pub(crate) mod events;
 pub(crate) mod health;
 pub(crate) mod load;

@@ -14,6 +14,7 @@ use futures::stream;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::durability::DiskLatencyResponse;
 use crate::http::Api;
 use crate::http::codec::body;
 use crate::http::codec::error::{ApiError, Code};
@@ -23,6 +24,7 @@ use crate::http::codec::response::{SuccessStatus, serialized, typed};
 use crate::http::openapi::errors::PredictErrors;
 use crate::observe::predict::{Outlook, Question, Recommendation, Slo, WhatIf, outlook, recommend as choose};
 use crate::observe::rows::encode_with_cycle;
+use crate::replication::Replication;
 use crate::replication::reason::Reason;
 use crate::replication::rows::{NotLeading, RecordedRows};
 use crate::wire::RELAYED;
@@ -46,6 +48,9 @@ pub(crate) struct PredictionResponse {
     #[serde(flatten)]
     #[schema(inline)]
     content: Outlook,
+    /// Quorum mode: the latency with `durability=disk`, for the quorums that the followers' disks can reach. `quorums` is with `memory`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    disk: Vec<DiskLatencyResponse>,
 }
 
 impl PredictionResponse {
@@ -135,9 +140,16 @@ async fn prediction(
     recorded: RecordedRows,
     question: Question,
 ) -> Result<PredictionResponse, ApiError> {
+    // Syncs are not timed by key or by link.
+    let disk = match &api.replication {
+        Replication::Quorum(quorum) if question.prefix.is_none() && question.what_if.is_empty() => {
+            DiskLatencyResponse::of(&quorum.sync_times())
+        }
+        _ => Vec::new(),
+    };
     aside(move || (outlook(&recorded.rows, Some(&recorded.cycles_us), &question), recorded))
         .await
-        .map(|(content, recorded)| PredictionResponse { source: Source::new(api, &recorded), content })
+        .map(|(content, recorded)| PredictionResponse { source: Source::new(api, &recorded), content, disk })
 }
 
 /// Computes on a thread of its own.

@@ -4,37 +4,36 @@
 //! decides what a message changes.
 
 mod contact;
+mod messages;
+mod upkeep;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
+use super::disk::{DiskSettings, FollowerDisk};
 use super::state::{FORMER, Follower};
 use crate::config::Limits;
 use crate::input::QuorumSize;
 use crate::mode::Mode;
 use crate::replication::capacity::MemoryUse;
-use crate::replication::diagnosis::wrong_mode;
 use crate::replication::expiry::Expirations;
-use crate::replication::hash_check::{HashCheck, Held, PeekOrHash};
+use crate::replication::hash_check::{HashCheck, Held};
 use crate::replication::outcome::{Found, ReadError, ReadOptions, Unavailable, check_read_quorum, millis};
+use crate::replication::quorum::DurabilityStatus;
 use crate::replication::quorum::Environment;
 use crate::replication::quorum::read_quorum::{KnownNodes, read_quorum};
 use crate::replication::reason::Reason;
 use crate::replication::status::{ClusterStatus, Condition, ModeStatus, NodeState, NodeStatus, Role};
+use crate::replication::storage::StorageStatus;
 use crate::replication::waiting::WaitingReads;
 use crate::replication::watch::{WatchPlace, Watches};
 use crate::store::{PointInTimeView, Store, Version};
-use crate::tasks::spawn_background_thread;
-use crate::wire::{
-    Addressee, Epoch, HeartbeatRequest, Incarnation, PeekReply, PeekRequest, PeerPath, PromiseReply, Refusal,
-    RefusalReason, ReplicateReply, Versions, call, encode, parse_message,
-};
+use crate::wire::{Addressee, Epoch, Incarnation, PeekReply, PeekRequest, PeerPath, Versions, call};
 
 /// A follower's pure state behind its lock, and the reads that wait on it.
 pub(crate) struct FollowerNode {
@@ -46,6 +45,7 @@ pub(crate) struct FollowerNode {
     waiting_reads: WaitingReads,
     watches: Watches,
     expirations: Expirations,
+    disk: Option<FollowerDisk>,
     /// Its part in the comparison of state hashes.
     pub(crate) hash_check: HashCheck,
 }
@@ -74,8 +74,25 @@ impl FollowerNode {
             waiting_reads,
             watches,
             expirations,
+            disk: None,
             hash_check: HashCheck::new(Mode::Quorum),
         }
+    }
+
+    /// A follower with what its data directory holds. The error says what to do.
+    pub(crate) async fn open(
+        limits: Limits,
+        env: Environment,
+        settings: DiskSettings,
+    ) -> Result<FollowerNode, String> {
+        let node = FollowerNode::new(limits, env);
+        let core = node.core.into_inner();
+        let (disk, follower) =
+            FollowerDisk::open(settings, &node.limits, core.follower, node.incarnation).await?;
+        if let Some((epoch, version)) = follower.position() {
+            tracing::info!(%epoch, version, "the data directory is loaded");
+        }
+        Ok(FollowerNode { core: Mutex::new(FollowerCore { follower, ..core }), disk: Some(disk), ..node })
     }
 
     pub(crate) fn incarnation(&self) -> Incarnation {
@@ -295,66 +312,18 @@ impl FollowerNode {
         }
     }
 
-    pub(crate) fn handle(&self, path: PeerPath, body: &[u8]) -> Result<Bytes, Refusal> {
-        // Parsed before the lock is taken: reads must not wait for it.
-        match path {
-            PeerPath::Replicate => {
-                let arrived_at = Instant::now();
-                let request = parse_message(body)?;
-                let reply = self.contact(|follower| follower.replicate(request, arrived_at))?;
-                let applied_in_us = u64::try_from(arrived_at.elapsed().as_micros()).ok();
-                Ok(ReplicateReply { applied_in_us, ..reply }.to_json())
-            }
-            PeerPath::Heartbeat => {
-                let request: HeartbeatRequest = parse_message(body)?;
-                let stable = request.stable;
-                let reply = self.contact(|follower| follower.heartbeat(request))?;
-                self.core.lock().stable = stable;
-                Ok(encode(&reply))
-            }
-            PeerPath::Promise => {
-                let request = parse_message(body)?;
-                let reply = self.contact(|follower| follower.promise(request))?;
-                Ok(encode(&PromiseReply { ages: self.expirations.ages().report(Instant::now()), ..reply }))
-            }
-            PeerPath::Snapshot => {
-                let request = parse_message(body)?;
-                let (reply, replaced) =
-                    self.contact(|follower| follower.snapshot(request, Instant::now()))?;
-                // Dropping a large store takes long. Meanwhile this node must answer heartbeats.
-                if let Some(replaced) = replaced {
-                    let _ = spawn_background_thread("old store", move || drop(replaced));
-                }
-                Ok(encode(&reply))
-            }
-            PeerPath::Pull => {
-                let request = parse_message(body)?;
-                self.hash_check.check_trusted_by_peers()?;
-                let reply = self.core.lock().follower.pull(&request, self.limits.batch_max_bytes)?;
-                Ok(reply.to_json())
-            }
-            PeerPath::Peek => {
-                let request: PeekOrHash = parse_message(body)?;
-                if let Some(request) = request.state_hash {
-                    return Ok(encode(&self.hash_check.handle(self.held(), request)));
-                }
-                self.hash_check.check_trusted_by_peers()?;
-                // Not through `contact`: any node may ask, so this is no sign of life of the leader.
-                let reply = self.core.lock().follower.peek(&request.key)?;
-                Ok(encode(&reply))
-            }
-            _ => Err(Refusal::new(RefusalReason::InvalidRequest, wrong_mode("quorum", "raft"))),
-        }
+    /// The state of its data directory, if it has one.
+    pub(crate) fn storage(&self) -> Option<StorageStatus> {
+        self.disk.as_ref().map(FollowerDisk::status)
     }
 
-    /// Passes a leader's message to the pure state. If it is accepted, this counts as contact with the leader.
-    fn contact<T>(&self, handle: impl FnOnce(&mut Follower) -> Result<T, Refusal>) -> Result<T, Refusal> {
-        let mut core = self.core.lock();
-        let reply = handle(&mut core.follower)?;
-        core.last_contact = Some(Instant::now());
-        drop(core);
-        self.changed.notify_waiters();
-        Ok(reply)
+    /// What it knows of its own disk, and of its leader's settings.
+    pub(crate) fn durability(&self) -> DurabilityStatus {
+        let synced_version = self.disk.as_ref().map(|disk| disk.synced().map_or(0, |(_, through)| through));
+        DurabilityStatus::Follower {
+            synced_version,
+            terms: self.core.lock().follower.known_membership().cloned(),
+        }
     }
 
     pub(crate) fn status(&self) -> ClusterStatus {
@@ -362,6 +331,10 @@ impl FollowerNode {
         let since_contact = core.last_contact.map(|at| at.elapsed());
         let time_limit = self.limits.down_after();
         let (condition, message) = match (core.follower.complete(), since_contact) {
+            (None, _) if core.follower.is_loaded() => (
+                Condition::Recovering,
+                Some("has loaded its data from disk: waits for a leader to bring it up to date".into()),
+            ),
             (None, _) => (
                 Condition::Recovering,
                 Some("never complete since its start: waits for a leader's snapshot".into()),
@@ -376,7 +349,10 @@ impl FollowerNode {
                 Condition::Degraded,
                 Some("serves the store of an earlier epoch: a new leader is bringing it up to date".into()),
             ),
-            _ => (Condition::Healthy, None),
+            _ => match self.disk.as_ref().and_then(FollowerDisk::problem) {
+                None => (Condition::Healthy, None),
+                problem => (Condition::Degraded, problem),
+            },
         };
         let version = core.follower.applied_through();
         let leader = core.follower.leader().map(ToString::to_string);

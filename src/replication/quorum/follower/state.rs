@@ -5,11 +5,14 @@
 //! contents are already held.
 
 mod answers;
+mod replay;
 mod snapshot;
 
 use std::sync::Arc;
 
 pub(super) use answers::FORMER;
+pub(super) use replay::{GivenUp, Record, SavedState};
+use serde::{Deserialize, Serialize};
 use snapshot::StagedSnapshot;
 use tokio::time::Instant;
 
@@ -28,16 +31,22 @@ use crate::wire::{
 /// follows.
 pub(crate) const HELD_RANGES_MAX: usize = 65_536;
 
-/// A store that holds every version up to a point in one epoch.
+/// A store that holds every version up to a point in one epoch. A checkpoint has its JSON, and then the store's entries.
+#[derive(Clone, Serialize, Deserialize)]
 struct Complete {
     epoch: Epoch,
     memberships: Vec<Membership>,
     held: VersionSet,
+    #[serde(skip)]
     store: Arc<Store>,
     /// No tombstone above this version is missing in what the store began with, if that is known.
     forgotten_at_start: Option<Version>,
     /// The leader of this epoch does not count this node among its followers.
     is_former: bool,
+    /// It comes from the disk, and no leader has brought it up to date since. Only a recovering leader may read it.
+    is_loaded: bool,
+    /// See [`CompleteState::is_stale`]. Only a snapshot ends this, not a clean stop.
+    is_stale: bool,
 }
 
 impl Complete {
@@ -60,6 +69,14 @@ pub(crate) struct Follower {
     installed_snapshot: u64,
     watches: Watches,
     expirations: Expirations,
+    /// The id of its data directory, if it has one.
+    directory: Option<Incarnation>,
+    /// It replays its journal, which is no news for watches and deadlines.
+    is_replaying: bool,
+    /// A checkpoint is reading the store.
+    keeps_tombstones: bool,
+    /// Stores that were replaced after an accepted loss, until they are saved.
+    given_up: Vec<GivenUp>,
 }
 
 impl Follower {
@@ -82,7 +99,21 @@ impl Follower {
             installed_snapshot: 0,
             watches,
             expirations,
+            directory: None,
+            is_replaying: false,
+            keeps_tombstones: false,
+            given_up: Vec::new(),
         }
+    }
+
+    /// The last complete store, if clients may read it.
+    fn served(&self) -> Option<&Complete> {
+        self.complete.as_ref().filter(|complete| !complete.is_loaded)
+    }
+
+    /// The newest terms that it knows: those of its leader or, while a new one starts, of the last one.
+    pub(crate) fn known_membership(&self) -> Option<&Membership> {
+        self.membership.as_ref().or_else(|| self.complete.as_ref()?.memberships.last())
     }
 
     /// The highest epoch promised.
@@ -102,13 +133,12 @@ impl Follower {
 
     /// All followers, as the leader has said or, while a new one starts, as the last one had. Empty if that is not known.
     pub(crate) fn followers(&self) -> &[PeerUrl] {
-        let of_store = || self.complete.as_ref()?.memberships.last();
-        self.membership.as_ref().or_else(of_store).map_or(&[], |known| &known.followers)
+        self.known_membership().map_or(&[], |known| &known.followers)
     }
 
     /// The last complete store, the epoch in which it was complete, and the version up to which all is held.
     pub(crate) fn complete(&self) -> Option<(&Arc<Store>, Epoch, Version)> {
-        self.complete.as_ref().map(|complete| (&complete.store, complete.epoch, complete.held.through()))
+        self.served().map(|complete| (&complete.store, complete.epoch, complete.held.through()))
     }
 
     /// Opens a view of the last complete store, and says of which epoch it is. The view is of the highest version held:
@@ -121,14 +151,14 @@ impl Follower {
         prefix: &str,
         preserved_bytes_max: usize,
     ) -> Option<(Arc<PointInTimeView>, Epoch)> {
-        let complete = self.complete.as_ref()?;
+        let complete = self.served()?;
         let at = complete.store.highest_version().max(complete.held.through());
         Some((complete.store.open_view(prefix, at, preserved_bytes_max), complete.epoch))
     }
 
     /// Returns true if it is complete in the epoch that it follows.
     pub(crate) fn is_current(&self) -> bool {
-        self.complete.as_ref().is_some_and(|complete| complete.epoch == self.promised)
+        self.served().is_some_and(|complete| complete.epoch == self.promised)
     }
 
     /// Returns true if the last leader that brought this node up to date does not count it among its followers. What is written since
@@ -151,12 +181,13 @@ impl Follower {
         })
     }
 
-    fn check_header(&self, header: &Header) -> Result<(), Refusal> {
+    /// Rejects a message for another start or another epoch.
+    pub(crate) fn check_header(&self, header: &Header) -> Result<(), Refusal> {
         if header.to != self.incarnation {
             return self.refuse(
                 RefusalReason::Restarted,
                 format!(
-                    "this node has restarted: it is {}, not {}, and holds nothing of before",
+                    "this node has restarted: it is {}, not {}, and counts only after a snapshot",
                     self.incarnation, header.to
                 ),
             );
@@ -172,9 +203,24 @@ impl Follower {
         Ok(())
     }
 
+    /// Keeps another cluster's leader from replacing what is on disk. The rejection names no epoch, which would depose that leader.
+    fn check_cluster(&self, leaders: Option<Incarnation>) -> Result<(), Refusal> {
+        let on_disk = self.complete.as_ref().filter(|_| self.directory.is_some());
+        match (on_disk.and_then(|complete| complete.memberships.last()?.disk.cluster), leaders) {
+            (Some(own), Some(leaders)) if own != leaders => Err(Refusal::new(
+                RefusalReason::WrongCluster,
+                format!(
+                    "its DATA_DIR belongs to cluster {own}, not {leaders}: start it with the right directory, or an empty one"
+                ),
+            )),
+            _ => Ok(()),
+        }
+    }
+
     /// Promises a higher epoch, and returns what is held. The same epoch again is the same leader asking again, because
     /// the answer was lost: no two starts of a leader share an epoch.
     pub(crate) fn promise(&mut self, request: PromiseRequest) -> Result<PromiseReply, Refusal> {
+        self.check_cluster(request.cluster)?;
         if request.epoch < self.promised || request.epoch == Epoch::ZERO {
             return self.refuse(
                 RefusalReason::StaleEpoch,
@@ -194,6 +240,7 @@ impl Follower {
             status: Success::Success,
             node_id: self.node_id.clone(),
             incarnation: self.incarnation,
+            directory: self.directory,
             promised: self.promised,
             ages: AgeReport::default(),
             complete: self.complete.as_ref().map(|complete| CompleteState {
@@ -203,6 +250,7 @@ impl Follower {
                 forgotten_through: complete
                     .forgotten_at_start
                     .map(|at_start| at_start.max(complete.store.forgotten_through())),
+                is_stale: complete.is_stale,
             }),
         })
     }
@@ -220,7 +268,7 @@ impl Follower {
         }
         let is_current = self.is_current();
         // Nobody reads the stage, and its deadlines begin when it is installed.
-        let is_in_use = self.stage.is_none();
+        let is_in_use = self.stage.is_none() && !self.is_replaying;
         let mut feed_in_use = None;
         let (store, held, feed) = match (&mut self.stage, &mut self.complete) {
             // The stage will replace the present store, so an entry that is acknowledged now must be in the stage.
@@ -273,7 +321,9 @@ impl Follower {
                     }
                     store.remember(companion, version);
                 }
-                feed.record(entry, group);
+                if !self.is_replaying {
+                    feed.record(entry, group);
+                }
             }
         }
         drop(group_guard);
@@ -287,6 +337,7 @@ impl Follower {
             node_id: self.node_id.clone(),
             applied_through: self.applied_through(),
             applied_in_us: None,
+            synced_through: None,
         })
     }
 
@@ -307,8 +358,11 @@ impl Follower {
     }
 
     /// Tombstones below the backlog's floor are no longer needed, because no older entry can arrive any more. The
-    /// exceptions are those above a gap, and the time while a snapshot is merged with live entries.
+    /// exceptions are those above a gap, and the time while a snapshot or a checkpoint is merged with live entries.
     fn drop_tombstones(&mut self, floor: Version) {
+        if self.keeps_tombstones {
+            return;
+        }
         if self.stage.is_none()
             && let Some(complete) = &self.complete
         {
@@ -319,7 +373,7 @@ impl Follower {
     /// Records that no version up to `stable` can vanish, as the leader says. Watches show those that are held without gaps.
     fn note_stable(&self, stable: Version) {
         // The versions of an older epoch above its last `stable` may not be those of this one.
-        if self.is_current() {
+        if self.is_current() && !self.is_replaying {
             self.watches.advance(stable.min(self.applied_through()));
         }
     }
@@ -349,6 +403,7 @@ impl Follower {
             status: Success::Success,
             node_id: self.node_id.clone(),
             applied_through: self.applied_through(),
+            synced_through: None,
         })
     }
 }

@@ -73,6 +73,7 @@ impl Shared {
             }
             link.stream.notify_one();
             link.snapshot.notify_one();
+            link.sync.notify_one();
         }
     }
 
@@ -92,6 +93,8 @@ impl Shared {
                 count_ack(&mut core.tally, link, version, now);
             }
         }
+        self.release_synced(core);
+        self.links()[link].sync.notify_one();
         self.check_requirements(core);
         self.advance_watches(core);
         self.notify_reads();
@@ -99,9 +102,9 @@ impl Shared {
     }
 
     /// Notifies the watches of the versions that cannot vanish any more.
-    fn advance_watches(&self, core: &Core) {
+    pub(super) fn advance_watches(&self, core: &Core) {
         if self.watches.is_watched() {
-            self.watches.advance(self.stable(core));
+            self.watches.advance(self.final_version(core));
         }
     }
 
@@ -123,6 +126,7 @@ impl Shared {
             core.phase = Phase::Serving;
             self.is_serving.store(true, Ordering::Release);
             core.earlier.clear();
+            core.disk_terms.memory_lost_above = None;
             // Their links end. A node that was in an earlier list under another address can have a link of its own from now on.
             for former in self.follower_count()..core.progress.len() {
                 core.forget_addition(former);

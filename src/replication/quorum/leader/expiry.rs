@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::Shared;
+use crate::mode::Durability;
 use crate::replication::expiry::DELETES_MAX;
 use crate::replication::outcome::{TransactionRequest, Write};
 use crate::store::{
@@ -16,6 +17,7 @@ impl Shared {
     }
 
     /// Applies an expiry, unless its key was written again. One that is rejected is due again, and one whose outcome is unknown is stored here.
+    /// Nobody is told of it, so it waits for no disk.
     pub(crate) async fn write_due(self: Arc<Self>, due: DueChange) {
         // This mode grants no leases, but a backup of raft mode may hold some.
         if let Some(lease) = lease_of(&due.key) {
@@ -23,7 +25,7 @@ impl Shared {
         }
         let DueChange { key, change, if_version } = due;
         let write = Write { key, change, quorum: None, if_version: Some(if_version), is_traced: false };
-        let _ = self.write(write).await;
+        let _ = self.write(write, Durability::Memory).await;
     }
 
     /// Deletes a lease and its keys. A group must fit into the tail and into one message, so a large lease takes several, and goes with the
@@ -49,8 +51,12 @@ impl Shared {
             then.extend(deleted.map(|key: Key| TransactionOp::Change { key, change: due.change.clone() }));
             let transaction =
                 Transaction { comparisons, then, reads_versions: true, ..Transaction::default() };
-            let written =
-                self.transact(TransactionRequest { transaction: transaction.into(), quorum: None }).await;
+            let written = self
+                .transact(
+                    TransactionRequest { transaction: transaction.into(), quorum: None },
+                    Durability::Memory,
+                )
+                .await;
             if !written.is_ok_and(|written| written.transaction.is_some_and(|outcome| outcome.succeeded)) {
                 return;
             }

@@ -7,6 +7,7 @@
 mod acks;
 mod capacity;
 mod contact;
+mod durability;
 mod expiry;
 mod features;
 mod loss;
@@ -30,11 +31,12 @@ use super::backlog::Backlog;
 use super::delay::{DelayRange, Delays};
 use super::progress::Progress;
 use super::recovery::Additions;
+use super::syncs::Syncs;
 use super::tally::Tally;
-use super::{Environment, LeaderSettings};
+use super::{Environment, LeaderSettings, PossibleLoss};
 use crate::address::PeerUrl;
 use crate::config::{FOLLOWERS_MAX, MemoryConfig};
-use crate::mode::Mode;
+use crate::mode::{Durability, Mode};
 use crate::observe::Sampler;
 use crate::replication::expiry::Expirations;
 use crate::replication::hash_check::HashCheck;
@@ -43,7 +45,7 @@ use crate::replication::reason::Reason;
 use crate::replication::waiting::WaitingReads;
 use crate::replication::watch::Watches;
 use crate::store::{Store, Version};
-use crate::wire::{Epoch, Incarnation, Membership, Versions};
+use crate::wire::{DiskTerms, Epoch, Incarnation, Membership, Versions};
 pub(crate) use loss::Adopted;
 use quorum_change::RecordedQuorum;
 
@@ -73,6 +75,13 @@ pub(super) struct Core {
     pub(super) version: Version,
     pub(super) backlog: Backlog,
     pub(super) tally: Tally<oneshot::Sender<usize>>,
+    pub(super) syncs: Syncs<oneshot::Sender<usize>>,
+    /// What followers record about disks.
+    pub(super) disk_terms: DiskTerms,
+    /// The round from which on heartbeats say that there are `memory` writes, if the default is `disk`.
+    memory_round: Option<u64>,
+    /// What this start may have missed.
+    pub(super) possible_loss: Option<PossibleLoss>,
     /// One per follower in the order of `FOLLOWERS`, for the answers that a starting leader gets; once there are links,
     /// one per link: those of earlier lists come after them, until the leader serves.
     pub(super) progress: Vec<Progress>,
@@ -119,6 +128,8 @@ pub(super) struct LinkHandle {
     pub(super) beat: Notify,
     /// A snapshot is needed, or no more.
     pub(super) snapshot: Notify,
+    /// A sync is wanted.
+    pub(super) sync: Notify,
 }
 
 /// The state that the leader's tasks and requests share.
@@ -138,6 +149,8 @@ pub(super) struct Shared {
     is_serving: AtomicBool,
     /// W. It changes only under the lock of `core`.
     write_quorum: AtomicUsize,
+    /// Writes may be acknowledged from memory: it is the default, or W followers have recorded it.
+    allows_memory: AtomicBool,
     /// Held while W changes.
     quorum_turn: tokio::sync::Mutex<()>,
     /// In the order of `FOLLOWERS`, then those of earlier lists. Made once, when recovery has a store.
@@ -154,7 +167,13 @@ pub(super) struct Shared {
 
 impl LinkHandle {
     pub(super) fn new(url: PeerUrl) -> LinkHandle {
-        LinkHandle { url, stream: Notify::new(), beat: Notify::new(), snapshot: Notify::new() }
+        LinkHandle {
+            url,
+            stream: Notify::new(),
+            beat: Notify::new(),
+            snapshot: Notify::new(),
+            sync: Notify::new(),
+        }
     }
 
     pub(super) fn wake_all(&self) {
@@ -162,6 +181,7 @@ impl LinkHandle {
         self.stream.notify_one();
         self.beat.notify_one();
         self.snapshot.notify_one();
+        self.sync.notify_one();
     }
 }
 
@@ -174,7 +194,7 @@ impl Core {
 
 impl Shared {
     /// A leader that recovers and has no store yet.
-    pub(super) fn new(settings: LeaderSettings, env: Environment) -> Shared {
+    pub(super) fn new(settings: LeaderSettings, durability: Durability, env: Environment) -> Shared {
         let mut rng = fastrand::Rng::with_seed(env.seed);
         let incarnation = Incarnation(rng.u64(1..));
         let membership = Membership {
@@ -185,6 +205,7 @@ impl Shared {
             revision: 0,
             never_synced: BTreeMap::new(),
             restored_from: None,
+            disk: DiskTerms { durability, ..DiskTerms::default() },
         };
         let progress =
             settings.leader.followers.iter().map(|_| Progress::new(settings.limits.max_missed_heartbeats));
@@ -194,6 +215,10 @@ impl Shared {
             version: 0,
             backlog: Backlog::new(1, settings.limits.backlog_max_bytes),
             tally: Tally::new(1, settings.tally_slots()),
+            syncs: Syncs::new(),
+            disk_terms: membership.disk,
+            memory_round: None,
+            possible_loss: None,
             progress: progress.collect(),
             answered: Vec::new(),
             additions: Additions::default(),
@@ -226,6 +251,7 @@ impl Shared {
             memory: OnceLock::new(),
             is_serving: AtomicBool::new(false),
             write_quorum: AtomicUsize::new(membership.write_quorum),
+            allows_memory: AtomicBool::new(durability == Durability::Memory),
             quorum_turn: tokio::sync::Mutex::default(),
             membership,
             links: OnceLock::new(),
@@ -263,7 +289,7 @@ impl Shared {
         let never_synced = never_complete.filter_map(|((link, progress), answered)| {
             // If the follower has restarted since it answered, this incarnation never answers again, so the entry has
             // no effect.
-            Some((link.url.clone(), progress.incarnation().or(*answered)?))
+            Some((link.url.clone(), progress.directory().or(progress.incarnation()).or(*answered)?))
         });
         let restored_from = core.restored_from.clone();
         let RecordedQuorum { write_quorum, larger_quorum, revision } = core.recorded;
@@ -274,6 +300,7 @@ impl Shared {
             revision,
             never_synced,
             restored_from,
+            disk: core.disk_terms,
             ..self.membership.clone()
         }
     }
@@ -284,7 +311,7 @@ impl Shared {
     pub(super) fn memberships(&self, core: &Core) -> Vec<Membership> {
         let mut memberships = core.earlier.clone();
         let same = memberships.iter().position(|earlier| earlier.has_terms_of(&self.membership));
-        let own = same.map(|at| memberships.remove(at));
+        let own = same.map(|at| Membership { disk: core.disk_terms, ..memberships.remove(at) });
         memberships.push(own.unwrap_or_else(|| self.membership_now(core)));
         memberships
     }
@@ -292,6 +319,11 @@ impl Shared {
     /// The version up to which W complete followers hold everything. No change of leaders can lose a write at or below
     /// it.
     pub(super) fn stable(&self, core: &Core) -> Version {
+        self.reached_by_quorum(core, |progress| progress.held().through())
+    }
+
+    /// The version that W complete followers have reached, by this measure.
+    fn reached_by_quorum(&self, core: &Core, reached: impl Fn(&Progress) -> Version) -> Version {
         let mut through = [0; FOLLOWERS_MAX];
         assert!(
             (1..=self.follower_count()).contains(&self.write_quorum()),
@@ -301,7 +333,7 @@ impl Shared {
         let through = &mut through[..self.follower_count()];
         let complete = self.members(core).iter().filter(|p| p.is_complete());
         for (slot, progress) in through.iter_mut().zip(complete) {
-            *slot = progress.held().through();
+            *slot = reached(progress);
         }
         // The W-th highest: W followers hold everything up to it. The next leader needs the answers of F + 1 - W
         // followers, and at least one of them is among these W.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::Shared;
+use crate::mode::Durability;
 use crate::replication::outcome::Write;
 use crate::replication::prober::probe;
 use crate::store::{Change, Key, PROBE_PREFIX, Value, Version};
@@ -37,7 +38,7 @@ impl Shared {
                 is_traced: true,
             };
             // One that fails has a row all the same.
-            let _ = self.write(write).await;
+            let _ = self.write(write, Durability::Memory).await;
         }
     }
 

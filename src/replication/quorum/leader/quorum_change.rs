@@ -79,16 +79,19 @@ impl Shared {
             self.check_serving(&core)?;
             // Otherwise the next write would be refused.
             self.check_followers(&core, larger)?;
+            self.check_disks(&core, larger, self.default_durability())?;
             self.write_quorum.store(larger, Ordering::Relaxed);
             core.recorded = RecordedQuorum::both(before, quorum, core.recorded.revision + 1);
+            let version = core.version;
+            self.want_sync(&mut core, version);
             // Heartbeats from now on have the new record.
-            (self.ask_confirmation(&mut core), core.version)
+            (self.ask_confirmation(&mut core), version)
         };
         let is_ready = |core: &Core| {
             self.check_serving(core).map_err(Waited::NotServing)?;
             let acks = self.confirmers(core, round);
-            // Everything up to this version may have been acknowledged with fewer copies.
-            if acks >= larger && self.stable(core) >= version {
+            // Everything up to this version may have been acknowledged with fewer copies, or on fewer disks.
+            if acks >= larger && self.stable(core) >= version && self.kept(core) >= version {
                 Ok(())
             } else {
                 Err(Waited::Deadline { acks })
@@ -209,10 +212,13 @@ mod tests {
                 revision: recorded.revision,
                 never_synced: BTreeMap::new(),
                 restored_from: None,
+                disk: Default::default(),
             };
             let answer = |n: usize| PromiseResponse {
+                directory: None,
                 incarnation: Incarnation(n as u64),
                 complete: Some(CompleteState {
+                    is_stale: false,
                     data_epoch: Epoch { number: 1, leader: Incarnation(9) },
                     memberships: vec![membership(self.recorded[n])],
                     applied_through: 0,

@@ -29,7 +29,7 @@ impl Shared {
         let core = self.core.lock();
         self.check_serving(&core)?;
         // Acknowledgements that came before there was a watch have not advanced it.
-        self.watches.advance(self.stable(&core));
+        self.watches.advance(self.final_version(&core));
         Ok(place)
     }
 
@@ -69,7 +69,7 @@ impl Shared {
         };
         let version = held.as_ref().map_or(0, |held| held.version);
         let dependency = Dependency::new(held.as_ref(), forgotten);
-        match self.wait_held(&[dependency], round, min_acks, deadline).await {
+        match self.wait_settled(&[dependency], round, (min_acks, self.default_durability()), deadline).await {
             Ok(()) => Found::live(held).ok_or(ReadError::KeyNotFound),
             Err(Waited::Deadline { acks }) => Err(ReadError::NotEnoughAcks { version, acks, min_acks }),
             Err(Waited::Overloaded(unavailable) | Waited::NotServing(unavailable)) => {
@@ -88,10 +88,12 @@ impl Shared {
         };
         // A listing shows which keys are absent too, and any delete may be the cause.
         let everything = [Dependency::Absence(version)];
-        self.wait_held(&everything, round, min_acks, deadline).await.map_err(|waited| match waited {
-            Waited::Deadline { acks } => ReadError::NotEnoughAcks { version, acks, min_acks },
-            Waited::Overloaded(cause) | Waited::NotServing(cause) => ReadError::Unavailable(cause),
-        })
+        self.wait_settled(&everything, round, (min_acks, self.default_durability()), deadline).await.map_err(
+            |waited| match waited {
+                Waited::Deadline { acks } => ReadError::NotEnoughAcks { version, acks, min_acks },
+                Waited::Overloaded(cause) | Waited::NotServing(cause) => ReadError::Unavailable(cause),
+            },
+        )
     }
 
     fn check_min_acks(&self, asked: u64) -> Result<usize, ReadError> {

@@ -98,7 +98,7 @@ impl Shared {
     pub(crate) fn takes_writes(&self) -> Result<(), Unavailable> {
         let core = self.core.lock();
         self.check_serving(&core)?;
-        self.check_admission(&core, (1, 0), self.write_quorum())
+        self.check_admission(&core, (1, 0), self.write_quorum(), self.default_durability())
     }
 
     /// Returns the leader's condition, and the reason if it is not healthy.
@@ -122,7 +122,10 @@ impl Shared {
                 );
                 (Condition::Degraded, Some(message))
             }
-            _ => (Condition::Healthy, None),
+            _ => match self.check_disks(core, self.write_quorum(), self.default_durability()) {
+                Ok(()) => (Condition::Healthy, None),
+                Err(too_few) => (Condition::Degraded, Some(too_few.message)),
+            },
         }
     }
 

@@ -1,5 +1,7 @@
 //! Tests of what a leader counts, admits and answers, with followers that are played by the test.
 
+mod disks;
+
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -85,7 +87,7 @@ pub(crate) fn recovering(followers: usize, write_quorum: usize, max_tail: u64) -
         observer: Observer::default(),
         faults: Faults::default(),
     };
-    Arc::new(Shared::new(settings, env))
+    Arc::new(Shared::new(settings, Durability::Memory, env))
 }
 
 /// A leader that serves, its followers complete and up, and one link more, to a follower of an earlier list.
@@ -131,7 +133,7 @@ fn try_store(
     quorum: usize,
 ) -> Result<(Version, oneshot::Receiver<usize>), &'static str> {
     let write = Write { quorum: Some(quorum as u64), ..write };
-    match shared.store_write(write, Instant::now()) {
+    match shared.store_write(write, Durability::Memory, Instant::now()) {
         Ok(stored) => Ok((stored.version, stored.answer)),
         Err(NotStored::Refused(unavailable)) => Err(unavailable.reason.code()),
         Err(NotStored::Forbidden(..)) => Err("forbidden"),
@@ -146,7 +148,13 @@ fn append(shared: &Shared, keys: &[&str]) {
         Entry { key: (*key).into(), version, change }
     });
     let entries: Vec<_> = entries.collect();
-    let options = GroupOptions { quorum: 2, depends_on: [].into(), companion: None, is_traced: false };
+    let options = GroupOptions {
+        quorum: 2,
+        durability: Durability::Memory,
+        depends_on: [].into(),
+        companion: None,
+        is_traced: false,
+    };
     shared.append(&mut core, entries, options, Instant::now());
 }
 
@@ -306,7 +314,7 @@ async fn whoever_watches_a_deposed_leader_is_sent_away() {
 #[tokio::test(start_paused = true)]
 async fn a_quorum_that_is_not_reached_leaves_the_write_unknown() {
     let shared = serving(3, 2, 10);
-    let (result, ()) = tokio::join!(shared.write(put("a", Some("1"))), async {
+    let (result, ()) = tokio::join!(shared.write(put("a", Some("1")), Durability::Memory), async {
         sleep(Duration::from_millis(100)).await;
         ack(&shared, 0, 1);
     });
@@ -323,7 +331,7 @@ async fn a_refusal_waits_for_w_copies_and_w_confirmations() {
     let (version, _answer) = store(&shared, put("a", Some("1")));
     let forbidden = || Write { if_version: Some(77), ..put("a", Some("2")) };
     let attempt = async |links: &[usize]| {
-        tokio::join!(shared.write(forbidden()), confirm(&shared, links)).0.unwrap_err()
+        tokio::join!(shared.write(forbidden(), Durability::Memory), confirm(&shared, links)).0.unwrap_err()
     };
     let is_unsettled = |error| matches!(error, WriteError::Refused(u) if u.reason == Reason::Unsettled);
     ack(&shared, 0, version);
@@ -371,7 +379,9 @@ async fn a_missing_key_depends_on_all_forgotten_deletes() {
         let options = ReadOptions { min_acks: Some(min_acks), ..ReadOptions::default() };
         tokio::join!(shared.read(key, options), confirm(&shared, &[0, 1, 2])).0
     };
-    let delete = async || tokio::join!(shared.write(put("a", None)), confirm(&shared, &[0, 1, 2])).0;
+    let delete = async || {
+        tokio::join!(shared.write(put("a", None), Durability::Memory), confirm(&shared, &[0, 1, 2])).0
+    };
     let is_unsettled =
         |answer| matches!(answer, Err(WriteError::Refused(refusal)) if refusal.reason == Reason::Unsettled);
     let too_few = |acks, min_acks| Err(ReadError::NotEnoughAcks { version: 0, acks, min_acks });
@@ -443,7 +453,7 @@ async fn plain_writes_wait_for_an_idempotent_one_and_not_for_each_other() {
     let shared = serving(3, 2, 100);
     shared.core.lock().backlog = Backlog::new(1, 1 << 20);
     let retry = RetryKey::new("first", &[], Ttl::parse("10m").unwrap(), 10);
-    assert!(shared.write_once(put("a", Some("1")), &retry).await.is_ok());
+    assert!(shared.write_once(put("a", Some("1")), &retry, Durability::Memory).await.is_ok());
     let overwrite = |key| {
         store(&shared, put(key, Some("2")));
         newest_dependencies(&shared)

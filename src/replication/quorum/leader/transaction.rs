@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::Shared;
 use super::wait::Waited;
 use super::write::{GroupOptions, Stored, json_bytes};
+use crate::mode::Durability;
 use crate::replication::outcome::{TransactionRequest, Unavailable, WriteError, Written};
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::reason::Reason;
@@ -37,11 +38,15 @@ enum CarriedOutKind {
 
 impl Shared {
     /// Carries out a transaction, and waits for its quorum.
-    pub(crate) async fn transact(&self, request: TransactionRequest) -> Result<Written, WriteError> {
+    pub(crate) async fn transact(
+        &self,
+        request: TransactionRequest,
+        durability: Durability,
+    ) -> Result<Written, WriteError> {
         let started = Instant::now();
         let deadline = started + self.settings.limits.write_timeout;
         self.check_quorum(request.quorum)?;
-        let CarriedOut { outcome, quorum, kind } = self.carry_out(&request, started)?;
+        let CarriedOut { outcome, quorum, kind } = self.carry_out(&request, durability, started)?;
         let written = match kind {
             // The followers that hold what it has written hold what it depends on as well.
             CarriedOutKind::Stored(stored) => self.replicated(stored, deadline).await?,
@@ -54,11 +59,13 @@ impl Shared {
                         WriteError::Unknown { version, acks: 0, quorum }
                     }
                 };
-                self.wait_held(&depends_on, 0, quorum, deadline).await.map_err(unknown)?;
+                self.wait_settled(&depends_on, 0, (quorum, durability), deadline).await.map_err(unknown)?;
                 Written::here(version, quorum, quorum)
             }
             CarriedOutKind::ReadOnly { depends_on, round } => {
-                self.wait_held(&depends_on, round, quorum, deadline).await.map_err(not_settled)?;
+                self.wait_settled(&depends_on, round, (quorum, durability), deadline)
+                    .await
+                    .map_err(not_settled)?;
                 Written::here(outcome.version, quorum, quorum)
             }
             CarriedOutKind::Full { full, round } => {
@@ -74,7 +81,12 @@ impl Shared {
     }
 
     /// Makes all changes of a transaction at the leader, under the lock.
-    fn carry_out(&self, request: &TransactionRequest, now: Instant) -> Result<CarriedOut, WriteError> {
+    fn carry_out(
+        &self,
+        request: &TransactionRequest,
+        durability: Durability,
+        now: Instant,
+    ) -> Result<CarriedOut, WriteError> {
         let mut core = self.core.lock();
         self.check_serving(&core).map_err(|refused| request.refused_unseen(refused))?;
         let quorum = self.quorum_of(request.quorum);
@@ -98,6 +110,7 @@ impl Shared {
         }
         let count = bookkeeping.len() + entries.len();
         if count == 0 {
+            self.check_disks(&core, quorum, durability).map_err(WriteError::Refused)?;
             let round = self.ask_confirmation(&mut core);
             let kind = CarriedOutKind::ReadOnly { depends_on, round };
             return Ok(CarriedOut { outcome, quorum, kind });
@@ -112,7 +125,7 @@ impl Shared {
         let entries: Vec<Entry> = bookkeeping.into_iter().chain(entries).collect();
         let bytes =
             entries.iter().map(json_bytes).chain(companion.iter().map(Companion::json_bytes_max)).sum();
-        self.check_admission(&core, (count, bytes), quorum).map_err(WriteError::Refused)?;
+        self.check_admission(&core, (count, bytes), quorum, durability).map_err(WriteError::Refused)?;
         if let Err(full) = self.check_capacity(&entries) {
             if request.transaction.retry.is_none() {
                 return Err(WriteError::Refused(full));
@@ -122,7 +135,7 @@ impl Shared {
         }
         depends_on.extend(entries.iter().filter_map(|entry| self.overwritten_record(&core, &entry.key)));
         let depends_on = self.missing_somewhere(&core, &depends_on);
-        let options = GroupOptions { quorum, depends_on, companion, is_traced: false };
+        let options = GroupOptions { quorum, durability, depends_on, companion, is_traced: false };
         let stored = self.append(&mut core, entries, options, now);
         assert_eq!(stored.version, outcome.version, "Q9: a transaction has other versions than were decided");
         Ok(CarriedOut { outcome, quorum, kind: CarriedOutKind::Stored(stored) })

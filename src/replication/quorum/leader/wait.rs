@@ -3,6 +3,7 @@
 use tokio::time::{Instant, timeout_at};
 
 use super::{Core, Shared};
+use crate::mode::Durability;
 use crate::replication::outcome::Unavailable;
 use crate::replication::quorum::dependency::Dependency;
 use crate::store::Version;
@@ -55,6 +56,23 @@ impl Shared {
             if acks >= needed { Ok(()) } else { Err(Waited::Deadline { acks }) }
         };
         self.wait_until(check, deadline).await
+    }
+
+    /// The same for a response with this durability: on disk, what it depends on must outlast a power cut too.
+    pub(crate) async fn wait_settled(
+        &self,
+        dependencies: &[Dependency],
+        round: u64,
+        (needed, durability): (usize, Durability),
+        deadline: Instant,
+    ) -> Result<(), Waited> {
+        self.wait_held(dependencies, round, needed, deadline).await?;
+        let newest = dependencies
+            .iter()
+            .map(|(Dependency::Version(version) | Dependency::Absence(version))| *version)
+            .max();
+        let Some(newest) = newest.filter(|_| durability == Durability::Disk) else { return Ok(()) };
+        self.wait_synced(newest, needed, deadline).await.map(drop).map_err(|acks| Waited::Deadline { acks })
     }
 
     /// Waits until `check` succeeds, or fails for a reason other than time.

@@ -9,7 +9,7 @@ use super::wait::Waited;
 use super::{Core, Shared};
 use crate::address::PeerUrl;
 use crate::input::QuorumSize;
-use crate::mode::Mode;
+use crate::mode::{Durability, Mode};
 use crate::observe::NewRow;
 use crate::replication::outcome::{Unavailable, Write, WriteError, Written};
 use crate::replication::quorum::backlog::BacklogEntry;
@@ -21,22 +21,34 @@ use crate::wire::WireEntry;
 
 impl Shared {
     /// Stores a write and waits for its quorum.
-    pub(crate) async fn write(&self, write: Write) -> Result<Written, WriteError> {
+    pub(crate) async fn write(&self, write: Write, durability: Durability) -> Result<Written, WriteError> {
         let started = Instant::now();
         let deadline = started + self.settings.limits.write_timeout;
         self.check_quorum(write.quorum)?;
-        match self.store_write(write, started) {
+        match self.store_write(write, durability, started) {
             Ok(stored) => self.replicated(stored, deadline).await,
             Err(NotStored::Refused(unavailable)) => Err(WriteError::Refused(unavailable)),
             Err(NotStored::Forbidden(failed, round)) => {
-                Err(Box::pin(self.settle(failed, round, deadline)).await)
+                Err(Box::pin(self.settle(failed, round, durability, deadline)).await)
             }
         }
     }
 
     /// Sends what was stored to all followers, and waits until its quorum holds it.
     pub(super) async fn replicated(&self, stored: Stored, deadline: Instant) -> Result<Written, WriteError> {
-        let Stored { version, quorum, mut answer } = stored;
+        let Stored { version, quorum, durability, .. } = stored;
+        let held = self.held_by_quorum(stored, deadline).await;
+        if durability == Durability::Memory {
+            return held;
+        }
+        match Box::pin(self.wait_synced(version, quorum, deadline)).await {
+            Ok(acks) => Ok(Written::here(version, acks, quorum)),
+            Err(acks) => Err(WriteError::Unknown { version, acks, quorum }),
+        }
+    }
+
+    async fn held_by_quorum(&self, stored: Stored, deadline: Instant) -> Result<Written, WriteError> {
+        let Stored { version, quorum, mut answer, .. } = stored;
         // Only now that the lock is released: each link takes it as soon as it wakes.
         self.wake_streams();
         if !self.waiting_reads.is_empty() {
@@ -64,7 +76,12 @@ impl Shared {
     }
 
     /// Makes all changes of one write at the leader, under the lock.
-    pub(super) fn store_write(&self, write: Write, now: Instant) -> Result<Stored, NotStored> {
+    pub(super) fn store_write(
+        &self,
+        write: Write,
+        durability: Durability,
+        now: Instant,
+    ) -> Result<Stored, NotStored> {
         let mut core = self.core.lock();
         self.check_serving(&core)?;
         // Read once, and under the lock: W may change at any other moment.
@@ -76,11 +93,12 @@ impl Shared {
         let forgotten = self.store.forgotten_through();
         let checked = Dependency::new(held.as_ref(), forgotten);
         if let Err(failed) = precondition(&write, held, forgotten) {
+            self.check_disks(&core, self.write_quorum(), durability)?;
             let round = self.ask_confirmation(&mut core);
             return Err(NotStored::Forbidden(failed, round));
         }
         let entry = Entry { key: write.key, version: core.version + 1, change: write.change };
-        self.check_admission(&core, (1, json_bytes(&entry)), quorum)?;
+        self.check_admission(&core, (1, json_bytes(&entry)), quorum, durability)?;
         self.check_capacity(slice::from_ref(&entry))?;
         // The write replaces what it was checked against. It can do without it, unless that was a part of a transaction, has an
         // idempotency record, or has dependencies itself. Nobody knows any more about an entry that has left the backlog.
@@ -93,7 +111,8 @@ impl Shared {
             Dependency::Version(version) if !is_entangled(version) => [].into(),
             _ => self.missing_somewhere(&core, &[checked]),
         };
-        let options = GroupOptions { quorum, depends_on, companion: None, is_traced: write.is_traced };
+        let options =
+            GroupOptions { quorum, durability, depends_on, companion: None, is_traced: write.is_traced };
         Ok(self.append(&mut core, [entry], options, now))
     }
 
@@ -103,15 +122,22 @@ impl Shared {
         &self,
         write: Write,
         retry: &RetryKey,
+        durability: Durability,
     ) -> Result<Result<Written, WriteError>, Write> {
         let started = Instant::now();
-        match self.store_once(&write, retry, started) {
+        match self.store_once(&write, retry, durability, started) {
             Some(stored) => Ok(self.replicated(stored, started + self.settings.limits.write_timeout).await),
             None => Err(write),
         }
     }
 
-    fn store_once(&self, write: &Write, retry: &RetryKey, now: Instant) -> Option<Stored> {
+    fn store_once(
+        &self,
+        write: &Write,
+        retry: &RetryKey,
+        durability: Durability,
+        now: Instant,
+    ) -> Option<Stored> {
         if write.if_version.is_some() || write.change.is_delete() {
             return None;
         }
@@ -126,10 +152,12 @@ impl Shared {
         let quorum = self.quorum_of(write.quorum);
         let version = core.version + 1;
         let entry = Entry { key: write.key.clone(), version, change: write.change.clone() };
-        self.check_admission(&core, (1, json_bytes(&entry) + companion.json_bytes_max()), quorum).ok()?;
+        self.check_admission(&core, (1, json_bytes(&entry) + companion.json_bytes_max()), quorum, durability)
+            .ok()?;
         self.check_capacity(slice::from_ref(&entry)).ok()?;
         let options = GroupOptions {
             quorum,
+            durability,
             depends_on: self.overwritten_record(&core, &write.key).into_iter().collect(),
             companion: Some(companion),
             is_traced: write.is_traced,
@@ -140,7 +168,8 @@ impl Shared {
     /// The dependency that keeps an unconditional write of `key` from overtaking an idempotent one that can still be lost. If only the
     /// later write survived this leader, a retry of the earlier one would be stored again, on top of it.
     pub(super) fn overwritten_record(&self, core: &Core, key: &str) -> Option<Dependency> {
-        let stable = self.stable(core);
+        // A power cut takes what is only in memory.
+        let stable = self.stable(core).min(self.kept(core));
         // Spares the lookup of the key while no idempotent request is in flight.
         if core.backlog.last_idempotent() <= stable {
             return None;
@@ -172,8 +201,10 @@ impl Shared {
         core: &Core,
         size: (usize, usize),
         quorum: usize,
+        durability: Durability,
     ) -> Result<(), Unavailable> {
         self.check_followers(core, quorum)?;
+        self.check_disks(core, quorum, durability)?;
         self.check_room(core, size)
     }
 
@@ -185,7 +216,7 @@ impl Shared {
         options: GroupOptions,
         now: Instant,
     ) -> Stored {
-        let GroupOptions { quorum, mut depends_on, companion, is_traced } = options;
+        let GroupOptions { quorum, durability, mut depends_on, companion, is_traced } = options;
         let entries = entries.into_iter();
         let group = Group { first: core.version + 1, last: core.version + entries.len() as u64 };
         assert!(group.first <= group.last, "Q15: a group without entries");
@@ -207,6 +238,9 @@ impl Shared {
             let is_sampled = is_last && (core.sampler.takes(version, now) || is_traced);
             if is_sampled {
                 self.begin_row(core, &entry.key, version, bytes, quorum, now);
+            }
+            if is_last {
+                self.note_stored(core, group, durability, is_sampled, now);
             }
             let depends_on = std::mem::take(&mut depends_on);
             core.backlog.append(BacklogEntry {
@@ -234,7 +268,7 @@ impl Shared {
             let unneeded = (core.backlog.floor() - 1).min(self.stable(core));
             self.store.drop_tombstones(unneeded);
         }
-        Stored { version: group.last, quorum, answer }
+        Stored { version: group.last, quorum, durability, answer }
     }
 
     /// Begins the row of a write, before any link can have sent its entry.
@@ -284,15 +318,16 @@ impl Shared {
         }
     }
 
-    /// Versions must stay within `MAX_TAIL` of what W followers hold, so that the next leader can skip all that this one
+    /// Versions must stay within `MAX_TAIL` of what W followers keep, so that the next leader can skip all that this one
     /// may have assigned; and a client that waits must not lose its place in the tally.
     fn check_room(&self, core: &Core, (count, bytes): (usize, usize)) -> Result<(), Unavailable> {
         let (version, stable) = (core.version + count as u64, self.stable(core));
-        if version - stable.min(version) > self.settings.limits.max_tail {
+        let kept = self.kept(core);
+        if version - kept.min(version) > self.settings.limits.max_tail {
             return Err(Unavailable::new(
                 Reason::TailFull,
                 format!(
-                    "WRITE_QUORUM followers hold every write up to {stable} only, MAX_TAIL ({}) behind: nothing was stored, \
+                    "WRITE_QUORUM followers hold every write up to {kept} only, MAX_TAIL ({}) behind: nothing was stored, \
                      try again when they have caught up",
                     self.settings.limits.max_tail
                 ),
@@ -319,9 +354,15 @@ impl Shared {
 
     /// A refusal that depends on a version is a read of that version. It is answered only once W followers hold the
     /// version and have confirmed this leader, so that no client is refused because of a write that is lost later.
-    async fn settle(&self, failed: FailedPrecondition, round: u64, deadline: Instant) -> WriteError {
+    async fn settle(
+        &self,
+        failed: FailedPrecondition,
+        round: u64,
+        durability: Durability,
+        deadline: Instant,
+    ) -> WriteError {
         let needed = self.write_quorum();
-        match self.wait_held(&[failed.dependency], round, needed, deadline).await {
+        match self.wait_settled(&[failed.dependency], round, (needed, durability), deadline).await {
             Ok(()) => failed.error,
             Err(Waited::Overloaded(unavailable) | Waited::NotServing(unavailable)) => {
                 WriteError::Refused(unavailable)
@@ -353,6 +394,8 @@ pub(super) fn serving_bits(members: &[Progress]) -> u64 {
 pub(super) struct GroupOptions {
     /// Followers that must hold it.
     pub quorum: usize,
+    /// Where they must hold it.
+    pub durability: Durability,
     /// A follower gets the group once it holds these. Otherwise it could survive what it was decided by.
     pub depends_on: Box<[Dependency]>,
     /// The record of its request, which goes with the last entry.
@@ -366,6 +409,7 @@ pub(super) struct Stored {
     pub version: Version,
     /// Followers that it waits for.
     pub quorum: usize,
+    pub durability: Durability,
     /// Gets the number of followers that hold it, once these are enough.
     pub answer: oneshot::Receiver<usize>,
 }

@@ -9,7 +9,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::Link;
 use crate::replication::diagnosis::{diagnose, diagnose_refusal};
-use crate::replication::quorum::leader::Phase;
+use crate::replication::quorum::leader::{Core, Phase};
 use crate::wire::{
     Addressee, CallError, Epoch, Header, HeartbeatReply, HeartbeatRequest, Incarnation, PeerPath,
     PromiseReply, PromiseRequest,
@@ -117,7 +117,7 @@ impl Link {
                 leader: self.shared.env.advertise.clone(),
                 membership: self.shared.membership_now(&core),
                 floor: core.backlog.floor(),
-                stable: self.shared.stable(&core),
+                stable: self.shared.final_version(&core),
                 serving: matches!(core.phase, Phase::Serving),
             };
             // Rounds asked for from here on are not confirmed by this heartbeat: it has left.
@@ -132,7 +132,8 @@ impl Link {
             )
             .await
         {
-            Ok(_) => {
+            Ok(reply) => {
+                self.shared.synced(self.index, to, reply.synced_through);
                 self.alive(to, round);
                 Ok(())
             }
@@ -147,7 +148,8 @@ impl Link {
     }
 
     async fn promise(&self, epoch: Epoch) -> Result<(), CallError> {
-        let request = PromiseRequest { epoch, leader: self.shared.env.advertise.clone() };
+        let cluster = self.shared.core.lock().disk_terms.cluster;
+        let request = PromiseRequest { epoch, leader: self.shared.env.advertise.clone(), cluster };
         let reply = self
             .call::<_, PromiseReply>(Addressee::Anyone, PeerPath::Promise, &request, self.heartbeat_timeout())
             .await;
@@ -173,6 +175,9 @@ impl Link {
             self.refuses(&mut core, problem);
             return;
         }
+        if let Err(problem) = self.claim_directory(&mut core, reply.directory) {
+            return self.refuses(&mut core, problem);
+        }
         if core.progress[self.index].incarnation().is_some_and(|known| known != reply.incarnation) {
             // Several promises may be in flight, and the follower may have restarted between two of them. What the earlier start
             // acknowledged is lost, so it must not count for writes that still wait.
@@ -182,9 +187,28 @@ impl Link {
             core.forget_addition(self.index);
         }
         core.progress[self.index].promised(reply.incarnation, reply.node_id.clone());
+        core.progress[self.index].set_directory(reply.directory);
         drop(core);
         self.wake().snapshot.notify_one();
         // It may have been down, and complete.
         self.wake().stream.notify_one();
+    }
+
+    /// Makes sure that a directory counts for one link only. One that has moved here from a follower that is gone leaves that link.
+    fn claim_directory(&self, core: &mut Core, directory: Option<Incarnation>) -> Result<(), String> {
+        for other in (0..core.progress.len()).filter(|other| *other != self.index && directory.is_some()) {
+            let progress = &core.progress[other];
+            if progress.directory() != directory || progress.incarnation().is_none() {
+                continue;
+            }
+            if progress.is_reachable() {
+                let url = &self.shared.links()[other].url;
+                return Err(format!(
+                    "runs on a copy of the DATA_DIR of {url}: start it with an empty directory"
+                ));
+            }
+            self.shared.forget(core, other);
+        }
+        Ok(())
     }
 }

@@ -1,9 +1,10 @@
-//! One link: the three tasks that keep one follower in step with the leader.
+//! One link: the four tasks that keep one follower in step with the leader.
 //!
 //! ```text
 //!   stream      sends entries, each after its own delay              state: Outbox (pure)
 //!   heartbeat   asks for promises, confirms the leader to readers    state: heartbeats in flight
 //!   snapshot    sends the whole store to a follower that the backlog cannot serve
+//!   sync        asks a follower with a disk for syncs
 //! ```
 //!
 //! The leader's knowledge of the follower is in [`super::progress`], behind the leader's lock. The tasks look at it, send a
@@ -16,6 +17,7 @@ pub(super) mod internals;
 mod outbox;
 mod snapshot;
 mod stream;
+mod sync;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +39,8 @@ pub(super) fn start(shared: &Arc<Shared>, index: usize) {
     tasks.spawn_until_stopped("link heartbeat", async move { heartbeat.beat().await });
     let snapshot = link();
     tasks.spawn_until_stopped("link snapshot", async move { snapshot.snapshots().await });
+    let sync = link();
+    tasks.spawn_until_stopped("link sync", async move { sync.syncs().await });
 }
 
 /// One task's view of its link.
@@ -79,7 +83,7 @@ impl Link {
                 // Another task of this link may have noticed the restart first, and the new start may have promised
                 // since.
                 if core.progress[self.index].incarnation() == Some(to) {
-                    tracing::info!(follower = %self.wake().url, "restarted: its store is empty");
+                    tracing::info!(follower = %self.wake().url, "restarted: it needs a snapshot");
                     self.shared.forget(&mut core, self.index);
                 }
                 self.wake().beat.notify_one();

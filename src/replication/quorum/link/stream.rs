@@ -67,7 +67,7 @@ impl Link {
     /// Writes the request of a batch that was taken under this hold of the lock, so that the backlog still has its entries. Copying a small
     /// entry costs no more than taking a reference to it would, and a large value is not copied.
     fn request(&self, core: &Core, batch: &Batch) -> Payload {
-        let (header, stable) = (Header { epoch: core.epoch, to: batch.to }, self.shared.stable(core));
+        let (header, stable) = (Header { epoch: core.epoch, to: batch.to }, self.shared.final_version(core));
         let mut writer = CompactWriter::replicate(header, core.backlog.floor(), stable, &batch.groups);
         for version in &batch.versions {
             let Some(kept) = core.backlog.get(*version) else {
@@ -114,6 +114,7 @@ impl Link {
                 // These versions, not `applied_through`: entries overtake one another, so the follower may hold them above
                 // a gap.
                 self.shared.acked(self.index, to, &versions, delivery.as_ref());
+                self.shared.synced(self.index, to, reply.synced_through);
                 return true;
             }
             Err(error) => error,

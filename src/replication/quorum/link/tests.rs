@@ -13,6 +13,7 @@ fn two_addresses_of_one_node_are_one_follower() {
     shared.forget(&mut shared.core.lock(), 1);
     let link = Link { shared: shared.clone(), index: 1 };
     let reply = |n| PromiseReply {
+        directory: None,
         ages: AgeReport::default(),
         status: Success::Success,
         node_id: "f".into(),
@@ -39,6 +40,7 @@ fn a_promise_of_a_new_start_forgets_the_acknowledgements() {
     ack(&shared, 1, version);
     let promised = shared.core.lock().epoch;
     link.promised(&PromiseReply {
+        directory: None,
         ages: AgeReport::default(),
         status: Success::Success,
         node_id: "f".into(),

@@ -146,9 +146,11 @@ mod tests {
                 requirements: Vec::new(),
                 loss_accepted: false,
                 restored_from: None,
+                disk: Default::default(),
             };
             let answer = |follower: &Held| {
                 let complete = CompleteState {
+                    is_stale: false,
                     data_epoch: EPOCH,
                     memberships: Vec::new(),
                     applied_through: follower.through,
@@ -156,7 +158,11 @@ mod tests {
                 };
                 (
                     follower.url.clone(),
-                    PromiseResponse { incarnation: follower.incarnation, complete: Some(complete) },
+                    PromiseResponse {
+                        directory: None,
+                        incarnation: follower.incarnation,
+                        complete: Some(complete),
+                    },
                 )
             };
             let answers = followers.iter().map(answer).collect();
@@ -195,6 +201,7 @@ mod tests {
         let history = [Entry { key: "k".into(), version: 1, change: Change::DELETE }];
         let held = follower(1, &history, &mut rng);
         let complete = |forgotten_through| CompleteState {
+            is_stale: false,
             data_epoch: EPOCH,
             memberships: Vec::new(),
             applied_through: 1,
@@ -209,10 +216,14 @@ mod tests {
             requirements: Vec::new(),
             loss_accepted: false,
             restored_from: None,
+            disk: Default::default(),
         };
         for (forgotten, is_there) in [(None, false), (Some(2), false), (Some(1), true)] {
-            let answer =
-                PromiseResponse { incarnation: held.incarnation, complete: Some(complete(forgotten)) };
+            let answer = PromiseResponse {
+                directory: None,
+                incarnation: held.incarnation,
+                complete: Some(complete(forgotten)),
+            };
             let answers = [(held.url.clone(), answer)].into();
             let mut additions = Additions::new(&adoption, &answers, &held.store, 9);
             assert_eq!(additions.forgotten_through, forgotten);

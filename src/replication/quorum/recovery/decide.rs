@@ -23,20 +23,34 @@
 //!
 //! While the W of a running leader changes, followers record both numbers, for the same reason
 //! (`leader/quorum_change.rs`).
+//!
+//! **Disks.** A follower that was loaded after an unclean stop is *stale*: it holds every `disk` write that it acknowledged, but perhaps
+//! not the last `memory` writes. So F − W + 1 followers must be *intact*, unless e had no `memory` writes. Failing that, all F must have
+//! answered and F − W + 1 have data: waiting cannot bring more, and the leader reports from which version writes may be missing. Stale
+//! data of an older epoch is no obstacle, because a follower syncs its snapshot before it counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::address::PeerUrl;
 use crate::store::Version;
-use crate::wire::{CompleteState, Epoch, Incarnation, Membership};
+use crate::wire::{CompleteState, DiskTerms, Epoch, Incarnation, Membership};
 
 /// A follower's answer to the request to promise the new epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PromiseResponse {
     /// The start of the follower that answered.
     pub incarnation: Incarnation,
+    /// The id of its data directory, if it has one.
+    pub directory: Option<Incarnation>,
     /// The state that it holds; `None` if it is blank.
     pub complete: Option<CompleteState>,
+}
+
+impl PromiseResponse {
+    /// The name of the follower's memory: that of its directory, which outlasts a restart, or else of its start.
+    pub(crate) fn identity(&self) -> Incarnation {
+        self.directory.unwrap_or(self.incarnation)
+    }
 }
 
 /// The next step of a recovery, after the answers so far.
@@ -70,6 +84,8 @@ pub(crate) struct Adoption {
     pub loss_accepted: bool,
     /// The backup that the cluster began with, if it began with one.
     pub restored_from: Option<String>,
+    /// What the new epoch inherits, with the `memory` writes that may be missing.
+    pub disk: DiskTerms,
 }
 
 /// Why the answers are not enough yet.
@@ -125,7 +141,7 @@ pub(crate) fn decide(
             return Decision::FirstStart;
         }
         let message = if unanswered.is_empty() {
-            "two addresses in FOLLOWERS lead to the same node: give each follower once".to_owned()
+            "two addresses in FOLLOWERS lead to the same node, or to copies of one DATA_DIR: give each follower once".to_owned()
         } else {
             let what = match answers.len() {
                 0 => "no follower has answered yet".to_owned(),
@@ -152,12 +168,14 @@ pub(crate) fn decide(
         return Decision::Wait(Wait { data_epoch, missing: unanswered, is_overdue: waited, message });
     }
 
+    let terms = || newest().filter_map(|(_, state)| Some(state.memberships.last()?.disk));
+    let mut may_lack_memory_writes = false;
     if !loss_accepted {
         for Membership { followers, write_quorum, never_synced, .. } in &requirements {
             let needed = followers.len() + 1 - write_quorum.min(&followers.len());
             assert!(needed >= 1, "Q10: a list of followers would be satisfied without an answer");
             let is_clear = |url: &PeerUrl, answer: &PromiseResponse| {
-                answer.complete.is_some() || never_synced.get(url) == Some(&answer.incarnation)
+                answer.complete.is_some() || never_synced.get(url) == Some(&answer.identity())
             };
             let have = distinct(followers, answers, is_clear);
             if have < needed {
@@ -166,7 +184,7 @@ pub(crate) fn decide(
                 let missing: Vec<PeerUrl> = followers.iter().filter(is_missing).cloned().collect();
                 let what = format!(
                     "{have} of {} followers answered with data; with WRITE_QUORUM {write_quorum} it takes {needed} to be \
-                     sure that no acknowledged write is missing",
+                     sure that no acknowledged write is missing, in memory or on disk",
                     followers.len(),
                 );
                 let message = match waited {
@@ -175,6 +193,15 @@ pub(crate) fn decide(
                 };
                 return Decision::Wait(Wait { data_epoch, missing, is_overdue: waited, message });
             }
+        }
+        if let Some(own) = requirements.last().filter(|_| !terms().all(|terms| terms.is_all_synced())) {
+            let has_enough_intact = has_enough_intact(own, data_epoch, answers);
+            let absent: Vec<PeerUrl> =
+                own.followers.iter().filter(|url| !answers.contains_key(url)).cloned().collect();
+            if !has_enough_intact && !absent.is_empty() {
+                return Decision::Wait(wait_for_intact(absent, data_epoch, waited));
+            }
+            may_lack_memory_writes = !has_enough_intact;
         }
         // The answers include every write that W followers hold. The others may hold writes that were acknowledged at a
         // smaller `quorum`.
@@ -189,10 +216,20 @@ pub(crate) fn decide(
     let base = newest().max_by_key(|(_, state)| state.applied_through);
     assert!(base.is_some() || loss_accepted, "Q10: a store would be lost although nobody accepted that");
     let others = newest().map(|(url, _)| url).filter(|url| base.is_none_or(|(base, _)| base != *url));
+    let applied_through = base.map_or(0, |(_, state)| state.applied_through);
+    let lost_before = terms().filter_map(|terms| terms.memory_lost_above);
+    let disk = DiskTerms {
+        // Data of 2e27b1b gets the name that a first start would have given it.
+        cluster: base.map(|_| terms().find_map(|terms| terms.cluster).unwrap_or(data_epoch.leader)),
+        memory_lost_above: lost_before.chain(may_lack_memory_writes.then_some(applied_through)).min(),
+        loss_accepted_in: terms().filter_map(|terms| terms.loss_accepted_in).max(),
+        ..new.disk
+    };
     Decision::Adopt(Adoption {
+        disk,
         base: base.map(|(url, _)| url.clone()),
         data_epoch,
-        applied_through: base.map_or(0, |(_, state)| state.applied_through),
+        applied_through,
         others: others.cloned().collect(),
         max_tail: requirements.iter().map(|membership| membership.max_tail).max().unwrap_or(new.max_tail),
         restored_from: newest()
@@ -202,6 +239,33 @@ pub(crate) fn decide(
         requirements: if loss_accepted { Vec::new() } else { requirements },
         loss_accepted,
     })
+}
+
+/// Returns true if F − W + 1 followers of `data_epoch` still hold all that they acknowledged in it.
+fn has_enough_intact(
+    own: &Membership,
+    data_epoch: Epoch,
+    answers: &BTreeMap<PeerUrl, PromiseResponse>,
+) -> bool {
+    let is_intact = |url: &PeerUrl, answer: &PromiseResponse| match &answer.complete {
+        Some(state) => !state.is_stale || state.data_epoch < data_epoch,
+        None => own.never_synced.get(url) == Some(&answer.identity()),
+    };
+    distinct(&own.followers, answers, is_intact) + own.write_quorum > own.followers.len()
+}
+
+/// Enough followers have data for every `disk` write, but those that are `missing` may hold `memory` writes that the others have lost.
+fn wait_for_intact(missing: Vec<PeerUrl>, data_epoch: Epoch, waited: bool) -> Wait {
+    let mut message = format!(
+        "every disk write is here, but followers did not stop cleanly, and their last memory writes may be only at {}",
+        list(&missing)
+    );
+    if waited {
+        message += &format!(
+            ". Start those. Only if they will never come back: quorate recover --accept-loss {data_epoch}"
+        );
+    }
+    Wait { data_epoch, missing, is_overdue: waited, message }
 }
 
 /// Advice about followers that do not answer or have lost their memory: the mildest remedy first.
@@ -223,7 +287,7 @@ fn list(urls: &[PeerUrl]) -> String {
     urls.iter().map(PeerUrl::as_str).collect::<Vec<_>>().join(", ")
 }
 
-/// Different nodes of `followers` whose answer is as wanted: two addresses of one node count once.
+/// Different nodes of `followers` whose answer is as wanted: two addresses of one node, or copies of one directory, count once.
 fn distinct(
     followers: &[PeerUrl],
     answers: &BTreeMap<PeerUrl, PromiseResponse>,
@@ -231,7 +295,7 @@ fn distinct(
 ) -> usize {
     let answered = followers.iter().filter_map(|url| Some((url, answers.get(url)?)));
     let wanted = answered.filter(|(url, answer)| wanted(url, answer));
-    wanted.map(|(_, answer)| answer.incarnation).collect::<BTreeSet<_>>().len()
+    wanted.map(|(_, answer)| answer.identity()).collect::<BTreeSet<_>>().len()
 }
 
 #[cfg(test)]
@@ -254,6 +318,7 @@ mod tests {
             revision: 0,
             never_synced: BTreeMap::new(),
             restored_from: None,
+            disk: Default::default(),
         }
     }
 
@@ -268,16 +333,20 @@ mod tests {
         memberships: &[Membership],
     ) -> (PeerUrl, PromiseResponse) {
         let complete = CompleteState {
+            is_stale: false,
             data_epoch: epoch(number),
             memberships: memberships.to_vec(),
             applied_through,
             forgotten_through: Some(0),
         };
-        (url(n), PromiseResponse { incarnation: Incarnation(n as u64), complete: Some(complete) })
+        (
+            url(n),
+            PromiseResponse { directory: None, incarnation: Incarnation(n as u64), complete: Some(complete) },
+        )
     }
 
     fn blank(n: usize) -> (PeerUrl, PromiseResponse) {
-        (url(n), PromiseResponse { incarnation: Incarnation(n as u64), complete: None })
+        (url(n), PromiseResponse { directory: None, incarnation: Incarnation(n as u64), complete: None })
     }
 
     fn decide_all(new: &Membership, answers: Vec<(PeerUrl, PromiseResponse)>, waited: bool) -> Decision {
@@ -418,7 +487,14 @@ mod tests {
             let blanks = |number| {
                 let answers = new.followers[1..].iter().zip([3u64, 4]);
                 let answers = answers.map(move |(url, n)| {
-                    (url.clone(), PromiseResponse { incarnation: Incarnation(n + number), complete: None })
+                    (
+                        url.clone(),
+                        PromiseResponse {
+                            directory: None,
+                            incarnation: Incarnation(n + number),
+                            complete: None,
+                        },
+                    )
                 });
                 answers.collect::<Vec<_>>()
             };
@@ -482,6 +558,79 @@ mod tests {
         let Decision::Adopt(adoption) = with(epoch(9)) else { panic!("accepted") };
         assert!(adoption.loss_accepted && adoption.requirements.is_empty());
         assert_eq!(adoption.base, Some(url(0)));
+    }
+
+    fn stale((url, mut answer): (PeerUrl, PromiseResponse)) -> (PeerUrl, PromiseResponse) {
+        answer.complete.iter_mut().for_each(|state| state.is_stale = true);
+        (url, answer)
+    }
+
+    fn lost_above(decision: Decision) -> Option<Version> {
+        let Decision::Adopt(adoption) = decision else { panic!("{decision:?}") };
+        adoption.disk.memory_lost_above
+    }
+
+    /// Shows Q24.
+    #[test]
+    fn stale_followers_do_not_stand_in_for_one_that_may_hold_memory_writes() {
+        let new = membership(0..3, 2);
+        let m = [new.clone()];
+        let two = vec![holder(0, 9, 5, &m), stale(holder(1, 9, 4, &m))];
+        let Decision::Wait(wait) = decide_all(&new, two.clone(), true) else {
+            panic!("the third may have more")
+        };
+        assert!(wait.message.contains("every disk write is here") && wait.missing == [url(2)], "{wait:?}");
+        assert_eq!(lost_above(decide_all(&new, [two, vec![holder(2, 9, 7, &m)]].concat(), true)), None);
+        let older = vec![holder(0, 10, 5, &m), stale(holder(1, 9, 4, &m))];
+        assert_eq!(lost_above(decide_all(&new, older, true)), None, "it never counted in epoch 10");
+    }
+
+    /// Shows Q24.
+    #[test]
+    fn after_a_power_cut_of_all_the_stale_followers_give_their_data() {
+        let new = membership(0..3, 2);
+        let m = [new.clone()];
+        let answers = vec![stale(holder(0, 9, 5, &m)), stale(holder(1, 9, 6, &m)), blank(2)];
+        assert_eq!(lost_above(decide_all(&new, answers, false)), Some(6));
+        assert!(
+            waits(&decide_all(&new, vec![stale(holder(0, 9, 5, &m)), blank(1), blank(2)], true)),
+            "W disks are lost"
+        );
+    }
+
+    /// Shows Q24.
+    #[test]
+    fn without_memory_writes_a_stale_follower_lacks_nothing() {
+        let terms = |has_memory_writes| {
+            let disk = DiskTerms {
+                durability: crate::mode::Durability::Disk,
+                has_memory_writes,
+                ..DiskTerms::default()
+            };
+            [Membership { disk, ..membership(0..3, 2) }]
+        };
+        let decide = |second| {
+            let answers = vec![stale(holder(0, 9, 5, &terms(false))), stale(holder(1, 9, 6, &terms(second)))];
+            decide_all(&membership(0..3, 2), answers, true)
+        };
+        assert_eq!(lost_above(decide(false)), None);
+        assert!(waits(&decide(true)));
+    }
+
+    #[test]
+    fn a_directory_is_one_follower_whatever_its_start_or_its_copies() {
+        let on = |directory, (url, answer): (PeerUrl, PromiseResponse)| {
+            (url, PromiseResponse { directory: Some(Incarnation(directory)), ..answer })
+        };
+        let new = membership(0..2, 1);
+        let m = [Membership { never_synced: [(url(1), Incarnation(71))].into(), ..new.clone() }];
+        assert!(!waits(&decide_all(&new, vec![on(70, holder(0, 9, 0, &m)), on(71, blank(1))], true)));
+        assert!(waits(&decide_all(&new, vec![on(70, holder(0, 9, 0, &m)), on(72, blank(1))], true)));
+        assert!(waits(&decide_all(
+            &new,
+            vec![on(70, holder(0, 9, 0, &m)), on(70, holder(1, 9, 0, &m))],
+            true
+        )));
     }
 
     proptest! {

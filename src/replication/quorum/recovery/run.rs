@@ -20,6 +20,7 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::addition::Additions;
+use super::cluster::without_foreign;
 use super::decide::{Adoption, Decision, PromiseResponse, decide};
 use crate::address::PeerUrl;
 use crate::observe::REPEATED;
@@ -27,12 +28,14 @@ use crate::replication::backup::version_after_loss;
 use crate::replication::diagnosis::{diagnose, diagnose_refusal, needs_operator};
 use crate::replication::quorum::backlog::Backlog;
 use crate::replication::quorum::leader::{Adopted, LinkHandle, Phase, QuorumRequirement, Shared};
-use crate::replication::quorum::link;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::quorum::tally::Tally;
+use crate::replication::quorum::{PossibleLoss, link};
 use crate::store::backup::Summary;
 use crate::store::{Ages, Version};
-use crate::wire::{Addressee, CallError, Epoch, Membership, PeerPath, PromiseReply, PromiseRequest, call};
+use crate::wire::{
+    Addressee, CallError, DiskTerms, Epoch, Membership, PeerPath, PromiseReply, PromiseRequest, call,
+};
 
 /// Times that a leader that starts outbids a higher epoch before it takes itself for deposed.
 const OUTBIDS_MAX: u32 = 8;
@@ -92,7 +95,16 @@ impl<'a> Recovery<'a> {
             // command.
             let accepted = self.shared.core.lock().accepted_loss;
             let waited = Instant::now() >= give_up_waiting_at;
-            match decide(&self.shared.membership, &self.asked, &self.answers, waited, accepted) {
+            let decision = match without_foreign(&self.answers, waited) {
+                Ok(answers) => {
+                    for url in self.newly_named(&answers, waited) {
+                        asking.push(self.request_promise(url, false));
+                    }
+                    decide(&self.shared.membership, &self.asked, &answers, waited, accepted)
+                }
+                Err(wait) => Decision::Wait(wait),
+            };
+            match decision {
                 Decision::FirstStart => return self.begin_first(None).await,
                 // An operator gave up what only the missing followers may hold, and the others hold nothing.
                 Decision::Adopt(adoption) if adoption.base.is_none() => {
@@ -138,6 +150,20 @@ impl<'a> Recovery<'a> {
         }
     }
 
+    /// The followers that the answers name and that were not asked yet. Those of a directory wait until its cluster is known to be this
+    /// one: a promise would depose the leader of another cluster.
+    fn newly_named(
+        &mut self,
+        answers: &BTreeMap<PeerUrl, PromiseResponse>,
+        waited: bool,
+    ) -> BTreeSet<PeerUrl> {
+        let is_known = waited || self.shared.membership.followers.iter().all(|url| answers.contains_key(url));
+        let trusted = answers.values().filter(|answer| is_known || answer.directory.is_none());
+        let memberships = trusted.flat_map(|answer| &answer.complete).flat_map(|state| &state.memberships);
+        let named = memberships.flat_map(|membership| &membership.followers);
+        named.filter(|url| self.asked.insert((*url).clone())).cloned().collect()
+    }
+
     /// Asks a follower to follow this epoch and no lower one.
     fn request_promise(&self, url: PeerUrl, after_wait: bool) -> impl Future<Output = Asked> + use<'a> {
         let (shared, epoch) = (self.shared, self.epoch);
@@ -147,7 +173,7 @@ impl<'a> Recovery<'a> {
         let deadline = limits.down_after() * self.promise_timeout_factor;
         async move {
             sleep(wait).await;
-            let request = PromiseRequest { epoch, leader: shared.env.advertise.clone() };
+            let request = PromiseRequest { epoch, leader: shared.env.advertise.clone(), cluster: None };
             let transport = &*shared.env.transport;
             let reply = call(transport, &url, Addressee::Anyone, PeerPath::Promise, &request, deadline).await;
             (url, epoch, reply)
@@ -160,20 +186,17 @@ impl<'a> Recovery<'a> {
             // It has promised an epoch that this leader has outbid since.
             _ if epoch != self.epoch => Ok(vec![(url, false)]),
             Ok(reply) => {
-                let memberships = reply.complete.iter().flat_map(|state| &state.memberships);
-                let named: BTreeSet<PeerUrl> =
-                    memberships.flat_map(|membership| membership.followers.iter().cloned()).collect();
-                let incarnation = reply.incarnation;
+                let PromiseReply { incarnation, directory, .. } = reply;
                 tracing::debug!(follower = %url, state = ?reply.complete, "promised");
                 self.record(&url, |progress| {
                     progress.promised(incarnation, reply.node_id);
+                    progress.set_directory(directory);
                     progress.record_contact(Instant::now());
                 });
                 self.ages.insert(url.clone(), Ages::of(&reply.ages, Instant::now()));
-                self.answers.insert(url, PromiseResponse { incarnation, complete: reply.complete });
-                let new: Vec<PeerUrl> = named.difference(&self.asked).cloned().collect();
-                self.asked.extend(new.iter().cloned());
-                Ok(new.into_iter().map(|url| (url, false)).collect())
+                self.answers
+                    .insert(url, PromiseResponse { incarnation, directory, complete: reply.complete });
+                Ok(Vec::new())
             }
             Err(CallError::Refused(refusal)) => match refusal.promised {
                 Some(promised) if promised > self.epoch => {
@@ -272,11 +295,11 @@ impl<'a> Recovery<'a> {
             }
             Some(from) => Err(format!(
                 "RESTORE_FROM names a backup with sha256 {wanted}, but this cluster began from another one, {from}: nothing \
-                 was changed; leave RESTORE_FROM out, or start all followers with empty memories"
+                 was changed; leave RESTORE_FROM out, or start all followers blank: restarted, and with an empty DATA_DIR if they have one"
             )),
             None => Err(
                 "RESTORE_FROM begins a new cluster, and the followers hold data already: nothing was changed; leave \
-                 RESTORE_FROM out, or start all followers with empty memories"
+                 RESTORE_FROM out, or start all followers blank: restarted, and with an empty DATA_DIR if they have one"
                     .to_owned(),
             ),
         }
@@ -327,6 +350,12 @@ impl<'a> Recovery<'a> {
         if let Some(adoption) = adoption.filter(|adoption| adoption.base.is_some()) {
             core.restored_from.clone_from(&adoption.restored_from);
         }
+        core.disk_terms = self.disk_terms(adoption);
+        core.possible_loss =
+            core.disk_terms.memory_lost_above.map(|above| PossibleLoss { from: above + 1, through: version });
+        if let Some(loss) = core.possible_loss {
+            tracing::warn!("{loss}");
+        }
         core.waiting_for = None;
         core.adopted = adoption.map(|adoption| Adopted {
             data_epoch: adoption.data_epoch,
@@ -353,6 +382,16 @@ impl<'a> Recovery<'a> {
         }
     }
 
+    /// What this epoch records about disks.
+    fn disk_terms(&self, adoption: Option<&Adoption>) -> DiskTerms {
+        let mut terms = adoption.map_or(self.shared.membership.disk, |adoption| adoption.disk);
+        terms.cluster.get_or_insert(self.shared.incarnation);
+        if adoption.is_some_and(|adoption| adoption.loss_accepted) {
+            terms.loss_accepted_in = Some(self.epoch);
+        }
+        terms
+    }
+
     /// The followers, then those of earlier lists that are not the same node under another address.
     fn link_urls(&self, requirements: &[Membership]) -> Vec<PeerUrl> {
         let mut urls = self.shared.membership.followers.clone();
@@ -365,7 +404,7 @@ impl<'a> Recovery<'a> {
     }
 
     fn index_of(&self, url: &PeerUrl, urls: &[PeerUrl]) -> Option<usize> {
-        let incarnation = |url: &PeerUrl| self.answers.get(url).map(|answer| answer.incarnation);
+        let incarnation = |url: &PeerUrl| self.answers.get(url).map(PromiseResponse::identity);
         let is_same = |other: &PeerUrl| {
             other == url || incarnation(other).is_some_and(|other| incarnation(url) == Some(other))
         };

@@ -31,7 +31,7 @@ impl Follower {
 
     /// Looks a key up in the last complete store.
     pub(crate) fn peek(&self, key: &str) -> Result<PeekReply, Refusal> {
-        let Some(complete) = &self.complete else {
+        let Some(complete) = self.served() else {
             return self
                 .refuse(RefusalReason::Unavailable, "this node has never been complete since its start");
         };

@@ -137,8 +137,11 @@ impl Follower {
                         store,
                         forgotten_at_start: forgotten_through,
                         is_former: stage.is_former,
+                        is_loaded: false,
+                        is_stale: false,
                     });
                     replaced = before.filter(|_| !stage.is_addition);
+                    self.keep_if_given_up(replaced.as_ref());
                     self.watches.replace(stage.feed);
                     if let Some(complete) = &self.complete {
                         // Its own ages may be of another history.

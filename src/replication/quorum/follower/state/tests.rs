@@ -82,6 +82,7 @@ fn membership(write_quorum: usize) -> Membership {
         revision: 0,
         never_synced: BTreeMap::new(),
         restored_from: None,
+        disk: Default::default(),
     }
 }
 
@@ -96,7 +97,7 @@ fn invalid() -> WireEntry {
 }
 
 fn promise(follower: &mut Follower, number: u64) -> Result<PromiseReply, Refusal> {
-    follower.promise(PromiseRequest { epoch: epoch(number), leader: url("leader") })
+    follower.promise(PromiseRequest { cluster: None, epoch: epoch(number), leader: url("leader") })
 }
 
 fn replicate(
@@ -106,8 +107,10 @@ fn replicate(
     entries: &[Entry],
 ) -> Result<ReplicateReply, Refusal> {
     let entries = entries.iter().cloned().map(WireEntry::from).collect();
-    follower
-        .replicate(ReplicateRequest { header, floor, stable: 0, groups: Vec::new(), entries }, Instant::now())
+    follower.replicate(
+        ReplicateRequest { sync_through: None, header, floor, stable: 0, groups: Vec::new(), entries },
+        Instant::now(),
+    )
 }
 
 fn heartbeat(header: Header, floor: Version, serving: bool) -> HeartbeatRequest {
@@ -246,7 +249,7 @@ proptest! {
         for mut follower in [complete(2, 5, &[entry(1, 3, true)]), staging()] {
             let before = whole(&follower);
             let groups = Vec::new();
-            let request = ReplicateRequest { header: header(2), floor: 99, stable: 0, groups, entries: wire.clone() };
+            let request = ReplicateRequest { sync_through: None, header: header(2), floor: 99, stable: 0, groups, entries: wire.clone() };
             prop_assert_eq!(follower.replicate(request, Instant::now()).unwrap_err().reason, RefusalReason::InvalidRequest);
             prop_assert_eq!(whole(&follower), before);
         }
@@ -265,7 +268,14 @@ fn a_group_that_is_not_whole_is_refused() {
     let batch = |groups: &[(Version, Version)], versions: &[Version]| {
         let entries = versions.iter().map(|version| WireEntry::from(entry(*version as u8, *version, true)));
         let groups = groups.iter().copied().map(Group::from).collect();
-        ReplicateRequest { header: header(2), floor: 1, stable: 0, groups, entries: entries.collect() }
+        ReplicateRequest {
+            sync_through: None,
+            header: header(2),
+            floor: 1,
+            stable: 0,
+            groups,
+            entries: entries.collect(),
+        }
     };
     let mut follower = complete(2, 5, &[]);
     let before = whole(&follower);
@@ -336,7 +346,7 @@ fn a_promise_is_kept() {
         let refusal = promise(&mut follower, number).unwrap_err();
         assert_eq!((refusal.reason, refusal.promised), (RefusalReason::StaleEpoch, Some(epoch(2))));
     }
-    let zero = PromiseRequest { epoch: Epoch::ZERO, leader: url("leader") };
+    let zero = PromiseRequest { cluster: None, epoch: Epoch::ZERO, leader: url("leader") };
     assert!(blank().promise(zero).is_err(), "nobody's epoch");
     assert_eq!(whole(&follower), before);
 }

@@ -16,6 +16,7 @@ fn membership(followers: impl IntoIterator<Item = usize>, write_quorum: usize) -
         revision: 0,
         never_synced: BTreeMap::new(),
         restored_from: None,
+        disk: Default::default(),
     }
 }
 
@@ -29,14 +30,16 @@ fn adoption(requirements: Vec<Membership>, loss_accepted: bool) -> Adoption {
         requirements,
         loss_accepted,
         restored_from: None,
+        disk: Default::default(),
     }
 }
 
 /// Followers 0 to 5 have answered, each under the address of its own.
 fn recovery(shared: &Arc<Shared>) -> Recovery<'_> {
     let mut recovery = Recovery::new(shared);
-    recovery.answers =
-        (0..6).map(|n| (url(n), PromiseResponse { incarnation: incarnation(n), complete: None })).collect();
+    recovery.answers = (0..6)
+        .map(|n| (url(n), PromiseResponse { directory: None, incarnation: incarnation(n), complete: None }))
+        .collect();
     recovery
 }
 
@@ -106,6 +109,7 @@ async fn a_recovering_leader_reports_its_followers() {
 
     let epoch = recovery.epoch;
     let promise = |n| PromiseReply {
+        directory: None,
         ages: AgeReport::default(),
         status: Success::Success,
         node_id: format!("f{n}"),
@@ -148,7 +152,9 @@ async fn the_same_node_under_another_address_gets_one_link() {
     let shared = recovering(2, 1, 10);
     let mut recovery = recovery(&shared);
     // Follower 5 of the old list is what the new one calls 1.
-    recovery.answers.insert(url(5), PromiseResponse { incarnation: incarnation(1), complete: None });
+    recovery
+        .answers
+        .insert(url(5), PromiseResponse { directory: None, incarnation: incarnation(1), complete: None });
     recovery.begin(Some(&adoption(vec![membership([0, 5], 2)], false)));
     assert_eq!(shared.links().len(), 2);
     assert_eq!(shared.core.lock().requirements[0].links, [0, 1]);

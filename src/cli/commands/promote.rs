@@ -1,0 +1,138 @@
+//! `quorate promote`: becomes a leader in place of one that is gone. A leader has no data, so its settings are all that it needs.
+
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::time::Duration;
+
+use clap::Args;
+use futures::future::join_all;
+use serde::Deserialize;
+
+use crate::cli::output::{printable, remark, shell_word};
+use crate::cli::process::child::own_program;
+use crate::cli::target::{Effect, QueryParams, Target, Token, is_success, not_understood, refused};
+use crate::cli::{CliError, print};
+use crate::config::env_value;
+use crate::wire::{HttpClient, PeerUrl};
+
+/// The time that the old leader and the other followers have to respond.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A follower that has heard from the old leader within this time shows that it still runs, even if it cannot be reached from here.
+const SILENCE_MIN_MS: u64 = 1_000;
+/// The settings in a follower's environment that name the follower itself.
+const OF_FOLLOWER: [&str; 6] = ["NODE_ID", "SERVER_ID", "PORT", "ADVERTISE", "ADVERTISE_CLIENT", "DATA_DIR"];
+
+/// Arguments of `promote`.
+#[derive(Args)]
+#[command(long_about = "Quorum mode: run a replacement for a leader whose machine is gone.\n\n\
+    --url names a follower, which knows FOLLOWERS, WRITE_QUORUM, MAX_TAIL and DURABILITY. This process then becomes `quorate serve` with \
+    these settings, unless the environment has others, and recovers the data from the followers. It refuses while the old leader \
+    responds, or a follower still hears from it.")]
+pub(crate) struct PromoteArgs {
+    /// The new leader's port [default: PORT, or 5000]
+    #[arg(long)]
+    port: Option<u16>,
+    /// The address at which others reach the new leader, as ADVERTISE
+    #[arg(long, value_name = "HOST:PORT", value_parser = PeerUrl::parse)]
+    advertise: Option<PeerUrl>,
+    /// Print the settings for the new leader, and do not start it
+    #[arg(long)]
+    print: bool,
+    #[command(flatten)]
+    token: Token,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// The fields of `/health` that matter here.
+#[derive(Deserialize)]
+struct Health {
+    mode: String,
+    role: String,
+    leader: Option<String>,
+    leader_client_url: Option<String>,
+    last_contact_ms: Option<u64>,
+    leader_settings: Option<LeaderSettings>,
+}
+
+#[derive(Deserialize)]
+struct LeaderSettings {
+    followers: Vec<String>,
+    write_quorum: usize,
+    max_tail: u64,
+    durability: String,
+}
+
+pub(crate) async fn promote(args: PromoteArgs) -> Result<(), CliError> {
+    let response = args.target.get("/health", QueryParams::default()).await?;
+    if !is_success(&response) {
+        return Err(refused(&response, Effect::Read));
+    }
+    let health: Health = serde_json::from_slice(&response.body)
+        .map_err(|error| not_understood(&response, &error, Effect::Read))?;
+    let known = match &health.leader_settings {
+        _ if health.mode != "quorum" => {
+            return Err(CliError::Usage("in raft mode the members elect a new leader themselves".into()));
+        }
+        _ if health.role == "leader" => return Err(still_runs("--url is a leader, and it responds")),
+        Some(known) => known,
+        None => {
+            let message = "this follower does not know its cluster: it is blank, or runs an older release; ask another one";
+            return Err(CliError::Failed(message.into()));
+        }
+    };
+    check_gone(&health, known).await?;
+    let mut settings = vec![("ROLE", "leader".to_owned())];
+    let inherited = [
+        ("FOLLOWERS", known.followers.join(",")),
+        ("WRITE_QUORUM", known.write_quorum.to_string()),
+        ("MAX_TAIL", known.max_tail.to_string()),
+        ("DURABILITY", known.durability.clone()),
+    ];
+    // A follower's environment says nothing about its leader: it may hold anything that a follower ignores.
+    let is_beside_follower = env_value("ROLE").as_deref() == Some("follower");
+    let own = |name| env_value(name).filter(|_| !is_beside_follower);
+    settings.extend(inherited.map(|(name, value)| (name, own(name).unwrap_or(value))));
+    settings.extend(args.port.map(|port| ("PORT", port.to_string())));
+    settings.extend(args.advertise.map(|url| ("ADVERTISE", url.authority().to_owned())));
+    let words: Vec<String> =
+        settings.iter().map(|(name, value)| format!("{name}={}", shell_word(value))).collect();
+    if args.print {
+        return print(&format!("{}\n", words.join("\n")));
+    }
+    remark(&format!("the old leader does not respond: starting a new one with {}", words.join(" ")));
+    let mut serve = Command::new(own_program());
+    for name in OF_FOLLOWER.into_iter().filter(|_| is_beside_follower) {
+        serve.env_remove(name);
+    }
+    let error =
+        serve.arg("serve").envs(settings).envs(args.token.get().map(|token| ("CLUSTER_TOKEN", token))).exec();
+    Err(CliError::Failed(format!("cannot start the leader: {error}")))
+}
+
+/// Fails if the old leader responds, or if any follower hears from a leader.
+async fn check_gone(follower: &Health, known: &LeaderSettings) -> Result<(), CliError> {
+    let client = HttpClient::new(PROBE_TIMEOUT, None).map_err(CliError::Failed)?;
+    let ask = async |url: &String| {
+        let response = client.get(&format!("{url}/health"), &[]).await.ok()?;
+        Some((url.clone(), serde_json::from_slice::<Health>(&response.body).ok()?))
+    };
+    let urls = follower.leader.iter().chain(&follower.leader_client_url).chain(&known.followers);
+    let others: Vec<(String, Health)> = join_all(urls.map(ask)).await.into_iter().flatten().collect();
+    if let Some((url, _)) =
+        others.iter().find(|(_, health)| health.mode == "quorum" && health.role == "leader")
+    {
+        return Err(still_runs(&format!("the leader at {} responds", printable(url))));
+    }
+    let mut followers = others.iter().map(|(_, health)| health).chain([follower]);
+    match followers.find_map(|health| health.last_contact_ms.filter(|ms| *ms < SILENCE_MIN_MS)) {
+        Some(ms) => Err(still_runs(&format!("a follower has heard from its leader {ms} ms ago"))),
+        None => Ok(()),
+    }
+}
+
+fn still_runs(evidence: &str) -> CliError {
+    CliError::Failed(format!(
+        "{evidence}: nothing was started. Two leaders at once may lose writes; stop the old one, or try again in a moment"
+    ))
+}

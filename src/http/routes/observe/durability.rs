@@ -1,0 +1,100 @@
+//! What `/health` and `/predict` say about the disks of quorum mode.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::replication::quorum::{LeaderDurability, PossibleLoss};
+use crate::wire::Membership;
+
+/// Writes that a median needs, and that a 95th percentile needs.
+const MEDIAN_WRITES_MIN: usize = 5;
+const P95_WRITES_MIN: usize = 40;
+
+/// The followers' disks, as the leader sees them.
+#[derive(Serialize, ToSchema)]
+pub(super) struct DurabilityResponse {
+    /// `DURABILITY`: `memory` or `disk`
+    default: &'static str,
+    /// Followers with a disk that are up and complete.
+    disks: usize,
+    /// `WRITE_QUORUM` followers have synced every version up to this one.
+    synced_version: u64,
+    /// Present if followers lost their memory together with the last leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    possible_loss: Option<PossibleLossResponse>,
+}
+
+/// The versions among which `memory` writes may be missing. No `disk` write is.
+#[derive(Serialize, ToSchema)]
+struct PossibleLossResponse {
+    from_version: u64,
+    through_version: u64,
+    message: String,
+}
+
+impl From<&LeaderDurability> for DurabilityResponse {
+    fn from(leader: &LeaderDurability) -> DurabilityResponse {
+        let response = |loss: PossibleLoss| PossibleLossResponse {
+            from_version: loss.from,
+            through_version: loss.through,
+            message: loss.to_string(),
+        };
+        DurabilityResponse {
+            default: leader.default.as_str(),
+            disks: leader.disks_up,
+            synced_version: leader.synced_version,
+            possible_loss: leader.possible_loss.map(response),
+        }
+    }
+}
+
+/// The settings of a follower's last leader, for `quorate promote`.
+#[derive(Serialize, ToSchema)]
+pub(super) struct LeaderSettingsResponse {
+    followers: Vec<String>,
+    write_quorum: usize,
+    max_tail: u64,
+    /// `memory` or `disk`
+    durability: &'static str,
+}
+
+impl From<Membership> for LeaderSettingsResponse {
+    fn from(terms: Membership) -> LeaderSettingsResponse {
+        LeaderSettingsResponse {
+            followers: terms.followers.iter().map(ToString::to_string).collect(),
+            write_quorum: terms.largest_quorum(),
+            max_tail: terms.max_tail,
+            durability: terms.disk.durability.as_str(),
+        }
+    }
+}
+
+/// The latency at the leader of a `disk` write with this quorum, under the present load.
+#[derive(Serialize, ToSchema)]
+pub(super) struct DiskLatencyResponse {
+    quorum: usize,
+    /// The recent writes whose syncs were timed.
+    writes: usize,
+    p50_ms: f64,
+    /// `null` with too few writes.
+    p95_ms: Option<f64>,
+}
+
+impl DiskLatencyResponse {
+    /// For each quorum that has enough `times`, which ascend.
+    pub(super) fn of(times: &[Vec<Duration>]) -> Vec<DiskLatencyResponse> {
+        let response = |(quorum, times): (usize, &Vec<Duration>)| {
+            let writes = times.len();
+            let ms = |percent: usize| times[(writes * percent).div_ceil(100) - 1].as_micros() as f64 / 1e3;
+            (writes >= MEDIAN_WRITES_MIN).then(|| DiskLatencyResponse {
+                quorum,
+                writes,
+                p50_ms: ms(50),
+                p95_ms: (writes >= P95_WRITES_MIN).then(|| ms(95)),
+            })
+        };
+        (1..).zip(times).filter_map(response).collect()
+    }
+}

@@ -1,0 +1,154 @@
+//! The messages that a follower receives: each goes to the pure state, and to the disk if there is one.
+
+use bytes::Bytes;
+use tokio::time::{Instant, timeout_at};
+
+use super::super::disk::Message;
+use super::super::state::Follower;
+use super::FollowerNode;
+use crate::replication::diagnosis::wrong_mode;
+use crate::replication::hash_check::PeekOrHash;
+use crate::store::Version;
+use crate::tasks::spawn_background_thread;
+use crate::wire::{
+    Header, HeartbeatReply, HeartbeatRequest, PeerPath, PromiseReply, Refusal, RefusalReason, ReplicateReply,
+    ReplicateRequest, SnapshotPart, SnapshotRequest, Success, encode, parse_message,
+};
+
+impl FollowerNode {
+    /// Each message is parsed before the lock is taken: reads must not wait for that.
+    pub(crate) async fn handle(&self, path: PeerPath, body: &[u8]) -> Result<Bytes, Refusal> {
+        match path {
+            PeerPath::Replicate => self.replicate(body).await,
+            // In a box: this future is copied for every batch of entries.
+            _ => Box::pin(self.handle_other(path, body)).await,
+        }
+    }
+
+    async fn replicate(&self, body: &[u8]) -> Result<Bytes, Refusal> {
+        let arrived_at = Instant::now();
+        let request: ReplicateRequest = parse_message(body)?;
+        let header = request.header;
+        if let Some(through) = request.sync_through.filter(|_| request.entries.is_empty()) {
+            return Box::pin(self.sync(header, through)).await;
+        }
+        if let Some(disk) = &self.disk {
+            Box::pin(disk.make_room()).await?;
+        }
+        let reply =
+            self.accept((Message::Replicate, body), |follower| follower.replicate(request, arrived_at))?;
+        let applied_in_us = u64::try_from(arrived_at.elapsed().as_micros()).ok();
+        Ok(ReplicateReply { applied_in_us, synced_through: self.synced_through(header), ..reply }.to_json())
+    }
+
+    /// Syncs once every version up to `through` is here. The request leaves with the write, so it may overtake the entries.
+    async fn sync(&self, header: Header, through: Version) -> Result<Bytes, Refusal> {
+        let deadline = Instant::now() + self.limits.heartbeat_interval;
+        let applied_through = loop {
+            let changed = self.changed.notified();
+            let applied_through = {
+                let follower = &self.core.lock().follower;
+                follower.check_header(&header)?;
+                follower.applied_through()
+            };
+            if applied_through >= through || timeout_at(deadline, changed).await.is_err() {
+                break applied_through;
+            }
+        };
+        if let Some(disk) = self.disk.as_ref().filter(|_| self.synced_through(header) < Some(through)) {
+            disk.sync_all().await?;
+        }
+        let (status, node_id) = (Success::Success, self.env.node_id.clone());
+        let synced_through = self.synced_through(header);
+        Ok(ReplicateReply { status, node_id, applied_through, applied_in_us: None, synced_through }.to_json())
+    }
+
+    /// The version up to which everything is on disk. One of another epoch may name other writes.
+    fn synced_through(&self, header: Header) -> Option<Version> {
+        let (epoch, through) = self.disk.as_ref()?.synced()?;
+        (epoch == header.epoch).then_some(through)
+    }
+
+    async fn handle_other(&self, path: PeerPath, body: &[u8]) -> Result<Bytes, Refusal> {
+        match path {
+            PeerPath::Heartbeat => {
+                let request: HeartbeatRequest = parse_message(body)?;
+                let (header, stable) = (request.header, request.stable);
+                let reply =
+                    self.accept((Message::Heartbeat, body), |follower| follower.heartbeat(request))?;
+                self.core.lock().stable = stable;
+                self.sync_terms().await?;
+                Ok(encode(&HeartbeatReply { synced_through: self.synced_through(header), ..reply }))
+            }
+            PeerPath::Promise => {
+                let request = parse_message(body)?;
+                let reply = self.accept((Message::Promise, body), |follower| follower.promise(request))?;
+                let ages = self.expirations.ages().report(Instant::now());
+                self.sync_terms().await?;
+                Ok(encode(&PromiseReply { ages, ..reply }))
+            }
+            PeerPath::Snapshot => self.snapshot(body).await,
+            PeerPath::Pull => {
+                let request = parse_message(body)?;
+                self.hash_check.check_trusted_by_peers()?;
+                let reply = self.core.lock().follower.pull(&request, self.limits.batch_max_bytes)?;
+                Ok(reply.to_json())
+            }
+            PeerPath::Peek => {
+                let request: PeekOrHash = parse_message(body)?;
+                if let Some(request) = request.state_hash {
+                    return Ok(encode(&self.hash_check.handle(self.held(), request)));
+                }
+                self.hash_check.check_trusted_by_peers()?;
+                // Not through `accept`: any node may ask, so this is no sign of life of the leader.
+                let reply = self.core.lock().follower.peek(&request.key)?;
+                Ok(encode(&reply))
+            }
+            _ => Err(Refusal::new(RefusalReason::InvalidRequest, wrong_mode("quorum", "raft"))),
+        }
+    }
+
+    async fn snapshot(&self, body: &[u8]) -> Result<Bytes, Refusal> {
+        let request: SnapshotRequest = parse_message(body)?;
+        let is_end = matches!(request.part, SnapshotPart::End { .. });
+        let is_begin = matches!(request.part, SnapshotPart::Begin { .. });
+        if let Some(disk) = &self.disk {
+            disk.make_room().await?;
+        }
+        let message = if is_begin { Message::Begin } else { Message::Snapshot };
+        let (reply, replaced) =
+            self.accept((message, body), |follower| follower.snapshot(request, Instant::now()))?;
+        // Dropping a large store takes long. Meanwhile this node must answer heartbeats.
+        if let Some(replaced) = replaced {
+            let _ = spawn_background_thread("old store", move || drop(replaced));
+        }
+        if let Some(disk) = self.disk.as_ref().filter(|_| is_end) {
+            disk.sync_all().await?;
+        }
+        Ok(encode(&reply))
+    }
+
+    async fn sync_terms(&self) -> Result<(), Refusal> {
+        match &self.disk {
+            Some(disk) => disk.sync_terms().await,
+            None => Ok(()),
+        }
+    }
+
+    /// Passes a leader's message to the pure state. If it is accepted, this counts as contact with the leader.
+    fn accept<T>(
+        &self,
+        message: (Message, &[u8]),
+        handle: impl FnOnce(&mut Follower) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        let mut core = self.core.lock();
+        let reply = match &self.disk {
+            Some(disk) => disk.record(&mut core.follower, message, handle)?,
+            None => handle(&mut core.follower)?,
+        };
+        core.last_contact = Some(Instant::now());
+        drop(core);
+        self.changed.notify_waiters();
+        Ok(reply)
+    }
+}

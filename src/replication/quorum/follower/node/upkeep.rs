@@ -1,0 +1,76 @@
+//! The tasks of a follower with a disk, and its clean stop.
+
+use std::io;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::super::disk::FollowerDisk;
+use super::FollowerNode;
+
+/// The time after which a failed checkpoint is tried again.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+/// The time between two records of the ages. A crash makes keys expire this much later at most, beside the time that the node is down.
+const AGES_EVERY: Duration = Duration::from_secs(2);
+
+impl FollowerNode {
+    /// Writes the journal and checkpoints, if this follower has a disk. Stops the node if the journal cannot be written.
+    pub(crate) async fn keep_disk(&self) {
+        let Some(disk) = &self.disk else { return };
+        let record_ages = async {
+            loop {
+                sleep(AGES_EVERY).await;
+                disk.record_ages(&self.core.lock().follower);
+            }
+        };
+        let write_checkpoints = async {
+            loop {
+                sleep(self.limits.heartbeat_interval).await;
+                let result = self.checkpoint_if_due(disk).await;
+                self.core.lock().follower.keep_tombstones(false);
+                disk.note_attempt(&result);
+                if result.is_err() {
+                    sleep(RETRY_AFTER).await;
+                }
+            }
+        };
+        let reason = tokio::select! {
+            biased;
+            reason = disk.write_journal() => reason,
+            never = record_ages => never,
+            never = write_checkpoints => never,
+        };
+        tracing::error!(
+            "{reason}: the node stops, and the others go on; free or replace the disk, and start it again"
+        );
+        self.env.tasks.cancel();
+    }
+
+    async fn checkpoint_if_due(&self, disk: &FollowerDisk) -> io::Result<()> {
+        let (given_up, cut) = {
+            let follower = &mut self.core.lock().follower;
+            match follower.given_up().first().cloned() {
+                None => (None, disk.cut_if_due(follower)),
+                given_up => (given_up, None),
+            }
+        };
+        if let Some(given_up) = given_up {
+            disk.set_aside(given_up, &self.env).await?;
+            self.core.lock().follower.given_up().remove(0);
+        }
+        match cut {
+            Some(cut) => disk.checkpoint(cut, &self.env).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Accepts nothing more, and syncs all that was acknowledged, so that the next start counts as intact.
+    pub(crate) async fn close(&self) {
+        let Some(disk) = self.disk.as_ref().filter(|_| !self.env.tasks.is_stopping()) else { return };
+        disk.record_stop(&self.core.lock().follower);
+        match disk.sync_all().await {
+            Ok(()) => disk.close(),
+            Err(refusal) => tracing::error!("the stop is not clean: {}", refusal.message),
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! The leader's side of `durability`: it asks followers for syncs, and lets requests wait for them.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use super::wait::Waited;
+use super::{Core, Shared};
+use crate::mode::Durability;
+use crate::replication::outcome::Unavailable;
+use crate::replication::quorum::LeaderDurability;
+use crate::replication::quorum::progress::Progress;
+use crate::replication::quorum::syncs::Ticket;
+use crate::replication::reason::Reason;
+use crate::store::{Group, Version};
+use crate::wire::Incarnation;
+
+/// The least time between two `memory` writes whose syncs are timed. Each costs every follower a request and an early sync.
+const TIMED_MEMORY_INTERVAL: Duration = Duration::from_millis(100);
+/// The same for `disk` writes, which cost nothing more.
+const TIMED_DISK_INTERVAL: Duration = Duration::from_millis(10);
+/// Syncs that are asked for within `MAX_TAIL` versions, so that a short tail does not wait for the followers' own pace.
+const SYNCS_PER_TAIL: u64 = 4;
+
+/// Ends a wait for a sync when its request is dropped.
+struct Waiting<'a>(&'a Shared, Ticket);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.core.lock().syncs.cancel(self.1);
+    }
+}
+
+impl Shared {
+    /// `DURABILITY`.
+    pub(crate) fn default_durability(&self) -> Durability {
+        self.membership.disk.durability
+    }
+
+    /// The durability of a request that asks for this one, or for none.
+    pub(crate) async fn durability_of(&self, asked: Option<Durability>) -> Durability {
+        match asked.unwrap_or(self.default_durability()) {
+            Durability::Memory if !self.allows_memory.load(Ordering::Relaxed) => {
+                Box::pin(self.allow_memory()).await
+            }
+            durability => durability,
+        }
+    }
+
+    /// Under `DURABILITY=disk` a later leader trusts followers after a power cut, unless they have recorded that there were `memory`
+    /// writes. Until W of them have, such a write gets more than it asks for.
+    async fn allow_memory(&self) -> Durability {
+        let round = {
+            let core = &mut *self.core.lock();
+            if self
+                .check_serving(core)
+                .and_then(|()| self.check_followers(core, self.write_quorum()))
+                .is_err()
+            {
+                return Durability::Disk;
+            }
+            if core.memory_round.is_none() {
+                core.disk_terms.has_memory_writes = true;
+                core.recorded.revision += 1;
+                core.memory_round = Some(self.ask_confirmation(core));
+            }
+            core.memory_round.unwrap_or_default()
+        };
+        let is_recorded = |core: &Core| match self.confirmers(core, round) {
+            acks if acks >= self.write_quorum() => Ok(()),
+            acks => Err(Waited::Deadline { acks }),
+        };
+        if self.wait_until(is_recorded, Instant::now() + self.settings.limits.down_after()).await.is_err() {
+            return Durability::Disk;
+        }
+        self.allows_memory.store(true, Ordering::Relaxed);
+        Durability::Memory
+    }
+
+    /// The version up to which a later leader finds everything, even after a power cut of all nodes.
+    pub(super) fn kept(&self, core: &Core) -> Version {
+        self.reached_by_quorum(core, Progress::kept)
+    }
+
+    fn synced_by_quorum(&self, core: &Core) -> Version {
+        self.reached_by_quorum(core, |progress| progress.synced().unwrap_or(0))
+    }
+
+    /// The version up to which watches may show changes.
+    pub(crate) fn final_version(&self, core: &Core) -> Version {
+        match self.default_durability() {
+            Durability::Memory => self.stable(core),
+            Durability::Disk => self.synced_by_quorum(core),
+        }
+    }
+
+    fn disks_up(&self, core: &Core) -> usize {
+        self.members(core)
+            .iter()
+            .filter(|progress| progress.is_serving() && progress.directory().is_some())
+            .count()
+    }
+
+    /// Rejects a `disk` request unless `quorum` followers with a disk are up.
+    pub(crate) fn check_disks(
+        &self,
+        core: &Core,
+        quorum: usize,
+        durability: Durability,
+    ) -> Result<(), Unavailable> {
+        if durability == Durability::Memory || self.disks_up(core) >= quorum {
+            return Ok(());
+        }
+        let message = format!(
+            "{} of {} followers are up and have a disk, durability=disk needs {quorum}: nothing was stored; give the followers a \
+             DATA_DIR, or ask for durability=memory",
+            self.disks_up(core),
+            self.follower_count()
+        );
+        Err(Unavailable::new(Reason::FollowersDown, message))
+    }
+
+    /// Asks the followers with a disk to sync everything up to `version`.
+    pub(super) fn want_sync(&self, core: &mut Core, version: Version) {
+        if core.syncs.want(version) {
+            let links = self.links().iter().zip(self.members(core));
+            links
+                .filter(|(_, progress)| progress.directory().is_some())
+                .for_each(|(link, _)| link.sync.notify_one());
+        }
+    }
+
+    /// Asks for the sync of a group that has just been stored, if it needs one or may be timed.
+    pub(super) fn note_stored(
+        &self,
+        core: &mut Core,
+        group: Group,
+        durability: Durability,
+        is_sampled: bool,
+        now: Instant,
+    ) {
+        let is_disk = durability == Durability::Disk;
+        let interval = if is_disk { TIMED_DISK_INTERVAL } else { TIMED_MEMORY_INTERVAL };
+        let is_timed = is_sampled && self.disks_up(core) > 0 && core.syncs.time(group.last, now, interval);
+        let step = (self.settings.limits.max_tail / SYNCS_PER_TAIL).max(1);
+        if is_disk || is_timed || (group.first - 1) / step < group.last / step {
+            self.want_sync(core, group.last);
+        }
+    }
+
+    /// Records what `link`'s follower reports as synced.
+    pub(crate) fn synced(&self, link: usize, incarnation: Incarnation, through: Option<Version>) {
+        let Some(through) = through else { return };
+        let core = &mut *self.core.lock();
+        let progress = &mut core.progress[link];
+        if progress.incarnation() == Some(incarnation) && progress.note_synced(through) {
+            self.release_synced(core);
+            self.advance_watches(core);
+            self.notify_reads();
+        }
+    }
+
+    fn synced_versions(&self, core: &Core) -> Vec<Version> {
+        self.members(core)
+            .iter()
+            .filter(|progress| progress.is_complete())
+            .filter_map(Progress::synced)
+            .collect()
+    }
+
+    /// Responds to the requests whose quorum has synced now.
+    pub(super) fn release_synced(&self, core: &mut Core) {
+        let synced = self.synced_versions(core);
+        // A client that has disconnected needs no response.
+        core.syncs.release(&synced, Instant::now(), |waiter, acks| _ = waiter.send(acks));
+    }
+
+    /// Waits until `quorum` followers have synced every version up to `version`. Either way it returns how many have.
+    pub(super) async fn wait_synced(
+        &self,
+        version: Version,
+        quorum: usize,
+        deadline: Instant,
+    ) -> Result<usize, usize> {
+        let acks =
+            |core: &Core| self.synced_versions(core).into_iter().filter(|synced| *synced >= version).count();
+        let (waiter, released) = oneshot::channel();
+        let _waiting = {
+            let core = &mut *self.core.lock();
+            if acks(core) >= quorum {
+                return Ok(acks(core));
+            }
+            self.want_sync(core, version);
+            Waiting(self, core.syncs.wait(version, quorum, waiter))
+        };
+        match timeout_at(deadline, released).await {
+            Ok(Ok(acks)) => Ok(acks),
+            _ => match acks(&self.core.lock()) {
+                acks if acks >= quorum => Ok(acks),
+                acks => Err(acks),
+            },
+        }
+    }
+
+    /// The state of the followers' disks.
+    pub(crate) fn durability(&self) -> LeaderDurability {
+        let core = self.core.lock();
+        LeaderDurability {
+            default: self.default_durability(),
+            followers: self.members(&core).iter().map(Progress::synced).collect(),
+            disks_up: self.disks_up(&core),
+            synced_version: self.synced_by_quorum(&core),
+            possible_loss: core.possible_loss,
+        }
+    }
+
+    /// For each quorum from 1 on, the times from storing recent writes until that many followers had synced them, ascending.
+    pub(crate) fn sync_times(&self) -> Vec<Vec<Duration>> {
+        let core = self.core.lock();
+        (1..=self.disks_up(&core)).map(|quorum| core.syncs.times(quorum)).collect()
+    }
+}

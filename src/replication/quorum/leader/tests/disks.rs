@@ -1,0 +1,53 @@
+//! A leader whose followers have disks.
+
+use super::*;
+
+/// Three followers with disks at W = 2, who have synced nothing.
+fn with_disks(max_tail: u64) -> Arc<Shared> {
+    let shared = serving(3, 2, max_tail);
+    for link in 0..3 {
+        shared.core.lock().progress[link].set_directory(Some(Incarnation(900 + link as u64)));
+    }
+    shared
+}
+
+fn hold(shared: &Shared, version: Version) {
+    (0..3).for_each(|link| shared.acked(link, incarnation(link), &[version], None));
+}
+
+/// Shows Q22.
+#[tokio::test(start_paused = true)]
+async fn the_tail_counts_from_what_is_synced() {
+    let shared = with_disks(2);
+    for _ in 0..2 {
+        hold(&shared, store(&shared, put("a", Some("1"))).0);
+    }
+    assert_eq!(try_store(&shared, put("a", Some("1")), 2).err(), Some("tail_full"));
+    shared.synced(0, incarnation(0), Some(2));
+    assert_eq!(try_store(&shared, put("a", Some("1")), 2).err(), Some("tail_full"), "one disk is not W");
+    shared.synced(2, incarnation(2), Some(1));
+    assert_eq!(store(&shared, put("a", Some("1"))).0, 3);
+}
+
+/// Shows Q21.
+#[tokio::test(start_paused = true)]
+async fn a_disk_write_and_a_disk_rejection_wait_for_the_syncs() {
+    let shared = with_disks(100);
+    let held_and_synced_by = async |links: &[usize]| {
+        tokio::task::yield_now().await;
+        let version = shared.core.lock().version;
+        hold(&shared, version);
+        confirm(&shared, &[0, 1, 2]).await;
+        links.iter().for_each(|link| shared.synced(*link, incarnation(*link), Some(version)));
+    };
+    let write = |write| shared.write(write, Durability::Disk);
+    let (unknown, ()) = tokio::join!(write(put("a", Some("1"))), held_and_synced_by(&[1]));
+    assert_eq!(unknown, Err(WriteError::Unknown { version: 1, acks: 1, quorum: 2 }));
+    let create = || write(Write { if_version: Some(0), ..put("a", Some("2")) });
+    let (unsettled, ()) = tokio::join!(create(), held_and_synced_by(&[]));
+    assert!(matches!(unsettled, Err(WriteError::Refused(why)) if why.reason == Reason::Unsettled));
+    let (mismatch, ()) = tokio::join!(create(), held_and_synced_by(&[0]));
+    assert_eq!(mismatch, Err(WriteError::VersionMismatch { version: 1 }));
+    let (written, ()) = tokio::join!(write(put("b", Some("1"))), held_and_synced_by(&[0, 2]));
+    assert_eq!(written.map(|written| (written.version, written.acks)), Ok((2, 2)));
+}

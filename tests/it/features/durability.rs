@@ -1,0 +1,350 @@
+//! Quorum mode with disks: restarts of all nodes, `durability`, and the commands that go with it.
+
+mod directories;
+mod power_cuts;
+mod promotion;
+
+use std::path::PathBuf;
+use std::process::{Command, Output};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::features::raft::Members;
+use crate::support::forgetful_disk::ForgetfulDisk;
+use crate::support::processes::{Cluster, PROGRAM, Process, TOKEN, until};
+
+/// A cluster whose followers have disks.
+struct Durable {
+    cluster: Cluster,
+    /// Dropped after the nodes.
+    folder: TempDir,
+}
+
+impl Durable {
+    fn new(followers: usize, write_quorum: usize, settings: &[(&str, &str)]) -> Durable {
+        let folder = tempfile::tempdir().unwrap();
+        Durable { cluster: Cluster::with_disks(followers, write_quorum, folder.path(), settings), folder }
+    }
+
+    fn started(followers: usize, write_quorum: usize, settings: &[(&str, &str)]) -> Durable {
+        let mut durable = Durable::new(followers, write_quorum, settings);
+        durable.start_all();
+        durable
+    }
+
+    fn all(&self) -> Vec<usize> {
+        (0..self.cluster.nodes.len()).collect()
+    }
+
+    fn leader(&self) -> &Process {
+        &self.cluster.nodes[0]
+    }
+
+    fn directory(&self, follower: usize) -> PathBuf {
+        self.folder.path().join(format!("f{follower}"))
+    }
+
+    /// Puts the followers on disks that forget what is not synced.
+    fn forgetful(&mut self) -> Vec<ForgetfulDisk> {
+        let under = |nth| {
+            let directory = self.directory(nth);
+            ForgetfulDisk::under(&mut self.cluster.nodes[nth], &directory, &format!("notes{nth}"))
+        };
+        (1..self.cluster.nodes.len()).map(under).collect()
+    }
+
+    fn start_all(&mut self) {
+        self.cluster.nodes.iter_mut().rev().for_each(Process::start);
+        self.cluster.wait_whole(0);
+    }
+
+    fn stop_all(&mut self) {
+        self.cluster.nodes.iter().for_each(Process::terminate);
+        self.cluster.nodes.iter_mut().for_each(|node| assert!(node.exit().success()));
+    }
+
+    fn kill_all(&mut self) {
+        self.cluster.kill(&self.all());
+    }
+
+    /// Returns the version.
+    fn write(&self, key: &str, query: &str) -> u64 {
+        let answer =
+            self.leader().post(&format!("/write?{query}"), &json!({"key": key, "value": 1})).unwrap();
+        assert_eq!(answer.status, 200, "{answer:?}");
+        answer.body["version"].as_u64().unwrap()
+    }
+}
+
+fn data(node: &Process) -> Value {
+    node.get("/data").unwrap().body["data"].take()
+}
+
+fn quorate(args: &[&str]) -> Output {
+    Command::new(PROGRAM).args(args).env_clear().env("CLUSTER_TOKEN", TOKEN).output().unwrap()
+}
+
+fn succeeds(args: &[&str]) -> String {
+    let output = quorate(args);
+    assert!(output.status.success(), "{args:?}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// A request for every route that stores, in an order in which each succeeds.
+const STORING: [(&str, &str, Option<&str>); 8] = [
+    ("POST", "/write", Some(r#"{"key":"a","value":1}"#)),
+    ("PUT", "/kv/b", Some("2")),
+    ("POST", "/api/command", Some(r#"{"op":"write","key":"c/1","value":3}"#)),
+    ("POST", "/txn", Some(r#"{"then":[{"op":"write","key":"d","value":4}]}"#)),
+    ("POST", "/delete", Some(r#"{"key":"a"}"#)),
+    ("DELETE", "/kv/b", None),
+    ("POST", "/delete_prefix", Some(r#"{"prefix":"c/"}"#)),
+    ("POST", "/txn", Some(r#"{"then":[{"op":"read","key":"d"}]}"#)),
+];
+
+#[test]
+fn a_clean_stop_of_all_keeps_every_write_with_its_ttl_and_its_idempotency_record() {
+    let mut durable = Durable::started(3, 2, &[]);
+    let url = durable.leader().url();
+    let once = || succeeds(&["put", "once", "1", "--retry-key", "r1", "--url", &url]);
+    let first = once();
+    durable.write("expiring", "ttl=1h");
+    let left =
+        |node: &Process| node.get("/read?key=expiring").unwrap().body["expires_in_ms"].as_u64().unwrap();
+    until("some of its time has passed", || {
+        (left(durable.leader()) < 3_598_500).then_some(()).ok_or_else(String::new)
+    });
+    for (method, path, body) in STORING {
+        assert_eq!(durable.leader().text(method, path, body).0, 200, "{path}");
+    }
+    let (last, before) = (durable.write("last", "durability=memory"), data(durable.leader()));
+    for _ in 0..2 {
+        durable.stop_all();
+        durable.start_all();
+        durable.cluster.nodes.iter().for_each(|node| assert_eq!(data(node), before));
+        let health = durable.leader().health();
+        assert_eq!(
+            (&health["durability"]["disks"], &health["durability"]["possible_loss"]),
+            (&json!(3), &Value::Null)
+        );
+    }
+    assert!(left(durable.leader()) < 3_599_000, "its TTL has begun again");
+    assert_eq!(once(), first);
+    assert!(durable.write("next", "") > last);
+}
+
+#[test]
+fn after_a_kill_of_all_the_disk_writes_are_there_and_health_names_what_may_be_missing() {
+    let mut durable = Durable::started(3, 2, &[]);
+    durable.write("before", "");
+    let synced = durable.write("synced", "durability=Disk");
+    let last = durable.write("perhaps", "");
+    durable.kill_all();
+    durable.start_all();
+    let (held, health) = (data(durable.leader()), durable.leader().health());
+    assert!(held["before"].is_object() && held["synced"].is_object(), "{held}");
+    let from = health["durability"]["possible_loss"]["from_version"].as_u64().unwrap();
+    assert!(from > synced && (held["perhaps"].is_object() || from <= last), "{health}");
+    assert!(
+        succeeds(&["status", "--url", &durable.leader().url()]).contains(&format!("from version {from}"))
+    );
+    assert!(durable.write("next", "") > last);
+}
+
+#[test]
+fn under_disk_by_default_a_power_cut_with_a_dead_machine_needs_no_operator() {
+    let mut durable = Durable::started(3, 2, &[("DURABILITY", "disk")]);
+    durable.write("a", "");
+    durable.kill_all();
+    durable.cluster.restart(&[1, 2, 0]);
+    durable.leader().wait_ready();
+    assert!(data(durable.leader())["a"].is_object());
+    durable.write("b", "durability=memory");
+    durable.cluster.kill(&[0, 1, 2]);
+    durable.cluster.restart(&[1, 2, 0]);
+    let recovery = until("the leader waits", || {
+        let health = durable.leader().get("/health")?.body;
+        if health["recovery"]["overdue"] == true {
+            Ok(health["recovery"].clone())
+        } else {
+            Err(health.to_string())
+        }
+    });
+    assert!(recovery["message"].as_str().unwrap().contains("every disk write is here"), "{recovery}");
+    assert!(durable.cluster.accept_loss(0, recovery["epoch"].as_str().unwrap()).status.success());
+    durable.leader().wait_ready();
+    durable.cluster.restart(&[3]);
+    durable.cluster.nodes[3].wait_for_log("what it held is kept in");
+}
+
+#[test]
+fn without_enough_disks_a_disk_request_is_rejected_on_every_route_and_stores_nothing() {
+    let cluster = Cluster::start(2, 1, &[]);
+    let leader = &cluster.nodes[0];
+    for (method, path, body) in STORING {
+        let version = leader.health()["version"].take();
+        let (status, text) = leader.text(method, &format!("{path}?durability=disk"), body);
+        assert!(status == 503 && text.contains("DATA_DIR"), "{path}: {status} {text}");
+        let (status, text) = leader.text(method, &format!("{path}?durability=ssd"), body);
+        assert!(status == 400 && text.contains("memory or disk"), "{path}: {status} {text}");
+        assert_eq!(leader.health()["version"], version);
+        assert_eq!(leader.text(method, &format!("{path}?durability=memory"), body).0, 200, "{path}");
+    }
+    assert_eq!(leader.text("POST", "/write", Some(r#"{"key":"a","value":1,"durability":"disk"}"#)).0, 400);
+    assert_eq!(
+        quorate(&["put", "a", "1", "--durability", "disk", "--url", &leader.url()]).status.code(),
+        Some(5)
+    );
+}
+
+#[test]
+fn raft_mode_accepts_the_parameter_on_every_route() {
+    let members = Members::started(1, &[]);
+    for durability in ["memory", "disk"] {
+        for (method, path, body) in STORING.into_iter().chain([("POST", "/lease", Some(r#"{"ttl":"9s"}"#))]) {
+            let (status, text) =
+                members.nodes[0].text(method, &format!("{path}?durability={durability}"), body);
+            assert_eq!(status, 200, "{path}: {text}");
+        }
+    }
+}
+
+#[test]
+fn every_route_waits_for_the_disks_only_if_it_is_asked_to() {
+    // A disk counts as stalled only after 4 × 5 s.
+    let settings = [("WRITE_TIMEOUT", "300ms"), ("MAX_MISSED_HEARTBEATS", "50")];
+    let mut durable = Durable::new(2, 2, &settings);
+    let disks = durable.forgetful();
+    durable.start_all();
+    disks[1].hang_syncs(true);
+    for (method, path, body) in STORING {
+        let (status, text) = durable.leader().text(method, &format!("{path}?durability=disk"), body);
+        // A read has stored nothing, and can say so.
+        assert_eq!(status, if text.contains("unsettled") { 503 } else { 504 }, "{path}: {text}");
+    }
+    let put = |durability| {
+        quorate(&[
+            "put",
+            "k",
+            "1",
+            "--retry-key",
+            "r",
+            "--durability",
+            durability,
+            "--url",
+            &durable.leader().url(),
+        ])
+    };
+    assert_eq!(
+        [put("disk"), put("disk")].map(|output| output.status.code()),
+        [Some(6); 2],
+        "a replay waits too"
+    );
+    let succeeds_soon = |query: &str| {
+        until("the write succeeds", || {
+            match durable.leader().text("PUT", &format!("/kv/e?{query}"), Some("1")) {
+                (200, _) => Ok(()),
+                (_, text) => Err(text),
+            }
+        });
+    };
+    succeeds_soon("durability=memory");
+    succeeds_soon("durability=disk&quorum=1");
+    disks[1].hang_syncs(false);
+    succeeds_soon("durability=disk");
+    assert!(put("disk").status.success());
+}
+
+#[test]
+fn a_follower_whose_disk_fails_stops_and_the_others_go_on() {
+    let mut durable = Durable::new(3, 2, &[("DURABILITY", "disk")]);
+    let disks = durable.forgetful();
+    durable.start_all();
+    disks[0].fail_syncs(true);
+    durable.write("a", "");
+    assert_eq!(durable.cluster.nodes[1].exit().code(), Some(1));
+    durable.cluster.nodes[1].wait_for_log("can no longer be written");
+    durable.write("b", "");
+    disks[0].fail_syncs(false);
+    durable.cluster.restart(&[1]);
+    assert_eq!(durable.cluster.converged(&[0, 1, 2, 3]).len(), 2);
+}
+
+#[test]
+fn disk_use_levels_off_under_endless_overwrites() {
+    let durable = Durable::started(1, 1, &[("SNAPSHOT_EVERY_BYTES", "256KiB")]);
+    let value = format!("\"{}\"", "x".repeat(50_000));
+    let bytes = || {
+        std::fs::read_dir(durable.directory(1))
+            .unwrap()
+            .flatten()
+            .flat_map(|file| file.metadata())
+            .map(|file| file.len())
+            .sum::<u64>()
+    };
+    let checkpoints = || {
+        let metrics = durable.cluster.nodes[1].text("GET", "/metrics", None).1;
+        let line = metrics
+            .lines()
+            .find(|line| line.starts_with("quorate_storage_snapshots_total"))
+            .unwrap()
+            .to_owned();
+        line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()
+    };
+    for _ in 0..30 {
+        let before = checkpoints();
+        for key in 0..20 {
+            assert_eq!(
+                durable.leader().text("PUT", &format!("/kv/{}?durability=disk", key % 5), Some(&value)).0,
+                200
+            );
+        }
+        until("a checkpoint is written", || (checkpoints() > before).then_some(()).ok_or_else(String::new));
+    }
+    assert!(bytes() < 10 << 20, "{} bytes after 30 MB of writes", bytes());
+}
+
+#[test]
+fn predict_and_bench_show_each_quorum_in_memory_and_on_disk() {
+    let durable = Durable::started(2, 1, &[]);
+    let url = durable.leader().url();
+    let printed = succeeds(&[
+        "bench",
+        "--leader",
+        &url,
+        "--durability",
+        "both",
+        "--writes",
+        "200",
+        "--warmup",
+        "9",
+        "--repeats",
+        "1",
+    ]);
+    assert!(
+        printed.contains("with durability=disk") && printed.matches("every follower equals").count() == 2,
+        "{printed}"
+    );
+    let prediction = until("both quorums have a prediction", || {
+        durable.write("a", "");
+        let prediction = durable.cluster.nodes[1].get("/predict")?.body;
+        let has_both = prediction["disk"][1].is_object() && prediction["quorums"][1].is_object();
+        if has_both { Ok(prediction) } else { Err(prediction.to_string()) }
+    });
+    assert!(
+        prediction["disk"][0]["p50_ms"].as_f64() > Some(0.0) && prediction["disk"][1]["quorum"] == 2,
+        "{prediction}"
+    );
+    assert!(succeeds(&["predict", "--url", &url]).contains("P50 with durability=disk: quorum 1"));
+}
+
+#[test]
+fn a_leader_says_that_it_needs_no_directory() {
+    let mut durable = Durable::new(1, 1, &[]);
+    let directory = durable.directory(0);
+    durable.cluster.nodes[0].set("DATA_DIR", &directory.to_string_lossy());
+    durable.start_all();
+    durable.leader().wait_for_log("a leader needs no disk");
+    assert!(!directory.exists());
+}

@@ -1,0 +1,190 @@
+//! Followers with disks: crashes that leave a stale disk, lost disks, clean stops, and power cuts of all nodes.
+//!
+//! Under `DURABILITY=disk` the oracle's promises hold through a power cut as they are. `memory` writes have keys and a ledger of their
+//! own: each that is missing in the end must lie among the versions that a leader has reported.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate::address::PeerUrl;
+use quorate::mode::Durability;
+use quorate::replication::outcome::{Write, WriteError};
+use quorate::replication::quorum::{DiskSettings, PossibleLoss, Quorum};
+use quorate::replication::raft::{Disk, SimulatedDisk};
+use quorate::replication::status::Condition;
+use quorate::store::{Change, Value, Version};
+use quorate::tasks::Tasks;
+use tokio::time::sleep;
+
+use super::{LeaderHandle, Sim, limits};
+
+const PREFIX: &str = "ledger/";
+
+/// What is known of versions and of the ledger's writes.
+#[derive(Default)]
+pub(super) struct Ledger {
+    /// The highest version of the leaders that have served and ended.
+    pub assigned: Version,
+    acknowledged: Vec<(String, Version)>,
+    reported: Vec<PossibleLoss>,
+}
+
+impl Sim {
+    fn directory(&self, url: &PeerUrl) -> PathBuf {
+        self.folder.path().join(url.authority())
+    }
+
+    /// Ends the tasks of a follower, its disk's included, so that nothing more is written.
+    async fn switch_off(&self, url: &PeerUrl) {
+        self.network.remove(url);
+        let tasks = self.inner.lock().follower_tasks.get(url).cloned();
+        if let Some(tasks) = tasks {
+            tasks.cancel();
+            tasks.join(Duration::ZERO).await;
+        }
+    }
+
+    pub(super) async fn start_on_disk(&self, url: &PeerUrl) {
+        // A start may have been broken off.
+        self.switch_off(url).await;
+        let tasks = Tasks::new();
+        let env = self.environment(url.as_str(), url, &tasks);
+        let mut rng = self.inner.lock().rng.fork();
+        let (slowest_ms, checkpoint_every_bytes) =
+            ([3, 40][rng.usize(..2)], [2_000, 1 << 30][rng.usize(..2)]);
+        let rng = Mutex::new(rng);
+        let latency = Arc::new(move || Duration::from_millis(rng.lock().u64(1..=slowest_ms)));
+        let disk = Disk::Simulated(SimulatedDisk { latency, tasks: tasks.clone() });
+        self.inner.lock().follower_tasks.insert(url.clone(), tasks);
+        if self.directory(url).join("checkpoint").exists() {
+            self.network.count("starts from a checkpoint");
+        }
+        let settings = DiskSettings::new(self.directory(url), checkpoint_every_bytes, disk);
+        let follower = Quorum::follower_with_disk(limits(), settings, env).await;
+        self.network.put(url, follower.unwrap_or_else(|error| panic!("seed {}: {error}", self.plan.seed)));
+    }
+
+    /// Empties the disks of some of these followers, which are down. A power cut may follow, so fewer than `write_quorum`.
+    pub(super) async fn lose_disks(&self, urls: impl Iterator<Item = &PeerUrl>, write_quorum: usize) {
+        let mut left = write_quorum - 1;
+        for url in urls.filter(|_| self.plan.disks.is_some()) {
+            self.switch_off(url).await;
+            if left > 0 && self.inner.lock().rng.u8(..3) == 0 {
+                left -= 1;
+                std::fs::remove_dir_all(self.directory(url)).expect("it had a disk");
+                self.inner.lock().holders.retain(|holder| holder != url);
+                self.network.count("lost disks");
+                self.trace(format!("lose the disk of {url}"));
+            } else {
+                self.network.count("stale disks");
+            }
+        }
+    }
+
+    /// Ends all nodes at once, now and then cleanly, and brings them back one by one.
+    pub(super) async fn cut_power(&self) {
+        let is_whole = self.whole_leader().is_some();
+        // A blank follower that has just joined the list looks like one that has lost its disk.
+        if !is_whole && self.plan.settings_change.is_some() {
+            return;
+        }
+        let Some(leader) = self.inner.lock().leader.clone() else { return };
+        let is_clean = self.inner.lock().rng.u8(..5) == 0;
+        self.trace(format!("power cut, clean {is_clean}, whole {is_whole}"));
+        if is_clean {
+            let nodes: Vec<Quorum> = self.pool.iter().filter_map(|url| self.network.node(url)).collect();
+            // If the hand is dropped meanwhile, a follower that is closed must not stay.
+            self.pool.iter().for_each(|url| self.network.remove(url));
+            futures::future::join_all(nodes.iter().map(Quorum::close)).await;
+        }
+        self.network.count(if is_clean { "clean stops of all" } else { "power cuts" });
+        self.pool.iter().for_each(|url| self.network.remove(url));
+        self.inner.lock().follower_tasks.values().for_each(Tasks::cancel);
+        let (members, write_quorum) = (leader.members.clone(), leader.write_quorum.least());
+        self.inner.lock().leader = None;
+        self.kill_leader(leader).await;
+        if is_whole {
+            self.inner.lock().holders = members.clone();
+            self.lose_disks(members.iter(), write_quorum).await;
+        }
+        let mut order: Vec<Option<&PeerUrl>> = self.pool.iter().map(Some).chain([None]).collect();
+        self.inner.lock().rng.shuffle(&mut order);
+        for node in order {
+            let wait = self.inner.lock().rng.u64(0..60);
+            sleep(Duration::from_millis(wait)).await;
+            match node {
+                Some(url) => self.start_on_disk(url).await,
+                None => self.start_leader(),
+            }
+        }
+        self.kill_while_recovering().await;
+    }
+
+    /// Writes keys of its own, in most seeds from memory, as long as there are clients that write.
+    pub(super) async fn keep_ledger(&self) {
+        let durability = if self.plan.seed.is_multiple_of(3) { Durability::Disk } else { Durability::Memory };
+        for number in 0.. {
+            sleep(Duration::from_millis(7)).await;
+            let leader = match &*self.inner.lock() {
+                inner if inner.operations_left == 0 => return,
+                inner => inner.leader.clone(),
+            };
+            let Some(leader) = leader else { continue };
+            let (key, change) = (format!("{PREFIX}{number}"), Change::put(Value::from_json_text("0")));
+            let write =
+                Write { key: key.as_str().into(), change, quorum: None, if_version: None, is_traced: false };
+            let handle = leader.quorum.with_durability(Some(durability));
+            let version = match leader.killed.run_until_cancelled(handle.write(write)).await {
+                Some(Ok(written)) => {
+                    if written.quorum >= leader.write_quorum.most() {
+                        self.inner.lock().ledger.acknowledged.push((key, written.version));
+                    }
+                    written.version
+                }
+                Some(Err(WriteError::Unknown { version, .. })) => version,
+                _ => continue,
+            };
+            assert!(
+                version > leader.assigned_before,
+                "seed {}: version {version} is used twice",
+                self.plan.seed
+            );
+        }
+    }
+
+    /// Records what a leader has assigned and reported.
+    pub(super) fn note_leader(&self, leader: &LeaderHandle) {
+        let (status, ledger) = (leader.quorum.status(), &mut self.inner.lock().ledger);
+        if status.condition != Condition::Recovering && !super::is_deposed(&status) {
+            ledger.assigned = ledger.assigned.max(status.version);
+        }
+        ledger.reported.extend(leader.quorum.possible_loss());
+    }
+
+    /// The cluster is whole and quiet.
+    pub(super) fn judge_ledger(&self, leader: &LeaderHandle) {
+        self.note_leader(leader);
+        let held = leader.quorum.page(PREFIX, None, usize::MAX).expect("it serves").entries;
+        let (seed, ledger) = (self.plan.seed, &self.inner.lock().ledger);
+        let may_lose = self.plan.disks == Some(Durability::Disk) && !seed.is_multiple_of(3);
+        assert!(
+            may_lose || ledger.reported.is_empty(),
+            "seed {seed}: a loss is reported: {:?}",
+            ledger.reported
+        );
+        for (key, version) in &ledger.acknowledged {
+            if held.binary_search_by(|entry| (*entry.key).cmp(key)).is_err() {
+                let is_reported =
+                    ledger.reported.iter().any(|loss| (loss.from..=loss.through).contains(version));
+                assert!(
+                    is_reported,
+                    "seed {seed}: {key} of version {version} is lost, reported are {:?}",
+                    ledger.reported
+                );
+                self.network.count("memory writes lost and reported");
+            }
+        }
+    }
+}
