@@ -149,7 +149,7 @@ fn values_come_from_the_argument_standard_input_or_a_file() {
 
     // What cannot be a value is a usage error, and nothing is stored.
     let before = ok(cluster.ask(0, &["get", "k", "--json"]));
-    let binary = format!("@{}", folder.file("binary", b"\xff\xfe"));
+    let binary = format!("@{}", folder.file("binary", b"\xff\xfd"));
     for (args, input, part) in [
         (&["hello"][..], "", "--text"),
         (&["-"], "", "--text"),
