@@ -614,6 +614,8 @@ impl Sim {
             while log.position() < version {
                 assert!(Instant::now() < deadline, "a watch ends at {}, not at {version}", log.position());
                 self.watch_at(Some(member.clone()), Duration::from_millis(100), log).await;
+                // A rejected watch takes no time, and the node accepts watches again only at its next check.
+                sleep(Duration::from_millis(1)).await;
             }
         }
         let mut known: BTreeMap<Version, _> = watched.iter().flat_map(WatchLog::changes).collect();
