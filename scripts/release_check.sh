@@ -18,9 +18,9 @@ need_program() {
   export QUORATE_BIN=$target/release/quorate
 }
 
-# one_test SCRIPT: the script selects a test by name, and cargo succeeds even if no test has that name.
+# one_test COMMAND…: the command selects a test by name, and cargo succeeds even if no test has that name.
 one_test() {
-  "$1" | tee "$target/release_check.log"
+  "$@" | tee "$target/release_check.log"
   grep -q '^test result: ok\. 1 passed' "$target/release_check.log"
 }
 
@@ -35,6 +35,7 @@ part_torture() {
   one_test scripts/torture.sh
   one_test scripts/torture_raft.sh
   one_test scripts/lose_leaders.sh
+  POWER_CUTS=200 one_test cargo test --locked --release --test it power_cuts_under_16_writers
 }
 
 part_soak() { one_test scripts/soak.sh; }

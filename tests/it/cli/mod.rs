@@ -336,6 +336,24 @@ fn a_raft_cluster_keeps_its_data_where_it_is_told_to() {
 }
 
 #[test]
+fn a_quorum_cluster_comes_back_with_its_data_its_followers_and_its_ports() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().to_string_lossy().into_owned();
+    let mut cluster = Cluster::start(&["--followers", "2", "--write-quorum", "2", "--data", &data]);
+    let url = cluster.nodes[0].1.clone();
+    assert_eq!(run(&["put", "k", "7", "--url", &url], &[]).0, 0);
+    cluster.signal(Signal::TERM);
+    assert_eq!(exit_code(&mut cluster.child), 0);
+    for (wrong, expected) in [(["--followers", "1"], "holds 2"), (["--mode", "raft"], "--mode quorum")] {
+        let (code, _, stderr) = run(&["cluster", wrong[0], wrong[1], "--data", &data], &[]);
+        assert!(code == 2 && stderr.contains(expected), "{code} {stderr}");
+    }
+    let cluster = Cluster::start(&["--write-quorum", "2", "--data", &data]);
+    assert_eq!((cluster.nodes.len(), &cluster.nodes[0].1), (3, &url));
+    assert_eq!(run(&["get", "k", "--url", &url], &[]).1, "7\n");
+}
+
+#[test]
 fn no_node_outlives_a_killed_cluster_command() {
     let mut cluster = Cluster::start(&["--followers", "1"]);
     let pids = cluster.pids();

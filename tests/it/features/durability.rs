@@ -47,11 +47,12 @@ impl Durable {
 
     /// Puts the followers on disks that forget what is not synced.
     fn forgetful(&mut self) -> Vec<ForgetfulDisk> {
+        let followers = 1..self.cluster.nodes.len();
         let under = |nth| {
             let directory = self.directory(nth);
             ForgetfulDisk::under(&mut self.cluster.nodes[nth], &directory, &format!("notes{nth}"))
         };
-        (1..self.cluster.nodes.len()).map(under).collect()
+        followers.map(under).collect()
     }
 
     fn start_all(&mut self) {
@@ -287,7 +288,7 @@ fn disk_use_levels_off_under_endless_overwrites() {
         let metrics = durable.cluster.nodes[1].text("GET", "/metrics", None).1;
         let line = metrics
             .lines()
-            .find(|line| line.starts_with("quorate_storage_snapshots_total"))
+            .find(|line| line.starts_with("quorate_snapshots_total"))
             .unwrap()
             .to_owned();
         line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()

@@ -105,7 +105,7 @@ async fn read(api: &Api, uri: &Uri, headers: &HeaderMap) -> Result<Response, Api
     request_body(content((serde_json::Value = "application/json"), (String = "text/plain"))),
     params(
         ("key" = String, Path, description = "The key, percent-encoded once; it may hold slashes"),
-        WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey,
+        WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability,
     ),
     responses((status = 200, description = "On the leader and on the quorum", body = WriteResponse), WriteErrors))]
 pub(crate) async fn put(State(api): State<Arc<Api>>, request: Request) -> Response {
@@ -153,7 +153,7 @@ fn text_value(body: &[u8], bytes_max: usize) -> Result<Value, ApiError> {
 #[utoipa::path(delete, path = "/kv/{*key}", operation_id = "delete_key", tag = "store",
     params(
         ("key" = String, Path, description = "The key, percent-encoded once; it may hold slashes"),
-        WriteQuorum, IfVersion, Trace, IfMatch, IdempotencyKey,
+        WriteQuorum, IfVersion, Trace, IfMatch, IdempotencyKey, WithDurability,
     ),
     responses((status = 200, description = "On the leader and on the quorum", body = DeleteResponse), DeleteErrors))]
 pub(crate) async fn delete(State(api): State<Arc<Api>>, request: Request) -> Response {

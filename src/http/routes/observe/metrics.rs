@@ -314,7 +314,7 @@ fn consensus(member: &MemberStatus, observer: &Observer) -> [Family; 5] {
     ]
 }
 
-/// The folder of data of a member in raft mode, and its disk.
+/// The node's data directory, and its disk.
 fn storage(storage: StorageStatus) -> Vec<Family> {
     let StorageStatus { transactions, snapshots, bytes, disk } = storage;
     let mut families = vec![
@@ -361,7 +361,7 @@ fn state_hashes(findings: &Findings) -> Vec<Family> {
 }
 
 fn snapshots_made(count: u64) -> Family {
-    let help = "Snapshots that this node has made: of a leader in quorum mode for its followers, in raft mode to shorten the log";
+    let help = "Snapshots that this node has made: of a leader in quorum mode for its followers, otherwise to shorten its log or journal";
     Family::counter("quorate_snapshots", help, count)
 }
 
