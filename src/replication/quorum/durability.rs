@@ -20,7 +20,7 @@ impl fmt::Display for PossibleLoss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "memory writes from version {} on may be missing after an unclean stop; every disk write is there",
+            "memory writes from version {} on may be missing after an unclean stop; every disk write at WRITE_QUORUM is there",
             self.from
         )
     }
@@ -47,6 +47,8 @@ pub(crate) struct LeaderDurability {
     pub followers: Vec<Option<Version>>,
     /// Followers with a disk that are up and complete.
     pub disks_up: usize,
+    /// F − W + 1, the followers whose data a starting leader needs.
+    pub disks_for_restart: usize,
     /// W followers have synced every version up to this one.
     pub synced_version: Version,
     /// What its start may have missed.
@@ -63,7 +65,13 @@ impl LeaderDurability {
             Durability::Disk => "Writes wait for the disks, and survive a power cut of all.",
         };
         let loss = self.possible_loss.map(|loss| format!(" At this start, {loss}.")).unwrap_or_default();
-        (self.disks_up > 0)
-            .then(|| format!("{} of the followers have a disk. {power_cut}{loss}", self.disks_up))
+        let (disks, needed) = (self.followers.iter().flatten().count(), self.disks_for_restart);
+        let operator = match disks < needed {
+            true => format!(", and a restart of all would need an operator unless {needed} have one"),
+            false => String::new(),
+        };
+        (self.disks_up > 0).then(|| {
+            format!("Followers that are up with a disk: {}{operator}. {power_cut}{loss}", self.disks_up)
+        })
     }
 }

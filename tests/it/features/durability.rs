@@ -172,9 +172,10 @@ fn under_disk_by_default_a_power_cut_with_a_dead_machine_needs_no_operator() {
             Err(health.to_string())
         }
     });
-    assert!(recovery["message"].as_str().unwrap().contains("every disk write is here"), "{recovery}");
+    assert!(recovery["message"].as_str().unwrap().contains("every disk write"), "{recovery}");
     assert!(durable.cluster.accept_loss(0, recovery["epoch"].as_str().unwrap()).status.success());
     durable.leader().wait_ready();
+    assert!(durable.leader().get("/health").unwrap().body["durability"]["possible_loss"].is_object());
     durable.cluster.restart(&[3]);
     durable.cluster.nodes[3].wait_for_log("what it held is kept in");
 }
@@ -286,11 +287,8 @@ fn disk_use_levels_off_under_endless_overwrites() {
     };
     let checkpoints = || {
         let metrics = durable.cluster.nodes[1].text("GET", "/metrics", None).1;
-        let line = metrics
-            .lines()
-            .find(|line| line.starts_with("quorate_snapshots_total"))
-            .unwrap()
-            .to_owned();
+        let line =
+            metrics.lines().find(|line| line.starts_with("quorate_snapshots_total")).unwrap().to_owned();
         line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()
     };
     for _ in 0..30 {
@@ -338,6 +336,15 @@ fn predict_and_bench_show_each_quorum_in_memory_and_on_disk() {
         "{prediction}"
     );
     assert!(succeeds(&["predict", "--url", &url]).contains("P50 with durability=disk: quorum 1"));
+}
+
+#[test]
+fn too_few_disks_for_a_restart_without_an_operator_are_reported() {
+    let mut durable = Durable::new(3, 1, &[]);
+    durable.cluster.nodes[3].set("DATA_DIR", "");
+    durable.start_all();
+    let detail = durable.leader().health()["writes"]["detail"].to_string();
+    assert!(detail.contains("would need an operator unless 3 have one"), "{detail}");
 }
 
 #[test]

@@ -211,6 +211,7 @@ impl Shared {
             default: self.default_durability(),
             followers: self.members(&core).iter().map(Progress::synced).collect(),
             disks_up: self.disks_up(&core),
+            disks_for_restart: (self.follower_count() + 1).saturating_sub(self.write_quorum()),
             synced_version: self.synced_by_quorum(&core),
             possible_loss: core.possible_loss,
         }

@@ -10,7 +10,7 @@ use crate::address::PeerUrl;
 use crate::wire::{Epoch, Incarnation};
 
 /// The cluster of a follower's data. Data of 2e27b1b names none, and fits every cluster.
-fn cluster_of(answer: &PromiseResponse) -> Option<Incarnation> {
+pub(super) fn cluster_of(answer: &PromiseResponse) -> Option<Incarnation> {
     answer.complete.as_ref()?.memberships.last()?.disk.cluster
 }
 

@@ -31,6 +31,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::cluster::cluster_of;
 use crate::address::PeerUrl;
 use crate::store::Version;
 use crate::wire::{CompleteState, DiskTerms, Epoch, Incarnation, Membership};
@@ -169,39 +170,40 @@ pub(crate) fn decide(
     }
 
     let terms = || newest().filter_map(|(_, state)| Some(state.memberships.last()?.disk));
-    let mut may_lack_memory_writes = false;
-    if !loss_accepted {
-        for Membership { followers, write_quorum, never_synced, .. } in &requirements {
-            let needed = followers.len() + 1 - write_quorum.min(&followers.len());
-            assert!(needed >= 1, "Q10: a list of followers would be satisfied without an answer");
-            let is_clear = |url: &PeerUrl, answer: &PromiseResponse| {
-                answer.complete.is_some() || never_synced.get(url) == Some(&answer.identity())
-            };
-            let have = distinct(followers, answers, is_clear);
-            if have < needed {
-                let is_missing =
-                    |url: &&PeerUrl| answers.get(*url).is_none_or(|answer| !is_clear(url, answer));
-                let missing: Vec<PeerUrl> = followers.iter().filter(is_missing).cloned().collect();
-                let what = format!(
-                    "{have} of {} followers answered with data; with WRITE_QUORUM {write_quorum} it takes {needed} to be \
+    let lacking_intact = requirements.last().filter(|own| {
+        !terms().all(|terms| terms.is_all_synced()) && !has_enough_intact(own, data_epoch, answers)
+    });
+    let mut has_disk_writes = true;
+    for Membership { followers, write_quorum, never_synced, .. } in &requirements {
+        let needed = followers.len() + 1 - write_quorum.min(&followers.len());
+        assert!(needed >= 1, "Q10: a list of followers would be satisfied without an answer");
+        let is_clear = |url: &PeerUrl, answer: &PromiseResponse| {
+            answer.complete.is_some() || never_synced.get(url) == Some(&answer.identity())
+        };
+        let have = distinct(followers, answers, is_clear);
+        has_disk_writes &= have >= needed;
+        if have < needed && !loss_accepted {
+            let is_missing = |url: &&PeerUrl| answers.get(*url).is_none_or(|answer| !is_clear(url, answer));
+            let missing: Vec<PeerUrl> = followers.iter().filter(is_missing).cloned().collect();
+            let what = format!(
+                "{have} of {} followers answered with data; with WRITE_QUORUM {write_quorum} it takes {needed} to be \
                      sure that no acknowledged write is missing, in memory or on disk",
-                    followers.len(),
-                );
-                let message = match waited {
-                    true => format!("{what}. {}", advice(&missing, answers, data_epoch)),
-                    false => format!("{what}; waiting for {}", list(&missing)),
-                };
-                return Decision::Wait(Wait { data_epoch, missing, is_overdue: waited, message });
-            }
+                followers.len(),
+            );
+            let message = match waited {
+                true => format!("{what}. {}", advice(&missing, answers, data_epoch)),
+                false => format!("{what}; waiting for {}", list(&missing)),
+            };
+            return Decision::Wait(Wait { data_epoch, missing, is_overdue: waited, message });
         }
-        if let Some(own) = requirements.last().filter(|_| !terms().all(|terms| terms.is_all_synced())) {
-            let has_enough_intact = has_enough_intact(own, data_epoch, answers);
+    }
+    if !loss_accepted {
+        if let Some(own) = lacking_intact {
             let absent: Vec<PeerUrl> =
                 own.followers.iter().filter(|url| !answers.contains_key(url)).cloned().collect();
-            if !has_enough_intact && !absent.is_empty() {
+            if !absent.is_empty() {
                 return Decision::Wait(wait_for_intact(absent, data_epoch, waited));
             }
-            may_lack_memory_writes = !has_enough_intact;
         }
         // The answers include every write that W followers hold. The others may hold writes that were acknowledged at a
         // smaller `quorum`.
@@ -217,10 +219,13 @@ pub(crate) fn decide(
     assert!(base.is_some() || loss_accepted, "Q10: a store would be lost although nobody accepted that");
     let others = newest().map(|(url, _)| url).filter(|url| base.is_none_or(|(base, _)| base != *url));
     let applied_through = base.map_or(0, |(_, state)| state.applied_through);
+    let may_lack_memory_writes = lacking_intact.is_some() && has_disk_writes;
     let lost_before = terms().filter_map(|terms| terms.memory_lost_above);
     let disk = DiskTerms {
-        // Data of 2e27b1b gets the name that a first start would have given it.
-        cluster: base.map(|_| terms().find_map(|terms| terms.cluster).unwrap_or(data_epoch.leader)),
+        // Followers of 2e27b1b forget the name, so there is a new one only if no absent follower can know an older one.
+        cluster: (terms().find_map(|terms| terms.cluster))
+            .or_else(|| answers.values().find_map(cluster_of))
+            .or(unanswered.is_empty().then_some(data_epoch.leader)),
         memory_lost_above: lost_before.chain(may_lack_memory_writes.then_some(applied_through)).min(),
         loss_accepted_in: terms().filter_map(|terms| terms.loss_accepted_in).max(),
         ..new.disk
@@ -257,7 +262,7 @@ fn has_enough_intact(
 /// Enough followers have data for every `disk` write, but those that are `missing` may hold `memory` writes that the others have lost.
 fn wait_for_intact(missing: Vec<PeerUrl>, data_epoch: Epoch, waited: bool) -> Wait {
     let mut message = format!(
-        "every disk write is here, but followers did not stop cleanly, and their last memory writes may be only at {}",
+        "every disk write at WRITE_QUORUM is here, but followers did not stop cleanly, and their last memory writes may be only at {}",
         list(&missing)
     );
     if waited {
@@ -579,7 +584,7 @@ mod tests {
         let Decision::Wait(wait) = decide_all(&new, two.clone(), true) else {
             panic!("the third may have more")
         };
-        assert!(wait.message.contains("every disk write is here") && wait.missing == [url(2)], "{wait:?}");
+        assert!(wait.message.contains("every disk write") && wait.missing == [url(2)], "{wait:?}");
         assert_eq!(lost_above(decide_all(&new, [two, vec![holder(2, 9, 7, &m)]].concat(), true)), None);
         let older = vec![holder(0, 10, 5, &m), stale(holder(1, 9, 4, &m))];
         assert_eq!(lost_above(decide_all(&new, older, true)), None, "it never counted in epoch 10");
@@ -615,6 +620,24 @@ mod tests {
         };
         assert_eq!(lost_above(decide(false)), None);
         assert!(waits(&decide(true)));
+    }
+
+    #[test]
+    fn a_cluster_gets_no_new_name_while_an_absent_follower_may_know_its_old_one() {
+        let new = membership(0..3, 2);
+        let m = [new.clone()];
+        let named = DiskTerms { cluster: Some(Incarnation(77)), ..DiskTerms::default() };
+        let name = |third: Vec<_>| match decide_all(
+            &new,
+            [vec![holder(0, 9, 5, &m), holder(1, 9, 5, &m)], third].concat(),
+            true,
+        ) {
+            Decision::Adopt(adoption) => adoption.disk.cluster,
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(name(Vec::new()), None);
+        assert_eq!(name(vec![holder(2, 8, 5, &[Membership { disk: named, ..new.clone() }])]), named.cluster);
+        assert_eq!(name(vec![blank(2)]), Some(epoch(9).leader));
     }
 
     #[test]

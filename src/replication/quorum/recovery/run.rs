@@ -157,7 +157,9 @@ impl<'a> Recovery<'a> {
         answers: &BTreeMap<PeerUrl, PromiseResponse>,
         waited: bool,
     ) -> BTreeSet<PeerUrl> {
-        let is_known = waited || self.shared.membership.followers.iter().all(|url| answers.contains_key(url));
+        let followers = &self.shared.membership.followers;
+        let answered = followers.iter().filter(|url| answers.contains_key(url)).count();
+        let is_known = answered == followers.len() || waited && answered * 2 > followers.len();
         let trusted = answers.values().filter(|answer| is_known || answer.directory.is_none());
         let memberships = trusted.flat_map(|answer| &answer.complete).flat_map(|state| &state.memberships);
         let named = memberships.flat_map(|membership| &membership.followers);
@@ -385,7 +387,9 @@ impl<'a> Recovery<'a> {
     /// What this epoch records about disks.
     fn disk_terms(&self, adoption: Option<&Adoption>) -> DiskTerms {
         let mut terms = adoption.map_or(self.shared.membership.disk, |adoption| adoption.disk);
-        terms.cluster.get_or_insert(self.shared.incarnation);
+        if adoption.is_none_or(|adoption| adoption.base.is_none()) {
+            terms.cluster = Some(self.shared.incarnation);
+        }
         if adoption.is_some_and(|adoption| adoption.loss_accepted) {
             terms.loss_accepted_in = Some(self.epoch);
         }
