@@ -58,7 +58,7 @@ reasons! {
     Recovering, "recovering", Nowhere, "the leader is starting; the message says what it waits for";
     Deposed, "deposed", Nowhere, "another leader has taken over";
     Unsettled, "unsettled", Nowhere, "a condition fails on a version that too few followers hold yet; retry";
-    TailFull, "tail_full", Nowhere, "W followers are `MAX_TAIL` versions behind";
+    TailFull, "tail_full", Nowhere, "W followers, or their disks, are `MAX_TAIL` versions behind";
     Overloaded, "overloaded", Nowhere, "too many writes, reads, watches, streams, backups or leases, or followers or a disk are behind";
     Incomplete, "incomplete", Nowhere, "this node has not caught up since it started or joined, or its data differs from that of a majority";
     QuorumNotReached, "quorum_not_reached", NotAWrite, "too few nodes responded to a quorum read; quorum mode counts complete ones of the newest epoch";
