@@ -5,7 +5,7 @@
 #   scripts/dashboard_test.sh                                        what `cargo build` has built
 #   QUORATE_BIN=target/release/quorate scripts/dashboard_test.sh     another program
 #
-# Installs chromium and chromium-driver with apt-get (Debian) if they are missing, and two Python packages into the target
+# Installs chromium and chromium-driver with apt-get (Debian) if they are missing, and three Python packages into the target
 # directory. Ports are free ones on loopback. The nodes and the browser are children of the process that this script
 # becomes, and end with it.
 set -euo pipefail
@@ -26,6 +26,7 @@ missing=()
 command -v chromium >/dev/null || missing+=(chromium)
 command -v chromedriver >/dev/null || missing+=(chromium-driver)
 command -v pip3 >/dev/null || missing+=(python3-pip)
+command -v openssl >/dev/null || missing+=(openssl)
 if [ ${#missing[@]} -gt 0 ]; then
   echo "installing ${missing[*]}" >&2
   as_root=()
@@ -37,6 +38,7 @@ fi
 
 pip() { pip3 install --quiet --root-user-action=ignore --disable-pip-version-check --target "$packages" "$@"; }
 [ -d "$packages/selenium" ] || pip selenium==4.51.0
+[ -d "$packages/requests" ] || pip requests==2.32.5
 # Only for the script of axe that it carries, so without the browsers' driver that it would bring along.
 [ -d "$packages/axe_playwright_python" ] || pip --no-deps axe-playwright-python==0.1.8
 

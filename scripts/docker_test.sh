@@ -2,7 +2,7 @@
 # Brings the composed cluster up for real and hurts it: builds the image, writes and reads with curl, kills a follower,
 # cuts one off from the network and joins it again, restarts and kills the leader, changes the quorum. Meanwhile writers
 # write and delete, and keep an account of every answer. At the end all six nodes must be equal, with every acknowledged
-# write and none that was refused. Then the same with the five members of raft mode (scripts/docker_test_raft.sh).
+# write and none that was refused. Then a secured cluster (scripts/docker_test_tls.sh), and the five members of raft mode (scripts/docker_test_raft.sh).
 # It is a shell script because half of its work is creating, breaking and removing containers.
 #
 #   scripts/docker_test.sh             both clusters
@@ -271,7 +271,10 @@ done
 ok "the image is built, has $((bytes / 1000000)) MB, and nothing of this machine's settings"
 
 if [ "$only" = raft ]; then
-  # shellcheck source=scripts/docker_test_raft.sh
+  # shellcheck source=scripts/docker_test_tls.sh
+. scripts/docker_test_tls.sh
+
+# shellcheck source=scripts/docker_test_raft.sh
   . scripts/docker_test_raft.sh
   exit 0
 fi

@@ -13,12 +13,20 @@ pub struct PeerUrl(String);
 impl PeerUrl {
     /// Takes `http://host:port`, or `host:port` for short. The error says what is wrong with it.
     pub fn parse(text: &str) -> Result<PeerUrl, String> {
+        match PeerUrl::parse_any(text)? {
+            (_, true) => Err("scheme https is not supported, only http".into()),
+            (url, false) => Ok(url),
+        }
+    }
+
+    /// The same for `https` too, and whether it was that. A node has one address among the nodes, with or without TLS.
+    pub(crate) fn parse_any(text: &str) -> Result<(PeerUrl, bool), String> {
         let text = text.trim();
         let full = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
         let url = Url::parse(&full).map_err(|error| error.to_string())?;
         match url {
-            _ if url.scheme() != "http" => {
-                Err(format!("scheme {} is not supported, only http", url.scheme()))
+            _ if !["http", "https"].contains(&url.scheme()) => {
+                Err(format!("scheme {} is not supported, only http and https", url.scheme()))
             }
             _ if !url.username().is_empty() || url.password().is_some() => {
                 Err("a user or password does not belong in it (set CLUSTER_TOKEN)".into())
@@ -29,9 +37,14 @@ impl PeerUrl {
             _ => {
                 let host = url.host_str().filter(|host| !host.is_empty()).ok_or("it has no host")?;
                 let port = url.port_or_known_default().ok_or("it has no port")?;
-                Ok(PeerUrl(format!("http://{host}:{port}")))
+                Ok((PeerUrl(format!("http://{host}:{port}")), url.scheme() == "https"))
             }
         }
+    }
+
+    /// The same where TLS is decided elsewhere.
+    pub(crate) fn parse_node(text: &str) -> Result<PeerUrl, String> {
+        PeerUrl::parse_any(text).map(|(url, _)| url)
     }
 
     /// `host:port`: where to connect to.

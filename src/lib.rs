@@ -17,6 +17,7 @@
 //! 0  store                 the versioned map, in the order of its keys; no clock, no task, no log
 //!    address     [url]         where a node is
 //!    net                       the listener, and the resolver of host names
+//!    security    [rustls]      TLS and tokens, and the reloading of their files
 //!    mode                      quorum or raft
 //!    input                     encodings, booleans and quorums as people write them
 //!    units                     durations and sizes as text
@@ -42,6 +43,7 @@ mod net;
 pub mod node;
 pub mod observe;
 pub mod replication;
+mod security;
 pub mod store;
 pub mod tasks;
 pub mod timer;

@@ -20,10 +20,11 @@ use crate::replication::Replication;
 use crate::replication::backup::{BackupLimits, Backups, Restore};
 use crate::replication::quorum::{DiskSettings, Environment, LeaderSettings, Quorum};
 use crate::replication::raft::{self, Raft};
+use crate::security::Security;
 use crate::tasks::Tasks;
 use crate::timer::{ExactTimers, unix_ms};
 use crate::wire::{
-    ClientUrls, Faults, FaultyTransport, HttpTransport, Transport, TransportSettings, Versions,
+    ClientUrls, Faults, FaultyTransport, HttpTransport, Relay, Transport, TransportSettings, Versions,
 };
 
 /// A response of a peer may always be this large: the outcome of a forwarded transaction has up to 1 MiB of values, however small its request.
@@ -65,16 +66,25 @@ pub enum StartError {
 
 impl Node {
     /// Binds, builds, starts to serve. `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES`, `PEER_STREAM`,
-    /// `ADVERTISE_CLIENT`, `DURABILITY` and, with `ROLE=follower`, `DATA_DIR` come from the environment.
+    /// `ADVERTISE_CLIENT`, `DURABILITY` and, with `ROLE=follower`, `DATA_DIR` come from the environment, as do the settings of TLS and
+    /// `AUTH_FILE`. If those or their files are wrong, the error is [`StartError::Client`].
     pub async fn start(config: Config) -> Result<Node, StartError> {
-        let ProcessConfig { memory, peer_stream, advertise_client, disk } = ProcessConfig::from_env();
+        Node::start_secured(config, load_security().map_err(StartError::Client)?).await
+    }
+
+    /// The same with the files of [`load_security`].
+    pub(crate) async fn start_secured(config: Config, security: Security) -> Result<Node, StartError> {
+        let ProcessConfig { memory, peer_stream, advertise_client, disk, .. } = ProcessConfig::from_env();
         let address = SocketAddr::new(config.host, config.port);
         let bind = |error| StartError::Bind { address, error };
         let listener = Listener::bind(address).map_err(bind)?;
         let addr = listener.address().map_err(bind)?;
         let restore = open_restore(&config).await?;
         let (connections, replication_tasks) = (Tasks::new(), Tasks::new());
-        let context = NodeContext::new(&config, addr, peer_stream, advertise_client.clone())?;
+        let context = NodeContext::new(&config, addr, peer_stream, advertise_client.clone(), &security)?;
+        if let Some(exposure) = security.exposure().filter(|_| !addr.ip().to_canonical().is_loopback()) {
+            tracing::warn!("{exposure}");
+        }
         let replication = match &config.role {
             RoleConfig::Member(member) => {
                 Replication::Raft(start_raft(&config, member, &context, restore, &replication_tasks).await?)
@@ -84,6 +94,7 @@ impl Node {
             }
         };
         replication.limit_memory(memory);
+        connections.spawn_until_stopped("security files", security.clone().follow_files());
         connections.spawn_until_stopped("store warnings", replication.clone().log_store_warnings(memory));
         replication.start_probes(config.observe.probe_reads, config.observe.probe_writes);
         let Config {
@@ -116,7 +127,10 @@ impl Node {
         let router = http::router(ApiSetup {
             node_id,
             addr,
+            advertise: context.advertise,
             client_urls: context.client_urls,
+            relay: Relay::new(security.clone(), cluster_token.as_deref()),
+            security: security.clone(),
             cluster_token,
             limits: limits.clone(),
             memory,
@@ -129,7 +143,7 @@ impl Node {
             faults: allow_faults.then_some(context.faults),
             tasks: connections.clone(),
         });
-        connections.spawn("accept", http::serve(listener, router, limits, connections.clone()));
+        connections.spawn("accept", http::serve(listener, router, limits, security, connections.clone()));
         Ok(Node { addr, shutdown_timeout, connections, replication: replication_tasks, service })
     }
 
@@ -160,6 +174,11 @@ impl Node {
             tracing::warn!("replication did not stop in time and was aborted");
         }
     }
+}
+
+/// Reads the files of TLS and tokens that the environment names. Blocks.
+pub(crate) fn load_security() -> Result<Security, String> {
+    Security::load(ProcessConfig::from_env().security?)
 }
 
 /// The backup that the cluster is to begin with, checked to its end. A follower gets its data from its leader.
@@ -195,12 +214,15 @@ impl NodeContext {
         addr: SocketAddr,
         peer_stream: bool,
         client_url: Option<ClientUrl>,
+        security: &Security,
     ) -> Result<NodeContext, StartError> {
         let mode = if matches!(config.role, RoleConfig::Member(_)) { Mode::Raft } else { Mode::Quorum };
         let advertise = match &config.advertise {
             Some(advertise) => advertise.clone(),
             None => own_url(addr, host_name().as_deref()).map_err(StartError::Client)?,
         };
+        let with_tls = || ClientUrl::parse(&format!("https://{}", advertise.authority())).ok();
+        let client_url = client_url.or_else(|| with_tls().filter(|_| security.serves_https()));
         let client_urls = ClientUrls::new(&advertise, client_url);
         let transport = HttpTransport::new(TransportSettings {
             token: config.cluster_token.clone(),
@@ -209,6 +231,7 @@ impl NodeContext {
             versions: Versions::new(mode),
             client_urls: client_urls.clone(),
             resolver: Resolver::system(),
+            security: security.clone(),
         });
         let transport: Arc<dyn Transport> = Arc::new(transport.map_err(StartError::Client)?);
         let faults = Faults::default();

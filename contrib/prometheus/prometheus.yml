@@ -13,6 +13,10 @@ rule_files: [rules.yml]
 scrape_configs:
   # The alert rules look for this name.
   - job_name: quorate
+    # For a cluster with TLS and tokens (docs/security.md). Remove the marks, and give a token of the role `read`.
+    #scheme: https
+    #tls_config: { ca_file: ca.pem }
+    #authorization: { credentials_file: prometheus.token }
     static_configs:
       # One entry for each cluster. The rules and the dashboard distinguish clusters by this label.
       - labels: { cluster: main }

@@ -198,6 +198,25 @@ groups:
             A member stops when its disk is full. Remove other files, enlarge the disk, or move the member to a larger one:
             docs/operations.md#replace.
 
+      - alert: QuorateCertificateExpires
+        expr: quorate_certificate_expiry_days < 14
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.setting }} of {{ $labels.instance }} expires in {{ $value | printf \"%.0f\" }} days"
+          description: >-
+            Once it has expired, clients or other nodes cannot connect. Replace the file: docs/security.md#rotate.
+
+      - alert: QuorateReloadFailed
+        expr: quorate_security_reload_failures > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not use its changed certificates or tokens"
+          description: >-
+            The old ones are still in force, revoked tokens included, and the node would not start again. `security.problems` in its
+            /health says what is wrong: docs/security.md#rotate.
+
       # The leader writes them. Without BACKUP_DIR there are no such metrics.
       - alert: QuorateBackupOld
         expr: quorate_backup_age_seconds > 2 * quorate_backup_interval_seconds

@@ -239,3 +239,16 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 26m
         exp_samples: [{ labels: '{alertname="QuorateBackupOld"}', value: 1 }]
+
+  - name: a certificate runs out, and its replacement is wrong
+    interval: 1m
+    input_series:
+      - { series: 'quorate_certificate_expiry_days{job="quorate", cluster="c", instance="leader", setting="TLS_CERT"}', values: 15x10 13x20 }
+      - { series: 'quorate_security_reload_failures{job="quorate", cluster="c", instance="leader"}', values: 0x20 1x10 }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 10m, exp_samples: [] }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - { labels: '{alertname="QuorateCertificateExpires"}', value: 1 }
+          - { labels: '{alertname="QuorateReloadFailed"}', value: 1 }

@@ -7,7 +7,7 @@
         print(event["event"], event["key"])
 
 Changes carry an Idempotency-Key. So they are sent again, to one node after the other, until one answers, and are done once.
-A URL may have the path below which a proxy serves the node.
+A URL may have the path below which a proxy serves the node. A secured cluster takes Quorate(URL, token="qt_…", ca="ca.pem").
 """
 import contextlib
 import time
@@ -30,8 +30,11 @@ class QuorateError(Exception):
 class Quorate:
     """A cluster, known by the addresses of some nodes. `patience` is how many seconds a request is tried for."""
 
-    def __init__(self, *urls, patience=30):
+    def __init__(self, *urls, patience=30, token=None, ca=None):
         self.urls, self.patience, self.session = [url.rstrip("/") for url in urls], patience, requests.Session()
+        self.ca, self.is_secured = ca, all(url.startswith("https:") for url in urls)
+        if token:
+            self.session.headers["authorization"] = f"Bearer {token}"
 
     def get(self, key, **parameters):
         """The value of a key and its version, or (None, 0). Parameters are those of /read, such as min_version=7."""
@@ -92,6 +95,8 @@ class Quorate:
             # still get their turn.
             if status == 421:
                 named = [answer.get("leader"), answer.get("leader_peer")]
+                if self.is_secured:
+                    named = [leader and leader.replace("http:", "https:", 1) for leader in named]
                 self.urls = [leader for leader in named if leader and leader not in self.urls] + self.urls
             time.sleep(0.1)
 
@@ -99,7 +104,7 @@ class Quorate:
         """The status and the JSON of a node's response. Whatever else comes, such as a proxy's page, is the error "no_answer"."""
         status = 503
         try:
-            response = self.session.request(method, url, allow_redirects=False, **request)
+            response = self.session.request(method, url, allow_redirects=False, verify=self.ca, **request)
             status = response.status_code
             problem = f"status {status}, and the response is not a node's"
             with contextlib.suppress(ValueError):

@@ -48,7 +48,7 @@ impl NodeHealth {
     pub(super) async fn reachable(&self, client: &HttpClient, url: &PeerUrl) -> PeerUrl {
         if let Some(follower) =
             self.followers.as_array().into_iter().flatten().find(|node| node["url"] == url.as_str())
-            && let Some(Ok(client_url)) = follower["client_url"].as_str().map(PeerUrl::parse)
+            && let Some(Ok(client_url)) = follower["client_url"].as_str().map(PeerUrl::parse_node)
             && client_url != *url
             && let Ok(found) = NodeHealth::fetch(client, &client_url).await
             && found.node_id.as_deref() == follower["node_id"].as_str()

@@ -161,6 +161,8 @@ impl BenchRun<'_> {
         let durability = durability.map(|durability| format!("&durability={durability}")).unwrap_or_default();
         let workload = Workload::new(settings.keys, settings.value_bytes, settings.seed, run);
         let max_body_bytes = settings.value_bytes + ANSWER_BYTES;
+        let credentials = self.client.credentials();
+        let tls = credentials.tls.clone().filter(|_| credentials.is_https_only).map(|tls| (tls, settings.leader.host().to_owned()));
         let options = LoadOptions {
             addresses: vec![self.address],
             clients: settings.writers,
@@ -170,7 +172,8 @@ impl BenchRun<'_> {
                 &workload,
                 settings.leader.authority(),
                 &format!("/write?quorum={quorum}{durability}"),
-            ),
+            )
+            .with_token(credentials.token.as_deref()),
             read_answer: Box::new(move |bytes| quorate_answer(bytes, max_body_bytes)),
         };
         let warm_up = LoadPhase::closed(RunLength::Requests(settings.warmup_writes));
@@ -178,6 +181,9 @@ impl BenchRun<'_> {
         let pids = self.pids.to_vec();
         move |watch| {
             let mut load = Load::new(options).map_err(|error| format!("cannot start the load: {error}"))?;
+            if let Some((tls, host)) = tls {
+                load.use_tls(&tls, &host)?;
+            }
             load.run(warm_up, watch)?;
             // The progress is of interest to nobody if this fails.
             let _ = warm.send(Instant::now());

@@ -99,6 +99,10 @@ enum CliCommand {
     /// Raft mode: transfer leadership to a member
     #[command(after_help = EXIT_CODES_SHORT)]
     Transfer(commands::members::TransferArgs),
+    /// Make a CA, and certificates for nodes and clients
+    Certs(commands::certs::CertsArgs),
+    /// Add, list and revoke the tokens in an AUTH_FILE
+    Token(commands::token::TokenArgs),
     /// Print completions for a shell
     Completions(commands::generate::CompletionsArgs),
     /// Print a manual page, or write all of them into a folder
@@ -148,6 +152,8 @@ fn run_command(command: CliCommand) -> Result<(), CliError> {
         CliCommand::Predict(args) => block_on(commands::predict::run(args)),
         CliCommand::Members(args) => block_on(commands::members::members(args)),
         CliCommand::Transfer(args) => block_on(commands::members::transfer(args)),
+        CliCommand::Certs(args) => commands::certs::certs(&args),
+        CliCommand::Token(args) => commands::token::token(args),
         CliCommand::Completions(args) => commands::generate::completions(&args),
         CliCommand::Man(args) => commands::generate::man(&args),
     }

@@ -9,6 +9,7 @@
 //! after any other response of its own, the outcome of a change is unknown.
 
 mod base_url;
+mod identity;
 
 use std::time::Duration;
 
@@ -19,8 +20,9 @@ use serde::{Deserialize, Serialize};
 use super::CliError;
 use super::output::{print, printable, remark};
 use crate::config::parse_duration;
-use crate::wire::{HttpClient, HttpResponse, RequestError};
+use crate::wire::{Credentials, HttpClient, HttpResponse, RequestError};
 pub(super) use base_url::BaseUrl;
+pub(super) use identity::Identity;
 
 /// `--timeout` if it is not given.
 pub(super) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
@@ -57,6 +59,8 @@ pub(super) struct Target {
     /// A node has responded, so the URLs are right, and whatever a gateway responds from now on is an outage.
     #[arg(skip)]
     has_reached_node: bool,
+    #[command(flatten)]
+    pub(super) identity: Identity,
 }
 
 fn parse_timeout(text: &str) -> Result<Duration, String> {
@@ -64,28 +68,6 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
         Duration::ZERO => Err("it must be above 0".into()),
         timeout if timeout > TIMEOUT_MAX => Err("it must be at most 24h".into()),
         timeout => Ok(timeout),
-    }
-}
-
-/// The cluster's token, for commands that change the cluster.
-#[derive(Args, Clone)]
-pub(super) struct Token {
-    /// The cluster's token, if it has one
-    #[arg(
-        id = "token",
-        long = "token",
-        value_name = "TOKEN",
-        env = "CLUSTER_TOKEN",
-        hide_env_values = true,
-        global = true
-    )]
-    value: Option<String>,
-}
-
-impl Token {
-    /// The token; an empty variable is none.
-    pub(super) fn get(&self) -> Option<&str> {
-        self.value.as_deref().filter(|token| !token.is_empty())
     }
 }
 
@@ -211,8 +193,19 @@ fn header_value(name: String) -> String {
 
 impl Target {
     /// A client with this command's time-out.
-    pub(super) fn client(&self, token: Option<&str>) -> Result<HttpClient, CliError> {
-        HttpClient::new(self.timeout.unwrap_or(TIMEOUT_DEFAULT), token).map_err(CliError::Usage)
+    pub(super) fn client(&self) -> Result<HttpClient, CliError> {
+        HttpClient::with(self.timeout.unwrap_or(TIMEOUT_DEFAULT), self.credentials()?).map_err(CliError::Usage)
+    }
+
+    /// Its token and certificates.
+    pub(super) fn credentials(&self) -> Result<Credentials, CliError> {
+        self.identity.credentials(self.urls.iter().all(BaseUrl::is_https))
+    }
+
+    /// The same options for a command that changes the cluster, which `CLUSTER_TOKEN` allows too.
+    pub(super) fn of_operator(mut self) -> Target {
+        self.identity.is_operator = true;
+        self
     }
 
     /// Asks this node first from now on, and those last that came before it: they could not do it.
@@ -232,32 +225,29 @@ impl Target {
     /// Sends a request to the first node that can do it, and returns that node with its answer, whatever that says.
     pub(super) async fn send(
         &self,
-        token: Option<&str>,
         request: &NodeRequest<'_>,
     ) -> Result<(BaseUrl, HttpResponse), CliError> {
-        self.send_in_turn(&self.client(token)?, request, &mut None).await
+        self.send_in_turn(&self.client()?, request, &mut None).await
     }
 
     /// Sends a request that only the leader can answer; goes on to the leader that another node names, and says so.
     pub(super) async fn send_to_leader(
         &self,
-        token: Option<&str>,
         request: &NodeRequest<'_>,
     ) -> Result<(BaseUrl, HttpResponse), CliError> {
-        self.send_to_leader_noting(token, request, &mut None).await
+        self.send_to_leader_noting(request, &mut None).await
     }
 
     /// The same, and notes in `unknown` the last attempt that may have been applied without a response.
     pub(super) async fn send_to_leader_noting(
         &self,
-        token: Option<&str>,
         request: &NodeRequest<'_>,
         unknown: &mut Option<CliError>,
     ) -> Result<(BaseUrl, HttpResponse), CliError> {
-        let client = self.client(token)?;
+        let client = self.client()?;
         let (mut url, mut answer) = self.send_in_turn(&client, request, unknown).await?;
         for _ in 0..LEADER_HOPS_MAX {
-            let leaders: Vec<BaseUrl> = leader_named_by(&answer).filter(|leader| *leader != url).collect();
+            let leaders: Vec<BaseUrl> = leader_named_by(&answer, client).filter(|leader| *leader != url).collect();
             let Some(mut leader) = leaders.first() else { break };
             remark(&format!("{url} is not the leader; asking {leader}"));
             let mut sent = self.attempt(&client, leader, request, unknown).await;
@@ -331,7 +321,7 @@ impl Target {
 
     /// Reads from the first node that answers.
     pub(super) async fn get(&self, path: &str, query: QueryParams) -> Result<HttpResponse, CliError> {
-        Ok(self.send(None, &NodeRequest::Get { path, query }).await?.1)
+        Ok(self.send(&NodeRequest::Get { path, query }).await?.1)
     }
 
     /// Prints what `show` makes of a successful answer, and returns the error that another one means. With `--json` the
@@ -374,6 +364,16 @@ fn most_telling(failures: Vec<CliError>) -> CliError {
 /// Returns true if the answer has a status of success.
 pub(super) fn is_success(answer: &HttpResponse) -> bool {
     (200..300).contains(&answer.status)
+}
+
+/// Fails for the `/health` that a node with `AUTH_FILE` gives to a request without a token.
+pub(super) fn check_details(health: &HttpResponse) -> Result<(), CliError> {
+    match serde_json::from_slice::<serde_json::Map<_, _>>(&health.body) {
+        Ok(fields) if fields.keys().eq(["status"]) => {
+            Err(CliError::Failed("the node tells only its status without a token: give --token, or set QUORATE_TOKEN".into()))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The answer's body as a line.
@@ -434,10 +434,10 @@ fn covers_earlier_attempts(answer: &HttpResponse) -> bool {
 }
 
 /// The addresses of the leader to which a node that does not lead sends the request, the one for clients first.
-fn leader_named_by(answer: &HttpResponse) -> impl Iterator<Item = BaseUrl> + use<> {
+fn leader_named_by(answer: &HttpResponse, client: &HttpClient) -> impl Iterator<Item = BaseUrl> {
     let body = ErrorBody::of(answer).filter(|_| answer.status == 421);
     let urls = body.into_iter().flat_map(|body| [body.leader, body.leader_peer]);
-    urls.filter_map(|url| BaseUrl::parse(&url?).ok())
+    urls.filter_map(|url| BaseUrl::parse(&client.credentials().url(&url?)).ok())
 }
 
 /// The code of the error in an answer; empty if it has none.
@@ -460,7 +460,7 @@ pub(super) fn refused(answer: &HttpResponse, effect: Effect) -> CliError {
     let text = printable(&text);
     match answer.status {
         400 => CliError::Usage(text),
-        401 => CliError::Failed(format!("{text}\nHere: set CLUSTER_TOKEN, or give --token")),
+        401 => CliError::Failed(format!("{text}\nHere: give --token, or set QUORATE_TOKEN; for commands that change the cluster you may also set CLUSTER_TOKEN")),
         404 if code == "key_not_found" => CliError::NoSuchKey(text),
         412 if is_from_node => CliError::ConditionFailed(text),
         421 => CliError::Unavailable(text),
@@ -476,6 +476,14 @@ pub(super) fn refused(answer: &HttpResponse, effect: Effect) -> CliError {
 /// The error for a node that has not answered.
 pub(super) fn not_answered(url: &BaseUrl, error: &RequestError, effect: Effect) -> CliError {
     match (error, effect) {
+        (RequestError::NotSent(reason), _) if reason.to_ascii_lowercase().contains("certificate") || reason.contains("UnknownCA") => {
+            CliError::NoConnection(format!(
+                "cannot connect to {url}: {reason}\n--ca names the CA of the node's certificate, and --cert and --key your own."
+            ))
+        }
+        (RequestError::NotSent(reason), _) if reason.contains("InvalidContentType") => {
+            CliError::NoConnection(format!("cannot connect to {url}: it does not speak TLS\nUse http://, or give the node a TLS_CERT."))
+        }
         (RequestError::NotSent(reason), _) => CliError::NoConnection(format!(
             "cannot connect to {url}: {reason}\nIs a node running there? `quorate cluster` starts a cluster on this \
              machine; --url or QUORATE_URL names another node."

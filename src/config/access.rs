@@ -12,7 +12,9 @@ impl Check<'_> {
     }
 
     pub(super) fn advertise_client(&mut self) -> Option<ClientUrl> {
-        let parsed = ClientUrl::parse(self.given(&ADVERTISE_CLIENT)?);
+        let text = self.given(&ADVERTISE_CLIENT)?;
+        let scheme = if self.given(&TLS_CERT).is_some() && !text.contains("://") { "https://" } else { "" };
+        let parsed = ClientUrl::parse(&[scheme, text].concat());
         parsed.map_err(|problem| self.reject(&ADVERTISE_CLIENT, problem)).ok()
     }
 

@@ -59,7 +59,10 @@ pub(super) fn check(raw: &RawConfig, errors: ConfigErrors) -> Result<Config, Con
     let port = check.number(&PORT, 0..=u16::MAX);
     let node_id = check.node_id(role, port);
     let host = check.host();
-    let cluster_token = check.cluster_token(host);
+    let security = check.security();
+    // Certificates then identify the nodes, and tokens the operators.
+    let cluster_token = check.cluster_token(host, security.requires_peer_tls() && !security.tokens.is_empty());
+    check.check_security(&security, role != Some(NodeRole::Member) || check.given(&PEERS).is_some());
     let advertise = check.advertise(role, host);
     let limits = check.limits(role);
     let leader = check.leader(role, &limits);
@@ -196,7 +199,7 @@ impl Check<'_> {
         })
     }
 
-    fn cluster_token(&mut self, host: IpAddr) -> Option<String> {
+    fn cluster_token(&mut self, host: IpAddr, is_optional: bool) -> Option<String> {
         // Taken as it is, not trimmed: all nodes must mean the same bytes.
         let token = CLUSTER_TOKEN.given(self.raw);
         if let Some(token) = token {
@@ -209,7 +212,7 @@ impl Check<'_> {
                 );
                 self.errors.push(&CLUSTER_TOKEN, None, problem);
             }
-        } else if !host.to_canonical().is_loopback() {
+        } else if !is_optional && !host.to_canonical().is_loopback() {
             let problem = format!(
                 "it is not set, and HOST={host} can be reached from elsewhere, where a forged message could shut \
                  out the leader: give all nodes the same secret, or listen on 127.0.0.1"

@@ -15,6 +15,7 @@ mod member;
 mod memory;
 mod quotes;
 mod raw;
+mod security;
 mod system;
 #[cfg(test)]
 mod tests;
@@ -292,6 +293,7 @@ impl Config {
     ///
     /// A `Config` does not hold `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES`, `PEER_STREAM`, `ADVERTISE_CLIENT`,
     /// `DURABILITY` and a follower's `DATA_DIR`: a node takes them from the environment of its process. Here they only scale the defaults of buffers, and give a warning.
+    /// The same holds for the settings of TLS and `AUTH_FILE`, which are an error here unless the environment has them too.
     pub fn from_vars(vars: impl IntoIterator<Item = (String, String)>) -> Result<Config, Complaints> {
         let mut vars: Vec<(String, String)> = vars.into_iter().collect();
         let mut warnings = quotes::remove(&mut vars);
@@ -302,7 +304,13 @@ impl Config {
         let warn =
             |setting: Setting| format!("{} is enforced only if it is set in the environment", setting.name);
         warnings.extend(misplaced.map(warn));
-        let loaded = fallback::load(vars, ConfigErrors::default(), warnings, available_memory());
+        let (mut errors, of_process) = (ConfigErrors::default(), ProcessConfig::raw());
+        for setting in &security::SETTINGS {
+            if setting.given(&raw).is_some_and(|given| Some(given) != setting.given(&of_process)) {
+                errors.push(setting, None, "it is enforced only if it is set in the environment");
+            }
+        }
+        let loaded = fallback::load(vars, errors, warnings, available_memory());
         loaded.map(Loaded::log_warnings).map_err(|wrong| Complaints(wrong.errors))
     }
 }
@@ -317,6 +325,8 @@ pub(crate) struct ProcessConfig {
     pub advertise_client: Option<ClientUrl>,
     /// The disks of quorum mode.
     pub disk: DiskConfig,
+    /// The files of TLS and tokens, or what is wrong with their settings.
+    pub security: Result<crate::security::Settings, String>,
 }
 
 impl ProcessConfig {
@@ -324,14 +334,17 @@ impl ProcessConfig {
         MemoryConfig::SETTINGS.into_iter().chain([raw::names::PEER_STREAM, raw::names::ADVERTISE_CLIENT])
     }
 
-    /// Reads them. A wrong value counts as not set.
-    pub(crate) fn from_env() -> ProcessConfig {
-        let value = |name: &str| Some((name.to_owned(), std::env::var_os(name)?.into_string().ok()?));
-        let mut vars = Vec::from_iter(
-            ProcessConfig::settings().chain(DiskConfig::SETTINGS).filter_map(|setting| value(setting.name)),
-        );
+    fn raw() -> RawConfig {
+        let value = |name: &str| Some((name.to_owned(), std::env::var_os(name)?.to_string_lossy().into_owned()));
+        let settings = ProcessConfig::settings().chain(DiskConfig::SETTINGS).chain(security::SETTINGS);
+        let mut vars = Vec::from_iter(settings.filter_map(|setting| value(setting.name)));
         quotes::remove(&mut vars);
-        let raw = read(vars);
+        read(vars)
+    }
+
+    /// Reads them. A wrong value counts as not set, except in `security`.
+    pub(crate) fn from_env() -> ProcessConfig {
+        let raw = ProcessConfig::raw();
         let mut check = values::Check { raw: &raw, errors: ConfigErrors::default() };
         let peer_stream = check.switch(&raw::names::PEER_STREAM);
         let advertise_client = check.advertise_client();
@@ -340,6 +353,7 @@ impl ProcessConfig {
             peer_stream,
             advertise_client,
             disk: DiskConfig::of(&raw),
+            security: security::of(&raw).map_err(|errors| errors.to_string()),
         }
     }
 }

@@ -85,6 +85,14 @@ settings! {
     backup_buffer_bytes BACKUP_BUFFER_BYTES = "48MiB", "48MiB", "what is overwritten while backups are read, for all of them; beyond it they are cut off";
     recovery_wait RECOVERY_WAIT = "2s", "2s", "leader: how long its start waits for all followers when enough have answered";
     cluster_token CLUSTER_TOKEN = "", "a-long-random-text", "secret that nodes send each other; without one only loopback is allowed";
+    tls_cert TLS_CERT = "", "certs/node1.pem", "PEM file of the certificate for clients, with its chain; they must then use https";
+    tls_key TLS_KEY = "", "certs/node1.key", "PEM file of its private key";
+    tls_client_ca TLS_CLIENT_CA = "", "certs/client-ca.pem", "PEM file of the CAs from which every client needs a certificate";
+    peer_tls PEER_TLS = "", "prefer", "TLS between nodes: off, prefer (where the other node has it) or require; require if PEER_TLS_CERT is set";
+    peer_tls_cert PEER_TLS_CERT = "", "certs/node1.pem", "PEM file of the certificate for other nodes, with its chain";
+    peer_tls_key PEER_TLS_KEY = "", "certs/node1.key", "PEM file of its private key";
+    peer_tls_ca PEER_TLS_CA = "", "certs/ca.pem", "PEM file of the CAs whose certificates make their holders nodes";
+    auth_file AUTH_FILE = "", "./tokens", "file of the tokens that clients need, as `quorate token` writes it";
     worker_threads WORKER_THREADS = "1", "1", "threads of the runtime";
     log LOG = "info", "info", "what is logged: error, warn, info, debug, trace, or target=level, separated by commas";
     log_format LOG_FORMAT = "text", "json", "how the log is written: text, or json: one JSON object a line";

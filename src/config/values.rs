@@ -114,7 +114,7 @@ fn address_mistake(part: &str) -> Option<&'static str> {
 
 /// An address that names its port, unless it is a full URL, whose port is 80 by custom.
 pub(super) fn parse_peer(text: &str) -> Result<PeerUrl, String> {
-    let url = PeerUrl::parse(text)?;
+    let url = PeerUrl::parse_node(text)?;
     let port = text.rsplit_once(':').map(|(_, port)| port.trim_end_matches('/')).unwrap_or_default();
     let has_port = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
     if !has_port && !text.contains("://") {

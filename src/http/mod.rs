@@ -7,7 +7,7 @@
 //! ```text
 //! server/       accepts connections, limits their number and time, and gives each to hyper
 //! router.rs     the table of routes; every request passes it, and then
-//! middleware/   is counted, and denied unless its route is open or it has the token
+//! middleware/   is counted, and denied unless its route is open or its token allows it
 //! routes/       the handlers
 //!   data/         /write /delete /read /api/command (read_write.rs), /kv, /txn, /lease, /data, /watch
 //!   admin/        /cluster, /config, /faults, /backup

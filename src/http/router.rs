@@ -18,7 +18,7 @@ use super::middleware::{admission, auth, cors, hosts};
 use super::openapi;
 use super::routes::admin::{backup, config, faults, members};
 use super::routes::data::{delete_prefix, kv, lease, list, read_write, transaction, watch};
-use super::routes::observe::{events, health, load, metrics, predict, probe, status};
+use super::routes::observe::{events, health, load, metrics, predict, probe, security, status};
 use super::routes::{dashboard, nodes, peer};
 use super::state::{Api, ApiSetup};
 use crate::wire::PeerPath;
@@ -64,6 +64,7 @@ fn described_routes() -> (Router<Arc<Api>>, OpenApi) {
         .routes(routes!(status::status))
         .routes(routes!(status::status_of))
         .routes(routes!(status::logs))
+        .routes(routes!(security::whoami))
         .routes(routes!(events::events))
         .routes(routes!(load::load, load::switch))
         .routes(routes!(metrics::metrics))
@@ -145,7 +146,7 @@ mod tests {
             let methods = [Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE];
             for (method, operation) in methods.iter().zip([get, post, put, patch, delete]) {
                 let Some(operation) = operation else { continue };
-                let is_open = auth::required(method, &path) == auth::Principal::Client;
+                let is_open = matches!(auth::required(method, &path), auth::Principal::Anybody | auth::Principal::Client(_));
                 assert_eq!(is_open, operation.security.is_none(), "{method} {path}");
             }
         }

@@ -3,8 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 /// Connections that the kernel holds until they are accepted. After a failover all clients connect at once, and one that finds the
 /// queue full waits a second for its next SYN. Linux lowers this to `net.core.somaxconn`.
@@ -27,13 +26,13 @@ impl Listener {
         self.0.local_addr()
     }
 
-    /// The next connection. An error concerns the process, such as a lack of file descriptors, and never a single client.
-    pub(crate) async fn accept(&self) -> io::Result<impl AsyncRead + AsyncWrite + Unpin + Send + use<>> {
+    /// The next connection, and its sender. An error concerns the process, such as a lack of file descriptors, and never a single client.
+    pub(crate) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         use ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, Interrupted};
         loop {
             match self.0.accept().await {
                 // Responses are small and clients wait for them, so they must not be delayed to collect more data.
-                Ok((stream, _)) if stream.set_nodelay(true).is_ok() => return Ok(stream),
+                Ok((stream, from)) if stream.set_nodelay(true).is_ok() => return Ok((stream, from)),
                 Ok(_) => {}
                 Err(error) => match error.kind() {
                     ConnectionAborted | ConnectionRefused | ConnectionReset | Interrupted => {}

@@ -25,6 +25,8 @@ pub(crate) use recorder::{Ack, Acknowledgement, Delivery, NewRow, RowRecorder, S
 /// The target of log events that report a lasting condition again and again. The log writes equal ones once, and then
 /// only their number.
 pub(crate) const REPEATED: &str = "quorate::repeated";
+/// The target of the audit log, whose lines are never merged.
+pub(crate) const AUDIT: &str = "quorate::audit";
 
 /// Times after the answer to a write at which reads are made to measure staleness, and for which it is predicted.
 pub(crate) const PROBE_TIMES_MS: [u64; 7] = [0, 1, 2, 5, 10, 20, 50];

@@ -183,13 +183,8 @@ impl Backups {
     }
 
     /// Adds the warning about such backups to the status of this node.
-    pub(crate) fn with_warning(&self, mut status: ClusterStatus) -> ClusterStatus {
-        let Some(warning) = self.folder.lock().warning() else { return status };
-        if status.condition == Condition::Healthy {
-            status.condition = Condition::Degraded;
-        }
-        status.message = Some(status.message.map_or_else(String::new, |other| other + "; ") + &warning);
-        status
+    pub(crate) fn with_warning(&self, status: ClusterStatus) -> ClusterStatus {
+        self.folder.lock().warning().into_iter().fold(status, ClusterStatus::degraded)
     }
 
     /// Records that everything is saved.

@@ -63,6 +63,7 @@ pub(crate) fn diagnose_refusal(refusal: &Refusal) -> String {
     let message = shortened(&refusal.message);
     match refusal.reason {
  _ if refusal.is_version_conflict() => format!("cannot be used: {}", refusal.message),
+        RefusalReason::Unauthorized if refusal.message.contains("PEER_TLS") => format!("says: {}", refusal.message),
         RefusalReason::Unauthorized => {
             "refuses this node's CLUSTER_TOKEN (401): give all nodes the same CLUSTER_TOKEN".to_owned()
         }

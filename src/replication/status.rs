@@ -31,6 +31,15 @@ pub struct ClusterStatus {
 }
 
 impl ClusterStatus {
+    /// The same with one more reason why the node is not healthy.
+    pub(crate) fn degraded(mut self, warning: String) -> ClusterStatus {
+        if self.condition == Condition::Healthy {
+            self.condition = Condition::Degraded;
+        }
+        self.message = Some(self.message.map_or_else(String::new, |other| other + "; ") + &warning);
+        self
+    }
+
     /// The nodes that this one leads; none if it does not lead.
     pub fn followers(&self) -> impl Iterator<Item = &NodeStatus> {
         let leads = self.role == Role::Leader;

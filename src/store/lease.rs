@@ -41,6 +41,11 @@ impl LeaseId {
         (lease.to_string() == text).then_some(lease)
     }
 
+    /// What tells it from other leases.
+    pub(crate) fn number(self) -> u64 {
+        self.number
+    }
+
     /// The time for which it lives without a sign of its client.
     pub(crate) fn ttl(self) -> Ttl {
         self.ttl

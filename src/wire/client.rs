@@ -1,5 +1,6 @@
 //! The HTTP client of the commands: a node's answer as anybody would get it.
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,17 +10,47 @@ use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 
 use crate::net::Resolver;
+use crate::security::{ClientTls, is_certificate_rejected};
 
 /// The time in which a connection must be made.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) fn builder(token: Option<&str>) -> Result<reqwest::ClientBuilder, String> {
+/// How a client proves itself, and whom it trusts.
+#[derive(Clone, Default)]
+pub(crate) struct Credentials {
+    /// The bearer token.
+    pub token: Option<String>,
+    /// `None` trusts the system's CAs, and shows no certificate.
+    pub tls: Option<ClientTls>,
+    /// Every request uses TLS, whatever its URL says. Nodes name each other by `http` URLs, which must not lead a token into clear text.
+    pub is_https_only: bool,
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Credentials").finish_non_exhaustive()
+    }
+}
+
+impl Credentials {
+    /// The URL that is asked for this one.
+    pub(crate) fn url(&self, url: &str) -> String {
+        match url.strip_prefix("http://").filter(|_| self.is_https_only) {
+            Some(rest) => ["https://", rest].concat(),
+            None => url.to_owned(),
+        }
+    }
+}
+
+pub(super) fn builder(credentials: &Credentials) -> Result<reqwest::ClientBuilder, String> {
+    let ClientTls(tls) = credentials.tls.clone().map_or_else(|| ClientTls::load(None, None), Ok)?;
     let mut headers = HeaderMap::new();
-    if let Some(token) = token {
+    if let Some(token) = &credentials.token {
         headers.insert(AUTHORIZATION, bearer(token)?);
     }
     // A proxy from the environment must not come between nodes; redirects are no part of the protocol.
     Ok(reqwest::Client::builder()
+        .tls_backend_preconfigured(Arc::unwrap_or_clone(tls))
         .no_proxy()
         .redirect(reqwest::redirect::Policy::none())
         .tcp_nodelay(true)
@@ -46,10 +77,10 @@ impl Resolve for Addresses {
     }
 }
 
-/// `CLUSTER_TOKEN` as the value of a header.
+/// A token as the value of a header.
 fn bearer(token: &str) -> Result<HeaderValue, String> {
     let mut value = HeaderValue::try_from(format!("Bearer {token}"))
-        .map_err(|_| "CLUSTER_TOKEN has characters that do not fit into an HTTP header".to_owned())?;
+        .map_err(|_| "the token (CLUSTER_TOKEN, QUORATE_TOKEN or --token) has characters that do not fit into an HTTP header".to_owned())?;
     value.set_sensitive(true);
     Ok(value)
 }
@@ -85,24 +116,35 @@ impl From<RequestError> for String {
 pub struct HttpClient {
     client: reqwest::Client,
     timeout: Duration,
+    credentials: Credentials,
 }
 
 impl HttpClient {
     /// A client that abandons a request after `timeout`, and sends `token` if there is one.
     pub fn new(timeout: Duration, token: Option<&str>) -> Result<HttpClient, String> {
+        HttpClient::with(timeout, Credentials { token: token.map(str::to_owned), ..Credentials::default() })
+    }
+
+    /// The same with certificates.
+    pub(crate) fn with(timeout: Duration, credentials: Credentials) -> Result<HttpClient, String> {
         // A bit less than the whole, so that a node that cannot be connected to is known as that.
         let connect_timeout = CONNECT_TIMEOUT.min(timeout.mul_f64(0.9));
-        let client = builder(token)?
+        let client = builder(&credentials)?
             .connect_timeout(connect_timeout)
             .timeout(timeout)
             .build()
             .map_err(|error| error.to_string())?;
-        Ok(HttpClient { client, timeout })
+        Ok(HttpClient { client, timeout, credentials })
+    }
+
+    /// What it was made with.
+    pub(crate) fn credentials(&self) -> &Credentials {
+        &self.credentials
     }
 
     /// `GET url`, with query parameters, which are escaped here.
     pub async fn get(&self, url: &str, query: &[(&str, &str)]) -> Result<HttpResponse, RequestError> {
-        self.send(self.client.get(with_query(url, query)?)).await
+        self.send(self.client.get(with_query(&self.credentials.url(url), query)?)).await
     }
 
     /// `POST url` with a JSON body.
@@ -123,7 +165,7 @@ impl HttpClient {
         body: Bytes,
         name: Option<&str>,
     ) -> Result<HttpResponse, RequestError> {
-        let request = self.client.post(with_query(url, query)?);
+        let request = self.client.post(with_query(&self.credentials.url(url), query)?);
         let request = request.header(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         let request = match name {
             Some(name) => request.header("idempotency-key", name),
@@ -134,7 +176,7 @@ impl HttpClient {
 
     /// `DELETE url`; each segment of `path` is escaped here, slashes included.
     pub(crate) async fn delete(&self, url: &str, path: &[&str]) -> Result<HttpResponse, RequestError> {
-        let mut url = with_query(url, &[])?;
+        let mut url = with_query(&self.credentials.url(url), &[])?;
         let Ok(mut segments) = url.path_segments_mut() else {
             return Err(RequestError::NotSent(format!("{url} takes no path")));
         };
@@ -151,7 +193,7 @@ impl HttpClient {
     }
 
     fn classify(&self, error: &reqwest::Error) -> RequestError {
-        if error.is_connect() || error.is_builder() {
+        if is_unsent(error) || error.is_builder() {
             return RequestError::NotSent(root_cause(error).to_string());
         }
         RequestError::NoResponse(match error.is_timeout() {
@@ -159,6 +201,11 @@ impl HttpClient {
             false => format!("the connection broke: {}", root_cause(error)),
         })
     }
+}
+
+/// Returns true if the server has certainly not read the request.
+pub(super) fn is_unsent(error: &reqwest::Error) -> bool {
+    error.is_connect() || is_certificate_rejected(root_cause(error))
 }
 
 /// The innermost cause: what is around it repeats the URL and names layers ("client error (Connect)").

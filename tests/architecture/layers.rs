@@ -37,6 +37,7 @@ const COMPONENTS: &[Component] = &[
     component(0, "store", None),
     component(0, "address", Some("url")),
     component(0, "net", None),
+    component(0, "security", Some("rustls")),
     component(0, "mode", None),
     component(0, "input", None),
     component(0, "units", None),
@@ -44,7 +45,7 @@ const COMPONENTS: &[Component] = &[
 
 /// Imports on the same layer that are meant to be.
 const NEIGHBOURS: &[(&str, &str)] =
-    &[("main", "cli"), ("store", "mode"), ("store", "units"), ("store", "input")];
+    &[("main", "cli"), ("store", "mode"), ("store", "units"), ("store", "input"), ("security", "input")];
 
 /// Modules that may import less than their layer would allow: only what begins with one of these.
 const NARROW: &[(&str, &[&str])] = &[
@@ -61,6 +62,7 @@ const NARROW: &[(&str, &[&str])] = &[
             "cli::commands::cluster",
             "cli::output",
             "cli::process::signals",
+            "cli::target",
             "cli::CliError",
             "cli::print",
         ],
@@ -79,13 +81,13 @@ const NARROW: &[(&str, &[&str])] = &[
         "cli::commands::status",
         &["wire", "config", "address", "cli::target", "cli::output", "cli::CliError", "cli::print"],
     ),
-    ("cli::commands::cluster", &["wire", "config", "address", "mode", "cli"]),
+    ("cli::commands::cluster", &["wire", "config", "address", "mode", "security", "cli"]),
     ("replication::outcome", &["store", "replication::reason"]),
     ("replication::status", &["store", "wire"]),
     ("replication::history", &["store"]),
     (
         "http",
-        &["replication", "store", "wire", "config", "tasks", "observe", "mode", "address", "net", "http"],
+        &["replication", "store", "wire", "config", "tasks", "observe", "mode", "address", "net", "security", "http"],
     ),
 ];
 
@@ -113,15 +115,20 @@ const HOMES: &[(&str, &[&str])] = &[
     ("ahash", &["store", "wire::peers"]),
     ("ecow", &["store::entry"]),
     ("arcstr", &["store::entry"]),
-    ("sha2", &["store::backup"]),
+    ("sha2", &["store::backup", "security::tokens"]),
+    ("rustls", &["security", "bench::load"]),
+    ("rustls_native_certs", &["security::client"]),
+    ("tokio_rustls", &["security::accept"]),
+    ("rcgen", &["security::issue"]),
+    ("x509_parser", &["security"]),
     ("signal_hook", &["cli::process::signals", "cli::commands::lock::guard"]),
     ("twox_hash", &["store"]),
     ("envy", &["config"]),
     ("sysinfo", &["config::system"]),
     ("hdrhistogram", &["observe"]),
-    ("tokio_util", &["tasks", "wire::stream"]),
+    ("tokio_util", &["tasks", "wire::stream", "security::accept"]),
     ("url", &["address"]),
-    ("clap", &["cli", "main"]),
+    ("clap", &["cli", "main", "security::tokens"]),
     ("clap_complete", &["cli::commands::generate"]),
     ("clap_mangen", &["cli::commands::generate"]),
     ("indicatif", &["cli::commands::bench"]),
@@ -132,7 +139,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("humantime", &["bench::machine", "node::backups"]),
     ("strsim", &["config::unknown"]),
     ("tracing_subscriber", &["cli::logging"]),
-    ("tempfile", &["cli::commands::backup", "cli::commands::cluster", "replication::raft::internals"]),
+    ("tempfile", &["cli::commands::backup", "cli::commands::cluster", "replication::raft::internals", "security::save"]),
     (
         "rustix",
         &[

@@ -30,6 +30,7 @@ const PURE: &[&str] = &[
     "config/in_force.rs",
     "config/member.rs",
     "config/memory.rs",
+    "config/security.rs",
     "config/unknown.rs",
     "config/values.rs",
     "http/server/chunks.rs",

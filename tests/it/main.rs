@@ -12,4 +12,5 @@ mod json_text;
 #[path = "../sim/linearizability.rs"]
 mod linearizability;
 mod released;
+mod security;
 mod support;

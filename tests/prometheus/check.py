@@ -20,6 +20,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from cluster import Cluster, free_ports
+from secured import SecuredCluster
 
 RULES = Path("contrib/prometheus/rules.yml")
 PANELS = json.loads(Path("contrib/grafana/quorate.json").read_text())["panels"]
@@ -41,12 +42,17 @@ def check(test):
 class Prometheus:
     """Collects from the clusters every second, with the configuration and the rules of contrib/."""
 
-    def __init__(self, clusters):
+    def __init__(self, clusters, secured=None):
         self.folder = tempfile.TemporaryDirectory(prefix="quorate-prometheus-")
         shutil.copy(RULES, self.folder.name)
         config = RULES.with_name("prometheus.yml").read_text().replace("15s", "1s")
         targets = [{"labels": {"cluster": mode}, "targets": [f"127.0.0.1:{node.port}" for node in cluster.nodes]}
                    for mode, cluster in clusters.items()]
+        if secured:
+            config = re.sub(r"#(?=\w)", "", config)
+            shutil.copy(secured.settings["QUORATE_CA"], self.folder.name)
+            Path(self.folder.name, "prometheus.token").write_text(secured.new_token("prometheus", "--role", "read") + "\n")
+            targets = [{"labels": {"cluster": "secured"}, "targets": [url.removeprefix("https://") for url in secured.urls]}]
         # JSON is YAML too.
         config = config.split("static_configs:")[0] + "static_configs: " + json.dumps(targets)
         Path(self.folder.name, "prometheus.yml").write_text(config)
@@ -203,7 +209,11 @@ def every_metric_of_an_alert_exists(prometheus, clusters):
     selectors = {each for rule in prometheus.rules("alert") for each in re.findall(selector, rule["query"])}
     # Refusals and the like have series only since the outage.
     unknown = [each for each in selectors if not prometheus.get("series", **{"match[]": each})]
-    assert selectors and not unknown, unknown
+    # The others need TLS and tokens, through which Prometheus collects with the lines that its file suggests.
+    with SecuredCluster(clusters["quorum"].nodes[0].program, "quorum") as secured, Prometheus({}, secured) as collector:
+        await_none(lambda: [each for each in unknown if not collector.get("series", **{"match[]": each})], 30)
+        await_none(lambda: not collector.has_data("count(up == 1) == 3"), 30)
+    assert selectors
 
 
 def main(program):

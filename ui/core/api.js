@@ -1,7 +1,7 @@
 // Requests. The page may call only the node that serves it, which relays to the others.
 import { latest } from "./bus.js";
 import { nodeName } from "./nodes.js";
-import { currentToken, replaceToken } from "./token.js";
+import { currentToken, hasLogin, replaceToken } from "./token.js";
 
 /**
  * The status is 0 if no response came. `json.message` says what went wrong.
@@ -52,7 +52,7 @@ function parse(text) {
  * @type {(method: string, path: string, body?: string | object, signal?: AbortSignal) => Promise<Reply>}
  */
 export async function call(method, path, body, signal) {
-  const token = method === "GET" ? null : currentToken();
+  const token = method === "GET" && !hasLogin() ? null : currentToken();
   const headers = {};
   if (body) headers["content-type"] = "application/json";
   if (token) headers.authorization = `Bearer ${token}`;
@@ -60,7 +60,12 @@ export async function call(method, path, body, signal) {
     const payload = typeof body === "object" ? JSON.stringify(body) : body;
     const response = await fetch(urlOf(path), { method, headers, body: payload, signal, cache: "no-store" });
     const text = await response.text();
-    if (response.status === 401 && method !== "GET" && (await replaceToken(token))) return call(method, path, body);
+    // Revoked: back to the login, and what was read with it is gone. Another node may merely not know a new token yet.
+    if (response.status === 401 && hasLogin()) {
+      if (path === "/api/status") location.reload();
+    } else if (response.status === 401 && method !== "GET" && (await replaceToken(token))) {
+      return call(method, path, body);
+    }
     return { status: response.status, json: parse(text), text };
   } catch (error) {
     const message = `No response came${method === "GET" ? "" : ": the change may have been made"}.`;

@@ -1,12 +1,14 @@
 // Keeps one stream of the server's events open while the page is visible. At a follower they are the leader's.
 import { emit, latest } from "./bus.js";
+import { EventsWithToken } from "./events.js";
+import { currentToken, hasLogin } from "./token.js";
 
 let source = null;
 
 /** @type {() => void} */
 function open() {
   source?.close();
-  source = new EventSource("api/events");
+  source = hasLogin() ? new EventsWithToken("api/events", currentToken()) : new EventSource("api/events");
   source.addEventListener("status", ({ data }) => emit("reported", JSON.parse(data)));
   for (const kind of ["rates", "predict", "flight", "log", "event"]) {
     source.addEventListener(kind, ({ data }) => {

@@ -1,4 +1,4 @@
-// The cluster's token. It stays in this module: neither storage nor an address holds it.
+// The cluster's token, or the one of a login. It stays in this module: neither storage nor an address holds it.
 import { $, say, set } from "./dom.js";
 
 const dialog = $("token");
@@ -9,6 +9,12 @@ let asking = null;
 
 /** @type {() => string | null} */
 export const currentToken = () => token;
+
+/**
+ * Whether every request needs the token, and not only changes of the cluster.
+ * @type {() => boolean}
+ */
+export const hasLogin = () => document.body.classList.contains("login");
 
 /**
  * After a 401 for the token `sent`: returns whether there is another one to try. Concurrent requests share one dialog.

@@ -4,6 +4,7 @@ import { emit, on } from "../core/bus.js";
 import { $, el, say, set } from "../core/dom.js";
 import { nodeLabel } from "../core/nodes.js";
 import { count, counted, ms } from "../core/numbers.js";
+import { hasLogin } from "../core/token.js";
 
 const form = $("command");
 
@@ -41,7 +42,8 @@ function showRequest() {
   }
   const { op, path, body } = request();
   const quote = (text) => `'${text.replaceAll("'", "'\\''")}'`;
-  say($("curl"), `curl ${body ? `--json ${quote(body)} ` : ""}${quote(urlOf(path))}`);
+  const curl = hasLogin() ? 'curl --oauth2-bearer "$QUORATE_TOKEN"' : "curl";
+  say($("curl"), `${curl} ${body ? `--json ${quote(body)} ` : ""}${quote(urlOf(path))}`);
   say($("send"), { write: "Write", read: "Read", delete: "Delete" }[op]);
 }
 

@@ -7,13 +7,23 @@ use std::time::Instant;
 use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
+use rustls::pki_types::ServerName;
+use rustls::{ClientConnection, StreamOwned};
 
 use super::{Failure, ResponseReader};
+use crate::wire::ClientTls;
+
+/// A connection that never blocks, with or without TLS.
+trait Stream: Read + Write + Send {}
+
+impl<T: Read + Write + Send> Stream for T {}
 
 /// One client: a connection, and at most one request under way.
 pub(super) struct Client {
     address: SocketAddr,
-    stream: Option<TcpStream>,
+    /// The TLS of its connections, and the name of the server.
+    pub tls: Option<(ClientTls, ServerName<'static>)>,
+    stream: Option<Box<dyn Stream>>,
     /// Something was sent over it.
     is_connected: bool,
     pub pending: Option<SentRequest>,
@@ -35,6 +45,7 @@ impl Client {
     pub(super) fn new(address: SocketAddr) -> Client {
         Client {
             address,
+            tls: None,
             stream: None,
             is_connected: false,
             pending: None,
@@ -54,11 +65,12 @@ impl Client {
         self.input.clear();
         if self.stream.is_none() {
             self.is_connected = false;
-            let connect = || {
+            let connect = || -> io::Result<Box<dyn Stream>> {
                 let mut stream = TcpStream::connect(self.address)?;
                 stream.set_nodelay(true)?;
                 registry.register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
-                Ok(stream)
+                let Some((ClientTls(config), name)) = self.tls.clone() else { return Ok(Box::new(stream)) };
+                Ok(Box::new(StreamOwned::new(ClientConnection::new(config, name).map_err(io::Error::other)?, stream)))
             };
             self.stream = Some(connect().map_err(|error| self.lost(&error))?);
         }
@@ -74,7 +86,11 @@ impl Client {
             let written = self.write(&unsent)?;
             self.unsent.extend_from_slice(&unsent[written..]);
         }
-        Ok(())
+        // TLS may have taken bytes that the system has not.
+        match self.stream.as_mut().map(Write::flush) {
+            Some(Err(error)) if self.pending.is_some() && error.kind() != ErrorKind::WouldBlock => Err(self.lost(&error)),
+            _ => Ok(()),
+        }
     }
 
     /// Writes as much as the system takes, and returns how much that was.
@@ -113,7 +129,8 @@ impl Client {
                 }
                 Ok(count) => count,
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return None,
+                // What was read may have completed a handshake.
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return self.send_rest().err().map(Err),
                 Err(error) => return Some(Err(self.lost(&error))),
             };
             if self.pending.is_none() {
@@ -142,8 +159,8 @@ impl Client {
                     return Some(Err(Failure::new("answer not understood", message)));
                 }
             }
-            // epoll announces only what arrives from now on, so everything must be read. A short read has emptied the socket.
-            if count < buffer.len() && !event.is_read_closed() {
+            // epoll announces only what arrives from now on, so everything must be read. Without TLS, a short read has emptied the socket.
+            if count < buffer.len() && self.tls.is_none() && !event.is_read_closed() {
                 return None;
             }
         }

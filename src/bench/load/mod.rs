@@ -26,6 +26,7 @@ use std::time::{Duration, Instant};
 use mio::event::Event;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
+use rustls::pki_types::ServerName;
 use tokio::sync::oneshot;
 
 pub use answer::{Failure, LoadResponse, ParsedResponse, parse_http, quorate_answer};
@@ -39,6 +40,7 @@ pub use template::{KEY_PREFIX, RequestTemplate, Workload};
 use super::cost;
 use crate::observe::LatencyRecorder;
 use crate::timer::TimerFd;
+use crate::wire::ClientTls;
 
 /// The pause of a client of the closed loop after an error: a node that refuses would otherwise be asked without end, and
 /// a run of 10,000 writes be over in no time.
@@ -162,6 +164,13 @@ impl Load {
         let clients = addresses.iter().cycle().take(clients).map(|address| Client::new(*address)).collect();
         let buffer = vec![0; READ_BYTES];
         Ok(Load { poll, timer, timeout, workload, request, read_answer, clients, sent: 0, buffer })
+    }
+
+    /// Makes the clients speak TLS with a server of this name.
+    pub(crate) fn use_tls(&mut self, tls: &ClientTls, host: &str) -> Result<(), String> {
+        let name = ServerName::try_from(host.to_owned()).map_err(|error| format!("{host}: {error}"))?;
+        self.clients.iter_mut().for_each(|client| client.tls = Some((tls.clone(), name.clone())));
+        Ok(())
     }
 
     /// Runs a phase to its end, on this thread.

@@ -95,6 +95,15 @@ impl RequestTemplate {
         RequestTemplate::new(&before_key, digits, "\",\"value\":\"", value_bytes, "\"}").posted_to(host, path)
     }
 
+    /// This HTTP request with a bearer token, if there is one.
+    pub(crate) fn with_token(mut self, token: Option<&str>) -> RequestTemplate {
+        let header = token.map(|token| format!("authorization: Bearer {token}\r\n")).unwrap_or_default();
+        let at = self.bytes.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+        self.bytes.splice(at..at, header.bytes());
+        let moved = |range: Range<usize>| range.start + header.len()..range.end + header.len();
+        RequestTemplate { bytes: self.bytes, digits: moved(self.digits), value: moved(self.value) }
+    }
+
     /// The request of this number, for this key or for a random one.
     pub(super) fn fill(&mut self, workload: &Workload, request: u64, key: Option<u64>) -> &[u8] {
         let mut numbers = workload.numbers(request);

@@ -15,9 +15,9 @@ use tempfile::NamedTempFile;
 
 use crate::cli::CliError;
 use crate::cli::output::{print, remark};
-use crate::cli::target::{BaseUrl, Effect, Target, Token, check_origin, not_answered, refused};
+use crate::cli::target::{BaseUrl, Effect, Target, check_origin, not_answered, refused};
 use crate::store::backup::{Summary, verify};
-use crate::wire::{Download, Downloaded};
+use crate::wire::{Credentials, Download, Downloaded};
 
 /// The time for which a node may be silent, unless --timeout says otherwise.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -34,8 +34,6 @@ pub(crate) struct BackupArgs {
     /// Save the node's own copy even if it may lack acknowledged writes, as that of a survivor without a quorum does
     #[arg(long)]
     allow_stale: bool,
-    #[command(flatten)]
-    token: Token,
     #[command(flatten)]
     target: Target,
 }
@@ -68,10 +66,11 @@ pub(crate) async fn backup(args: BackupArgs) -> Result<(), CliError> {
     }
     let destination = Destination::of(&file).map_err(|error| failed(&file, &error))?;
     let idle_timeout = args.target.timeout.unwrap_or(IDLE_TIMEOUT);
+    let credentials = args.target.clone().of_operator().credentials()?;
     // Any node will do: the first one that can.
     let mut outcome = Err(CliError::Usage("no node is named".into()));
     for (nth, url) in args.target.urls.iter().enumerate() {
-        outcome = match begin(url, args.token.get(), idle_timeout, args.allow_stale).await {
+        outcome = match begin(url, &credentials, idle_timeout, args.allow_stale).await {
             Ok(download) => save(url, download, &file, &destination).await,
             Err(error) => Err(error),
         };
@@ -146,12 +145,12 @@ impl Destination {
 /// Asks a node for its backup.
 async fn begin(
     url: &BaseUrl,
-    token: Option<&str>,
+    credentials: &Credentials,
     idle_timeout: Duration,
     allow_stale: bool,
 ) -> Result<Download, CliError> {
     let get = async |target: &str| {
-        let started = Download::start(&format!("{url}{target}"), token, idle_timeout).await;
+        let started = Download::start(&format!("{url}{target}"), &[], credentials, idle_timeout).await;
         match started.map_err(|error| not_answered(url, &error, Effect::Read))? {
             Downloaded::Refused(answer) => check_origin(url, answer, Effect::Read).map(Downloaded::Refused),
             begun @ Downloaded::Begun(_) => Ok(begun),

@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 
 use crate::cli::output::{emit, remark, shell_word, shown_json, shown_key};
 use crate::cli::target::{
-    Effect, NodeRequest, QueryParams, Target, Token, is_success, not_understood, refused,
+    Effect, NodeRequest, QueryParams, Target, is_success, not_understood, refused,
 };
 use crate::cli::{CliError, value};
 use crate::input::QuorumSize;
@@ -83,7 +83,7 @@ pub(crate) async fn put(args: PutArgs) -> Result<(), CliError> {
     let body = Body { key: &args.key, value: &value };
     let query = args.options.query().with("ttl", args.ttl.as_ref()).with("lease", args.lease.as_ref());
     let request = NodeRequest::post("/write", query, &body)?.named(args.options.retry_key);
-    let (_, answer) = args.target.send(None, &request).await?;
+    let (_, answer) = args.target.send(&request).await?;
     args.target.finish(&answer, Effect::Change, |answer| written(answer, "stored"))
 }
 
@@ -109,7 +109,7 @@ pub(crate) async fn delete(args: DeleteArgs) -> Result<(), CliError> {
     let Some(key) = &args.key else { return delete_prefix(args).await };
     let body = BTreeMap::from([("key", key)]);
     let request = NodeRequest::post("/delete", args.options.query(), &body)?.named(args.options.retry_key);
-    let (_, answer) = args.target.send(None, &request).await?;
+    let (_, answer) = args.target.send(&request).await?;
     args.target.finish(&answer, Effect::Change, |answer| written(answer, "deleted"))
 }
 
@@ -125,7 +125,7 @@ async fn delete_prefix(args: DeleteArgs) -> Result<(), CliError> {
     };
     let request =
         NodeRequest::post("/delete_prefix", args.options.query(), &body)?.named(args.options.retry_key);
-    let (_, response) = args.target.send(None, &request).await?;
+    let (_, response) = args.target.send(&request).await?;
     args.target.finish(&response, Effect::Change, |response| {
         match serde_json::from_slice::<DeletedFields>(&response.body)?.deleted {
             0 => Ok("deleted 0 keys\n".into()),
@@ -265,7 +265,7 @@ pub(crate) async fn data(args: DataArgs) -> Result<(), CliError> {
     loop {
         let page_request =
             NodeRequest::Get { path: "/data", query: query(Some(left.min(PAGE_ENTRIES)), &after) };
-        let (url, answer) = target.send(None, &page_request).await?;
+        let (url, answer) = target.send(&page_request).await?;
         if !is_success(&answer) {
             return Err(consistency.advise(refused(&answer, Effect::Read), "data"));
         }
@@ -305,10 +305,10 @@ fn rows_of(body: &[u8], is_keys_only: bool) -> Result<(Vec<String>, Option<Strin
 }
 
 /// Lets a quorum cluster's leader go on without the followers that it waits for.
-pub(crate) async fn recover(epoch: Epoch, token: &Token, target: &Target) -> Result<(), CliError> {
+pub(crate) async fn recover(epoch: Epoch, target: &Target) -> Result<(), CliError> {
     let body = BTreeMap::from([("epoch", epoch.to_string())]);
     let request = NodeRequest::post("/recover", QueryParams::default(), &body)?;
-    let (_, answer) = target.send(token.get(), &request).await?;
+    let (_, answer) = target.send(&request).await?;
     target.finish(&answer, Effect::Change, |_| {
         Ok(format!("the leader continues without the missing followers of epoch {epoch}\n"))
     })

@@ -87,13 +87,13 @@ pub(crate) async fn lease(args: LeaseArgs) -> Result<(), CliError> {
     match command {
         LeaseCommand::Grant { ttl, retry_key } => {
             let request = post("/lease", ("ttl", ttl))?.named(retry_key);
-            let (_, response) = target.send(None, &request).await?;
+            let (_, response) = target.send(&request).await?;
             finish(&target, &response, Effect::Change, |granted| format!("{}\n", shown_key(&granted.lease)))
         }
         LeaseCommand::KeepAlive { lease, once } => keep_alive(target, lease, once).await,
         LeaseCommand::Revoke { lease, retry_key } => {
             let request = post("/lease/revoke", ("lease", lease.to_string()))?.named(retry_key);
-            let (_, response) = target.send(None, &request).await?;
+            let (_, response) = target.send(&request).await?;
             finish(&target, &response, Effect::Change, |_| format!("revoked {lease} and deleted its keys\n"))
         }
         LeaseCommand::Show { lease } => {
@@ -137,7 +137,7 @@ async fn keep_alive(mut target: Target, lease: LeaseId, is_once: bool) -> Result
     let request = post("/lease/keep_alive", ("lease", lease.to_string()))?.retried(Retry::Conditional);
     let show = |_| format!("renewed {lease} for {}\n", format_duration(ttl));
     if is_once {
-        let (_, response) = target.send(None, &request).await?;
+        let (_, response) = target.send(&request).await?;
         return finish(&target, &response, Effect::Change, show);
     }
     target.timeout = Some(target.timeout.unwrap_or(TIMEOUT_DEFAULT.min(period)));
@@ -145,7 +145,7 @@ async fn keep_alive(mut target: Target, lease: LeaseId, is_once: bool) -> Result
     let renewing = async {
         // The first failure ends the command: it is more likely a mistake than an outage. Only this renewal is printed, because a
         // reader that stalls must not cost the lease.
-        let (url, response) = target.send(None, &request).await?;
+        let (url, response) = target.send(&request).await?;
         finish(&target, &response, Effect::Change, show)?;
         target.prefer(&url);
         sleep_until(started + period).await;
@@ -162,7 +162,7 @@ async fn renew_until_ended(target: &mut Target, request: &NodeRequest<'_>, perio
     let mut is_failing = false;
     loop {
         let sent_at = Instant::now();
-        let failure = match target.send(None, request).await {
+        let failure = match target.send(request).await {
             Ok((url, response)) if is_success(&response) => {
                 target.prefer(&url);
                 if std::mem::take(&mut is_failing) {

@@ -142,7 +142,7 @@ async fn fetch(
     limit: u64,
 ) -> Result<(HttpResponse, LogsPage), CliError> {
     let query = QueryParams::default().with("from", from).with("limit", Some(limit));
-    let (url, answer) = target.send_to_leader(None, &NodeRequest::Get { path: "/api/logs", query }).await?;
+    let (url, answer) = target.send_to_leader(&NodeRequest::Get { path: "/api/logs", query }).await?;
     if !is_success(&answer) {
         return Err(refused(&answer, Effect::Read));
     }

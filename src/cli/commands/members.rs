@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::cli::output::{printable, remark, table};
 use crate::cli::target::{
-    Effect, NodeRequest, QueryParams, Target, Token, error_code, is_success, not_understood, refused,
+    Effect, NodeRequest, QueryParams, Target, error_code, is_success, not_understood, refused,
 };
 use crate::cli::{CliError, print};
 use crate::config::format_duration;
@@ -33,8 +33,6 @@ pub(crate) struct MembersArgs {
     action: Option<Action>,
     #[command(flatten)]
     target: Target,
-    #[command(flatten)]
-    token: Token,
 }
 
 #[derive(Subcommand)]
@@ -44,7 +42,7 @@ enum Action {
     /// Add a running node that belongs to no cluster yet, and wait until it votes
     Join {
         /// The address of the node, as the leader reaches it
-        #[arg(id = "node_url", value_name = "NODE_URL", value_parser = PeerUrl::parse)]
+        #[arg(id = "node_url", value_name = "NODE_URL", value_parser = PeerUrl::parse_node)]
         node: PeerUrl,
     },
     /// Remove a member for good
@@ -61,8 +59,6 @@ pub(crate) struct TransferArgs {
     node: String,
     #[command(flatten)]
     target: Target,
-    #[command(flatten)]
-    token: Token,
 }
 
 #[derive(Deserialize)]
@@ -91,11 +87,12 @@ impl MemberFields {
 }
 
 pub(crate) async fn members(args: MembersArgs) -> Result<(), CliError> {
-    let MembersArgs { action, target, token } = args;
+    let MembersArgs { action, target } = args;
+    let target = if matches!(action, None | Some(Action::List)) { target } else { target.of_operator() };
     match action {
         None | Some(Action::List) => list(&target).await,
-        Some(Action::Join { node }) => join(&MemberChange::new(target, token), &node).await,
-        Some(Action::Remove { node }) => remove(&MemberChange::new(target, token), &node).await,
+        Some(Action::Join { node }) => join(&MemberChange::new(target), &node).await,
+        Some(Action::Remove { node }) => remove(&MemberChange::new(target), &node).await,
     }
 }
 
@@ -123,25 +120,24 @@ async fn list(target: &Target) -> Result<(), CliError> {
 /// A change of the members on its way.
 struct MemberChange {
     target: Target,
-    token: Token,
     timeout: Duration,
     deadline: Instant,
 }
 
 impl MemberChange {
-    fn new(mut target: Target, token: Token) -> MemberChange {
+    fn new(mut target: Target) -> MemberChange {
         let timeout = target.timeout.unwrap_or(CHANGE_TIMEOUT);
         target.timeout = Some(timeout);
-        MemberChange { target, token, timeout, deadline: Instant::now() + timeout }
+        MemberChange { target, timeout, deadline: Instant::now() + timeout }
     }
 
     async fn send(&self, request: &NodeRequest<'_>) -> Result<HttpResponse, CliError> {
-        Ok(self.target.send_to_leader(self.token.get(), request).await?.1)
+        Ok(self.target.send_to_leader(request).await?.1)
     }
 
     /// The members as one of the nodes knows them now. While they change, no answer is no reason to give up.
     async fn look(&self) -> Option<Vec<MemberFields>> {
-        let client = HttpClient::new(self.timeout.min(POLL_TIMEOUT), None).ok()?;
+        let client = HttpClient::with(self.timeout.min(POLL_TIMEOUT), self.target.credentials().ok()?).ok()?;
         for url in &self.target.urls {
             if let Ok(answer) = NodeRequest::get("/cluster/members").send(&client, url).await
                 && let Ok(Members { members }) = serde_json::from_slice(&answer.body)
@@ -259,8 +255,8 @@ async fn remove(change: &MemberChange, node: &str) -> Result<(), CliError> {
 }
 
 pub(crate) async fn transfer(args: TransferArgs) -> Result<(), CliError> {
-    let TransferArgs { node, target, token } = args;
-    let change = MemberChange::new(target, token);
+    let TransferArgs { node, target } = args;
+    let change = MemberChange::new(target.of_operator());
     let body = BTreeMap::from([("to", &node)]);
     remark(&format!("asking the leader to transfer leadership to {node}"));
     let request = NodeRequest::post("/cluster/leader", QueryParams::default(), &body)?;

@@ -3,6 +3,7 @@
 pub(crate) mod backup;
 #[cfg(feature = "bench")]
 pub(crate) mod bench;
+pub(crate) mod certs;
 pub(crate) mod cluster;
 pub(crate) mod elect;
 pub(crate) mod generate;
@@ -16,6 +17,7 @@ pub(crate) mod promote;
 pub(crate) mod recover;
 pub(crate) mod serve;
 pub(crate) mod status;
+pub(crate) mod token;
 pub(crate) mod top;
 pub(crate) mod txn;
 pub(crate) mod watch;

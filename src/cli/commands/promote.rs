@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use crate::cli::output::{printable, remark, shell_word};
 use crate::cli::process::child::own_program;
-use crate::cli::target::{Effect, QueryParams, Target, Token, is_success, not_understood, refused};
+use crate::cli::target::{Effect, QueryParams, Target, check_details, is_success, not_understood, refused};
 use crate::cli::{CliError, print};
 use crate::config::env_value;
 use crate::wire::{HttpClient, PeerUrl};
@@ -33,13 +33,11 @@ pub(crate) struct PromoteArgs {
     #[arg(long)]
     port: Option<u16>,
     /// The address at which others reach the new leader, as ADVERTISE
-    #[arg(long, value_name = "HOST:PORT", value_parser = PeerUrl::parse)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = PeerUrl::parse_node)]
     advertise: Option<PeerUrl>,
     /// Print the settings for the new leader, and do not start it
     #[arg(long)]
     print: bool,
-    #[command(flatten)]
-    token: Token,
     #[command(flatten)]
     target: Target,
 }
@@ -63,11 +61,13 @@ struct LeaderSettings {
     durability: String,
 }
 
-pub(crate) async fn promote(args: PromoteArgs) -> Result<(), CliError> {
+pub(crate) async fn promote(mut args: PromoteArgs) -> Result<(), CliError> {
+    args.target = args.target.of_operator();
     let response = args.target.get("/health", QueryParams::default()).await?;
     if !is_success(&response) {
         return Err(refused(&response, Effect::Read));
     }
+    check_details(&response)?;
     let health: Health = serde_json::from_slice(&response.body)
         .map_err(|error| not_understood(&response, &error, Effect::Read))?;
     let known = match &health.leader_settings {
@@ -81,7 +81,7 @@ pub(crate) async fn promote(args: PromoteArgs) -> Result<(), CliError> {
             return Err(CliError::Failed(message.into()));
         }
     };
-    check_gone(&health, known).await?;
+    check_gone(&args.target, &health, known).await?;
     let mut settings = vec![("ROLE", "leader".to_owned())];
     let inherited = [
         ("FOLLOWERS", known.followers.join(",")),
@@ -105,14 +105,15 @@ pub(crate) async fn promote(args: PromoteArgs) -> Result<(), CliError> {
     for name in OF_FOLLOWER.into_iter().filter(|_| is_beside_follower) {
         serve.env_remove(name);
     }
-    let error =
-        serve.arg("serve").envs(settings).envs(args.token.get().map(|token| ("CLUSTER_TOKEN", token))).exec();
+    // Without AUTH_FILE, the only token there is, is the cluster's.
+    let token = args.target.identity.token.filter(|_| env_value("AUTH_FILE").is_none());
+    let error = serve.arg("serve").envs(settings).envs(token.map(|token| ("CLUSTER_TOKEN", token))).exec();
     Err(CliError::Failed(format!("cannot start the leader: {error}")))
 }
 
 /// Fails if the old leader responds, or if any follower hears from a leader.
-async fn check_gone(follower: &Health, known: &LeaderSettings) -> Result<(), CliError> {
-    let client = HttpClient::new(PROBE_TIMEOUT, None).map_err(CliError::Failed)?;
+async fn check_gone(target: &Target, follower: &Health, known: &LeaderSettings) -> Result<(), CliError> {
+    let client = HttpClient::with(PROBE_TIMEOUT, target.credentials()?).map_err(CliError::Failed)?;
     let ask = async |url: &String| {
         let response = client.get(&format!("{url}/health"), &[]).await.ok()?;
         Some((url.clone(), serde_json::from_slice::<Health>(&response.body).ok()?))

@@ -8,7 +8,7 @@ use clap::Args;
 use super::kv;
 use crate::cli::CliError;
 use crate::cli::output::print;
-use crate::cli::target::{Target, Token};
+use crate::cli::target::Target;
 use crate::replication::raft::{self, RecoverError, RecoveryOutcome, Survivor};
 use crate::wire::Epoch;
 
@@ -21,8 +21,6 @@ pub(crate) struct RecoverArgs {
     /// The id of the cluster that is given up (raft mode), or the epoch that the leader's /health names (quorum mode)
     #[arg(long, value_name = "CLUSTER_ID|EPOCH", required_unless_present = "data_dir")]
     accept_loss: Option<String>,
-    #[command(flatten)]
-    token: Token,
     #[command(flatten)]
     target: Target,
 }
@@ -38,7 +36,7 @@ pub(crate) async fn recover(args: RecoverArgs) -> Result<(), CliError> {
              recover a member of a raft cluster, name its folder: --data-dir"
         ))
     })?;
-    kv::recover(epoch, &args.token, &args.target).await
+    kv::recover(epoch, &args.target.of_operator()).await
 }
 
 async fn recover_folder(folder: &Path, accept_loss: Option<&str>, json: bool) -> Result<(), CliError> {

@@ -10,7 +10,7 @@ use crate::cli::process::descriptors;
 use crate::cli::process::signals::StopSignals;
 use crate::cli::{CliError, print};
 use crate::config::{Config, ConfigErrors, InForce, Loaded, LogFormat, RoleConfig, SETTINGS};
-use crate::node::{Node, StartError};
+use crate::node::{Node, StartError, load_security};
 
 /// The time to wait for threads that still block after the node has stopped.
 const RUNTIME_STOP_MAX: Duration = Duration::from_secs(1);
@@ -97,15 +97,17 @@ fn run_node(config: Config) -> Result<(), CliError> {
 async fn serve(config: Config) -> Result<(), CliError> {
     let mut signals = StopSignals::catch()?;
     let node_id = config.node_id.clone();
+    let security = load_security().map_err(CliError::Usage)?;
+    let scheme = if security.serves_https() { "https" } else { "http" };
     let node = tokio::select! {
-        node = Node::start(config) => node.map_err(|error| not_started(&error))?,
+        node = Node::start_secured(config, security) => node.map_err(|error| not_started(&error))?,
         // It may have to wait for others.
         signal = signals.next() => {
             tracing::info!("{signal}: stopping before the node has started");
             return Ok(());
         }
     };
-    tracing::info!(node_id, "listening on http://{}", node.addr());
+    tracing::info!(node_id, "listening on {scheme}://{}", node.addr());
     let result = tokio::select! {
         signal = signals.next() => {
             tracing::info!("{signal}: stopping");

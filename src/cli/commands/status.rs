@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use crate::cli::output::{printable, table};
 use crate::cli::target::{
-    BaseUrl, Effect, NodeRequest, QueryParams, Target, as_line, is_success, not_understood, refused,
+    BaseUrl, Effect, NodeRequest, QueryParams, Target, as_line, check_details, is_success, not_understood, refused,
 };
 use crate::cli::{CliError, print};
 use crate::wire::{HttpClient, HttpResponse};
@@ -97,11 +97,12 @@ struct RecoveryFields {
 }
 
 pub(crate) async fn status(args: StatusArgs) -> Result<(), CliError> {
-    let client = args.target.client(None)?;
-    let (mut url, mut answer) = args.target.send(None, &NodeRequest::get("/health")).await?;
+    let client = args.target.client()?;
+    let (mut url, mut answer) = args.target.send(&NodeRequest::get("/health")).await?;
     if !is_success(&answer) {
         return Err(refused(&answer, Effect::Read));
     }
+    check_details(&answer)?;
     let mut health = parse(&answer)?;
     // A follower knows where its leader is. If that one does not answer, the follower's own view is shown.
     if let Some(leader) = health.leader.clone() {
@@ -163,7 +164,7 @@ async fn reach(
 }
 
 async fn fetch(client: &HttpClient, url: &str) -> Result<Reached, CliError> {
-    let url = BaseUrl::parse(url).map_err(CliError::Failed)?;
+    let url = BaseUrl::parse(&client.credentials().url(url)).map_err(CliError::Failed)?;
     let answer = NodeRequest::get("/health").send(client, &url).await?;
     if !is_success(&answer) {
         return Err(refused(&answer, Effect::Read));

@@ -20,7 +20,7 @@ use crate::cli::CliError;
 use crate::cli::output::printable;
 use crate::cli::process::signals::StopSignals;
 use crate::cli::target::Target;
-use crate::wire::{Download, Downloaded};
+use crate::wire::{Credentials, Download, Downloaded};
 
 /// A node sends an event at least every second. After a silence of this length the next node is asked.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -105,6 +105,7 @@ pub(crate) async fn top(args: TopArgs) -> Result<(), CliError> {
     if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
         return Err(CliError::Usage("top needs a terminal; elsewhere use `quorate status`".into()));
     }
+    let credentials = args.target.credentials()?;
     let (sender, keys) = mpsc::channel(1);
     // A thread, because reading a terminal blocks. It ends with the process.
     std::thread::spawn(move || {
@@ -119,7 +120,7 @@ pub(crate) async fn top(args: TopArgs) -> Result<(), CliError> {
     let result = match terminal {
         // Ended by a signal alone, it would leave the terminal as it is.
         Ok(mut terminal) => tokio::select! {
-            ended = watch(&args.target, &mut terminal, keys) => ended,
+            ended = watch(&args.target, &credentials, &mut terminal, keys) => ended,
             _ = signals.next() => Ok(()),
         },
         Err(error) => Err(error),
@@ -131,6 +132,7 @@ pub(crate) async fn top(args: TopArgs) -> Result<(), CliError> {
 /// Shows the events of the first node that sends some, and goes on to the next one when they end.
 async fn watch(
     target: &Target,
+    credentials: &Credentials,
     terminal: &mut DefaultTerminal,
     mut keys: mpsc::Receiver<Event>,
 ) -> io::Result<()> {
@@ -139,7 +141,7 @@ async fn watch(
         let mut text = Vec::new();
         let events = format!("{url}/api/events");
         let mut download = tokio::select! {
-            begun = Download::start(&events, None, EVENT_TIMEOUT) => match begun {
+            begun = Download::start(&events, &[], credentials, EVENT_TIMEOUT) => match begun {
                 Ok(Downloaded::Begun(download)) => Some(download),
                 Ok(Downloaded::Refused(answer)) => {
                     screen.problem = Some(format!("{url} answered with status {}", answer.status));

@@ -75,7 +75,7 @@ pub(crate) async fn txn(args: TxnArgs) -> Result<(), CliError> {
         &body,
     )?
     .named(retry_key);
-    let (_, answer) = target.send(None, &request).await?;
+    let (_, answer) = target.send(&request).await?;
     let succeeded = serde_json::from_slice::<TxnResponse<'_>>(&answer.body).map(|outcome| outcome.succeeded);
     target.finish(&answer, Effect::Change, |answer| {
         let outcome: TxnResponse<'_> = serde_json::from_slice(&answer.body)?;

@@ -29,6 +29,8 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Arguments of `watch`.
 #[derive(Args)]
+// Here `--key` is a key of the store.
+#[command(mut_arg("tls_key", |arg| arg.long("tls-key").alias(None)))]
 pub(crate) struct WatchArgs {
     /// Only changes of this key
     #[arg(long, value_name = "KEY", allow_hyphen_values = true, conflicts_with = "prefix")]
@@ -131,7 +133,7 @@ impl Changes<'_> {
         let wait = match self.position {
             None if self.is_initial => {
                 let timeout = self.target.timeout.unwrap_or(TIMEOUT_DEFAULT);
-                return initial::list(url, self.key, self.prefix, timeout).await;
+                return initial::list(url, &self.target.credentials()?, self.key, self.prefix, timeout).await;
             }
             // The response must come before the timeout of the request.
             Some(_) => (self.target.timeout.unwrap_or(TIMEOUT_DEFAULT) / 2).min(WAIT_MAX),

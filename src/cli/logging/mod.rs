@@ -21,7 +21,7 @@ use self::repeats::RepeatSummary;
 use self::writer::{Burst, LineFormat, LineWriter};
 use super::CliError;
 use crate::config::{LogFormat, format_duration};
-use crate::observe::REPEATED;
+use crate::observe::{AUDIT, REPEATED};
 
 /// The number of equal lines that are written per interval, if their level is INFO or above and they are not marked with [`REPEATED`].
 const EQUAL_LINES_MAX: u32 = 5;
@@ -157,6 +157,7 @@ impl<'a> MakeWriter<'a> for EventLog {
     fn make_writer_for(&'a self, event: &tracing::Metadata<'_>) -> EventLine {
         let burst = match event.target() {
             REPEATED => Burst::Max(1),
+            AUDIT => Burst::Unlimited,
             _ if *event.level() <= tracing::Level::INFO => Burst::Max(EQUAL_LINES_MAX),
             _ => Burst::Unlimited,
         };

@@ -5,14 +5,14 @@ use std::fmt;
 use crate::input::unquote;
 use crate::wire::PeerUrl;
 
-/// `http://host:port` and an optional path prefix, without a trailing slash, so that a route can be appended.
+/// `http://host:port` or `https://host:port`, and an optional path prefix, without a trailing slash, so that a route can be appended.
 ///
 /// It is no [`PeerUrl`], because nodes know each other by host and port alone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::cli) struct BaseUrl(String);
 
 impl BaseUrl {
-    /// Takes what [`PeerUrl::parse`] does, followed by any path.
+    /// Takes what [`PeerUrl::parse_any`] does, followed by any path.
     pub(in crate::cli) fn parse(text: &str) -> Result<BaseUrl, String> {
         let text = unquote(text).unwrap_or(text).trim();
         // A list was split at its commas before, and a path may end with a quote.
@@ -22,8 +22,12 @@ impl BaseUrl {
         if text.contains(['?', '#']) {
             return Err("it must have no query and no fragment".into());
         }
-        if let Ok(origin) = PeerUrl::parse(text) {
-            return Ok(BaseUrl(origin.to_string()));
+        let origin_of = |text| {
+            let (origin, is_https) = PeerUrl::parse_any(text)?;
+            Ok::<_, String>(format!("{}://{}", if is_https { "https" } else { "http" }, origin.authority()))
+        };
+        if let Ok(origin) = origin_of(text) {
+            return Ok(BaseUrl(origin));
         }
         let host_at = text.find("://").map_or(0, |at| at + "://".len());
         let path_at = text[host_at..].find('/').map_or(text.len(), |at| host_at + at);
@@ -31,7 +35,11 @@ impl BaseUrl {
         if prefix.contains(|c: char| c.is_whitespace() || c.is_control()) {
             return Err("its path has a space or a control character: percent-encode it".into());
         }
-        Ok(BaseUrl(format!("{}{}", PeerUrl::parse(origin)?, prefix.trim_end_matches('/'))))
+        Ok(BaseUrl(format!("{}{}", origin_of(origin)?, prefix.trim_end_matches('/'))))
+    }
+
+    pub(in crate::cli) fn is_https(&self) -> bool {
+        self.0.starts_with("https://")
     }
 
     pub(in crate::cli) fn as_str(&self) -> &str {
@@ -55,11 +63,12 @@ mod tests {
             ("LocalHost:8001/", "http://localhost:8001"),
             (" http://Host/KV-store/ ", "http://host:80/KV-store"),
             ("\"http://host:81/a\"", "http://host:81/a"),
+            ("HTTPS://host/a", "https://host:443/a"),
             ("[::1]:81/a/b", "http://[::1]:81/a/b"),
         ] {
             assert_eq!(BaseUrl::parse(text).unwrap().as_str(), expected);
         }
-        for wrong in ["", "/a/b", "http:///a/b", "https://a/b", "a:1/b?c", "a:1/b#c", "u:p@a:1/b", "a:1/b c"]
+        for wrong in ["", "/a/b", "http:///a/b", "ftp://a/b", "a:1/b?c", "a:1/b#c", "u:p@a:1/b", "a:1/b c"]
         {
             assert!(BaseUrl::parse(wrong).is_err(), "{wrong} was accepted");
         }

@@ -76,6 +76,8 @@ codes! {
     NotSupported, NOT_IMPLEMENTED, "not_supported";
     VersionNotSupported, HTTP_VERSION_NOT_SUPPORTED, "http_version_not_supported";
     StoreFull, INSUFFICIENT_STORAGE, "store_full";
+    Forbidden, FORBIDDEN, "forbidden";
+    TlsRequired, BAD_REQUEST, "tls_required";
 }
 
 impl Code {
@@ -166,6 +168,11 @@ impl ApiError {
             WriteStored::Nowhere | WriteStored::NotAWrite => Code::Unavailable,
         };
         ApiError { reason: Some(reason), ..ApiError::new(code, message) }.with("reason", reason.code())
+    }
+
+    /// What to do about it.
+    pub(crate) fn message(&self) -> &str {
+        &self.message
     }
 
     /// The reason, if the node is unavailable.

@@ -3,24 +3,27 @@
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::StatusCode;
+use axum::http::header::AUTHORIZATION;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use futures::stream;
 
 use super::response::{json, typed};
-use crate::wire::{Download, Downloaded, RequestError};
+use crate::wire::{Download, Downloaded, Relay, RequestError};
 
-/// Asks another node with a GET that needs no token, and returns its answer, whatever its status. `kind` is the content type of a
+/// Asks another node with a GET and the token in `headers`, and returns its answer, whatever its status. `kind` is the content type of a
 /// success. The other node may take `timeout` for each part of the answer.
 ///
 /// # Errors
 /// If it does not answer.
 pub(crate) async fn relay(
-    url: &str,
+    relay: &Relay,
+    to: (&str, &str),
+    headers: &HeaderMap,
     kind: &'static str,
     timeout: Duration,
 ) -> Result<Response, RequestError> {
-    match Download::relay(url, timeout).await? {
+    match relay.get(to, headers.get(AUTHORIZATION), timeout).await? {
         Downloaded::Begun(download) => Ok(typed(streamed(download, ()), kind)),
         Downloaded::Refused(answer) => {
             let mut response = json(Body::from(answer.body));

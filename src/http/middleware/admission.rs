@@ -25,9 +25,10 @@ const CROWDED_DISCARD_MAX: Duration = Duration::from_millis(100);
 
 /// The middleware.
 pub(crate) async fn admit(State(api): State<Arc<Api>>, mut request: Request, next: Next) -> Response {
-    let Some(Arrival { at, cycle, fault, first_of }) = request.extensions_mut().remove() else {
+    let Some(Arrival { at, cycle, fault, first_of, .. }) = request.extensions_mut().get_mut() else {
         return api.answer(Err(ApiError::new(Code::Internal, "the request has no connection")));
     };
+    let (at, cycle, fault, first_of) = (*at, *cycle, fault.take(), first_of.take());
     // Headers that were rejected name no route that could be trusted.
     let matched = request.extensions().get::<MatchedPath>().filter(|_| fault.is_none());
     let (route, method) = (api.traffic.route(matched.map(MatchedPath::as_str)), request.method().clone());
@@ -73,6 +74,8 @@ fn log_failure(
     response: &Response,
 ) {
     let Some(LoggedError { error, reason, message }) = response.extensions().get() else { return };
+    // That of a malformed request may quote its body.
+    let message = if *error == "invalid_request" && from != Principal::Peer { "see the response" } else { message };
     let (status, trace_id) = (response.status().as_u16(), trace.map(TraceContext::id));
     tracing::debug!(%method, route, status, error, reason, ?from, trace_id, "request failed: {message}");
 }

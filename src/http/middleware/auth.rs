@@ -1,30 +1,38 @@
-//! Who may use which route. It denies by default: a route that [`required`] does not list as open needs `CLUSTER_TOKEN`, so no handler
-//! can forget to ask for it.
+//! Who may use which route. It denies by default: a route that [`required`] does not list is for operators alone, so no handler can
+//! forget to ask. Which keys a caller may use is in [`super::caller`].
 
+use std::io;
 use std::sync::Arc;
 
+use axum::body::{Body, HttpBody};
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::header::AUTHORIZATION;
-use axum::http::{HeaderMap, Method};
+use axum::http::{HeaderMap, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
+use futures::{StreamExt, stream};
 use subtle::ConstantTimeEq;
 
+use super::caller::{CURRENT, Caller};
 use super::hosts;
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::routes::peer;
-use crate::observe::REPEATED;
-use crate::wire::PeerPath;
+use crate::http::server::connection::{Arrival, Origin};
+use crate::observe::{AUDIT, REPEATED};
+use crate::security::{Channel, Grant, Role};
+use crate::wire::{NODE_HEADER, PeerPath};
 
 /// The sender of a request, by its rights.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Principal {
-    /// Anybody who reaches the port. Clients read and write without a token.
-    Client,
-    /// Somebody who may change the cluster: they have the token, or there is none.
+    /// Anybody who reaches the port.
+    Anybody,
+    /// A client, which needs a token of this role if there is an `AUTH_FILE`.
+    Client(Role),
+    /// Somebody who may change the cluster: an admin, or the holder of `CLUSTER_TOKEN`. Anybody, if there is neither.
     Operator,
-    /// Another node: it has the token, or there is none.
+    /// Another node.
     Peer,
 }
 
@@ -32,84 +40,206 @@ pub(crate) enum Principal {
 pub(crate) fn required(method: &Method, route: &str) -> Principal {
     let is_read = method == Method::GET || method == Method::HEAD;
     match route {
-        "/delete_prefix" => Principal::Client,
-        "/write" | "/delete" | "/read" | "/kv/{*key}" | "/txn" | "/data" | "/watch" | "/api/command"
-        | "/lease" | "/lease/keep_alive" | "/lease/revoke" | "/predict/probe" => Principal::Client,
-        // The node that gets the request checks the token.
-        "/api/nodes/{node_id}/{*path}" => Principal::Client,
-        "/"
-        | "/dashboard/{file}"
-        | "/dashboard/{directory}/{file}"
-        | "/openapi.json"
-        | "/health"
-        | "/ready"
-        | "/metrics"
-        | "/api/status"
-        | "/api/status/{node_id}"
-        | "/api/logs"
-        | "/api/events"
-        | "/api/load"
-        | "/predict"
-        | "/predict/recommend"
-        | "/predict/rows"
-        | "/faults"
-        | "/config"
-        | "/cluster/members"
+        "/" | "/dashboard/{file}" | "/dashboard/{directory}/{file}" | "/openapi.json" | "/health" | "/ready" if is_read => {
+            Principal::Anybody
+        }
+        "/read" | "/kv/{*key}" | "/data" | "/watch" | "/lease" | "/metrics" | "/api/status" | "/api/status/{node_id}"
+        | "/api/logs" | "/api/events" | "/api/load" | "/api/whoami" | "/predict" | "/predict/recommend" | "/predict/rows"
+        | "/faults" | "/config" | "/cluster/members"
             if is_read =>
         {
-            Principal::Client
+            Principal::Client(Role::Read)
         }
+        "/write" | "/delete" | "/delete_prefix" | "/kv/{*key}" | "/lease" | "/lease/keep_alive" | "/lease/revoke"
+        | "/predict/probe" => Principal::Client(Role::Write),
+        // Their bodies say whether they write.
+        "/txn" | "/api/command" => Principal::Client(Role::Read),
+        // The node that gets the request checks the token again, for its own route.
+        "/api/nodes/{node_id}/{*path}" => Principal::Client(Role::Read),
         _ if PeerPath::of(route).is_some() => Principal::Peer,
         _ => Principal::Operator,
     }
 }
 
-/// Without a route, a request only gets to the 404.
-fn required_of(request: &Request) -> Principal {
-    let route = request.extensions().get::<MatchedPath>();
-    route.map_or(Principal::Client, |route| required(request.method(), route.as_str()))
+fn route_of(request: &Request) -> Option<&str> {
+    request.extensions().get::<MatchedPath>().map(MatchedPath::as_str)
 }
 
-/// The rights that a request has shown. One that is denied has those of a client.
+/// Without a route, a request only gets to the 404.
+fn required_of(request: &Request) -> Principal {
+    route_of(request).map_or(Principal::Anybody, |route| required(request.method(), route))
+}
+
+fn origin_of(request: &Request) -> Origin {
+    request.extensions().get::<Arrival>().map_or(Origin::UNKNOWN, |arrival| arrival.origin)
+}
+
+/// The rights that a request has shown.
 pub(super) fn principal(api: &Api, request: &Request) -> Principal {
     let required = required_of(request);
-    denial(api, required, request.headers()).map_or(required, |_| Principal::Client)
+    judge(api, required, request).map_or(Principal::Anybody, |_| required)
 }
 
 /// The middleware.
 pub(crate) async fn authorize(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
     let required = required_of(&request);
-    let Some(failure) = denial(&api, required, request.headers()) else { return next.run(request).await };
-    let response = Box::pin(api.refuse(request, failure)).await;
+    let judged = judge(&api, required, &request);
+    if api.security.has_tokens() {
+        // In a box, or the future of every request would hold room for it.
+        return Box::pin(run_audited(&api, required, judged, request, next)).await;
+    }
+    match judged {
+        Ok(_) => next.run(request).await,
+        Err(failure) => Box::pin(deny(&api, required, request, failure)).await,
+    }
+}
+
+async fn deny(api: &Api, required: Principal, request: Request, failure: ApiError) -> Response {
+    let problem = failure.message().to_owned();
+    let response = api.refuse(request, failure).await;
     if required != Principal::Peer {
         return response;
     }
-    if response.status() == 401 {
-        tracing::warn!(
-            target: REPEATED,
-            "a message of another node was refused: its CLUSTER_TOKEN is not this node's; give all nodes the same one"
-        );
+    if response.status() == StatusCode::UNAUTHORIZED {
+        tracing::warn!(target: REPEATED, "a message of another node was refused: {problem}");
     }
-    peer::sign(&api, response)
+    peer::sign(api, response)
 }
 
-fn denial(api: &Api, required: Principal, headers: &HeaderMap) -> Option<ApiError> {
-    let token = api.cluster_token.as_deref().filter(|_| required != Principal::Client);
-    if let Some(problem) = token.and_then(|token| check_token(headers, token).err()) {
-        let advice = "send `authorization: Bearer <CLUSTER_TOKEN>`; all nodes share one CLUSTER_TOKEN";
-        return Some(ApiError::new(Code::Unauthorized, format!("{problem}: {advice}")));
+/// Writes one line for a request that is denied or administrative, also if its client leaves before the response.
+struct AuditLine {
+    token: Option<Arc<Grant>>,
+    method: Method,
+    /// Never the path, which may hold a key.
+    route: Option<MatchedPath>,
+    origin: Origin,
+    is_administrative: bool,
+    status: Option<u16>,
+    is_denied: bool,
+}
+
+impl Drop for AuditLine {
+    fn drop(&mut self) {
+        let (token, route) = (self.token.as_ref().map(|grant| &*grant.record.name), self.route.as_ref().map(MatchedPath::as_str));
+        let (method, from, status) = (&self.method, self.origin.address, self.status);
+        if self.is_denied {
+            tracing::warn!(target: AUDIT, token, %method, route, status, %from, "audit: denied");
+        } else if self.is_administrative {
+            tracing::info!(target: AUDIT, token, %method, route, status, %from, "audit: administrative");
+        }
     }
-    hosts::rejection(&api.allowed_hosts, headers)
 }
 
-fn check_token(headers: &HeaderMap, token: &str) -> Result<(), &'static str> {
-    let shown = headers.get(AUTHORIZATION).and_then(|value| bearer(value.as_bytes()));
-    let is_same = shown.ok_or("the token is missing")?.ct_eq(token.as_bytes());
-    if is_same.into() { Ok(()) } else { Err("the token is not this cluster's") }
+async fn run_audited(
+    api: &Api,
+    required: Principal,
+    judged: Result<Caller, ApiError>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let mut line = AuditLine {
+        token: judged.as_ref().map_or_else(|_| identify(api, request.headers()).ok(), |caller| Some(caller.clone())).and_then(|caller| caller.grant().cloned()),
+        method: request.method().clone(),
+        route: request.extensions().get().cloned(),
+        origin: origin_of(&request),
+        is_administrative: required == Principal::Operator,
+        status: None,
+        is_denied: judged.is_err(),
+    };
+    let response = match judged {
+        Ok(caller) => CURRENT.scope(caller.clone(), until_revoked(api, &caller, request, next)).await,
+        Err(failure) => deny(api, required, request, failure).await,
+    };
+    line.status = Some(response.status().as_u16());
+    line.is_denied |= matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+    response
 }
 
-fn bearer(value: &[u8]) -> Option<&[u8]> {
-    let (scheme, token) = value.split_at_checked(7)?;
+/// Runs the handler. A read that waits, and a response that is streamed, end when their token is revoked. A change runs to its end.
+async fn until_revoked(api: &Api, caller: &Caller, request: Request, next: Next) -> Response {
+    let Some(grant) = caller.grant().filter(|_| request.method().is_safe()).cloned() else {
+        return next.run(request).await;
+    };
+    let response = tokio::select! {
+        biased;
+        () = grant.revoked() => return api.answer(Err(ApiError::new(Code::Unauthorized, "the token was revoked or changed"))),
+        response = next.run(request) => response,
+    };
+    if response.body().size_hint().exact().is_some() {
+        return response;
+    }
+    response.map(|body| {
+        Body::from_stream(stream::unfold(Some((body.into_data_stream(), grant)), async |state| {
+            let (mut body, grant) = state?;
+            tokio::select! {
+                biased;
+                // An error cuts the connection, so that nobody takes what has arrived for the whole.
+                () = grant.revoked() => Some((Err(axum::Error::new(io::Error::other("the token was revoked"))), None)),
+                chunk = body.next() => Some((chunk?, Some((body, grant.clone())))),
+            }
+        }))
+    })
+}
+
+/// The caller of a request that may pass.
+fn judge(api: &Api, required: Principal, request: &Request) -> Result<Caller, ApiError> {
+    let (headers, security) = (request.headers(), &api.security);
+    let channel = || origin_of(request).channel;
+    let is_from_node = || headers.get(NODE_HEADER).is_some_and(|proof| check_node(api, channel(), Some(proof.as_bytes())).is_ok());
+    let caller = match required {
+        Principal::Peer => check_node(api, channel(), bearer(headers)).map(|()| Caller::Nobody)?,
+        _ if security.serves_https() && channel() == Channel::Plain && !is_from_node() => {
+            let message = "this node serves clients only over TLS: use https:// in its URL; nothing was done";
+            return Err(ApiError::new(Code::TlsRequired, message).closing());
+        }
+        Principal::Operator if !security.has_tokens() => check_cluster_token(api, bearer(headers)).map(|()| Caller::Anybody)?,
+        _ if !security.has_tokens() => Caller::Anybody,
+        Principal::Anybody => identify(api, headers)?,
+        // A follower asks for its leader's verdict in its own name.
+        _ if !headers.contains_key(AUTHORIZATION) && route_of(request) == Some("/api/status") && is_from_node() => Caller::Nobody,
+        Principal::Client(role) => identify(api, headers).and_then(|caller| caller.check_role(role).map(|()| caller))?,
+        Principal::Operator => identify(api, headers).and_then(|caller| caller.check_role(Role::Admin).map(|()| caller))?,
+    };
+    hosts::rejection(&api.allowed_hosts, headers).map_or(Ok(caller), Err)
+}
+
+/// The caller by `AUTH_FILE`. Fails for a token that is not valid.
+fn identify(api: &Api, headers: &HeaderMap) -> Result<Caller, ApiError> {
+    let Some(token) = bearer(headers) else { return Ok(Caller::Nobody) };
+    let of_cluster = || api.cluster_token.as_deref().filter(|own| is_same(token, own)).map(|_| Grant::of_cluster());
+    let grant = api.security.grant(token).or_else(of_cluster);
+    grant.map(Caller::Holder).ok_or_else(|| ApiError::new(Code::Unauthorized, "the token is unknown, or was revoked"))
+}
+
+/// Succeeds if a request shows every credential that this node asks of other nodes.
+fn check_node(api: &Api, channel: Channel, token: Option<&[u8]>) -> Result<(), ApiError> {
+    let problem = match channel {
+        Channel::Peer => return check_cluster_token(api, token),
+        _ if api.security.requires_peer_tls() => "this node has PEER_TLS=require: give all nodes certificates of its PEER_TLS_CA",
+        _ if api.cluster_token.is_none() && api.security.authenticates_clients() => {
+            "this node authenticates its clients, so nodes need a CLUSTER_TOKEN or PEER_TLS"
+        }
+        _ => return check_cluster_token(api, token),
+    };
+    Err(ApiError::new(Code::Unauthorized, problem))
+}
+
+fn check_cluster_token(api: &Api, shown: Option<&[u8]>) -> Result<(), ApiError> {
+    let problem = match (&api.cluster_token, shown) {
+        (Some(_), None) => "the token is missing",
+        (Some(own), Some(shown)) if !is_same(shown, own) => "the token is not this cluster's",
+        _ => return Ok(()),
+    };
+    let advice = "send `authorization: Bearer <CLUSTER_TOKEN>`; all nodes share one CLUSTER_TOKEN";
+    Err(ApiError::new(Code::Unauthorized, format!("{problem}: {advice}")))
+}
+
+fn is_same(shown: &[u8], own: &str) -> bool {
+    shown.ct_eq(own.as_bytes()).into()
+}
+
+fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
+    let (scheme, token) = headers.get(AUTHORIZATION)?.as_bytes().split_at_checked(7)?;
     scheme.eq_ignore_ascii_case(b"bearer ").then(|| token.trim_ascii())
 }
 
@@ -120,7 +250,8 @@ mod tests {
     #[test]
     fn only_the_whole_token_is_the_token() {
         let passes = |value: &str| {
-            check_token(&HeaderMap::from_iter([(AUTHORIZATION, value.parse().unwrap())]), "secret").is_ok()
+            let headers = HeaderMap::from_iter([(AUTHORIZATION, value.parse().unwrap())]);
+            bearer(&headers).is_some_and(|shown| is_same(shown, "secret"))
         };
         assert!(passes("Bearer secret") && passes("bearer  secret "));
         for wrong in ["", "secre", "secrets", "Secret", "terces"] {

@@ -56,6 +56,7 @@ files! {
     "core/api.js",
     "core/bus.js",
     "core/dom.js",
+    "core/events.js",
     "core/nodes.js",
     "core/numbers.js",
     "core/poll.js",
@@ -74,6 +75,7 @@ files! {
     "replication/style.css",
     "shell/headline.js",
     "shell/load.js",
+    "shell/login.js",
     "shell/notice.js",
     "shell/views.js",
     "tradeoff/chart.js",
@@ -98,6 +100,9 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 #[utoipa::path(get, path = "/", operation_id = "dashboard", tag = "cluster",
     responses((status = 200, description = "A page for people", content_type = "text/html", body = String)))]
 pub(crate) async fn page(State(api): State<Arc<Api>>) -> Response {
+    if api.caller().is_nobody() {
+        return file("text/html; charset=utf-8", Body::from(PAGE.replacen("dashboard/page.js", "dashboard/shell/login.js", 1)));
+    }
     let status = api.informed_status().await;
     let Writes { state, headline, detail, advice } = api.writes(&status);
     let verdict = html! { p #verdict { strong { (headline) } span { (detail) } } }.into_string();

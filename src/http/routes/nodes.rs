@@ -3,7 +3,7 @@
 //! The caller gains no right: the target checks the caller's own token, and this node has checked a browser's host. The target is named
 //! by the cluster and never by an address, and [`is_relayed`] lists neither this route nor those between nodes.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ use crate::http::openapi::errors::WriteErrors;
 use crate::http::state::RELAYS_MAX;
 use crate::replication::reason::Reason;
 use crate::replication::status::{ClusterStatus, Role};
-use crate::wire::{Download, RequestError};
+use crate::wire::RequestError;
 
 /// The route.
 pub(crate) const PATH: &str = "/api/nodes/{node_id}/{*path}";
@@ -104,13 +104,13 @@ async fn relay(
     })?;
     let query = head.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     // The client's URL parser would turn a backslash into a slash.
-    let url = format!("{base}/{}{query}", path.replace('\\', "%5C"));
+    let target = format!("/{}{query}", path.replace('\\', "%5C"));
     let is_read = head.method.is_safe();
     // A probe waits for its write, and then as long again.
     let timeout =
         if is_read { api.limits.read_timeout } else { api.limits.write_timeout * 2 } + TIMEOUT_MARGIN;
     let sent =
-        Download::pass_on(head.method, &url, only(&head.headers, &REQUEST_HEADERS), body, timeout).await;
+        api.relay.pass_on(head.method, (&base, &target), only(&head.headers, &REQUEST_HEADERS), body, timeout).await;
     let (status, headers, download) = sent.map_err(|error| match error {
         RequestError::NoResponse(cause) if !is_read => ApiError::new(
             Code::QuorumTimeout,
@@ -163,17 +163,21 @@ fn is_relayed(path: &str) -> bool {
 async fn base_url(api: &Api, name: &str) -> Result<String, ApiError> {
     let ClusterStatus { role, leader, .. } = api.replication.status();
     match name {
-        "leader" if role == Role::Leader => Ok(own_url(api.addr)),
+        "leader" if role == Role::Leader => Ok(own_url(api)),
         "leader" => leader.ok_or_else(|| {
             ApiError::unavailable(Reason::NoLeader, "no leader is known: nothing was sent, try again")
         }),
-        _ if name == api.node_id => Ok(own_url(api.addr)),
+        _ if name == api.node_id => Ok(own_url(api)),
         _ => Ok(api.node_named(name).await?.to_string()),
     }
 }
 
-/// Not `ADVERTISE`: behind NAT a node may not reach itself there.
-fn own_url(mut addr: SocketAddr) -> String {
+/// `ADVERTISE` only if a certificate has to match: behind NAT a node may not reach itself there.
+fn own_url(api: &Api) -> String {
+    if api.security.peer_tls().is_some() {
+        return api.advertise.to_string();
+    }
+    let mut addr = api.addr;
     if addr.ip().is_unspecified() {
         addr.set_ip(if addr.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
     }

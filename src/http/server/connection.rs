@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::future::poll_fn;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -19,6 +20,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until};
 use tower_service::Service;
 
@@ -27,6 +29,7 @@ use super::head::{HEAD_BYTES_MAX, InvalidHead};
 use super::idle::{ConnectionGuard, Crowd};
 use super::slots::Place;
 use super::timeouts::ConnectionWatch;
+use crate::security::{Channel, Security};
 
 /// The time in which a client that has left usually resets the connection after something was sent to it.
 const RESET_DELAY: Duration = Duration::from_millis(200);
@@ -37,6 +40,21 @@ pub(crate) struct Connection {
     // The order matters: the slot is free before anybody hears that the connection has left.
     slot: Place,
     _entry: ConnectionGuard,
+}
+
+/// Where a connection comes from.
+#[derive(Clone, Copy)]
+pub(crate) struct Origin {
+    /// The sender's address.
+    pub address: SocketAddr,
+    /// What its handshake has proved.
+    pub channel: Channel,
+}
+
+impl Origin {
+    /// Of bytes that came over no socket.
+    pub(crate) const UNKNOWN: Origin =
+        Origin { address: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0), channel: Channel::Plain };
 }
 
 /// What the connection knows of a request. The middleware finds it in the extensions.
@@ -50,6 +68,8 @@ pub(crate) struct Arrival {
     pub(in crate::http) fault: Option<Box<InvalidHead>>,
     /// The connection, if this is its first request.
     pub first_of: Option<Arc<Connection>>,
+    /// Its sender.
+    pub origin: Origin,
 }
 
 impl AsRef<GuardState> for Connection {
@@ -72,14 +92,41 @@ impl Connection {
         is_peer || !self.slot.is_kept() || self.slot.exchange().await
     }
 
+    /// Completes the handshake, if there is one, and serves the connection. The handshake counts towards the time for the first head.
+    pub(super) async fn accept(
+        self: Arc<Self>,
+        (stream, address): (TcpStream, SocketAddr),
+        security: Security,
+        router: Router,
+        stopping: impl Future<Output = ()>,
+    ) {
+        let (watch, mut stopping) = (&self.guard.watch, pin!(stopping));
+        let is_asked_to_close = poll_fn(|context| {
+            watch.wake(context.waker());
+            if watch.is_asked_to_close() { Poll::Ready(()) } else { Poll::Pending }
+        });
+        let accepted = tokio::select! {
+            biased;
+            accepted = security.accept(stream, address.ip()) => accepted,
+            () = sleep_until(watch.deadline().unwrap_or_else(Instant::now)) => return,
+            () = is_asked_to_close => return,
+            () = &mut stopping => return,
+        };
+        match accepted {
+            Ok((stream, channel)) => self.serve(stream, Origin { address, channel }, router, stopping).await,
+            Err(error) => tracing::debug!(%error, from = %address, "a TLS handshake has failed"),
+        }
+    }
+
     /// Serves the connection until it is closed or upgraded, or, once `stopping`, until its open request has a response.
     pub(super) async fn serve(
         self: Arc<Self>,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        origin: Origin,
         router: Router,
         stopping: impl Future<Output = ()>,
     ) {
-        let service = service_fn(|request| self.respond(&router, request));
+        let service = service_fn(|request| self.respond(&router, origin, request));
         let mut connection = http1::Builder::new()
             .header_read_timeout(None)
             // A connection keeps the buffer that a large body has grown, by default 400 kB. It only has to hold the largest head.
@@ -127,6 +174,7 @@ impl Connection {
     fn respond(
         self: &Arc<Self>,
         router: &Router,
+        origin: Origin,
         request: Request<Incoming>,
     ) -> impl Future<Output = Result<Response, Infallible>> + use<'_> {
         let watch = &self.guard.watch;
@@ -138,7 +186,7 @@ impl Connection {
         });
         let (fault, first_of) = (self.guard.fault_of_next(), previous_at.is_none().then(|| self.clone()));
         let cycle = previous_at.map(|previous_at| at - previous_at);
-        request.extensions_mut().insert(Arrival { at, cycle, fault, first_of });
+        request.extensions_mut().insert(Arrival { at, cycle, fault, first_of, origin });
         let version = request.version();
         router.clone().call(request).map(move |Ok(response)| {
             watch.rest();

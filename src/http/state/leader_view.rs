@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::replication::{LeaderReport, Writes};
 use crate::tasks::Tasks;
-use crate::wire::HttpClient;
+use crate::wire::{Downloaded, Relay};
 
 /// The age from which it is fetched again.
 const FRESH: Duration = Duration::from_millis(200);
@@ -61,7 +61,7 @@ pub(crate) struct LeaderView(Arc<watch::Sender<Fetched>>);
 
 impl LeaderView {
     /// Fetches the status of `leader` unless it is fresh, and waits a moment for it.
-    pub(super) async fn refresh(&self, leader: &str, tasks: &Tasks) {
+    pub(super) async fn refresh(&self, leader: &str, relay: &Relay, tasks: &Tasks) {
         let (mut begins, mut is_silent) = (false, false);
         self.0.send_if_modified(|fetched| {
             begins = !fetched.is_in_flight && !fetched.is_younger(leader, FRESH);
@@ -70,7 +70,7 @@ impl LeaderView {
             false
         });
         if begins {
-            tasks.spawn_until_stopped("leader's status", update(self.0.clone(), leader.to_owned()));
+            tasks.spawn_until_stopped("leader's status", update(self.0.clone(), relay.clone(), leader.to_owned()));
         }
         // Otherwise a leader that hangs would delay every request.
         if !is_silent {
@@ -90,8 +90,8 @@ impl LeaderView {
     }
 }
 
-async fn update(view: Arc<watch::Sender<Fetched>>, leader: String) {
-    let status = fetch(&leader).await;
+async fn update(view: Arc<watch::Sender<Fetched>>, relay: Relay, leader: String) {
+    let status = timeout(FETCH_TIMEOUT, fetch(&relay, &leader)).await.ok().flatten();
     view.send_modify(|fetched| {
         (fetched.is_in_flight, fetched.from) = (false, Some((leader, Instant::now())));
         fetched.report = LeaderReport::Missing;
@@ -102,8 +102,7 @@ async fn update(view: Arc<watch::Sender<Fetched>>, leader: String) {
     });
 }
 
-async fn fetch(leader: &str) -> Option<StatusFields> {
-    let client = HttpClient::new(FETCH_TIMEOUT, None).ok()?;
-    let response = client.get(&format!("{leader}/api/status"), &[]).await.ok()?;
-    serde_json::from_slice(&response.body).ok().filter(|status: &StatusFields| status.role == "leader")
+async fn fetch(relay: &Relay, leader: &str) -> Option<StatusFields> {
+    let Ok(Downloaded::Begun(response)) = relay.get((leader, "/api/status"), None, FETCH_TIMEOUT).await else { return None };
+    serde_json::from_slice(&response.bytes().await.ok()?).ok().filter(|status: &StatusFields| status.role == "leader")
 }

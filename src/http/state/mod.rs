@@ -28,14 +28,15 @@ use crate::replication::load::Load;
 use crate::replication::quorum::DurabilityStatus;
 use crate::replication::status::{ClusterStatus, Role};
 use crate::replication::{Evidence, Replication, Writes, WritesState};
+use crate::security::Security;
 use crate::tasks::Tasks;
-use crate::wire::{ClientUrls, Faults, Reassembly};
+use crate::wire::{ClientUrls, Faults, PeerUrl, Reassembly, Relay};
 use body_budget::BodyBudget;
 use counters::Traffic;
 use leader_view::LeaderView;
 use listing::Listings;
 use live::Live;
-pub(super) use live::STREAMS_MAX;
+pub(super) use live::{Published, Restriction, STREAMS_MAX};
 
 /// Requests that are relayed at a time. Each takes a second connection, which `MAX_CONNECTIONS` does not count.
 pub(super) const RELAYS_MAX: usize = 64;
@@ -46,6 +47,12 @@ pub(crate) struct ApiSetup {
     pub node_id: String,
     /// The address that it listens on.
     pub addr: SocketAddr,
+    /// Its address among the nodes.
+    pub advertise: PeerUrl,
+    /// Its certificates and tokens.
+    pub security: Security,
+    /// Its way to the routes of other nodes.
+    pub relay: Relay,
     /// The addresses at which clients reach this node and the others.
     pub client_urls: ClientUrls,
     /// The token that peers must send, if it is set.
@@ -153,8 +160,9 @@ impl Api {
 
     /// The status of the replication, with what else makes this node `degraded`.
     pub(super) fn status(&self) -> ClusterStatus {
-        self.backups
-            .with_warning(self.replication.with_store_warning(self.replication.status(), &self.memory))
+        let status = self.replication.with_store_warning(self.replication.status(), &self.memory);
+        let problems = self.security.status().into_iter().flat_map(|files| files.problems);
+        problems.fold(self.backups.with_warning(status), ClusterStatus::degraded)
     }
 
     /// The same, after a follower has asked its leader for what [`Api::writes`] and [`Api::client_url`] need.
@@ -163,7 +171,7 @@ impl Api {
         let Some(leader) = status.leader.as_ref().filter(|_| status.role != Role::Leader) else {
             return status;
         };
-        self.leader_view.refresh(leader, &self.tasks).await;
+        self.leader_view.refresh(leader, &self.relay, &self.tasks).await;
         self.status()
     }
 

@@ -49,7 +49,8 @@ pub struct ChangeBatch {
 }
 
 impl ChangeBatch {
-    pub(super) fn new(changes: Vec<Recorded>) -> ChangeBatch {
+    /// Of at least one change.
+    pub(crate) fn new(changes: Vec<Recorded>) -> ChangeBatch {
         ChangeBatch { changes, encoded: OnceLock::new() }
     }
 

@@ -28,13 +28,14 @@ use reqwest::header::{CONNECTION, UPGRADE};
 use reqwest::{Client, RequestBuilder, StatusCode};
 use tokio::time::{Instant, timeout_at};
 
-use super::client::{Addresses, CONNECT_TIMEOUT, builder};
+use super::client::{Addresses, CONNECT_TIMEOUT, Credentials, builder};
 use super::stream::FRAME_BYTES_MAX;
 use super::{
     ADDRESS_HEADER, BUILD_HEADER, Build, CallError, ClientUrls, MARK_HEADER, PART_HEADER, Part, Payload,
     PeerPath, PeerResponse, PeerUrl, STREAM_PROTOCOL, Transport, Versions, transfer_time,
 };
 use crate::net::Resolver;
+use crate::security::Security;
 use backoff::Backoff;
 use negotiation::{Negotiation, PROBE};
 use post::Progress;
@@ -72,6 +73,8 @@ pub(crate) struct TransportSettings {
     pub client_urls: ClientUrls,
     /// Finds the peers that are given by name.
     pub resolver: Arc<Resolver>,
+    /// `PEER_TLS`, and its files.
+    pub security: Security,
 }
 
 /// What runs at one address, with the connections to it.
@@ -82,7 +85,7 @@ struct Peer {
     client: Mutex<Option<Client>>,
     /// The position of the name's address that is tried first.
     first_address: AtomicUsize,
-    /// [`Resolver::moves`] when the kept connections were last closed for it.
+    /// [`TransportSettings::changes`] when the kept connections were last closed for it.
     moves: AtomicU64,
     streams: Streams,
     /// A larger message is posted in parts of this size.
@@ -138,7 +141,7 @@ impl HttpTransport {
             settings: self.settings.clone(),
             client: Mutex::default(),
             first_address: AtomicUsize::new(0),
-            moves: AtomicU64::new(self.settings.resolver.moves(url.host())),
+            moves: AtomicU64::new(self.settings.changes(url)),
             streams: Streams::default(),
             part_bytes: AtomicUsize::new(usize::MAX),
             backoff: Backoff::default(),
@@ -151,8 +154,14 @@ impl HttpTransport {
 }
 
 impl TransportSettings {
+    /// Grows when kept connections to `url` are out of date: its name has moved, or the certificates have changed.
+    fn changes(&self, url: &PeerUrl) -> u64 {
+        self.resolver.moves(url.host()) + self.security.peer_tls_generation()
+    }
+
     fn client(&self, first_address: usize) -> Result<Client, String> {
-        let builder = builder(self.token.as_deref())?
+        let (token, tls) = (self.token.clone(), self.security.peer_tls());
+        let builder = builder(&Credentials { token, tls, is_https_only: false })?
             .dns_resolver(Addresses { resolver: self.resolver.clone(), first: first_address })
             .connect_timeout(CONNECT_TIMEOUT)
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
@@ -218,7 +227,7 @@ impl Peer {
 
     /// Another node may have the address that the name has lost, and would keep a connection alive by responding.
     fn follow_name(&self) {
-        let moves = self.settings.resolver.moves(self.url.host());
+        let moves = self.settings.changes(&self.url);
         if self.moves.swap(moves, Ordering::Relaxed) != moves {
             self.close_connections();
             self.streams.reset_offers();
@@ -297,12 +306,36 @@ impl Peer {
             return self.streams.exchange(stream, body).await;
         }
         // In a box: reqwest's futures are large, and would be copied with every message on a stream.
-        Box::pin(self.post(path, body.clone().into_bytes(), fits_stream, progress)).await
+        Box::pin(self.post_with_fallback(path, body.clone().into_bytes(), fits_stream, progress)).await
+    }
+
+    /// Under `PEER_TLS=prefer`, a peer with which TLS fails gets plain messages for a while.
+    async fn post_with_fallback(
+        &self,
+        path: PeerPath,
+        body: Bytes,
+        fits_stream: bool,
+        progress: &Arc<Progress>,
+    ) -> Result<RawResponse, Broken> {
+        let (security, url) = (&self.settings.security, self.url.as_str());
+        if security.tries_tls(url) {
+            match self.post((path, "https://"), body.clone(), fits_stream, progress).await {
+                // The peer has read nothing, so even a forwarded write may be sent again.
+                Err(Broken::Unreachable(cause)) if security.fall_back(url, &cause) => {}
+                result => {
+                    if result.is_ok() && security.end_fallback(url) {
+                        self.streams.close();
+                    }
+                    return result;
+                }
+            }
+        }
+        self.post((path, "http://"), body, fits_stream, progress).await
     }
 
     async fn post(
         &self,
-        path: PeerPath,
+        (path, scheme): (PeerPath, &str),
         body: Bytes,
         fits_stream: bool,
         progress: &Arc<Progress>,
@@ -311,10 +344,10 @@ impl Peer {
         let sent_bytes = body.len().min(part_bytes);
         let is_offer = fits_stream && body.len() <= part_bytes && self.streams.may_offer();
         let response = if body.len() > part_bytes {
-            self.post_parts(path, body, part_bytes, progress).await?
+            self.post_parts((path, scheme), body, part_bytes, progress).await?
         } else {
             let generation = self.streams.generation();
-            let mut request = self.request(path)?;
+            let mut request = self.request(path, scheme)?;
             if is_offer {
                 request = request.header(CONNECTION, "upgrade").header(UPGRADE, STREAM_PROTOCOL);
             }
@@ -353,7 +386,7 @@ impl Peer {
 
     async fn post_parts(
         &self,
-        path: PeerPath,
+        (path, scheme): (PeerPath, &str),
         body: Bytes,
         part_bytes: usize,
         progress: &Arc<Progress>,
@@ -361,7 +394,7 @@ impl Peer {
         let (message, total) = (fastrand::u64(..), body.len());
         for offset in (0..total).step_by(part_bytes) {
             let request =
-                self.request(path)?.header(PART_HEADER, Part { message, offset, total }.to_string());
+                self.request(path, scheme)?.header(PART_HEADER, Part { message, offset, total }.to_string());
             let part = body.slice(offset..total.min(offset + part_bytes));
             // Not JSON, so that a node which does not know parts rejects it unread.
             let response = post::send(request, "application/octet-stream", part, progress).await?;
@@ -373,7 +406,7 @@ impl Peer {
         Err(Broken::Lost("parts of the message were lost".into()))
     }
 
-    fn request(&self, path: PeerPath) -> Result<RequestBuilder, Broken> {
+    fn request(&self, path: PeerPath, scheme: &str) -> Result<RequestBuilder, Broken> {
         let mut kept = self.client.lock();
         let client = match &*kept {
             Some(client) => client,
@@ -383,7 +416,7 @@ impl Peer {
                     .map_err(Broken::Unreachable)?,
             ),
         };
-        let request = client.post([self.url.as_str(), path.as_str()].concat());
+        let request = client.post([scheme, self.url.authority(), path.as_str()].concat());
         let request = request.header(ADDRESS_HEADER, &*self.settings.client_urls.header());
         Ok(request.header(BUILD_HEADER, &*self.settings.versions.header()))
     }

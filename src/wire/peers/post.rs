@@ -9,7 +9,7 @@ use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use reqwest::{Body, RequestBuilder, Response};
 
 use super::{Broken, RawResponse};
-use crate::wire::client::root_cause;
+use crate::wire::client::{is_unsent, root_cause};
 use crate::wire::{BUILD_HEADER, Build, MARK_HEADER};
 
 /// The states of a message.
@@ -85,7 +85,7 @@ impl From<reqwest::Error> for Broken {
     fn from(error: reqwest::Error) -> Broken {
         let cause = root_cause(&error);
         let kind = cause.downcast_ref().map(io::Error::kind);
-        match error.is_connect() {
+        match is_unsent(&error) {
             true if kind == Some(io::ErrorKind::ConnectionRefused) => Broken::Refused(cause.to_string()),
             true => Broken::Unreachable(cause.to_string()),
             false => Broken::Lost(cause.to_string()),

@@ -17,6 +17,7 @@ fn settings() -> TransportSettings {
         versions,
         client_urls,
         resolver,
+        security: Default::default(),
     }
 }
 

@@ -96,7 +96,7 @@ pub(crate) struct Cluster {
     /// The token that was made up for it.
     pub(crate) token: String,
     /// What it has printed until it was ready.
-    printed: Vec<String>,
+    pub(crate) printed: Vec<String>,
 }
 
 impl Cluster {

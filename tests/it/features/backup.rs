@@ -604,7 +604,7 @@ fn the_runbook_works_word_for_word() {
 }
 
 /// What stands in place of 900 in 9000 to 9004, so that these five ports are free.
-fn free_ports() -> String {
+pub(crate) fn free_ports() -> String {
     for _ in 0..500 {
         let base = fastrand::u16(1100..3000);
         let is_free = |n: u16| TcpListener::bind(("127.0.0.1", base * 10 + n)).is_ok();

@@ -226,6 +226,7 @@ fn check_any(document: &mut Document, node: &Process) {
         "/health",
         "/ready",
         "/api/status",
+        "/api/whoami",
         "/data",
         "/data?limit=1",
         "/data?limit=0",

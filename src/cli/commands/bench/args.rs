@@ -12,6 +12,7 @@ use crate::address::PeerUrl;
 use crate::bench::ideal::Uniform;
 use crate::bench::load::RunLength;
 use crate::bench::{MeasuredNodes, Settings};
+use crate::cli::target::Identity;
 use crate::config::parse_duration;
 use crate::mode::{Durability, Mode};
 
@@ -75,10 +76,10 @@ pub(crate) struct BenchArgs {
     pub converge_timeout: Duration,
 
     /// Measure the cluster that has this leader, instead of one of its own
-    #[arg(long, value_name = "URL", value_parser = PeerUrl::parse)]
-    pub leader: Option<PeerUrl>,
+    #[arg(long, value_name = "URL", value_parser = PeerUrl::parse_any)]
+    pub leader: Option<(PeerUrl, bool)>,
     /// That cluster's followers, as they are reached from here [default: as the leader knows them]
-    #[arg(long, value_name = "URL,…", value_delimiter = ',', value_parser = PeerUrl::parse, requires = "leader")]
+    #[arg(long, value_name = "URL,…", value_delimiter = ',', value_parser = PeerUrl::parse_node, requires = "leader")]
     pub followers: Vec<PeerUrl>,
     /// Followers of its own cluster [default: 5]
     #[arg(long, value_name = "N", value_parser = count(1, MAX_FOLLOWERS), conflicts_with = "leader")]
@@ -99,6 +100,11 @@ pub(crate) struct BenchArgs {
     /// Write a report to this folder: a page (report.html), its pictures (SVG), and the same JSON (results.json)
     #[arg(long, value_name = "DIR")]
     pub report: Option<PathBuf>,
+    /// Secure its own cluster: TLS for clients and between nodes, and a token
+    #[arg(long, conflicts_with = "leader")]
+    pub tls: bool,
+    #[command(flatten)]
+    pub(super) identity: Identity,
 }
 
 /// The value of `--durability`.
@@ -183,11 +189,11 @@ impl BenchArgs {
         }
         let target = match &self.leader {
             None => MeasuredCluster::Own { followers: own_followers as usize },
-            Some(leader) => {
+            Some((leader, _)) => {
                 MeasuredCluster::Foreign { leader: leader.clone(), followers: self.followers.clone() }
             }
         };
-        let mut seen = self.followers.iter().chain(&self.leader).collect::<Vec<_>>();
+        let mut seen = self.followers.iter().chain(self.leader.iter().map(|(leader, _)| leader)).collect::<Vec<_>>();
         seen.sort();
         if let Some(twice) = seen.windows(2).find(|pair| pair[0] == pair[1]) {
             return Err(format!("{} is given twice among --leader and --followers", twice[0]));

@@ -16,7 +16,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 pub(crate) use args::BenchArgs;
 
-use super::cluster::{ClusterOptions, LocalCluster, Ports, Temporary};
+use super::cluster::{ClusterOptions, LocalCluster, Ports, Secrets, Temporary};
 use crate::bench::ideal::Uniform;
 use crate::bench::load::RunLength;
 use crate::bench::machine::{self, MachineInfo};
@@ -49,9 +49,11 @@ async fn bench(args: BenchArgs, text: &mut String) -> Result<(), CliError> {
     let data = (args.mode == Mode::Raft || args.durability.is_some())
         .then(|| Temporary::new("bench"))
         .transpose()?;
+    let for_secrets = args.tls.then(|| Temporary::new("secrets")).transpose()?;
+    let secrets = for_secrets.as_ref().map(|folder| Secrets::provide(folder.path())).transpose().map_err(CliError::Failed)?;
     let cluster = match plan.target {
         MeasuredCluster::Own { followers } => Some(tokio::select! {
-            cluster = start(args.mode, plan.delay, followers, data.as_ref()) => cluster?,
+            cluster = start(args.mode, plan.delay, followers, data.as_ref(), secrets) => cluster?,
             _ = interrupt.next() => return Err(interrupted()),
         }),
         MeasuredCluster::Foreign { .. } => None,
@@ -88,6 +90,7 @@ async fn start(
     delay: Option<Uniform>,
     followers: usize,
     data: Option<&Temporary>,
+    secrets: Option<Secrets>,
 ) -> Result<LocalCluster, CliError> {
     let (min_delay, max_delay) = delay.map_or_else(Default::default, |delay| (delay.min, delay.max));
     let data_in = |of: Mode| data.filter(|_| mode == of).map(|folder| folder.path().to_owned());
@@ -101,6 +104,7 @@ async fn start(
         raft_data: data_in(Mode::Raft),
         follower_data: data_in(Mode::Quorum),
         quiet: true,
+        secrets,
         env: Vec::new(),
     };
     LocalCluster::start(options)
@@ -115,11 +119,19 @@ async fn measure_all(
     cluster: Option<&LocalCluster>,
     report: &mut Option<Report>,
 ) -> Result<(), CliError> {
-    let client = HttpClient::new(QUESTION_TIMEOUT, None).map_err(CliError::Failed)?;
+    let credentials = match cluster {
+        Some(cluster) => cluster.credentials.clone(),
+        None => args.identity.credentials(matches!(args.leader, Some((_, true))))?,
+    };
+    let client = HttpClient::with(QUESTION_TIMEOUT, credentials).map_err(CliError::Failed)?;
     let nodes = find(&client, args.mode, plan, cluster).await.map_err(CliError::Failed)?;
     let quorums = args.quorums_of(nodes.followers.len()).map_err(CliError::Usage)?;
-    let words: Vec<String> =
-        std::env::args_os().skip(1).map(|word| shell_word(&word.to_string_lossy())).collect();
+    // A report is passed around, so it must not hold the token.
+    let shown = |word: &str| match args.identity.token.as_deref().filter(|token| !token.is_empty()) {
+        Some(token) if word.strip_prefix("--token=").unwrap_or(word) == token => word.replace(token, "TOKEN"),
+        _ => shell_word(word),
+    };
+    let words: Vec<String> = std::env::args_os().skip(1).map(|word| shown(&word.to_string_lossy())).collect();
     let report = report.insert(Report {
         program: format!("quorate {}", env!("CARGO_PKG_VERSION")),
         command: format!("quorate {}", words.join(" ")),

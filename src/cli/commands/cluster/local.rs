@@ -23,11 +23,13 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::ports::Ports;
+use super::secrets::Secrets;
 use crate::cli::commands::serve::PORT_TAKEN;
 use crate::cli::logging::plain_line;
 use crate::cli::process::child::{own_program, terminate};
 use crate::config::{SETTINGS, format_duration, format_size, memory_of_each};
-use crate::wire::{HttpClient, PeerUrl};
+use crate::security::random_hex;
+use crate::wire::{Credentials, HttpClient, PeerUrl};
 
 /// Time for all nodes to be ready.
 const READY_MAX: Duration = Duration::from_secs(30);
@@ -65,6 +67,8 @@ pub(crate) struct ClusterOptions {
     pub raft_data: Option<PathBuf>,
     /// Quorum mode, with a directory for each follower below this one; `None` keeps everything in memory.
     pub follower_data: Option<PathBuf>,
+    /// TLS everywhere, and tokens.
+    pub secrets: Option<Secrets>,
     /// More settings for every node; they win over those made from the fields above.
     pub env: Vec<(String, String)>,
 }
@@ -77,6 +81,8 @@ pub(crate) struct LocalCluster {
     pub followers: Vec<PeerUrl>,
     /// The token made up for this cluster.
     pub cluster_token: String,
+    /// What its clients need.
+    pub credentials: Credentials,
     quiet: bool,
     nodes: Vec<NodeProcess>,
     /// Reads the nodes' logs, so that no pipe ever fills.
@@ -147,7 +153,8 @@ impl LocalCluster {
         let mut cluster = LocalCluster {
             leader: leader.clone(),
             followers: followers.to_vec(),
-            cluster_token: random_token().map_err(|error| format!("no random token: {error}"))?,
+            cluster_token: random_hex(16)?,
+            credentials: options.secrets.as_ref().map(|secrets| secrets.credentials.clone()).unwrap_or_default(),
             quiet: options.quiet,
             nodes: Vec::new(),
             readers: JoinSet::new(),
@@ -219,6 +226,7 @@ impl LocalCluster {
                     .map(|data| ("DATA_DIR", data.join(id).to_string_lossy().into_owned())),
             );
         }
+        env.extend(options.secrets.iter().flat_map(Secrets::settings));
         let ours = env.into_iter().map(|(name, value)| (name.to_owned(), value));
         ours.chain(options.env.iter().cloned()).collect()
     }
@@ -254,7 +262,7 @@ impl LocalCluster {
     }
 
     async fn wait_until_ready(&mut self) -> Result<(), StartFailure> {
-        let client = HttpClient::new(READY_ANSWER_MAX, None)?;
+        let client = HttpClient::with(READY_ANSWER_MAX, self.credentials.clone())?;
         let mut waiting: Vec<PeerUrl> = self.nodes.iter().map(|node| node.url.clone()).collect();
         let deadline = Instant::now() + READY_MAX;
         let mut last_answer;
@@ -377,12 +385,4 @@ pub(super) fn print_notice(line: &str) {
 
 fn say_prefixed(id: &str, line: &str) {
     plain_line(&format!("{id:<10} | {line}"));
-}
-
-/// 128 bits of the system's randomness, in hexadecimal.
-fn random_token() -> std::io::Result<String> {
-    use std::io::Read;
-    let mut bytes = [0; 16];
-    std::fs::File::open("/dev/urandom")?.read_exact(&mut bytes)?;
-    Ok(format!("{:032x}", u128::from_ne_bytes(bytes)))
 }

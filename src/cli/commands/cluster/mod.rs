@@ -6,12 +6,15 @@
 mod holding;
 mod local;
 mod ports;
+mod secrets;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 
+use crate::address::PeerUrl;
+use crate::cli::output::shell_word;
 use crate::cli::process::signals::StopSignals;
 use crate::cli::{CliError, print};
 use crate::config::{FOLLOWERS_MAX, format_duration, parse_duration};
@@ -20,6 +23,7 @@ use crate::mode::{Durability, Mode};
 
 pub(crate) use local::{ClusterOptions, LocalCluster, NodeExit};
 pub(crate) use ports::Ports;
+pub(crate) use secrets::Secrets;
 
 /// Arguments of `cluster`.
 #[derive(Args)]
@@ -54,6 +58,9 @@ pub(crate) struct ClusterArgs {
     /// mode: 9000, or those that the members of --data have]
     #[arg(long, value_name = "PORT")]
     base_port: Option<u16>,
+    /// Secure it: TLS for clients and between nodes, and tokens. The CA and the tokens are kept in --data
+    #[arg(long)]
+    tls: bool,
     /// The filter of the nodes' logs, as LOG of `serve`; info shows their starts and elections
     #[arg(long, value_name = "FILTER", default_value = "warn")]
     log: String,
@@ -110,7 +117,7 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
     let Some(followers) = followers else {
         return Err(CliError::Usage("--nodes 0: a cluster has at least one member".into()));
     };
-    let options = ClusterOptions {
+    let mut options = ClusterOptions {
         followers,
         write_quorum: args.write_quorum.map(|quorum| quorum.of(followers)).unwrap_or(if is_raft {
             followers.div_ceil(2)
@@ -124,6 +131,7 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
         follower_data: data.filter(|_| !is_raft),
         log: args.log,
         quiet: false,
+        secrets: None,
         // It is there to be tried out, and whoever sets a fault needs the token.
         env: vec![
             ("ALLOW_FAULTS".into(), "1".into()),
@@ -135,6 +143,10 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
         held.check(folder, args.mode, followers + 1, &options.ports).map_err(CliError::Usage)?;
     }
     options.ports.find(options.followers + 1).map_err(CliError::Usage)?;
+    let for_secrets = (args.tls && args.data.is_none()).then(|| Temporary::new("secrets")).transpose()?;
+    if let Some(folder) = args.data.as_deref().or(for_secrets.as_ref().map(Temporary::path)).filter(|_| args.tls) {
+        options.secrets = Some(Secrets::provide(&folder.join("secrets")).map_err(CliError::Failed)?);
+    }
     // Dropped half-way by a signal, the start kills what it has started.
     let mut cluster = tokio::select! {
         started = LocalCluster::start(options.clone()) => started.map_err(CliError::Failed)?,
@@ -220,12 +232,19 @@ fn check(options: &ClusterOptions) -> Result<(), String> {
 }
 
 fn announcement(cluster: &LocalCluster, options: &ClusterOptions) -> String {
-    let mut text = format!("\n  Dashboard: {}/\n\n", cluster.leader);
+    let url = |node: &PeerUrl| cluster.credentials.url(node.as_str());
+    let mut text = format!("\n  Dashboard: {}/\n\n", url(&cluster.leader));
     for node in cluster.nodes() {
-        text.push_str(&format!("  {:<11} {:<24} process {}\n", node.id, node.url.as_str(), node.pid));
+        text.push_str(&format!("  {:<11} {:<24} process {}\n", node.id, url(&node.url), node.pid));
     }
-    let leader = &cluster.leader;
-    let follower = cluster.followers.first().unwrap_or(leader);
+    let (leader, follower) = (url(&cluster.leader), url(cluster.followers.first().unwrap_or(&cluster.leader)));
+    let (mut exports, mut curl) = (String::new(), "curl");
+    if let (Some(secrets), Some(token)) = (&options.secrets, &cluster.credentials.token) {
+        let [ca, tokens] = [secrets.ca(), secrets.tokens()].map(|path| shell_word(&path.to_string_lossy()));
+        text.push_str(&format!("\nMore tokens: quorate token new --file {tokens} --name NAME --role read\n"));
+        exports = format!("export QUORATE_URL={leader} QUORATE_CA={ca} QUORATE_TOKEN={token}\n  ");
+        curl = r#"curl --cacert "$QUORATE_CA" --oauth2-bearer "$QUORATE_TOKEN""#;
+    }
     let nodes = options.followers + 1;
     let promise = match options.raft_data {
         Some(_) => {
@@ -239,8 +258,8 @@ fn announcement(cluster: &LocalCluster, options: &ClusterOptions) -> String {
     text.push_str(&format!(
         "\nTheir CLUSTER_TOKEN, made up for this run: {}\n\n\
          The cluster is ready: {promise}. Try:\n\n  \
-         curl --json '{{\"key\":\"greeting\",\"value\":\"hello\"}}' {leader}/write\n  \
-         curl '{follower}/read?key=greeting'\n  \
+         {exports}{curl} --json '{{\"key\":\"greeting\",\"value\":\"hello\"}}' {leader}/write\n  \
+         {curl} '{follower}/read?key=greeting'\n  \
          quorate status --url {leader}\n\nCtrl-C stops it.\n\n",
         cluster.cluster_token,
     ));
@@ -273,6 +292,7 @@ mod tests {
             follower_data: None,
             log: "info".into(),
             quiet: true,
+            secrets: None,
             env: Vec::new(),
         }
     }

@@ -332,7 +332,7 @@ impl Lock {
 
     async fn send(&mut self, request: NodeRequest<'_>) -> Result<Claim, CliError> {
         let request = request.retried(Retry::Conditional);
-        let (url, answer) = self.target.send_to_leader_noting(None, &request, &mut self.unknown).await?;
+        let (url, answer) = self.target.send_to_leader_noting(&request, &mut self.unknown).await?;
         let version = |answer: &HttpResponse| {
             #[derive(Deserialize)]
             struct AtVersion {

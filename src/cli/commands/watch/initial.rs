@@ -7,19 +7,20 @@ use serde::Deserialize;
 
 use crate::cli::CliError;
 use crate::cli::target::{BaseUrl, Effect, check_origin, not_answered};
-use crate::wire::{Download, Downloaded, HttpResponse};
+use crate::wire::{Credentials, Download, Downloaded, HttpResponse};
 
 /// Returns the listing and its `synced` as the response of a long poll, or the node's error. It is all or nothing, so that the next node
 /// can be asked without a key being printed twice.
 pub(super) async fn list(
     url: &BaseUrl,
+    credentials: &Credentials,
     key: Option<&str>,
     prefix: Option<&str>,
     idle_timeout: Duration,
 ) -> Result<HttpResponse, CliError> {
     let filters = [("key", key), ("prefix", prefix), ("initial", Some("true"))];
     let query: Vec<_> = filters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-    let begun = Download::query(&format!("{url}/watch"), &query, idle_timeout).await;
+    let begun = Download::start(&format!("{url}/watch"), &query, credentials, idle_timeout).await;
     let mut stream = match begun.map_err(|error| not_answered(url, &error, Effect::Read))? {
         Downloaded::Begun(stream) => stream,
         Downloaded::Refused(response) => return check_origin(url, response, Effect::Read),

@@ -17,6 +17,7 @@ use crate::http::codec::response::{DoneBy, SuccessStatus, mark_replayed, seriali
 use crate::http::openapi::errors::{CommitErrors, LeaderErrors};
 use crate::http::openapi::parameters::{IdempotencyKey, WithDurability, WriteQuorum};
 use crate::replication::outcome::TransactionRequest;
+use crate::security::Role;
 use crate::store::Transaction;
 
 /// The keys to delete: a `prefix`, or `all`.
@@ -68,6 +69,7 @@ async fn delete(api: &Api, request: Request) -> Result<Response, ApiError> {
         (query.quorum("quorum")?, api.replication.with_durability(query.durability()?));
     conditions::check_absent(&head.headers)?;
     let prefix = checked_prefix(json::object(&body, api.bounds())?, api.limits.max_key_bytes)?;
+    api.caller().check(Role::Write, &prefix)?;
     let retry = retry_key(api, (&head.method, &head.uri, &head.headers), &body)?.map(|retry| *retry);
     let transaction = Transaction { retry, ..Transaction::delete_prefix(prefix.clone()) }.into();
     let written = transact_once(&replication, TransactionRequest { transaction, quorum }).await?;

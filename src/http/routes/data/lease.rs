@@ -135,7 +135,7 @@ pub(crate) fn parse_lease(text: &str) -> Result<LeaseId, ApiError> {
 
 async fn grant_lease(api: &Api, request: Request) -> Result<Response, ApiError> {
     let (NewLeaseRequest { ttl }, retry) = read_request(api, request).await?;
-    let lease = LeaseId::new(Ttl::parse(&ttl)?, fastrand::u64(..));
+    let lease = LeaseId::new(Ttl::parse(&ttl)?, api.caller().lease_number(fastrand::u64(..)));
     let has_room = check_room(api, retry.as_ref());
     let request = transaction_request(lease.grant(), retry);
     if let Err(unavailable) = has_room {
@@ -218,13 +218,15 @@ async fn describe(api: &Api, query: Option<&str>) -> Result<Response, ApiError> 
     let lease = query.text("lease").ok_or_else(|| ApiError::invalid("the parameter `lease` is missing"))?;
     check_mode(api)?;
     let lease = parse_lease(lease)?;
+    let caller = api.caller();
+    caller.check_lease(lease)?;
     let store = api.replication.own_store()?;
     let Some(left) = api.replication.time_left(&lease.key()) else {
         return Err(ApiError::no_such_lease(lease));
     };
     let mut keys: Vec<Key> = Vec::new();
     for page in store.tied_to(lease, KEYS_AT_ONCE, usize::MAX) {
-        keys.extend(page.keys.into_iter().map(|(key, _)| key));
+        keys.extend(page.keys.into_iter().map(|(key, _)| key).filter(|key| caller.sees(key)));
         tokio::task::yield_now().await;
     }
     // It may have ended meanwhile, and then some of its keys are missing.

@@ -18,6 +18,7 @@ use crate::http::Api;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{Raw, SuccessStatus, json, serialized, write_json};
+use crate::http::middleware::caller::Caller;
 use crate::http::openapi::errors::InputErrors;
 use crate::http::openapi::parameters::{Consistency, MinAcks, MinVersion};
 use crate::http::state::listing::{Listing, ListingCut, PAGE_BYTES};
@@ -106,7 +107,7 @@ async fn list(api: &Api, uri: &Uri) -> Result<Response, ApiError> {
         return count(api, &query, options).await;
     }
     let limit = query.number("limit", 1)?.unwrap_or(u64::MAX);
-    let prefix = query.text("prefix").unwrap_or_default().to_owned();
+    let prefix = api.caller().narrow(query.text("prefix").unwrap_or_default())?;
     let after: Option<Key> = query.text("after").map(Key::from);
     // Opened before the answer begins, because its HTTP status cannot change afterwards.
     let scan = api.replication.list_with(options, Scan::open(api, prefix, after.as_deref(), limit)).await?;
@@ -149,7 +150,7 @@ async fn count(api: &Api, query: &Query<'_>, options: ReadOptions) -> Result<Res
             "count_only counts all keys with the prefix: leave {other} out"
         )));
     }
-    let prefix = query.text("prefix").unwrap_or_default().to_owned();
+    let prefix = api.caller().narrow(query.text("prefix").unwrap_or_default())?;
     let mut scan = api.replication.list_with(options, Scan::open(api, prefix, None, u64::MAX)).await?;
     let mut count = 0_u64;
     while scan.next().map_err(cut_off)?.is_some() {
@@ -168,11 +169,16 @@ fn cut_off(error: ListingCut) -> ApiError {
     ApiError::unavailable(Reason::Overloaded, format!("{error}: try again"))
 }
 
+fn is_listed(entry: &Entry, prefix: &str, caller: &Caller) -> bool {
+    !entry.change.is_delete() && is_shown(entry, prefix) && caller.sees(&entry.key)
+}
+
 /// Reads entries as they were at one moment, so that no transaction is listed in part.
 struct Scan {
     /// The node's version just before that moment. Every change up to it is in the listing, so a watch resumes from it.
     version: Version,
     prefix: String,
+    caller: Caller,
     page: vec::IntoIter<Entry>,
     /// The rest of the listing behind the page, if there is one.
     rest: Option<Listing>,
@@ -184,28 +190,29 @@ impl Scan {
         let version = api.replication.version();
         // Most listings are short: a few pages are all of them, or more than was asked for. Nothing can be preserved for long here.
         let view = api.replication.listing(&prefix, after, PAGE_BYTES)?;
-        let is_listed = |entry: &&Entry| !entry.change.is_delete() && is_shown(entry, &prefix);
+        let caller = api.caller();
+        let is_listed = |entry: &&Entry| is_listed(entry, &prefix, &caller);
         let mut entries = Vec::new();
         for _ in 0..PAGES_AT_ONCE {
             let Ok(page) = view.next_page(PAGE_BYTES) else { break };
             let is_last = page.is_empty();
             entries.extend(page);
             if is_last || entries.iter().filter(is_listed).count() as u64 > limit {
-                return Ok(Scan { version, prefix, page: entries.into_iter(), rest: None });
+                return Ok(Scan { version, prefix, caller, page: entries.into_iter(), rest: None });
             }
         }
         drop((view, entries));
         let turn = api.listings.wait(&api.tasks).await?;
         let version = api.replication.version();
         let view = api.replication.listing(&prefix, after, turn.preserved_bytes_max())?;
-        Ok(Scan { version, prefix, page: Vec::new().into_iter(), rest: Some(turn.read(view)) })
+        Ok(Scan { version, prefix, caller, page: Vec::new().into_iter(), rest: Some(turn.read(view)) })
     }
 
     /// The next live entry in key order.
     fn next(&mut self) -> Result<Option<Entry>, ListingCut> {
         loop {
             for entry in self.page.by_ref() {
-                if !entry.change.is_delete() && is_shown(&entry, &self.prefix) {
+                if is_listed(&entry, &self.prefix, &self.caller) {
                     return Ok(Some(entry));
                 }
             }

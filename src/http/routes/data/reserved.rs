@@ -1,14 +1,17 @@
 //! What clients may do below the reserved prefixes: read and delete the legacy keys there (see `store::reserved`), and nothing else.
+//! Every key of a request passes here, so the caller's prefixes are checked here too, before anything is looked up.
 //!
 //! This node's own copy is enough to decide, however far it lags: legacy keys are never created, only deleted.
 
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::replication::outcome::WriteError;
+use crate::security::Role;
 use crate::store::{Change, LeaseId, RETRY_FLOOR, RetryKey, Store, Transaction, TransactionOp, is_reserved};
 
 /// Idempotency records and leases, which are the reserved keys that expire, cannot be read as keys.
 pub(crate) fn check_read(api: &Api, key: &str) -> Result<(), ApiError> {
+    api.caller().check(Role::Read, key)?;
     if is_reserved(key)
         && let Ok(store) = api.replication.own_store()
         && store.get(key).is_some_and(|held| held.change.ttl().is_some())
@@ -25,6 +28,7 @@ pub(crate) fn check_change(
     change: &Change,
     retry: Option<&RetryKey>,
 ) -> Result<(), ApiError> {
+    api.caller().check(Role::Write, key)?;
     if !is_reserved(key) {
         return Ok(());
     }
@@ -39,6 +43,11 @@ pub(crate) fn check_change(
 
 /// A transaction may compare, read and delete legacy keys, and so move them atomically.
 pub(crate) fn check_transaction(api: &Api, transaction: &Transaction) -> Result<(), ApiError> {
+    let (caller, mut operations) = (api.caller(), transaction.then.iter().chain(&transaction.otherwise));
+    // An idempotency record is stored even if nothing else is.
+    let stores = transaction.retry.is_some() || operations.any(|operation| matches!(operation, TransactionOp::Change { .. }));
+    caller.check_role(if stores { Role::Write } else { Role::Read })?;
+    transaction.keys().try_for_each(|key| caller.check(Role::Read, key))?;
     for operation in transaction.then.iter().chain(&transaction.otherwise) {
         if let TransactionOp::Change { key, change: Change::Put { .. } } = operation
             && is_reserved(key)
@@ -82,6 +91,7 @@ pub(crate) fn check_retry(api: &Api, retry: &RetryKey) -> Result<(), ApiError> {
 
 /// A legacy key with the name of a lease is no lease.
 pub(crate) fn check_lease(api: &Api, lease: LeaseId) -> Result<(), ApiError> {
+    api.caller().check_lease(lease)?;
     match api.replication.own_store() {
         Ok(store) if store.holds_legacy(&lease.key()) => Err(ApiError::no_such_lease(lease)),
         _ => Ok(()),

@@ -10,6 +10,7 @@
 //! `id`, so a client that reconnects in the middle of it gets all of it again. Any other stream begins with one.
 
 pub(crate) mod event_source;
+mod visible;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -32,11 +33,13 @@ use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::check_key;
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{Raw, SuccessStatus, json, write_json};
+use crate::http::middleware::caller::Caller;
 use crate::http::openapi::errors::ServiceErrors;
 use crate::http::state::listing::{Listing, ListingCut};
 use crate::replication::Replication;
 use crate::replication::reason::Reason;
-use crate::replication::watch::{Filter, Watch, Watched};
+use crate::replication::watch::{Filter, Watched};
+use visible::Watch;
 use crate::store::{Change, DeleteReason, Entry, Group, Recorded, Version};
 
 /// Time between two signs of life on a stream without changes.
@@ -190,6 +193,7 @@ fn last_event_id(headers: &HeaderMap) -> Result<Option<Version>, ApiError> {
 async fn open(api: &Arc<Api>, query: Option<&str>, headers: &HeaderMap) -> Result<Response, ApiError> {
     let WatchRequest { filter, after, is_initial, wait } =
         WatchRequest::parse(query, headers, api.limits.max_key_bytes)?;
+    let (filter, caller) = visible::narrow(filter, api.caller())?;
     let place = api.replication.enter_watch()?;
     let ends = wait.map(|wait| Instant::now() + wait);
     let listing = match is_initial {
@@ -206,7 +210,7 @@ async fn open(api: &Arc<Api>, query: Option<&str>, headers: &HeaderMap) -> Resul
         }
         false => None,
     };
-    let mut watch = place.open(filter.clone(), listing.as_ref().map(Listing::at).or(after))?;
+    let mut watch = Watch::new(place.open(filter.clone(), listing.as_ref().map(Listing::at).or(after))?, caller);
     let mut doubt = None;
     if let Some(after) = after {
         match is_of_another_history(&api.replication, after).await {
@@ -322,13 +326,13 @@ fn page_text(api: &Api, watch: &mut Watch, changes: &[Recorded]) -> Bytes {
 }
 
 /// The next of the keys that are there. Returns true with the event that ends them.
-async fn initial_events(listing: &Listing, filter: &Filter) -> Result<(Bytes, bool), ListingCut> {
+async fn initial_events(listing: &Listing, filter: &Filter, caller: &Caller) -> Result<(Bytes, bool), ListingCut> {
     let mut text = Vec::new();
     loop {
         let page = listing.next_page()?;
         // A key comes before all others that begin with it.
         let is_last = page.is_empty() || matches!(filter, Filter::Key(_));
-        for entry in page.iter().filter(|entry| !entry.change.is_delete() && filter.matches(entry)) {
+        for entry in page.iter().filter(|entry| !entry.change.is_delete() && filter.matches(entry) && caller.sees(&entry.key)) {
             write_event(&mut text, entry, None);
         }
         if is_last {
@@ -349,7 +353,7 @@ fn events(watch: Watch, initial: Option<(Listing, Filter)>) -> impl Stream<Item 
     stream::unfold(Some((watch, initial)), |state| async {
         let (mut watch, initial) = state?;
         if let Some((listing, filter)) = &initial {
-            return Some(match initial_events(listing, filter).await {
+            return Some(match initial_events(listing, filter, &watch.caller).await {
                 Ok((text, is_last)) => (text, Some((watch, initial.filter(|_| !is_last)))),
                 // No change may follow: the reader begins again only as long as it has no id.
                 Err(_) => (lagged(0).into(), None),

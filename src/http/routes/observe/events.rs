@@ -13,6 +13,8 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::{Request, State};
+use axum::http::header::AUTHORIZATION;
+use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 use futures::stream::{self, StreamExt};
 use serde::Serialize;
@@ -27,7 +29,8 @@ use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
 use crate::http::openapi::errors::InputErrors;
 use crate::http::routes::data::watch::event_source;
-use crate::http::state::STREAMS_MAX;
+use crate::http::middleware::caller::Caller;
+use crate::http::state::{Published, Restriction, STREAMS_MAX};
 use crate::http::state::counters::Totals;
 use crate::observe::rows::Row;
 use crate::replication::history::LogRange;
@@ -66,11 +69,11 @@ const RELAY_RETRY: Duration = Duration::from_millis(250);
     ))]
 pub(crate) async fn events(State(api): State<Arc<Api>>, request: Request) -> Response {
     let (head, _) = request.into_parts();
-    let opened = open(&api, head.uri.query(), head.headers.contains_key(RELAYED));
+    let opened = open(&api, head.uri.query(), &head.headers);
     event_source::keep_retrying(&head.headers, api.answer(opened)).await
 }
 
-fn open(api: &Arc<Api>, query: Option<&str>, is_relayed: bool) -> Result<Response, ApiError> {
+fn open(api: &Arc<Api>, query: Option<&str>, headers: &HeaderMap) -> Result<Response, ApiError> {
     Query::parse(query, &[])?;
     let permit = api.live.permits.clone().try_acquire_owned();
     let permit = permit.map_err(|_| {
@@ -83,8 +86,8 @@ fn open(api: &Arc<Api>, query: Option<&str>, is_relayed: bool) -> Result<Respons
         status if status.role == Role::Leader => {
             stream::iter([status_event(api, &status)]).chain(own_events(api.clone(), permit)).boxed()
         }
-        _ if is_relayed => return Err(predict::no_leader("this node does not lead")),
-        _ => relayed_events(api.clone(), permit).boxed(),
+        _ if headers.contains_key(RELAYED) => return Err(predict::no_leader("this node does not lead")),
+        _ => relayed_events(api.clone(), permit, headers.get(AUTHORIZATION).cloned()).boxed(),
     };
     // Otherwise a page that is open would hold up the end of the node.
     Ok(event_source::response(retry.chain(events).take_until(api.tasks.stopping())))
@@ -100,16 +103,17 @@ fn own_events(api: Arc<Api>, permit: OwnedSemaphorePermit) -> impl stream::Strea
             api.tasks.spawn_until_stopped("live events", publish_events(api.clone()));
         }
     }
-    until_lagged(events, permit)
+    let caller = api.caller();
+    until_lagged(events, permit).filter_map(move |event| std::future::ready(event.shown_to(&caller)))
 }
 
 /// What is published, until the reader has missed something. `kept` is dropped with the stream.
-fn until_lagged<T>(events: broadcast::Receiver<Option<Bytes>>, kept: T) -> impl stream::Stream<Item = Bytes> {
+fn until_lagged<T>(events: broadcast::Receiver<Option<Published>>, kept: T) -> impl stream::Stream<Item = Published> {
     stream::unfold(Some((events, kept)), |reader| async {
         let (mut events, kept) = reader?;
         match events.recv().await {
             Ok(event) => Some((event?, Some((events, kept)))),
-            Err(RecvError::Lagged(lost)) => Some((event(0, "lagged", &Lagged { lost }), None)),
+            Err(RecvError::Lagged(lost)) => Some((Published { whole: event(0, "lagged", &Lagged { lost }), restricted: None }, None)),
             Err(RecvError::Closed) => None,
         }
     })
@@ -122,9 +126,10 @@ struct Lagged {
 
 /// The events of this node's leader. While there is none, what this node knows itself. That another node leads is always told by this
 /// one: the new leader does not know what the reader has heard.
-fn relayed_events(api: Arc<Api>, permit: OwnedSemaphorePermit) -> impl stream::Stream<Item = Bytes> {
+fn relayed_events(api: Arc<Api>, permit: OwnedSemaphorePermit, token: Option<HeaderValue>) -> impl stream::Stream<Item = Bytes> {
     let known = Observed::now(&api);
-    stream::unfold((api, permit, known, None), |(api, permit, mut known, mut download)| async {
+    // The leader gets the reader's token, and leaves out what that may not see.
+    stream::unfold((api, (permit, token), known, None), |(api, reader, mut known, mut download)| async {
         loop {
             // A leader that was cut off still sends events, and they say that writes have stopped.
             let leader = api.replication.status().leader;
@@ -137,7 +142,7 @@ fn relayed_events(api: Arc<Api>, permit: OwnedSemaphorePermit) -> impl stream::S
                     let Some(end) = begun.windows(2).rposition(|pair| pair == b"\n\n") else { continue };
                     let rest = begun.split_off(end + 2);
                     let events = std::mem::replace(begun, rest);
-                    return Some((events.into(), (api, permit, known, download)));
+                    return Some((events.into(), (api, reader, known, download)));
                 }
             }
             let now = Observed::now(&api);
@@ -147,8 +152,8 @@ fn relayed_events(api: Arc<Api>, permit: OwnedSemaphorePermit) -> impl stream::S
             }
             download = None;
             if let Some(leader) = &now.status.leader {
-                let url = format!("{leader}/api/events");
-                let opening = timeout(LEADER_OPEN_TIMEOUT, Download::relay(&url, LEADER_EVENT_TIMEOUT));
+                let opening = api.relay.get((leader, "/api/events"), reader.1.as_ref(), LEADER_EVENT_TIMEOUT);
+                let opening = timeout(LEADER_OPEN_TIMEOUT, opening);
                 if let Ok(Ok(Downloaded::Begun(begun))) = opening.await {
                     download = Some((begun, Vec::new()));
                 }
@@ -163,7 +168,7 @@ fn relayed_events(api: Arc<Api>, permit: OwnedSemaphorePermit) -> impl stream::S
             }
             known = now;
             if !events.is_empty() {
-                return Some((events.into(), (api, permit, known, download)));
+                return Some((events.into(), (api, reader, known, download)));
             }
         }
     })
@@ -219,8 +224,19 @@ struct Publisher {
 impl Publisher {
     fn send<T: Serialize>(&mut self, name: &str, data: &T) {
         self.id += 1;
+        self.publish(event(self.id, name, data), None);
+    }
+
+    fn publish(&self, whole: Bytes, restricted: Option<Restriction>) {
         // Fails if the last reader has just left.
-        let _ = self.api.live.events.send(Some(event(self.id, name, data)));
+        let _ = self.api.live.events.send(Some(Published { whole, restricted }));
+    }
+
+    fn send_flight(&mut self, row: &Row, of: usize) {
+        self.id += 1;
+        let (whole, key) = (event(self.id, "flight", &Flight::new(row, of)), row.key.clone());
+        let restricted = move |whole: Bytes| move |caller: &Caller| caller.sees(&key).then(|| whole.clone());
+        self.publish(whole.clone(), Some(Arc::new(restricted(whole))));
     }
 
     async fn poll(&mut self, is_report: bool) {
@@ -266,8 +282,15 @@ impl Publisher {
     async fn report_log(&mut self) {
         let range = LogRange { from: None, lines_max: LOG_LINES };
         if let Ok(page) = self.api.replication.log(range).await {
-            let entries = page.lines.into_iter().map(status::LineResponse::without_value).collect();
-            self.send("log", &LogReport { last: page.end - 1, entries });
+            self.id += 1;
+            let (id, last, lines) = (self.id, page.end - 1, page.lines);
+            // A waiting event must not keep large values alive.
+            let lines = Vec::from_iter(lines.into_iter().map(status::LineResponse::without_value));
+            let report = move |caller: &Caller| {
+                let entries = lines.iter().filter(|line| line.is_visible(caller)).collect();
+                event(id, "log", &LogReport { last, entries })
+            };
+            self.publish(report(&Caller::Anybody), Some(Arc::new(move |caller| Some(report(caller)))));
         }
     }
 
@@ -279,15 +302,12 @@ impl Publisher {
         let is_first = self.shown.replace(newest.version).is_none();
         if is_first && new.len() > 1 {
             // Of what was recorded before anybody looked, the newest is enough.
-            return self.send("flight", &Flight::new(newest, new.len()));
+            return self.send_flight(newest, new.len());
         }
         // Spread over the new ones: the newest alone would always be the last of a batch.
         let step = new.len().div_ceil(FLIGHTS_PER_POLL);
         for row in new.iter().step_by(step) {
-            self.send(
-                "flight",
-                &Flight::new(row, step.max(1) * usize::try_from(recorded.every).unwrap_or(1)),
-            );
+            self.send_flight(row, step.max(1) * usize::try_from(recorded.every).unwrap_or(1));
         }
     }
 }
@@ -301,9 +321,9 @@ struct Rates {
 }
 
 #[derive(Serialize)]
-struct LogReport {
+struct LogReport<'a> {
     last: u64,
-    entries: Vec<status::LineResponse>,
+    entries: Vec<&'a status::LineResponse>,
 }
 
 /// A recorded write, for the dashboard to replay.
@@ -336,9 +356,9 @@ mod tests {
         let sender = broadcast::Sender::new(2);
         let reader = until_lagged(sender.subscribe(), ());
         for number in 0..5 {
-            sender.send(Some(event(number, "status", &number))).unwrap();
+            assert!(sender.send(Some(Published { whole: event(number, "status", &number), restricted: None })).is_ok());
         }
-        let told: Vec<Bytes> = reader.collect().await;
+        let told: Vec<Bytes> = reader.map(|event| event.whole).collect().await;
         assert_eq!(told, ["id: 0\nevent: lagged\ndata: {\"lost\":3}\n\n"]);
         // Nobody reads any more: the next poll ends the task that publishes.
         assert_eq!(sender.receiver_count(), 0);

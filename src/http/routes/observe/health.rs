@@ -12,6 +12,7 @@ use utoipa::ToSchema;
 
 use super::build::BuildResponse;
 use super::durability::{DurabilityResponse, LeaderSettingsResponse};
+use super::security::SecurityResponse;
 use super::state_hash::StateHashResponse;
 use super::writes::WritesResponse;
 use crate::config::parse_duration;
@@ -56,6 +57,9 @@ pub(crate) struct HealthResponse {
     /// What the comparisons of the nodes' states have found.
     #[serde(skip_serializing_if = "Option::is_none")]
     state_hash: Option<StateHashResponse>,
+    /// Its certificates and tokens, if it has any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    security: Option<SecurityResponse>,
     #[serde(flatten)]
     detail: DetailResponse,
     /// The version of this node.
@@ -301,6 +305,7 @@ impl HealthResponse {
             backup: None,
             state_hash: None,
             store: None,
+            security: None,
             build: None,
             detail: DetailResponse::new(status),
         }
@@ -420,8 +425,11 @@ pub(crate) fn condition_name(condition: Condition) -> &'static str {
 
 /// The state of this node. Always 200 while the process works: whether it serves is for `/ready` to say.
 #[utoipa::path(get, path = "/health", tag = "cluster",
-    responses((status = 200, description = "`status` says how it is", body = HealthResponse)))]
+    responses((status = 200, description = "`status` says how it is; with AUTH_FILE, a request without a token gets nothing else", body = HealthResponse)))]
 pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
+    if api.caller().is_nobody() {
+        return serialized(&serde_json::json!({"status": condition_name(api.status().condition)}), 0);
+    }
     let status = api.informed_status().await;
     let (writes, leader_client_url) =
         (api.writes(&status), status.leader.as_deref().map(|url| api.client_url(url)));
@@ -439,6 +447,7 @@ pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
     let bytes = api.replication.memory_use().store.data;
     answer.store = Some(StoreResponse { bytes, max_bytes: api.memory.store_bytes });
     answer.state_hash = Some(api.replication.hash_check().findings().into());
+    answer.security = api.security.status().map(Into::into);
     answer.build = Some(BuildResponse::new(api.replication.versions().own()));
     serialized(&answer, 1024)
 }
@@ -465,7 +474,11 @@ struct ReadyResponse<'a> {
     responses((status = 200, description = "It can", body = ReadyResponse), ServiceErrors))]
 pub(crate) async fn ready(State(api): State<Arc<Api>>, uri: Uri) -> Response {
     let response = ReadyResponse { status: ReadyStatus::Ready, node_id: &api.node_id };
-    api.answer(check_ready(&api, &uri).await.map(|()| serialized(&response, 0)))
+    let checked = check_ready(&api, &uri).await.map_err(|failure| match failure.reason() {
+        Some(reason) if api.caller().is_nobody() => ApiError::unavailable(reason, "this node is not ready"),
+        _ => failure,
+    });
+    api.answer(checked.map(|()| serialized(&response, 0)))
 }
 
 async fn check_ready(api: &Api, uri: &Uri) -> Result<(), ApiError> {

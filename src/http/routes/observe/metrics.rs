@@ -31,6 +31,7 @@ use crate::observe::{BucketCounts, DurationBuckets, Observer};
 use crate::replication::hash_check::Findings;
 use crate::replication::status::{ClusterStatus, MemberStatus, ModeStatus, NodeState, Role};
 use crate::replication::storage::StorageStatus;
+use crate::security::SecurityStatus;
 
 /// How long a scrape waits for the system's answer about the data folder.
 const STORAGE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -108,6 +109,7 @@ fn render(
     families.extend(cluster(&status, &api.observer));
     families.extend(memory::families(api));
     families.extend(state_hashes(&api.replication.hash_check().findings()));
+    families.extend(api.security.status().into_iter().flat_map(security));
     families.extend(latencies(&api.observer));
     families.extend(storage_status.into_iter().flat_map(storage));
     // Only the leader writes backups, and looks at those that are there.
@@ -337,6 +339,17 @@ fn storage(storage: StorageStatus) -> Vec<Family> {
         ]
     }));
     families
+}
+
+fn security(status: SecurityStatus) -> [Family; 3] {
+    let days = status.expiries.iter();
+    let days = days.map(|expiry| (vec![("setting", expiry.setting.to_owned())], MetricValue::Gauge(expiry.days_left())));
+    let (problems, plain_peers) = (status.problems.len() as f64, status.plain_peers.len() as f64);
+    [
+        Family::new("quorate_certificate_expiry_days", "Days until the certificates of a setting expire", days.collect()),
+        Family::gauge("quorate_security_reload_failures", "Changes of certificates or tokens that are not in force", problems),
+        Family::gauge("quorate_plain_peers", "Peers to which this node sends without TLS under PEER_TLS=prefer", plain_peers),
+    ]
 }
 
 fn state_hashes(findings: &Findings) -> Vec<Family> {

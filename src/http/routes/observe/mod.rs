@@ -8,6 +8,7 @@ pub(crate) mod load;
 pub(crate) mod metrics;
 pub(crate) mod predict;
 pub(crate) mod probe;
+pub(crate) mod security;
 pub(crate) mod state_hash;
 pub(crate) mod status;
 pub(crate) mod status_diff;

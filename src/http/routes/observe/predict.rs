@@ -27,6 +27,7 @@ use crate::observe::rows::encode_with_cycle;
 use crate::replication::Replication;
 use crate::replication::reason::Reason;
 use crate::replication::rows::{NotLeading, RecordedRows};
+use crate::security::Role;
 use crate::wire::RELAYED;
 
 /// Times that may be asked for at once.
@@ -119,9 +120,11 @@ async fn answer_prediction(api: &Arc<Api>, request: Request) -> Result<Response,
     let known = &["r", "t_ms", "follower", "prefix", "if"];
     let query = Query::parse_repeating(head.uri.query(), known, Some("if"))?;
     let question = parse_question(&query)?;
+    // The number of rows would say whether such keys are written.
+    question.prefix.iter().try_for_each(|prefix| api.caller().check(Role::Read, prefix))?;
     let recorded = match api.replication.rows() {
         Ok(recorded) => recorded,
-        Err(not_leading) => return forward_to_leader(not_leading, &head).await,
+        Err(not_leading) => return forward_to_leader(api, not_leading, &head).await,
     };
     if question.r > recorded.followers.max(1) {
         let message = format!("r={}: there are {} followers to read", question.r, recorded.followers);
@@ -218,7 +221,7 @@ async fn answer_recommendation(api: &Api, request: Request) -> Result<Response, 
     let below = query.flag("below")?;
     let recorded = match api.replication.rows() {
         Ok(recorded) => recorded,
-        Err(not_leading) => return forward_to_leader(not_leading, &head).await,
+        Err(not_leading) => return forward_to_leader(api, not_leading, &head).await,
     };
     let choose = move || (choose(&recorded.rows, &slo, recorded.write_quorum, below), recorded);
     let (content, recorded) = aside(choose).await?;
@@ -239,10 +242,12 @@ async fn send_rows(api: &Api, request: Request) -> Result<Response, ApiError> {
     let (head, body) = request.into_parts();
     body::discard(&head.headers, body, api.limits.header_timeout).await;
     Query::parse(head.uri.query(), &[])?;
-    let rows: Vec<_> = match api.replication.rows() {
+    let mut rows: Vec<_> = match api.replication.rows() {
         Ok(recorded) => recorded.rows.into_iter().zip(recorded.cycles_us).collect(),
-        Err(not_leading) => return forward_to_leader(not_leading, &head).await,
+        Err(not_leading) => return forward_to_leader(api, not_leading, &head).await,
     };
+    let caller = api.caller();
+    rows.retain(|(row, _)| caller.sees(&row.key));
     let chunks = stream::unfold(rows, |mut rows| async move {
         if rows.is_empty() {
             return None;
@@ -262,7 +267,7 @@ pub(crate) fn no_leader(why: &str) -> ApiError {
 }
 
 /// Passes a request on to the leader, and its answer back.
-async fn forward_to_leader(NotLeading { leader }: NotLeading, request: &Parts) -> Result<Response, ApiError> {
+async fn forward_to_leader(api: &Api, NotLeading { leader }: NotLeading, request: &Parts) -> Result<Response, ApiError> {
     if request.headers.contains_key(RELAYED) {
         return Err(no_leader("this node does not lead"));
     }
@@ -270,6 +275,6 @@ async fn forward_to_leader(NotLeading { leader }: NotLeading, request: &Parts) -
     let path = request.uri.path_and_query().map_or("/", |path| path.as_str());
     let kind =
         if request.uri.path() == "/predict/rows" { "application/x-ndjson" } else { "application/json" };
-    let answered = relay(&format!("{leader}{path}"), kind, LEADER_TIMEOUT).await;
+    let answered = relay(&api.relay, (&leader, path), &request.headers, kind, LEADER_TIMEOUT).await;
     answered.map_err(|error| no_leader(&format!("{leader} does not answer ({error})")))
 }

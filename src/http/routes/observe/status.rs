@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, Request, State};
-use axum::http::Uri;
+use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -21,12 +21,13 @@ use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
 use crate::http::codec::relay::relay;
 use crate::http::codec::response::{serialized, write_json};
+use crate::http::middleware::caller::Caller;
 use crate::http::openapi::errors::InputErrors;
 use crate::replication::RestartAdvice;
 use crate::replication::history::{LogLine, LogOp, LogPage, LogRange, OpOutcome, TermOrEpoch};
 use crate::replication::reason::Reason;
 use crate::replication::status::{ClusterStatus, ModeStatus, NodeStatus};
-use crate::store::{Group, Value};
+use crate::store::{Group, Key, Value};
 
 /// Lines of the log that are answered unless another number is asked for.
 const LOG_LINES_DEFAULT: usize = 1_000;
@@ -273,17 +274,18 @@ pub(crate) async fn status(State(api): State<Arc<Api>>) -> Response {
 pub(crate) async fn status_of(
     State(api): State<Arc<Api>>,
     name: Result<Path<String>, PathRejection>,
+    headers: HeaderMap,
 ) -> Response {
     match name {
-        Ok(Path(name)) if name != api.node_id => api.answer(ask_status(&api, &name).await),
+        Ok(Path(name)) if name != api.node_id => api.answer(ask_status(&api, &name, &headers).await),
         Ok(_) => status(State(api)).await,
         Err(error) => api.answer(Err(ApiError::invalid(error.body_text()))),
     }
 }
 
-async fn ask_status(api: &Api, name: &str) -> Result<Response, ApiError> {
+async fn ask_status(api: &Api, name: &str, headers: &HeaderMap) -> Result<Response, ApiError> {
     let url = api.node_named(name).await?;
-    let answered = relay(&format!("{url}/api/status"), "application/json", STATUS_TIMEOUT).await;
+    let answered = relay(&api.relay, (url.as_str(), "/api/status"), headers, "application/json", STATUS_TIMEOUT).await;
     answered.map_err(|error| {
         let message = format!("{name} at {url} does not answer: {error}");
         ApiError::unavailable(Reason::Unreachable, message)
@@ -333,6 +335,9 @@ pub(crate) struct LineResponse {
     /// Raft mode: whether it was sent again and an earlier entry has applied it; then it has no version of its own.
     #[serde(skip_serializing_if = "is_false")]
     repeated: bool,
+    /// All that it names.
+    #[serde(skip)]
+    keys: Vec<Key>,
 }
 
 #[derive(Serialize)]
@@ -358,6 +363,11 @@ fn json_value<T: Serialize>(value: &T) -> Value {
 }
 
 impl LineResponse {
+    /// Returns true if `caller` may use every key that the line names.
+    pub(super) fn is_visible(&self, caller: &Caller) -> bool {
+        !caller.is_restricted() || self.keys.iter().all(|key| caller.sees(key))
+    }
+
     /// The line without its value, which may be large.
     pub(crate) fn without_value(line: LogLine) -> LineResponse {
         LineResponse { value: None, ..LineResponse::from(line) }
@@ -370,6 +380,13 @@ impl From<LogLine> for LineResponse {
         let term = match written_in {
             TermOrEpoch::Term(term) => TermResponse::Term(term),
             TermOrEpoch::Epoch(epoch) => TermResponse::Epoch(epoch),
+        };
+        let keys = match &op {
+            LogOp::Change { key, .. } => vec![key.clone()],
+            // It may name a prefix instead, so it counts as naming all.
+            LogOp::Transaction { transaction, .. } if transaction.keys().next().is_none() => vec![Key::default()],
+            LogOp::Transaction { transaction, .. } => transaction.keys().cloned().collect(),
+            LogOp::Membership(_) | LogOp::Blank => Vec::new(),
         };
         let (op, key, value, outcome) = match op {
             LogOp::Change { key, value, outcome } => {
@@ -401,6 +418,7 @@ impl From<LogLine> for LineResponse {
             committed: is_committed,
             refused: outcome == OpOutcome::Refused,
             repeated: outcome == OpOutcome::Repeated,
+            keys,
         }
     }
 }
@@ -436,13 +454,14 @@ async fn list(api: &Api, uri: &Uri) -> Result<Response, ApiError> {
     };
     let range = LogRange { from: query.number("from", 0)?, lines_max };
     let LogPage { first, end, next, lines } = api.replication.log(range).await?;
+    let caller = api.caller();
     let answer = LogsResponse {
         status: "success",
         node_id: &api.node_id,
         first,
         last: end.checked_sub(1).filter(|last| *last >= first),
         next,
-        entries: lines.into_iter().map(LineResponse::from).collect(),
+        entries: lines.into_iter().map(LineResponse::from).filter(|line| line.is_visible(&caller)).collect(),
     };
     Ok(serialized(&answer, 4096))
 }

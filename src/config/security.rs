@@ -1,0 +1,116 @@
+//! The settings of TLS and access control. Pure: the files are read by `security`. A wrong value always stops the start.
+
+use super::errors::ConfigErrors;
+use super::raw::names::*;
+use super::raw::{RawConfig, Setting};
+use super::values::Check;
+use crate::security::{Settings, Source};
+
+/// All of them.
+pub(super) const SETTINGS: [Setting; 8] =
+    [TLS_CERT, TLS_KEY, TLS_CLIENT_CA, PEER_TLS, PEER_TLS_CERT, PEER_TLS_KEY, PEER_TLS_CA, AUTH_FILE];
+
+/// The files that these settings name.
+pub(super) fn of(raw: &RawConfig) -> Result<Settings, ConfigErrors> {
+    let mut check = Check { raw, errors: ConfigErrors::default() };
+    let settings = check.security();
+    if check.errors.errors.is_empty() { Ok(settings) } else { Err(check.errors) }
+}
+
+/// Returns true if the value is the contents of a PEM file, which may be a private key.
+pub(super) fn is_pem(value: &str) -> bool {
+    value.contains("-----BEGIN")
+}
+
+impl Check<'_> {
+    pub(super) fn security(&mut self) -> Settings {
+        let mode = self.given(&PEER_TLS).map(str::to_ascii_lowercase);
+        let peer_files = [PEER_TLS_CERT, PEER_TLS_KEY, PEER_TLS_CA];
+        let peers = match mode.as_deref() {
+            None => self.files(&peer_files, &[]),
+            Some("prefer" | "require") => self.files(&peer_files, &[PEER_TLS]),
+            Some("off") => Vec::new(),
+            Some(_) => {
+                self.reject(&PEER_TLS, "it must be off, prefer or require");
+                Vec::new()
+            }
+        };
+        let mut clients = self.files(&[TLS_CERT, TLS_KEY], &[TLS_CLIENT_CA]);
+        clients.extend(self.files(&[TLS_CLIENT_CA], &[]));
+        Settings {
+            clients,
+            peers,
+            allows_plain_peers: mode.as_deref() == Some("prefer"),
+            tokens: self.files(&[AUTH_FILE], &[]),
+        }
+    }
+
+    /// The files of settings that are given together, and must be if one of `dependants` is.
+    fn files(&mut self, settings: &[Setting], dependants: &[Setting]) -> Vec<Source> {
+        let Some(cause) = settings.iter().chain(dependants).find(|setting| self.given(setting).is_some()) else {
+            return Vec::new();
+        };
+        let mut sources = Vec::new();
+        for setting in settings {
+            match self.given(setting) {
+                None => self.reject(setting, format!("it is not set, and {} needs it", cause.name)),
+                Some(text) if is_pem(text) => self.errors.push(setting, None, "it must name a file, not hold its contents"),
+                Some(path) => sources.push(Source { name: setting.name, path: path.into() }),
+            }
+        }
+        sources
+    }
+
+    /// The rules that join these settings with others. `has_peers`: this node cannot do its work alone.
+    pub(super) fn check_security(&mut self, settings: &Settings, has_peers: bool) {
+        for setting in [FOLLOWERS, PEERS, ADVERTISE] {
+            let has_https = self.given(&setting).is_some_and(|text| text.to_ascii_lowercase().contains("https://"));
+            if has_https && settings.peers.is_empty() {
+                self.reject(&setting, "without PEER_TLS_CERT nodes speak only http, not https");
+            }
+        }
+        let cause = [AUTH_FILE, TLS_CLIENT_CA].into_iter().find(|setting| self.given(setting).is_some());
+        let has_credentials = self.given(&CLUSTER_TOKEN).is_some() || settings.requires_peer_tls();
+        if let Some(cause) = cause.filter(|_| has_peers && !has_credentials && !self.errors.has(&CLUSTER_TOKEN)) {
+            let problem = format!(
+                "it is not set, and with {} nodes must prove that they are no clients: give all the same secret, or PEER_TLS=require",
+                cause.name
+            );
+            self.errors.push(&CLUSTER_TOKEN, None, problem);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fallback::load;
+    use super::*;
+
+    const PEER: &str = "PEER_TLS_CERT=c PEER_TLS_KEY=k PEER_TLS_CA=a";
+
+    fn errors(line: &str) -> String {
+        let pairs = line.split(' ').filter_map(|pair| pair.split_once('=')).chain([("ROLE", "follower")]);
+        let vars = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        load(vars, ConfigErrors::default(), Vec::new(), usize::MAX).err().map(|all| all.to_string()).unwrap_or_default()
+    }
+
+    #[test]
+    fn what_would_leave_a_node_more_open_than_was_meant_stops_the_start() {
+        for (line, expected) in [
+            ("TLS_CERT=c", "TLS_KEY: it is not set, and TLS_CERT needs it"),
+            ("TLS_CLIENT_CA=a CLUSTER_TOKEN=t", "TLS_CERT: it is not set"),
+            ("PEER_TLS=require", "PEER_TLS_CA: it is not set"),
+            ("PEER_TLS=yes", "off, prefer or require"),
+            ("AUTH_FILE=f", "with AUTH_FILE nodes must prove"),
+            (&format!("AUTH_FILE=f PEER_TLS=prefer {PEER}"), "with AUTH_FILE nodes must prove"),
+            (&format!("HOST=0.0.0.0 {PEER}"), "CLUSTER_TOKEN: it is not set"),
+            ("ADVERTISE=https://a:1", "only http"),
+            ("TLS_CERT=c TLS_KEY=-----BEGIN-secret", "TLS_KEY: it must name a file"),
+        ] {
+            assert!(errors(line).contains(expected) && !errors(line).contains("-secret"), "{line}: {}", errors(line));
+        }
+        for line in [&format!("HOST=0.0.0.0 AUTH_FILE=f ADVERTISE=https://a:1 {PEER}"), "PEER_TLS=Off PEER_TLS_CA=a"] {
+            assert_eq!(errors(line), "", "{line}");
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! `/api/whoami`, and what `/health` says about certificates.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::response::Response;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::http::Api;
+use crate::http::codec::response::{SuccessStatus, serialized};
+use crate::security::SecurityStatus;
+
+/// The token of this request.
+#[derive(Serialize, ToSchema)]
+struct WhoAmIResponse<'a> {
+    status: SuccessStatus,
+    node_id: &'a str,
+    /// `null` if this node has no `AUTH_FILE`.
+    #[schema(required = true)]
+    name: Option<&'a str>,
+    /// `read`, `write` or `admin`
+    #[schema(required = true)]
+    role: Option<String>,
+    /// The keys that it may use begin with one of these; empty for all keys.
+    prefixes: Vec<String>,
+}
+
+/// The name, role and prefixes of the token that is sent.
+#[utoipa::path(get, path = "/api/whoami", tag = "cluster",
+    responses((status = 200, description = "What the token may do", body = WhoAmIResponse)))]
+pub(crate) async fn whoami(State(api): State<Arc<Api>>) -> Response {
+    let caller = api.caller();
+    let record = caller.grant().map(|grant| &grant.record);
+    let response = WhoAmIResponse {
+        status: SuccessStatus::Success,
+        node_id: &api.node_id,
+        name: record.map(|record| &*record.name),
+        role: record.map(|record| record.role.to_string()),
+        prefixes: record.map(|record| record.prefixes.clone()).unwrap_or_default(),
+    };
+    serialized(&response, 0)
+}
+
+/// The files of TLS and tokens.
+#[derive(Serialize, ToSchema)]
+pub(super) struct SecurityResponse {
+    /// Whole days until the certificates of each setting expire; negative once they have.
+    expires_in_days: BTreeMap<&'static str, i64>,
+    /// Why files that have changed are not in force.
+    problems: Vec<String>,
+    /// Under `PEER_TLS=prefer`: the peers to which this node sends without TLS.
+    plain_peers: Vec<String>,
+}
+
+impl From<SecurityStatus> for SecurityResponse {
+    fn from(SecurityStatus { expiries, problems, plain_peers }: SecurityStatus) -> SecurityResponse {
+        let days = expiries.iter().map(|expiry| (expiry.setting, expiry.days_left().floor() as i64));
+        SecurityResponse { expires_in_days: days.collect(), problems, plain_peers }
+    }
+}

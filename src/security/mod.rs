@@ -1,0 +1,237 @@
+//! TLS and tokens: the files that hold them, what they mean, and their reloading. `http::middleware::auth` decides what a request may do.
+//!
+//! One port serves three kinds of connections ([`Channel`]). The first byte tells TLS from plain HTTP, and ALPN tells another node from a
+//! client, so each kind has its own certificate and its own CA.
+//!
+//! ```text
+//! reload.rs        files that are read again when they change
+//! pem.rs           certificates and keys as people have them
+//! server.rs        what a node shows to clients and to peers, and whom it trusts
+//! accept.rs        the handshake of an accepted connection
+//! client.rs        what a command trusts
+//! tokens.rs        `AUTH_FILE`, and what a token grants
+//! issue.rs         makes CAs and certificates
+//! save.rs          replaces a file atomically
+//! ```
+
+mod accept;
+mod client;
+mod issue;
+mod pem;
+mod reload;
+mod save;
+mod server;
+mod tokens;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use tokio::time::{Instant, sleep};
+
+pub(crate) use accept::Channel;
+use accept::Handshakes;
+pub(crate) use client::{ClientTls, is_certificate_rejected};
+pub(crate) use issue::{CertificateDirectory, DAYS_DEFAULT, Holder};
+pub(crate) use pem::Expiry;
+use reload::Reloaded;
+use server::{ForClients, ForPeers};
+use tokens::Tokens;
+pub(crate) use tokens::{Grant, Role, TokenFile};
+
+/// The time between two readings of the files. A change applies once two in a row agree.
+const READ_INTERVAL: Duration = Duration::from_millis(250);
+/// Under `PEER_TLS=prefer`, the time for which a peer gets plain messages before TLS is tried again.
+const PLAIN_TIME: Duration = Duration::from_secs(3);
+
+/// The cryptography. It is passed explicitly, so that a program which embeds a node keeps its own default.
+static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
+
+/// A file, and the setting or option that names it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Source {
+    /// For messages.
+    pub name: &'static str,
+    /// The file.
+    pub path: PathBuf,
+}
+
+/// The files of a node. An empty list turns that part off.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Settings {
+    /// `TLS_CERT`, `TLS_KEY`, and perhaps `TLS_CLIENT_CA`.
+    pub clients: Vec<Source>,
+    /// `PEER_TLS_CERT`, `PEER_TLS_KEY` and `PEER_TLS_CA`.
+    pub peers: Vec<Source>,
+    /// `PEER_TLS=prefer`.
+    pub allows_plain_peers: bool,
+    /// `AUTH_FILE`.
+    pub tokens: Vec<Source>,
+}
+
+impl Settings {
+    /// Returns true under `PEER_TLS=require`.
+    pub(crate) fn requires_peer_tls(&self) -> bool {
+        !self.peers.is_empty() && !self.allows_plain_peers
+    }
+}
+
+/// What protects a node. The default is nothing. Cheap to clone.
+#[derive(Clone, Default)]
+pub(crate) struct Security(Arc<Parts>);
+
+#[derive(Default)]
+struct Parts {
+    settings: Settings,
+    clients: Option<Reloaded<ForClients>>,
+    peers: Option<Reloaded<ForPeers>>,
+    tokens: Option<Reloaded<Tokens>>,
+    handshakes: Handshakes,
+    /// The peers with which TLS has failed last, and when.
+    plain_peers: Mutex<BTreeMap<String, Instant>>,
+}
+
+/// The state of the files, for `/health` and `/metrics`.
+pub(crate) struct SecurityStatus {
+    /// One for each file with certificates.
+    pub expiries: Vec<Expiry>,
+    /// Why changed files are not in force.
+    pub problems: Vec<String>,
+    /// The peers to which this node has lately sent without TLS.
+    pub plain_peers: Vec<String>,
+}
+
+impl Security {
+    /// Reads the files. The error names one, and what is wrong with it. Blocks.
+    pub(crate) fn load(settings: Settings) -> Result<Security, String> {
+        let parts = Parts {
+            clients: Reloaded::open(&settings.clients, ForClients::parse)?,
+            peers: Reloaded::open(&settings.peers, ForPeers::parse)?,
+            tokens: Reloaded::open(&settings.tokens, Tokens::parse)?,
+            settings,
+            ..Parts::default()
+        };
+        if let (Some(clients), Some(peers)) = (&parts.clients, &parts.peers) {
+            server::check_separate(&clients.get(), &peers.get())?;
+        }
+        Ok(Security(Arc::new(parts)))
+    }
+
+    /// Applies changes of the files, for ever. Ends at once if there are none.
+    pub(crate) async fn follow_files(self) {
+        while self.has_tls() || self.has_tokens() {
+            sleep(READ_INTERVAL).await;
+            let parts = self.0.clone();
+            let read = tokio::task::spawn_blocking(move || {
+                parts.clients.iter().for_each(Reloaded::refresh);
+                parts.peers.iter().for_each(Reloaded::refresh);
+                parts.tokens.iter().for_each(Reloaded::refresh);
+            });
+            // It fails only if the runtime ends.
+            drop(read.await);
+        }
+    }
+
+    /// Returns true if some connections may be TLS.
+    pub(crate) fn has_tls(&self) -> bool {
+        self.serves_https() || self.0.peers.is_some()
+    }
+
+    /// Returns true if clients must use TLS.
+    pub(crate) fn serves_https(&self) -> bool {
+        self.0.clients.is_some()
+    }
+
+    /// Returns true if there is an `AUTH_FILE`.
+    pub(crate) fn has_tokens(&self) -> bool {
+        self.0.tokens.is_some()
+    }
+
+    /// Returns true if clients need a token or a certificate.
+    pub(crate) fn authenticates_clients(&self) -> bool {
+        self.has_tokens() || self.0.settings.clients.len() > 2
+    }
+
+    /// Returns true under `PEER_TLS=require`.
+    pub(crate) fn requires_peer_tls(&self) -> bool {
+        self.0.settings.requires_peer_tls()
+    }
+
+    /// What `token` grants, if `AUTH_FILE` lists it.
+    pub(crate) fn grant(&self, token: &[u8]) -> Option<Arc<Grant>> {
+        self.0.tokens.as_ref()?.get().find(token)
+    }
+
+    /// The TLS of connections to peers, if there is any.
+    pub(crate) fn peer_tls(&self) -> Option<ClientTls> {
+        Some(self.0.peers.as_ref()?.get().outgoing.clone())
+    }
+
+    /// Changes whenever [`Security::peer_tls`] does.
+    pub(crate) fn peer_tls_generation(&self) -> u64 {
+        self.0.peers.as_ref().map_or(0, Reloaded::generation)
+    }
+
+    /// Returns true if the next request to this peer is to use TLS.
+    pub(crate) fn tries_tls(&self, peer: &str) -> bool {
+        self.0.peers.is_some() && self.0.plain_peers.lock().get(peer).is_none_or(|at| at.elapsed() >= PLAIN_TIME)
+    }
+
+    /// Records that TLS with this peer has failed. Returns true if it may get plain requests instead.
+    pub(crate) fn fall_back(&self, peer: &str, cause: &str) -> bool {
+        if self.requires_peer_tls() {
+            return false;
+        }
+        if self.0.plain_peers.lock().insert(peer.to_owned(), Instant::now()).is_none() {
+            tracing::warn!(peer, cause, "TLS has failed: PEER_TLS=prefer sends to this peer in clear text");
+        }
+        true
+    }
+
+    /// Lets the next request to this peer use TLS. Returns true if it had fallen back.
+    pub(crate) fn end_fallback(&self, peer: &str) -> bool {
+        self.0.plain_peers.lock().remove(peer).is_some()
+    }
+
+    /// `None` if this node has no such files.
+    pub(crate) fn status(&self) -> Option<SecurityStatus> {
+        let Parts { clients, peers, tokens, plain_peers, .. } = &*self.0;
+        let expiries = (clients.iter().flat_map(|files| files.get().expiries.clone()))
+            .chain(peers.iter().flat_map(|files| files.get().expiries.clone()));
+        let problems = (clients.iter().flat_map(Reloaded::problem))
+            .chain(peers.iter().flat_map(Reloaded::problem))
+            .chain(tokens.iter().flat_map(Reloaded::problem));
+        let plain_peers = plain_peers.lock();
+        let lately = plain_peers.iter().filter(|(_, at)| at.elapsed() < PLAIN_TIME * 2);
+        (self.has_tls() || self.has_tokens()).then(|| SecurityStatus {
+            expiries: expiries.collect(),
+            problems: problems.collect(),
+            plain_peers: lately.map(|(peer, _)| peer.clone()).collect(),
+        })
+    }
+
+    /// What anybody on the network could do to this node, in a sentence.
+    pub(crate) fn exposure(&self) -> Option<String> {
+        let risks = [
+            (self.authenticates_clients(), "anybody who reaches it can read and delete every key (set AUTH_FILE)"),
+            (self.serves_https(), "clients talk to it in clear text (set TLS_CERT)"),
+            (self.requires_peer_tls(), "nodes may talk in clear text (set PEER_TLS_CERT)"),
+        ];
+        let open: Vec<&str> = risks.iter().filter(|(is_closed, _)| !is_closed).map(|(_, risk)| *risk).collect();
+        (!open.is_empty()).then(|| format!("this node listens beyond loopback, and {}", open.join("; ")))
+    }
+}
+
+/// `count` bytes of the system's randomness, in hexadecimal.
+pub(crate) fn random_hex(count: usize) -> Result<String, String> {
+    let mut bytes = vec![0; count];
+    PROVIDER.secure_random.fill(&mut bytes).map_err(|_| "the system gives no random numbers")?;
+    Ok(hex(&bytes))
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}

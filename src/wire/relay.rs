@@ -1,0 +1,89 @@
+//! Requests of a node to the clients' routes of another node: those that it passes on, and its own question for the leader's status.
+//!
+//! They travel as messages do, under peer TLS if there is any. The node proves itself in [`NODE_HEADER`], which lets the request past
+//! `TLS_CERT` and `TLS_CLIENT_CA` and gives it no other right: `authorization` stays the caller's.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use reqwest::{Method, Response, StatusCode};
+
+use super::client::{Credentials, RequestError};
+use super::download::{self, Download, Downloaded};
+use super::trace::{TRACEPARENT, TraceContext};
+use crate::security::Security;
+
+/// In requests that a node passes on. The node that gets one must not pass it on again: a leader that gives others a loopback
+/// address would make them ask themselves for ever.
+pub(crate) const RELAYED: &str = "x-quorate-relayed";
+/// Marks a request as a node's, and holds its `CLUSTER_TOKEN` if it has one.
+pub(crate) const NODE_HEADER: &str = "quorate-node";
+
+/// A node's way to the other nodes. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Relay {
+    security: Security,
+    proof: HeaderValue,
+}
+
+impl Relay {
+    /// For a node with this `CLUSTER_TOKEN`.
+    pub(crate) fn new(security: Security, token: Option<&str>) -> Relay {
+        let mut proof = token.and_then(|token| token.try_into().ok()).unwrap_or(HeaderValue::from_static("-"));
+        proof.set_sensitive(true);
+        Relay { security, proof }
+    }
+
+    /// `GET target` at `node`, with the caller's `authorization`. Gives up when nothing comes for `idle_timeout`.
+    pub(crate) async fn get(
+        &self,
+        (node, target): (&str, &str),
+        authorization: Option<&HeaderValue>,
+        idle_timeout: Duration,
+    ) -> Result<Downloaded, RequestError> {
+        let mut headers = HeaderMap::from_iter(authorization.map(|value| (AUTHORIZATION, value.clone())));
+        headers.insert(RELAYED, HeaderValue::from_static("1"));
+        Downloaded::of(self.send(Method::GET, (node, target), headers, Bytes::new(), idle_timeout).await?).await
+    }
+
+    /// Sends a client's request on with these headers, once. The connection is new, so an error tells for certain whether it may have
+    /// arrived.
+    pub(crate) async fn pass_on(
+        &self,
+        method: Method,
+        to: (&str, &str),
+        headers: HeaderMap,
+        body: Bytes,
+        idle_timeout: Duration,
+    ) -> Result<(StatusCode, HeaderMap, Download), RequestError> {
+        let mut response = self.send(method, to, headers, body, idle_timeout).await?;
+        Ok((response.status(), std::mem::take(response.headers_mut()), Download(response)))
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        (node, target): (&str, &str),
+        mut headers: HeaderMap,
+        body: Bytes,
+        idle_timeout: Duration,
+    ) -> Result<Response, RequestError> {
+        headers.insert(NODE_HEADER, self.proof.clone());
+        if let Some(Ok(trace)) = TraceContext::current().map(|trace| trace.as_str().try_into()) {
+            headers.insert(TRACEPARENT, trace);
+        }
+        let send = async |credentials: Credentials| {
+            let url = credentials.url(&[node, target].concat());
+            let request = download::client(&credentials, idle_timeout)?.request(method.clone(), url);
+            download::send(request.headers(headers.clone()).body(body.clone())).await
+        };
+        if let Some(tls) = self.security.peer_tls() {
+            match send(Credentials { token: None, tls: Some(tls), is_https_only: true }).await {
+                Err(RequestError::NotSent(_)) if !self.security.requires_peer_tls() => {}
+                sent => return sent,
+            }
+        }
+        send(Credentials::default()).await
+    }
+}

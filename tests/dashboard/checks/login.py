@@ -1,0 +1,52 @@
+"""A cluster with TLS and tokens: the login, and what a token with a prefix sees."""
+
+import json
+import subprocess
+
+from cluster import Cluster
+from page import Page, until
+from secured import SecuredCluster
+from suite import check
+
+
+@check("keys", "quorum", "raft")
+def over_tls_a_login_shows_the_keys_of_its_token_until_that_is_revoked(_: Page, cluster: Cluster) -> None:
+    with SecuredCluster(cluster.nodes[0].program, "raft" if cluster.is_raft else "quorum") as secured:
+        token = secured.new_token("app", "--role", "write", "--prefix", "app/")
+        for key in ("app/own", "hidden/key"):
+            secured.run("put", key, "1", "--quorum", "all")
+        with Page("", [f"--ignore-certificate-errors-spki-list={secured.key_hash()}"]) as page:
+
+            def is_asking() -> bool:
+                return page.js("return document.querySelector('#token').open")
+
+            page.driver.get(f"{secured.urls[1]}/#keys")
+            until(is_asking, what="there is no login")
+            assert "127.0.0.1" not in page.driver.page_source, "the page names nodes before the login"
+            page.give_token("wrong")
+            until(lambda: "rejected" in page.text("#token-error"), what="a wrong token is not named")
+            page.give_token(token)
+            until(lambda: page.state() == "working", what="the page has no status")
+            assert page.text("#who-name") == "app (write: app/)"
+            until(lambda: "app/" in page.text("#view-keys"), what="its keys are not listed")
+            page.view("replication")
+            for key in ("hidden/later", "app/later"):
+                secured.run("put", key, "2")
+            until(lambda: "app/later" in page.text("#log-table"), what="the events do not arrive")
+            assert "hidden/later" not in page.driver.page_source and "hidden/key" not in page.driver.page_source
+            assert not [error for error in page.errors() if "Uncaught" in error]
+            secured.run("token", "revoke", "--name", "app")
+            until(lambda: page.driver.execute_script("return document.querySelector('#token')?.open"), what="no logout")
+            assert "app/later" not in page.driver.page_source
+
+
+@check("keys", "quorum")
+def the_python_example_finds_the_leader_over_tls(_: Page, cluster: Cluster) -> None:
+    with SecuredCluster(cluster.nodes[0].program, "quorum") as secured:
+        script = (
+            "import sys, json; from quorate import Quorate; url, token, ca = sys.argv[1:];"
+            "store = Quorate(url, token=token, ca=ca); store.put('k', [1]); print(json.dumps(store.get('k')))"
+        )
+        given = [secured.urls[1], secured.settings["QUORATE_TOKEN"], secured.settings["QUORATE_CA"]]
+        printed = subprocess.check_output(["python3", "-c", script, *given], cwd="examples/clients", timeout=40)
+        assert json.loads(printed) == [[1], 1]
