@@ -38,7 +38,7 @@ pub(crate) use client::{ClientTls, is_certificate_rejected};
 pub(crate) use issue::{CertificateDirectory, DAYS_DEFAULT, Holder};
 pub(crate) use pem::Expiry;
 use reload::Reloaded;
-use server::{ForClients, ForPeers};
+use server::{ForClients, ForPeers, check_separate};
 use tokens::Tokens;
 pub(crate) use tokens::{Grant, Role, TokenFile};
 
@@ -98,6 +98,8 @@ struct Parts {
 pub(crate) struct SecurityStatus {
     /// One for each file with certificates.
     pub expiries: Vec<Expiry>,
+    /// There is an `AUTH_FILE`.
+    pub has_tokens: bool,
     /// Why changed files are not in force.
     pub problems: Vec<String>,
     /// The peers to which this node has lately sent without TLS.
@@ -115,7 +117,7 @@ impl Security {
             ..Parts::default()
         };
         if let (Some(clients), Some(peers)) = (&parts.clients, &parts.peers) {
-            server::check_separate(&clients.get(), &peers.get())?;
+            check_separate(&clients.get(), &peers.get())?;
         }
         Ok(Security(Arc::new(parts)))
     }
@@ -126,9 +128,14 @@ impl Security {
             sleep(READ_INTERVAL).await;
             let parts = self.0.clone();
             let read = tokio::task::spawn_blocking(move || {
-                parts.clients.iter().for_each(Reloaded::refresh);
-                parts.peers.iter().for_each(Reloaded::refresh);
-                parts.tokens.iter().for_each(Reloaded::refresh);
+                let Parts { clients, peers, tokens, .. } = &*parts;
+                if let Some(files) = clients {
+                    files.refresh(|new| peers.iter().try_for_each(|peers| check_separate(new, &peers.get())));
+                }
+                if let Some(files) = peers {
+                    files.refresh(|new| clients.iter().try_for_each(|clients| check_separate(&clients.get(), new)));
+                }
+                tokens.iter().for_each(|file| file.refresh(|_| Ok(())));
             });
             // It fails only if the runtime ends.
             drop(read.await);
@@ -208,6 +215,7 @@ impl Security {
         let lately = plain_peers.iter().filter(|(_, at)| at.elapsed() < PLAIN_TIME * 2);
         (self.has_tls() || self.has_tokens()).then(|| SecurityStatus {
             expiries: expiries.collect(),
+            has_tokens: self.has_tokens(),
             problems: problems.collect(),
             plain_peers: lately.map(|(peer, _)| peer.clone()).collect(),
         })

@@ -83,8 +83,8 @@ impl<T> Reloaded<T> {
         self.problem.lock().clone()
     }
 
-    /// Reads the files, and applies or reports a change. Blocks.
-    pub(super) fn refresh(&self) {
+    /// Reads the files, and applies or reports a change. `check` judges a new value beside other files. Blocks.
+    pub(super) fn refresh(&self, check: impl FnOnce(&T) -> Result<(), String>) {
         let readings = &mut *self.readings.lock();
         let read: Result<Vec<File>, String> = readings.in_force.iter().map(|file| File::read(&file.source)).collect();
         if std::mem::replace(&mut readings.last, read.clone()) != read {
@@ -93,6 +93,7 @@ impl<T> Reloaded<T> {
         let applied = read.and_then(|files| {
             if files != readings.in_force {
                 let value = Arc::new((self.parse)(&files, Some(&self.get()))?);
+                check(&value)?;
                 *self.current.write() = value;
                 self.generation.fetch_add(1, Ordering::Release);
                 let changed = files.iter().filter(|file| !readings.in_force.contains(file));
@@ -125,7 +126,7 @@ mod tests {
         let parse: Parse<u8> = |files, _| files[0].text.parse().map_err(|error| files[0].wrong(error));
         let number = Reloaded::open(&[Source { name: "N", path: at("link") }], parse).unwrap().unwrap();
         let refreshed = || {
-            number.refresh();
+            number.refresh(|new| if *new == 3 { Err("three".into()) } else { Ok(()) });
             (*number.get(), number.problem().is_some())
         };
         fs::write(at("a"), "").unwrap();
@@ -136,6 +137,8 @@ mod tests {
         assert_eq!([refreshed(), refreshed()], [(1, false), (2, false)]);
         fs::write(at("b"), "x").unwrap();
         assert_eq!([refreshed(), refreshed()], [(2, false), (2, true)]);
+        fs::write(at("b"), "3").unwrap();
+        assert_eq!([refreshed(), refreshed()], [(2, true), (2, true)]);
         fs::remove_file(at("b")).unwrap();
         assert_eq!([refreshed(), refreshed()], [(2, true), (2, true)]);
         fs::write(at("b"), "2").unwrap();

@@ -48,12 +48,12 @@ impl Incoming {
 }
 
 /// A certificate that is out of date replaces no other. At a start it is better than no node, and is reported.
-fn identity(cert: &File, key: &File, is_reload: bool) -> Result<Identity, String> {
+fn identity(cert: &File, key: &File, old: Option<&Identity>) -> Result<Identity, String> {
     let identity = Identity::parse(cert, key)?;
     match identity.check_time(cert) {
-        Err(problem) if is_reload => return Err(problem),
-        Err(problem) => tracing::warn!("{problem}"),
-        Ok(()) => {}
+        Err(problem) if old.is_some_and(|old| old.certified.cert != identity.certified.cert) => return Err(problem),
+        Err(problem) if old.is_none() => tracing::warn!("{problem}"),
+        _ => {}
     }
     Ok(identity)
 }
@@ -62,15 +62,16 @@ fn identity(cert: &File, key: &File, is_reload: bool) -> Result<Identity, String
 pub(super) struct ForClients {
     pub incoming: Incoming,
     pub expiries: Vec<Expiry>,
+    identity: Identity,
 }
 
 impl ForClients {
     pub(super) fn parse(files: &[File], old: Option<&ForClients>) -> Result<ForClients, String> {
         let [cert, key, ca @ ..] = files else { return Err("TLS_CERT needs TLS_KEY".into()) };
-        let identity = identity(cert, key, old.is_some())?;
+        let identity = identity(cert, key, old.map(|old| &old.identity))?;
         let (roots, ca_expiry) = ca.first().map(pem::roots).transpose()?.unzip();
         let incoming = Incoming::new(&identity, roots, &[b"http/1.1", b"http/1.0"])?;
-        Ok(ForClients { incoming, expiries: [identity.expiry].into_iter().chain(ca_expiry).collect() })
+        Ok(ForClients { incoming, expiries: [identity.expiry.clone()].into_iter().chain(ca_expiry).collect(), identity })
     }
 }
 
@@ -85,7 +86,7 @@ pub(super) struct ForPeers {
 impl ForPeers {
     pub(super) fn parse(files: &[File], old: Option<&ForPeers>) -> Result<ForPeers, String> {
         let [cert, key, ca] = files else { return Err("PEER_TLS_CERT needs PEER_TLS_KEY and PEER_TLS_CA".into()) };
-        let (identity, (roots, ca_expiry)) = (identity(cert, key, old.is_some())?, pem::roots(ca)?);
+        let (identity, (roots, ca_expiry)) = (identity(cert, key, old.map(|old| &old.identity))?, pem::roots(ca)?);
         let incoming = Incoming::new(&identity, Some(roots.clone()), &[PEER_PROTOCOL])?;
         let chain = &identity.certified.cert;
         let usable = match chain.first().is_some_and(pem::is_for_servers) {

@@ -59,7 +59,7 @@ pub(crate) use client_urls::{ADDRESS_HEADER, ClientUrls};
 pub(crate) use compact::CompactWriter;
 pub(crate) use data_page::{DataItem, DataPage};
 pub(crate) use download::{Download, Downloaded};
-pub(crate) use relay::{NODE_HEADER, RELAYED, Relay};
+pub(crate) use relay::{CHECK_HEADER, NODE_HEADER, RELAYED, Relay};
 pub(crate) use client::Credentials;
 pub(crate) use crate::security::{ClientTls, Source};
 pub(crate) use faults::FaultyTransport;

@@ -20,6 +20,9 @@ pub(crate) const RELAYED: &str = "x-quorate-relayed";
 /// Marks a request as a node's, and holds its `CLUSTER_TOKEN` if it has one.
 pub(crate) const NODE_HEADER: &str = "quorate-node";
 
+/// In the relayed requests of a node with `AUTH_FILE`, which counts on the target to check the token's role and prefixes.
+pub(crate) const CHECK_HEADER: &str = "quorate-check-token";
+
 /// A node's way to the other nodes. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Relay {
@@ -70,6 +73,9 @@ impl Relay {
         idle_timeout: Duration,
     ) -> Result<Response, RequestError> {
         headers.insert(NODE_HEADER, self.proof.clone());
+        if self.security.has_tokens() && headers.contains_key(AUTHORIZATION) {
+            headers.insert(CHECK_HEADER, HeaderValue::from_static("1"));
+        }
         if let Some(Ok(trace)) = TraceContext::current().map(|trace| trace.as_str().try_into()) {
             headers.insert(TRACEPARENT, trace);
         }
@@ -78,12 +84,13 @@ impl Relay {
             let request = download::client(&credentials, idle_timeout)?.request(method.clone(), url);
             download::send(request.headers(headers.clone()).body(body.clone())).await
         };
-        if let Some(tls) = self.security.peer_tls() {
-            match send(Credentials { token: None, tls: Some(tls), is_https_only: true }).await {
-                Err(RequestError::NotSent(_)) if !self.security.requires_peer_tls() => {}
-                sent => return sent,
+        let Some(tls) = self.security.peer_tls() else { return send(Credentials::default()).await };
+        match send(Credentials { token: None, tls: Some(tls), is_https_only: true }).await {
+            Err(RequestError::NotSent(cause)) if !self.security.requires_peer_tls() => {
+                // Only a node that responds is known to lack TLS.
+                send(Credentials::default()).await.inspect(|_| _ = self.security.fall_back(node, &cause))
             }
+            sent => sent,
         }
-        send(Credentials::default()).await
     }
 }

@@ -1,5 +1,6 @@
 //! `quorate promote`: becomes a leader in place of one that is gone. A leader has no data, so its settings are all that it needs.
 
+use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::Duration;
@@ -51,6 +52,13 @@ struct Health {
     leader_client_url: Option<String>,
     last_contact_ms: Option<u64>,
     leader_settings: Option<LeaderSettings>,
+    security: Option<Protection>,
+}
+
+#[derive(Deserialize)]
+struct Protection {
+    expires_in_days: BTreeMap<String, i64>,
+    tokens: bool,
 }
 
 #[derive(Deserialize)]
@@ -100,13 +108,20 @@ pub(crate) async fn promote(mut args: PromoteArgs) -> Result<(), CliError> {
     if args.print {
         return print(&format!("{}\n", words.join("\n")));
     }
+    if let Some(Protection { expires_in_days, tokens }) = &health.security {
+        let mut needed = expires_in_days.keys().map(String::as_str).chain(tokens.then_some("AUTH_FILE"));
+        if let Some(missing) = needed.find(|name| env_value(name).is_none()) {
+            let message = format!("the follower has {}, and the new leader would lack it: set it; nothing was started", printable(missing));
+            return Err(CliError::Usage(message));
+        }
+    }
     remark(&format!("the old leader does not respond: starting a new one with {}", words.join(" ")));
     let mut serve = Command::new(own_program());
     for name in OF_FOLLOWER.into_iter().filter(|_| is_beside_follower) {
         serve.env_remove(name);
     }
     // Without AUTH_FILE, the only token there is, is the cluster's.
-    let token = args.target.identity.token.filter(|_| env_value("AUTH_FILE").is_none());
+    let token = args.target.identity.token.filter(|_| !health.security.is_some_and(|security| security.tokens));
     let error = serve.arg("serve").envs(settings).envs(token.map(|token| ("CLUSTER_TOKEN", token))).exec();
     Err(CliError::Failed(format!("cannot start the leader: {error}")))
 }

@@ -10,7 +10,7 @@ use crate::wire::{ClientTls, Credentials, Source};
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Security")]
 pub(in crate::cli) struct Identity {
-    /// The bearer token [env: QUORATE_TOKEN; for commands that change the cluster, else CLUSTER_TOKEN]
+    /// The bearer token [env: QUORATE_TOKEN; commands that change the cluster prefer CLUSTER_TOKEN]
     #[arg(id = "token", long = "token", value_name = "TOKEN", global = true)]
     pub token: Option<String>,
     /// Trust the CAs in this PEM file instead of the system's
@@ -40,8 +40,8 @@ impl Identity {
         let identity = cert.as_ref().map(|cert| (cert, key.as_ref().unwrap_or(cert)));
         let tls = ClientTls::load(source("--ca", &self.ca).as_ref(), identity).map_err(CliError::Usage)?;
         // As it is, with any quotes: that is how nodes take it.
-        let of_cluster = || std::env::var_os("CLUSTER_TOKEN")?.into_string().ok().filter(|_| self.is_operator);
-        let token = self.token.clone().or_else(|| env_value("QUORATE_TOKEN")).or_else(of_cluster);
+        let of_cluster = || std::env::var_os("CLUSTER_TOKEN")?.into_string().ok().filter(|token| self.is_operator && !token.is_empty());
+        let token = self.token.clone().or_else(of_cluster).or_else(|| env_value("QUORATE_TOKEN"));
         Ok(Credentials { token: token.filter(|token| !token.is_empty()), tls: Some(tls), is_https_only })
     }
 }

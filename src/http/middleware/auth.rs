@@ -21,7 +21,7 @@ use crate::http::routes::peer;
 use crate::http::server::connection::{Arrival, Origin};
 use crate::observe::{AUDIT, REPEATED};
 use crate::security::{Channel, Grant, Role};
-use crate::wire::{NODE_HEADER, PeerPath};
+use crate::wire::{CHECK_HEADER, NODE_HEADER, PeerPath};
 
 /// The sender of a request, by its rights.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -191,6 +191,10 @@ fn judge(api: &Api, required: Principal, request: &Request) -> Result<Caller, Ap
         _ if security.serves_https() && channel() == Channel::Plain && !is_from_node() => {
             let message = "this node serves clients only over TLS: use https:// in its URL; nothing was done";
             return Err(ApiError::new(Code::TlsRequired, message).closing());
+        }
+        _ if !security.has_tokens() && headers.contains_key(CHECK_HEADER) => {
+            let message = "this node has no AUTH_FILE to check a relayed token with: give all nodes the same one; nothing was done";
+            return Err(ApiError::new(Code::Forbidden, message));
         }
         Principal::Operator if !security.has_tokens() => check_cluster_token(api, bearer(headers)).map(|()| Caller::Anybody)?,
         _ if !security.has_tokens() => Caller::Anybody,

@@ -107,11 +107,11 @@ impl Caller {
     pub(crate) fn lease_number(&self, random: u64) -> u64 {
         let Some(grant) = self.grant() else { return random };
         let high = random >> OWNER_BITS;
-        let digest = grant.digest(&high.to_be_bytes());
+        let digest = grant.digest(format!("{high} {}", serde_json::json!(grant.record.prefixes)).as_bytes());
         high << OWNER_BITS | u64::from_str_radix(&digest[..OWNER_BITS as usize / 4], 16).unwrap_or_default()
     }
 
-    /// A lease reaches its keys, so a token with prefixes may use only those that were granted to its name.
+    /// A lease reaches its keys, so a token with prefixes may use only those that were granted to its name with the same prefixes.
     pub(crate) fn check_lease(&self, lease: LeaseId) -> Result<(), ApiError> {
         let is_own = || self.grant().is_some() && self.lease_number(lease.number()) == lease.number();
         if !self.is_restricted() || is_own() { Ok(()) } else { Err(self.forbidden("may use only its own leases")) }
@@ -147,10 +147,10 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_belongs_to_a_name() {
+    fn a_lease_belongs_to_a_name_and_its_prefixes() {
         let (owner, ttl) = (holder("a", &["a/"]), Ttl::new(Duration::from_secs(9)).unwrap());
         let lease = LeaseId::new(ttl, owner.lease_number(u64::MAX));
         let callers = [owner, holder("a", &["b/"]), holder("b", &[]), holder("b", &["a/"]), Caller::Nobody];
-        assert_eq!(callers.map(|caller| caller.check_lease(lease).is_ok()), [true, true, true, false, false]);
+        assert_eq!(callers.map(|caller| caller.check_lease(lease).is_ok()), [true, false, true, false, false]);
     }
 }

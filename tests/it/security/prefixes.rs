@@ -100,7 +100,7 @@ fn the_streams_of_a_revoked_token_end_and_those_of_others_go_on() {
 #[test]
 fn the_log_has_a_line_for_each_denied_or_administrative_request_and_no_secret() {
     for mode in MODES {
-        let mut secured = Secured::configured(mode, &[("LOG", "trace"), ("CLUSTER_TOKEN", "a-secret-of-nodes")]);
+        let mut secured = Secured::configured(mode, &[("LOG", "trace,openraft=debug"), ("CLUSTER_TOKEN", "a-secret-of-nodes")]);
         let app = secured.caller("app", "write", &["app/"]);
         let logs = [0, 1, 2].map(|nth| secured.path(&format!("log{nth}")));
         for (node, log) in secured.cluster.nodes.iter_mut().zip(&logs) {

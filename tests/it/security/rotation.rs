@@ -61,10 +61,16 @@ fn a_running_cluster_moves_to_tls_and_tokens_without_losing_a_write() {
 }
 
 #[test]
-fn with_tls_for_clients_alone_nodes_still_relay_to_each_other() {
+fn with_tls_for_clients_alone_nodes_still_relay_to_those_that_check_tokens() {
     let mut secured = Secured::new("quorum", &[]);
     (0..3).for_each(|nth| secured.use_files(nth, &[CLIENT_FILES, TOKEN_FILE].concat()));
-    secured.start();
+    secured.cluster.nodes[2].unset("AUTH_FILE");
+    secured.cluster.restart(&[0, 1, 2]);
+    until("a write reaches all", || match secured.root.try_ask(secured.node(0).addr(), "PUT /kv/k?quorum=all", "0") {
+        Ok((200, _)) => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    assert_eq!(secured.root.ask(secured.node(0), "GET /api/nodes/n2/data", "").0, 403, "it could check no prefix");
     secured.root.done(secured.node(1), "PUT /api/nodes/leader/kv/k", "1");
     secured.root.done(secured.node(1), "GET /predict", "");
     let plain = Caller { tls: None, ..secured.root.clone() };

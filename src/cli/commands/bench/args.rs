@@ -79,8 +79,8 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "URL", value_parser = PeerUrl::parse_any)]
     pub leader: Option<(PeerUrl, bool)>,
     /// That cluster's followers, as they are reached from here [default: as the leader knows them]
-    #[arg(long, value_name = "URL,…", value_delimiter = ',', value_parser = PeerUrl::parse_node, requires = "leader")]
-    pub followers: Vec<PeerUrl>,
+    #[arg(long, value_name = "URL,…", value_delimiter = ',', value_parser = PeerUrl::parse_any, requires = "leader")]
+    pub followers: Vec<(PeerUrl, bool)>,
     /// Followers of its own cluster [default: 5]
     #[arg(long, value_name = "N", value_parser = count(1, MAX_FOLLOWERS), conflicts_with = "leader")]
     pub follower_count: Option<u64>,
@@ -190,10 +190,10 @@ impl BenchArgs {
         let target = match &self.leader {
             None => MeasuredCluster::Own { followers: own_followers as usize },
             Some((leader, _)) => {
-                MeasuredCluster::Foreign { leader: leader.clone(), followers: self.followers.clone() }
+                MeasuredCluster::Foreign { leader: leader.clone(), followers: self.followers.iter().map(|(url, _)| url.clone()).collect() }
             }
         };
-        let mut seen = self.followers.iter().chain(self.leader.iter().map(|(leader, _)| leader)).collect::<Vec<_>>();
+        let mut seen = self.followers.iter().chain(&self.leader).map(|(url, _)| url).collect::<Vec<_>>();
         seen.sort();
         if let Some(twice) = seen.windows(2).find(|pair| pair[0] == pair[1]) {
             return Err(format!("{} is given twice among --leader and --followers", twice[0]));

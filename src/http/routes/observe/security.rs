@@ -48,6 +48,8 @@ pub(crate) async fn whoami(State(api): State<Arc<Api>>) -> Response {
 pub(super) struct SecurityResponse {
     /// Whole days until the certificates of each setting expire; negative once they have.
     expires_in_days: BTreeMap<&'static str, i64>,
+    /// Whether clients need a token.
+    tokens: bool,
     /// Why files that have changed are not in force.
     problems: Vec<String>,
     /// Under `PEER_TLS=prefer`: the peers to which this node sends without TLS.
@@ -55,8 +57,8 @@ pub(super) struct SecurityResponse {
 }
 
 impl From<SecurityStatus> for SecurityResponse {
-    fn from(SecurityStatus { expiries, problems, plain_peers }: SecurityStatus) -> SecurityResponse {
+    fn from(SecurityStatus { expiries, has_tokens, problems, plain_peers }: SecurityStatus) -> SecurityResponse {
         let days = expiries.iter().map(|expiry| (expiry.setting, expiry.days_left().floor() as i64));
-        SecurityResponse { expires_in_days: days.collect(), problems, plain_peers }
+        SecurityResponse { expires_in_days: days.collect(), tokens: has_tokens, problems, plain_peers }
     }
 }
