@@ -150,7 +150,9 @@ fn redis_write(work: &Work, workload: &Workload) -> (RequestTemplate, ResponseRe
     let middle = format!("\r\n${}\r\n", work.value_bytes);
     let is_synced = work.disks == Disks::Synced;
     let wait = if is_synced { "*4\r\n$7\r\nWAITAOF\r\n$1\r\n0" } else { "*3\r\n$4\r\nWAIT" };
-    let end = format!("\r\n{wait}\r\n$1\r\n{copies}\r\n$4\r\n1000\r\n");
+    // New replicas may take over a second to confirm their first sync.
+    let wait_ms = if is_synced { 8000 } else { 1000 };
+    let end = format!("\r\n{wait}\r\n$1\r\n{copies}\r\n$4\r\n{wait_ms}\r\n");
     let read = move |bytes: &[u8]| {
         let mut lines = bytes.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n"));
         let (Some(set), Some(mut wait)) = (lines.next(), lines.next()) else { return Ok(None) };
