@@ -91,7 +91,7 @@ struct Args {
     /// Systems to measure, where a row has them
     #[arg(long, value_delimiter = ',', default_value = "quorate,valkey,bare,plain,raft,etcd,etcd-grpc")]
     peers: Vec<Peer>,
-    /// Rows, or groups of rows (`write`, `clients`); all unless given. --list names them
+    /// Rows, or groups of rows (`write`, `clients`), or sections of the page; all unless given. --list names them
     #[arg(long, value_delimiter = ',')]
     rows: Vec<String>,
     /// Names the rows and ends

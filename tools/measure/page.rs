@@ -48,9 +48,14 @@ const SECTIONS: [(&str, Section); 8] = [
 
 /// Prints all sections, and writes them into the file of `--markdown`.
 pub(super) fn measure(args: &Args, programs: &Programs) -> Result<(), String> {
-    if args.against.is_some() || !args.rows.is_empty() || args.list || args.append || args.report_only {
-        return Err("page takes none of --against, --rows, --list, --append and --report-only".to_owned());
+    if args.against.is_some() || args.list || args.append || args.report_only {
+        return Err("page takes none of --against, --list, --append and --report-only".to_owned());
     }
+    let names = SECTIONS.map(|(name, _)| name);
+    if let Some(unknown) = args.rows.iter().find(|row| !names.contains(&row.as_str())) {
+        return Err(format!("the page has no section {unknown:?}: --rows takes {}", names.join(", ")));
+    }
+    let is_wanted = |name: &str| args.rows.is_empty() || args.rows.iter().any(|row| row == name);
     // What would fail minutes later fails now.
     for peer in args.peers.iter().chain([&Peer::Quorate]) {
         let is_there = match peer {
@@ -64,7 +69,7 @@ pub(super) fn measure(args: &Args, programs: &Programs) -> Result<(), String> {
     args.markdown.as_deref().map(read).transpose()?;
 
     let (mut sections, mut failed) = (Vec::new(), Vec::new());
-    for (name, section) in SECTIONS {
+    for (name, section) in SECTIONS.into_iter().filter(|(name, _)| is_wanted(name)) {
         let begun = Instant::now();
         let text = section(args, programs).unwrap_or_else(|error| {
             eprintln!("{name} FAILED: {error}");
