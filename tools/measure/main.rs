@@ -85,7 +85,7 @@ enum Mode {
 }
 
 /// Measures clusters on this machine, each on loopback and alone, and prints tables of medians
-#[derive(Parser)]
+#[derive(Clone, Parser)]
 struct Args {
     mode: Mode,
     /// Systems to measure, where a row has them

@@ -56,6 +56,7 @@ pub(super) fn measure(args: &Args, programs: &Programs) -> Result<(), String> {
         return Err(format!("the page has no section {unknown:?}: --rows takes {}", names.join(", ")));
     }
     let is_wanted = |name: &str| args.rows.is_empty() || args.rows.iter().any(|row| row == name);
+    let args = &Args { rows: Vec::new(), ..args.clone() };
     // What would fail minutes later fails now.
     for peer in args.peers.iter().chain([&Peer::Quorate]) {
         let is_there = match peer {
@@ -178,7 +179,7 @@ fn compare(args: &Args, all: Vec<Row>, chosen: &[(&str, &str)]) -> Result<String
     let rows = choose(all, chosen);
     let out = args.out.clone().unwrap_or_else(|| "target/page.jsonl".into());
     // Each table has a file of its own.
-    let out = out.with_extension(format!("{}.jsonl", rows[0].peers[0]));
+    let out = out.with_extension(format!("{}.jsonl", rows[0].name));
     match crate::measure_all(args, &rows, &out)? {
         0 => Ok(report::summary(&rows, &crate::read_lines(&out)?)),
         failed => Err(format!("{failed} measurements failed")),
