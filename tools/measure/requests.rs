@@ -150,7 +150,7 @@ fn redis_write(work: &Work, workload: &Workload) -> (RequestTemplate, ResponseRe
     let middle = format!("\r\n${}\r\n", work.value_bytes);
     let is_synced = work.disks == Disks::Synced;
     let wait = if is_synced { "*4\r\n$7\r\nWAITAOF\r\n$1\r\n0" } else { "*3\r\n$4\r\nWAIT" };
-    // New replicas may take over a second to confirm their first sync.
+    // Without further traffic, replicas take about a second to report a sync.
     let wait_ms = if is_synced { 8000 } else { 1000 };
     let end = format!("\r\n{wait}\r\n$1\r\n{copies}\r\n$4\r\n{wait_ms}\r\n");
     let read = move |bytes: &[u8]| {

@@ -174,7 +174,9 @@ pub(super) fn compare() -> Vec<Row> {
     };
     let on_disk = |name: &str, clients: usize, disks| {
         let title = format!("{}, followers with disks, `{name}`", titled(clients, "client"));
-        row(format!("{name}-{clients}"), title, &[Quorate, Valkey], Work { clients, disks, ..BASE })
+        // A lone `WAITAOF` waits about a second for the replicas' report.
+        let peers: &[Peer] = if clients == 1 { &[Quorate] } else { &[Quorate, Valkey] };
+        row(format!("{name}-{clients}"), title, peers, Work { clients, disks, ..BASE })
     };
     let [put, retry] = retries(["put-64", "retry-64"], "64 clients", &[Quorate], BASE);
     vec![
