@@ -48,9 +48,15 @@ const SECTIONS: [(&str, Section); 8] = [
 
 /// Prints all sections, and writes them into the file of `--markdown`.
 pub(super) fn measure(args: &Args, programs: &Programs) -> Result<(), String> {
-    if args.against.is_some() || !args.rows.is_empty() || args.list || args.append || args.report_only {
-        return Err("page takes none of --against, --rows, --list, --append and --report-only".to_owned());
+    if args.against.is_some() || args.list || args.append || args.report_only {
+        return Err("page takes none of --against, --list, --append and --report-only".to_owned());
     }
+    let names = SECTIONS.map(|(name, _)| name);
+    if let Some(unknown) = args.rows.iter().find(|row| !names.contains(&row.as_str())) {
+        return Err(format!("the page has no section {unknown:?}: --rows takes {}", names.join(", ")));
+    }
+    let is_wanted = |name: &str| args.rows.is_empty() || args.rows.iter().any(|row| row == name);
+    let args = &Args { rows: Vec::new(), ..args.clone() };
     // What would fail minutes later fails now.
     for peer in args.peers.iter().chain([&Peer::Quorate]) {
         let is_there = match peer {
@@ -64,7 +70,7 @@ pub(super) fn measure(args: &Args, programs: &Programs) -> Result<(), String> {
     args.markdown.as_deref().map(read).transpose()?;
 
     let (mut sections, mut failed) = (Vec::new(), Vec::new());
-    for (name, section) in SECTIONS {
+    for (name, section) in SECTIONS.into_iter().filter(|(name, _)| is_wanted(name)) {
         let begun = Instant::now();
         let text = section(args, programs).unwrap_or_else(|error| {
             eprintln!("{name} FAILED: {error}");
@@ -173,7 +179,7 @@ fn compare(args: &Args, all: Vec<Row>, chosen: &[(&str, &str)]) -> Result<String
     let rows = choose(all, chosen);
     let out = args.out.clone().unwrap_or_else(|| "target/page.jsonl".into());
     // Each table has a file of its own.
-    let out = out.with_extension(format!("{}.jsonl", rows[0].peers[0]));
+    let out = out.with_extension(format!("{}.jsonl", rows[0].name));
     match crate::measure_all(args, &rows, &out)? {
         0 => Ok(report::summary(&rows, &crate::read_lines(&out)?)),
         failed => Err(format!("{failed} measurements failed")),
