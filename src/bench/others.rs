@@ -37,7 +37,7 @@ impl CpuClocks {
         };
         let times: Vec<Duration> = figures.map(time).collect::<Option<_>>()?;
         let all: Duration = times.iter().sum();
-        Some(CpuClocks { all, busy: all - times.get(3..5)?.iter().sum(), ours })
+        Some(CpuClocks { all, busy: all - times.get(3..5)?.iter().sum::<Duration>(), ours })
     }
 
     /// The share of all cores that others have used since `before`. `None` if that is too short a time.

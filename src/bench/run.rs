@@ -162,7 +162,11 @@ impl BenchRun<'_> {
         let workload = Workload::new(settings.keys, settings.value_bytes, settings.seed, run);
         let max_body_bytes = settings.value_bytes + ANSWER_BYTES;
         let credentials = self.client.credentials();
-        let tls = credentials.tls.clone().filter(|_| credentials.is_https_only).map(|tls| (tls, settings.leader.host().to_owned()));
+        let tls = credentials
+            .tls
+            .clone()
+            .filter(|_| credentials.is_https_only)
+            .map(|tls| (tls, settings.leader.host().to_owned()));
         let options = LoadOptions {
             addresses: vec![self.address],
             clients: settings.writers,

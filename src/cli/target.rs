@@ -194,7 +194,8 @@ fn header_value(name: String) -> String {
 impl Target {
     /// A client with this command's time-out.
     pub(super) fn client(&self) -> Result<HttpClient, CliError> {
-        HttpClient::with(self.timeout.unwrap_or(TIMEOUT_DEFAULT), self.credentials()?).map_err(CliError::Usage)
+        HttpClient::with(self.timeout.unwrap_or(TIMEOUT_DEFAULT), self.credentials()?)
+            .map_err(CliError::Usage)
     }
 
     /// Its token and certificates.
@@ -223,10 +224,7 @@ impl Target {
     }
 
     /// Sends a request to the first node that can do it, and returns that node with its answer, whatever that says.
-    pub(super) async fn send(
-        &self,
-        request: &NodeRequest<'_>,
-    ) -> Result<(BaseUrl, HttpResponse), CliError> {
+    pub(super) async fn send(&self, request: &NodeRequest<'_>) -> Result<(BaseUrl, HttpResponse), CliError> {
         self.send_in_turn(&self.client()?, request, &mut None).await
     }
 
@@ -247,7 +245,8 @@ impl Target {
         let client = self.client()?;
         let (mut url, mut answer) = self.send_in_turn(&client, request, unknown).await?;
         for _ in 0..LEADER_HOPS_MAX {
-            let leaders: Vec<BaseUrl> = leader_named_by(&answer, client).filter(|leader| *leader != url).collect();
+            let leaders: Vec<BaseUrl> =
+                leader_named_by(&answer, &client).filter(|leader| *leader != url).collect();
             let Some(mut leader) = leaders.first() else { break };
             remark(&format!("{url} is not the leader; asking {leader}"));
             let mut sent = self.attempt(&client, leader, request, unknown).await;
@@ -369,9 +368,9 @@ pub(super) fn is_success(answer: &HttpResponse) -> bool {
 /// Fails for the `/health` that a node with `AUTH_FILE` gives to a request without a token.
 pub(super) fn check_details(health: &HttpResponse) -> Result<(), CliError> {
     match serde_json::from_slice::<serde_json::Map<_, _>>(&health.body) {
-        Ok(fields) if fields.keys().eq(["status"]) => {
-            Err(CliError::Failed("the node tells only its status without a token: give --token, or set QUORATE_TOKEN".into()))
-        }
+        Ok(fields) if fields.keys().eq(["status"]) => Err(CliError::Failed(
+            "the node tells only its status without a token: give --token, or set QUORATE_TOKEN".into(),
+        )),
         _ => Ok(()),
     }
 }
@@ -460,7 +459,9 @@ pub(super) fn refused(answer: &HttpResponse, effect: Effect) -> CliError {
     let text = printable(&text);
     match answer.status {
         400 => CliError::Usage(text),
-        401 => CliError::Failed(format!("{text}\nHere: give --token, or set QUORATE_TOKEN; for commands that change the cluster you may also set CLUSTER_TOKEN")),
+        401 => CliError::Failed(format!(
+            "{text}\nHere: give --token, or set QUORATE_TOKEN; for commands that change the cluster you may also set CLUSTER_TOKEN"
+        )),
         404 if code == "key_not_found" => CliError::NoSuchKey(text),
         412 if is_from_node => CliError::ConditionFailed(text),
         421 => CliError::Unavailable(text),
@@ -476,13 +477,17 @@ pub(super) fn refused(answer: &HttpResponse, effect: Effect) -> CliError {
 /// The error for a node that has not answered.
 pub(super) fn not_answered(url: &BaseUrl, error: &RequestError, effect: Effect) -> CliError {
     match (error, effect) {
-        (RequestError::NotSent(reason), _) if reason.to_ascii_lowercase().contains("certificate") || reason.contains("UnknownCA") => {
+        (RequestError::NotSent(reason), _)
+            if reason.to_ascii_lowercase().contains("certificate") || reason.contains("UnknownCA") =>
+        {
             CliError::NoConnection(format!(
                 "cannot connect to {url}: {reason}\n--ca names the CA of the node's certificate, and --cert and --key your own."
             ))
         }
         (RequestError::NotSent(reason), _) if reason.contains("InvalidContentType") => {
-            CliError::NoConnection(format!("cannot connect to {url}: it does not speak TLS\nUse http://, or give the node a TLS_CERT."))
+            CliError::NoConnection(format!(
+                "cannot connect to {url}: it does not speak TLS\nUse http://, or give the node a TLS_CERT."
+            ))
         }
         (RequestError::NotSent(reason), _) => CliError::NoConnection(format!(
             "cannot connect to {url}: {reason}\nIs a node running there? `quorate cluster` starts a cluster on this \

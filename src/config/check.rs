@@ -61,7 +61,8 @@ pub(super) fn check(raw: &RawConfig, errors: ConfigErrors) -> Result<Config, Con
     let host = check.host();
     let security = check.security();
     // Certificates then identify the nodes, and tokens the operators.
-    let cluster_token = check.cluster_token(host, security.requires_peer_tls() && !security.tokens.is_empty());
+    let cluster_token =
+        check.cluster_token(host, security.requires_peer_tls() && !security.tokens.is_empty());
     check.check_security(&security, role != Some(NodeRole::Member) || check.given(&PEERS).is_some());
     let advertise = check.advertise(role, host);
     let limits = check.limits(role);

@@ -20,7 +20,9 @@ pub(crate) struct InForce {
 pub(super) fn in_force(raw: &RawConfig, config: &Config, memory: &MemoryConfig) -> Vec<InForce> {
     let entry = |setting: &Setting| match setting.given(raw).map(str::trim) {
         // A secret.
-        Some(value) if setting.name == CLUSTER_TOKEN.name || super::security::is_pem(value) => ("(set, not shown)".to_owned(), false),
+        Some(value) if setting.name == CLUSTER_TOKEN.name || super::security::is_pem(value) => {
+            ("(set, not shown)".to_owned(), false)
+        }
         Some(value) => (value.to_owned(), false),
         None => (default_of(setting, config, memory), true),
     };

@@ -335,7 +335,8 @@ impl ProcessConfig {
     }
 
     fn raw() -> RawConfig {
-        let value = |name: &str| Some((name.to_owned(), std::env::var_os(name)?.to_string_lossy().into_owned()));
+        let value =
+            |name: &str| Some((name.to_owned(), std::env::var_os(name)?.to_string_lossy().into_owned()));
         let settings = ProcessConfig::settings().chain(DiskConfig::SETTINGS).chain(security::SETTINGS);
         let mut vars = Vec::from_iter(settings.filter_map(|setting| value(setting.name)));
         quotes::remove(&mut vars);

@@ -47,14 +47,17 @@ impl Check<'_> {
 
     /// The files of settings that are given together, and must be if one of `dependants` is.
     fn files(&mut self, settings: &[Setting], dependants: &[Setting]) -> Vec<Source> {
-        let Some(cause) = settings.iter().chain(dependants).find(|setting| self.given(setting).is_some()) else {
+        let Some(cause) = settings.iter().chain(dependants).find(|setting| self.given(setting).is_some())
+        else {
             return Vec::new();
         };
         let mut sources = Vec::new();
         for setting in settings {
             match self.given(setting) {
                 None => self.reject(setting, format!("it is not set, and {} needs it", cause.name)),
-                Some(text) if is_pem(text) => self.errors.push(setting, None, "it must name a file, not hold its contents"),
+                Some(text) if is_pem(text) => {
+                    self.errors.push(setting, None, "it must name a file, not hold its contents")
+                }
                 Some(path) => sources.push(Source { name: setting.name, path: path.into() }),
             }
         }
@@ -64,14 +67,17 @@ impl Check<'_> {
     /// The rules that join these settings with others. `has_peers`: this node cannot do its work alone.
     pub(super) fn check_security(&mut self, settings: &Settings, has_peers: bool) {
         for setting in [FOLLOWERS, PEERS, ADVERTISE] {
-            let has_https = self.given(&setting).is_some_and(|text| text.to_ascii_lowercase().contains("https://"));
+            let has_https =
+                self.given(&setting).is_some_and(|text| text.to_ascii_lowercase().contains("https://"));
             if has_https && settings.peers.is_empty() {
                 self.reject(&setting, "without PEER_TLS_CERT nodes speak only http, not https");
             }
         }
         let cause = [AUTH_FILE, TLS_CLIENT_CA].into_iter().find(|setting| self.given(setting).is_some());
         let has_credentials = self.given(&CLUSTER_TOKEN).is_some() || settings.requires_peer_tls();
-        if let Some(cause) = cause.filter(|_| has_peers && !has_credentials && !self.errors.has(&CLUSTER_TOKEN)) {
+        if let Some(cause) =
+            cause.filter(|_| has_peers && !has_credentials && !self.errors.has(&CLUSTER_TOKEN))
+        {
             let problem = format!(
                 "it is not set, and with {} nodes must prove that they are no clients: give all the same secret, or PEER_TLS=require",
                 cause.name
@@ -91,7 +97,10 @@ mod tests {
     fn errors(line: &str) -> String {
         let pairs = line.split(' ').filter_map(|pair| pair.split_once('=')).chain([("ROLE", "follower")]);
         let vars = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        load(vars, ConfigErrors::default(), Vec::new(), usize::MAX).err().map(|all| all.to_string()).unwrap_or_default()
+        load(vars, ConfigErrors::default(), Vec::new(), usize::MAX)
+            .err()
+            .map(|all| all.to_string())
+            .unwrap_or_default()
     }
 
     #[test]
@@ -107,9 +116,15 @@ mod tests {
             ("ADVERTISE=https://a:1", "only http"),
             ("TLS_CERT=c TLS_KEY=-----BEGIN-secret", "TLS_KEY: it must name a file"),
         ] {
-            assert!(errors(line).contains(expected) && !errors(line).contains("-secret"), "{line}: {}", errors(line));
+            assert!(
+                errors(line).contains(expected) && !errors(line).contains("-secret"),
+                "{line}: {}",
+                errors(line)
+            );
         }
-        for line in [&format!("HOST=0.0.0.0 AUTH_FILE=f ADVERTISE=https://a:1 {PEER}"), "PEER_TLS=Off PEER_TLS_CA=a"] {
+        for line in
+            [&format!("HOST=0.0.0.0 AUTH_FILE=f ADVERTISE=https://a:1 {PEER}"), "PEER_TLS=Off PEER_TLS_CA=a"]
+        {
             assert_eq!(errors(line), "", "{line}");
         }
     }

@@ -146,7 +146,10 @@ mod tests {
             let methods = [Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE];
             for (method, operation) in methods.iter().zip([get, post, put, patch, delete]) {
                 let Some(operation) = operation else { continue };
-                let is_open = matches!(auth::required(method, &path), auth::Principal::Anybody | auth::Principal::Client(_));
+                let is_open = matches!(
+                    auth::required(method, &path),
+                    auth::Principal::Anybody | auth::Principal::Client(_)
+                );
                 assert_eq!(is_open, operation.security.is_none(), "{method} {path}");
             }
         }

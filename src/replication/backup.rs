@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::outcome::Unavailable;
-use super::status::{ClusterStatus, Condition};
+use super::status::ClusterStatus;
 use crate::mode::Mode;
 use crate::replication::reason::Reason;
 use crate::store::backup::{self, BackupContents, BackupHead, Stream, StreamError, Summary};

@@ -90,12 +90,16 @@ impl Security {
     async fn handshake(&self, stream: TcpStream) -> io::Result<Box<Secured>> {
         let generation = self.generation();
         let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
-        let is_peer = begun.client_hello().alpn().is_some_and(|mut names| names.any(|name| name == PEER_PROTOCOL));
+        let is_peer =
+            begun.client_hello().alpn().is_some_and(|mut names| names.any(|name| name == PEER_PROTOCOL));
         let (channel, config) = match is_peer {
             true => (Channel::Peer, self.0.peers.as_ref().map(|files| files.get().incoming.config.clone())),
-            false => (Channel::Client, self.0.clients.as_ref().map(|files| files.get().incoming.config.clone())),
+            false => {
+                (Channel::Client, self.0.clients.as_ref().map(|files| files.get().incoming.config.clone()))
+            }
         };
-        let config = config.ok_or_else(|| io::Error::other("this node has no certificate for this kind of connection"))?;
+        let config = config
+            .ok_or_else(|| io::Error::other("this node has no certificate for this kind of connection"))?;
         let stream = begun.into_stream(config).await?;
         let secured = Secured { stream, channel, security: self.clone(), generation };
         if is_peer {
@@ -149,13 +153,21 @@ impl Secured {
 }
 
 impl AsyncRead for Secured {
-    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         self.trusted()?.poll_read(context, buffer)
     }
 }
 
 impl AsyncWrite for Secured {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.trusted()?.poll_write(context, bytes)
     }
 

@@ -19,7 +19,10 @@ pub(crate) struct ClientTls(pub Arc<ClientConfig>);
 
 impl ClientTls {
     /// `identity` is a certificate and its key. Blocks.
-    pub(crate) fn load(ca: Option<&Source>, identity: Option<(&Source, &Source)>) -> Result<ClientTls, String> {
+    pub(crate) fn load(
+        ca: Option<&Source>,
+        identity: Option<(&Source, &Source)>,
+    ) -> Result<ClientTls, String> {
         let trust = match ca.map(File::read).transpose()? {
             Some(file) => Trust { roots: pem::roots(&file)?.0.into(), listed: pem::certificates(&file)? },
             None => Trust::default(),
@@ -30,9 +33,9 @@ impl ClientTls {
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(trust));
         Ok(ClientTls(Arc::new(match identity {
-            Some((cert, key)) => {
-                builder.with_client_cert_resolver(Identity::parse(&File::read(cert)?, &File::read(key)?)?.resolver())
-            }
+            Some((cert, key)) => builder.with_client_cert_resolver(
+                Identity::parse(&File::read(cert)?, &File::read(key)?)?.resolver(),
+            ),
             None => builder.with_no_client_auth(),
         })))
     }
@@ -63,7 +66,8 @@ impl ServerCertVerifier for Trust {
     ) -> Result<ServerCertVerified, Error> {
         let parsed = ParsedCertificate::try_from(own)?;
         if !self.listed.contains(own) {
-            let (roots, algorithms) = (self.roots.get_or_init(system_roots), PROVIDER.signature_verification_algorithms);
+            let (roots, algorithms) =
+                (self.roots.get_or_init(system_roots), PROVIDER.signature_verification_algorithms);
             verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, algorithms.all)?;
         } else if !pem::fields(own).is_ok_and(|fields| fields.validity().is_valid()) {
             return Err(CertificateError::Expired.into());
@@ -97,10 +101,14 @@ impl ServerCertVerifier for Trust {
 /// Returns true if the server has rejected this client's certificate. In TLS 1.3 a client learns that only after it has sent its request,
 /// which the server never reads.
 pub(crate) fn is_certificate_rejected(error: &(dyn std::error::Error + 'static)) -> bool {
-    use rustls::AlertDescription::{BadCertificate, CertificateExpired, CertificateRequired, CertificateUnknown, UnknownCA};
+    use rustls::AlertDescription::{
+        BadCertificate, CertificateExpired, CertificateRequired, CertificateUnknown, UnknownCA,
+    };
     let inner = error.downcast_ref::<std::io::Error>().and_then(|error| error.get_ref()?.downcast_ref());
     matches!(
         inner,
-        Some(Error::AlertReceived(BadCertificate | CertificateExpired | CertificateRequired | CertificateUnknown | UnknownCA))
+        Some(Error::AlertReceived(
+            BadCertificate | CertificateExpired | CertificateRequired | CertificateUnknown | UnknownCA
+        ))
     )
 }

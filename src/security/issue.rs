@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyPair, KeyUsagePurpose,
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -45,10 +45,13 @@ impl Holder {
     /// Takes `NAME`, or `NAME=HOST,HOST`. The name counts as a host too.
     pub(crate) fn node(text: &str) -> Result<Holder, String> {
         let (name, others) = text.split_once('=').unwrap_or((text, ""));
-        let given = others.split(',').chain([name]).chain(LOOPBACK).map(str::trim).filter(|host| !host.is_empty());
+        let given =
+            others.split(',').chain([name]).chain(LOOPBACK).map(str::trim).filter(|host| !host.is_empty());
         let host = |host: &str| match host.trim_matches(['[', ']']).parse::<IpAddr>() {
             Ok(address) => Ok(address.to_string()),
-            Err(_) if ServerName::try_from(host.trim_start_matches("*.")).is_ok() => Ok(host.to_ascii_lowercase()),
+            Err(_) if ServerName::try_from(host.trim_start_matches("*.")).is_ok() => {
+                Ok(host.to_ascii_lowercase())
+            }
             Err(_) => Err(format!("{host:?} is no host name or address: write it without scheme and port")),
         };
         let mut hosts = given.map(host).collect::<Result<Vec<_>, _>>()?;
@@ -61,7 +64,10 @@ impl Holder {
     pub(crate) fn client(name: &str) -> Result<Holder, String> {
         let name = name.trim();
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-@".contains(c);
-        if !name.starts_with(|c: char| c.is_ascii_alphanumeric()) || !name.chars().all(is_plain) || CAS.contains(&name) {
+        if !name.starts_with(|c: char| c.is_ascii_alphanumeric())
+            || !name.chars().all(is_plain)
+            || CAS.contains(&name)
+        {
             return Err("a name is letters, digits and ._-@, and neither ca nor client-ca".into());
         }
         Ok(Holder { name: name.to_owned(), hosts: Vec::new() })
@@ -110,10 +116,12 @@ impl CertificateDirectory {
     /// The CA that signs, with its certificate in PEM.
     fn signer(&self, ca: &str) -> Result<(Issuer<'static, KeyPair>, String), String> {
         let (listed, key_file) = (self.read(ca, "pem")?, self.read(ca, "key")?);
-        let key = KeyPair::from_pem(&key_file.text).map_err(|_| key_file.wrong("it has no unencrypted key in PEM"))?;
+        let key = KeyPair::from_pem(&key_file.text)
+            .map_err(|_| key_file.wrong("it has no unencrypted key in PEM"))?;
         let has_key = |text: &&str| {
             CertificateDer::from_pem_slice(text.as_bytes()).is_ok_and(|der| {
-                pem::fields(&der).is_ok_and(|fields| fields.public_key().subject_public_key.data == key.public_key_raw())
+                pem::fields(&der)
+                    .is_ok_and(|fields| fields.public_key().subject_public_key.data == key.public_key_raw())
             })
         };
         let own = listed.text.split_inclusive(PEM_END).find(has_key);
@@ -142,8 +150,12 @@ impl CertificateDirectory {
         for holder in self.holders()? {
             let own = pem::certificates(&self.read(&holder.name, "pem")?)?.remove(0);
             let ca = CertificateDer::from_pem_slice(self.signer(holder.ca())?.1.as_bytes());
-            if pem::fields(&own)?.issuer() != pem::fields(&ca.map_err(|error| error.to_string())?)?.subject() {
-                return Err(format!("{}.pem is from an old CA: nothing was dropped; run --renew first", holder.name));
+            if pem::fields(&own)?.issuer() != pem::fields(&ca.map_err(|error| error.to_string())?)?.subject()
+            {
+                return Err(format!(
+                    "{}.pem is from an old CA: nothing was dropped; run --renew first",
+                    holder.name
+                ));
             }
         }
         for ca in CAS {
@@ -156,7 +168,8 @@ impl CertificateDirectory {
 
     /// Those who have a certificate and a key here.
     pub(crate) fn holders(&self) -> Result<Vec<Holder>, String> {
-        let entries = fs::read_dir(&self.path).map_err(|error| format!("{}: {error}", self.path.display()))?;
+        let entries =
+            fs::read_dir(&self.path).map_err(|error| format!("{}: {error}", self.path.display()))?;
         let mut names: Vec<String> = (entries.flatten())
             .filter_map(|entry| Some(entry.file_name().to_str()?.strip_suffix(".key")?.to_owned()))
             .filter(|name| !CAS.contains(&name.as_str()) && self.has(name))
@@ -171,11 +184,14 @@ impl CertificateDirectory {
         let host = |name: &GeneralName<'_>| match *name {
             GeneralName::DNSName(host) => Some(host.to_owned()),
             GeneralName::IPAddress(&[a, b, c, d]) => Some(IpAddr::from([a, b, c, d]).to_string()),
-            GeneralName::IPAddress(bytes) => Some(IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?).to_string()),
+            GeneralName::IPAddress(bytes) => {
+                Some(IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?).to_string())
+            }
             _ => None,
         };
         let names = fields.subject_alternative_name().ok().flatten();
-        let mut hosts: Vec<String> = names.iter().flat_map(|names| &names.value.general_names).filter_map(host).collect();
+        let mut hosts: Vec<String> =
+            names.iter().flat_map(|names| &names.value.general_names).filter_map(host).collect();
         hosts.sort();
         Ok(Holder { name: name.to_owned(), hosts })
     }
@@ -206,15 +222,19 @@ impl CertificateDirectory {
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        params.extended_key_usages.extend((!holder.hosts.is_empty()).then_some(ExtendedKeyUsagePurpose::ServerAuth));
+        params
+            .extended_key_usages
+            .extend((!holder.hosts.is_empty()).then_some(ExtendedKeyUsagePurpose::ServerAuth));
         let key = KeyPair::generate().map_err(|error| error.to_string())?;
-        let certificate = params.signed_by(&key, &self.signer(holder.ca())?.0).map_err(|error| error.to_string())?;
+        let certificate =
+            params.signed_by(&key, &self.signer(holder.ca())?.0).map_err(|error| error.to_string())?;
         self.write(&holder.name, &certificate.pem(), Some(&key))
     }
 }
 
 fn params(name: &str, hosts: Vec<String>, days: u64) -> Result<CertificateParams, String> {
-    let (mut params, now) = (CertificateParams::new(hosts).map_err(|error| error.to_string())?, SystemTime::now());
+    let (mut params, now) =
+        (CertificateParams::new(hosts).map_err(|error| error.to_string())?, SystemTime::now());
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     params.not_before = (now - CLOCK_MARGIN).into();

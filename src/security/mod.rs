@@ -133,7 +133,9 @@ impl Security {
                     files.refresh(|new| peers.iter().try_for_each(|peers| check_separate(new, &peers.get())));
                 }
                 if let Some(files) = peers {
-                    files.refresh(|new| clients.iter().try_for_each(|clients| check_separate(&clients.get(), new)));
+                    files.refresh(|new| {
+                        clients.iter().try_for_each(|clients| check_separate(&clients.get(), new))
+                    });
                 }
                 tokens.iter().for_each(|file| file.refresh(|_| Ok(())));
             });
@@ -184,7 +186,8 @@ impl Security {
 
     /// Returns true if the next request to this peer is to use TLS.
     pub(crate) fn tries_tls(&self, peer: &str) -> bool {
-        self.0.peers.is_some() && self.0.plain_peers.lock().get(peer).is_none_or(|at| at.elapsed() >= PLAIN_TIME)
+        self.0.peers.is_some()
+            && self.0.plain_peers.lock().get(peer).is_none_or(|at| at.elapsed() >= PLAIN_TIME)
     }
 
     /// Records that TLS with this peer has failed. Returns true if it may get plain requests instead.
@@ -224,11 +227,15 @@ impl Security {
     /// What anybody on the network could do to this node, in a sentence.
     pub(crate) fn exposure(&self) -> Option<String> {
         let risks = [
-            (self.authenticates_clients(), "anybody who reaches it can read and delete every key (set AUTH_FILE)"),
+            (
+                self.authenticates_clients(),
+                "anybody who reaches it can read and delete every key (set AUTH_FILE)",
+            ),
             (self.serves_https(), "clients talk to it in clear text (set TLS_CERT)"),
             (self.requires_peer_tls(), "nodes may talk in clear text (set PEER_TLS_CERT)"),
         ];
-        let open: Vec<&str> = risks.iter().filter(|(is_closed, _)| !is_closed).map(|(_, risk)| *risk).collect();
+        let open: Vec<&str> =
+            risks.iter().filter(|(is_closed, _)| !is_closed).map(|(_, risk)| *risk).collect();
         (!open.is_empty()).then(|| format!("this node listens beyond loopback, and {}", open.join("; ")))
     }
 }

@@ -92,13 +92,18 @@ impl Identity {
         let chain = certificates(cert)?;
         let lifetimes = lifetimes(cert, &chain)?;
         if chain.first().is_some_and(|own| fields(own).is_ok_and(|fields| fields.version().0 < 2)) {
-            return Err(cert.wrong("it is X.509 version 1: issue it with a subjectAltName, which makes it version 3"));
+            return Err(
+                cert.wrong("it is X.509 version 1: issue it with a subjectAltName, which makes it version 3")
+            );
         }
         let private = PrivateKeyDer::from_pem_slice(key.text.as_bytes());
         if key.text.contains("ENCRYPTED PRIVATE KEY") || key.text.contains("Proc-Type: 4,ENCRYPTED") {
-            return Err(key.wrong("the key is encrypted: `openssl pkey -in KEY -out NEW` removes the passphrase"));
+            return Err(
+                key.wrong("the key is encrypted: `openssl pkey -in KEY -out NEW` removes the passphrase")
+            );
         }
-        let private = private.map_err(|_| key.wrong("it has no whole private key in PEM (PKCS#8, PKCS#1 or SEC1)"))?;
+        let private =
+            private.map_err(|_| key.wrong("it has no whole private key in PEM (PKCS#8, PKCS#1 or SEC1)"))?;
         let certified = CertifiedKey::from_der(chain, private, &PROVIDER).map_err(|error| match error {
             Error::InconsistentKeys(_) => key.wrong(format!(
                 "the key does not match the first certificate in {}",
@@ -121,7 +126,9 @@ impl Identity {
     pub(super) fn check_time(&self, cert: &File) -> Result<(), String> {
         match now() {
             now if now > self.expiry.at => Err(cert.wrong("the certificate has expired")),
-            now if now < self.valid_from => Err(cert.wrong("the certificate is not valid yet: check the clock")),
+            now if now < self.valid_from => {
+                Err(cert.wrong("the certificate is not valid yet: check the clock"))
+            }
             _ => Ok(()),
         }
     }

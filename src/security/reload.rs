@@ -86,7 +86,8 @@ impl<T> Reloaded<T> {
     /// Reads the files, and applies or reports a change. `check` judges a new value beside other files. Blocks.
     pub(super) fn refresh(&self, check: impl FnOnce(&T) -> Result<(), String>) {
         let readings = &mut *self.readings.lock();
-        let read: Result<Vec<File>, String> = readings.in_force.iter().map(|file| File::read(&file.source)).collect();
+        let read: Result<Vec<File>, String> =
+            readings.in_force.iter().map(|file| File::read(&file.source)).collect();
         if std::mem::replace(&mut readings.last, read.clone()) != read {
             return;
         }
@@ -97,7 +98,10 @@ impl<T> Reloaded<T> {
                 *self.current.write() = value;
                 self.generation.fetch_add(1, Ordering::Release);
                 let changed = files.iter().filter(|file| !readings.in_force.contains(file));
-                tracing::info!("reloaded {}", Vec::from_iter(changed.map(|file| file.source.name)).join(" and "));
+                tracing::info!(
+                    "reloaded {}",
+                    Vec::from_iter(changed.map(|file| file.source.name)).join(" and ")
+                );
                 readings.in_force = files;
             }
             Ok(())

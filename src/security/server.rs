@@ -24,8 +24,13 @@ pub(super) struct Incoming {
 }
 
 impl Incoming {
-    fn new(identity: &Identity, roots: Option<Arc<RootCertStore>>, protocols: &[&[u8]]) -> Result<Incoming, String> {
-        let verifier = roots.map(|roots| WebPkiClientVerifier::builder_with_provider(roots, PROVIDER.clone()).build());
+    fn new(
+        identity: &Identity,
+        roots: Option<Arc<RootCertStore>>,
+        protocols: &[&[u8]],
+    ) -> Result<Incoming, String> {
+        let verifier =
+            roots.map(|roots| WebPkiClientVerifier::builder_with_provider(roots, PROVIDER.clone()).build());
         let verifier = verifier.transpose().map_err(|error| error.to_string())?;
         let mut config = ServerConfig::builder_with_provider(PROVIDER.clone())
             .with_safe_default_protocol_versions()
@@ -41,7 +46,8 @@ impl Incoming {
 
     /// Succeeds if certificates are asked for, and this chain was a good one at Unix time `at`.
     pub(super) fn verify(&self, chain: &[CertificateDer<'_>], at: i64) -> Result<(), String> {
-        let (verifier, (own, rest)) = self.verifier.as_ref().zip(chain.split_first()).ok_or("no certificate")?;
+        let (verifier, (own, rest)) =
+            self.verifier.as_ref().zip(chain.split_first()).ok_or("no certificate")?;
         let at = UnixTime::since_unix_epoch(Duration::from_secs(at.try_into().unwrap_or_default()));
         verifier.verify_client_cert(own, rest, at).map(drop).map_err(|error| error.to_string())
     }
@@ -51,7 +57,9 @@ impl Incoming {
 fn identity(cert: &File, key: &File, old: Option<&Identity>) -> Result<Identity, String> {
     let identity = Identity::parse(cert, key)?;
     match identity.check_time(cert) {
-        Err(problem) if old.is_some_and(|old| old.certified.cert != identity.certified.cert) => return Err(problem),
+        Err(problem) if old.is_some_and(|old| old.certified.cert != identity.certified.cert) => {
+            return Err(problem);
+        }
         Err(problem) if old.is_none() => tracing::warn!("{problem}"),
         _ => {}
     }
@@ -71,7 +79,11 @@ impl ForClients {
         let identity = identity(cert, key, old.map(|old| &old.identity))?;
         let (roots, ca_expiry) = ca.first().map(pem::roots).transpose()?.unzip();
         let incoming = Incoming::new(&identity, roots, &[b"http/1.1", b"http/1.0"])?;
-        Ok(ForClients { incoming, expiries: [identity.expiry.clone()].into_iter().chain(ca_expiry).collect(), identity })
+        Ok(ForClients {
+            incoming,
+            expiries: [identity.expiry.clone()].into_iter().chain(ca_expiry).collect(),
+            identity,
+        })
     }
 }
 
@@ -85,8 +97,11 @@ pub(super) struct ForPeers {
 
 impl ForPeers {
     pub(super) fn parse(files: &[File], old: Option<&ForPeers>) -> Result<ForPeers, String> {
-        let [cert, key, ca] = files else { return Err("PEER_TLS_CERT needs PEER_TLS_KEY and PEER_TLS_CA".into()) };
-        let (identity, (roots, ca_expiry)) = (identity(cert, key, old.map(|old| &old.identity))?, pem::roots(ca)?);
+        let [cert, key, ca] = files else {
+            return Err("PEER_TLS_CERT needs PEER_TLS_KEY and PEER_TLS_CA".into());
+        };
+        let (identity, (roots, ca_expiry)) =
+            (identity(cert, key, old.map(|old| &old.identity))?, pem::roots(ca)?);
         let incoming = Incoming::new(&identity, Some(roots.clone()), &[PEER_PROTOCOL])?;
         let chain = &identity.certified.cert;
         let usable = match chain.first().is_some_and(pem::is_for_servers) {

@@ -80,9 +80,12 @@ impl Record {
 
     fn check(&self) -> Result<(), String> {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-@".contains(c);
-        let is_reserved = |prefix: &&String| RESERVED.starts_with(prefix.as_str()) || prefix.starts_with(RESERVED);
+        let is_reserved =
+            |prefix: &&String| RESERVED.starts_with(prefix.as_str()) || prefix.starts_with(RESERVED);
         Err(match self.prefixes.iter().find(is_reserved) {
-            _ if self.format != FORMAT => format!("its format is {}, and this version reads {FORMAT}", self.format),
+            _ if self.format != FORMAT => {
+                format!("its format is {}, and this version reads {FORMAT}", self.format)
+            }
             _ if !(1..=NAME_CHARS_MAX).contains(&self.name.len()) || !self.name.chars().all(is_plain) => {
                 format!("a name is 1 to {NAME_CHARS_MAX} letters, digits and ._-@")
             }
@@ -92,7 +95,9 @@ impl Record {
                 "an admin can take backups of all keys, so it has no prefixes".into()
             }
             Some(prefix) if prefix.is_empty() => "a prefix is empty: for all keys, give none".into(),
-            Some(prefix) => format!("the prefix {prefix:?} overlaps {RESERVED}, where the nodes keep their own records"),
+            Some(prefix) => {
+                format!("the prefix {prefix:?} overlaps {RESERVED}, where the nodes keep their own records")
+            }
             None => return Ok(()),
         })
     }
@@ -107,7 +112,8 @@ impl Record {
 /// The lines of a file, each with its record.
 fn lines(file: &File) -> Result<Vec<(String, Option<Record>)>, String> {
     let line = |(number, text): (usize, &str)| {
-        let record = Record::parse(text).map_err(|problem| file.wrong(format!("line {number}: {problem}")))?;
+        let record =
+            Record::parse(text).map_err(|problem| file.wrong(format!("line {number}: {problem}")))?;
         Ok((text.to_owned(), record))
     };
     (1..).zip(file.text.lines()).map(line).collect()
@@ -164,7 +170,8 @@ impl Tokens {
         for file in files {
             for record in lines(file)?.into_iter().filter_map(|(_, record)| record) {
                 let (digest, name) = (record.digest().unwrap_or_default(), record.name.clone());
-                let kept = old.and_then(|old| old.0.get(&digest)).filter(|kept| kept.0.record == record).cloned();
+                let kept =
+                    old.and_then(|old| old.0.get(&digest)).filter(|kept| kept.0.record == record).cloned();
                 let new = || Arc::new(Listed(Arc::new(Grant { record, revoked: SetOnce::new() })));
                 if tokens.insert(digest, kept.unwrap_or_else(new)).is_some() {
                     return Err(file.wrong(format!("the token of {name} is listed twice")));
@@ -189,7 +196,8 @@ pub(crate) struct TokenFile {
 impl TokenFile {
     /// A missing file is an empty one if it `may_be_new`. Blocks.
     pub(crate) fn open(path: &Path, may_be_new: bool) -> Result<TokenFile, String> {
-        let (source, lock) = (Source { name: "the token file", path: path.to_owned() }, save::lock_beside(path)?);
+        let (source, lock) =
+            (Source { name: "the token file", path: path.to_owned() }, save::lock_beside(path)?);
         let lines = if may_be_new && !path.exists() { Vec::new() } else { lines(&File::read(&source)?)? };
         Ok(TokenFile { source, lines, _lock: lock })
     }
@@ -202,7 +210,13 @@ impl TokenFile {
     /// Adds a new token, and returns it.
     pub(crate) fn add(&mut self, name: &str, role: Role, prefixes: Vec<String>) -> Result<String, String> {
         let token = format!("qt_{}", random_hex(32)?);
-        let record = Record { format: FORMAT, name: name.into(), role, prefixes, sha256: hex(&Sha256::digest(&token)) };
+        let record = Record {
+            format: FORMAT,
+            name: name.into(),
+            role,
+            prefixes,
+            sha256: hex(&Sha256::digest(&token)),
+        };
         record.check()?;
         self.lines.push((serde_json::to_string(&record).map_err(|error| error.to_string())?, Some(record)));
         Ok(token)
@@ -212,7 +226,9 @@ impl TokenFile {
     pub(crate) fn revoke(&mut self, name: &str, keeps_newest: bool) -> usize {
         let kept = self.records().rfind(|record| keeps_newest && record.name == name).cloned();
         let before = self.lines.len();
-        self.lines.retain(|(_, record)| *record == kept || record.as_ref().is_none_or(|record| record.name != name));
+        self.lines.retain(|(_, record)| {
+            *record == kept || record.as_ref().is_none_or(|record| record.name != name)
+        });
         before - self.lines.len()
     }
 

@@ -5,7 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use reqwest::{Client, RequestBuilder, Response};
 
-use super::client::{CONNECT_TIMEOUT, Credentials, HttpResponse, RequestError, builder, chain, is_unsent, with_query};
+use super::client::{
+    CONNECT_TIMEOUT, Credentials, HttpResponse, RequestError, builder, chain, is_unsent, with_query,
+};
 
 /// An answer that is being read.
 pub(crate) struct Download(pub(super) Response);

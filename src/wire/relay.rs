@@ -33,7 +33,8 @@ pub(crate) struct Relay {
 impl Relay {
     /// For a node with this `CLUSTER_TOKEN`.
     pub(crate) fn new(security: Security, token: Option<&str>) -> Relay {
-        let mut proof = token.and_then(|token| token.try_into().ok()).unwrap_or(HeaderValue::from_static("-"));
+        let mut proof =
+            token.and_then(|token| token.try_into().ok()).unwrap_or(HeaderValue::from_static("-"));
         proof.set_sensitive(true);
         Relay { security, proof }
     }
@@ -47,7 +48,8 @@ impl Relay {
     ) -> Result<Downloaded, RequestError> {
         let mut headers = HeaderMap::from_iter(authorization.map(|value| (AUTHORIZATION, value.clone())));
         headers.insert(RELAYED, HeaderValue::from_static("1"));
-        Downloaded::of(self.send(Method::GET, (node, target), headers, Bytes::new(), idle_timeout).await?).await
+        Downloaded::of(self.send(Method::GET, (node, target), headers, Bytes::new(), idle_timeout).await?)
+            .await
     }
 
     /// Sends a client's request on with these headers, once. The connection is new, so an error tells for certain whether it may have

@@ -87,7 +87,19 @@ const NARROW: &[(&str, &[&str])] = &[
     ("replication::history", &["store"]),
     (
         "http",
-        &["replication", "store", "wire", "config", "tasks", "observe", "mode", "address", "net", "security", "http"],
+        &[
+            "replication",
+            "store",
+            "wire",
+            "config",
+            "tasks",
+            "observe",
+            "mode",
+            "address",
+            "net",
+            "security",
+            "http",
+        ],
     ),
 ];
 
@@ -139,7 +151,15 @@ const HOMES: &[(&str, &[&str])] = &[
     ("humantime", &["bench::machine", "node::backups"]),
     ("strsim", &["config::unknown"]),
     ("tracing_subscriber", &["cli::logging"]),
-    ("tempfile", &["cli::commands::backup", "cli::commands::cluster", "replication::raft::internals", "security::save"]),
+    (
+        "tempfile",
+        &[
+            "cli::commands::backup",
+            "cli::commands::cluster",
+            "replication::raft::internals",
+            "security::save",
+        ],
+    ),
     (
         "rustix",
         &[

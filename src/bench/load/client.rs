@@ -70,7 +70,10 @@ impl Client {
                 stream.set_nodelay(true)?;
                 registry.register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
                 let Some((ClientTls(config), name)) = self.tls.clone() else { return Ok(Box::new(stream)) };
-                Ok(Box::new(StreamOwned::new(ClientConnection::new(config, name).map_err(io::Error::other)?, stream)))
+                Ok(Box::new(StreamOwned::new(
+                    ClientConnection::new(config, name).map_err(io::Error::other)?,
+                    stream,
+                )))
             };
             self.stream = Some(connect().map_err(|error| self.lost(&error))?);
         }
@@ -88,7 +91,9 @@ impl Client {
         }
         // TLS may have taken bytes that the system has not.
         match self.stream.as_mut().map(Write::flush) {
-            Some(Err(error)) if self.pending.is_some() && error.kind() != ErrorKind::WouldBlock => Err(self.lost(&error)),
+            Some(Err(error)) if self.pending.is_some() && error.kind() != ErrorKind::WouldBlock => {
+                Err(self.lost(&error))
+            }
             _ => Ok(()),
         }
     }
@@ -130,7 +135,9 @@ impl Client {
                 Ok(count) => count,
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 // What was read may have completed a handshake.
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return self.send_rest().err().map(Err),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    return self.send_rest().err().map(Err);
+                }
                 Err(error) => return Some(Err(self.lost(&error))),
             };
             if self.pending.is_none() {

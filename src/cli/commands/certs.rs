@@ -11,8 +11,10 @@ use crate::security::{CertificateDirectory, DAYS_DEFAULT, Holder};
 /// Arguments of `certs`.
 #[derive(Args)]
 #[command(group(ArgGroup::new("work").required(true).multiple(true).args(["nodes", "clients", "renew", "new_ca", "drop_old_ca"])))]
-#[command(after_help = "A node uses NAME.pem and NAME.key as TLS_CERT and TLS_KEY, and as PEER_TLS_CERT and PEER_TLS_KEY. ca.pem is its \
-    PEER_TLS_CA and the --ca of clients, and client-ca.pem its TLS_CLIENT_CA. No node needs the keys of the CAs.")]
+#[command(
+    after_help = "A node uses NAME.pem and NAME.key as TLS_CERT and TLS_KEY, and as PEER_TLS_CERT and PEER_TLS_KEY. ca.pem is its \
+    PEER_TLS_CA and the --ca of clients, and client-ca.pem its TLS_CLIENT_CA. No node needs the keys of the CAs."
+)]
 pub(crate) struct CertsArgs {
     /// A node. Its certificate is valid for its name, these hosts and addresses, and loopback. One that is there and fits is kept
     #[arg(value_name = "NAME[=HOST,…]", value_parser = Holder::node)]
@@ -39,7 +41,10 @@ pub(crate) struct CertsArgs {
 
 pub(crate) fn certs(args: &CertsArgs) -> Result<(), CliError> {
     if args.nodes.is_empty() && args.clients.is_empty() && !args.dir.is_dir() {
-        return Err(CliError::Usage(format!("there is no directory {}: --dir names another", args.dir.display())));
+        return Err(CliError::Usage(format!(
+            "there is no directory {}: --dir names another",
+            args.dir.display()
+        )));
     }
     let mut directory = CertificateDirectory::open(&args.dir).map_err(CliError::Failed)?;
     let done = change(args, &mut directory).map_err(CliError::Failed);

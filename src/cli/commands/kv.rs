@@ -10,9 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::cli::output::{emit, remark, shell_word, shown_json, shown_key};
-use crate::cli::target::{
-    Effect, NodeRequest, QueryParams, Target, is_success, not_understood, refused,
-};
+use crate::cli::target::{Effect, NodeRequest, QueryParams, Target, is_success, not_understood, refused};
 use crate::cli::{CliError, value};
 use crate::input::QuorumSize;
 use crate::mode::Durability;

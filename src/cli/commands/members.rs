@@ -137,7 +137,8 @@ impl MemberChange {
 
     /// The members as one of the nodes knows them now. While they change, no answer is no reason to give up.
     async fn look(&self) -> Option<Vec<MemberFields>> {
-        let client = HttpClient::with(self.timeout.min(POLL_TIMEOUT), self.target.credentials().ok()?).ok()?;
+        let client =
+            HttpClient::with(self.timeout.min(POLL_TIMEOUT), self.target.credentials().ok()?).ok()?;
         for url in &self.target.urls {
             if let Ok(answer) = NodeRequest::get("/cluster/members").send(&client, url).await
                 && let Ok(Members { members }) = serde_json::from_slice(&answer.body)

@@ -111,7 +111,10 @@ pub(crate) async fn promote(mut args: PromoteArgs) -> Result<(), CliError> {
     if let Some(Protection { expires_in_days, tokens }) = &health.security {
         let mut needed = expires_in_days.keys().map(String::as_str).chain(tokens.then_some("AUTH_FILE"));
         if let Some(missing) = needed.find(|name| env_value(name).is_none()) {
-            let message = format!("the follower has {}, and the new leader would lack it: set it; nothing was started", printable(missing));
+            let message = format!(
+                "the follower has {}, and the new leader would lack it: set it; nothing was started",
+                printable(missing)
+            );
             return Err(CliError::Usage(message));
         }
     }
@@ -121,7 +124,8 @@ pub(crate) async fn promote(mut args: PromoteArgs) -> Result<(), CliError> {
         serve.env_remove(name);
     }
     // Without AUTH_FILE, the only token there is, is the cluster's.
-    let token = args.target.identity.token.filter(|_| !health.security.is_some_and(|security| security.tokens));
+    let token =
+        args.target.identity.token.filter(|_| !health.security.is_some_and(|security| security.tokens));
     let error = serve.arg("serve").envs(settings).envs(token.map(|token| ("CLUSTER_TOKEN", token))).exec();
     Err(CliError::Failed(format!("cannot start the leader: {error}")))
 }

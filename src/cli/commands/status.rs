@@ -11,7 +11,8 @@ use serde::Deserialize;
 
 use crate::cli::output::{printable, table};
 use crate::cli::target::{
-    BaseUrl, Effect, NodeRequest, QueryParams, Target, as_line, check_details, is_success, not_understood, refused,
+    BaseUrl, Effect, NodeRequest, QueryParams, Target, as_line, check_details, is_success, not_understood,
+    refused,
 };
 use crate::cli::{CliError, print};
 use crate::wire::{HttpClient, HttpResponse};

@@ -59,11 +59,15 @@ pub(crate) fn token(TokenArgs { action, file }: TokenArgs) -> Result<(), CliErro
     let mut file = TokenFile::open(&path, may_be_new).map_err(CliError::Usage)?;
     let newest = |name: &str| {
         let found = file.records().rfind(|record| record.name == name).cloned();
-        found.ok_or_else(|| CliError::NoSuchKey(format!("{} has no token named {}", path.display(), shown_key(name))))
+        found.ok_or_else(|| {
+            CliError::NoSuchKey(format!("{} has no token named {}", path.display(), shown_key(name)))
+        })
     };
     let (name, role, prefixes) = match action {
         Action::New { name, .. } if newest(&name).is_ok() => {
-            return Err(CliError::ConditionFailed(format!("{name} has a token already: rotate or revoke that one")));
+            return Err(CliError::ConditionFailed(format!(
+                "{name} has a token already: rotate or revoke that one"
+            )));
         }
         Action::New { name, role, prefixes } => (name, role, prefixes),
         Action::Rotate { name } => newest(&name).map(|record| (record.name, record.role, record.prefixes))?,
@@ -80,7 +84,10 @@ pub(crate) fn token(TokenArgs { action, file }: TokenArgs) -> Result<(), CliErro
     };
     let token = file.add(&name, role, prefixes).map_err(CliError::Usage)?;
     file.save().map_err(CliError::Failed)?;
-    remark(&format!("added {name}; nodes that read {} accept it within a second. It is not shown again", path.display()));
+    remark(&format!(
+        "added {name}; nodes that read {} accept it within a second. It is not shown again",
+        path.display()
+    ));
     print(&format!("{token}\n"))
 }
 
@@ -88,7 +95,11 @@ fn list(file: &TokenFile) -> String {
     let mut rows = vec![["NAME", "ROLE", "PREFIXES"].map(String::from)];
     rows.extend(file.records().map(|record| {
         let prefixes = Vec::from_iter(record.prefixes.iter().map(|prefix| shown_key(prefix))).join(" ");
-        [record.name.clone(), record.role.to_string(), if prefixes.is_empty() { "(all keys)".into() } else { prefixes }]
+        [
+            record.name.clone(),
+            record.role.to_string(),
+            if prefixes.is_empty() { "(all keys)".into() } else { prefixes },
+        ]
     }));
     table(&rows)
 }

@@ -68,8 +68,7 @@ mod tests {
         ] {
             assert_eq!(BaseUrl::parse(text).unwrap().as_str(), expected);
         }
-        for wrong in ["", "/a/b", "http:///a/b", "ftp://a/b", "a:1/b?c", "a:1/b#c", "u:p@a:1/b", "a:1/b c"]
-        {
+        for wrong in ["", "/a/b", "http:///a/b", "ftp://a/b", "a:1/b?c", "a:1/b#c", "u:p@a:1/b", "a:1/b c"] {
             assert!(BaseUrl::parse(wrong).is_err(), "{wrong} was accepted");
         }
     }

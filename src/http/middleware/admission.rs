@@ -75,7 +75,8 @@ fn log_failure(
 ) {
     let Some(LoggedError { error, reason, message }) = response.extensions().get() else { return };
     // That of a malformed request may quote its body.
-    let message = if *error == "invalid_request" && from != Principal::Peer { "see the response" } else { message };
+    let message =
+        if *error == "invalid_request" && from != Principal::Peer { "see the response" } else { message };
     let (status, trace_id) = (response.status().as_u16(), trace.map(TraceContext::id));
     tracing::debug!(%method, route, status, error, reason, ?from, trace_id, "request failed: {message}");
 }

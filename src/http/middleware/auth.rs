@@ -40,18 +40,40 @@ pub(crate) enum Principal {
 pub(crate) fn required(method: &Method, route: &str) -> Principal {
     let is_read = method == Method::GET || method == Method::HEAD;
     match route {
-        "/" | "/dashboard/{file}" | "/dashboard/{directory}/{file}" | "/openapi.json" | "/health" | "/ready" if is_read => {
+        "/"
+        | "/dashboard/{file}"
+        | "/dashboard/{directory}/{file}"
+        | "/openapi.json"
+        | "/health"
+        | "/ready"
+            if is_read =>
+        {
             Principal::Anybody
         }
-        "/read" | "/kv/{*key}" | "/data" | "/watch" | "/lease" | "/metrics" | "/api/status" | "/api/status/{node_id}"
-        | "/api/logs" | "/api/events" | "/api/load" | "/api/whoami" | "/predict" | "/predict/recommend" | "/predict/rows"
-        | "/faults" | "/config" | "/cluster/members"
+        "/read"
+        | "/kv/{*key}"
+        | "/data"
+        | "/watch"
+        | "/lease"
+        | "/metrics"
+        | "/api/status"
+        | "/api/status/{node_id}"
+        | "/api/logs"
+        | "/api/events"
+        | "/api/load"
+        | "/api/whoami"
+        | "/predict"
+        | "/predict/recommend"
+        | "/predict/rows"
+        | "/faults"
+        | "/config"
+        | "/cluster/members"
             if is_read =>
         {
             Principal::Client(Role::Read)
         }
-        "/write" | "/delete" | "/delete_prefix" | "/kv/{*key}" | "/lease" | "/lease/keep_alive" | "/lease/revoke"
-        | "/predict/probe" => Principal::Client(Role::Write),
+        "/write" | "/delete" | "/delete_prefix" | "/kv/{*key}" | "/lease" | "/lease/keep_alive"
+        | "/lease/revoke" | "/predict/probe" => Principal::Client(Role::Write),
         // Their bodies say whether they write.
         "/txn" | "/api/command" => Principal::Client(Role::Read),
         // The node that gets the request checks the token again, for its own route.
@@ -120,7 +142,10 @@ struct AuditLine {
 
 impl Drop for AuditLine {
     fn drop(&mut self) {
-        let (token, route) = (self.token.as_ref().map(|grant| &*grant.record.name), self.route.as_ref().map(MatchedPath::as_str));
+        let (token, route) = (
+            self.token.as_ref().map(|grant| &*grant.record.name),
+            self.route.as_ref().map(MatchedPath::as_str),
+        );
         let (method, from, status) = (&self.method, self.origin.address, self.status);
         if self.is_denied {
             tracing::warn!(target: AUDIT, token, %method, route, status, %from, "audit: denied");
@@ -138,7 +163,10 @@ async fn run_audited(
     next: Next,
 ) -> Response {
     let mut line = AuditLine {
-        token: judged.as_ref().map_or_else(|_| identify(api, request.headers()).ok(), |caller| Some(caller.clone())).and_then(|caller| caller.grant().cloned()),
+        token: judged
+            .as_ref()
+            .map_or_else(|_| identify(api, request.headers()).ok(), |caller| Some(caller.clone()))
+            .and_then(|caller| caller.grant().cloned()),
         method: request.method().clone(),
         route: request.extensions().get().cloned(),
         origin: origin_of(&request),
@@ -185,7 +213,11 @@ async fn until_revoked(api: &Api, caller: &Caller, request: Request, next: Next)
 fn judge(api: &Api, required: Principal, request: &Request) -> Result<Caller, ApiError> {
     let (headers, security) = (request.headers(), &api.security);
     let channel = || origin_of(request).channel;
-    let is_from_node = || headers.get(NODE_HEADER).is_some_and(|proof| check_node(api, channel(), Some(proof.as_bytes())).is_ok());
+    let is_from_node = || {
+        headers
+            .get(NODE_HEADER)
+            .is_some_and(|proof| check_node(api, channel(), Some(proof.as_bytes())).is_ok())
+    };
     let caller = match required {
         Principal::Peer => check_node(api, channel(), bearer(headers)).map(|()| Caller::Nobody)?,
         _ if security.serves_https() && channel() == Channel::Plain && !is_from_node() => {
@@ -196,13 +228,24 @@ fn judge(api: &Api, required: Principal, request: &Request) -> Result<Caller, Ap
             let message = "this node has no AUTH_FILE to check a relayed token with: give all nodes the same one; nothing was done";
             return Err(ApiError::new(Code::Forbidden, message));
         }
-        Principal::Operator if !security.has_tokens() => check_cluster_token(api, bearer(headers)).map(|()| Caller::Anybody)?,
+        Principal::Operator if !security.has_tokens() => {
+            check_cluster_token(api, bearer(headers)).map(|()| Caller::Anybody)?
+        }
         _ if !security.has_tokens() => Caller::Anybody,
         Principal::Anybody => identify(api, headers)?,
         // A follower asks for its leader's verdict in its own name.
-        _ if !headers.contains_key(AUTHORIZATION) && route_of(request) == Some("/api/status") && is_from_node() => Caller::Nobody,
-        Principal::Client(role) => identify(api, headers).and_then(|caller| caller.check_role(role).map(|()| caller))?,
-        Principal::Operator => identify(api, headers).and_then(|caller| caller.check_role(Role::Admin).map(|()| caller))?,
+        _ if !headers.contains_key(AUTHORIZATION)
+            && route_of(request) == Some("/api/status")
+            && is_from_node() =>
+        {
+            Caller::Nobody
+        }
+        Principal::Client(role) => {
+            identify(api, headers).and_then(|caller| caller.check_role(role).map(|()| caller))?
+        }
+        Principal::Operator => {
+            identify(api, headers).and_then(|caller| caller.check_role(Role::Admin).map(|()| caller))?
+        }
     };
     hosts::rejection(&api.allowed_hosts, headers).map_or(Ok(caller), Err)
 }
@@ -210,16 +253,21 @@ fn judge(api: &Api, required: Principal, request: &Request) -> Result<Caller, Ap
 /// The caller by `AUTH_FILE`. Fails for a token that is not valid.
 fn identify(api: &Api, headers: &HeaderMap) -> Result<Caller, ApiError> {
     let Some(token) = bearer(headers) else { return Ok(Caller::Nobody) };
-    let of_cluster = || api.cluster_token.as_deref().filter(|own| is_same(token, own)).map(|_| Grant::of_cluster());
+    let of_cluster =
+        || api.cluster_token.as_deref().filter(|own| is_same(token, own)).map(|_| Grant::of_cluster());
     let grant = api.security.grant(token).or_else(of_cluster);
-    grant.map(Caller::Holder).ok_or_else(|| ApiError::new(Code::Unauthorized, "the token is unknown, or was revoked"))
+    grant
+        .map(Caller::Holder)
+        .ok_or_else(|| ApiError::new(Code::Unauthorized, "the token is unknown, or was revoked"))
 }
 
 /// Succeeds if a request shows every credential that this node asks of other nodes.
 fn check_node(api: &Api, channel: Channel, token: Option<&[u8]>) -> Result<(), ApiError> {
     let problem = match channel {
         Channel::Peer => return check_cluster_token(api, token),
-        _ if api.security.requires_peer_tls() => "this node has PEER_TLS=require: give all nodes certificates of its PEER_TLS_CA",
+        _ if api.security.requires_peer_tls() => {
+            "this node has PEER_TLS=require: give all nodes certificates of its PEER_TLS_CA"
+        }
         _ if api.cluster_token.is_none() && api.security.authenticates_clients() => {
             "this node authenticates its clients, so nodes need a CLUSTER_TOKEN or PEER_TLS"
         }

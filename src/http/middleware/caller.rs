@@ -71,7 +71,10 @@ impl Caller {
     /// Fails unless it has at least this role.
     pub(crate) fn check_role(&self, needed: Role) -> Result<(), ApiError> {
         match self {
-            Caller::Nobody => Err(ApiError::new(Code::Unauthorized, "the token is missing: send `authorization: Bearer <token>`")),
+            Caller::Nobody => Err(ApiError::new(
+                Code::Unauthorized,
+                "the token is missing: send `authorization: Bearer <token>`",
+            )),
             Caller::Holder(grant) if grant.record.role < needed => {
                 Err(self.forbidden(&format!("has the role {}, and this needs {needed}", grant.record.role)))
             }
@@ -90,7 +93,8 @@ impl Caller {
         if self.sees(asked) {
             return Ok(asked.to_owned());
         }
-        let below = self.prefixes().into_iter().flatten().map(String::as_str).filter(|own| own.starts_with(asked));
+        let below =
+            self.prefixes().into_iter().flatten().map(String::as_str).filter(|own| own.starts_with(asked));
         let common = below.reduce(|one, other| {
             let same = one.chars().zip(other.chars()).take_while(|(a, b)| a == b);
             &one[..same.map(|(c, _)| c.len_utf8()).sum()]
@@ -114,11 +118,18 @@ impl Caller {
     /// A lease reaches its keys, so a token with prefixes may use only those that were granted to its name with the same prefixes.
     pub(crate) fn check_lease(&self, lease: LeaseId) -> Result<(), ApiError> {
         let is_own = || self.grant().is_some() && self.lease_number(lease.number()) == lease.number();
-        if !self.is_restricted() || is_own() { Ok(()) } else { Err(self.forbidden("may use only its own leases")) }
+        if !self.is_restricted() || is_own() {
+            Ok(())
+        } else {
+            Err(self.forbidden("may use only its own leases"))
+        }
     }
 
     fn outside(&self) -> ApiError {
-        self.forbidden(&format!("may use only keys that begin with one of {:?}", self.prefixes().unwrap_or_default()))
+        self.forbidden(&format!(
+            "may use only keys that begin with one of {:?}",
+            self.prefixes().unwrap_or_default()
+        ))
     }
 
     fn forbidden(&self, why: &str) -> ApiError {
@@ -151,6 +162,9 @@ mod tests {
         let (owner, ttl) = (holder("a", &["a/"]), Ttl::new(Duration::from_secs(9)).unwrap());
         let lease = LeaseId::new(ttl, owner.lease_number(u64::MAX));
         let callers = [owner, holder("a", &["b/"]), holder("b", &[]), holder("b", &["a/"]), Caller::Nobody];
-        assert_eq!(callers.map(|caller| caller.check_lease(lease).is_ok()), [true, false, true, false, false]);
+        assert_eq!(
+            callers.map(|caller| caller.check_lease(lease).is_ok()),
+            [true, false, true, false, false]
+        );
     }
 }

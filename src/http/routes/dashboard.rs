@@ -101,7 +101,10 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
     responses((status = 200, description = "A page for people", content_type = "text/html", body = String)))]
 pub(crate) async fn page(State(api): State<Arc<Api>>) -> Response {
     if api.caller().is_nobody() {
-        return file("text/html; charset=utf-8", Body::from(PAGE.replacen("dashboard/page.js", "dashboard/shell/login.js", 1)));
+        return file(
+            "text/html; charset=utf-8",
+            Body::from(PAGE.replacen("dashboard/page.js", "dashboard/shell/login.js", 1)),
+        );
     }
     let status = api.informed_status().await;
     let Writes { state, headline, detail, advice } = api.writes(&status);

@@ -109,8 +109,10 @@ async fn relay(
     // A probe waits for its write, and then as long again.
     let timeout =
         if is_read { api.limits.read_timeout } else { api.limits.write_timeout * 2 } + TIMEOUT_MARGIN;
-    let sent =
-        api.relay.pass_on(head.method, (&base, &target), only(&head.headers, &REQUEST_HEADERS), body, timeout).await;
+    let sent = api
+        .relay
+        .pass_on(head.method, (&base, &target), only(&head.headers, &REQUEST_HEADERS), body, timeout)
+        .await;
     let (status, headers, download) = sent.map_err(|error| match error {
         RequestError::NoResponse(cause) if !is_read => ApiError::new(
             Code::QuorumTimeout,

@@ -33,7 +33,10 @@ pub(crate) async fn compare(bytes: &[u8], piece_bytes: usize) -> usize {
     let router = Router::new().fallback(move |request| record(served, request));
     let Some(slot) = Places::new(1, Crowd::default()).take() else { unreachable!("one is free") };
     let connection = Connection::new(slot, &Crowd::default(), Duration::from_secs(60));
-    let responses = exchange(bytes, piece_bytes, |stream| connection.serve(stream, super::connection::Origin::UNKNOWN, router, pending())).await;
+    let responses = exchange(bytes, piece_bytes, |stream| {
+        connection.serve(stream, super::connection::Origin::UNKNOWN, router, pending())
+    })
+    .await;
     let mut statuses = responses.lines().filter(|line| line.starts_with("HTTP/1."));
     assert!(statuses.all(|line| ["100", "422"].contains(&&line[9..12])), "a bare status: {responses}");
 

@@ -42,7 +42,13 @@ const REPEAT_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Serves `router` on `listener` until `tasks` are told to stop: no more connections then, open requests are
 /// answered, and whoever joins the tasks decides how long that may take.
-pub(crate) async fn serve(listener: Listener, router: Router, limits: Limits, security: Security, tasks: Tasks) {
+pub(crate) async fn serve(
+    listener: Listener,
+    router: Router,
+    limits: Limits,
+    security: Security,
+    tasks: Tasks,
+) {
     let (crowd, mut pause) = (Crowd::default(), PAUSE_MIN);
     let places = Places::new(limits.max_connections, crowd.clone());
     let (mut full, mut failed) = (Repeated::default(), Repeated::default());
@@ -53,7 +59,10 @@ pub(crate) async fn serve(listener: Listener, router: Router, limits: Limits, se
                     pause = PAUSE_MIN;
                     let place = take(&places, &crowd, &mut full).await;
                     let connection = Connection::new(place, &crowd, limits.header_timeout);
-                    tasks.spawn("connection", connection.accept(accepted, security.clone(), router.clone(), tasks.stopping()));
+                    tasks.spawn(
+                        "connection",
+                        connection.accept(accepted, security.clone(), router.clone(), tasks.stopping()),
+                    );
                 }
                 Err(error) => {
                     if let Some(repeats) = failed.record(Instant::now()) {

@@ -70,7 +70,10 @@ impl LeaderView {
             false
         });
         if begins {
-            tasks.spawn_until_stopped("leader's status", update(self.0.clone(), relay.clone(), leader.to_owned()));
+            tasks.spawn_until_stopped(
+                "leader's status",
+                update(self.0.clone(), relay.clone(), leader.to_owned()),
+            );
         }
         // Otherwise a leader that hangs would delay every request.
         if !is_silent {
@@ -103,6 +106,11 @@ async fn update(view: Arc<watch::Sender<Fetched>>, relay: Relay, leader: String)
 }
 
 async fn fetch(relay: &Relay, leader: &str) -> Option<StatusFields> {
-    let Ok(Downloaded::Begun(response)) = relay.get((leader, "/api/status"), None, FETCH_TIMEOUT).await else { return None };
-    serde_json::from_slice(&response.bytes().await.ok()?).ok().filter(|status: &StatusFields| status.role == "leader")
+    let Ok(Downloaded::Begun(response)) = relay.get((leader, "/api/status"), None, FETCH_TIMEOUT).await
+    else {
+        return None;
+    };
+    serde_json::from_slice(&response.bytes().await.ok()?)
+        .ok()
+        .filter(|status: &StatusFields| status.role == "leader")
 }

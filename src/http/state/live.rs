@@ -29,7 +29,9 @@ pub(crate) type Restriction = Arc<dyn Fn(&Caller) -> Option<Bytes> + Send + Sync
 impl Published {
     /// The text for this reader.
     pub(crate) fn shown_to(self, caller: &Caller) -> Option<Bytes> {
-        self.restricted.filter(|_| caller.is_restricted()).map_or(Some(self.whole), |restricted| restricted(caller))
+        self.restricted
+            .filter(|_| caller.is_restricted())
+            .map_or(Some(self.whole), |restricted| restricted(caller))
     }
 }
 

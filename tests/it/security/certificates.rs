@@ -35,7 +35,8 @@ const OPENSSL: &str = r#"
 
 fn with_openssl(mode: &str) -> Secured {
     let secured = Secured::new(mode, &[]);
-    let made = Command::new("bash").args(["-ec", OPENSSL]).current_dir(secured.folder.path()).output().unwrap();
+    let made =
+        Command::new("bash").args(["-ec", OPENSSL]).current_dir(secured.folder.path()).output().unwrap();
     assert!(made.status.success(), "{made:?}");
     secured
 }
@@ -64,10 +65,18 @@ fn files_of_openssl_work_with_curl_and_the_commands() {
     for name in ["self", "pkcs1", "pkcs8", "sec1", "ed25519", "windows", "both"] {
         let url = serve(&mut secured, name);
         assert_eq!(run(&["health", "--url", &url, "--ca", &ca], &[]).0, 0, "{name}");
-        assert_eq!(run(&["health", "--url", &url], &[("SSL_CERT_FILE", &ca)]).0 == 0, name != "self", "the system's CAs, {name}");
+        assert_eq!(
+            run(&["health", "--url", &url], &[("SSL_CERT_FILE", &ca)]).0 == 0,
+            name != "self",
+            "the system's CAs, {name}"
+        );
         for version in ["1.2", "1.3"] {
             let mut curl = Command::new("curl");
-            let output = curl.env_clear().args(["--fail", "--tls-max", version, "--cacert", &ca, &format!("{url}/health")]).output().unwrap();
+            let output = curl
+                .env_clear()
+                .args(["--fail", "--tls-max", version, "--cacert", &ca, &format!("{url}/health")])
+                .output()
+                .unwrap();
             assert!(output.status.success(), "{name}: {output:?}");
         }
     }
@@ -131,13 +140,22 @@ fn a_client_needs_its_certificate_and_is_no_peer_with_it() {
     std::fs::write(secured.path("clients.pem"), read("client-ca.pem") + &read("self.pem")).unwrap();
     std::fs::write(secured.path("all.pem"), read("ca.pem") + &read("clients.pem")).unwrap();
     for nth in 0..3 {
-        secured.use_files(nth, &[CLIENT_FILES, PEER_FILES, &[("TLS_CLIENT_CA", "clients.pem"), ("PEER_TLS_CA", "all.pem")]].concat());
+        secured.use_files(
+            nth,
+            &[CLIENT_FILES, PEER_FILES, &[("TLS_CLIENT_CA", "clients.pem"), ("PEER_TLS_CA", "all.pem")]]
+                .concat(),
+        );
     }
     let directory = secured.folder.path().to_owned();
-    let caller = |own: Option<&str>, is_peer| Caller { tls: Some(tls(Path::new(&directory), own, is_peer)), token: Some(TOKEN.into()) };
+    let caller = |own: Option<&str>, is_peer| Caller {
+        tls: Some(tls(Path::new(&directory), own, is_peer)),
+        token: Some(TOKEN.into()),
+    };
     secured.root = caller(Some("client"), false);
     secured.start();
-    let status = |caller: Caller, request| caller.try_ask(secured.node(1).addr(), request, "{}").ok().map(|(status, _)| status);
+    let status = |caller: Caller, request| {
+        caller.try_ask(secured.node(1).addr(), request, "{}").ok().map(|(status, _)| status)
+    };
     for own in [None, Some("expired"), Some("node")] {
         assert_eq!(status(caller(own, false), "GET /health"), None, "{own:?} as a client");
     }
@@ -150,11 +168,20 @@ fn a_client_needs_its_certificate_and_is_no_peer_with_it() {
     assert_eq!(status(plain.clone(), "POST /heartbeat"), Some(401));
     assert_eq!(status(plain, "GET /data\nquorate-node: known-to-the-nodes-alone"), Some(400));
 
-    let [url, ca, cert, key] = [format!("https://{}", secured.node(1).addr()), secured.path("ca.pem"), secured.path("client.pem"), secured.path("client.key")];
+    let [url, ca, cert, key] = [
+        format!("https://{}", secured.node(1).addr()),
+        secured.path("ca.pem"),
+        secured.path("client.pem"),
+        secured.path("client.key"),
+    ];
     let (code, _, stderr) = run(&["get", "k", "--url", &url, "--ca", &ca], &[]);
     assert!(code == 7, "{code} {stderr}");
-    let (code, stdout, stderr) = run(&["status", "--url", &url, "--ca", &ca, "--cert", &cert, "--key", &key], &[]);
-    assert!(code == 0 && stdout.matches("https://").count() == 3 && !stdout.contains("no answer"), "{stdout}{stderr}");
+    let (code, stdout, stderr) =
+        run(&["status", "--url", &url, "--ca", &ca, "--cert", &cert, "--key", &key], &[]);
+    assert!(
+        code == 0 && stdout.matches("https://").count() == 3 && !stdout.contains("no answer"),
+        "{stdout}{stderr}"
+    );
 }
 
 #[tokio::test]
@@ -170,8 +197,13 @@ async fn stalled_handshakes_end_and_delay_only_their_own_address() {
         stalled.push(stream);
     }
     assert_eq!(secured.root.ask(secured.node(0), "GET /health", "").0, 200);
-    let is_open = |mut stream: &std::net::TcpStream| stream.read(&mut [0]).is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock);
-    assert!(stalled.iter().filter(|stream| is_open(stream)).count() > 512, "it was served only once they had ended");
+    let is_open = |mut stream: &std::net::TcpStream| {
+        stream.read(&mut [0]).is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
+    };
+    assert!(
+        stalled.iter().filter(|stream| is_open(stream)).count() > 512,
+        "it was served only once they had ended"
+    );
     stalled[0].set_nonblocking(false).unwrap();
     stalled[0].set_read_timeout(Some(TIME_LIMIT / 3)).unwrap();
     assert!(!is_open(&stalled[0]), "a handshake has all of HEADER_TIMEOUT");

@@ -81,7 +81,10 @@ impl Secured {
             for nth in 0..3 {
                 let health = caller.try_json(self.node(nth), "/health")?;
                 let followers = health["followers"].as_array().map_or(0, Vec::len);
-                if health["writes"]["state"] != "working" || health["role"] == "learner" || health["status"] != "healthy" {
+                if health["writes"]["state"] != "working"
+                    || health["role"] == "learner"
+                    || health["status"] != "healthy"
+                {
                     return Err(health.to_string());
                 }
                 leader = if health["role"] == "leader" && followers == 2 { Ok(nth) } else { leader };
@@ -106,7 +109,8 @@ impl Secured {
     }
 }
 
-const PEER_FILES: &[(&str, &str)] = &[("PEER_TLS_CERT", "node.pem"), ("PEER_TLS_KEY", "node.key"), ("PEER_TLS_CA", "ca.pem")];
+const PEER_FILES: &[(&str, &str)] =
+    &[("PEER_TLS_CERT", "node.pem"), ("PEER_TLS_KEY", "node.key"), ("PEER_TLS_CA", "ca.pem")];
 const CLIENT_FILES: &[(&str, &str)] = &[("TLS_CERT", "node.pem"), ("TLS_KEY", "node.key")];
 const TOKEN_FILE: &[(&str, &str)] = &[("AUTH_FILE", "tokens")];
 
@@ -143,8 +147,10 @@ impl Caller {
 
     /// `request` is the method and the target, and perhaps lines of headers. Returns the status, and the body unread.
     fn open(&self, addr: SocketAddr, request: &str, body: &str) -> io::Result<(u16, Rest)> {
-        let (line, headers) = request.split_once('\n').map_or((request, String::new()), |(a, b)| (a, format!("{b}\r\n")));
-        let token = self.token.as_ref().map(|token| format!("authorization: Bearer {token}\r\n")).unwrap_or_default();
+        let (line, headers) =
+            request.split_once('\n').map_or((request, String::new()), |(a, b)| (a, format!("{b}\r\n")));
+        let token =
+            self.token.as_ref().map(|token| format!("authorization: Bearer {token}\r\n")).unwrap_or_default();
         // In HTTP/1.0 a body has no chunks.
         let text = format!(
             "{line} HTTP/1.0\r\n{headers}{token}content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
@@ -156,7 +162,8 @@ impl Caller {
         let stream: Box<dyn Read + Send> = match self.tls.clone() {
             None => socket.write_all(text.as_bytes()).map(|()| Box::new(socket))?,
             Some(config) => {
-                let mut stream = StreamOwned::new(ClientConnection::new(config, addr.ip().into()).unwrap(), socket);
+                let mut stream =
+                    StreamOwned::new(ClientConnection::new(config, addr.ip().into()).unwrap(), socket);
                 stream.write_all(text.as_bytes()).map(|()| Box::new(stream))?
             }
         };
@@ -197,7 +204,10 @@ impl Caller {
 fn read_until(rest: &mut Rest, wanted: &[&str]) -> String {
     let (mut text, deadline) = (String::new(), std::time::Instant::now() + TIME_LIMIT);
     while !wanted.iter().all(|part| text.contains(part)) {
-        assert!(rest.read_line(&mut text).unwrap() > 0 && std::time::Instant::now() < deadline, "no {wanted:?} in {text}");
+        assert!(
+            rest.read_line(&mut text).unwrap() > 0 && std::time::Instant::now() < deadline,
+            "no {wanted:?} in {text}"
+        );
     }
     text
 }

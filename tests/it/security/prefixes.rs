@@ -24,7 +24,8 @@ fn nothing_that_lists_or_streams_shows_a_key_of_another_prefix() {
             root.done(leader, &format!("PUT /kv/a/{round}?quorum=all"), "1");
         };
         write_all(0);
-        for (round, (caller, nth)) in (1..).zip(callers.iter().flat_map(|caller| [(caller, 0), (caller, 2)])) {
+        for (round, (caller, nth)) in (1..).zip(callers.iter().flat_map(|caller| [(caller, 0), (caller, 2)]))
+        {
             let node = secured.node(nth);
             let open = |target: &str| caller.open(node.addr(), &format!("GET {target}"), "").unwrap().1;
             let mut streams = [open("/watch"), open("/watch?initial=true")];
@@ -41,11 +42,17 @@ fn nothing_that_lists_or_streams_shows_a_key_of_another_prefix() {
                 shown.iter().any(|text| text.contains("event: flight")).then_some(()).ok_or_else(String::new)
             });
             let logs_at = if mode == "raft" { node } else { leader };
-            for (node, target) in [(node, "/data"), (node, "/predict/rows"), (logs_at, "/api/logs"), (node, "/watch?from=2&wait=1s")] {
-                let text = until("it has its own keys", || match caller.ask(node, &format!("GET {target}"), "") {
-                    (200, text) if text.contains("\"a/0\"") => Ok(text),
-                    other => Err(format!("{target}: {other:?}")),
-                });
+            for (node, target) in [
+                (node, "/data"),
+                (node, "/predict/rows"),
+                (logs_at, "/api/logs"),
+                (node, "/watch?from=2&wait=1s"),
+            ] {
+                let text =
+                    until("it has its own keys", || match caller.ask(node, &format!("GET {target}"), "") {
+                        (200, text) if text.contains("\"a/0\"") => Ok(text),
+                        other => Err(format!("{target}: {other:?}")),
+                    });
                 shown.push(text);
             }
             shown.iter().for_each(|text| assert!(!text.contains("hidden"), "{mode}: {text}"));
@@ -68,9 +75,13 @@ fn an_idempotency_key_belongs_to_a_name_and_outlives_its_token() {
         let reader = secured.caller("reader", "read", &[]);
         secured.start();
         let node = secured.node(if mode == "raft" { 2 } else { 0 });
-        let versions = [&one, &other, &rotated].map(|caller| caller.done(node, "PUT /kv/k\nidempotency-key: same", "1")["version"].take());
+        let versions = [&one, &other, &rotated]
+            .map(|caller| caller.done(node, "PUT /kv/k\nidempotency-key: same", "1")["version"].take());
         assert!(versions[0] != versions[1] && versions[0] == versions[2], "{versions:?}");
-        assert_eq!(reader.ask(node, "POST /txn\nidempotency-key: k", r#"{"then":[{"op":"read","key":"k"}]}"#).0, 403);
+        assert_eq!(
+            reader.ask(node, "POST /txn\nidempotency-key: k", r#"{"then":[{"op":"read","key":"k"}]}"#).0,
+            403
+        );
     }
 }
 
@@ -81,9 +92,11 @@ fn the_streams_of_a_revoked_token_end_and_those_of_others_go_on() {
     secured.start();
     let follower = secured.node(1).addr();
     let open = |target: &str| revoked.open(follower, &format!("GET {target}"), "").unwrap().1;
-    let (streams, mut going_on) = ([open("/watch"), open("/api/events")], kept.open(follower, "GET /watch", "").unwrap().1);
+    let (streams, mut going_on) =
+        ([open("/watch"), open("/api/events")], kept.open(follower, "GET /watch", "").unwrap().1);
     std::thread::scope(|scope| {
-        let poll = scope.spawn(|| revoked.try_ask(follower, "GET /watch?wait=10m", "").map(|(status, _)| status));
+        let poll =
+            scope.spawn(|| revoked.try_ask(follower, "GET /watch?wait=10m", "").map(|(status, _)| status));
         secured.command(&["token", "revoke", "--name", "revoked"]);
         assert_eq!(poll.join().unwrap().unwrap(), 401);
     });
@@ -100,7 +113,10 @@ fn the_streams_of_a_revoked_token_end_and_those_of_others_go_on() {
 #[test]
 fn the_log_has_a_line_for_each_denied_or_administrative_request_and_no_secret() {
     for mode in MODES {
-        let mut secured = Secured::configured(mode, &[("LOG", "trace,openraft=debug"), ("CLUSTER_TOKEN", "a-secret-of-nodes")]);
+        let mut secured = Secured::configured(
+            mode,
+            &[("LOG", "trace,openraft=debug"), ("CLUSTER_TOKEN", "a-secret-of-nodes")],
+        );
         let app = secured.caller("app", "write", &["app/"]);
         let logs = [0, 1, 2].map(|nth| secured.path(&format!("log{nth}")));
         for (node, log) in secured.cluster.nodes.iter_mut().zip(&logs) {
@@ -108,7 +124,11 @@ fn the_log_has_a_line_for_each_denied_or_administrative_request_and_no_secret() 
         }
         let leader = secured.node(secured.wait_whole(&secured.root));
         app.done(secured.node(1), "PUT /api/nodes/leader/kv/app/a?quorum=all", r#""a-secret-value""#);
-        app.done(leader, "POST /txn\nidempotency-key: k", r#"{"then":[{"op":"write","key":"app/b","value":"a-secret-value"}]}"#);
+        app.done(
+            leader,
+            "POST /txn\nidempotency-key: k",
+            r#"{"then":[{"op":"write","key":"app/b","value":"a-secret-value"}]}"#,
+        );
         assert_eq!(app.ask(leader, "POST /txn", r#"{"then":"a-secret-value"}"#).0, 400);
         for _ in 0..30 {
             assert_eq!(app.ask(leader, "PUT /kv/other", r#""a-secret-value""#).0, 403);
@@ -120,7 +140,8 @@ fn the_log_has_a_line_for_each_denied_or_administrative_request_and_no_secret() 
         secured.cluster.nodes.iter_mut().for_each(|node| assert!(node.exit().success()));
         let log = logs.map(|log| std::fs::read_to_string(log).unwrap()).concat();
         let audit: Vec<&str> = log.lines().filter(|line| line.contains("audit: ")).collect();
-        let count = |parts: &[&str]| audit.iter().filter(|line| parts.iter().all(|part| line.contains(part))).count();
+        let count =
+            |parts: &[&str]| audit.iter().filter(|line| parts.iter().all(|part| line.contains(part))).count();
         let counts = [
             count(&["denied", "token=\"app\"", "PUT", "/kv/{*key}", "403", "from=127.0.0.1:"]),
             count(&["denied", "/data", "401"]),

@@ -26,13 +26,17 @@ fn a_running_cluster_moves_to_tls_and_tokens_without_losing_a_write() {
         let plain = Caller { tls: None, ..secured.root.clone() };
         secured.cluster.restart(&[0, 1, 2]);
         secured.wait_whole(&plain);
-        let (addrs, is_over, written) = ([0, 1, 2].map(|nth| secured.node(nth).addr()), AtomicBool::new(false), AtomicU64::new(0));
+        let (addrs, is_over, written) =
+            ([0, 1, 2].map(|nth| secured.node(nth).addr()), AtomicBool::new(false), AtomicU64::new(0));
         std::thread::scope(|scope| {
             let _stop = Stop(&is_over);
             scope.spawn(|| {
                 for addr in addrs.iter().cycle().take_while(|_| !is_over.load(Ordering::Relaxed)) {
                     let request = format!("PUT /kv/{}", written.load(Ordering::Relaxed));
-                    written.fetch_add(u64::from(matches!(plain.try_ask(*addr, &request, "1"), Ok((200, _)))), Ordering::Relaxed);
+                    written.fetch_add(
+                        u64::from(matches!(plain.try_ask(*addr, &request, "1"), Ok((200, _)))),
+                        Ordering::Relaxed,
+                    );
                     std::thread::sleep(std::time::Duration::from_millis(2));
                 }
             });
@@ -48,7 +52,11 @@ fn a_running_cluster_moves_to_tls_and_tokens_without_losing_a_write() {
                         let state = plain.try_json(secured.node(leader), "/health")?["security"].take();
                         let expected = if step == "prefer" && leader <= nth { 2 - nth } else { 0 };
                         let is_right = state["plain_peers"].as_array().map_or(0, Vec::len) == expected;
-                        if is_right && written.load(Ordering::Relaxed) > before + 5 { Ok(()) } else { Err(state.to_string()) }
+                        if is_right && written.load(Ordering::Relaxed) > before + 5 {
+                            Ok(())
+                        } else {
+                            Err(state.to_string())
+                        }
                     });
                 }
             }
@@ -66,11 +74,17 @@ fn with_tls_for_clients_alone_nodes_still_relay_to_those_that_check_tokens() {
     (0..3).for_each(|nth| secured.use_files(nth, &[CLIENT_FILES, TOKEN_FILE].concat()));
     secured.cluster.nodes[2].unset("AUTH_FILE");
     secured.cluster.restart(&[0, 1, 2]);
-    until("a write reaches all", || match secured.root.try_ask(secured.node(0).addr(), "PUT /kv/k?quorum=all", "0") {
-        Ok((200, _)) => Ok(()),
-        other => Err(format!("{other:?}")),
+    until("a write reaches all", || {
+        match secured.root.try_ask(secured.node(0).addr(), "PUT /kv/k?quorum=all", "0") {
+            Ok((200, _)) => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
     });
-    assert_eq!(secured.root.ask(secured.node(0), "GET /api/nodes/n2/data", "").0, 403, "it could check no prefix");
+    assert_eq!(
+        secured.root.ask(secured.node(0), "GET /api/nodes/n2/data", "").0,
+        403,
+        "it could check no prefix"
+    );
     secured.root.done(secured.node(1), "PUT /api/nodes/leader/kv/k", "1");
     secured.root.done(secured.node(1), "GET /predict", "");
     let plain = Caller { tls: None, ..secured.root.clone() };
@@ -85,18 +99,27 @@ fn a_bad_file_is_reported_and_keeps_the_old_one_and_a_dropped_ca_ends_its_connec
     let wait_problems = |count: usize| {
         until("the problems are known", || {
             let health = root.try_json(leader, "/health")?;
-            if health["security"]["problems"].as_array().unwrap().len() == count { Ok(health) } else { Err(health.to_string()) }
+            if health["security"]["problems"].as_array().unwrap().len() == count {
+                Ok(health)
+            } else {
+                Err(health.to_string())
+            }
         })
     };
     assert_eq!(wait_problems(0)["security"]["expires_in_days"]["TLS_CERT"], 364);
-    let sound = ["node.key", "tokens"].map(|name| (secured.path(name), fs::read(secured.path(name)).unwrap()));
+    let sound =
+        ["node.key", "tokens"].map(|name| (secured.path(name), fs::read(secured.path(name)).unwrap()));
     fs::copy(secured.path("client.key"), secured.path("node.key")).unwrap();
     fs::write(secured.path("tokens"), "{").unwrap();
     assert_eq!(wait_problems(3)["status"], "degraded");
     leader.wait_for_log("does not match the first certificate");
     root.done(leader, "PUT /kv/k?quorum=all", "1");
     let metrics = root.ask(leader, "GET /metrics", "").1;
-    assert!(metrics.contains("quorate_security_reload_failures 3") && metrics.contains("expiry_days{setting=\"PEER_TLS_CA\"} 3649."), "{metrics}");
+    assert!(
+        metrics.contains("quorate_security_reload_failures 3")
+            && metrics.contains("expiry_days{setting=\"PEER_TLS_CA\"} 3649."),
+        "{metrics}"
+    );
     sound.iter().for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
     wait_problems(0);
 
@@ -108,10 +131,14 @@ fn a_bad_file_is_reported_and_keeps_the_old_one_and_a_dropped_ca_ends_its_connec
     secured.command(&["certs", "--dir", &directory, "--new-ca"]);
     assert!(run(&["certs", "--dir", &directory, "--drop-old-ca"], &[]).2.contains("run --renew first"));
     secured.command(&["certs", "--dir", &directory, "--renew"]);
-    secured.command(&["certs", "--dir", &directory, "--drop-old-ca", ]);
+    secured.command(&["certs", "--dir", &directory, "--drop-old-ca"]);
     let root = Caller { tls: Some(tls(secured.folder.path(), None, false)), ..root.clone() };
     until("the new CA is in force", || match root.try_ask(leader.addr(), "PUT /kv/k?quorum=all", "2") {
-        Ok((200, _)) if root.try_json(leader, "/health")?["security"]["problems"] == serde_json::json!([]) => Ok(()),
+        Ok((200, _))
+            if root.try_json(leader, "/health")?["security"]["problems"] == serde_json::json!([]) =>
+        {
+            Ok(())
+        }
         other => Err(format!("{other:?}")),
     });
     until("the old certificate's connection ends", || {
@@ -144,7 +171,8 @@ const END_OF_LOAD: &str = r#"
 #[test]
 fn the_runbook_rotates_everything_under_load_with_no_failed_request() {
     let page = include_str!("../../../docs/security.md");
-    let mut blocks: Vec<&str> = page.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();
+    let mut blocks: Vec<&str> =
+        page.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();
     assert_eq!(blocks.len(), 5);
     blocks.insert(1, LOAD);
     blocks.insert(5, END_OF_LOAD);
@@ -155,11 +183,20 @@ fn the_runbook_rotates_everything_under_load_with_no_failed_request() {
         Path::new(PROGRAM).parent().unwrap().display(),
         blocks.join("\n").replace("900", &free_ports())
     );
-    let output = Command::new("/usr/bin/timeout").args(["200", "/bin/bash", "-euc", &script]).current_dir(&folder).env_clear().output().unwrap();
+    let output = Command::new("/usr/bin/timeout")
+        .args(["200", "/bin/bash", "-euc", &script])
+        .current_dir(&folder)
+        .env_clear()
+        .output()
+        .unwrap();
     let read = |name: &str| fs::read_to_string(folder.path().join(name)).unwrap_or_default();
     assert!(output.status.success(), "{output:?}\n{}", read("n0.log"));
     assert_eq!(read("load.failed"), "");
-    assert!(read("load.done").matches("success").count() > 30 && read("n0.log").contains("reloaded PEER_TLS_CA"), "{}", read("n0.log"));
+    assert!(
+        read("load.done").matches("success").count() > 30 && read("n0.log").contains("reloaded PEER_TLS_CA"),
+        "{}",
+        read("n0.log")
+    );
 }
 
 #[test]
@@ -181,7 +218,23 @@ fn the_commands_and_the_benchmark_work_on_a_secured_cluster() {
         &["lease", "grant", "9s"],
         &["lock", "l", "--", "/bin/true"],
         &["watch", "--key", "k", "--initial", "--count", "1"],
-        &["bench", "--mode", "raft", "--leader", leader, "--writes", "50", "--warmup", "5", "--repeats", "1", "--value-bytes", "90000", "--writers", "2"],
+        &[
+            "bench",
+            "--mode",
+            "raft",
+            "--leader",
+            leader,
+            "--writes",
+            "50",
+            "--warmup",
+            "5",
+            "--repeats",
+            "1",
+            "--value-bytes",
+            "90000",
+            "--writers",
+            "2",
+        ],
         &["transfer", "node2"],
     ] {
         let (code, _, stderr) = run(args, &env);
@@ -190,7 +243,8 @@ fn the_commands_and_the_benchmark_work_on_a_secured_cluster() {
     let (code, _, stderr) = run(&["get", "k"], &env[..2]);
     assert!(code == 1 && stderr.contains("QUORATE_TOKEN"), "{stderr}");
     drop(cluster);
-    let (code, stdout, stderr) = run(&["bench", "--tls", "--follower-count", "1", "--writes", "200", "--repeats", "1"], &[]);
+    let (code, stdout, stderr) =
+        run(&["bench", "--tls", "--follower-count", "1", "--writes", "200", "--repeats", "1"], &[]);
     assert!(code == 0 && stdout.contains("every follower equals"), "{stdout}{stderr}");
 }
 
@@ -210,6 +264,12 @@ fn a_token_is_printed_once_and_its_file_keeps_comments_and_mode() {
     assert_eq!((token(&new).0, token(&["revoke", "--name", "none"]).0, token(&["init"]).0), (4, 3, 0));
     assert_eq!(token(&["new", "--name", "all", "--role", "read", "--prefix", ""]).0, 2);
     let text = fs::read_to_string(&path).unwrap();
-    assert!(text.starts_with("# ours\n{") && text.lines().count() == 2 && !text.contains(printed.trim()) && mode() == 0o640, "{text}");
+    assert!(
+        text.starts_with("# ours\n{")
+            && text.lines().count() == 2
+            && !text.contains(printed.trim())
+            && mode() == 0o640,
+        "{text}"
+    );
     assert!(token(&["list"]).1.contains("app   write  \"a b/\""), "{:?}", token(&["list"]));
 }

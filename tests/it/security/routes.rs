@@ -87,14 +87,20 @@ const TABLE: &[(&str, &str, &str, Needs)] = &[
 
 fn table() -> Vec<(String, &'static str, &'static str, Needs)> {
     let of_peers = PeerPath::ALL.map(|path| (format!("POST {}", path.as_str()), path.as_str(), "[]", Peer));
-    TABLE.iter().map(|(name, target, body, needs)| ((*name).to_owned(), *target, *body, *needs)).chain(of_peers).collect()
+    TABLE
+        .iter()
+        .map(|(name, target, body, needs)| ((*name).to_owned(), *target, *body, *needs))
+        .chain(of_peers)
+        .collect()
 }
 
 fn check_complete(secured: &Secured) {
     let document = secured.root.done(secured.node(0), "GET /openapi.json", "");
     let mut operations = BTreeSet::from(["GET /openapi.json".to_owned()]);
     for (path, methods) in document["paths"].as_object().unwrap() {
-        operations.extend(methods.as_object().unwrap().keys().map(|method| format!("{} {path}", method.to_uppercase())));
+        operations.extend(
+            methods.as_object().unwrap().keys().map(|method| format!("{} {path}", method.to_uppercase())),
+        );
     }
     let rows: BTreeSet<String> = table().into_iter().map(|row| row.0).collect();
     assert_eq!(Vec::from_iter(operations.symmetric_difference(&rows)), [""; 0], "every route needs a row");
@@ -112,15 +118,19 @@ fn denial(caller: &Caller, node: &Process, request: &str, body: &str) -> (Option
 fn every_route_admits_exactly_the_callers_of_its_row() {
     for mode in MODES {
         let mut secured = Secured::configured(mode, &[("ALLOW_FAULTS", "1"), ("CLUSTER_TOKEN", TOKEN)]);
-        let (reader, writer) = (secured.caller("reader", "read", &["app/"]), secured.caller("writer", "write", &["app/"]));
+        let (reader, writer) =
+            (secured.caller("reader", "read", &["app/"]), secured.caller("writer", "write", &["app/"]));
         secured.start();
         check_complete(&secured);
         let (root, leader) = (&secured.root, secured.wait_whole(&secured.root));
-        let peer = Caller { tls: Some(tls(secured.folder.path(), Some("node"), true)), token: Some(TOKEN.into()) };
+        let peer =
+            Caller { tls: Some(tls(secured.folder.path(), Some("node"), true)), token: Some(TOKEN.into()) };
         let (at_leader, at_follower) = (secured.node(leader), secured.node((leader + 1) % 3));
         root.done(at_leader, "PUT /kv/other/there?quorum=all", r#""the-hidden-value""#);
         let lease_of = |caller: &Caller| match mode {
-            "raft" => caller.done(at_leader, "POST /lease", r#"{"ttl":"1h"}"#)["lease"].as_str().unwrap().to_owned(),
+            "raft" => {
+                caller.done(at_leader, "POST /lease", r#"{"ttl":"1h"}"#)["lease"].as_str().unwrap().to_owned()
+            }
             _ => String::new(),
         };
         let (own_lease, foreign_lease) = (lease_of(&writer), lease_of(root));
@@ -136,9 +146,17 @@ fn every_route_admits_exactly_the_callers_of_its_row() {
                 };
                 let inside = |caller: &Caller| ask(caller, "app/a", &own_lease);
                 let context = format!("{mode}: {operation} as {target} {body}");
-                assert_eq!(inside(&root.with_token(None)).0, (needs > Nothing).then_some(401), "no token, {context}");
+                assert_eq!(
+                    inside(&root.with_token(None)).0,
+                    (needs > Nothing).then_some(401),
+                    "no token, {context}"
+                );
                 assert_eq!(inside(&root.with_token(Some("wrong"))).0, Some(401), "a wrong token, {context}");
-                assert_eq!(inside(&peer.with_token(None)).0, (needs > Nothing).then_some(401), "no peer's token, {context}");
+                assert_eq!(
+                    inside(&peer.with_token(None)).0,
+                    (needs > Nothing).then_some(401),
+                    "no peer's token, {context}"
+                );
                 assert_eq!(inside(&peer).0, None, "a peer, {context}");
                 let too_little = Some(if needs == Peer { 401 } else { 403 });
                 for caller in [root, &root.with_token(Some(TOKEN))] {
@@ -151,7 +169,8 @@ fn every_route_admits_exactly_the_callers_of_its_row() {
                     assert_eq!(status, expected, "{role:?} inside, {context}: {text}");
                     assert!(!text.contains("other/") && !text.contains("hidden-value"), "{context}: {text}");
                     if names_any {
-                        let outside = ["other/there", "other/missing"].map(|key| ask(caller, key, &foreign_lease));
+                        let outside =
+                            ["other/there", "other/missing"].map(|key| ask(caller, key, &foreign_lease));
                         assert_eq!(outside[0].0, Some(403), "{role:?} outside, {context}");
                         assert_eq!(outside[0], outside[1], "{context} tells whether a key exists");
                     }

@@ -189,9 +189,10 @@ impl BenchArgs {
         }
         let target = match &self.leader {
             None => MeasuredCluster::Own { followers: own_followers as usize },
-            Some((leader, _)) => {
-                MeasuredCluster::Foreign { leader: leader.clone(), followers: self.followers.iter().map(|(url, _)| url.clone()).collect() }
-            }
+            Some((leader, _)) => MeasuredCluster::Foreign {
+                leader: leader.clone(),
+                followers: self.followers.iter().map(|(url, _)| url.clone()).collect(),
+            },
         };
         let mut seen = self.followers.iter().chain(&self.leader).map(|(url, _)| url).collect::<Vec<_>>();
         seen.sort();

@@ -50,7 +50,11 @@ async fn bench(args: BenchArgs, text: &mut String) -> Result<(), CliError> {
         .then(|| Temporary::new("bench"))
         .transpose()?;
     let for_secrets = args.tls.then(|| Temporary::new("secrets")).transpose()?;
-    let secrets = for_secrets.as_ref().map(|folder| Secrets::provide(folder.path())).transpose().map_err(CliError::Failed)?;
+    let secrets = for_secrets
+        .as_ref()
+        .map(|folder| Secrets::provide(folder.path()))
+        .transpose()
+        .map_err(CliError::Failed)?;
     let cluster = match plan.target {
         MeasuredCluster::Own { followers } => Some(tokio::select! {
             cluster = start(args.mode, plan.delay, followers, data.as_ref(), secrets) => cluster?,
@@ -121,7 +125,9 @@ async fn measure_all(
 ) -> Result<(), CliError> {
     let credentials = match cluster {
         Some(cluster) => cluster.credentials.clone(),
-        None => args.identity.credentials(args.leader.iter().chain(&args.followers).any(|(_, is_https)| *is_https))?,
+        None => args
+            .identity
+            .credentials(args.leader.iter().chain(&args.followers).any(|(_, is_https)| *is_https))?,
     };
     let client = HttpClient::with(QUESTION_TIMEOUT, credentials).map_err(CliError::Failed)?;
     let nodes = find(&client, args.mode, plan, cluster).await.map_err(CliError::Failed)?;

@@ -154,7 +154,11 @@ impl LocalCluster {
             leader: leader.clone(),
             followers: followers.to_vec(),
             cluster_token: random_hex(16)?,
-            credentials: options.secrets.as_ref().map(|secrets| secrets.credentials.clone()).unwrap_or_default(),
+            credentials: options
+                .secrets
+                .as_ref()
+                .map(|secrets| secrets.credentials.clone())
+                .unwrap_or_default(),
             quiet: options.quiet,
             nodes: Vec::new(),
             readers: JoinSet::new(),

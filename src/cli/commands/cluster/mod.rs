@@ -144,7 +144,9 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
     }
     options.ports.find(options.followers + 1).map_err(CliError::Usage)?;
     let for_secrets = (args.tls && args.data.is_none()).then(|| Temporary::new("secrets")).transpose()?;
-    if let Some(folder) = args.data.as_deref().or(for_secrets.as_ref().map(Temporary::path)).filter(|_| args.tls) {
+    if let Some(folder) =
+        args.data.as_deref().or(for_secrets.as_ref().map(Temporary::path)).filter(|_| args.tls)
+    {
         options.secrets = Some(Secrets::provide(&folder.join("secrets")).map_err(CliError::Failed)?);
     }
     // Dropped half-way by a signal, the start kills what it has started.
@@ -237,7 +239,8 @@ fn announcement(cluster: &LocalCluster, options: &ClusterOptions) -> String {
     for node in cluster.nodes() {
         text.push_str(&format!("  {:<11} {:<24} process {}\n", node.id, url(&node.url), node.pid));
     }
-    let (leader, follower) = (url(&cluster.leader), url(cluster.followers.first().unwrap_or(&cluster.leader)));
+    let (leader, follower) =
+        (url(&cluster.leader), url(cluster.followers.first().unwrap_or(&cluster.leader)));
     let (mut exports, mut curl) = (String::new(), "curl");
     if let (Some(secrets), Some(token)) = (&options.secrets, &cluster.credentials.token) {
         let [ca, tokens] = [secrets.ca(), secrets.tokens()].map(|path| shell_word(&path.to_string_lossy()));

@@ -54,7 +54,12 @@ pub(crate) fn retry_key_of(
     let ttl = Ttl::new(api.limits.idempotency_ttl).ok_or_else(|| {
         ApiError::new(Code::Internal, "IDEMPOTENCY_TTL is no time to live; nothing was stored")
     })?;
-    let retry = RetryKey::new(api.caller().retry_name(name).as_deref().unwrap_or(name), &parts, ttl, api.limits.idempotency_max);
+    let retry = RetryKey::new(
+        api.caller().retry_name(name).as_deref().unwrap_or(name),
+        &parts,
+        ttl,
+        api.limits.idempotency_max,
+    );
     check_retry(api, &retry)?;
     // In a box: few requests have one, and the future of each would hold room for it.
     Ok(Some(Box::new(retry)))

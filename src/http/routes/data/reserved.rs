@@ -45,7 +45,8 @@ pub(crate) fn check_change(
 pub(crate) fn check_transaction(api: &Api, transaction: &Transaction) -> Result<(), ApiError> {
     let (caller, mut operations) = (api.caller(), transaction.then.iter().chain(&transaction.otherwise));
     // An idempotency record is stored even if nothing else is.
-    let stores = transaction.retry.is_some() || operations.any(|operation| matches!(operation, TransactionOp::Change { .. }));
+    let stores = transaction.retry.is_some()
+        || operations.any(|operation| matches!(operation, TransactionOp::Change { .. }));
     caller.check_role(if stores { Role::Write } else { Role::Read })?;
     transaction.keys().try_for_each(|key| caller.check(Role::Read, key))?;
     for operation in transaction.then.iter().chain(&transaction.otherwise) {

@@ -39,8 +39,8 @@ use crate::http::state::listing::{Listing, ListingCut};
 use crate::replication::Replication;
 use crate::replication::reason::Reason;
 use crate::replication::watch::{Filter, Watched};
-use visible::Watch;
 use crate::store::{Change, DeleteReason, Entry, Group, Recorded, Version};
+use visible::Watch;
 
 /// Time between two signs of life on a stream without changes.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -210,7 +210,8 @@ async fn open(api: &Arc<Api>, query: Option<&str>, headers: &HeaderMap) -> Resul
         }
         false => None,
     };
-    let mut watch = Watch::new(place.open(filter.clone(), listing.as_ref().map(Listing::at).or(after))?, caller);
+    let mut watch =
+        Watch::new(place.open(filter.clone(), listing.as_ref().map(Listing::at).or(after))?, caller);
     let mut doubt = None;
     if let Some(after) = after {
         match is_of_another_history(&api.replication, after).await {
@@ -326,13 +327,20 @@ fn page_text(api: &Api, watch: &mut Watch, changes: &[Recorded]) -> Bytes {
 }
 
 /// The next of the keys that are there. Returns true with the event that ends them.
-async fn initial_events(listing: &Listing, filter: &Filter, caller: &Caller) -> Result<(Bytes, bool), ListingCut> {
+async fn initial_events(
+    listing: &Listing,
+    filter: &Filter,
+    caller: &Caller,
+) -> Result<(Bytes, bool), ListingCut> {
     let mut text = Vec::new();
     loop {
         let page = listing.next_page()?;
         // A key comes before all others that begin with it.
         let is_last = page.is_empty() || matches!(filter, Filter::Key(_));
-        for entry in page.iter().filter(|entry| !entry.change.is_delete() && filter.matches(entry) && caller.sees(&entry.key)) {
+        for entry in page
+            .iter()
+            .filter(|entry| !entry.change.is_delete() && filter.matches(entry) && caller.sees(&entry.key))
+        {
             write_event(&mut text, entry, None);
         }
         if is_last {

@@ -27,11 +27,11 @@ use super::{predict, status};
 use crate::http::Api;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
+use crate::http::middleware::caller::Caller;
 use crate::http::openapi::errors::InputErrors;
 use crate::http::routes::data::watch::event_source;
-use crate::http::middleware::caller::Caller;
-use crate::http::state::{Published, Restriction, STREAMS_MAX};
 use crate::http::state::counters::Totals;
+use crate::http::state::{Published, Restriction, STREAMS_MAX};
 use crate::observe::rows::Row;
 use crate::replication::history::LogRange;
 use crate::replication::reason::Reason;
@@ -108,12 +108,17 @@ fn own_events(api: Arc<Api>, permit: OwnedSemaphorePermit) -> impl stream::Strea
 }
 
 /// What is published, until the reader has missed something. `kept` is dropped with the stream.
-fn until_lagged<T>(events: broadcast::Receiver<Option<Published>>, kept: T) -> impl stream::Stream<Item = Published> {
+fn until_lagged<T>(
+    events: broadcast::Receiver<Option<Published>>,
+    kept: T,
+) -> impl stream::Stream<Item = Published> {
     stream::unfold(Some((events, kept)), |reader| async {
         let (mut events, kept) = reader?;
         match events.recv().await {
             Ok(event) => Some((event?, Some((events, kept)))),
-            Err(RecvError::Lagged(lost)) => Some((Published { whole: event(0, "lagged", &Lagged { lost }), restricted: None }, None)),
+            Err(RecvError::Lagged(lost)) => {
+                Some((Published { whole: event(0, "lagged", &Lagged { lost }), restricted: None }, None))
+            }
             Err(RecvError::Closed) => None,
         }
     })
@@ -126,7 +131,11 @@ struct Lagged {
 
 /// The events of this node's leader. While there is none, what this node knows itself. That another node leads is always told by this
 /// one: the new leader does not know what the reader has heard.
-fn relayed_events(api: Arc<Api>, permit: OwnedSemaphorePermit, token: Option<HeaderValue>) -> impl stream::Stream<Item = Bytes> {
+fn relayed_events(
+    api: Arc<Api>,
+    permit: OwnedSemaphorePermit,
+    token: Option<HeaderValue>,
+) -> impl stream::Stream<Item = Bytes> {
     let known = Observed::now(&api);
     // The leader gets the reader's token, and leaves out what that may not see.
     stream::unfold((api, (permit, token), known, None), |(api, reader, mut known, mut download)| async {
@@ -356,7 +365,11 @@ mod tests {
         let sender = broadcast::Sender::new(2);
         let reader = until_lagged(sender.subscribe(), ());
         for number in 0..5 {
-            assert!(sender.send(Some(Published { whole: event(number, "status", &number), restricted: None })).is_ok());
+            assert!(
+                sender
+                    .send(Some(Published { whole: event(number, "status", &number), restricted: None }))
+                    .is_ok()
+            );
         }
         let told: Vec<Bytes> = reader.map(|event| event.whole).collect().await;
         assert_eq!(told, ["id: 0\nevent: lagged\ndata: {\"lost\":3}\n\n"]);

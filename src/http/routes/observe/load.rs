@@ -71,7 +71,8 @@ async fn ask(api: &Api, request: Request) -> Result<Response, ApiError> {
     };
     let leader = leader.filter(|_| !head.headers.contains_key(RELAYED));
     let leader = leader.ok_or_else(|| no_leader("none is known".to_owned()))?;
-    let relayed = relay(&api.relay, (&leader, "/api/load"), &head.headers, "application/json", LEADER_TIMEOUT).await;
+    let relayed =
+        relay(&api.relay, (&leader, "/api/load"), &head.headers, "application/json", LEADER_TIMEOUT).await;
     relayed.map_err(|error| no_leader(format!("{leader} does not respond: {error}")))
 }
 

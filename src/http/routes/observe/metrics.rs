@@ -343,12 +343,25 @@ fn storage(storage: StorageStatus) -> Vec<Family> {
 
 fn security(status: SecurityStatus) -> [Family; 3] {
     let days = status.expiries.iter();
-    let days = days.map(|expiry| (vec![("setting", expiry.setting.to_owned())], MetricValue::Gauge(expiry.days_left())));
+    let days = days
+        .map(|expiry| (vec![("setting", expiry.setting.to_owned())], MetricValue::Gauge(expiry.days_left())));
     let (problems, plain_peers) = (status.problems.len() as f64, status.plain_peers.len() as f64);
     [
-        Family::new("quorate_certificate_expiry_days", "Days until the certificates of a setting expire", days.collect()),
-        Family::gauge("quorate_security_reload_failures", "Changes of certificates or tokens that are not in force", problems),
-        Family::gauge("quorate_plain_peers", "Peers to which this node sends without TLS under PEER_TLS=prefer", plain_peers),
+        Family::new(
+            "quorate_certificate_expiry_days",
+            "Days until the certificates of a setting expire",
+            days.collect(),
+        ),
+        Family::gauge(
+            "quorate_security_reload_failures",
+            "Changes of certificates or tokens that are not in force",
+            problems,
+        ),
+        Family::gauge(
+            "quorate_plain_peers",
+            "Peers to which this node sends without TLS under PEER_TLS=prefer",
+            plain_peers,
+        ),
     ]
 }
 

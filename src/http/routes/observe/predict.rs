@@ -267,7 +267,11 @@ pub(crate) fn no_leader(why: &str) -> ApiError {
 }
 
 /// Passes a request on to the leader, and its answer back.
-async fn forward_to_leader(api: &Api, NotLeading { leader }: NotLeading, request: &Parts) -> Result<Response, ApiError> {
+async fn forward_to_leader(
+    api: &Api,
+    NotLeading { leader }: NotLeading,
+    request: &Parts,
+) -> Result<Response, ApiError> {
     if request.headers.contains_key(RELAYED) {
         return Err(no_leader("this node does not lead"));
     }

@@ -57,7 +57,9 @@ pub(super) struct SecurityResponse {
 }
 
 impl From<SecurityStatus> for SecurityResponse {
-    fn from(SecurityStatus { expiries, has_tokens, problems, plain_peers }: SecurityStatus) -> SecurityResponse {
+    fn from(
+        SecurityStatus { expiries, has_tokens, problems, plain_peers }: SecurityStatus,
+    ) -> SecurityResponse {
         let days = expiries.iter().map(|expiry| (expiry.setting, expiry.days_left().floor() as i64));
         SecurityResponse { expires_in_days: days.collect(), tokens: has_tokens, problems, plain_peers }
     }

@@ -285,7 +285,8 @@ pub(crate) async fn status_of(
 
 async fn ask_status(api: &Api, name: &str, headers: &HeaderMap) -> Result<Response, ApiError> {
     let url = api.node_named(name).await?;
-    let answered = relay(&api.relay, (url.as_str(), "/api/status"), headers, "application/json", STATUS_TIMEOUT).await;
+    let answered =
+        relay(&api.relay, (url.as_str(), "/api/status"), headers, "application/json", STATUS_TIMEOUT).await;
     answered.map_err(|error| {
         let message = format!("{name} at {url} does not answer: {error}");
         ApiError::unavailable(Reason::Unreachable, message)
@@ -384,7 +385,9 @@ impl From<LogLine> for LineResponse {
         let keys = match &op {
             LogOp::Change { key, .. } => vec![key.clone()],
             // It may name a prefix instead, so it counts as naming all.
-            LogOp::Transaction { transaction, .. } if transaction.keys().next().is_none() => vec![Key::default()],
+            LogOp::Transaction { transaction, .. } if transaction.keys().next().is_none() => {
+                vec![Key::default()]
+            }
             LogOp::Transaction { transaction, .. } => transaction.keys().cloned().collect(),
             LogOp::Membership(_) | LogOp::Blank => Vec::new(),
         };
