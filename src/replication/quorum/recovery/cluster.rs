@@ -9,11 +9,6 @@ use super::decide::{PromiseResponse, Wait};
 use crate::address::PeerUrl;
 use crate::wire::{Epoch, Incarnation};
 
-/// The cluster of a follower's data. Data of 2e27b1b names none, and fits every cluster.
-pub(super) fn cluster_of(answer: &PromiseResponse) -> Option<Incarnation> {
-    answer.complete.as_ref()?.memberships.last()?.disk.cluster
-}
-
 /// The answers, with those of other clusters made blank. Fails while no cluster has more followers than every other.
 pub(super) fn without_foreign(
     answers: &BTreeMap<PeerUrl, PromiseResponse>,
@@ -25,14 +20,14 @@ pub(super) fn without_foreign(
         return Ok(own);
     }
     let mut clusters: BTreeMap<Incarnation, BTreeSet<Incarnation>> = BTreeMap::new();
-    for (cluster, answer) in answers.values().filter_map(|answer| Some((cluster_of(answer)?, answer))) {
+    for (cluster, answer) in answers.values().filter_map(|answer| Some((answer.cluster()?, answer))) {
         clusters.entry(cluster).or_default().insert(answer.identity());
     }
     let most = clusters.values().map(BTreeSet::len).max();
     clusters.retain(|_, followers| Some(followers.len()) == most);
     if clusters.len() > 1 {
         let named =
-            answers.iter().filter_map(|(url, answer)| Some(format!("{url} of {}", cluster_of(answer)?)));
+            answers.iter().filter_map(|(url, answer)| Some(format!("{url} of {}", answer.cluster()?)));
         let message = format!(
             "the followers hold data of different clusters ({}): stop those of the wrong one, give them empty directories, and restart \
              this leader",
@@ -41,7 +36,7 @@ pub(super) fn without_foreign(
         return Err(Wait { data_epoch: Epoch::ZERO, missing: Vec::new(), is_overdue: waited, message });
     }
     for answer in own.values_mut() {
-        if cluster_of(answer).is_some_and(|cluster| !clusters.contains_key(&cluster)) {
+        if answer.cluster().is_some_and(|cluster| !clusters.contains_key(&cluster)) {
             answer.complete = None;
         }
     }

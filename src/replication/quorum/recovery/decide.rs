@@ -31,7 +31,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::cluster::cluster_of;
 use crate::address::PeerUrl;
 use crate::store::Version;
 use crate::wire::{CompleteState, DiskTerms, Epoch, Incarnation, Membership};
@@ -48,6 +47,11 @@ pub(crate) struct PromiseResponse {
 }
 
 impl PromiseResponse {
+    /// The cluster of its data. Data of 2e27b1b names none, and fits every cluster.
+    pub(super) fn cluster(&self) -> Option<Incarnation> {
+        self.complete.as_ref()?.memberships.last()?.disk.cluster
+    }
+
     /// The name of the follower's memory: that of its directory, which outlasts a restart, or else of its start.
     pub(crate) fn identity(&self) -> Incarnation {
         self.directory.unwrap_or(self.incarnation)
@@ -224,7 +228,7 @@ pub(crate) fn decide(
     let disk = DiskTerms {
         // Followers of 2e27b1b forget the name, so there is a new one only if no absent follower can know an older one.
         cluster: (terms().find_map(|terms| terms.cluster))
-            .or_else(|| answers.values().find_map(cluster_of))
+            .or_else(|| answers.values().find_map(PromiseResponse::cluster))
             .or(unanswered.is_empty().then_some(data_epoch.leader)),
         memory_lost_above: lost_before.chain(may_lack_memory_writes.then_some(applied_through)).min(),
         loss_accepted_in: terms().filter_map(|terms| terms.loss_accepted_in).max(),
