@@ -193,7 +193,12 @@ fn every_default_and_every_example_is_valid() {
             if value.is_empty() {
                 continue;
             }
-            let result = check(base, &[(setting.name, value)]);
+            // These need each other.
+            let is_needed = |_: &&Setting| security::SETTINGS.iter().any(|other| other.name == setting.name);
+            let others = security::SETTINGS.iter().chain([&raw::names::CLUSTER_TOKEN]).filter(is_needed);
+            let given: Vec<_> =
+                others.map(|other| (other.name, other.example)).chain([(setting.name, value)]).collect();
+            let result = check(base, &given);
             assert!(result.is_ok(), "{}={value}: {result:?}", setting.name);
         }
     }
@@ -362,8 +367,28 @@ fn from_vars(vars: &[(&str, &str)]) -> Config {
 }
 
 #[test]
+fn the_settings_of_security_may_have_quotes_and_are_never_ignored() {
+    let vars = |quote: &str| {
+        let of_security = security::SETTINGS
+            .map(|setting| (setting.name.to_owned(), format!("{quote}{}{quote}", setting.example)));
+        [&of_security[..], &[("ROLE".into(), "follower".into()), ("CLUSTER_TOKEN".into(), "t".into())]]
+            .concat()
+    };
+    let mut quoted = vars("\"");
+    quotes::remove(&mut quoted);
+    assert_eq!(security::of(&read(quoted)), security::of(&read(vars(""))));
+    assert_eq!(
+        Config::from_vars(vars("")).unwrap_err().0.len(),
+        security::SETTINGS.len(),
+        "a `Config` cannot hold them"
+    );
+}
+
+#[test]
 fn every_setting_but_the_token_means_the_same_in_quotes() {
-    for setting in SETTINGS {
+    for setting in
+        SETTINGS.iter().filter(|setting| security::SETTINGS.iter().all(|other| other.name != setting.name))
+    {
         let load = |value: &str| {
             let raft = ["DATA_DIR", "PEERS", "BOOTSTRAP"].contains(&setting.name);
             let base = if raft { &[("MODE", "raft")] } else { LEADER };

@@ -153,12 +153,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("tracing_subscriber", &["cli::logging"]),
     (
         "tempfile",
-        &[
-            "cli::commands::backup",
-            "cli::commands::cluster",
-            "replication::raft::internals",
-            "security::save",
-        ],
+        &["cli::commands::backup", "cli::commands::cluster", "replication::raft::internals", "security"],
     ),
     (
         "rustix",

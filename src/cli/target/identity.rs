@@ -10,7 +10,7 @@ use crate::wire::{ClientTls, Credentials, Source};
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Security")]
 pub(in crate::cli) struct Identity {
-    /// The bearer token [env: QUORATE_TOKEN; commands that change the cluster prefer CLUSTER_TOKEN]
+    /// The bearer token [env: QUORATE_TOKEN=]. Commands that change the cluster prefer the cluster's [env: CLUSTER_TOKEN=]
     #[arg(id = "token", long = "token", value_name = "TOKEN", global = true)]
     pub token: Option<String>,
     /// Trust the CAs in this PEM file instead of the system's

@@ -22,7 +22,7 @@ def over_tls_a_login_shows_the_keys_of_its_token_until_that_is_revoked(_: Page, 
 
             page.driver.get(f"{secured.urls[1]}/#keys")
             until(is_asking, what="there is no login")
-            assert "127.0.0.1" not in page.driver.page_source, "the page names nodes before the login"
+            assert secured.urls[0].removeprefix("https://") not in page.driver.page_source, "a node is named"
             page.give_token("wrong")
             until(lambda: "rejected" in page.text("#token-error"), what="a wrong token is not named")
             page.give_token(token)

@@ -42,14 +42,36 @@ fn a_wrong_value_of_a_later_setting_stops_the_start_only_where_its_default_is_un
     };
     assert_eq!(
         fatal(&[("ROLE", "follower")]),
-        ["IDEMPOTENCY_TTL", "IDEMPOTENCY_MAX", "IDEMPOTENCY_MAX_BYTES"]
+        [
+            "DURABILITY",
+            "TLS_CERT",
+            "TLS_KEY",
+            "TLS_CLIENT_CA",
+            "PEER_TLS",
+            "PEER_TLS_CERT",
+            "PEER_TLS_KEY",
+            "PEER_TLS_CA",
+            "AUTH_FILE",
+            "IDEMPOTENCY_TTL",
+            "IDEMPOTENCY_MAX",
+            "IDEMPOTENCY_MAX_BYTES"
+        ]
     );
     assert_eq!(
         fatal(&[("MODE", "raft"), ("BACKUP_DIR", "b")]),
         [
+            "DURABILITY",
             "EXPECT_NODES",
             "BACKUP_EVERY",
             "BACKUP_KEEP",
+            "TLS_CERT",
+            "TLS_KEY",
+            "TLS_CLIENT_CA",
+            "PEER_TLS",
+            "PEER_TLS_CERT",
+            "PEER_TLS_KEY",
+            "PEER_TLS_CA",
+            "AUTH_FILE",
             "IDEMPOTENCY_TTL",
             "IDEMPOTENCY_MAX",
             "IDEMPOTENCY_MAX_BYTES"

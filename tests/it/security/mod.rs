@@ -119,7 +119,11 @@ fn tls(directory: &Path, own: Option<&str>, is_peer: bool) -> Arc<ClientConfig> 
     let certificates = |path| CertificateDer::pem_file_iter(path).unwrap().map(Result::unwrap);
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(certificates(directory.join("ca.pem")));
-    let builder = ClientConfig::builder().with_root_certificates(roots);
+    let builder =
+        ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots);
     let mut config = match own.map(|own| directory.join(own)) {
         Some(own) => {
             let key = PrivateKeyDer::from_pem_file(own.with_extension("key")).unwrap();

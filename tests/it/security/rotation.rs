@@ -163,7 +163,7 @@ const LOAD: &str = r#"
     cp certs/ca.pem first-ca.pem; cp app.token first.token
 "#;
 const END_OF_LOAD: &str = r#"
-    rm load.on; wait $load
+    sleep 3; rm load.on; wait $load
     if quorate health --ca first-ca.pem || quorate get app/a --token "$(cat first.token)"; then exit 1; fi
 "#;
 
@@ -217,7 +217,6 @@ fn the_commands_and_the_benchmark_work_on_a_secured_cluster() {
         &["backup", "-"],
         &["lease", "grant", "9s"],
         &["lock", "l", "--", "/bin/true"],
-        &["watch", "--key", "k", "--initial", "--count", "1"],
         &[
             "bench",
             "--mode",
@@ -240,6 +239,11 @@ fn the_commands_and_the_benchmark_work_on_a_secured_cluster() {
         let (code, _, stderr) = run(args, &env);
         assert_eq!(code, 0, "{args:?}: {stderr}");
     }
+    let mut watch = crate::cli::quorate(&["watch", "--key", "k", "--initial"], &env);
+    let mut watch = watch.stdout(std::process::Stdio::piped()).spawn().unwrap();
+    let first = std::io::BufRead::lines(std::io::BufReader::new(watch.stdout.take().unwrap())).next();
+    watch.kill().and_then(|()| watch.wait()).unwrap();
+    assert!(first.unwrap().unwrap().contains("put\tk\t1"));
     let (code, _, stderr) = run(&["get", "k"], &env[..2]);
     assert!(code == 1 && stderr.contains("QUORATE_TOKEN"), "{stderr}");
     drop(cluster);

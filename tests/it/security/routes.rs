@@ -191,7 +191,10 @@ fn a_probe_gets_the_status_and_no_details() {
     assert_eq!(health, serde_json::json!({"status": "recovering"}));
     for (request, expected) in [("GET /ready", 503), ("GET /", 200)] {
         let (status, text) = nobody.ask(node, request, "");
-        assert!(status == expected && !text.contains("127.0.0.1"), "{request}: {status} {text}");
+        assert!(
+            status == expected && !text.contains(&secured.node(1).addr().to_string()),
+            "{request}: {status} {text}"
+        );
     }
     let url = node.url();
     assert_eq!(crate::cli::run(&["health", "--url", &url], &[]).1, "recovering\n");

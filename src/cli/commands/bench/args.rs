@@ -336,7 +336,7 @@ mod tests {
             "--leader a:1 --followers b:1 --quorums 2",
             "--followers a:1",
             "--leader a:1 --follower-count 3",
-            "--leader https://a:1",
+            "--leader ftp://a:1",
             "--leader a:1 --followers b:1,b:1",
             "--leader a:1 --followers a:1",
             "--leader a:1 --min-delay 1ms",
