@@ -24,7 +24,7 @@ const OPENSSL: &str = r#"
     issue middle self 9 basicConstraints=critical,CA:TRUE
     for name in pkcs1 pkcs8 sec1 ed25519; do issue $name middle 9 $here; cat middle.pem >> $name.pem; done
     for end in pem key; do printf '\xef\xbb\xbf' | cat - sec1.$end | sed 's/$/\r/' > windows.$end; cat sec1.key sec1.pem > both.$end; done
-    issue expired ca -1 $here
+    issue expired ca 0 $here; sleep 2
     issue elsewhere ca 9 subjectAltName=DNS:elsewhere.example
     issue plain ca 9 $here
     openssl pkey -in sec1.key -aes128 -passout pass:1234 -out locked8.key
