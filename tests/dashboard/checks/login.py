@@ -30,6 +30,7 @@ def over_tls_a_login_shows_the_keys_of_its_token_until_that_is_revoked(_: Page, 
             assert page.text("#who-name") == "app (write: app/)"
             until(lambda: "app/" in page.text("#view-keys"), what="its keys are not listed")
             page.view("replication")
+            page.js("document.querySelector('#log-table').closest('details').open = true")
             for key in ("hidden/later", "app/later"):
                 secured.run("put", key, "2")
             until(lambda: "app/later" in page.text("#log-table"), what="the events do not arrive")
