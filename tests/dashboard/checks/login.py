@@ -35,7 +35,8 @@ def over_tls_a_login_shows_the_keys_of_its_token_until_that_is_revoked(_: Page, 
                 secured.run("put", key, "2")
             until(lambda: "app/later" in page.text("#log-table"), what="the events do not arrive")
             assert "hidden/later" not in page.driver.page_source and "hidden/key" not in page.driver.page_source
-            assert not [error for error in page.errors() if "Uncaught" in error]
+            thrown = [error for error in page.errors() if "Uncaught" in error]
+            assert not thrown, thrown
             secured.run("token", "revoke", "--name", "app")
             until(lambda: page.driver.execute_script("return document.querySelector('#token')?.open"), what="no logout")
             assert "app/later" not in page.driver.page_source
