@@ -109,7 +109,8 @@ fn a_wrong_file_stops_the_start_and_is_named() {
 fn an_expired_misnamed_or_foreign_certificate_is_rejected_by_commands_and_by_nodes() {
     let mut secured = with_openssl("quorum");
     let ca = secured.path("ca.pem");
-    let cases = [("expired", "Expired"), ("elsewhere", "not valid for name"), ("sec1", "UnknownIssuer")];
+    let cases =
+        [("expired", "certificate expired"), ("elsewhere", "not valid for name"), ("sec1", "UnknownIssuer")];
     for (name, expected) in cases {
         let url = serve(&mut secured, name);
         let (code, _, stderr) = run(&["put", "k", "1", "--url", &url, "--ca", &ca], &[]);
