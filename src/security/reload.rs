@@ -20,12 +20,12 @@ pub(super) struct File {
 }
 
 impl File {
-    /// Reads it, in any encoding that editors save. Blocks.
+    /// Reads it, in any encoding and with any line ends that editors save. Blocks.
     pub(super) fn read(source: &Source) -> Result<File, String> {
         let mut file = File { source: source.clone(), text: String::new() };
         let bytes = std::fs::read(&source.path).map_err(|error| file.wrong(error))?;
         let utf8 = to_utf8(&bytes, Content::Json).map_err(|problem| file.wrong(problem))?;
-        file.text = String::from_utf8_lossy(&utf8).into_owned();
+        file.text = String::from_utf8_lossy(&utf8).replace("\r\n", "\n").replace('\r', "\n");
         Ok(file)
     }
 

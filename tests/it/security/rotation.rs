@@ -260,7 +260,7 @@ fn a_token_is_printed_once_and_its_file_keeps_comments_and_mode() {
     let token = |args: &[&str]| run(&[&["token"], args, &["--file", path.to_str().unwrap()]].concat(), &[]);
     let mode = || fs::metadata(&path).unwrap().permissions().mode() & 0o777;
     assert_eq!((token(&["list"]).0, token(&["init"]).0, mode()), (2, 0, 0o600));
-    fs::write(&path, "# ours").unwrap();
+    fs::write(&path, "# ours\r").unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
     let new = ["new", "--name", "app", "--role", "Write", "--prefix", "a b/"];
     let (code, printed, _) = token(&new);
