@@ -256,7 +256,7 @@ fn arguments_that_make_no_sense_end_with_code_2() {
         &["cluster", "--min-delay", "2ms", "--max-delay", "1ms"],
         &["put", "k", "hello"],
         &["put", "k", "1", "--quorum", "-1"],
-        &["get", "k", "--url", "https://example.org"],
+        &["get", "k", "--url", "ftp://localhost"],
         &["bench", "--report", "/proc/quorate"],
         &["recover"],
         &["recover", "--accept-loss", "7"],
