@@ -34,14 +34,22 @@ export const leaderNode = () => latest.status?.nodes.find(({ role, state }) => r
  */
 export const positionOf = (node) => node.acked_version ?? node.match_index;
 
-// A node's id is unknown until it has responded, so its slot goes by its address.
+// A node's id is unknown until it has responded, so its slot goes by its address. An event may name it before any status.
 on("status", ({ nodes }) => {
-  for (const node of nodes) slots.set(nodeName(node), slotOf(node.url));
+  for (const node of nodes) {
+    const slot = slots.get(node.url) ?? slotOf(nodeName(node));
+    slots.set(node.url, slot).set(nodeName(node), slot);
+  }
 });
 
 /** @type {(name: string) => number} */
 function slotOf(name) {
-  if (!slots.has(name)) slots.set(name, new Set(slots.values()).size);
+  if (!slots.has(name)) {
+    const taken = new Set(slots.values());
+    let free = 0;
+    while (taken.has(free)) free++;
+    slots.set(name, free);
+  }
   return slots.get(name);
 }
 

@@ -75,6 +75,19 @@ def a_node_has_one_colour_everywhere(page: Page, cluster: Cluster) -> None:
     assert len(set.union(*colours)) == len(colours), f"two nodes look the same: {found}"
 
 
+@check("cluster", "quorum")
+def nodes_that_an_event_names_before_any_status_keep_their_own_colours(page: Page, cluster: Cluster) -> None:
+    before, after = page.js("""
+        const { emit, latest } = await import("/dashboard/core/bus.js");
+        const { nodeClass } = await import("/dashboard/core/nodes.js?unused");
+        const names = latest.status.nodes.map(({ node_id }) => node_id);
+        const before = names.slice(1, 3).map(nodeClass);
+        emit("status", latest.status);
+        return [before, names.map(nodeClass)];
+        """)
+    assert after[1:3] == before and len(set(after)) == len(cluster.nodes), (before, after)
+
+
 @check("cluster", "quorum", "raft")
 def the_map_has_every_link_and_messages_in_flight(page: Page, cluster: Cluster) -> None:
     assert len(page.boxes("#map-nodes button")) == len(cluster.nodes)
