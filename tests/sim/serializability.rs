@@ -208,6 +208,19 @@ fn check_transactions(changes: &Changes, transactions: &[SentTransaction]) -> Re
 
 /// Judges a transaction that was carried out right after the change of version `place`.
 fn check_at(changes: &Changes, transaction: &SentTransaction, place: Version) -> Result<(), String> {
+    // Without a response, each delete may have found nothing, and then took no version.
+    let choices = if transaction.answer.is_none() { 1 << transaction.branch(true).len() } else { 1 };
+    let check = |in_vain| check_with(changes, transaction, place, in_vain);
+    (1..choices).fold(check(0), |result, in_vain| result.or_else(|first| check(in_vain).map_err(|_| first)))
+}
+
+/// The same if the deletes whose bits are set in `in_vain` have found nothing.
+fn check_with(
+    changes: &Changes,
+    transaction: &SentTransaction,
+    place: Version,
+    in_vain: u32,
+) -> Result<(), String> {
     let SentTransaction { parts, condition, answer, .. } = transaction;
     let succeeded = answer.as_ref().is_none_or(|answer| answer.succeeded);
     if let Some((key, wanted)) = *condition {
@@ -243,8 +256,10 @@ fn check_at(changes: &Changes, transaction: &SentTransaction, place: Version) ->
             Step::Change(Part { key, number }) => {
                 let was_there = changes.may_not_be_at(key, 0, place);
                 let is_next = changes.may_have(version + 1, (key, number));
-                let is_done =
-                    told.map_or(number.is_some() || was_there && is_next, |(version, _)| version > 0);
+                let is_done = told.map_or(
+                    number.is_some() || was_there && is_next && in_vain >> nth & 1 == 0,
+                    |(version, _)| version > 0,
+                );
                 let is_possible = match is_done {
                     true => is_next && (number.is_some() || was_there),
                     // There was nothing to delete.

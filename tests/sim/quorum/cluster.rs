@@ -322,7 +322,7 @@ impl Sim {
             });
             past.save(&folder)
         });
-        Sim {
+        let sim = Sim {
             network,
             tasks,
             started: Instant::now(),
@@ -331,7 +331,10 @@ impl Sim {
             restore,
             folder: Arc::new(folder),
             plan,
-        }
+        };
+        // Those with a disk take time to start.
+        sim.pool.iter().filter(|_| sim.plan.disks.is_none()).for_each(|url| sim.start_follower(url));
+        sim
     }
 
     fn trace(&self, line: String) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde_json::value::RawValue;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::replication::storage::{Database, LogPosition, LogRow};
@@ -39,7 +39,9 @@ pub(super) struct Journal {
     pub database: Database,
     queue: Mutex<Queue>,
     queued: Notify,
-    synced: watch::Sender<Position>,
+    synced: Mutex<Position>,
+    /// Not a `watch`, which wakes its receivers in a random order: a simulation must repeat itself.
+    has_synced: Notify,
     /// A disk that syncs nothing for this long has stalled.
     stalled_after: Duration,
 }
@@ -63,7 +65,14 @@ impl Journal {
     /// A journal whose database ends at `end`.
     pub(super) fn new(database: Database, end: Position, stalled_after: Duration) -> Journal {
         let queue = Mutex::new(Queue { end, ..Queue::default() });
-        Journal { database, queue, queued: Notify::new(), synced: watch::Sender::new(end), stalled_after }
+        Journal {
+            database,
+            queue,
+            queued: Notify::new(),
+            synced: Mutex::new(end),
+            has_synced: Notify::new(),
+            stalled_after,
+        }
     }
 
     /// Queues a record, after which the follower holds `held`. To be called under the follower's lock, which orders the records.
@@ -103,7 +112,7 @@ impl Journal {
 
     /// The end of what is on disk.
     pub(super) fn synced(&self) -> Position {
-        *self.synced.borrow()
+        *self.synced.lock()
     }
 
     /// Waits until `row` is on disk, and begins its sync at once.
@@ -118,9 +127,16 @@ impl Journal {
                 self.queued.notify_one();
             }
         }
-        let mut synced = self.synced.subscribe();
-        let reached = timeout(self.stalled_after, synced.wait_for(|synced| synced.row >= row)).await.is_ok();
-        if reached { Ok(()) } else { Err(self.stalled()) }
+        let reached = async {
+            loop {
+                let has_synced = self.has_synced.notified();
+                if self.synced().row >= row {
+                    return;
+                }
+                has_synced.await;
+            }
+        };
+        timeout(self.stalled_after, reached).await.map_err(|_| self.stalled())
     }
 
     /// Waits until more entries may be queued. Fails if the disk has stalled: they would not be synced soon.
@@ -187,7 +203,8 @@ impl Journal {
         self.database.append(rows, Box::new(|result| drop(done.send(result))));
         written.await.map_err(io::Error::other)??;
         self.queue.lock().syncing_since = None;
-        self.synced.send_replace(end);
+        *self.synced.lock() = end;
+        self.has_synced.notify_waiters();
         Ok(())
     }
 }
