@@ -260,7 +260,10 @@ run docker build --target build --tag "$build_image" . || fail "the program was 
 run docker build --tag "$image" . || fail "the image was not built"
 
 bytes=$(docker image inspect --format '{{.Size}}' "$image")
-[ "$bytes" -lt 50000000 ] || fail "the image has $bytes bytes"
+bytes_max=50000000
+# The unoptimised program of .ci/run is about twice as large.
+[ "${CARGO_PROFILE_RELEASE_OPT_LEVEL:-}" != 0 ] || bytes_max=65000000
+[ "$bytes" -lt "$bytes_max" ] || fail "the image has $bytes bytes"
 settings=$(docker image inspect --format '{{range .Config.Env}}{{println .}}{{end}}' "$image" | sed 's/=.*//' | xargs)
 for setting in $settings; do
   case $setting in
@@ -271,10 +274,7 @@ done
 ok "the image is built, has $((bytes / 1000000)) MB, and nothing of this machine's settings"
 
 if [ "$only" = raft ]; then
-  # shellcheck source=scripts/docker_test_tls.sh
-. scripts/docker_test_tls.sh
-
-# shellcheck source=scripts/docker_test_raft.sh
+  # shellcheck source=scripts/docker_test_raft.sh
   . scripts/docker_test_raft.sh
   exit 0
 fi
@@ -402,6 +402,9 @@ is_measured "$work/own" || fail "not all five quorums were measured"
 [ -z "$(container leader)" ] || fail "the measurement has left its cluster behind"
 run scripts/compose.sh down --volumes || fail "the volumes were not removed"
 ok "quorum_latency.sh measures a cluster that is there, and one that it starts and takes down"
+
+# shellcheck source=scripts/docker_test_tls.sh
+. scripts/docker_test_tls.sh
 
 # shellcheck source=scripts/docker_test_raft.sh
 . scripts/docker_test_raft.sh
