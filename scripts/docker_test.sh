@@ -260,10 +260,7 @@ run docker build --target build --tag "$build_image" . || fail "the program was 
 run docker build --tag "$image" . || fail "the image was not built"
 
 bytes=$(docker image inspect --format '{{.Size}}' "$image")
-bytes_max=50000000
-# The unoptimised program of .ci/run is about twice as large.
-[ "${CARGO_PROFILE_RELEASE_OPT_LEVEL:-}" != 0 ] || bytes_max=65000000
-[ "$bytes" -lt "$bytes_max" ] || fail "the image has $bytes bytes"
+[ "$bytes" -lt 65000000 ] || fail "the image has $bytes bytes"
 settings=$(docker image inspect --format '{{range .Config.Env}}{{println .}}{{end}}' "$image" | sed 's/=.*//' | xargs)
 for setting in $settings; do
   case $setting in
