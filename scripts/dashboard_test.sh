@@ -41,5 +41,6 @@ pip() { pip3 install --quiet --root-user-action=ignore --disable-pip-version-che
 # Only for the script of axe that it carries, so without the browsers' driver that it would bring along.
 [ -d "$packages/axe_playwright_python" ] || pip --no-deps axe-playwright-python==0.1.8
 
-export PYTHONPATH=$(realpath $packages) PYTHONDONTWRITEBYTECODE=1
+PYTHONPATH=$(realpath "$packages")
+export PYTHONPATH PYTHONDONTWRITEBYTECODE=1
 exec python3 "tests/dashboard/$task.py" "$(realpath "$program")"
