@@ -377,6 +377,7 @@ kept_after() {
   cmp "$work/data.before" "$work/data.leader" || fail "$1 has changed the data"
   ok "$1 keeps the data"
 }
+until_true 30 "all six to be equal before a restart" are_equal
 cp "$work/data.leader" "$work/data.before"
 run scripts/compose.sh restart || fail "the cluster was not restarted"
 kept_after "restart"
