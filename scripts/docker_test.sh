@@ -7,6 +7,7 @@
 #
 #   scripts/docker_test.sh             both clusters
 #   scripts/docker_test.sh raft        only the one of raft mode
+#   scripts/docker_test.sh tls         only the secured one
 #
 # Needs a Docker engine, curl, Python with `requests`, and `docker compose` or `docker-compose`; where no registry of images is in
 # reach, also what scripts/base_images.sh needs. Image, project and ports are its own, so it runs beside a cluster that is up. Whatever
@@ -16,7 +17,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 only=${1:-both}
-case $only in both | raft) ;; *) echo "usage: $0 [raft]" >&2 && exit 2 ;; esac
+case $only in both | raft | tls) ;; *) echo "usage: $0 [raft|tls]" >&2 && exit 2 ;; esac
 
 nodes=(leader follower1 follower2 follower3 follower4 follower5)
 writers=3
@@ -87,6 +88,7 @@ clean_up() {
   fi
   wait
   {
+    if [ -n "${secured:-}" ]; then "${secured[@]}" down --volumes --remove-orphans --timeout 5; fi
     scripts/compose.sh down --volumes --remove-orphans --timeout 5
     left=$(made)
     # Without pruning, which would take layers of the user's build cache as well. Each is in the way of the one below.
@@ -270,7 +272,11 @@ for setting in $settings; do
 done
 ok "the image is built, has $((bytes / 1000000)) MB, and nothing of this machine's settings"
 
-if [ "$only" = raft ]; then
+if [ "$only" = tls ]; then
+  # shellcheck source=scripts/docker_test_tls.sh
+  . scripts/docker_test_tls.sh
+  exit 0
+elif [ "$only" = raft ]; then
   # shellcheck source=scripts/docker_test_raft.sh
   . scripts/docker_test_raft.sh
   exit 0

@@ -3,13 +3,13 @@
 # shellcheck disable=SC2154
 # The part of docker_test.sh about docker-compose.tls.yml, with the commands of docs/security.md.
 
-secured() { scripts/compose.sh --file "$PWD/docker-compose.tls.yml" "$@"; }
+secured=(scripts/compose.sh --file "$PWD/docker-compose.tls.yml")
 ask_tls() { curl --silent --max-time 5 --cacert "$work/ca.pem" "$@"; }
 leader_tls=https://127.0.0.1:$LEADER_PORT
 
-run secured up --no-build --detach || fail "the secured cluster did not come up"
+run "${secured[@]}" up --no-build --detach || fail "the secured cluster did not come up"
 run docker cp "$(container leader):/secrets/ca.pem" "$work/ca.pem" || fail "there is no CA"
-token=$(secured run --rm --no-deps -T tokens token new --name me --role admin 2>>"$log") || fail "no token was made"
+token=$("${secured[@]}" run --rm --no-deps -T tokens token new --name me --role admin 2>>"$log") || fail "no token was made"
 is_written() { ask_tls --fail --output /dev/null --oauth2-bearer "$token" --json '{"key":"k","value":1}' "$leader_tls/write?quorum=5"; }
 until_true 60 "a write over TLS" is_written
 ask_tls "$leader_tls/data" | grep -q '"unauthorized"' || fail "the secured cluster shows its data without a token"
@@ -17,5 +17,5 @@ curl --silent --max-time 5 "http://127.0.0.1:$LEADER_PORT/data" | grep -q '"tls_
 ask_tls --oauth2-bearer "$token" --json '{"key":"k","value":2}' "https://127.0.0.1:$FOLLOWER1_PORT/write" |
   grep -qF "\"leader\":\"$leader_tls\"" || fail "a follower does not name the leader's address for clients"
 until_true 30 "the secured leader to be healthy" is_healthy leader
-run secured down --volumes || fail "the secured cluster did not go down"
+run "${secured[@]}" down --volumes || fail "the secured cluster did not go down"
 ok "docker-compose.tls.yml brings up a cluster with TLS and tokens"
