@@ -27,7 +27,7 @@ pub(crate) struct BucketCounts {
     pub sum: f64,
     /// Their number.
     pub count: u64,
-    /// Upper bounds, each with the count of its own bucket. prometheus-client writes the last, `f64::MAX`, as `+Inf`.
+    /// Upper bounds, each with the count of its own bucket. The last is infinite.
     pub buckets: Vec<(f64, u64)>,
 }
 

@@ -85,7 +85,7 @@ impl LatencyRecorder {
     /// The same durations in the buckets of `/metrics`. One that is close to a bound may be in the bucket above it.
     pub(crate) fn buckets(&self) -> BucketCounts {
         let mut buckets: Vec<(f64, u64)> =
-            duration_bounds().chain([f64::MAX]).map(|bound| (bound, 0)).collect();
+            duration_bounds().chain([f64::INFINITY]).map(|bound| (bound, 0)).collect();
         for recorded in self.histogram.iter_recorded() {
             let nth =
                 buckets.partition_point(|(bound, _)| *bound < recorded.value_iterated_to() as f64 / 1e9);

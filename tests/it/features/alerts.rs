@@ -15,6 +15,18 @@ fn followers_of_one_name_have_a_series_each() {
     assert_eq!(series.len(), 2, "{series:?}");
 }
 
+/// Keeps out a histogram that has no quantiles, and so `QuorateDiskSlow` that never fires.
+#[test]
+fn every_histogram_ends_with_an_infinite_bucket() {
+    let members = super::raft::Members::started(1, &[]);
+    let (_, metrics) = members.nodes[0].text("GET", "/metrics", None);
+    let lines: Vec<&str> = metrics.lines().collect();
+    let is_last = |pair: &&[&str]| pair[0].contains("_bucket{") && !pair[1].contains("_bucket{");
+    let last: Vec<&str> = lines.windows(2).filter(is_last).map(|pair| pair[0]).collect();
+    assert!(last.iter().any(|line| line.starts_with("quorate_storage_fsync_seconds")), "{last:?}");
+    assert!(last.iter().all(|line| line.contains(r#"le="+Inf""#)), "{last:?}");
+}
+
 #[test]
 fn rejected_writes_are_counted_and_rejected_reads_are_not() {
     let mut cluster = Cluster::start(1, 1, &[]);
