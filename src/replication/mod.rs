@@ -28,6 +28,7 @@ pub(crate) mod storage;
 mod verdict;
 mod waiting;
 pub mod watch;
+mod window;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,8 +44,8 @@ use backup::Viewed;
 use hash_check::HashCheck;
 use history::{LogError, LogPage, LogRange};
 use outcome::{
-    Found, MemberError, MemberInfo, ReadError, ReadOptions, TransactionRequest, Unavailable, Write,
-    WriteError, Written,
+    Found, Guarantees, MemberError, MemberInfo, ReadError, ReadOptions, TransactionRequest, Unavailable,
+    Write, WriteError, Written,
 };
 use reason::Reason;
 use rows::{NotLeading, RecordedRows};
@@ -115,7 +116,12 @@ impl Replication {
     }
 
     /// Reads a key with the guarantees asked for.
-    pub(crate) async fn read(&self, key: &str, options: ReadOptions) -> Result<Found, ReadError> {
+    pub(crate) async fn read(
+        &self,
+        key: &str,
+        guarantees: impl Into<Guarantees>,
+    ) -> Result<Found, ReadError> {
+        let Guarantees { options, trusts_lease } = guarantees.into();
         // Most reads ask for no guarantee. They wait for nothing, so they need not hold the state of a wait.
         if options == ReadOptions::default() {
             return match self {
@@ -125,6 +131,7 @@ impl Replication {
         }
         match self {
             Replication::Quorum(quorum) => Box::pin(quorum.read(key, options)).await,
+            Replication::Raft(raft) if trusts_lease => Box::pin(raft.read_on_lease(key, options)).await,
             Replication::Raft(raft) => Box::pin(raft.read(key, options)).await,
         }
     }
@@ -150,7 +157,7 @@ impl Replication {
     /// Calls `open`, which opens a listing, so that the listing has the guarantees asked for. `quorum` is none of them.
     pub(crate) async fn list_with<T, E: From<ReadError>>(
         &self,
-        options: ReadOptions,
+        Guarantees { options, trusts_lease }: Guarantees,
         open: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
         // `min_acks` concerns what was read, and the other options the state before the read.
@@ -162,7 +169,7 @@ impl Replication {
         };
         if before != ReadOptions::default() {
             // The store only advances, so whatever holds for a read holds for a later listing. No key is empty.
-            match self.read("", before).await {
+            match self.read("", Guarantees { options: before, trusts_lease }).await {
                 Ok(_) | Err(ReadError::KeyNotFound) => {}
                 Err(error) => return Err(error.into()),
             }

@@ -155,6 +155,20 @@ pub struct ReadOptions {
     pub is_linearizable: bool,
 }
 
+/// [`ReadOptions`], and what a linearizable read may rely on.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Guarantees {
+    pub options: ReadOptions,
+    /// `consistency=lease`.
+    pub trusts_lease: bool,
+}
+
+impl From<ReadOptions> for Guarantees {
+    fn from(options: ReadOptions) -> Guarantees {
+        Guarantees { options, trusts_lease: false }
+    }
+}
+
 /// Why a read was not answered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {

@@ -151,6 +151,9 @@ struct ConsistencyOptions {
     /// Raft mode: the answer reflects every write that was acknowledged before
     #[arg(long, conflicts_with = "min_acks")]
     linearizable: bool,
+    /// Raft mode: as --linearizable, but a round trip faster, by relying on the leader's lease and so on clocks
+    #[arg(long, conflicts_with_all = ["linearizable", "min_acks"])]
+    lease_read: bool,
     /// Quorum mode, at the leader: wait until N followers, or all, hold the answer. Linearizable if N is at least WRITE_QUORUM
     #[arg(long, value_name = "N")]
     min_acks: Option<QuorumSize>,
@@ -161,15 +164,15 @@ struct ConsistencyOptions {
 
 impl ConsistencyOptions {
     fn query(&self) -> QueryParams {
-        QueryParams::default()
-            .with("min_acks", self.min_acks)
-            .with("min_version", self.min_version)
-            .with("consistency", self.linearizable.then_some("linearizable"))
+        QueryParams::default().with("min_acks", self.min_acks).with("min_version", self.min_version).with(
+            "consistency",
+            self.linearizable.then_some("linearizable").or(self.lease_read.then_some("lease")),
+        )
     }
 
     /// Adds the option of the other mode to an error of `command`.
     fn advise(&self, error: CliError, command: &str) -> CliError {
-        match (&error, self.linearizable, self.min_acks) {
+        match (&error, self.linearizable || self.lease_read, self.min_acks) {
             (CliError::Usage(message), true, _) if message.contains("MODE=raft") => error.map(|message| {
                 format!("{message}\nHere: `quorate {command} --min-acks N`, with the leader's --url")
             }),
@@ -190,7 +193,7 @@ pub(crate) struct GetArgs {
     #[arg(long, conflicts_with = "json")]
     text: bool,
     /// Ask R nodes or all, this one included, and print the newest value
-    #[arg(long, value_name = "R", conflicts_with_all = ["linearizable", "min_acks"])]
+    #[arg(long, value_name = "R", conflicts_with_all = ["linearizable", "lease_read", "min_acks"])]
     quorum: Option<QuorumSize>,
     #[command(flatten)]
     consistency: ConsistencyOptions,

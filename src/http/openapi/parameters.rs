@@ -41,6 +41,7 @@ parameters! {
     /// Wait until this node holds every write up to this version
     MinVersion(Query, "min_version", u64);
     /// `local`, which is the default; in raft mode also `linearizable`: the response reflects every write acknowledged before the
-    /// read began (in quorum mode min_acks asks for that)
+    /// read began (in quorum mode min_acks asks for that); or `lease`: the same with one round trip less, if the members' clocks
+    /// run at the same rate
     Consistency(Query, "consistency", String);
 }

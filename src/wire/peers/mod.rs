@@ -41,8 +41,8 @@ use negotiation::{Negotiation, PROBE};
 use post::Progress;
 use streams::Streams;
 
-/// Unused connections kept per peer: one for each kind of message that a link sends, and a spare one.
-const IDLE_CONNECTIONS_MAX: usize = 4;
+/// Unused connections kept per peer: one for each message that a long link has in flight, because a new one costs round trips.
+const IDLE_CONNECTIONS_MAX: usize = 32;
 
 /// The time for which an unused connection is kept: less than a node keeps an idle one open, so that it is rarely closed by the
 /// peer.

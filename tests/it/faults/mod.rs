@@ -5,6 +5,7 @@
 //! length (frozen for 10 s). Each test ends with one line that says how much it has seen.
 
 pub(crate) mod disks;
+pub(crate) mod distance;
 pub(crate) mod fencing;
 pub(crate) mod histories;
 pub(crate) mod logs;

@@ -24,21 +24,21 @@ const PATIENT: [(&str, &str); 3] =
 const HASTY: (&str, &str) = ("HEADER_TIMEOUT", "1s");
 
 /// Members that reach each other only over ways that can be made slow. The ways are dropped after the members.
-struct Apart {
-    members: Members,
+pub(super) struct Apart {
+    pub(super) members: Members,
     ways: Vec<SlowLink>,
 }
 
 impl Apart {
     /// Not started.
-    fn new(mut members: Members) -> Apart {
+    pub(super) fn new(mut members: Members) -> Apart {
         let ways: Vec<SlowLink> = members.nodes.iter_mut().map(SlowLink::to).collect();
         let peers = ways.iter().map(|way| way.addr().to_string()).collect::<Vec<_>>().join(",");
         members.nodes.iter_mut().skip(1).for_each(|node| node.set("PEERS", &peers));
         Apart { members, ways }
     }
 
-    fn start(mut self) -> Apart {
+    pub(super) fn start(mut self) -> Apart {
         self.members = self.members.start();
         self
     }
@@ -47,7 +47,7 @@ impl Apart {
         self.ways.iter().for_each(|way| way.limit(bytes_per_second));
     }
 
-    fn round_trip(&self, round_trip: Duration) {
+    pub(super) fn round_trip(&self, round_trip: Duration) {
         self.ways.iter().for_each(|way| way.round_trip(round_trip));
     }
 }

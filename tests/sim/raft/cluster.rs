@@ -843,7 +843,12 @@ impl Sim {
     async fn read_linearizable(&self, nth: usize, member: &Member, key: Key) -> Option<Version> {
         let asked = self.inner.lock().oracle.ask(key, None, None);
         let options = ReadOptions { is_linearizable: true, ..ReadOptions::default() };
-        let result = while_alive(member, member.raft.read(&key_name(key), options)).await;
+        // All clocks of the simulation run at the same rate, so a lease read must be linearizable too.
+        let on_lease = self.draw(fastrand::Rng::bool);
+        let result = match on_lease {
+            true => while_alive(member, member.raft.read_on_lease(&key_name(key), options)).await,
+            false => while_alive(member, member.raft.read(&key_name(key), options)).await,
+        };
         let shown = result.and_then(shown);
         self.trace(format!("n{nth} key {key} linearizable: {shown:?}"));
         match shown {
@@ -853,7 +858,7 @@ impl Sim {
                 inner.oracle.shown(asked, version, value);
                 inner.note_shown(member, key, version);
                 drop(inner);
-                self.network.count("reads linearizable");
+                self.network.count(if on_lease { "reads on the lease" } else { "reads linearizable" });
                 Some(version)
             }
             None => {

@@ -84,6 +84,7 @@ const MUST_HAPPEN: [&str; 66] = [
     "leases seen",
     "ended leases seen",
     "reads linearizable",
+    "reads on the lease",
     "reads with min_version",
     "reads local",
     "reads of several",

@@ -22,7 +22,7 @@ use crate::http::middleware::caller::Caller;
 use crate::http::openapi::errors::InputErrors;
 use crate::http::openapi::parameters::{Consistency, MinAcks, MinVersion};
 use crate::http::state::listing::{Listing, ListingCut, PAGE_BYTES};
-use crate::replication::outcome::ReadOptions;
+use crate::replication::outcome::Guarantees;
 use crate::replication::reason::Reason;
 use crate::store::{Entry, Key, Version, is_shown};
 
@@ -133,7 +133,7 @@ async fn list(api: &Api, uri: &Uri) -> Result<Response, ApiError> {
     }))))
 }
 
-fn listing_options(api: &Api, query: &Query<'_>) -> Result<ReadOptions, ApiError> {
+fn listing_options(api: &Api, query: &Query<'_>) -> Result<Guarantees, ApiError> {
     if query.text("quorum").is_some() {
         return Err(ApiError::invalid(
             "a listing shows one node, so it takes no quorum. To see every acknowledged write, use consistency=linearizable in raft \
@@ -144,7 +144,7 @@ fn listing_options(api: &Api, query: &Query<'_>) -> Result<ReadOptions, ApiError
 }
 
 /// Counts the keys with a prefix.
-async fn count(api: &Api, query: &Query<'_>, options: ReadOptions) -> Result<Response, ApiError> {
+async fn count(api: &Api, query: &Query<'_>, options: Guarantees) -> Result<Response, ApiError> {
     if let Some(other) = ["limit", "after", "keys_only"].into_iter().find(|name| query.text(name).is_some()) {
         return Err(ApiError::invalid(format!(
             "count_only counts all keys with the prefix: leave {other} out"

@@ -32,7 +32,7 @@ use crate::http::openapi::parameters::{
 use crate::mode::Durability;
 use crate::observe::Acknowledgement;
 use crate::replication::Replication;
-use crate::replication::outcome::{Found, ReadOptions, Write, millis};
+use crate::replication::outcome::{Found, Guarantees, ReadOptions, Write, millis};
 use crate::store::{Change, Expected, Key, RetryKey, Ttl, Value, Version};
 
 /// A write that its quorum holds.
@@ -278,29 +278,29 @@ pub(crate) fn time_left(api: &Api, key: &str, found: &Found) -> Option<u64> {
 }
 
 /// The guarantees that a query asks for.
-pub(crate) fn parse_read_options(api: &Api, query: &Query<'_>) -> Result<ReadOptions, ApiError> {
+pub(crate) fn parse_read_options(api: &Api, query: &Query<'_>) -> Result<Guarantees, ApiError> {
     let options = ReadOptions {
         quorum: query.quorum("quorum")?,
         min_acks: query.quorum("min_acks")?,
         min_version: query.number("min_version", 0)?,
-        is_linearizable: query.text("consistency") == Some("linearizable"),
+        is_linearizable: matches!(query.text("consistency"), Some("linearizable" | "lease")),
     };
     match query.text("consistency") {
         None | Some("local") => {}
-        Some("linearizable") if matches!(api.replication, Replication::Raft(_)) => {}
-        Some("linearizable") => {
-            return Err(ApiError::invalid(
-                "consistency=linearizable belongs to MODE=raft; in quorum mode ask the leader with \
-                 min_acks=N, N at least WRITE_QUORUM",
-            ));
+        Some("linearizable" | "lease") if matches!(api.replication, Replication::Raft(_)) => {}
+        Some(asked @ ("linearizable" | "lease")) => {
+            return Err(ApiError::invalid(format!(
+                "consistency={asked} belongs to MODE=raft; in quorum mode ask the leader with \
+                 min_acks=N, N at least WRITE_QUORUM"
+            )));
         }
         Some(other) => {
             return Err(ApiError::invalid(format!(
-                "consistency {other:?} is unknown: it can be local or linearizable"
+                "consistency {other:?} is unknown: it can be local or linearizable, or lease"
             )));
         }
     }
-    Ok(options)
+    Ok(Guarantees { options, trusts_lease: query.text("consistency") == Some("lease") })
 }
 
 /// A write, a delete or a read.

@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Link;
 use crate::replication::diagnosis::{diagnose, diagnose_refusal};
 use crate::replication::quorum::leader::{Core, Phase};
+use crate::replication::window::{RoundTrips, Window};
 use crate::wire::{
     Addressee, CallError, Epoch, Header, HeartbeatReply, HeartbeatRequest, Incarnation, PeerPath,
     PromiseReply, PromiseRequest,
 };
 
-/// Heartbeats to one follower that are in flight at a time; each has a connection of its own.
+/// Heartbeats to one follower that are in flight at a time, unless reads ask for more; each has a connection of its own.
 const HEARTBEATS_IN_FLIGHT_MAX: usize = 8;
 
 impl Link {
@@ -24,31 +25,30 @@ impl Link {
         // After a pause of this process, every tick of a burst would count as a missed heartbeat.
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // On a slow network, a heartbeat leaves before the previous one is answered. A read that waits for a
-        // confirmation starts one at once, unless one is under way: then the next one serves all reads that arrived
-        // meanwhile.
+        // confirmation starts one as soon as the window allows, which serves all reads that arrived meanwhile.
+        let (mut window, mut round_trips) = (Window::default(), RoundTrips::default());
         let mut in_flight = FuturesUnordered::new();
         let (mut is_first, mut answered, mut is_wanted) = (true, false, false);
         let mut last_error = None;
         loop {
             let is_tick = tokio::select! {
                 biased;
-                Some(outcome) = in_flight.next(), if !in_flight.is_empty() => {
+                Some((outcome, took)) = in_flight.next(), if !in_flight.is_empty() => {
+                    window.close(0);
                     match outcome {
-                        Ok(()) => answered = true,
+                        Ok(()) => {
+                            answered = true;
+                            round_trips.record(took);
+                        }
                         Err(error) => last_error = Some(error),
                     }
-                    if !is_wanted || !in_flight.is_empty() {
-                        continue;
-                    }
-                    false
+                    continue;
                 }
                 _ = tick.tick() => true,
+                () = window.slot(1, || round_trips.shortest()), if is_wanted => false,
                 () = self.wake().beat.notified() => {
-                    if !in_flight.is_empty() {
-                        is_wanted = true;
-                        continue;
-                    }
-                    false
+                    is_wanted = true;
+                    continue;
                 }
             };
             // The first tick comes at once, before there is a heartbeat that could have been answered.
@@ -65,13 +65,16 @@ impl Link {
                 }
                 (core.progress[self.index].incarnation(), core.epoch)
             };
-            if in_flight.len() < HEARTBEATS_IN_FLIGHT_MAX {
+            if !is_tick || in_flight.len() < HEARTBEATS_IN_FLIGHT_MAX {
                 is_wanted = false;
+                window.open(0);
                 in_flight.push(async move {
-                    match to {
+                    let sent_at = Instant::now();
+                    let outcome = match to {
                         Some(to) => self.heartbeat(epoch, to).await,
                         None => self.promise(epoch).await,
-                    }
+                    };
+                    (outcome, sent_at.elapsed())
                 });
             }
         }

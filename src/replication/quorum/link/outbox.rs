@@ -53,6 +53,8 @@ pub(super) enum Next {
 pub(super) struct Batch {
     /// The start of the follower that they are meant for.
     pub(super) to: Incarnation,
+    /// The session of the link in which they were handed out.
+    pub(super) session: u64,
     pub(super) versions: Vec<Version>,
     /// The groups of several entries among them.
     pub(super) groups: Vec<Group>,
@@ -156,6 +158,11 @@ impl Outbox {
         Next::Send(batch)
     }
 
+    /// Returns true if no later session has begun.
+    pub(super) fn is_in(&self, session: u64) -> bool {
+        self.session == session
+    }
+
     /// Puts versions back that were not acknowledged. They leave with the next batch, unless an acknowledgement comes first.
     pub(super) fn send_again(&mut self, versions: Vec<Version>) {
         for version in versions {
@@ -253,7 +260,15 @@ impl Outbox {
             self.reconsider();
         }
         // The callers add the number and the body.
-        Some(Batch { to, versions, groups, sampled, number: 0, body: Payload::default() })
+        Some(Batch {
+            to,
+            session: self.session,
+            versions,
+            groups,
+            sampled,
+            number: 0,
+            body: Payload::default(),
+        })
     }
 }
 

@@ -1,12 +1,14 @@
 //! Sends entries to one follower.
 //!
-//! One request is in flight at a time, and entries that fall due meanwhile leave together in the next one. So a lone
+//! To a near follower one request is in flight at a time, and entries that fall due meanwhile leave together in the next one. So a lone
 //! write costs one small request per follower, a busy leader sends larger batches, and no setting has to choose between
-//! the two.
+//! the two. Requests to a distant one overlap ([`Window`]), and may overtake one another as entries do.
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep_until};
 
 use super::outbox::{Batch, Next, Outbox};
 use super::{Link, RETRY_WAIT_MAX};
@@ -15,32 +17,75 @@ use crate::replication::coalesce::coalesce;
 use crate::replication::diagnosis::diagnose;
 use crate::replication::quorum::delay::DelayRange;
 use crate::replication::quorum::leader::Core;
+use crate::replication::window::{RoundTrips, Window, overlapping_timeout};
 use crate::timer::Timer;
 use crate::wire::{
     Addressee, CallError, CompactWriter, Header, Incarnation, Payload, PeerPath, ReplicateReply, decode,
 };
 
+/// A batch whose request has ended.
+struct Exchange {
+    batch: Batch,
+    size: usize,
+    timeout: Duration,
+    sent_at: Instant,
+    reply: Result<ReplicateReply, CallError>,
+}
+
 impl Link {
     pub(super) async fn stream(&self) {
         let mut outbox = Outbox::new(self.shared.settings.limits.batch_max_bytes);
         let mut timer = self.shared.env.timers.timer();
-        let mut retry_wait = Duration::ZERO;
-        while let Some(next) = self.next(&mut outbox) {
-            match next {
+        let (mut window, mut round_trips) = (Window::default(), RoundTrips::default());
+        let mut in_flight = FuturesUnordered::<_>::new();
+        let (mut retry_wait, mut retry_at) = (Duration::ZERO, None);
+        loop {
+            let next_batch = async {
+                if let Some(at) = retry_at {
+                    sleep_until(at).await;
+                }
+                // After a failure, one request at a time finds out whether the follower is back.
+                window.slot(1, || round_trips.shortest().filter(|_| retry_at.is_none())).await;
+                self.next_batch(&mut outbox, &mut *timer).await
+            };
+            let exchange: Exchange = tokio::select! {
+                biased;
+                Some(exchange) = in_flight.next() => exchange,
+                batch = next_batch => {
+                    let Some(batch) = batch else { return };
+                    let answer = match in_flight.is_empty() {
+                        true => self.rpc_timeout(),
+                        false => overlapping_timeout(self.rpc_timeout(), round_trips.shortest()),
+                    };
+                    let timeout = outbox.pace.timeout(answer, window.bytes() + batch.body.len());
+                    window.open(batch.body.len());
+                    in_flight.push(self.send(batch, timeout));
+                    continue;
+                }
+            };
+            window.close(exchange.size);
+            if exchange.reply.is_ok() {
+                round_trips.record(exchange.sent_at.elapsed());
+                (retry_wait, retry_at) = (Duration::ZERO, None);
+            } else {
+                // A lost message is sent again soon, but a follower that refuses must not keep the leader busy.
+                retry_wait = (retry_wait * 2).clamp(Duration::from_millis(1), RETRY_WAIT_MAX);
+                retry_at = Some(Instant::now() + retry_wait);
+            }
+            self.report(exchange, &mut outbox);
+        }
+    }
+
+    /// Waits until entries are due. Returns `None` once the link is over. Cancel safe.
+    async fn next_batch(&self, outbox: &mut Outbox, timer: &mut dyn Timer) -> Option<Batch> {
+        loop {
+            match self.next(outbox)? {
                 Next::Again => tokio::task::yield_now().await,
                 Next::Wait => self.wake().stream.notified().await,
-                Next::WaitUntil(at) => self.wait_until(at, &mut *timer).await,
+                Next::WaitUntil(at) => self.wait_until(at, timer).await,
                 Next::Coalesce => coalesce(|| self.shared.core.lock().version).await,
                 Next::NeedsSnapshot => self.wake().snapshot.notify_one(),
-                Next::Send(batch) => {
-                    if self.send(batch, &mut outbox).await {
-                        retry_wait = Duration::ZERO;
-                    } else {
-                        // A lost message is sent again soon, but a follower that refuses must not keep the leader busy.
-                        retry_wait = (retry_wait * 2).clamp(Duration::from_millis(1), RETRY_WAIT_MAX);
-                        tokio::time::sleep(retry_wait).await;
-                    }
-                }
+                Next::Send(batch) => return Some(batch),
             }
         }
     }
@@ -92,17 +137,22 @@ impl Link {
         }
     }
 
-    /// Sends a batch and reports the answer. Returns whether it was acknowledged; if not, its entries are in the outbox again.
-    async fn send(&self, batch: Batch, outbox: &mut Outbox) -> bool {
-        let parts = batch.parts();
-        let Batch { to, versions, sampled, number, body, .. } = batch;
-        self.shared.env.observer.counted().batches.record(versions.len());
+    async fn send(&self, mut batch: Batch, timeout: Duration) -> Exchange {
+        self.shared.env.observer.counted().batches.record(batch.versions.len());
+        let body = std::mem::take(&mut batch.body);
         let (url, size, sent_at) = (&self.wake().url, body.len(), Instant::now());
-        let timeout = outbox.pace.timeout(self.rpc_timeout(), size);
         let answer = self.shared.env.transport.post(url, PeerPath::Replicate, body, timeout).await;
         let reply = answer
-            .and_then(|answer| answer.of(Addressee::Node(to.0)))
+            .and_then(|answer| answer.of(Addressee::Node(batch.to.0)))
             .and_then(|body| decode::<ReplicateReply>(&body).map_err(CallError::Garbled));
+        Exchange { batch, size, timeout, sent_at, reply }
+    }
+
+    /// Reports the answer to a batch. If it was not acknowledged, its entries are in the outbox again.
+    fn report(&self, exchange: Exchange, outbox: &mut Outbox) {
+        let Exchange { batch, size, timeout, sent_at, reply } = exchange;
+        let parts = batch.parts();
+        let Batch { to, session, versions, sampled, number, .. } = batch;
         let error = match reply {
             Ok(reply) => {
                 let acked_at = Instant::now();
@@ -115,7 +165,7 @@ impl Link {
                 // a gap.
                 self.shared.acked(self.index, to, &versions, delivery.as_ref());
                 self.shared.synced(self.index, to, reply.synced_through);
-                return true;
+                return;
             }
             Err(error) => error,
         };
@@ -133,8 +183,10 @@ impl Link {
         if !is_settled {
             self.entries_failed(to, &error);
         }
-        outbox.send_again(versions);
-        false
+        // A new session has begun with what the follower holds.
+        if outbox.is_in(session) {
+            outbox.send_again(versions);
+        }
     }
 
     /// A batch for this start of the follower was not acknowledged.

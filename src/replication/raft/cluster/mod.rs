@@ -405,7 +405,7 @@ impl Cluster {
     }
 
     /// The time of a round trip to a majority, as far as it is known.
-    fn round_trip(&self) -> Option<Duration> {
+    pub(super) fn round_trip(&self) -> Option<Duration> {
         self.majority_of(|member| self.peers.round_trip(member))
     }
 

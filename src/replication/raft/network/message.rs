@@ -244,7 +244,11 @@ impl WriteResult {
 /// `POST /raft/read_index`: asks for the index up to which a node must have applied the log to answer a read that
 /// begins now.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct ReadIndexRequest {}
+pub(crate) struct ReadIndexRequest {
+    /// The leader's lease is proof enough. An older release ignores this, and asks a majority.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lease: bool,
+}
 
 /// The answer, from a leader that a majority has confirmed since.
 #[derive(Serialize, Deserialize)]

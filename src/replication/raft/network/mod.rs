@@ -1,8 +1,9 @@
 //! openraft's messages over [`Peers`]: entries, votes, snapshots, transfers of the leadership.
 //!
 //! This file sends them, `receiver` handles them, and `message` defines their envelopes. `peers` and `addresses` know the other
-//! members, and `problems` why one rejects messages. `heartbeat` and `piggyback` time the appends without entries, `outgoing` tracks
-//! the snapshots in flight, and `samples` records acknowledgements for predictions.
+//! members, and `problems` why one rejects messages. `append` sends one append, `pipeline` overlaps them, and `heartbeat` and
+//! `piggyback` time those without entries. `confirmations` and `lease` serve reads, `outgoing` tracks the snapshots in flight, and
+//! `samples` records acknowledgements for predictions.
 //!
 //! # Partial and one-way partitions
 //!
@@ -18,15 +19,19 @@
 //! ```
 //!
 //! Both are detected with probes (`probe`), which are sent only after other messages have gone without a response. Safety depends on
-//! neither: Raft tolerates lost messages and elections at any time, and no read relies on a lease.
+//! neither: Raft tolerates lost messages and elections at any time, and a takeover waits for the leader's lease.
 
 pub(crate) mod addresses;
+mod append;
+pub(crate) mod confirmations;
 pub(crate) mod heartbeat;
+pub(crate) mod lease;
 pub mod message;
 mod mute;
 pub(crate) mod outgoing;
 pub(crate) mod peers;
 pub(crate) mod piggyback;
+mod pipeline;
 mod probe;
 pub(crate) mod problems;
 pub(crate) mod receiver;
@@ -35,40 +40,37 @@ mod takeover;
 
 use std::future::Future;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use futures::stream::BoxStream;
 use futures::{FutureExt, Stream};
-use openraft::alias::SnapshotOf;
+use openraft::RaftMetrics;
+use openraft::alias::{SnapshotOf, WatchReceiverOf};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
-use openraft::raft::{self, SnapshotResponse, StreamAppendResult};
+use openraft::raft::{self, SnapshotResponse};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep};
 
-use super::format::rpc::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
-    VoteResponse,
-};
+use super::format::rpc::{TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse};
 use super::snapshot::{Frames, SnapshotFile};
-use super::storage::log::limited;
 use super::types::{Member, StorageId, Types, Vote};
 use crate::observe::REPEATED;
 use crate::replication::storage::disk::Disk;
 use crate::wire::{CallError, Pace, PeerPath, RefusalReason};
+use append::send_heartbeat;
 use heartbeat::Heartbeats;
 use message::{PartRecord, RaftSnapshotPart, SnapshotPartReply};
 use peers::Peers;
-use piggyback::piggyback_commits;
+use pipeline::{Abandoned, AppendResults, pipeline};
 use problems::MessageKind;
-use samples::AppendAck;
 
 pub(super) use mute::mute_without_majority;
-pub(super) use probe::is_probe;
+pub(super) use probe::{is_majority_with, is_probe, other_voters};
 pub(super) use takeover::{agrees_to_takeover, is_passed_over, replace_unreachable_leader};
 
 /// Bytes of records in one part of a snapshot, about (a single record may be larger).
@@ -89,6 +91,9 @@ const RETRY_FIRST: Duration = Duration::from_millis(10);
 /// The longest pause.
 const RETRY_MAX: Duration = Duration::from_millis(100);
 
+/// openraft's metrics, which exist only after its network does.
+pub(super) type MetricsSlot = Arc<OnceLock<WatchReceiverOf<Types, RaftMetrics<Types>>>>;
+
 /// Makes links.
 pub(super) struct Network {
     /// The way to the others.
@@ -102,6 +107,8 @@ pub(super) struct Network {
     /// The time for the answer to entries, beside the time for their bytes, until measurements show that it takes
     /// longer.
     pub append_timeout: Duration,
+    /// Tells links of new entries.
+    pub metrics: MetricsSlot,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -118,6 +125,8 @@ impl RaftNetworkFactory<Types> for Network {
             append_timeout: self.append_timeout,
             is_refused: false,
             heartbeats: None,
+            metrics: self.metrics.clone(),
+            abandoned: Mutex::default(),
         }
     }
 
@@ -146,6 +155,9 @@ pub(super) struct MemberLink {
     is_refused: bool,
     /// Only on the link for heartbeats, which waits for no entries.
     heartbeats: Option<Heartbeats>,
+    metrics: MetricsSlot,
+    /// Never locked: the lock only makes the link `Sync`, as openraft wants it.
+    abandoned: Mutex<Abandoned>,
 }
 
 /// openraft retries an unreachable member after a pause, and a network error at once.
@@ -160,9 +172,16 @@ fn rpc_error(error: CallError) -> RPCError<Types> {
     }
 }
 
-/// The error of a heartbeat or append that a muted leader holds back ([`mute`]).
-fn held_back() -> CallError {
-    CallError::NotSent("no majority responds to this leader".into())
+/// Fails if another node is at the member's address. After a member's folder was emptied, the leader sends to both for a while, and
+/// would fill a slow link with entries and parts of snapshots that are refused.
+async fn check_addressee(peers: &Peers, to: StorageId, url: &str) -> Result<(), CallError> {
+    let url = peers.addresses.find(to).map_or_else(|| url.to_owned(), |url| url.to_string());
+    match peers.greet(&url, true).await {
+        Ok(reply) if reply.from.storage_id != to => {
+            Err(CallError::NotThePeer(format!("member {} answers there", reply.from.storage_id)))
+        }
+        _ => Ok(()),
+    }
 }
 
 impl MemberLink {
@@ -219,18 +238,6 @@ impl MemberLink {
         }
     }
 
-    /// Fails if another node is at the member's address. After a member's folder was emptied, the leader sends to both for a while, and
-    /// would fill a slow link with entries and parts of snapshots that are refused.
-    async fn check_addressee(&self) -> Result<(), CallError> {
-        let url = self.peers.addresses.find(self.to).map_or_else(|| self.url.clone(), |url| url.to_string());
-        match self.peers.greet(&url, true).await {
-            Ok(reply) if reply.from.storage_id != self.to => {
-                Err(CallError::NotThePeer(format!("member {} answers there", reply.from.storage_id)))
-            }
-            _ => Ok(()),
-        }
-    }
-
     async fn send_snapshot(
         &self,
         vote: Vote,
@@ -242,7 +249,7 @@ impl MemberLink {
             self.peers.outgoing.unreadable.notify_one();
             CallError::NotSent(format!("this node cannot read its own snapshot: {error}"))
         };
-        self.check_addressee().await?;
+        check_addressee(&self.peers, self.to, &self.url).await?;
         let (sending, mut number) = (fastrand::u64(..), 0);
         let mut frames = file.frames().map_err(unreadable)?;
         let mut pace = self.pace;
@@ -294,8 +301,6 @@ fn next_part(frames: &mut Frames, bytes_max: usize) -> io::Result<Vec<PartRecord
     Ok(part)
 }
 
-type AppendResults<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>;
-
 impl RaftNetworkV2<Types> for MemberLink {
     type SnapshotData = SnapshotFile;
 
@@ -304,99 +309,12 @@ impl RaftNetworkV2<Types> for MemberLink {
         rpc: raft::AppendEntriesRequest<Types>,
         _option: RPCOption,
     ) -> Result<raft::AppendEntriesResponse<Types>, RPCError<Types>> {
-        let mut rpc = AppendEntriesRequest::from(rpc);
-        let (vote, prev) = (rpc.vote, rpc.prev_log_id);
-        let committed = rpc.leader_commit.map_or(0, |committed| committed.index);
-        // The member has synced this already, so it must still hold it when the message arrives.
-        let acknowledged = self.peers.acknowledged(self.to, vote);
         if let Some(heartbeats) = &mut self.heartbeats {
-            let (peers, to, url) = (&self.peers, self.to, &self.url);
-            let post = || {
-                let (peers, url, rpc) = (peers.clone(), url.clone(), rpc.clone());
-                async move {
-                    // Checked for each copy: they are sent for as long as a response is missing.
-                    if peers.is_muted_in(vote.leader_id.term) {
-                        return Err(held_back());
-                    }
-                    let (path, timeout) = (PeerPath::RaftHeartbeat, peers.rpc_timeout);
-                    let result = peers.send_timed(to, &url, path, rpc, acknowledged, |_| timeout).await;
-                    peers.problems.record(to, MessageKind::Contact, &result, timeout);
-                    result
-                }
-                .boxed()
-            };
-            // The answer acknowledges no entries, because a member answers heartbeats before its log is synced.
-            let answered = |took| {
-                peers.note_answer(to, took);
-                let answered_at = Instant::now();
-                // A late answer may belong to an earlier heartbeat, which knew of less.
-                let answered = AppendAck { through: 0, committed, sent_at: answered_at - took, answered_at };
-                peers.rows.answered(to, answered);
-            };
-            return heartbeats.send(post, answered).await.map(Into::into).map_err(rpc_error);
+            let response = send_heartbeat(heartbeats, &self.peers, (self.to, &self.url), rpc.into()).await;
+            return response.map(Into::into).map_err(rpc_error);
         }
-        if self.peers.is_muted_in(vote.leader_id.term) {
-            return Err(rpc_error(held_back()));
-        }
-        let count = rpc.entries.len();
-        // The log has limited them to `BATCH_MAX_BYTES`, but this link may be too slow for messages of that size.
-        rpc.entries = limited(rpc.entries, if self.is_refused { 0 } else { self.pace.batch_bytes() });
-        let (sent, last) = (rpc.entries.len(), rpc.entries.last().map(|entry| entry.log_id));
-        let answer = self.append_timeout;
-        let (mut begun, mut size, mut allowed) = (Instant::now(), 0, answer);
-        let time_for = |bytes| {
-            // After the greeting, if there is one.
-            (begun, size, allowed) = (Instant::now(), bytes, self.pace.timeout(answer, bytes));
-            allowed
-        };
-        let (to, path) = (self.to, PeerPath::RaftAppend);
-        if count > 0 {
-            self.peers.problems.sends_entries(to, vote.leader_id.term);
-        }
-        let result = async {
-            if self.is_refused {
-                self.check_addressee().await?;
-            }
-            self.peers.send_timed(to, &self.url, path, rpc, acknowledged, time_for).await
-        }
-        .await;
-        self.is_refused = matches!(result, Err(CallError::Refused(_) | CallError::NotThePeer(_)));
-        match &result {
-            Ok(_) => self.pace.answered(size, begun.elapsed()),
-            // If the connection broke earlier, the size was not the reason.
-            Err(CallError::NoResponse(_)) if begun.elapsed() >= allowed => {
-                self.pace.timed_out(sent, size, allowed);
-            }
-            Err(_) => {}
-        }
-        let through = match &result {
-            // Without entries, a success confirms `prev`: openraft answers once that entry is synced.
-            Ok(AppendEntriesResponse::Success) => last.or(prev),
-            Ok(AppendEntriesResponse::PartialSuccess(through)) => *through,
-            _ => None,
-        };
-        // A member whose disk hangs may still confirm entries that it had before, which does not show that it accepts new ones.
-        let is_contact = match &result {
-            Ok(AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_)) => false,
-            Ok(AppendEntriesResponse::Success) if last.is_some() => false,
-            Ok(_) => through <= acknowledged,
-            Err(_) => count == 0,
-        };
-        let kind = if is_contact { MessageKind::Contact } else { MessageKind::Entries };
-        self.peers.problems.record(to, kind, &result, self.peers.rpc_timeout);
-        if let Some(through) = through {
-            self.peers.acknowledge(self.to, vote, through);
-            let answered =
-                AppendAck { through: through.index, committed, sent_at: begun, answered_at: Instant::now() };
-            self.peers.rows.answered(self.to, answered);
-        }
-        match result {
-            // The rest follows in the next message.
-            Ok(AppendEntriesResponse::Success) if sent < count => {
-                Ok(AppendEntriesResponse::PartialSuccess(last).into())
-            }
-            result => result.map(Into::into).map_err(rpc_error),
-        }
+        let exchange = self.begin(rpc.into(), None).0.await;
+        self.finish(exchange)
     }
 
     fn stream_append<'s, S>(
@@ -407,7 +325,10 @@ impl RaftNetworkV2<Types> for MemberLink {
     where
         S: Stream<Item = raft::AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
-        stream_append_sequential(self, piggyback_commits(input), option)
+        match self.heartbeats {
+            Some(_) => stream_append_sequential(self, input, option),
+            None => std::future::ready(Ok(pipeline(self, input))).boxed(),
+        }
     }
 
     async fn vote(
@@ -482,9 +403,9 @@ mod tests {
 
     use futures::future::BoxFuture;
     use openraft::entry::RaftEntry;
-    use parking_lot::Mutex;
 
     use super::super::SimulatedDisk;
+    use super::super::format::rpc::AppendEntriesRequest;
     use super::super::snapshot;
     use super::super::snapshot::record::Record;
     use super::super::types::{LogEntry, LogId, SnapshotMeta};
@@ -574,7 +495,13 @@ mod tests {
             willing: None,
             new_cluster_id: String::new(),
         };
-        Peers::new(me, transport, Duration::from_millis(600), EntryRows::new(Observer::default()))
+        Peers::new(
+            me,
+            transport,
+            Duration::from_millis(600),
+            Duration::from_millis(300),
+            EntryRows::new(Observer::default()),
+        )
     }
 
     async fn link_to_member_2(transport: Arc<dyn Transport>) -> MemberLink {
@@ -585,6 +512,7 @@ mod tests {
             batch_max_bytes: 1,
             heartbeat_interval: Duration::from_millis(50),
             append_timeout: Duration::from_millis(250),
+            metrics: MetricsSlot::default(),
         };
         let member = Member {
             node_id: "n2".into(),

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use futures::stream::{BoxStream, Fuse, unfold};
+use futures::stream::Fuse;
 use futures::{Stream, StreamExt};
 use openraft::raft::AppendEntriesRequest;
 use tokio::time::{Instant, timeout_at};
@@ -25,18 +25,8 @@ const COMMIT_HOLD_STREAK: u32 = 16;
 
 type Append = AppendEntriesRequest<Types>;
 
-/// Returns the appends for one member without the empty ones that their successors make unnecessary.
-///
-/// An append is never taken from `appends` before the previous one was either passed on and answered, or replaced by it. That matters for
-/// linearizable reads: openraft takes an answer as a confirmation of the time at which it handed out the last append that it covers.
-pub(crate) fn piggyback_commits(
-    appends: impl Stream<Item = Append> + Send + Unpin + 'static,
-) -> BoxStream<'static, Append> {
-    let piggyback = Piggyback { appends: appends.fuse(), streak: 0, entries_expected_by: None };
-    unfold(piggyback, |mut piggyback| async move { Some((piggyback.next().await?, piggyback)) }).boxed()
-}
-
-struct Piggyback<S> {
+/// The appends for one member, without the empty ones that their successors make unnecessary.
+pub(super) struct Piggyback<S> {
     appends: Fuse<S>,
     streak: u32,
     /// Set from an empty append until the next entries.
@@ -44,7 +34,17 @@ struct Piggyback<S> {
 }
 
 impl<S: Stream<Item = Append> + Unpin> Piggyback<S> {
-    async fn next(&mut self) -> Option<Append> {
+    pub(super) fn new(appends: S) -> Piggyback<S> {
+        Piggyback { appends: appends.fuse(), streak: 0, entries_expected_by: None }
+    }
+
+    /// The next append, whatever it holds. Cancel safe.
+    pub(super) async fn next_at_once(&mut self) -> Option<Append> {
+        self.appends.next().await
+    }
+
+    /// Only while no append is in flight: openraft would take its acknowledgement to cover one that is replaced here (see `pipeline`).
+    pub(super) async fn next(&mut self) -> Option<Append> {
         let mut append = self.appends.next().await?;
         while append.entries.is_empty() {
             let deadline = *self.entries_expected_by.get_or_insert_with(|| Instant::now() + COMMIT_HOLD_MAX);
@@ -90,7 +90,7 @@ mod tests {
             let entry = LogEntry { log_id: log_id(index), payload: EntryPayload::Blank };
             iter([append(index - 1, vec![entry]), append(index, Vec::new())])
         };
-        let mut sent = piggyback_commits(iter(1..=WRITES).then(write).flatten().chain(pending()).boxed());
+        let mut sent = Piggyback::new(iter(1..=WRITES).then(write).flatten().chain(pending()).boxed());
         let (mut alone, mut entries, mut appended_at) = (Vec::new(), 0, Instant::now());
         while alone.last() != Some(&WRITES) {
             let next = timeout_at(Instant::now() + Duration::from_secs(1), sent.next()).await;

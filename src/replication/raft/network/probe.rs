@@ -57,14 +57,14 @@ pub(super) async fn responds(cluster: &Cluster, member: StorageId) -> bool {
 }
 
 /// The voters other than this node.
-pub(super) fn other_voters(cluster: &Cluster) -> Vec<StorageId> {
+pub(in super::super) fn other_voters(cluster: &Cluster) -> Vec<StorageId> {
     let metrics = cluster.core.metrics();
     let metrics = metrics.borrow_watched();
     metrics.membership_config.voter_ids().filter(|id| *id != metrics.id).collect()
 }
 
 /// Returns true if this node and the members that count are a majority: of the old and of the new voters, while they change.
-pub(super) fn is_majority_with(cluster: &Cluster, counts: impl Fn(StorageId) -> bool) -> bool {
+pub(in super::super) fn is_majority_with(cluster: &Cluster, counts: impl Fn(StorageId) -> bool) -> bool {
     // Cloned, because `counts` may borrow the metrics too, and two borrows at a time could deadlock.
     let members = cluster.core.metrics().borrow_watched().membership_config.clone();
     members.membership().get_joint_config().iter().all(|voters| {

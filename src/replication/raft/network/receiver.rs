@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, Shared};
 use futures::{FutureExt, TryFutureExt};
+use openraft::ServerState;
 use openraft::alias::SnapshotOf;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError;
@@ -18,6 +19,7 @@ use serde::Serialize;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use super::lease::Heartbeat;
 use super::message::{PartRecord, RaftSnapshotPart, SnapshotPartReply};
 use super::peers::{Peers, StopReason};
 use super::{agrees_to_takeover, is_passed_over, is_probe};
@@ -91,6 +93,7 @@ impl Receiver {
         let message = self.peers.receive_whole::<AppendEntriesRequest>(body).map_err(explain_refusal)?;
         self.check_reversion(message.acknowledged, message.body.vote).await?;
         self.check_committed(&message.body).await?;
+        self.peers.lease.renew(message.body.vote.leader_id.term)?;
         let appended = self.core.append_entries(message.body.into()).await.map(AppendEntriesResponse::from);
         // A higher vote in the answer means that the sender no longer leads, so this was no contact with a leader.
         if let Ok(AppendEntriesResponse::Success | AppendEntriesResponse::Conflict) = &appended {
@@ -162,14 +165,15 @@ impl Receiver {
     /// Handles a heartbeat. The answer says that this node follows that leader now, and nothing about the log. So it
     /// does not wait until earlier entries are on disk, as openraft's own answer does.
     pub(crate) async fn heartbeat(&self, body: &[u8]) -> Result<Bytes, Refusal> {
-        let message = self.peers.receive_whole::<AppendEntriesRequest>(body)?;
-        let rpc = message.body;
+        let message = self.peers.receive_whole::<Heartbeat>(body)?;
+        let Heartbeat { append: rpc, lease_ms } = message.body;
         self.check_reversion(message.acknowledged, rpc.vote).await?;
         self.check_committed(&rpc).await?;
         if !rpc.entries.is_empty() {
             return Err(Refusal::new(RefusalReason::InvalidRequest, "a heartbeat has no entries"));
         }
         let (vote, prev) = (rpc.vote, rpc.prev_log_id);
+        self.peers.lease.renew(vote.leader_id.term)?;
         let appended = self.core.append_entries(rpc.into()).map_ok(AppendEntriesResponse::from);
         // Asked after the heartbeat was passed on, so openraft has handled the heartbeat before it answers this.
         let is_following = self.core.with_raft_state(move |state| {
@@ -190,12 +194,23 @@ impl Receiver {
         if let Ok(AppendEntriesResponse::Success | AppendEntriesResponse::Conflict) = &answered {
             self.peers.note_contact();
         }
-        answer(answered)
+        answer(answered.map(|response| self.peers.lease.reply(lease_ms, response)))
     }
 
     /// Votes.
     pub(crate) async fn vote(&self, body: &[u8]) -> Result<Bytes, Refusal> {
         let request: VoteRequest = self.peers.receive(body)?;
+        let term = request.vote.leader_id.term;
+        // openraft ignores the lease for such a vote. A leader that casts it stops serving reads.
+        let may_break_lease = request.leadership_transfer && {
+            let metrics = self.core.metrics();
+            let metrics = metrics.borrow_watched();
+            metrics.state != ServerState::Leader && metrics.current_term < term
+        };
+        let _withheld = match may_break_lease {
+            true => Some(self.peers.lease.outlast(term).await),
+            false => None,
+        };
         answer(self.core.vote(request.into()).await.map(VoteResponse::from))
     }
 
@@ -218,7 +233,9 @@ impl Receiver {
     /// Takes the leadership over.
     pub(crate) async fn transfer(&self, body: &[u8]) -> Result<Bytes, Refusal> {
         let request: TransferLeaderRequest = self.peers.receive(body)?;
-        let transferred = self.core.handle_transfer_leader(request.into()).await;
+        let request = openraft::raft::TransferLeaderRequest::from(request);
+        self.peers.lease.release(request.from_leader().leader_id.term);
+        let transferred = self.core.handle_transfer_leader(request).await;
         answer(
             transferred.map(|response| response.map_err(TransferLeaderError::from)).map_err(RaftError::Fatal),
         )

@@ -4,7 +4,7 @@
 //! A member whose forwarded write or read gets no response probes the leader. If that fails although heartbeats still arrive, it sends the
 //! voters a pre-vote marked as a transfer of the leadership. A voter agrees if it has no leader that it hears and can call, and can call
 //! the candidate. With a majority the candidate starts an election as if the leader had asked for it. So the new leader is connected with a
-//! majority in both directions, and is not replaced in turn.
+//! majority in both directions, and is not replaced in turn. The candidate and each voter first let the leader's lease run out (`lease`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -53,6 +53,7 @@ async fn take_over_if_agreed(cluster: &Cluster, leader: &Leader) {
         Ok(may_stand() && majority_agrees(cluster, leader).await)
     };
     let Ok(((), true)) = try_join(unreachable, agreed).await else { return };
+    let _withheld = cluster.peers.lease.outlast(leader.term + 1).await;
     // Members whose writes failed at the same moment would split the vote.
     sleep(cluster.settings.member.election_timeout_min.mul_f64(fastrand::f64())).await;
     if may_stand() {

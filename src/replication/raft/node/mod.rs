@@ -23,7 +23,7 @@ use super::membership::transfer::{step_down, transfer_to};
 use super::membership::{add_member, check_complete, remove_member};
 use super::network::message::{RaftWriteRequest, ReadIndexReply, ReadIndexRequest};
 use super::read::barrier::check_current;
-use super::read::{newest_of, peek};
+use super::read::{Proof, newest_of, peek};
 use super::types::proposal::{Operation, Proposal};
 use super::types::settings::Settings;
 use super::write::capacity::Capacity;
@@ -122,6 +122,15 @@ impl Raft {
 
     /// Reads a key: this node's own copy, or with the guarantees asked for.
     pub async fn read(&self, key: &str, options: ReadOptions) -> Result<Found, ReadError> {
+        self.read_on(Proof::Majority, key, options).await
+    }
+
+    /// As [`Raft::read`], but a linearizable read relies on the leader's lease, and so on clocks. That saves a round trip.
+    pub async fn read_on_lease(&self, key: &str, options: ReadOptions) -> Result<Found, ReadError> {
+        self.read_on(Proof::Lease, key, options).await
+    }
+
+    async fn read_on(&self, proof: Proof, key: &str, options: ReadOptions) -> Result<Found, ReadError> {
         let shared = &*self.0;
         if options.min_acks.is_some() {
             let message = "min_acks belongs to MODE=quorum; in raft mode ask with consistency=linearizable";
@@ -140,7 +149,7 @@ impl Raft {
             false => None,
         };
         if options.is_linearizable {
-            self.catch_up(deadline).await.map_err(ReadError::Unavailable)?;
+            self.catch_up_on(proof, deadline).await.map_err(ReadError::Unavailable)?;
             // This read has just done what `read::barrier` waits for, so plain reads need not wait any longer.
             if !peers.is_current() {
                 peers.set_current();
@@ -160,7 +169,11 @@ impl Raft {
 
     /// Waits until this node has applied everything that was committed when its leader was asked.
     pub(crate) async fn catch_up(&self, deadline: Instant) -> Result<(), Unavailable> {
-        let index = self.0.reads.index(deadline).await?;
+        self.catch_up_on(Proof::Majority, deadline).await
+    }
+
+    async fn catch_up_on(&self, proof: Proof, deadline: Instant) -> Result<(), Unavailable> {
+        let index = self.0.reads.index_on(proof, deadline).await?;
         let is_applied = self.0.reader.wait_until(|applied| applied.index >= index);
         timeout_at(deadline, is_applied).await.map_err(|_| {
             let behind = "this node has not applied the log far enough in time: ask another one";
@@ -336,7 +349,7 @@ impl Raft {
                 Ok(encode(&shared.writes.forwarded(request).await))
             }
             PeerPath::RaftReadIndex => {
-                let _: ReadIndexRequest = shared.cluster.peers.receive(&body)?;
+                let ReadIndexRequest { lease } = shared.cluster.peers.receive(&body)?;
                 // The question is not passed on: two nodes that take each other for the leader would ask in circles.
                 if !shared.cluster.is_leader() {
                     return Err(Refusal::new(RefusalReason::Unavailable, "this node is not the leader"));
@@ -344,7 +357,8 @@ impl Raft {
                 let place = shared.waiting_reads.enter();
                 let _place = place.map_err(|full| Refusal::new(RefusalReason::Unavailable, full.message))?;
                 let deadline = Instant::now() + shared.cluster.peers.rpc_timeout;
-                let index = shared.reads.index(deadline).await;
+                let proof = if lease { Proof::Lease } else { Proof::Majority };
+                let index = shared.reads.index_on(proof, deadline).await;
                 let index = index.map_err(|error| Refusal::new(RefusalReason::Unavailable, error.message))?;
                 Ok(encode(&ReadIndexReply { index }))
             }

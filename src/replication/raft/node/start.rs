@@ -33,11 +33,14 @@ use crate::replication::raft::membership::bootstrap::{form, may_found};
 use crate::replication::raft::membership::transfer::step_down;
 use crate::replication::raft::membership::{Admission, join, track_addresses};
 use crate::replication::raft::network::addresses::{Sender, Start};
+use crate::replication::raft::network::lease::resume_lease;
 use crate::replication::raft::network::message::Willing;
 use crate::replication::raft::network::peers::{OwnNode, Peers};
 use crate::replication::raft::network::receiver::Receiver;
 use crate::replication::raft::network::samples::EntryRows;
-use crate::replication::raft::network::{Network, mute_without_majority, replace_unreachable_leader};
+use crate::replication::raft::network::{
+    MetricsSlot, Network, mute_without_majority, replace_unreachable_leader,
+};
 use crate::replication::raft::read::Reads;
 use crate::replication::raft::read::barrier::become_current;
 use crate::replication::raft::recovery::restore::{Founder, restore};
@@ -103,8 +106,8 @@ pub(crate) async fn start(settings: Settings, env: Environment) -> Result<Member
         new_cluster_id: new_cluster_id.clone(),
     };
     let peers_of = |identity: &Identity| {
-        let rows = EntryRows::new(env.observer.clone());
-        Peers::new(own_node(identity), env.transport.clone(), settings.rpc_timeout(), rows)
+        let (rows, lease) = (EntryRows::new(env.observer.clone()), settings.member.election_timeout_max);
+        Peers::new(own_node(identity), env.transport.clone(), settings.rpc_timeout(), lease, rows)
     };
     let mut opened = opened;
     if settings.restore.is_some()
@@ -130,16 +133,20 @@ pub(crate) async fn start(settings: Settings, env: Environment) -> Result<Member
     peers.update_status(|status| {
         (status.was_member, status.is_removed) = (identity.was_member, identity.was_removed);
     });
+    let (metrics, last_vote) = (MetricsSlot::default(), log.vote());
     let network = Network {
         peers: peers.clone(),
         disk: env.disk.clone(),
         batch_max_bytes: settings.limits.batch_max_bytes,
         heartbeat_interval: settings.limits.heartbeat_interval,
         append_timeout: settings.limits.down_after(),
+        metrics: metrics.clone(),
     };
     let config = Arc::new(config(&settings).map_err(|error| failed(error.to_string()))?);
     let core = Consensus::new(storage_id, config, network, log.clone(), machine).await;
     let core = core.map_err(|error| failed(error.to_string()))?;
+    metrics.get_or_init(|| core.metrics());
+    resume_lease(&core, storage_id, last_vote).await.map_err(failed)?;
     let cluster = Arc::new(Cluster::new(settings, core.clone(), peers.clone(), database.clone()));
     find_cluster(&cluster, &database).await.map_err(failed)?;
     check_sole_voter(&cluster).await.map_err(failed)?;

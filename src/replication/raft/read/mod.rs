@@ -1,10 +1,9 @@
 //! Reads with guarantees beyond a node's own copy.
 //!
 //! *Linearizable*, on any node: up to where must the log be applied before a read may be answered?
-//! The leader knows, once a majority has confirmed after the read arrived that it still leads (a read index, never a
-//! lease: no clock is trusted). Reads that wait share such a round: a round serves all who were there when it began,
-//! and nobody who came later. A node that does not lead asks the leader, for all of its own at once, and waits until
-//! it has applied that index itself.
+//! The leader knows, once it has [`Proof`] that it still led after the read arrived (`index`). Reads that wait share such a round: a
+//! round serves all who were there when it began, and nobody who came later. On long links, rounds overlap. A node that does not lead
+//! asks the leader, for all of its own at once, and waits until it has applied that index itself.
 //!
 //! *The newest of R members* ([`newest_of`]), which may all be behind what is committed.
 //!
@@ -12,49 +11,71 @@
 
 pub(crate) mod barrier;
 pub(crate) mod contact;
+mod index;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use openraft::LinearizerOption;
-use openraft::errors::{LinearizableReadError, RaftError};
-use openraft::raft::ReadPolicy;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::cluster::Cluster;
 use super::machine::Reader;
-use super::network::message::{RaftPeekReply, ReadIndexReply, ReadIndexRequest};
+use super::network::message::RaftPeekReply;
 use crate::replication::outcome::{Found, MemberInfo, ReadError, Unavailable, check_read_quorum};
 use crate::replication::reason::Reason;
+use crate::replication::window::{RoundTrips, Window};
 use crate::tasks::Tasks;
 use crate::wire::{CallError, PeekRequest, PeerPath};
+use index::request_read_index;
 
 /// The pause before a round without an answer is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 type ReadIndexResult = Result<u64, Unavailable>;
 
+/// A read that waits for its index.
+type WaitingRead = oneshot::Sender<ReadIndexResult>;
+
+/// How a leader knows that no other one has been elected.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Proof {
+    /// A majority confirms it after the read has arrived. No clock is trusted.
+    Majority,
+    /// A majority has confirmed it so recently that it cannot have voted since, if the clocks run at the same rate.
+    Lease,
+}
+
 /// The rounds. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Reads {
-    waiting: mpsc::Sender<oneshot::Sender<ReadIndexResult>>,
+    on_majority: mpsc::Sender<WaitingRead>,
+    on_lease: mpsc::Sender<WaitingRead>,
 }
 
 impl Reads {
-    /// Starts the task that holds the rounds.
+    /// Starts the tasks that hold the rounds.
     pub(super) fn start(cluster: Arc<Cluster>, tasks: &Tasks) -> Reads {
-        let (waiting, reads) = mpsc::channel(cluster.settings.limits.max_waiting_reads);
-        tasks.spawn_until_stopped("read rounds", hold_rounds(cluster, reads));
-        Reads { waiting }
+        let [on_majority, on_lease] = [Proof::Majority, Proof::Lease].map(|proof| {
+            let (waiting, reads) = mpsc::channel(cluster.settings.limits.max_waiting_reads);
+            tasks.spawn_until_stopped("read rounds", hold_rounds(cluster.clone(), proof, reads));
+            waiting
+        });
+        Reads { on_majority, on_lease }
     }
 
     /// The index up to which the log must be applied to answer a read that begins now.
     pub(super) async fn index(&self, deadline: Instant) -> ReadIndexResult {
+        self.index_on(Proof::Majority, deadline).await
+    }
+
+    /// The same, with this proof.
+    pub(super) async fn index_on(&self, proof: Proof, deadline: Instant) -> ReadIndexResult {
         let (reply, answer) = oneshot::channel();
-        self.waiting.try_send(reply).map_err(|_| {
+        let waiting = if proof == Proof::Lease { &self.on_lease } else { &self.on_majority };
+        waiting.try_send(reply).map_err(|_| {
             Unavailable::new(Reason::Overloaded, "too many reads wait already (MAX_WAITING_READS)")
         })?;
         match timeout_at(deadline, answer).await {
@@ -68,70 +89,57 @@ fn not_confirmed() -> Unavailable {
     Unavailable::new(Reason::NoQuorum, "no leader was confirmed by a majority within READ_TIMEOUT: try again")
 }
 
-async fn hold_rounds(cluster: Arc<Cluster>, mut reads: mpsc::Receiver<oneshot::Sender<ReadIndexResult>>) {
-    let mut round = Vec::new();
-    // Nobody joins a round that has begun: its index may not cover writes that were acknowledged before they came.
-    while reads.recv_many(&mut round, usize::MAX).await > 0 {
-        round.retain(|reply| !reply.is_closed());
-        let deadline = Instant::now() + cluster.settings.limits.read_timeout;
-        let answer = loop {
-            match request_read_index(&cluster, deadline).await {
-                Err(error) if error.reason == Reason::NoLeader && Instant::now() + RETRY_PAUSE < deadline => {
-                    sleep(RETRY_PAUSE).await;
-                    round.retain(|reply| !reply.is_closed());
-                    // Later reads wait for the next round, which must not be delayed if nobody waits for this one.
-                    if round.is_empty() {
-                        break Err(error);
-                    }
-                }
-                answer => break answer,
-            }
+async fn hold_rounds(cluster: Arc<Cluster>, proof: Proof, mut reads: mpsc::Receiver<WaitingRead>) {
+    let (mut window, mut round_trips) = (Window::default(), RoundTrips::default());
+    let mut in_flight = FuturesUnordered::new();
+    loop {
+        let mut round = Vec::new();
+        let next_round = async {
+            window
+                .slot(1, || if cluster.is_leader() { cluster.round_trip() } else { round_trips.shortest() })
+                .await;
+            reads.recv_many(&mut round, usize::MAX).await
         };
-        for reply in round.drain(..) {
-            // A caller whose time is over needs no answer.
-            let _ = reply.send(answer.clone());
+        tokio::select! {
+            biased;
+            Some(took) = in_flight.next() => {
+                window.close(0);
+                round_trips.record(took);
+            }
+            count = next_round => {
+                if count == 0 {
+                    return;
+                }
+                window.open(0);
+                // Nobody joins a round that has begun: its index may not cover writes that were acknowledged before they came.
+                in_flight.push(hold_round(&cluster, proof, round));
+            }
         }
     }
 }
 
-/// Runs one round. [`Reason::NoLeader`] is worth a retry.
-async fn request_read_index(cluster: &Cluster, deadline: Instant) -> ReadIndexResult {
-    let no_leader = |what: &str| Unavailable::new(Reason::NoLeader, format!("{what}: try again"));
-    // This may be out of date, which does no harm: a leader answers only after a majority has confirmed it.
-    let Some(leader) = cluster.leader() else {
-        return Err(no_leader("no leader is known"));
-    };
-    if !leader.is_self {
-        let time_limit = deadline.saturating_duration_since(Instant::now()).min(cluster.peers.rpc_timeout);
-        let (to, path) = (leader.storage_id, PeerPath::RaftReadIndex);
-        let said = cluster.peers.send(to, &leader.url, path, ReadIndexRequest {}, time_limit).await;
-        return match said {
-            Ok(ReadIndexReply { index }) => Ok(index),
-            // The question changes nothing, so it can be asked again after any error.
-            Err(error) => {
-                cluster.leader_doubted.notify_one();
-                Err(no_leader(&format!("the leader at {} gave no answer ({error})", leader.url)))
+/// Gives these reads their index, and returns how long that took.
+async fn hold_round(cluster: &Cluster, proof: Proof, mut round: Vec<WaitingRead>) -> Duration {
+    let begun = Instant::now();
+    let deadline = begun + cluster.settings.limits.read_timeout;
+    let answer = loop {
+        match request_read_index(cluster, proof, deadline).await {
+            Err(error) if error.reason == Reason::NoLeader && Instant::now() + RETRY_PAUSE < deadline => {
+                sleep(RETRY_PAUSE).await;
+                round.retain(|reply| !reply.is_closed());
+                // Later reads wait for the next round, which must not be delayed if nobody waits for this one.
+                if round.is_empty() {
+                    break Err(error);
+                }
             }
-        };
-    }
-    // Allows two round trips, because a heartbeat may be under way. openraft itself waits as long as its lease.
-    let confirmed =
-        LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(cluster.settings.rpc_timeout());
-    match timeout_at(deadline, cluster.core.get_read_log_id(confirmed)).await {
-        Ok(Ok((read, _))) => Ok(read.index()),
-        Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => {
-            Err(no_leader("the leadership has just gone to another node"))
+            answer => break answer,
         }
-        Ok(Err(error)) => {
-            // Logged only at debug level: its text is the whole membership in Rust's notation.
-            tracing::debug!(%error, "no majority confirms this leader");
-            Err(Unavailable::new(
-                Reason::NoQuorum,
-                "no majority confirms this leader: try again once more members are up",
-            ))
-        }
-        Err(_) => Err(not_confirmed()),
+    };
+    for reply in round {
+        // A caller whose time is over needs no answer.
+        let _ = reply.send(answer.clone());
     }
+    begun.elapsed()
 }
 
 /// Reads a key for another node that asks several.

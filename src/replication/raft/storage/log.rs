@@ -20,7 +20,7 @@ use crate::replication::raft::format::row::{command_text, parse_command};
 use crate::replication::raft::types::{LogEntry, LogId, Types, Vote};
 use crate::replication::storage::{Database, Facts, LogPosition, LogRow, VoteRecord};
 
-/// Entries in one message to a member, at most. A distant member is sent one message in each round trip, and must keep up all the same.
+/// Entries in one message to a member, at most. A distant member that lags is sent one message in each round trip, and must keep up all the same.
 pub(crate) const MESSAGE_ENTRIES_MAX: u64 = 8_192;
 /// Entries read from the database at a time when a follower that is far behind is served.
 const READ_ROWS_MAX: u64 = MESSAGE_ENTRIES_MAX;
@@ -174,7 +174,8 @@ pub(crate) fn limited(entries: impl IntoIterator<Item = LogEntry>, bytes_max: us
     entries.into_iter().take_while(is_within).collect()
 }
 
-fn size_of_entry(entry: &LogEntry) -> usize {
+/// The bytes of an entry in a message, roughly.
+pub(crate) fn size_of_entry(entry: &LogEntry) -> usize {
     let text = match &entry.payload {
         openraft::EntryPayload::Normal(command) => command.text().get().len(),
         _ => 0,

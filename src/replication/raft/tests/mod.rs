@@ -4,10 +4,12 @@
 //! says, answers as it likes, and speaks to it as its peers would. Whole clusters are the simulation's part.
 
 mod connectivity;
+mod distance;
 mod elections;
 mod forwarding;
 mod heartbeats;
 mod identity;
+mod lease;
 #[cfg(test)]
 mod openraft_suite;
 mod played;

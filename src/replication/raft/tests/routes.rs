@@ -78,6 +78,7 @@ async fn append_takes_entries() {
 #[tokio::test(start_paused = true)]
 async fn vote_gives_a_vote() {
     let play = Play::start().await;
+    sleep(LEASE).await;
     refuses_malformed(&play, PeerPath::RaftVote).await;
     let answer = play.ask_vote(3, 2, (1, 1)).await;
     assert_eq!((answer.vote_granted, answer.vote), (true, Vote::new(2, 3)));
@@ -87,6 +88,7 @@ async fn vote_gives_a_vote() {
 #[tokio::test(start_paused = true)]
 async fn pre_vote_promises_a_vote_and_gives_none() {
     let play = Play::start().await;
+    sleep(LEASE).await;
     refuses_malformed(&play, PeerPath::RaftPreVote).await;
     let before = play.state().await;
     let request = VoteRequest::new(Vote::new(2, 3), Some(log_id((1, 1))));
@@ -274,7 +276,7 @@ async fn read_index_comes_from_a_leader_that_a_majority_confirms() {
     refuses_malformed(&play, PeerPath::RaftReadIndex).await;
     assert!(play.raft.write(put("k", "1")).await.is_ok());
     let ask = async |play: &Play| -> Result<u64, RefusalReason> {
-        let asked = play.tell(2, PeerPath::RaftReadIndex, ReadIndexRequest {}).await;
+        let asked = play.tell(2, PeerPath::RaftReadIndex, ReadIndexRequest { lease: false }).await;
         asked.map(|ReadIndexReply { index }| index).map_err(|refusal: Refusal| refusal.reason)
     };
     assert_eq!(ask(&play).await, Ok(3));

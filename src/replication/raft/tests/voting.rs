@@ -15,9 +15,11 @@ use crate::wire::{PeerPath, Refusal, RefusalReason};
 /// The end of the log that a member starts with here.
 const LAST: At = (4, 3);
 
-/// A member whose log has entries of several terms.
+/// A member whose log has entries of several terms, and whose last leader's lease has ended.
 async fn voter() -> Play {
-    Play::with_log(log_of(&[(1, 1), (2, 2), LAST]), Vote::new_committed(4, 2)).await
+    let play = Play::with_log(log_of(&[(1, 1), (2, 2), LAST]), Vote::new_committed(4, 2)).await;
+    sleep(LEASE).await;
+    play
 }
 
 fn request(candidate: u64, term: u64, last: At) -> VoteRequest {
@@ -121,6 +123,7 @@ async fn a_vote_that_did_not_get_to_disk_was_told_to_nobody() {
     play.slow_down_disk(latency);
     assert!(timeout(latency / 2, play.ask_vote(3, 5, LAST)).await.is_err(), "told too early");
     let play = play.crash().await;
+    sleep(LEASE).await;
     assert!(play.ask_vote(2, 5, LAST).await.vote_granted, "so it is still to be given");
 }
 

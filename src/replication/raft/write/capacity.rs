@@ -1,6 +1,6 @@
 //! Keeps the leader from appending writes that would grow the store beyond `MAX_STORE_BYTES`.
 //!
-//! What a write does is decided when it is applied. So near the limit the leader rehearses a batch on top of its store. It has one
+//! What a write does is decided when it is applied. So near the limit the leader rehearses a batch on top of its store. There it has one
 //! batch in flight at a time, which makes that exact, unless entries of an earlier term or of a batch that timed out are still to be
 //! applied. The store may then exceed the limit by those batches.
 
@@ -52,6 +52,11 @@ impl Capacity {
         (batch, held)
     }
 
+    /// Returns true if the store may grow by that many bytes.
+    pub(crate) fn has_room_for(&self, growth: usize) -> bool {
+        self.reader.store().footprint().data + growth <= self.memory.store_bytes
+    }
+
     fn fits(&self, batch: &[InFlight]) -> bool {
         let proposals = || batch.iter().map(|write| &write.pending.proposal);
         let mut rehearsal = self.rehearsal();
@@ -99,7 +104,7 @@ impl Capacity {
 }
 
 /// The bytes that a proposal may add, whatever the store holds.
-fn growth_max(proposal: &Proposal) -> usize {
+pub(crate) fn growth_max(proposal: &Proposal) -> usize {
     let of_operation = |operation: &TransactionOp| match operation {
         TransactionOp::Change { key, change } => data_bytes(key, change),
         TransactionOp::Read { .. } => 0,

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A lone write leaves at once. While all places are taken, further writes wait and leave together, so batches grow
-//! with the load. `delivery.rs` describes how a batch gets to the leader, and what happens when its outcome is unknown.
+//! with the load. Long links have more places ([`Window`]). `delivery.rs` describes how a batch gets to the leader, and what happens when its outcome is unknown.
 //!
 //! `batch` tracks the writes of one batch, `forwarding` sends it to the leader, and `origin` gives each write its identity. At the
 //! leader, `capacity` and `features` reject what must not be appended, `resolution` turns prefix deletes into transactions, and
@@ -25,9 +25,9 @@ pub(crate) mod sampling;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
@@ -42,17 +42,18 @@ use super::types::{Outcome, WriteId};
 use crate::replication::coalesce::coalesce;
 use crate::replication::outcome::{Unavailable, WriteError, Written};
 use crate::replication::reason::Reason;
+use crate::replication::window::{RoundTrips, Window};
 use crate::tasks::Tasks;
 use crate::wire::TraceContext;
 use batch::{BATCH_WRITES_MAX, Delivered, Failed, Pending, undecided};
-use capacity::Capacity;
+use capacity::{Capacity, growth_max};
 use delivery::deliver;
 use origin::{Attempts, Origin};
 use resolution::Resolver;
 
 /// Writes that wait to leave, at most.
 pub(super) const WRITE_QUEUE_MAX: usize = 16_384;
-/// Batches that a follower has under way to its leader at a time.
+/// Batches that a follower has under way to a near leader at a time.
 pub(super) const BATCHES_IN_FLIGHT: usize = 2;
 /// Messages under way at a time with writes that wait for more than a majority.
 const PATIENT_BATCHES_IN_FLIGHT: usize = 8;
@@ -239,9 +240,33 @@ struct Batches {
     bytes_max: usize,
 }
 
+/// The batches that have left, except for the patient ones.
+#[derive(Default)]
+struct BatchesInFlight {
+    deliveries: FuturesUnordered<BoxFuture<'static, SentBatch>>,
+    window: Window,
+    round_trips: RoundTrips,
+    /// The bytes that they may add to the store.
+    growth: usize,
+}
+
+struct SentBatch {
+    bytes: usize,
+    growth: usize,
+    at: Instant,
+}
+
+impl BatchesInFlight {
+    fn settle(&mut self, batch: &SentBatch) {
+        self.window.close(batch.bytes);
+        self.round_trips.record(batch.at.elapsed());
+        self.growth -= batch.growth;
+    }
+}
+
 impl Batches {
     async fn run(mut self) {
-        let mut in_flight: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
+        let mut in_flight = BatchesInFlight::default();
         // The leader answers a message when all of its writes are done. One that asks for a quorum may wait until its time is over, and
         // must not keep others waiting.
         let mut patient: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
@@ -260,17 +285,25 @@ impl Batches {
                 let batch = patient_waiting.drain(..count).collect();
                 patient.push(self.deliver(batch));
             }
-            // A leader's links send one message at a time, so a second entry would not be committed earlier: it would only split the
-            // same writes into more transactions.
-            let places = if self.cluster.is_leader() { 1 } else { BATCHES_IN_FLIGHT };
-            // Without room in the window, the state machine could forget an outcome that this node still waits for.
-            let has_place = in_flight.len() < places && self.origin.has_room();
+            let is_leader = self.cluster.is_leader();
+            // Without room, the state machine could forget an outcome that this node still waits for.
+            let has_room = self.origin.has_room();
+            let BatchesInFlight { deliveries, window, round_trips, .. } = &mut in_flight;
+            let next_write = async {
+                match is_leader {
+                    // Links to near members send one message at a time, so a second entry would not be committed earlier: it would only
+                    // split the same writes into more transactions.
+                    true => window.slot(1, || self.cluster.round_trip()).await,
+                    false => window.slot(BATCHES_IN_FLIGHT, || round_trips.shortest()).await,
+                }
+                self.waiting.recv().await
+            };
             // One branch is always enabled: without a batch in flight no outcome is awaited, so there is room.
             tokio::select! {
                 biased;
-                Some(()) = in_flight.next(), if !in_flight.is_empty() => {}
+                Some(ended) = deliveries.next() => in_flight.settle(&ended),
                 Some(()) = patient.next(), if !patient.is_empty() => {}
-                first = self.waiting.recv(), if has_place => {
+                first = next_write, if has_room => {
                     let Some(first) = first else { return };
                     if last_batch_was_shared {
                         coalesce(|| self.waiting.len()).await;
@@ -283,11 +316,30 @@ impl Batches {
                         patient_waiting.extend(batch.extract_if(.., is_patient));
                     }
                     if !batch.is_empty() {
-                        in_flight.push(self.deliver(batch));
+                        self.send(batch, &mut in_flight).await;
                     }
                 }
             }
         }
+    }
+
+    async fn send(&self, batch: Vec<Pending>, in_flight: &mut BatchesInFlight) {
+        let bytes = batch.iter().map(|pending| pending.proposal.size_bytes()).sum();
+        let growth = batch.iter().map(|pending| growth_max(&pending.proposal)).sum();
+        // Near the limit, a batch is rehearsed on a store that must hold the batches before it.
+        let may_overflow =
+            |growth| self.capacity.get().is_some_and(|capacity| !capacity.has_room_for(growth));
+        while !in_flight.deliveries.is_empty()
+            && self.cluster.is_leader()
+            && may_overflow(in_flight.growth + growth)
+            && let Some(ended) = in_flight.deliveries.next().await
+        {
+            in_flight.settle(&ended);
+        }
+        in_flight.window.open(bytes);
+        in_flight.growth += growth;
+        let sent = SentBatch { bytes, growth, at: Instant::now() };
+        in_flight.deliveries.push(self.deliver(batch).map(|()| sent).boxed());
     }
 
     fn deliver(&self, batch: Vec<Pending>) -> BoxFuture<'static, ()> {

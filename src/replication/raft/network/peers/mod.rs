@@ -3,7 +3,7 @@
 mod calls;
 mod hello;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -13,6 +13,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::addresses::{AddressBook, Sender};
+use super::confirmations::Confirmations;
+use super::lease::Lease;
 use super::message::Willing;
 use super::outgoing::OutgoingSnapshots;
 use super::problems::Problems;
@@ -21,10 +23,8 @@ use crate::address::PeerUrl;
 use crate::mode::Mode;
 use crate::replication::hash_check::HashCheck;
 use crate::replication::raft::types::{LogId, StorageId, Vote};
+use crate::replication::window::RoundTrips;
 use crate::wire::{Refusal, RefusalReason, Transport, Versions};
-
-/// Round trips remembered of each member.
-const ROUND_TRIPS_KEPT: usize = 16;
 
 /// Senders whose new addresses wait to be verified, at most. Further ones are verified with a later message.
 const UNVERIFIED_MAX: usize = 64;
@@ -65,7 +65,7 @@ pub(crate) struct Peers {
     /// The cluster, once this node belongs to one.
     cluster_id: RwLock<Option<String>>,
     /// For each member the time of its last answer to a heartbeat, and how long its last answers took.
-    answered: RwLock<HashMap<StorageId, (Instant, VecDeque<Duration>)>>,
+    answered: RwLock<HashMap<StorageId, (Instant, RoundTrips)>>,
     /// The time at which the leader was heard from last.
     last_contact: RwLock<Option<Instant>>,
     /// Parsed URLs of members: parsing takes as long as the rest of sending a message.
@@ -77,6 +77,10 @@ pub(crate) struct Peers {
     pub outgoing: OutgoingSnapshots,
     /// The times at which members had the entries of sampled writes.
     pub rows: EntryRows,
+    /// The responses that linearizable reads wait for.
+    pub confirmations: Confirmations,
+    /// What lease reads rely on.
+    pub lease: Lease,
     /// See [`Peers::is_current`].
     is_current: AtomicBool,
     /// See [`Peers::mute_in`]; 0 is no term.
@@ -156,6 +160,7 @@ impl Peers {
         me: OwnNode,
         transport: Arc<dyn Transport>,
         rpc_timeout: Duration,
+        lease: Duration,
         rows: EntryRows,
     ) -> Peers {
         let OwnNode { storage_id, node_id, at, cluster_id, willing, new_cluster_id } = me;
@@ -184,6 +189,8 @@ impl Peers {
             problems: Problems::default(),
             outgoing: OutgoingSnapshots::default(),
             rows,
+            confirmations: Confirmations::default(),
+            lease: Lease::new(lease),
             is_current: AtomicBool::new(false),
             muted_term: AtomicU64::new(0),
             unverified: Mutex::default(),
@@ -365,19 +372,15 @@ impl Peers {
     pub(crate) fn note_answer(&self, member: StorageId, round_trip: Duration) {
         let now = Instant::now();
         let mut answered = self.answered.write();
-        let (at, round_trips) = answered.entry(member).or_insert_with(|| (now, VecDeque::new()));
+        let (at, round_trips) = answered.entry(member).or_insert_with(|| (now, RoundTrips::default()));
         *at = now;
-        round_trips.truncate(ROUND_TRIPS_KEPT - 1);
-        round_trips.push_front(round_trip);
+        round_trips.record(round_trip);
     }
 
     /// The network round trip to a member, once it is known: the shortest of the last ones, which included no other
     /// waiting.
     pub(crate) fn round_trip(&self, member: StorageId) -> Option<Duration> {
-        let answered = self.answered.read();
-        let (_, round_trips) = answered.get(&member)?;
-        // The shortest of only a few may still include other waiting.
-        round_trips.iter().min().copied().filter(|_| round_trips.len() >= ROUND_TRIPS_KEPT)
+        self.answered.read().get(&member)?.1.settled()
     }
 
     /// Records how long a member took to vote for this node; `None` if it did not.

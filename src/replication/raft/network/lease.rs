@@ -1,0 +1,155 @@
+//! What a leader's lease needs beyond openraft, so that `consistency=lease` can rely on it.
+//!
+//! A voter that responds to its leader promises to help elect no other for `ELECTION_TIMEOUT_MAX`. openraft keeps that promise, with
+//! three exceptions:
+//!
+//! - It forgets it at a restart: [`resume_lease`].
+//! - It ignores it for a vote that is marked as a transfer of the leadership, as those of a `takeover` are too: [`Lease::outlast`].
+//! - The voter may have a shorter timeout than its leader, or run a release that knows none of this. So a [`Heartbeat`] names the
+//!   leader's lease, and the leader uses it only while no voter declines.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+use crate::replication::outcome::millis;
+use crate::replication::raft::Consensus;
+use crate::replication::raft::format::rpc::{AppendEntriesRequest, AppendEntriesResponse};
+use crate::replication::raft::types::{StorageId, Vote};
+use crate::wire::{Refusal, RefusalReason};
+
+/// `POST /raft/heartbeat`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Heartbeat {
+    #[serde(flatten)]
+    pub append: AppendEntriesRequest,
+    /// The leader's lease. Only a leader that names it understands [`HeartbeatReply::Leased`].
+    #[serde(default)]
+    pub lease_ms: Option<u64>,
+}
+
+/// The response to a heartbeat.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum HeartbeatReply {
+    /// A success, from a member that honours the lease.
+    Leased,
+    #[serde(untagged)]
+    Plain(AppendEntriesResponse),
+}
+
+/// This member's promise to its leader, and as a leader those of the others.
+pub(crate) struct Lease {
+    /// `ELECTION_TIMEOUT_MAX`.
+    pub duration: Duration,
+    promise: Mutex<Promise>,
+    released: Notify,
+    /// For each member: its last response to a heartbeat honoured this node's lease.
+    honoured: Mutex<BTreeMap<StorageId, bool>>,
+}
+
+struct Promise {
+    /// The arrival of a leader's last message. That leader counts from the earlier time at which it sent it.
+    renewed_at: Instant,
+    /// The last term whose leader has given up its lease, by transferring the leadership.
+    released_term: u64,
+    /// The terms of elections that wait for the lease to end. Leaders of earlier terms cannot renew it.
+    elections: Vec<u64>,
+}
+
+/// While this lives, earlier leaders get no responses that would renew their lease.
+pub(crate) struct Withheld<'a> {
+    lease: &'a Lease,
+    term: u64,
+}
+
+impl Lease {
+    pub(crate) fn new(duration: Duration) -> Lease {
+        // The process before this one may have responded a moment ago.
+        let promise = Promise { renewed_at: Instant::now(), released_term: 0, elections: Vec::new() };
+        Lease { duration, promise: Mutex::new(promise), released: Notify::new(), honoured: Mutex::default() }
+    }
+
+    /// To be called before openraft gets an append or a heartbeat of the leader of `term`.
+    pub(crate) fn renew(&self, term: u64) -> Result<(), Refusal> {
+        let mut promise = self.promise.lock();
+        if term > promise.released_term && promise.elections.iter().any(|election| *election > term) {
+            return Err(Refusal::new(
+                RefusalReason::Unavailable,
+                "this member is about to elect another leader",
+            ));
+        }
+        promise.renewed_at = Instant::now();
+        Ok(())
+    }
+
+    /// The leader of `term` transfers the leadership, and serves no more reads.
+    pub(crate) fn release(&self, term: u64) {
+        let mut promise = self.promise.lock();
+        promise.released_term = promise.released_term.max(term);
+        self.released.notify_waiters();
+    }
+
+    /// Stops renewing the lease, and waits until it has ended or is released. Then this member may take part in the election of `term`.
+    pub(crate) async fn outlast(&self, term: u64) -> Withheld<'_> {
+        self.promise.lock().elections.push(term);
+        let withheld = Withheld { lease: self, term };
+        let ends_at = self.promise.lock().renewed_at + self.duration;
+        loop {
+            let released = self.released.notified();
+            let is_released = self.promise.lock().released_term + 1 >= term;
+            if is_released || timeout_at(ends_at, released).await.is_err() {
+                return withheld;
+            }
+        }
+    }
+
+    /// The reply to a heartbeat that names a lease of `lease_ms`.
+    pub(crate) fn reply(&self, lease_ms: Option<u64>, response: AppendEntriesResponse) -> HeartbeatReply {
+        let honours = lease_ms.is_some_and(|lease_ms| lease_ms <= millis(self.duration));
+        match response {
+            AppendEntriesResponse::Success if honours => HeartbeatReply::Leased,
+            response => HeartbeatReply::Plain(response),
+        }
+    }
+
+    /// Records a member's reply to a heartbeat of this node.
+    pub(crate) fn record(&self, member: StorageId, reply: HeartbeatReply) -> AppendEntriesResponse {
+        self.honoured.lock().insert(member, reply == HeartbeatReply::Leased);
+        match reply {
+            HeartbeatReply::Leased => AppendEntriesResponse::Success,
+            HeartbeatReply::Plain(response) => response,
+        }
+    }
+
+    /// Whether this member honours this node's lease; `None` until it has responded to a heartbeat.
+    pub(crate) fn is_honoured_by(&self, member: StorageId) -> Option<bool> {
+        self.honoured.lock().get(&member).copied()
+    }
+}
+
+impl Drop for Withheld<'_> {
+    fn drop(&mut self) {
+        let elections = &mut self.lease.promise.lock().elections;
+        if let Some(nth) = elections.iter().position(|term| *term == self.term) {
+            elections.swap_remove(nth);
+        }
+    }
+}
+
+/// Makes a member that has just started treat the leader of its last `vote` as heard now. It may have responded to it a moment ago.
+pub(crate) async fn resume_lease(
+    core: &Consensus,
+    own_id: StorageId,
+    vote: Option<Vote>,
+) -> Result<(), String> {
+    let Some(vote) = vote.filter(|vote| vote.committed && vote.leader_id.voted_for != own_id) else {
+        return Ok(());
+    };
+    let heartbeat =
+        AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+    core.append_entries(heartbeat.into()).await.map(drop).map_err(|error| error.to_string())
+}
