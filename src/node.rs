@@ -66,7 +66,7 @@ pub enum StartError {
 
 impl Node {
     /// Binds, builds, starts to serve. `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES`, `PEER_STREAM`,
-    /// `ADVERTISE_CLIENT`, `DURABILITY` and, with `ROLE=follower`, `DATA_DIR` come from the environment, as do the settings of TLS and
+    /// `ADVERTISE_CLIENT`, `VOTER`, `DURABILITY` and, with `ROLE=follower`, `DATA_DIR` come from the environment, as do the settings of TLS and
     /// `AUTH_FILE`. If those or their files are wrong, the error is [`StartError::Client`].
     pub async fn start(config: Config) -> Result<Node, StartError> {
         Node::start_secured(config, load_security().map_err(StartError::Client)?).await
@@ -74,7 +74,8 @@ impl Node {
 
     /// The same with the files of [`load_security`].
     pub(crate) async fn start_secured(config: Config, security: Security) -> Result<Node, StartError> {
-        let ProcessConfig { memory, peer_stream, advertise_client, disk, .. } = ProcessConfig::from_env();
+        let ProcessConfig { memory, peer_stream, advertise_client, is_replica, disk, .. } =
+            ProcessConfig::from_env();
         let address = SocketAddr::new(config.host, config.port);
         let bind = |error| StartError::Bind { address, error };
         let listener = Listener::bind(address).map_err(bind)?;
@@ -87,7 +88,9 @@ impl Node {
         }
         let replication = match &config.role {
             RoleConfig::Member(member) => {
-                Replication::Raft(start_raft(&config, member, &context, restore, &replication_tasks).await?)
+                let joining = raft::Joining { is_replica };
+                let raft = start_raft(&config, member, joining, &context, restore, &replication_tasks);
+                Replication::Raft(raft.await?)
             }
             _ => {
                 Replication::Quorum(start_quorum(&config, disk, &context, restore, &replication_tasks).await?)
@@ -267,6 +270,7 @@ pub(crate) fn host_name() -> Option<String> {
 async fn start_raft(
     config: &Config,
     member: &MemberConfig,
+    joining: raft::Joining,
     context: &NodeContext,
     restore: Option<Restore>,
     tasks: &Tasks,
@@ -285,7 +289,7 @@ async fn start_raft(
         limits: config.limits.clone(),
         restore,
     };
-    Ok(Raft::start(settings, env).await?)
+    Ok(Raft::start_with(settings, joining, env).await?)
 }
 
 /// Starts this node's part in quorum mode; its tasks go into `tasks`.

@@ -39,8 +39,12 @@ impl NodeHealth {
 
     /// The addresses of a leader's followers, as it knows them.
     pub(super) fn followers(&self) -> Result<Vec<PeerUrl>, String> {
-        let followers = self.followers.as_array().into_iter().flatten();
-        followers.filter_map(|follower| follower["url"].as_str()).map(PeerUrl::parse).collect()
+        self.counted().filter_map(|follower| follower["url"].as_str()).map(PeerUrl::parse).collect()
+    }
+
+    /// A leader's followers without read replicas, which no quorum counts.
+    fn counted(&self) -> impl Iterator<Item = &Value> {
+        self.followers.as_array().into_iter().flatten().filter(|follower| follower["replica"] != true)
     }
 
     /// The address for clients of this leader's follower at `url`, if that follower responds there; else `url`. In a container the
@@ -60,10 +64,9 @@ impl NodeHealth {
 
     /// Returns true if this is a leader that has that many followers, all of them up.
     pub(super) fn has_all_up(&self, count: usize) -> bool {
-        let followers = self.followers.as_array().map(Vec::as_slice).unwrap_or_default();
         self.role.as_deref() == Some("leader")
-            && followers.len() == count
-            && followers.iter().all(|follower| follower["state"] == "up")
+            && self.counted().count() == count
+            && self.counted().all(|follower| follower["state"] == "up")
     }
 
     /// The leader's counters of the delays that it injects, if it has any.

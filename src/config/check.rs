@@ -69,6 +69,7 @@ pub(super) fn check(raw: &RawConfig, errors: ConfigErrors) -> Result<Config, Con
     let leader = check.leader(role, &limits);
     check.not_its_own_follower(&leader, host, port, advertise.as_ref());
     let member = check.member(role, &node_id, limits.heartbeat_interval);
+    check.voter(role, &member);
     check.expected_nodes(role, &member, host, port, advertise.as_ref());
     let backup = check.backup();
     // For its errors alone: `Config` has no field for it.

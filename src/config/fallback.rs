@@ -7,6 +7,7 @@
 use super::check::{CONNECTIONS_MIN, check};
 use super::errors::ConfigErrors;
 use super::in_force::in_force;
+use super::member::is_replica;
 use super::raw::names::*;
 use super::raw::{RawConfig, Setting};
 use super::{DiskConfig, Loaded, MemoryConfig, read};
@@ -40,6 +41,7 @@ fn has_fallback(name: &str, raw: &RawConfig) -> bool {
     is_among(&HARMLESS)
         || (is_among(&[BACKUP_EVERY, BACKUP_KEEP]) && BACKUP_DIR.given(raw).is_none())
         || (is_among(&[EXPECT_NODES]) && MODE.given(raw).map(str::trim) != Some("raft"))
+        || (is_among(&[VOTER]) && MODE.given(raw).map(str::trim) != Some("raft") && !is_replica(raw))
 }
 
 /// Checks the variables. `errors` and `warnings` are those that reading them has given. The system has `available` bytes of memory for

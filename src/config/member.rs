@@ -4,12 +4,19 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::check::{EXPECT_NODES_MAX, MINUTE, NodeRole, SHORTEST};
+use super::errors::ConfigErrors;
+use super::raw::RawConfig;
 use super::raw::names::*;
 use super::values::Check;
 use super::{MemberConfig, Synchronous};
 use crate::address::PeerUrl;
 use crate::input::QuorumSize;
 use crate::units::format_duration;
+
+/// Returns true under `VOTER=0`. A wrong value counts as not set.
+pub(super) fn is_replica(raw: &RawConfig) -> bool {
+    !Check { raw, errors: ConfigErrors::default() }.switch(&VOTER)
+}
 
 impl Check<'_> {
     /// The settings of raft mode; in quorum mode only their form is checked.
@@ -71,8 +78,33 @@ impl Check<'_> {
         }
     }
 
-    /// `EXPECT_NODES` counts this node and all that `PEERS` names: with fewer there could be two groups of that size, and two
-    /// clusters.
+    /// A read replica only ever joins a raft cluster.
+    pub(super) fn voter(&mut self, role: Option<NodeRole>, member: &MemberConfig) {
+        if self.switch(&VOTER) || role.is_none() {
+            return;
+        }
+        let (problem, example) = match () {
+            () if role != Some(NodeRole::Member) => {
+                ("read replicas need MODE=raft; in quorum mode, add a follower", "VOTER=1".to_owned())
+            }
+            () if self.given(&PEERS).is_none() => (
+                "a read replica never forms a cluster: name members of one in PEERS",
+                format!("PEERS={}", PEERS.example),
+            ),
+            () if member.bootstrap => {
+                ("a read replica never forms a cluster", "VOTER=0 without BOOTSTRAP".to_owned())
+            }
+            () if self.given(&RESTORE_FROM).is_some() => (
+                "a read replica gets its data from its cluster: restore on a voter",
+                "VOTER=0 without RESTORE_FROM".to_owned(),
+            ),
+            () => return,
+        };
+        self.errors.push_with(&VOTER, self.given(&VOTER), problem, example);
+    }
+
+    /// `PEERS` must lead to all of the voters that `EXPECT_NODES` counts. It may name more nodes: only their responses show whether those
+    /// are read replicas.
     pub(super) fn expected_nodes(
         &mut self,
         role: Option<NodeRole>,
@@ -82,7 +114,7 @@ impl Check<'_> {
         advertise: Option<&PeerUrl>,
     ) {
         let Some(expected) = member.expect_nodes.filter(|_| role == Some(NodeRole::Member)) else { return };
-        if self.errors.has(&EXPECT_NODES) || self.errors.has(&PEERS) {
+        if self.errors.has(&EXPECT_NODES) || self.errors.has(&PEERS) || is_replica(self.raw) {
             return;
         }
         if member.bootstrap {
@@ -95,22 +127,15 @@ impl Check<'_> {
         let own = advertise.cloned().or(bound);
         let named = member.peers.len() as u64;
         let has_own = own.as_ref().is_some_and(|own| member.peers.contains(own));
-        // PEERS may name this node by another name: that shows when the nodes see each other.
-        let fits = expected == named + u64::from(!has_own) || (expected == named && named > 0);
-        if !fits {
-            let nodes = named + u64::from(!has_own);
+        let nodes = named + u64::from(!has_own);
+        if expected > nodes {
             let problem = format!(
                 "PEERS names {named} nodes{}: it must be {nodes}, or PEERS must name all of the others",
                 if has_own { ", this one included" } else { " beside this one" }
             );
             // Who asks for more nodes than are named has forgotten some. A smaller number would form a cluster of each group.
-            let example = match expected > nodes {
-                true => {
-                    let names: Vec<String> = (1..=expected).map(|n| format!("node{n}:5000")).collect();
-                    format!("PEERS={}", names.join(","))
-                }
-                false => format!("EXPECT_NODES={nodes}"),
-            };
+            let names: Vec<String> = (1..=expected).map(|n| format!("node{n}:5000")).collect();
+            let example = format!("PEERS={}", names.join(","));
             self.errors.push_with(&EXPECT_NODES, self.given(&EXPECT_NODES), problem, example);
         }
     }

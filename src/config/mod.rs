@@ -293,7 +293,7 @@ impl Config {
     ///
     /// A `Config` does not hold `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES`, `PEER_STREAM`, `ADVERTISE_CLIENT`,
     /// `DURABILITY` and a follower's `DATA_DIR`: a node takes them from the environment of its process. Here they only scale the defaults of buffers, and give a warning.
-    /// The same holds for the settings of TLS and `AUTH_FILE`, which are an error here unless the environment has them too.
+    /// The same holds for `VOTER=0`, the settings of TLS and `AUTH_FILE`, which are an error here unless the environment has them too.
     pub fn from_vars(vars: impl IntoIterator<Item = (String, String)>) -> Result<Config, Complaints> {
         let mut vars: Vec<(String, String)> = vars.into_iter().collect();
         let mut warnings = quotes::remove(&mut vars);
@@ -310,6 +310,9 @@ impl Config {
                 errors.push(setting, None, "it is enforced only if it is set in the environment");
             }
         }
+        if member::is_replica(&raw) && !member::is_replica(&of_process) {
+            errors.push(&raw::names::VOTER, None, "0 is enforced only if it is set in the environment");
+        }
         let loaded = fallback::load(vars, errors, warnings, available_memory());
         loaded.map(Loaded::log_warnings).map_err(|wrong| Complaints(wrong.errors))
     }
@@ -323,6 +326,8 @@ pub(crate) struct ProcessConfig {
     pub peer_stream: bool,
     /// `ADVERTISE_CLIENT`.
     pub advertise_client: Option<ClientUrl>,
+    /// `VOTER=0`.
+    pub is_replica: bool,
     /// The disks of quorum mode.
     pub disk: DiskConfig,
     /// The files of TLS and tokens, or what is wrong with their settings.
@@ -338,6 +343,7 @@ impl ProcessConfig {
         let value =
             |name: &str| Some((name.to_owned(), std::env::var_os(name)?.to_string_lossy().into_owned()));
         let settings = ProcessConfig::settings().chain(DiskConfig::SETTINGS).chain(security::SETTINGS);
+        let settings = settings.chain([raw::names::VOTER]);
         let mut vars = Vec::from_iter(settings.filter_map(|setting| value(setting.name)));
         quotes::remove(&mut vars);
         read(vars)
@@ -353,6 +359,7 @@ impl ProcessConfig {
             memory: MemoryConfig::of(&raw, available_memory()),
             peer_stream,
             advertise_client,
+            is_replica: member::is_replica(&raw),
             disk: DiskConfig::of(&raw),
             security: security::of(&raw).map_err(|errors| errors.to_string()),
         }

@@ -69,6 +69,7 @@ settings! {
     peers PEERS = "", "127.0.0.1:9000,127.0.0.1:9001", "raft mode: members to ask when this node joins; none: form a cluster";
     bootstrap BOOTSTRAP = "0", "1", "raft mode: 1 forms a cluster if DATA_DIR is empty and all of PEERS answer that they belong to none";
     expect_nodes EXPECT_NODES = "", "3", "raft mode: nodes of a new cluster, this one included; it is formed once all of them see each other";
+    voter VOTER = "1", "1", "raft mode: 0 makes this node a read replica, which never votes or leads; fixed once it has joined";
     election_timeout_min ELECTION_TIMEOUT_MIN = "150ms", "150ms", "raft mode: shortest random wait before an election, after ELECTION_TIMEOUT_MAX without the leader";
     election_timeout_max ELECTION_TIMEOUT_MAX = "300ms", "300ms", "raft mode: longest random wait, and the time without the leader before a member votes";
     snapshot_every SNAPSHOT_EVERY = "10000", "10000", "raft mode: entries of the log between snapshots";

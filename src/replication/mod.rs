@@ -22,6 +22,7 @@ mod prober;
 pub mod quorum;
 pub mod raft;
 pub mod reason;
+pub(crate) mod replicas;
 pub(crate) mod rows;
 pub mod status;
 pub(crate) mod storage;
@@ -364,7 +365,20 @@ impl Replication {
         }
     }
 
-    /// Adds the node at `url` to a raft cluster. It is a voter when this returns.
+    /// The read replicas of a raft cluster.
+    pub(crate) fn replicas(&self) -> replicas::Replicas {
+        match self {
+            Replication::Quorum(_) => replicas::Replicas::default(),
+            Replication::Raft(raft) => raft.replicas(),
+        }
+    }
+
+    /// Returns true if this node runs as a read replica, whether it has joined or not.
+    pub(crate) fn is_replica(&self) -> bool {
+        matches!(self, Replication::Raft(raft) if raft.is_replica())
+    }
+
+    /// Adds the node at `url` to a raft cluster. It is a voter or a read replica when this returns.
     pub(crate) async fn add_member(&self, url: &str) -> Result<MemberInfo, MemberError> {
         match self {
             Replication::Quorum(_) => Err(MemberError::Unavailable(fixed())),

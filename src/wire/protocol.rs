@@ -37,6 +37,8 @@ pub(crate) enum Feature {
     Removals,
     /// Without it, a raft leader would append a prefix delete unresolved (`store/txn/resolution.rs`). Only the leader needs it.
     Resolution,
+    /// Without it, a member cannot read a membership with read replicas, and as the leader would promote or drop them.
+    Replicas,
 }
 
 impl Feature {
@@ -52,6 +54,7 @@ impl Feature {
         Feature::LegacyKeys,
         Feature::Removals,
         Feature::Resolution,
+        Feature::Replicas,
     ];
 
     /// Returns true if a node of protocol 2 lacks it.
@@ -69,6 +72,7 @@ impl Feature {
             Feature::LegacyKeys => "legacy_keys",
             Feature::Removals => "removals",
             Feature::Resolution => "resolution",
+            Feature::Replicas => "replicas",
         }
     }
 

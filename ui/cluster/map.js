@@ -1,7 +1,7 @@
 // The map of the cluster: a button for each node, which isolates or repairs it, and a line for each link.
 import { isShown, latest, on } from "../core/bus.js";
 import { $, el, keepRows, say, set, svg } from "../core/dom.js";
-import { nodeClass, nodeIcon, nodeName } from "../core/nodes.js";
+import { nodeClass, nodeIcon, nodeName, roleOf } from "../core/nodes.js";
 import { counted, listed, percent } from "../core/numbers.js";
 import { views } from "../core/survey.js";
 import {
@@ -45,7 +45,7 @@ function makeNode(node) {
 /** @type {(button: HTMLElement, node: ClusterNode) => void} */
 function fillNode(button, node) {
   const [state, words] = stateOf(node);
-  const claimed = ownStatus(node)?.role ?? (state === "down" ? "" : node.role);
+  const claimed = roleOf(ownStatus(node)) ?? (state === "down" ? "" : roleOf(node));
   // A leader that is cut off does not learn that it was replaced.
   const role = claimed === "leader" && ownStatus(node)?.term < latest.status.term ? "old leader" : claimed;
   const { x, y } = positionOnMap(node);

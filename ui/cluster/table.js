@@ -1,13 +1,14 @@
 // The table of the nodes.
 import { on } from "../core/bus.js";
 import { $, say, set } from "../core/dom.js";
-import { keepNodes, positionOf } from "../core/nodes.js";
+import { keepNodes, positionOf, roleOf } from "../core/nodes.js";
 import { count } from "../core/numbers.js";
 
 /** @type {(row: HTMLTableRowElement, node: import("../core/nodes.js").ClusterNode) => void} */
 function fillNode(row, node) {
   const [name, state, position, lag, contact, restart] = row.children;
-  const { role, last_contact_ms: silence, restart: advice } = node;
+  const { last_contact_ms: silence, restart: advice } = node;
+  const role = roleOf(node);
   set(row, { class: node.state });
   say(name.lastChild, ["follower", node.node_id].includes(role) ? "" : ` ${role}`);
   set(say(state, node.state.replace("_", " "), node.state), { title: node.problem });

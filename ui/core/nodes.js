@@ -23,6 +23,12 @@ const slots = new Map();
 export const nodeName = (node) => node.node_id ?? node.url;
 
 /**
+ * The role in a node's own status, or in its element of `nodes`. The API calls a read replica a learner.
+ * @type {(node?: {role?: string, replica?: boolean}) => string | undefined}
+ */
+export const roleOf = (node) => (node?.replica ? "replica" : node?.role);
+
+/**
  * The leader, unless there is none or it is down.
  * @type {() => ClusterNode | undefined}
  */

@@ -2,7 +2,7 @@
 import { atLeader, call } from "../core/api.js";
 import { latest, on } from "../core/bus.js";
 import { $, say } from "../core/dom.js";
-import { keepNodes, nodeName } from "../core/nodes.js";
+import { keepNodes, nodeName, roleOf } from "../core/nodes.js";
 import { count, ms } from "../core/numbers.js";
 import { views } from "../core/survey.js";
 
@@ -27,7 +27,7 @@ function fill(row, node) {
   const [, role, vote, match, commit, applied, sync, actions] = row.children;
   const own = views.get(nodeName(node))?.status ?? {};
   const candidate = [...views.values()].find(({ status }) => status && status.storage_id === own.voted_for);
-  say(role, own.role ?? (node.state === "down" ? "down" : node.role));
+  say(role, roleOf(own) ?? (node.state === "down" ? "down" : roleOf(node)));
   say(vote, candidate?.status.node_id ?? "–");
   say(match, count(node.match_index), node.match_index);
   say(commit, count(own.commit_index), own.commit_index);

@@ -163,7 +163,7 @@ const showSafety = byQuorum("losses", {
 /** @type {() => void} */
 function showPicker() {
   const { status } = latest;
-  const followers = quorums().length || status.nodes.filter(({ role }) => role !== "leader").length;
+  const followers = quorums().length || status.nodes.filter((node) => node.role !== "leader" && !node.replica).length;
   const running = status.write_quorum;
   const chosen = picked()?.quorum ?? running;
   const option = (value) =>

@@ -39,7 +39,7 @@ pub(crate) struct MembersArgs {
 enum Action {
     /// List the members; this is the default
     List,
-    /// Add a running node that belongs to no cluster yet, and wait until it votes
+    /// Add a running node that belongs to no cluster yet, and wait until it votes or is a read replica
     Join {
         /// The address of the node, as the leader reaches it
         #[arg(id = "node_url", value_name = "NODE_URL", value_parser = PeerUrl::parse_node)]
@@ -72,6 +72,8 @@ struct MemberFields {
     url: String,
     client_url: Option<String>,
     kind: String,
+    #[serde(default)]
+    replica: bool,
     is_leader: bool,
     storage_id: u64,
 }
@@ -106,7 +108,8 @@ async fn list(target: &Target) -> Result<(), CliError> {
         let head = ["NODE", "KIND", "LEADER", "STORAGE ID", "URL", "CLIENT URL"].map(String::from);
         let rows = members.into_iter().map(|member| {
             let leads = if member.is_leader { "yes" } else { "-" };
-            let MemberFields { node_id, url, client_url, kind, storage_id, .. } = member;
+            let MemberFields { node_id, url, client_url, kind, replica, storage_id, .. } = member;
+            let kind = if replica { "replica".to_owned() } else { kind };
             [node_id, kind, leads.into(), storage_id.to_string(), url, client_url.unwrap_or_default()]
         });
         let rows = std::iter::once(head).chain(rows);
@@ -149,12 +152,12 @@ impl MemberChange {
         None
     }
 
-    /// Waits until `is_done` holds for the members. Each time that `tell` says something new, it is shown.
+    /// Waits until `is_done` holds for the members, and returns them. Each time that `tell` says something new, it is shown.
     async fn watch(
         &self,
         is_done: impl Fn(&[MemberFields]) -> bool,
         tell: impl Fn(&[MemberFields]) -> Option<String>,
-    ) {
+    ) -> Vec<MemberFields> {
         let mut printed = None;
         loop {
             if let Some(members) = self.look().await {
@@ -164,7 +167,7 @@ impl MemberChange {
                     printed = news;
                 }
                 if is_done(&members) {
-                    return;
+                    return members;
                 }
             }
             sleep(POLL_INTERVAL).await;
@@ -180,13 +183,12 @@ impl MemberChange {
     async fn settle(
         &self,
         unknown: CliError,
-        done: &str,
-        is_done: impl Fn(&[MemberFields]) -> bool,
+        done: impl Fn(&[MemberFields]) -> Option<String>,
     ) -> Result<(), CliError> {
         let reason = unknown.message().lines().next().unwrap_or_default();
         remark(&format!("{reason}; checking the members"));
-        match timeout_at(self.deadline, self.watch(is_done, |_| None)).await {
-            Ok(()) => print(&printable(&format!("{done}\n"))),
+        match timeout_at(self.deadline, self.watch(|members| done(members).is_some(), |_| None)).await {
+            Ok(members) => print(&printable(&format!("{}\n", done(&members).unwrap_or_default()))),
             Err(_) => Err(unknown),
         }
     }
@@ -208,12 +210,13 @@ async fn join(change: &MemberChange, node: &PeerUrl) -> Result<(), CliError> {
     let tell = |members: &[MemberFields]| {
         of(members).map(|member| match member.votes() {
             true => format!("{} votes", member.node_id),
+            false if member.replica => format!("{} is a read replica and receives the log", member.node_id),
             false => format!("{} is a learner and receives the log", member.node_id),
         })
     };
     let sent = tokio::select! {
         sent = change.send(&request) => sent,
-        () = change.watch(|_| false, tell) => return Ok(()),
+        _ = change.watch(|_| false, tell) => return Ok(()),
     };
     let unknown = match sent {
         Ok(answer) if is_success(&answer) => {
@@ -223,7 +226,8 @@ async fn join(change: &MemberChange, node: &PeerUrl) -> Result<(), CliError> {
             }
             let Added { member } = serde_json::from_slice(&answer.body)
                 .map_err(|error| not_understood(&answer, &error, Effect::Change))?;
-            let done = format!("{} is a member and votes (storage id {})", member.node_id, member.storage_id);
+            let what = if member.replica { "a read replica" } else { "a member and votes" };
+            let done = format!("{} is {what} (storage id {})", member.node_id, member.storage_id);
             return change.finish(&answer, &done);
         }
         Ok(answer) => failure_of(&answer),
@@ -231,8 +235,11 @@ async fn join(change: &MemberChange, node: &PeerUrl) -> Result<(), CliError> {
     };
     match unknown {
         unknown @ CliError::UnknownOutcome(_) => {
-            let is_done = |members: &[MemberFields]| of(members).is_some_and(|member| member.votes());
-            change.settle(unknown, &format!("{node} is a member and votes"), is_done).await
+            let done = |members: &[MemberFields]| match of(members)? {
+                member if member.replica => Some(format!("{node} is a read replica")),
+                member => member.votes().then(|| format!("{node} is a member and votes")),
+            };
+            change.settle(unknown, done).await
         }
         failure => Err(failure),
     }
@@ -249,7 +256,8 @@ async fn remove(change: &MemberChange, node: &str) -> Result<(), CliError> {
     };
     match unknown {
         unknown @ CliError::UnknownOutcome(_) => {
-            change.settle(unknown, &done, |members| !members.iter().any(|member| member.is(node))).await
+            let is_gone = |members: &[MemberFields]| !members.iter().any(|member| member.is(node));
+            change.settle(unknown, |members| is_gone(members).then(|| done.clone())).await
         }
         failure => Err(failure),
     }

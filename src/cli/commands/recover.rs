@@ -57,6 +57,9 @@ fn describe(folder: &Path, recovery: &RecoveryOutcome) -> String {
     match recovery {
         RecoveryOutcome::Examined(survivor) => {
             let warning = match survivor.was_member {
+                true if survivor.member.replica => {
+                    "This member is a read replica: no write has waited for it. Recovered, it becomes a voter.\n"
+                }
                 true => "",
                 false => {
                     "This member has never voted: it may have been joining, and lack much of the data. Prefer another.\n"
@@ -75,10 +78,11 @@ fn describe(folder: &Path, recovery: &RecoveryOutcome) -> String {
         }
         RecoveryOutcome::Recovered { survivor, cluster_id } => format!(
             "{}Recovered: {folder} is cluster {cluster_id} now, with {} as its only member, at version {}.\n\
-             Start it as before. Every other member joins again with an empty folder; what is left of cluster {} is refused.\n",
+             Start it as before{}. Every other member joins again with an empty folder; what is left of cluster {} is refused.\n",
             facts(survivor),
             survivor.member.node_id,
             survivor.version,
+            if survivor.member.replica { ", but without VOTER=0" } else { "" },
             survivor.member.cluster_id
         ),
         RecoveryOutcome::AlreadyRecovered { cluster_id } => {
@@ -128,6 +132,7 @@ fn as_json(recovery: &RecoveryOutcome) -> serde_json::Value {
             "version": survivor.version,
             "version_committed": survivor.version_committed,
             "was_member": survivor.was_member,
+            "replica": survivor.member.replica,
         })
     };
     match recovery {

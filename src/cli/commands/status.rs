@@ -84,6 +84,7 @@ struct FollowerFields {
     node_id: Option<String>,
     url: String,
     client_url: Option<String>,
+    replica: bool,
     state: Option<String>,
     lag: Option<u64>,
 }
@@ -218,7 +219,10 @@ fn describe(url: &BaseUrl, health: &HealthFields, own: &[Option<HealthFields>]) 
         let own_id = own.as_ref().and_then(|own| own.node_id.clone());
         rows.push([
             or_dash(&own_id.or_else(|| follower.node_id.clone())),
-            own.as_ref().and_then(|own| own.role.clone()).unwrap_or_else(|| "follower".into()),
+            match follower.replica {
+                true => "replica".into(),
+                false => own.as_ref().and_then(|own| own.role.clone()).unwrap_or_else(|| "follower".into()),
+            },
             state,
             number(own.as_ref().and_then(|own| own.version)),
             number(follower.lag),
@@ -236,7 +240,7 @@ fn describe(url: &BaseUrl, health: &HealthFields, own: &[Option<HealthFields>]) 
         if health.term.is_none() || !health.followers.is_empty() {
             text.push_str(&format!(
                 "\na write is acknowledged by {quorum} of {} followers{epoch}\n",
-                health.followers.len()
+                health.followers.iter().filter(|follower| !follower.replica).count()
             ));
         }
     }

@@ -177,7 +177,7 @@ impl Api {
 
     /// Whether writes work.
     pub(super) fn writes(&self, status: &ClusterStatus) -> Writes {
-        let mut writes = status.writes(Evidence {
+        let mut writes = self.replication.replicas().left_out_of(status).writes(Evidence {
             rejection: self.replication.takes_writes().err(),
             store_free_bytes: self.replication.scarce_store_bytes(&self.memory),
             write_bytes_max: self.limits.max_body_bytes,

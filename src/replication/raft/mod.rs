@@ -92,6 +92,7 @@ pub use node::Raft;
 pub(crate) use node::start::StartError;
 pub(crate) use recovery::restore::{RecoverError, RecoveryOutcome, Survivor, recover};
 pub use types::proposal::Proposal;
+pub(crate) use types::settings::Joining;
 pub use types::settings::Settings;
 
 /// Consensus.

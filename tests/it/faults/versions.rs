@@ -5,7 +5,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
+use crate::features::addresses::waits_for;
 use crate::features::raft::Members;
+use crate::features::replicas::wait_kinds;
 use crate::features::retries::send;
 use crate::support::harness;
 use crate::support::harness::{post_bytes, raw};
@@ -253,6 +255,27 @@ fn no_write_is_forwarded_to_a_leader_of_protocol_1() {
 
     *disguises[leader].plays.lock() = Plays::Protocol2;
     assert_eq!(node.post("/write", &json!({"key": "k", "value": 2})).unwrap().body["version"], 1);
+}
+
+/// Keeps out a read replica that an older leader promotes, or whose mark an older member skips.
+#[test]
+fn a_read_replica_waits_until_every_member_knows_replicas() {
+    let proxies = Proxies::new();
+    let (mut members, disguises) = unstarted_raft_cluster(&proxies, Plays::Protocol2);
+    members.restart(&[0, 1]);
+    members.wait_voters(2);
+    members.nodes[2].set("VOTER", "0");
+    *disguises[2].plays.lock() = Plays::Itself;
+    members.restart(&[2]);
+    waits_for(&members, 2, &["`replicas`", &disguises[0].url]);
+    *disguises[0].plays.lock() = Plays::Itself;
+    waits_for(&members, 2, &["once every member has the feature `replicas`", &disguises[1].url]);
+    assert_eq!(
+        members.nodes[0].get("/cluster/members").unwrap().body["members"].as_array().unwrap().len(),
+        2
+    );
+    *disguises[1].plays.lock() = Plays::Itself;
+    wait_kinds(&members, &["voter", "voter", "replica"]);
 }
 
 /// Shows V1.

@@ -325,7 +325,7 @@ fn cluster_ids(members: &Members) -> Vec<Value> {
     members.nodes.iter().map(|node| node.health()["cluster_id"].clone()).collect()
 }
 
-fn waits_for(members: &Members, node: usize, parts: &[&str]) {
+pub(crate) fn waits_for(members: &Members, node: usize, parts: &[&str]) {
     until("it says what it waits for", || {
         let message = members.nodes[node].get("/health")?.body["message"].to_string();
         if parts.iter().all(|part| message.contains(part)) { Ok(()) } else { Err(message) }

@@ -14,6 +14,7 @@ pub(crate) mod listing_consistency;
 pub(crate) mod prefix_delete;
 pub(crate) mod raft;
 pub(crate) mod removals;
+pub(crate) mod replicas;
 pub(crate) mod retries;
 pub(crate) mod state_hash;
 pub(crate) mod transactions;

@@ -62,6 +62,7 @@ fn a_wrong_value_of_a_later_setting_stops_the_start_only_where_its_default_is_un
         [
             "DURABILITY",
             "EXPECT_NODES",
+            "VOTER",
             "BACKUP_EVERY",
             "BACKUP_KEEP",
             "TLS_CERT",

@@ -16,6 +16,7 @@ use crate::http::codec::query::Query;
 use crate::http::codec::response::{DoneResponse, done, serialized};
 use crate::http::openapi::errors::{BodyErrors, LeaderErrors, MemberErrors, TokenErrors};
 use crate::http::routes::data::conditions;
+use crate::http::routes::observe::health::is_false;
 use crate::replication::outcome::MemberInfo;
 
 /// The members of a raft cluster.
@@ -36,6 +37,9 @@ struct MemberResponse {
     client_url: String,
     /// `voter` or `learner`
     kind: &'static str,
+    /// It is a read replica: a learner that never votes. Absent otherwise.
+    #[serde(skip_serializing_if = "is_false")]
+    replica: bool,
     is_leader: bool,
     /// Names its folder of data: a wiped node comes back as another member.
     storage_id: u64,
@@ -45,7 +49,16 @@ impl MemberResponse {
     fn new(member: MemberInfo, api: &Api) -> MemberResponse {
         let MemberInfo { storage_id, node_id, url, is_voter, is_leader } = member;
         let kind = if is_voter { "voter" } else { "learner" };
-        MemberResponse { node_id, client_url: api.client_url(&url), url, kind, is_leader, storage_id }
+        let replica = api.replication.replicas().has_member(storage_id);
+        MemberResponse {
+            node_id,
+            client_url: api.client_url(&url),
+            url,
+            kind,
+            replica,
+            is_leader,
+            storage_id,
+        }
     }
 }
 
@@ -82,11 +95,11 @@ pub(crate) struct AddedResponse<'a> {
     member: MemberResponse,
 }
 
-/// Add a running node that belongs to no cluster yet. Asked of the leader; answered when the node votes.
+/// Add a running node that belongs to no cluster yet. Asked of the leader; answered when the node votes, or is a read replica.
 #[utoipa::path(post, path = "/cluster/members", operation_id = "add_member", tag = "cluster", request_body = MemberRequest,
     security((), ("cluster_token" = [])),
     responses(
-        (status = 200, description = "It is a voter", body = AddedResponse),
+        (status = 200, description = "It is a voter or a read replica", body = AddedResponse),
         TokenErrors, BodyErrors, LeaderErrors,
         (status = 400, description = "`invalid_request`: no address, a name that another member has, or not a node in raft mode"),
         (status = 409, description = "`already_member`, `wrong_cluster` (it belongs to another), or `removed` (its data must be removed first)"),

@@ -34,6 +34,9 @@ pub(crate) struct HealthResponse {
     /// `healthy`, `degraded` or `recovering`
     status: &'static str,
     node_id: String,
+    /// This node runs as a read replica (`VOTER=0`). Absent otherwise.
+    #[serde(skip_serializing_if = "is_false")]
+    replica: bool,
     /// Leader: the last version assigned. Follower: every version up to this one is held.
     version: u64,
     /// The leader's epoch, or the one the follower has promised; raft mode has a term instead.
@@ -247,6 +250,9 @@ struct FollowerResponse {
     /// Its URL for clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     client_url: Option<String>,
+    /// It is a read replica: a learner that never votes. Absent otherwise.
+    #[serde(skip_serializing_if = "is_false")]
+    replica: bool,
     /// `up`, `catching_up` (it answers, and does not hold the whole state of this epoch yet) or `down`
     state: &'static str,
     /// Every version up to this one is acknowledged; null in raft mode, which has `match_index`.
@@ -297,6 +303,7 @@ impl HealthResponse {
         HealthResponse {
             status: condition_name(status.condition),
             node_id: node_id.to_owned(),
+            replica: false,
             version: status.version,
             epoch,
             message: status.message.clone(),
@@ -389,6 +396,7 @@ impl FollowerResponse {
             node_id: node.node_id.clone(),
             url: node.url.clone(),
             client_url: None,
+            replica: false,
             state: node.state.as_str(),
             acked_version: node.position.filter(|_| !is_raft),
             synced_version: None,
@@ -433,12 +441,16 @@ pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
     let status = api.informed_status().await;
     let (writes, leader_client_url) =
         (api.writes(&status), status.leader.as_deref().map(|url| api.client_url(url)));
+    let replicas = api.replication.replicas();
+    let are_replicas: Vec<bool> = status.followers().map(|node| replicas.has_node(node)).collect();
     let mut answer = HealthResponse::new(status, &api.node_id);
+    answer.replica = api.replication.is_replica();
     (answer.writes, answer.leader_client_url) = (Some(writes.into()), leader_client_url);
     if let DetailResponse::Leader { followers, .. } | DetailResponse::Member { followers, .. } =
         &mut answer.detail
     {
-        for follower in followers {
+        for (follower, is_replica) in followers.iter_mut().zip(are_replicas) {
+            follower.replica = is_replica;
             follower.client_url = Some(api.client_url(&follower.url));
         }
     }

@@ -5,6 +5,7 @@ mod format;
 
 mod memory;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::thread;
@@ -29,7 +30,7 @@ use crate::http::state::counters::Traffic;
 use crate::observe::predict::Outlook;
 use crate::observe::{BucketCounts, DurationBuckets, Observer};
 use crate::replication::hash_check::Findings;
-use crate::replication::status::{ClusterStatus, MemberStatus, ModeStatus, NodeState, Role};
+use crate::replication::status::{ClusterStatus, MemberStatus, ModeStatus, NodeState, NodeStatus, Role};
 use crate::replication::storage::StorageStatus;
 use crate::security::SecurityStatus;
 
@@ -106,7 +107,11 @@ fn render(
 ) -> Result<String, ApiError> {
     let status = api.replication.status();
     let mut families = requests(&api.traffic);
-    families.extend(cluster(&status, &api.observer));
+    let replicas = api.replication.replicas();
+    // Alerts count the followers that are up against the write quorum.
+    families.extend(cluster(&replicas.left_out_of(&status), &api.observer));
+    families
+        .extend(read_replicas(&Vec::from_iter(status.followers().filter(|node| replicas.has_node(node)))));
     families.extend(memory::families(api));
     families.extend(state_hashes(&api.replication.hash_check().findings()));
     families.extend(api.security.status().into_iter().flat_map(security));
@@ -228,6 +233,31 @@ fn requests(traffic: &Traffic) -> Vec<Family> {
             "quorate_quorum_timeouts",
             "Writes whose quorum was not reached in time: their outcome is unknown",
             traffic.totals().unknown,
+        ),
+    ]
+}
+
+fn read_replicas(nodes: &[&NodeStatus]) -> Vec<Family> {
+    if nodes.is_empty() {
+        return Vec::new();
+    }
+    // A wiped replica and its successor share a name for a moment, and Prometheus keeps one of several series with equal labels.
+    let by_name: BTreeMap<&str, &NodeStatus> = nodes.iter().map(|node| (node.name(), *node)).collect();
+    let series = |value: fn(&NodeStatus) -> f64| {
+        let of =
+            |node: &&NodeStatus| (vec![("replica", node.name().to_owned())], MetricValue::Gauge(value(node)));
+        by_name.values().map(of).collect::<Vec<_>>()
+    };
+    vec![
+        Family::new(
+            "quorate_replica_up",
+            "1 for a read replica that is up and follows the log",
+            series(|node| f64::from(u8::from(node.state == NodeState::Up))),
+        ),
+        Family::new(
+            "quorate_replica_lag_entries",
+            "Log entries that a read replica is behind",
+            series(|node| node.lag.unwrap_or_default() as f64),
         ),
     ]
 }

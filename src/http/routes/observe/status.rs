@@ -44,6 +44,9 @@ pub(crate) struct StatusResponse<'a> {
     node_id: &'a str,
     /// `leader` or `follower`; in raft mode `candidate` and `learner` too
     role: &'static str,
+    /// This node runs as a read replica (`VOTER=0`). Absent otherwise.
+    #[serde(skip_serializing_if = "is_false")]
+    replica: bool,
     #[serde(flatten)]
     own: OwnResponse,
     /// The leader's URL among the nodes, if one is known.
@@ -113,6 +116,9 @@ struct NodeResponse {
     #[schema(required = false)]
     client_url: String,
     role: &'static str,
+    /// It is a read replica: a learner that never votes. Absent otherwise.
+    #[serde(skip_serializing_if = "is_false")]
+    replica: bool,
     /// `up`, `catching_up`, `down`, or `unknown`: only a leader hears from all
     state: &'static str,
     #[serde(flatten)]
@@ -167,12 +173,13 @@ impl StatusResponse<'_> {
         let restarts: Vec<_> = status.nodes.iter().map(|node| status.restart_advice(node)).collect();
         let ClusterStatus { condition, message, role, version, leader, write_quorum, nodes, mode, .. } =
             status;
-        let nodes = nodes.into_iter().zip(restarts);
+        let (nodes, replicas) = (nodes.into_iter().zip(restarts), api.replication.replicas());
         let is_raft = matches!(mode, ModeStatus::Member(_));
         StatusResponse {
             status: condition_name(condition),
             node_id,
             role: role.as_str(),
+            replica: api.replication.is_replica(),
             own: OwnResponse::from(mode),
             leader_client_url: leader.as_deref().map(|url| api.client_url(url)),
             leader,
@@ -183,7 +190,11 @@ impl StatusResponse<'_> {
             writes: writes.into(),
             nodes: nodes
                 .map(|(node, restart)| {
-                    NodeResponse::new(build_of(&node), api.client_url(&node.url), node, restart, is_raft)
+                    let (client_url, replica) = (api.client_url(&node.url), replicas.has_node(&node));
+                    NodeResponse {
+                        replica,
+                        ..NodeResponse::new(build_of(&node), client_url, node, restart, is_raft)
+                    }
                 })
                 .collect(),
             build: BuildResponse::new(versions.own()),
@@ -244,6 +255,7 @@ impl NodeResponse {
             url,
             client_url,
             role: role.as_str(),
+            replica: false,
             state: state.as_str(),
             position,
             lag,

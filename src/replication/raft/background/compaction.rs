@@ -7,6 +7,9 @@
 //! writes come. Behind a snapshot the log keeps some entries ([`LOG_KEPT`]) for members that are a little behind, as far as
 //! they are in memory.
 //!
+//! openraft postpones a purge for as long as it streams the purged entries to a member. One that responds, but is slower than the writes,
+//! would hold the whole log. So after [`HELD_MAX`] snapshots its stream is interrupted, and it gets a snapshot instead.
+//!
 //! openraft's own policies for both are disabled: openraft's purging and ours could each undo what the other decided.
 
 use std::path::PathBuf;
@@ -34,6 +37,8 @@ pub(crate) async fn run(cluster: Arc<Cluster>, log: Log, folder: PathBuf) {
     // Entries from before this start count too. Otherwise a node that restarts often would never take a snapshot.
     let mut begun = LogSize::default();
     let mut held = Held::default();
+    // The end of the last purge that was requested, and the snapshots in a row that found such a purge still waiting.
+    let (mut requested, mut postponed) = (0, 0);
     loop {
         let between = amount_between(
             settings.member.snapshot_every,
@@ -62,10 +67,23 @@ pub(crate) async fn run(cluster: Arc<Cluster>, log: Log, folder: PathBuf) {
             return;
         }
         let needed = held.needed(cluster.peers.outgoing.oldest(), log.appended().bytes, between.bytes);
-        if purge(&cluster, &log, needed).await.is_none() {
-            return;
+        let purged = cluster.core.metrics().borrow_watched().purged.map_or(0, |purged| purged.index);
+        postponed = if purged < requested { postponed + 1 } else { 0 };
+        let Some(through) = purge(&cluster, &log, needed).await else { return };
+        requested = through;
+        if postponed >= HELD_MAX {
+            leave_behind(&cluster, through);
         }
     }
+}
+
+/// Interrupts the replication to the members that still need entries up to `through`.
+fn leave_behind(cluster: &Cluster, through: u64) {
+    let metrics = cluster.core.metrics();
+    let metrics = metrics.borrow_watched();
+    let members = metrics.replication.iter().flatten();
+    let behind = members.filter(|(_, matching)| matching.is_none_or(|matching| matching.index < through));
+    cluster.peers.outgoing.interrupt_appends(behind.map(|(id, _)| *id).collect());
 }
 
 /// The log that is kept for a member that receives a snapshot.
@@ -120,8 +138,9 @@ async fn take_snapshot(cluster: &Cluster) -> Option<()> {
     }
 }
 
-/// Purges the entries that the snapshot covers, except those that are kept, and those after `needed`. `None`: openraft has ended.
-async fn purge(cluster: &Cluster, log: &Log, needed: Option<u64>) -> Option<()> {
+/// Purges the entries that the snapshot covers, except those that are kept, and those after `needed`. Returns the last of them.
+/// `None`: openraft has ended.
+async fn purge(cluster: &Cluster, log: &Log, needed: Option<u64>) -> Option<u64> {
     let covered = cluster.core.metrics().borrow_watched().snapshot?.index;
     // `few` leaves the newest entries to members that are a little behind, `in_memory` gives up those that would have
     // to be read from the disk. Neither may go beyond the snapshot.
@@ -129,7 +148,7 @@ async fn purge(cluster: &Cluster, log: &Log, needed: Option<u64>) -> Option<()> 
     let in_memory = log.first_cached().saturating_sub(1);
     let through = few.max(in_memory).min(covered).min(needed.unwrap_or(covered));
     assert!(through <= covered, "R28: the log would be purged beyond the snapshot");
-    cluster.core.trigger().purge_log(through).await.ok()
+    cluster.core.trigger().purge_log(through).await.ok().map(|()| through)
 }
 
 #[cfg(test)]

@@ -24,13 +24,15 @@ use super::network::addresses::Sender;
 use super::network::peers::Peers;
 use super::types::settings::Settings;
 use super::types::{Member, StorageId, Types};
+use crate::address::PeerUrl;
 use crate::input::QuorumSize;
 use crate::replication::outcome::{MemberInfo, Unavailable, WriteError, millis};
 use crate::replication::reason::Reason;
+use crate::replication::replicas::Replicas;
 use crate::replication::status::{NodeState, NodeStatus, Role};
 use crate::replication::storage::Database;
 use timing::advice;
-use voters::{RequiredAcks, acks_of, count_voters, has_vote};
+use voters::{RequiredAcks, acks_of, count_voters, has_vote, is_replica};
 
 /// The problem of a member that answers, and is down all the same.
 const CONFIRMS_NOTHING: &str = "answers heartbeats, but has confirmed no entries for longer than WRITE_TIMEOUT: its disk may hang, or its link is too slow";
@@ -253,7 +255,7 @@ impl Cluster {
             let is_unknown_yet = is_new && follower.missed_heartbeats.is_none() && follower.problem.is_none();
             follower.state == NodeState::Up || is_unknown_yet
         };
-        self.followers().iter().filter(is_up).count()
+        self.followers().iter().filter(|follower| follower.role == Role::Follower).filter(is_up).count()
     }
 
     /// Waits until the quorum's followers have the committed entry at `index` on disk. Returns their number then, or
@@ -299,11 +301,37 @@ impl Cluster {
         metrics.membership_config.voter_ids().any(|id| id == storage_id)
     }
 
+    /// Returns true if this member is a read replica, according to the newest membership.
+    pub(super) fn is_replica(&self, storage_id: StorageId) -> bool {
+        is_replica(&self.core.metrics().borrow_watched().membership_config, storage_id)
+    }
+
+    /// The members that are read replicas.
+    pub(super) fn replicas(&self) -> Replicas {
+        Replicas(self.members().into_iter().filter(|member| self.is_replica(member.storage_id)).collect())
+    }
+
     /// Returns true if this is a voter or a learner, according to the newest membership.
     pub(super) fn is_member(&self, storage_id: StorageId) -> bool {
         let metrics = self.core.metrics();
         let metrics = metrics.borrow_watched();
         metrics.membership_config.get_node(&storage_id).is_some()
+    }
+
+    /// A member as the newest membership has it.
+    pub(super) fn member(&self, storage_id: StorageId) -> Option<Member> {
+        self.core.metrics().borrow_watched().membership_config.get_node(&storage_id).cloned()
+    }
+
+    /// The addresses of the other members that must have a feature before it is used. Read replicas are left out, because one that is
+    /// down must block no write. One that lacks a feature in use is incompatible, and gets no entries.
+    pub(super) fn urls_of_voters_and_joiners(&self) -> Vec<PeerUrl> {
+        let counts = |id: StorageId| id != self.peers.storage_id && !self.is_replica(id);
+        let others = self.members().into_iter().filter(|member| counts(member.storage_id));
+        let url = |member: MemberInfo| {
+            self.peers.addresses.find(member.storage_id).or_else(|| PeerUrl::parse(&member.url).ok())
+        };
+        others.filter_map(url).collect()
     }
 
     /// All members, by name.
@@ -345,6 +373,8 @@ impl Cluster {
         let followers = others.map(|(id, member)| {
             let is_voter = voters.contains(id);
             let matching = replication.get(id).and_then(|at| at.as_ref()).map_or(0, |at| at.index);
+            // A replica that the log no longer reaches waits for a snapshot.
+            let follows_log = matching > 0 && metrics.purged.is_none_or(|purged| matching >= purged.index);
             let last_contact = metrics.heartbeat.as_ref().and_then(|contacts| *contacts.get(id)?);
             let since_answer = self.peers.last_answer(*id, last_contact.map(|at| at.elapsed()));
             let missed = since_answer.map(|time| self.missed_heartbeats(millis(time)));
@@ -363,16 +393,16 @@ impl Cluster {
                 role: if is_voter { Role::Follower } else { Role::Learner },
                 state: match () {
                     () if is_out_of_contact || accepts_no_entries => NodeState::Down,
-                    () if !is_voter => NodeState::CatchingUp,
-                    () => NodeState::Up,
+                    () if is_voter || (member.replica && follows_log) => NodeState::Up,
+                    () => NodeState::CatchingUp,
                 },
                 position: Some(matching),
                 lag: Some(last.saturating_sub(matching)),
                 missed_heartbeats: missed,
                 last_contact_ms: last_contact.map(|at| millis(at.elapsed())),
-                problem: problem
-                    .or_else(|| accepts_no_entries.then(|| CONFIRMS_NOTHING.to_owned()))
-                    .or_else(|| (!is_voter).then(|| "a learner: it does not vote".to_owned())),
+                problem: problem.or_else(|| accepts_no_entries.then(|| CONFIRMS_NOTHING.to_owned())).or_else(
+                    || (!is_voter && !member.replica).then(|| "a learner: it does not vote".to_owned()),
+                ),
             }
         });
         followers.collect()
@@ -383,11 +413,12 @@ impl Cluster {
         self.peers.refusal_of(id).or_else(|| self.peers.problems.of(id))
     }
 
-    /// The other members that did not accept this node's last message, with the reasons, as text for people.
+    /// The other members that did not accept this node's last message, with the reasons, as text for people. Read replicas are left out.
     pub(super) fn problems(&self) -> Vec<String> {
         let own = self.peers.storage_id;
         let others = self.members().into_iter().filter(|member| member.storage_id != own);
         others
+            .filter(|member| !self.is_replica(member.storage_id))
             .filter_map(|MemberInfo { storage_id, node_id, url, .. }| {
                 let problem = self.problem_of(storage_id)?;
                 Some(format!("{node_id} at {url} {problem}"))

@@ -28,6 +28,16 @@ pub(crate) fn has_vote(committed: &StoredMembership, storage_id: StorageId) -> b
     !voters.is_empty() && voters.iter().all(|voters| voters.contains(&storage_id))
 }
 
+/// Returns true if this member is a read replica.
+pub(crate) fn is_replica(membership: &StoredMembership, storage_id: StorageId) -> bool {
+    membership.get_node(&storage_id).is_some_and(|member| member.replica)
+}
+
+/// Returns true if this member has finished joining: it [votes](has_vote), or is a read replica.
+pub(crate) fn has_joined(committed: &StoredMembership, storage_id: StorageId) -> bool {
+    has_vote(committed, storage_id) || is_replica(committed, storage_id)
+}
+
 /// The number of voters. It is asked for with every write, and `voter_ids` builds a set.
 pub(crate) fn count_voters(metrics: &RaftMetrics<Types>) -> usize {
     match metrics.membership_config.membership().get_joint_config().as_slice() {

@@ -12,8 +12,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::super::cluster::Cluster;
 use super::super::types::{Member, StorageId};
-use super::changes;
 use super::upkeep::{Upkeep, remove_replaced};
+use super::{changes, replicas};
 use crate::address::PeerUrl;
 use crate::observe::REPEATED;
 use crate::replication::diagnosis::NO_CLUSTER;
@@ -97,7 +97,12 @@ impl Admission {
             return Err(removed);
         }
         let (leader, is_next) = (self.cluster.leader(), self.cluster.is_member(request.storage_id));
-        let is_accepted = leader.as_ref().is_some_and(|leader| leader.is_self)
+        let leads = leader.as_ref().is_some_and(|leader| leader.is_self);
+        if leads {
+            replicas::check_admission(&self.cluster, request.storage_id, request.is_replica)
+                .map_err(|why| Refusal::new(RefusalReason::InvalidRequest, why))?;
+        }
+        let is_accepted = leads
             // A removed member must not be admitted again only because no majority could be asked.
             && (!request.was_member || self.cluster.is_member(request.storage_id))
             && self.enqueue(request);
@@ -138,6 +143,7 @@ impl Admission {
             node_id: self.cluster.settings.node_id.clone(),
             cluster_id,
             was_member: peers.was_member(),
+            is_replica: peers.is_replica,
         }
     }
 }
@@ -166,18 +172,20 @@ async fn admit_all(
     }
 }
 
-/// Makes a node a member and a voter, and records its address. Does nothing if it is one already.
+/// Makes a node a voter or a read replica, and records its address. Does nothing if it is one already.
 async fn admit(cluster: &Cluster, request: JoinRequest) -> Result<(), String> {
-    let JoinRequest { storage_id, node_id, url, was_member, start, .. } = request;
+    let JoinRequest { storage_id, node_id, url, was_member, start, is_replica, .. } = request;
     if was_member && !cluster.is_member(storage_id) {
         // It was removed while it waited, and learns that when it asks again.
         return Ok(());
     }
     let cluster_id = cluster.peers.cluster_id().unwrap_or_default();
     let start = start.map_or(0, |start| start.number);
-    let member = Member { node_id, url, cluster_id, start, ..Member::default() };
+    // The request may have waited in the queue since an earlier term.
+    replicas::check_admission(cluster, storage_id, is_replica)?;
+    let member = Member { node_id, url, cluster_id, start, replica: is_replica, ..Member::default() };
     changes::record(cluster, storage_id, &member).await?;
-    if cluster.is_voter(storage_id) {
+    if is_replica || cluster.is_voter(storage_id) {
         return Ok(());
     }
     // A voter without the log would count for the majority, but could not acknowledge new entries until it has caught up.

@@ -17,7 +17,7 @@
 //! Two nodes cannot both form. The storage id alone does not ensure that: a node whose folder is emptied meanwhile gets another id, and
 //! both may be the smallest that they have heard of. So a node first says in its greetings that it is forming, and then asks all nodes
 //! once more. Of two that do so, at least one sees the other (as in Dekker's mutual exclusion), and waits. `EXPECT_NODES` counts every
-//! node of `PEERS` and this one, so that there are no two groups of that size. A candidate that stops between the answers and its
+//! node of `PEERS` but read replicas, and this one, so that there are no two groups of that size. A candidate that stops between the answers and its
 //! decision keeps the others waiting, because it does not answer them.
 //!
 //! [`decide`] is pure. The rest asks the nodes and carries out the decision.
@@ -79,19 +79,20 @@ fn decide(
         ));
     }
     if let Willing::Expect(count) = willing {
-        let mut ids: Vec<StorageId> = others().map(|other| other.storage_id).collect();
+        let voters = || others().filter(|other| !other.is_replica);
+        let mut ids: Vec<StorageId> = voters().map(|other| other.storage_id).collect();
         ids.push(own.storage_id);
         // Two addresses in PEERS may lead to the same node, which must not count twice.
         ids.sort_unstable();
         ids.dedup();
         if ids.len() as u64 != count {
             return NextStep::Wait(format!(
-                "EXPECT_NODES={count}, and PEERS leads to {} nodes, this one included: name all of them, on every node",
+                "EXPECT_NODES={count}, and PEERS leads to {} nodes that vote, this one included: the two must be equal, on every node",
                 ids.len()
             ));
         }
         let differs = |other: &&Introduction| other.willing != Some(willing);
-        if let Some(other) = others().find(differs) {
+        if let Some(other) = voters().find(differs) {
             return NextStep::Wait(format!(
                 "{} at {} does not have EXPECT_NODES={count} as well: all nodes have to expect the same number",
                 other.node_id, other.at.url
@@ -212,6 +213,7 @@ mod tests {
             uptime_ms: 0,
             willing,
             is_forming: false,
+            is_replica: false,
         }
     }
 

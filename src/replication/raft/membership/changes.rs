@@ -96,6 +96,9 @@ pub(super) async fn record(cluster: &Cluster, storage_id: StorageId, member: &Me
             before = known.url,
             "a member has moved"
         ),
+        None if member.replica => {
+            tracing::info!(member = member.node_id, url = member.url, "a read replica was added");
+        }
         None => tracing::info!(member = member.node_id, url = member.url, "a learner was added"),
     }
     change(cluster, true, |members| {

@@ -1,4 +1,4 @@
-//! The joining node: it asks to join until it has a vote, and from then on whenever it has no contact with a leader.
+//! The joining node: it asks to join until it has a vote or is a read replica, and from then on whenever it has no contact with a leader.
 //!
 //! The second part detects a removal. A member that was removed while it was down or cut off gets no more messages. It
 //! asks for its status, and the leader answers after a majority has confirmed it. From then on the node serves nothing
@@ -15,11 +15,13 @@ use super::super::cluster::Cluster;
 use super::super::types::StorageId;
 use super::bootstrap::form_if_first;
 use super::discovery::greet_all;
+use super::replicas::{ABOUT_VOTER, check_kind};
 use super::status::removed;
 use crate::observe::REPEATED;
 use crate::replication::diagnosis::diagnose;
-use crate::replication::raft::cluster::voters::has_vote;
+use crate::replication::raft::cluster::voters::has_joined;
 use crate::replication::raft::network::message::{JoinReply, JoinRequest};
+use crate::replication::raft::network::peers::StopReason;
 use crate::replication::storage::Database;
 use crate::wire::{CallError, PeerPath, RefusalReason};
 
@@ -34,7 +36,7 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// This node was removed from its cluster.
 struct Removed;
 
-/// Asks to join, or to have this node's new address recorded, until the node has a vote there. Then it checks its
+/// Asks to join, or to have this node's new address recorded, until the node has joined there. Then it checks its
 /// contact with a leader, and asks again if there is none. Ends when it learns that the node was removed.
 pub(in super::super) async fn join(cluster: Arc<Cluster>, database: Arc<Database>, url: String) {
     if cluster.peers.status().is_removed {
@@ -44,11 +46,16 @@ pub(in super::super) async fn join(cluster: Arc<Cluster>, database: Arc<Database
     let mut missing = MissingMembers::default();
     if cluster.peers.cluster_id().is_some() {
         // It has just formed its cluster, or has come back. Most likely there is nothing to ask for.
-        let _ = timeout(JOIN_PAUSE, becomes_voter_at(&cluster, &url)).await;
+        let _ = timeout(JOIN_PAUSE, joins_at(&cluster, &url)).await;
     }
     loop {
-        let is_voter = is_voter_at(&cluster, &url);
-        if is_voter && !cluster.peers.was_member() {
+        let is_in = has_joined_at(&cluster, &url);
+        // Its own log may not have had its entry yet at the start.
+        let recorded = cluster.member(cluster.peers.storage_id);
+        if let Err(text) = check_kind(recorded.as_ref(), cluster.peers.is_replica) {
+            return cluster.peers.stop_because(StopReason { text, is_for_good: false });
+        }
+        if is_in && !cluster.peers.was_member() {
             // An error has stopped the database, and that stops the node.
             let _ = database.become_member().await;
             cluster.peers.update_status(|status| status.was_member = true);
@@ -69,7 +76,7 @@ pub(in super::super) async fn join(cluster: Arc<Cluster>, database: Arc<Database
             missing = MissingMembers::default();
         }
         // A leader corrects its own address.
-        if leader.is_some_and(|leader| is_voter || leader.is_self) {
+        if leader.is_some_and(|leader| is_in || leader.is_self) {
             cluster.peers.update_status(|status| status.waits_for = None);
             sleep(LEADER_CHECK_INTERVAL).await;
             continue;
@@ -78,7 +85,7 @@ pub(in super::super) async fn join(cluster: Arc<Cluster>, database: Arc<Database
         let waits_to_form = form_if_first(&cluster, &database).await;
         if was_outside && cluster.peers.cluster_id().is_some() {
             // It has formed one, as its only voter.
-            let _ = timeout(JOIN_PAUSE, becomes_voter_at(&cluster, &url)).await;
+            let _ = timeout(JOIN_PAUSE, joins_at(&cluster, &url)).await;
             continue;
         }
         let outcome = match ask_all(&cluster, &database, &url).await {
@@ -107,11 +114,11 @@ pub(in super::super) async fn join(cluster: Arc<Cluster>, database: Arc<Database
         }
         cluster.peers.update_status(|status| status.waits_for = waits_for);
         last_outcome = outcome;
-        match is_voter {
+        match is_in {
             true => sleep(LEADER_CHECK_INTERVAL).await,
             // The vote is recorded at once. Otherwise a member that is removed while it is down would not know that it
             // was ever a member.
-            false => drop(timeout(JOIN_PAUSE, becomes_voter_at(&cluster, &url)).await),
+            false => drop(timeout(JOIN_PAUSE, joins_at(&cluster, &url)).await),
         }
     }
 }
@@ -137,19 +144,19 @@ impl MissingMembers {
     }
 }
 
-/// Returns true if this node has a vote, under this address, in the committed list of members.
-fn is_voter_at(cluster: &Cluster, url: &str) -> bool {
+/// Returns true if this node has a vote or is a read replica, under this address, in the committed list of members.
+fn has_joined_at(cluster: &Cluster, url: &str) -> bool {
     let metrics = cluster.core.metrics();
     let metrics = metrics.borrow_watched();
     // An uncommitted list may be undone, but `was_member`, which depends on this, stays on disk for good.
     let membership = &metrics.committed_membership_config;
-    has_vote(membership, metrics.id)
+    has_joined(membership, metrics.id)
         && membership.get_node(&metrics.id).is_some_and(|member| member.url == url)
 }
 
-async fn becomes_voter_at(cluster: &Cluster, url: &str) {
+async fn joins_at(cluster: &Cluster, url: &str) {
     let mut metrics = cluster.core.metrics();
-    while !is_voter_at(cluster, url) && metrics.changed().await.is_ok() {}
+    while !has_joined_at(cluster, url) && metrics.changed().await.is_ok() {}
 }
 
 fn disable_elections(cluster: &Cluster) {
@@ -177,6 +184,10 @@ async fn ask_all(cluster: &Cluster, database: &Database, url: &str) -> Result<St
             Ok(AdmissionState::NoLeader) => Some("the cluster has no leader now".to_owned()),
             Err(CallError::Refused(refusal)) if refusal.reason == RefusalReason::Removed => {
                 return Err(Removed);
+            }
+            // The leader has decided that, whatever the others would respond.
+            Err(CallError::Refused(refusal)) if refusal.message.contains(ABOUT_VOTER) => {
+                return Ok(refusal.message);
             }
             // That node waits to join as well.
             Err(CallError::Refused(refusal)) if refusal.reason == RefusalReason::Unavailable => outcome,
@@ -217,6 +228,7 @@ async fn request_admission(
             url: url.to_owned(),
             was_member: cluster.peers.was_member(),
             start: Some(cluster.peers.at.start),
+            is_replica: cluster.peers.is_replica,
         };
         // The node that is asked may have to verify this address with a call of its own first.
         let timeout = cluster.peers.rpc_timeout * 2;

@@ -22,6 +22,7 @@
 //! | `joining` | asks to join, on the node that does not belong to the cluster yet |
 //! | `admission` | takes these requests, on the leader |
 //! | `upkeep` | corrects the list, on the leader: replaced members, dead learners, unfinished changes |
+//! | `replicas` | the rules for read replicas, which stop at step 1 |
 //! | `operator` | adds and removes members on request |
 //! | `changes` | commits one change of the list |
 //! | `status` | whether this node may serve its data |
@@ -39,6 +40,7 @@ mod changes;
 pub(crate) mod discovery;
 mod joining;
 mod operator;
+pub(super) mod replicas;
 mod status;
 pub(crate) mod transfer;
 mod upkeep;

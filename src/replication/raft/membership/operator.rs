@@ -7,10 +7,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::super::cluster::Cluster;
 use super::admission::check_name;
-use super::changes;
+use super::{changes, replicas};
 use crate::address::PeerUrl;
 use crate::replication::outcome::{MemberError, MemberInfo, Unavailable};
-use crate::replication::raft::cluster::voters::has_vote;
+use crate::replication::raft::cluster::voters::has_joined;
 use crate::replication::raft::network::message::{InviteReply, InviteRequest};
 use crate::replication::reason::Reason;
 use crate::wire::{CallError, PeerPath};
@@ -20,7 +20,7 @@ const ADD_MEMBER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The pause before a node that has not answered an invitation is invited again.
 const INVITE_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Invites the node at `url`, and waits until it has a vote.
+/// Invites the node at `url`, and waits until it has a vote, or is a read replica.
 /// It joins as one with `PEERS` does, through the same checks, so an unreachable or foreign node changes nothing.
 pub(in super::super) async fn add_member(cluster: &Cluster, url: &str) -> Result<MemberInfo, MemberError> {
     let url = PeerUrl::parse(url).map_err(MemberError::Invalid)?.to_string();
@@ -31,13 +31,16 @@ pub(in super::super) async fn add_member(cluster: &Cluster, url: &str) -> Result
     if let Some(member) = before.iter().find(|member| member.url == url) {
         return Err(MemberError::AlreadyMember(member.node_id.clone()));
     }
-    let InviteReply { storage_id, node_id, cluster_id, was_member } =
+    let InviteReply { storage_id, node_id, cluster_id, was_member, is_replica } =
         invite(cluster, &url, leader.url).await?;
     let peers = &cluster.peers;
     // A node of this cluster may go on: while it is being admitted, it knows its cluster before the list of members has it.
     match cluster_id.filter(|other| Some(other) != peers.cluster_id().as_ref()) {
         Some(other) => return Err(MemberError::WrongCluster(other)),
         None if before.iter().any(|member| member.storage_id == storage_id && member.is_voter) => {
+            return Err(MemberError::AlreadyMember(node_id));
+        }
+        None if was_member && cluster.is_replica(storage_id) => {
             return Err(MemberError::AlreadyMember(node_id));
         }
         None if was_member && !cluster.is_member(storage_id) => return Err(MemberError::Removed(node_id)),
@@ -48,11 +51,12 @@ pub(in super::super) async fn add_member(cluster: &Cluster, url: &str) -> Result
     }
     // Admission checks the name as well, but the operator would then see only a timeout.
     check_name(cluster, &node_id, storage_id, &url).map_err(MemberError::Invalid)?;
+    replicas::check_admission(cluster, storage_id, is_replica).map_err(MemberError::Invalid)?;
     let joined = async {
         let mut metrics = cluster.core.metrics();
         loop {
-            let is_voter = has_vote(&metrics.borrow_and_update().committed_membership_config, storage_id);
-            if is_voter || metrics.changed().await.is_err() {
+            let is_done = has_joined(&metrics.borrow_and_update().committed_membership_config, storage_id);
+            if is_done || metrics.changed().await.is_err() {
                 return cluster.members().into_iter().find(|member| member.storage_id == storage_id);
             }
         }

@@ -14,7 +14,8 @@ use crate::replication::raft::types::StorageId;
 pub(crate) async fn transfer_to(cluster: &Cluster, node_id: &str) -> Result<(), MemberError> {
     let member = member_to_change(cluster, node_id)?;
     if !member.is_voter {
-        return Err(MemberError::Invalid(format!("{node_id} is a learner: it cannot lead")));
+        let kind = if cluster.is_replica(member.storage_id) { "a read replica" } else { "a learner" };
+        return Err(MemberError::Invalid(format!("{node_id} is {kind}: it cannot lead")));
     }
     if member.storage_id == cluster.peers.storage_id {
         // openraft would accept no more writes, and wait for itself.

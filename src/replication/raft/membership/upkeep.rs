@@ -14,6 +14,7 @@ use super::changes;
 use crate::address::PeerUrl;
 use crate::observe::REPEATED;
 use crate::replication::outcome::MemberInfo;
+use crate::wire::Feature;
 
 /// The time for which a learner may be silent before it is removed. It may ask to join again.
 const DEAD_LEARNER_AFTER: Duration = Duration::from_secs(60);
@@ -48,7 +49,7 @@ impl Upkeep {
     }
 
     /// Removes learners that have not answered for [`DEAD_LEARNER_AFTER`]. Nobody counts on what a learner holds, but each one
-    /// costs the leader messages and stays in `/health` as down.
+    /// costs the leader messages and stays in `/health` as down. Read replicas stay.
     async fn remove_dead_learners(&mut self, cluster: &Cluster) -> Result<(), String> {
         if !cluster.is_leader() {
             // Only a leader hears from learners, so their silence from an earlier term must not count in a later one.
@@ -57,6 +58,7 @@ impl Upkeep {
         }
         let is_lost_learner = |member: &MemberInfo| {
             !cluster.is_voter(member.storage_id)
+                && !cluster.is_replica(member.storage_id)
                 && is_out_of_contact(cluster.time_since_answer(member.storage_id), cluster)
         };
         let silent: BTreeMap<StorageId, String> = cluster
@@ -84,7 +86,7 @@ fn is_out_of_contact(time_since_answer: Option<Duration>, cluster: &Cluster) -> 
     time_since_answer.is_none_or(|time| time > cluster.settings.contact_timeout())
 }
 
-/// Removes members that another one has replaced: one that has their name, votes and answers, while they do not answer.
+/// Removes members that another one has replaced: one that has their name, has joined and answers, while they do not answer.
 /// Only a node at the same address could take over the name (`admission`), and it may have moved since. The address
 /// alone proves nothing, because members may exchange theirs. Does nothing on a node that does not lead.
 pub(super) async fn remove_replaced(cluster: &Cluster) -> Result<(), String> {
@@ -98,7 +100,8 @@ pub(super) async fn remove_replaced(cluster: &Cluster) -> Result<(), String> {
     for old in members.iter().filter(|old| is_out_of_contact(old.storage_id)) {
         let replaces_it = |new: &MemberInfo| {
             let is_successor = new.node_id == old.node_id && new.storage_id != old.storage_id;
-            is_successor && new.is_voter && !is_out_of_contact(new.storage_id)
+            let has_joined = new.is_voter || cluster.is_replica(new.storage_id);
+            is_successor && has_joined && !is_out_of_contact(new.storage_id)
         };
         if members.iter().any(replaces_it) {
             tracing::info!("the former member {} at {} has been replaced: removed", old.node_id, old.url);
@@ -132,6 +135,9 @@ pub(in super::super) async fn track_addresses(cluster: Arc<Cluster>) {
             seen = Some(*membership.log_id());
             if is_new {
                 cluster.peers.note_voters(membership.voter_ids());
+                if membership.nodes().any(|(_, member)| member.replica) {
+                    cluster.peers.versions.inherit(&[Feature::Replicas]);
+                }
             }
             is_new.then(|| membership.nodes().map(|(id, member)| (*id, member.clone())).collect())
         };

@@ -283,6 +283,9 @@ pub(crate) struct JoinRequest {
     /// The sender's start. Older versions do not send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start: Option<Start>,
+    /// It runs with `VOTER=0`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_replica: bool,
 }
 
 /// `POST /raft/hello`: a node introduces itself and asks the receiver to do the same. Every node answers, whether it
@@ -328,6 +331,9 @@ pub(crate) struct Introduction {
     /// It is forming a cluster at this moment.
     #[serde(default)]
     pub is_forming: bool,
+    /// It runs with `VOTER=0`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_replica: bool,
 }
 
 /// The condition on which a node without data forms a cluster although `PEERS` is set.
@@ -358,6 +364,9 @@ pub(crate) struct InviteReply {
     pub cluster_id: Option<String>,
     /// It has voted there.
     pub was_member: bool,
+    /// It runs with `VOTER=0`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_replica: bool,
 }
 
 /// The answer.

@@ -1,12 +1,14 @@
 //! The snapshots that this node is sending. The log behind one is kept until the member has it: otherwise the member would need another
 //! snapshot at once, and while writes go on it would never catch up.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
+
+use crate::replication::raft::types::StorageId;
 
 /// The time that the leader has to continue with the log after a snapshot was received.
 const CONTINUE_MAX: Duration = Duration::from_secs(2);
@@ -17,6 +19,8 @@ pub(crate) struct OutgoingSnapshots {
     transfers: Mutex<Transfers>,
     /// Notified when the snapshot in use cannot be sent because its file is damaged. `compaction` then writes another.
     pub(crate) unreadable: Notify,
+    /// The members whose next append is to fail.
+    interrupted: Mutex<BTreeSet<StorageId>>,
 }
 
 #[derive(Default)]
@@ -40,6 +44,16 @@ impl OutgoingSnapshots {
         let number = transfers.last;
         transfers.under_way.insert(number, (through, None));
         OutgoingSnapshot { all: self, number }
+    }
+
+    /// Lets the next append to each of these members fail. openraft then decides anew between entries and a snapshot.
+    pub(crate) fn interrupt_appends(&self, members: BTreeSet<StorageId>) {
+        *self.interrupted.lock() = members;
+    }
+
+    /// Returns true, once, if this append is to fail.
+    pub(crate) fn take_interruption(&self, member: StorageId) -> bool {
+        self.interrupted.lock().remove(&member)
     }
 
     /// The last entry of the oldest one: the log after it is still needed.

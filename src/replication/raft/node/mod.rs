@@ -25,7 +25,7 @@ use super::network::message::{RaftWriteRequest, ReadIndexReply, ReadIndexRequest
 use super::read::barrier::check_current;
 use super::read::{newest_of, peek};
 use super::types::proposal::{Operation, Proposal};
-use super::types::settings::Settings;
+use super::types::settings::{Joining, Settings};
 use super::write::capacity::Capacity;
 use super::write::sampling::{peek_at, probe_reads, recorded_rows};
 use crate::config::MemoryConfig;
@@ -40,6 +40,7 @@ use crate::replication::outcome::{
     WriteError, Written,
 };
 use crate::replication::reason::Reason;
+use crate::replication::replicas::Replicas;
 use crate::replication::rows::{NotLeading, RecordedRows};
 use crate::replication::status::{ClusterStatus, Role};
 use crate::replication::storage::CommitStats;
@@ -59,7 +60,16 @@ pub struct Raft(pub(super) Arc<MemberShared>);
 impl Raft {
     /// Opens the folder of data and starts. A node that belongs to no cluster yet then forms one, or joins one.
     pub async fn start(settings: Settings, env: Environment) -> Result<Raft, StartError> {
-        let shared = Arc::new(start(settings, env).await?);
+        Raft::start_with(settings, Joining::default(), env).await
+    }
+
+    /// The same with the settings that [`Settings`] has no fields for.
+    pub(crate) async fn start_with(
+        settings: Settings,
+        joining: Joining,
+        env: Environment,
+    ) -> Result<Raft, StartError> {
+        let shared = Arc::new(start(settings, joining, env).await?);
         shared.tasks.spawn_until_stopped("hash check", compare_states(shared.clone()));
         Ok(Raft(shared))
     }
@@ -292,7 +302,17 @@ impl Raft {
         self.0.cluster.members()
     }
 
-    /// Asks a running node to join, and waits until it votes.
+    /// Those of them that are read replicas.
+    pub(crate) fn replicas(&self) -> Replicas {
+        self.0.cluster.replicas()
+    }
+
+    /// Returns true under `VOTER=0`.
+    pub(crate) fn is_replica(&self) -> bool {
+        self.0.cluster.peers.is_replica
+    }
+
+    /// Asks a running node to join, and waits until it has.
     pub(crate) async fn add_member(&self, url: &str) -> Result<MemberInfo, MemberError> {
         add_member(&self.0.cluster, url).await
     }

@@ -31,7 +31,7 @@ use crate::replication::raft::cluster::timing::sync_time;
 use crate::replication::raft::machine::Machine;
 use crate::replication::raft::membership::bootstrap::{form, may_found};
 use crate::replication::raft::membership::transfer::step_down;
-use crate::replication::raft::membership::{Admission, join, track_addresses};
+use crate::replication::raft::membership::{Admission, join, replicas, track_addresses};
 use crate::replication::raft::network::addresses::{Sender, Start};
 use crate::replication::raft::network::message::Willing;
 use crate::replication::raft::network::peers::{OwnNode, Peers};
@@ -45,7 +45,7 @@ use crate::replication::raft::recovery::verify::{check_snapshot, drop_conflictin
 use crate::replication::raft::storage::log::{Log, MESSAGE_ENTRIES_MAX};
 use crate::replication::raft::storage::open;
 use crate::replication::raft::types::proposal::Operation;
-use crate::replication::raft::types::settings::Settings;
+use crate::replication::raft::types::settings::{Joining, Settings};
 use crate::replication::raft::types::{Member, STORAGE_ID_MAX, StorageId};
 use crate::replication::raft::write::Writes;
 use crate::replication::raft::{Consensus, Environment};
@@ -75,9 +75,20 @@ pub enum StartError {
 }
 
 /// Opens the folder of data and starts. A node that belongs to no cluster yet then forms one, or joins one.
-pub(crate) async fn start(settings: Settings, env: Environment) -> Result<MemberShared, StartError> {
+pub(crate) async fn start(
+    settings: Settings,
+    joining: Joining,
+    env: Environment,
+) -> Result<MemberShared, StartError> {
     let folder = settings.member.data_dir.clone();
     let failed = |error: String| StartError::Load { folder: folder.display().to_string(), error };
+    let Joining { is_replica } = joining;
+    // The settings of a program that embeds a node were checked without the `VOTER` of its environment.
+    if is_replica
+        && (settings.member.peers.is_empty() || settings.member.bootstrap || settings.restore.is_some())
+    {
+        return Err(failed("VOTER=0 needs PEERS, and neither BOOTSTRAP nor RESTORE_FROM".to_owned()));
+    }
     let mut rng = fastrand::Rng::with_seed(env.seed);
     // A storage id is never 0: in a command of the log, that stands for a write without an identity.
     let (storage_id, new_cluster_id) = (rng.u64(1..STORAGE_ID_MAX), format!("{:016x}", rng.u64(..)));
@@ -97,6 +108,7 @@ pub(crate) async fn start(settings: Settings, env: Environment) -> Result<Member
         at: at.clone(),
         cluster_id: identity.cluster_id.clone(),
         willing: match settings.member.expect_nodes {
+            _ if is_replica => None,
             Some(count) => Some(Willing::Expect(count)),
             None => settings.member.bootstrap.then_some(Willing::Bootstrap),
         },
@@ -104,7 +116,9 @@ pub(crate) async fn start(settings: Settings, env: Environment) -> Result<Member
     };
     let peers_of = |identity: &Identity| {
         let rows = EntryRows::new(env.observer.clone());
-        Peers::new(own_node(identity), env.transport.clone(), settings.rpc_timeout(), rows)
+        let mut peers = Peers::new(own_node(identity), env.transport.clone(), settings.rpc_timeout(), rows);
+        peers.is_replica = is_replica;
+        peers
     };
     let mut opened = opened;
     if settings.restore.is_some()
@@ -141,6 +155,7 @@ pub(crate) async fn start(settings: Settings, env: Environment) -> Result<Member
     let core = Consensus::new(storage_id, config, network, log.clone(), machine).await;
     let core = core.map_err(|error| failed(error.to_string()))?;
     let cluster = Arc::new(Cluster::new(settings, core.clone(), peers.clone(), database.clone()));
+    replicas::start(&cluster).await.map_err(failed)?;
     find_cluster(&cluster, &database).await.map_err(failed)?;
     check_sole_voter(&cluster).await.map_err(failed)?;
 

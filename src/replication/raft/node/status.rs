@@ -40,11 +40,16 @@ impl MemberShared {
         let write_quorum = self.cluster.quorum(None).ok().map(|quorum| quorum.followers);
         let commit = self.database.stats().commit.summary();
         let timing = self.cluster.timing_advice(sync_time(&self.database.stats()));
-        let problem = self.database.failure().or_else(|| self.problem(leader.is_some(), &followers));
+        let replicas = self.cluster.replicas();
+        let (read_only, counted): (Vec<_>, Vec<_>) =
+            followers.iter().partition(|node| replicas.has_node(node));
+        let problem = self.database.failure().or_else(|| self.problem(leader.is_some(), &counted));
+        let remark = timing.or_else(|| replicas_down(&read_only));
         let foreign = self.cluster.peers.foreign_cluster();
         let problem = problem.or_else(|| self.snapshots.problem());
         let applied = self.reader.applied();
-        let is_joined = cluster_id.is_some() && self.cluster.is_voter(storage_id);
+        let is_replica = replicas.has_member(storage_id) && self.cluster.peers.was_member();
+        let is_joined = cluster_id.is_some() && (self.cluster.is_voter(storage_id) || is_replica);
         let is_removed = self.cluster.peers.status().is_removed;
         let metrics = self.cluster.core.metrics();
         let metrics = metrics.borrow_watched();
@@ -60,7 +65,7 @@ impl MemberShared {
                 (true, Some(_)) => Condition::Degraded,
                 (true, None) => Condition::Healthy,
             },
-            message: problem.or(timing),
+            message: problem.or(remark),
             role,
             version: applied.version,
             last_contact_ms,
@@ -88,7 +93,7 @@ impl MemberShared {
     }
 
     /// The most important problem, as a sentence.
-    fn problem(&self, has_leader: bool, followers: &[NodeStatus]) -> Option<String> {
+    fn problem(&self, has_leader: bool, followers: &[&NodeStatus]) -> Option<String> {
         if let Err(unavailable) = check_status(&self.cluster.peers) {
             return Some(unavailable.message);
         }
@@ -133,6 +138,15 @@ impl MemberShared {
     }
 }
 
+/// Names the read replicas that are down. They leave the cluster healthy, because no write depends on one.
+fn replicas_down(replicas: &[&NodeStatus]) -> Option<String> {
+    let down = replicas.iter().filter(|replica| replica.state == NodeState::Down);
+    let down: Vec<String> = down
+        .map(|replica| format!("the read replica {} at {} is down", replica.name(), replica.url))
+        .collect();
+    (!down.is_empty()).then(|| down.join("; "))
+}
+
 /// All members as this one sees them. `followers` are the ones it leads.
 fn nodes(
     cluster: &Cluster,
@@ -164,9 +178,10 @@ fn nodes(
             problem: None,
         };
         if *id == metrics.id {
+            let has_joined = voters.contains(id) || (member.replica && cluster.peers.was_member());
             return NodeStatus {
                 role: own_role,
-                state: if voters.contains(id) { NodeState::Up } else { NodeState::CatchingUp },
+                state: if has_joined { NodeState::Up } else { NodeState::CatchingUp },
                 position: Some(metrics.last_log_index.unwrap_or(0)),
                 lag: leads.then_some(0),
                 missed_heartbeats: Some(0),

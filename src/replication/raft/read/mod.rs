@@ -146,7 +146,7 @@ pub(super) fn peek(reader: &Reader, key: &str) -> RaftPeekReply {
     }
 }
 
-/// The newest copy of a key among `asked` voting members, this node included.
+/// The newest copy of a key among `asked` voting members, this node included if it votes.
 pub(super) async fn newest_of(
     cluster: &Cluster,
     reader: &Reader,
@@ -157,17 +157,17 @@ pub(super) async fn newest_of(
     let own_id = cluster.peers.storage_id;
     let others =
         || cluster.members().into_iter().filter(|member| member.is_voter && member.storage_id != own_id);
-    let wanted = check_read_quorum(asked, 1 + others().count())?;
+    let mut answered = usize::from(!cluster.peers.is_replica);
+    let wanted = check_read_quorum(asked, answered + others().count())?;
     let mut newest = peek(reader, key);
-    let mut answered = 1;
     let time_limit = deadline.saturating_duration_since(Instant::now());
     let request = PeekRequest { key: key.to_owned() };
     let ask = async |to: MemberInfo| -> Result<RaftPeekReply, CallError> {
         cluster.peers.send(to.storage_id, &to.url, PeerPath::RaftPeek, &request, time_limit).await
     };
-    let mut asking: FuturesUnordered<_> = match wanted {
-        1 => FuturesUnordered::new(),
-        _ => others().map(ask).collect(),
+    let mut asking: FuturesUnordered<_> = match answered < wanted {
+        false => FuturesUnordered::new(),
+        true => others().map(ask).collect(),
     };
     while answered < wanted {
         match timeout_at(deadline, asking.next()).await {

@@ -213,7 +213,7 @@ pub(crate) struct Survivor {
     pub version: Version,
     /// The last version that is known to be on a majority.
     pub version_committed: Version,
-    /// It has voted in its cluster.
+    /// It has voted in its cluster, or caught up with it as a read replica.
     pub was_member: bool,
 }
 
@@ -347,7 +347,13 @@ async fn recover_opened(
         return Ok(RecoveryOutcome::Examined(survivor));
     }
     let cluster_id = format!("{:016x}", fastrand::u64(1..STORAGE_ID_MAX));
-    let member = Member { cluster_id: cluster_id.clone(), start: identity.start, ..survivor.member.clone() };
+    // A read replica becomes a voter: the new cluster has no other.
+    let member = Member {
+        cluster_id: cluster_id.clone(),
+        start: identity.start,
+        replica: false,
+        ..survivor.member.clone()
+    };
     let founder = Founder { folder, disk, storage_id: identity.storage_id, forms: true, member };
     let origin = FoundedOn::RecoveredFrom(old_id);
     database.begin_founding(origin.clone()).await.map_err(|error| failed(text(error)))?;

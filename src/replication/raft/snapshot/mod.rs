@@ -35,6 +35,8 @@ use record::{END, End, HEAD, Record, SnapshotHead};
 const LAYOUT: u32 = 2;
 /// The same layout, in which the members list removed nodes.
 const LAYOUT_WITH_REMOVALS: u32 = 3;
+/// The same layout, in which members may also be read replicas.
+const LAYOUT_WITH_REPLICAS: u32 = 4;
 /// The snapshot in use.
 const FILE: &str = "snapshot";
 /// The one being written.
@@ -347,7 +349,7 @@ impl SnapshotFile {
         let number = start
             .split_once(r#"{"snapshot":"#)
             .and_then(|(_, rest)| rest.split([',', '}']).next()?.parse().ok());
-        Ok(NewerFormat::check("the snapshot", number.unwrap_or(0), LAYOUT_WITH_REMOVALS)?)
+        Ok(NewerFormat::check("the snapshot", number.unwrap_or(0), LAYOUT_WITH_REPLICAS)?)
     }
 
     fn read_head(&self, frames: &mut Frames) -> io::Result<SnapshotHead> {
@@ -357,7 +359,7 @@ impl SnapshotFile {
             first.filter(|frame| frame.kind == HEAD).ok_or_else(|| self.damaged(&"it has no head"))?;
         let head: SnapshotHead = parse_strictly(first.text).map_err(|error| self.unparsable(error))?;
         match head.snapshot {
-            LAYOUT | LAYOUT_WITH_REMOVALS => Ok(head),
+            LAYOUT | LAYOUT_WITH_REMOVALS | LAYOUT_WITH_REPLICAS => Ok(head),
             other => Err(self.damaged(&format!("its layout is {other}"))),
         }
     }

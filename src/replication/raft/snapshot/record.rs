@@ -14,7 +14,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{LAYOUT, LAYOUT_WITH_REMOVALS};
+use super::{LAYOUT, LAYOUT_WITH_REMOVALS, LAYOUT_WITH_REPLICAS};
 use crate::replication::raft::format::unknown::parse_strictly;
 use crate::replication::raft::format::values;
 use crate::replication::raft::types::dedup::DedupRecord;
@@ -100,7 +100,12 @@ impl SnapshotHead {
             |(_, member): (_, &Member)| Some(member.cluster_id.clone()).filter(|id| !id.is_empty());
         let cluster_id = meta.last_membership.nodes().find_map(of_members);
         let has_removals = meta.last_membership.nodes().any(|(_, member)| !member.removed.is_empty());
-        let snapshot = if has_removals { LAYOUT_WITH_REMOVALS } else { LAYOUT };
+        let has_replicas = meta.last_membership.nodes().any(|(_, member)| member.replica);
+        let snapshot = match (has_replicas, has_removals) {
+            (true, _) => LAYOUT_WITH_REPLICAS,
+            (false, true) => LAYOUT_WITH_REMOVALS,
+            (false, false) => LAYOUT,
+        };
         SnapshotHead { snapshot, cluster_id, meta, version }
     }
 }

@@ -36,6 +36,7 @@ fn introduction(id: StorageId, at: Sender) -> Introduction {
         uptime_ms: 0,
         willing: None,
         is_forming: false,
+        is_replica: false,
     }
 }
 
@@ -103,6 +104,7 @@ async fn a_silent_member_stays_when_another_uses_its_address() {
         url: url(3),
         was_member: true,
         start: Some(Start { number: 2, id: 7 }),
+        is_replica: false,
     };
     let reply: JoinReply = ask(&play, PeerPath::RaftJoin, moved).await.unwrap();
     assert!(reply.is_accepted);
@@ -144,6 +146,7 @@ async fn a_copied_member_is_refused_while_the_original_runs() {
         url: url(9),
         was_member: true,
         start: Some(twin.start),
+        is_replica: false,
     };
     let joined: Result<JoinReply, Refusal> = ask(&play, PeerPath::RaftJoin, join).await;
     assert_eq!(joined.unwrap_err().reason, RefusalReason::Superseded);
@@ -283,6 +286,7 @@ async fn a_removed_voter_that_does_not_know_that_it_voted_stays_away() {
         url: url(3),
         was_member: false,
         start: None,
+        is_replica: false,
     };
     let joined: Result<JoinReply, Refusal> = ask(&play, PeerPath::RaftJoin, join).await;
     assert_eq!(joined.unwrap_err().reason, RefusalReason::Removed);

@@ -73,6 +73,7 @@ pub(super) fn join_request() -> JoinRequest {
         url: url(4),
         was_member: false,
         start: None,
+        is_replica: false,
     }
 }
 

@@ -415,6 +415,34 @@ async fn join_is_asked_for_many_times_and_waits_once() {
     assert!(!is_member(&play, 4));
 }
 
+/// Keeps out a read replica that is promoted once it has caught up, or dropped like a learner once it has been silent for a minute.
+#[tokio::test(start_paused = true)]
+async fn a_read_replica_is_neither_promoted_nor_dropped() {
+    let play = Play::leading().await;
+    // Scripted peers name no version.
+    play.raft.versions().inherit(&[crate::wire::Feature::Replicas]);
+    let replica = JoinRequest { is_replica: true, ..join_request() };
+    let votes = |id: StorageId| {
+        play.raft.members().iter().find(|member| member.storage_id == id).map(|member| member.is_voter)
+    };
+    for _ in 0..2 {
+        let reply: JoinReply = ask(&play, PeerPath::RaftJoin, &replica).await.unwrap();
+        assert!(reply.is_accepted);
+        sleep(LONG).await;
+        assert_eq!(votes(4), Some(false));
+    }
+    let as_voter: Result<JoinReply, Refusal> = ask(&play, PeerPath::RaftJoin, &join_request()).await;
+    assert!(as_voter.unwrap_err().message.contains("VOTER=0"));
+
+    play.peers(|message| if message.to >= 4 { None } else { obedient(message) });
+    let learner = JoinRequest { storage_id: 5, node_id: "n5".into(), url: url(5), ..join_request() };
+    let _: JoinReply = ask(&play, PeerPath::RaftJoin, &learner).await.unwrap();
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(votes(5), Some(false));
+    sleep(Duration::from_secs(70)).await;
+    assert_eq!((votes(4), votes(5)), (Some(false), None));
+}
+
 #[tokio::test(start_paused = true)]
 async fn join_at_a_follower_names_the_leader() {
     let play = Play::start().await;
@@ -454,7 +482,13 @@ async fn an_invitation_without_an_answer_is_sent_again() {
             return obedient(message);
         }
         invitations += 1;
-        let reply = InviteReply { storage_id: 4, node_id: "n4".into(), cluster_id: None, was_member: false };
+        let reply = InviteReply {
+            storage_id: 4,
+            node_id: "n4".into(),
+            cluster_id: None,
+            was_member: false,
+            is_replica: false,
+        };
         (invitations > 1).then(|| encode(&reply))
     });
     let join = async {

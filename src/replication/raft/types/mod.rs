@@ -70,6 +70,9 @@ pub struct Member {
     /// so each of these has the whole list.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removed: Vec<StorageId>,
+    /// It is a read replica: a learner that no leader promotes or drops.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replica: bool,
 }
 
 impl Member {
@@ -395,6 +398,7 @@ mod tests {
             cluster_id: "c".into(),
             start: 3,
             removed: vec![9],
+            replica: false,
         };
         let membership = Membership::new(vec![BTreeSet::from([7])], BTreeMap::from([(7, member)])).unwrap();
         let payloads = [

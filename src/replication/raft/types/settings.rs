@@ -21,6 +21,13 @@ pub struct Settings {
     pub restore: Option<Restore>,
 }
 
+/// How a node joins its cluster. These are not in [`Settings`], which programs construct field by field.
+#[derive(Default)]
+pub(crate) struct Joining {
+    /// `VOTER=0`
+    pub is_replica: bool,
+}
+
 impl Settings {
     /// Bytes of the newest entries of the log that stay in memory: half of what comes between snapshots, within limits.
     pub(crate) fn log_cache_bytes(&self) -> usize {

@@ -57,12 +57,7 @@ pub(crate) fn enable_for(cluster: &Cluster, proposal: &Proposal) -> Result<(), W
     if peers.versions.are_in_use(features) {
         return Ok(());
     }
-    let others = cluster.members().into_iter().filter(|member| member.storage_id != peers.storage_id);
-    let urls: Vec<PeerUrl> = others
-        .filter_map(|member| {
-            peers.addresses.find(member.storage_id).or_else(|| PeerUrl::parse(&member.url).ok())
-        })
-        .collect();
+    let urls = cluster.urls_of_voters_and_joiners();
     let enabled = peers.versions.enable(features, &urls);
     enabled.map_err(|message| WriteError::Refused(Unavailable::new(Reason::FollowersDown, message)))
 }

@@ -41,6 +41,9 @@ impl Peers {
         acknowledged: Option<LogId>,
         time_for: impl FnOnce(usize) -> Duration,
     ) -> Result<Reply, CallError> {
+        if path == PeerPath::RaftAppend && self.outgoing.take_interruption(to) {
+            return Err(CallError::NotSent("it is too far behind, and gets a snapshot".to_owned()));
+        }
         let cluster_id = self.cluster_id().unwrap_or_default();
         let header = RaftHeader { cluster_id, from: self.storage_id, to };
         let message = Message { header, sender: Some(self.at.clone()), acknowledged, body };

@@ -18,6 +18,7 @@ impl Peers {
             uptime_ms: millis(self.started.elapsed()),
             willing: self.willing.filter(|_| self.cluster_id().is_none()),
             is_forming: self.status().is_forming,
+            is_replica: self.is_replica,
         }
     }
 

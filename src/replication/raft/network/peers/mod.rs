@@ -51,6 +51,8 @@ pub(crate) struct Peers {
     pub willing: Option<Willing>,
     /// The id of the cluster that it would form.
     pub new_cluster_id: String,
+    /// It runs with `VOTER=0`.
+    pub is_replica: bool,
     /// The time at which the node was started.
     pub started: Instant,
     /// The addresses of the other members.
@@ -136,7 +138,7 @@ pub(crate) struct StopReason {
 /// The membership of a node, as far as it knows.
 #[derive(Clone, Default)]
 pub(crate) struct MembershipStatus {
-    /// It has voted there.
+    /// It has voted there, or caught up as a read replica.
     pub was_member: bool,
     /// A leader that a majority has confirmed has reported its removal.
     pub is_removed: bool,
@@ -165,6 +167,7 @@ impl Peers {
             at,
             willing,
             new_cluster_id,
+            is_replica: false,
             addresses: AddressBook::default(),
             started: Instant::now(),
             foreign: Mutex::default(),
@@ -329,7 +332,7 @@ impl Peers {
         self.cluster_id.read().is_some() && !self.status.read().is_removed
     }
 
-    /// Returns true if this node has voted in its cluster.
+    /// Returns true if this node has voted in its cluster, or caught up with it as a read replica.
     pub(crate) fn was_member(&self) -> bool {
         self.status.read().was_member
     }

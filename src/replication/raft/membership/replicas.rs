@@ -1,0 +1,66 @@
+//! Read replicas (`VOTER=0`): learners that no leader promotes or drops.
+//!
+//! The membership marks them ([`Member::replica`]), so every later leader knows them, even while they are down. An older release would
+//! skip or reject that mark. So the first replica is admitted only once all members have [`Feature::Replicas`], and from then on every
+//! member treats a node without it as incompatible. A replica does so from its start, and thus never asks an older leader to admit it.
+//!
+//! A member stays what it has joined as. A change of `VOTER` is an error: otherwise one lost line in a unit file would change the majority.
+
+use super::super::cluster::Cluster;
+use super::super::types::{Member, StorageId};
+use crate::address::PeerUrl;
+use crate::wire::Feature;
+
+/// A part of every reason that this module gives.
+pub(super) const ABOUT_VOTER: &str = "VOTER=";
+
+/// Fails if this node's log has it as another kind of member than `VOTER` says.
+pub(in super::super) async fn start(cluster: &Cluster) -> Result<(), String> {
+    let peers = &cluster.peers;
+    if peers.is_replica {
+        peers.versions.inherit(&[Feature::Replicas]);
+    }
+    // openraft itself is asked, because its metrics do not show yet what it has loaded.
+    let storage_id = peers.storage_id;
+    let recorded = cluster
+        .core
+        .with_raft_state(move |state| state.membership_state.effective().get_node(&storage_id).cloned());
+    check_kind(recorded.await.map_err(|error| error.to_string())?.as_ref(), peers.is_replica)
+}
+
+/// Fails if the membership has a node as another kind of member than it runs as.
+pub(super) fn check_kind(recorded: Option<&Member>, is_replica: bool) -> Result<(), String> {
+    let Some(member) = recorded.filter(|member| member.replica != is_replica) else { return Ok(()) };
+    let (kind, recorded, given) = if member.replica { ("a read replica", 0, 1) } else { ("a voter", 1, 0) };
+    Err(format!(
+        "{} is {kind} of its cluster, and runs with {ABOUT_VOTER}{given}: start it with {ABOUT_VOTER}{recorded}. To change its kind, \
+         remove the member and let it join with an empty DATA_DIR",
+        member.node_id
+    ))
+}
+
+/// Fails if this leader must not admit the node as the kind of member that it runs as.
+pub(super) fn check_admission(
+    cluster: &Cluster,
+    storage_id: StorageId,
+    is_replica: bool,
+) -> Result<(), String> {
+    let recorded = cluster.member(storage_id);
+    check_kind(recorded.as_ref(), is_replica)?;
+    if !is_replica || recorded.is_some() {
+        return Ok(());
+    }
+    let peers = &cluster.peers;
+    let urls = cluster.urls_of_voters_and_joiners();
+    peers.versions.enable(&[Feature::Replicas], &urls).map_err(|_| {
+        let lacking = |url: &PeerUrl| match peers.versions.of(url) {
+            Some(build) => build.lacks(&[Feature::Replicas]).map(|_| format!("{url} runs {build}")),
+            None => Some(format!("{url} has not responded yet")),
+        };
+        format!(
+            "a read replica ({ABOUT_VOTER}0) is admitted once every member has the feature `replicas`, but {}: start it with {}",
+            urls.iter().filter_map(lacking).collect::<Vec<_>>().join(", "),
+            peers.versions.own()
+        )
+    })
+}
