@@ -528,6 +528,21 @@ mod tests {
         assert_eq!(SnapshotHead::new(head.meta.clone(), head.version), head);
     }
 
+    #[test]
+    fn layout_4_is_read_with_its_replicas() {
+        let folder = Folder::new();
+        fs::write(folder.path().join(FILE), include_bytes!("../../../../tests/fixtures/formats/snapshot-4"))
+            .unwrap();
+        let (_, file) = SnapshotStore::open(folder.path()).unwrap().get().unwrap();
+        let SnapshotContents { head, store, .. } = file.load().unwrap();
+        let members = head.meta.last_membership.nodes().map(|(_, member)| member);
+        let replicas: Vec<_> =
+            members.filter(|member| member.replica).map(|member| &member.node_id).collect();
+        assert_eq!(replicas, ["r1"]);
+        assert_eq!(store.get("k").unwrap().change, Change::put(Value::from_json_text("\"kept\"")));
+        assert_eq!(SnapshotHead::new(head.meta.clone(), head.version), head);
+    }
+
     fn entries(count: u64) -> Vec<Entry> {
         let value = |n: u64| Some(Value::from_json_text(&json_text::carrying(n)));
         (1..=count)
