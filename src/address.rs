@@ -1,6 +1,7 @@
 //! The addresses of a node: for other nodes, and for clients.
 
 use std::fmt;
+use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use url::Url;
@@ -56,6 +57,23 @@ impl PeerUrl {
     pub(crate) fn host(&self) -> &str {
         let address = self.authority();
         address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
+    }
+
+    /// The same port at this address.
+    pub(crate) fn at(&self, address: IpAddr) -> PeerUrl {
+        let port = self.0.rsplit(':').next().unwrap_or_default();
+        PeerUrl(match address.to_canonical() {
+            IpAddr::V4(address) => format!("http://{address}:{port}"),
+            IpAddr::V6(address) => format!("http://[{address}]:{port}"),
+        })
+    }
+
+    /// The only entry of `peers`, if that is a DNS name which may resolve to several nodes.
+    pub(crate) fn shared_name<'a>(peers: &'a [PeerUrl], own: Option<&PeerUrl>) -> Option<&'a PeerUrl> {
+        let [name] = peers else { return None };
+        let is_one_node =
+            Some(name) == own || name.host() == "localhost" || name.host().parse::<IpAddr>().is_ok();
+        (!is_one_node).then_some(name)
     }
 
     /// The normalised URL.

@@ -88,7 +88,7 @@ impl Node {
         }
         let replication = match &config.role {
             RoleConfig::Member(member) => {
-                let joining = raft::Joining { is_replica };
+                let joining = raft::Joining { is_replica, lookup: Some(context.lookup()) };
                 let raft = start_raft(&config, member, joining, &context, restore, &replication_tasks);
                 Replication::Raft(raft.await?)
             }
@@ -200,6 +200,8 @@ async fn open_restore(config: &Config) -> Result<Option<Restore>, StartError> {
 struct NodeContext {
     /// The way to other nodes.
     transport: Arc<dyn Transport>,
+    /// The way to nodes whose names are not known yet.
+    unnamed_transport: Arc<dyn Transport>,
     /// The address at which others reach this node.
     advertise: PeerUrl,
     /// The addresses at which clients reach this node and the others.
@@ -227,16 +229,20 @@ impl NodeContext {
         let with_tls = || ClientUrl::parse(&format!("https://{}", advertise.authority())).ok();
         let client_url = client_url.or_else(|| with_tls().filter(|_| security.serves_https()));
         let client_urls = ClientUrls::new(&advertise, client_url);
-        let transport = HttpTransport::new(TransportSettings {
-            token: config.cluster_token.clone(),
-            reply_bytes_max: config.limits.max_peer_body_bytes.max(PEER_RESPONSE_BYTES_MIN),
-            offers_streams: peer_stream,
-            versions: Versions::new(mode),
-            client_urls: client_urls.clone(),
-            resolver: Resolver::system(),
-            security: security.clone(),
-        });
-        let transport: Arc<dyn Transport> = Arc::new(transport.map_err(StartError::Client)?);
+        let transport_with = |security: Security| {
+            let transport = HttpTransport::new(TransportSettings {
+                token: config.cluster_token.clone(),
+                reply_bytes_max: config.limits.max_peer_body_bytes.max(PEER_RESPONSE_BYTES_MIN),
+                offers_streams: peer_stream,
+                versions: Versions::new(mode),
+                client_urls: client_urls.clone(),
+                resolver: Resolver::system(),
+                security,
+            });
+            transport.map(Arc::new).map_err(StartError::Client)
+        };
+        let transport: Arc<dyn Transport> = transport_with(security.clone())?;
+        let unnamed_transport = transport_with(security.for_any_host())?;
         let faults = Faults::default();
         let transport = match config.allow_faults {
             true => Arc::new(FaultyTransport::new(transport, faults.clone(), mode == Mode::Raft)),
@@ -244,11 +250,16 @@ impl NodeContext {
         };
         Ok(NodeContext {
             transport,
+            unnamed_transport,
             advertise,
             client_urls,
             faults,
             observer: Observer::new(config.observe.predict_rows),
         })
+    }
+
+    fn lookup(&self) -> raft::Lookup {
+        raft::Lookup { resolver: Resolver::system(), transport: self.unnamed_transport.clone() }
     }
 }
 

@@ -128,7 +128,7 @@ impl Check<'_> {
         let named = member.peers.len() as u64;
         let has_own = own.as_ref().is_some_and(|own| member.peers.contains(own));
         let nodes = named + u64::from(!has_own);
-        if expected > nodes {
+        if expected > nodes && PeerUrl::shared_name(&member.peers, own.as_ref()).is_none() {
             let problem = format!(
                 "PEERS names {named} nodes{}: it must be {nodes}, or PEERS must name all of the others",
                 if has_own { ", this one included" } else { " beside this one" }

@@ -66,7 +66,7 @@ settings! {
     min_delay MIN_DELAY = "0.1ms", "0.1ms", "leader: shortest delay injected before an entry goes to a follower";
     max_delay MAX_DELAY = "1ms", "1ms", "leader: longest delay injected before an entry goes to a follower";
     data_dir DATA_DIR = "", "./data/node1", "directory of this node's data; if not set, a follower keeps it in memory only, and a raft member in ./data/<NODE_ID>";
-    peers PEERS = "", "127.0.0.1:9000,127.0.0.1:9001", "raft mode: members to ask when this node joins; none: form a cluster";
+    peers PEERS = "", "127.0.0.1:9000,127.0.0.1:9001", "raft mode: members to ask when this node joins, or one DNS name of all; none: form a cluster";
     bootstrap BOOTSTRAP = "0", "1", "raft mode: 1 forms a cluster if DATA_DIR is empty and all of PEERS answer that they belong to none";
     expect_nodes EXPECT_NODES = "", "3", "raft mode: nodes of a new cluster, this one included; it is formed once all of them see each other";
     voter VOTER = "1", "1", "raft mode: 0 makes this node a read replica, which never votes or leads; fixed once it has joined";

@@ -250,15 +250,17 @@ fn wrong_settings_of_raft_mode_are_refused_by_name() {
         (&[("EXPECT_NODES", "x")], &["EXPECT_NODES"]),
         (&[("EXPECT_NODES", "0")], &["EXPECT_NODES"]),
         (&[("EXPECT_NODES", "3")], &["EXPECT_NODES"]),
-        (&[("EXPECT_NODES", "3"), ("PEERS", "a:1")], &["EXPECT_NODES"]),
+        (&[("EXPECT_NODES", "3"), ("PEERS", "10.0.0.1:1")], &["EXPECT_NODES"]),
         (&[("VOTER", "x")], &["VOTER"]),
         (&[("EXPECT_NODES", "2"), ("PEERS", "a:1"), ("BOOTSTRAP", "1")], &["EXPECT_NODES"]),
         (&[("HOST", "0.0.0.0"), ("CLUSTER_TOKEN", "t")], &["ADVERTISE"]),
     ] {
         assert_eq!(variables(&check(&[("MODE", "raft")], more)), expected, "{more:?}");
     }
-    // With this node among PEERS, without it, under another name, and with a read replica.
-    for peers in ["a:1,b:1,127.0.0.1:5000", "a:1,b:1", "a:1,b:1,localhost:5000", "a:1,b:1,c:1,replica:1"] {
+    // With this node among PEERS, without it, under another name, with a read replica, and as one name of all.
+    for peers in
+        ["a:1,b:1,127.0.0.1:5000", "a:1,b:1", "a:1,b:1,localhost:5000", "a:1,b:1,c:1,replica:1", "all:1"]
+    {
         let config = check(&[("MODE", "raft")], &[("PEERS", peers), ("EXPECT_NODES", "3")]).unwrap();
         assert!(
             matches!(config.role, RoleConfig::Member(member) if member.expect_nodes == Some(3)),
@@ -286,7 +288,7 @@ fn whoever_follows_the_example_is_not_told_the_same_again() {
         (RAFT, &[("HEARTBEAT_INTERVAL", "150ms")]),
         (RAFT, &[("HOST", "0.0.0.0")]),
         (RAFT, &[("EXPECT_NODES", "3")]),
-        (RAFT, &[("EXPECT_NODES", "3"), ("PEERS", "a:1")]),
+        (RAFT, &[("EXPECT_NODES", "4"), ("PEERS", "a:1,b:1")]),
         (RAFT, &[("VOTER", "0")]),
         (RAFT, &[("VOTER", "0"), ("PEERS", "a:1"), ("BOOTSTRAP", "1")]),
         (RAFT, &[("VOTER", "0"), ("PEERS", "a:1"), ("RESTORE_FROM", "backup")]),

@@ -24,7 +24,11 @@ impl ClientTls {
         identity: Option<(&Source, &Source)>,
     ) -> Result<ClientTls, String> {
         let trust = match ca.map(File::read).transpose()? {
-            Some(file) => Trust { roots: pem::roots(&file)?.0.into(), listed: pem::certificates(&file)? },
+            Some(file) => Trust {
+                roots: pem::roots(&file)?.0.into(),
+                listed: pem::certificates(&file)?,
+                ignores_host: false,
+            },
             None => Trust::default(),
         };
         let builder = ClientConfig::builder_with_provider(PROVIDER.clone())
@@ -39,6 +43,14 @@ impl ClientTls {
             None => builder.with_no_client_auth(),
         })))
     }
+
+    /// The same, accepting a server's certificate from these CAs whichever host it is for.
+    pub(super) fn for_any_host(&self, roots: Arc<RootCertStore>) -> ClientTls {
+        let trust = Trust { roots: roots.into(), listed: Vec::new(), ignores_host: true };
+        let mut config = ClientConfig::clone(&self.0);
+        config.dangerous().set_certificate_verifier(Arc::new(trust));
+        ClientTls(Arc::new(config))
+    }
 }
 
 /// The checks of rustls, with two differences. The system's CAs are read only for the first handshake, because most commands make none.
@@ -47,6 +59,8 @@ impl ClientTls {
 struct Trust {
     roots: OnceLock<Arc<RootCertStore>>,
     listed: Vec<CertificateDer<'static>>,
+    /// The certificate may be for any host.
+    ignores_host: bool,
 }
 
 fn system_roots() -> Arc<RootCertStore> {
@@ -72,7 +86,10 @@ impl ServerCertVerifier for Trust {
         } else if !pem::fields(own).is_ok_and(|fields| fields.validity().is_valid()) {
             return Err(CertificateError::Expired.into());
         }
-        verify_server_name(&parsed, name).map(|()| ServerCertVerified::assertion())
+        if !self.ignores_host {
+            verify_server_name(&parsed, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

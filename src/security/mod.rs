@@ -81,7 +81,16 @@ impl Settings {
 
 /// What protects a node. The default is nothing. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct Security(Arc<Parts>);
+pub(crate) struct Security(Arc<Parts>, PeerHosts);
+
+/// The hosts for which a peer's certificate may be.
+#[derive(Clone, Copy, Default)]
+enum PeerHosts {
+    /// The one that is called.
+    #[default]
+    Called,
+    Any,
+}
 
 #[derive(Default)]
 struct Parts {
@@ -119,7 +128,7 @@ impl Security {
         if let (Some(clients), Some(peers)) = (&parts.clients, &parts.peers) {
             check_separate(&clients.get(), &peers.get())?;
         }
-        Ok(Security(Arc::new(parts)))
+        Ok(Security(Arc::new(parts), PeerHosts::Called))
     }
 
     /// Applies changes of the files, for ever. Ends at once if there are none.
@@ -176,7 +185,17 @@ impl Security {
 
     /// The TLS of connections to peers, if there is any.
     pub(crate) fn peer_tls(&self) -> Option<ClientTls> {
-        Some(self.0.peers.as_ref()?.get().outgoing.clone())
+        let files = self.0.peers.as_ref()?.get();
+        Some(match self.1 {
+            PeerHosts::Called => files.outgoing.clone(),
+            PeerHosts::Any => files.outgoing_to_any_host.clone(),
+        })
+    }
+
+    /// The same files, for asking the node at an address for its host name. Its certificate must come from `PEER_TLS_CA`, but cannot be
+    /// compared with a name that is not known yet.
+    pub(crate) fn for_any_host(&self) -> Security {
+        Security(self.0.clone(), PeerHosts::Any)
     }
 
     /// Changes whenever [`Security::peer_tls`] does.

@@ -91,6 +91,8 @@ impl ForClients {
 pub(super) struct ForPeers {
     pub incoming: Incoming,
     pub outgoing: ClientTls,
+    /// See [`Security::for_any_host`](super::Security::for_any_host).
+    pub outgoing_to_any_host: ClientTls,
     pub expiries: Vec<Expiry>,
     identity: Identity,
 }
@@ -117,12 +119,14 @@ impl ForPeers {
         let mut outgoing = ClientConfig::builder_with_provider(PROVIDER.clone())
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?
-            .with_root_certificates(roots)
+            .with_root_certificates(roots.clone())
             .with_client_cert_resolver(identity.resolver());
         outgoing.alpn_protocols = vec![PEER_PROTOCOL.to_vec()];
         outgoing.resumption = Resumption::disabled();
         let expiries = vec![identity.expiry.clone(), ca_expiry];
-        Ok(ForPeers { incoming, outgoing: ClientTls(Arc::new(outgoing)), expiries, identity })
+        let outgoing = ClientTls(Arc::new(outgoing));
+        let outgoing_to_any_host = outgoing.for_any_host(roots);
+        Ok(ForPeers { incoming, outgoing, outgoing_to_any_host, expiries, identity })
     }
 }
 

@@ -11,6 +11,7 @@ pub(crate) mod full_store;
 mod input;
 pub(crate) mod leases;
 pub(crate) mod listing_consistency;
+mod peers_name;
 pub(crate) mod prefix_delete;
 pub(crate) mod raft;
 pub(crate) mod removals;

@@ -101,6 +101,7 @@ pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
 pub(crate) struct Process {
     /// The binary for the next start.
     pub(crate) program: String,
+    host: Ipv4Addr,
     port: Port,
     env: BTreeMap<String, String>,
     /// The limit of file descriptors for the next start.
@@ -114,6 +115,7 @@ impl Process {
         let port = Port::take();
         let mut process = Process {
             program: PROGRAM.into(),
+            host: Ipv4Addr::LOCALHOST,
             port,
             env: BTreeMap::new(),
             descriptors: None,
@@ -145,7 +147,7 @@ impl Process {
     }
 
     pub(crate) fn addr(&self) -> SocketAddr {
-        SocketAddr::from((Ipv4Addr::LOCALHOST, self.port.number))
+        SocketAddr::from((self.host, self.port.number))
     }
 
     pub(crate) fn url(&self) -> String {
@@ -443,15 +445,25 @@ impl Cluster {
 
     /// A node that is set up like `node`, its port included; not started.
     pub(crate) fn twin(&self, node: usize) -> Process {
-        let Process { port, env, .. } = &self.nodes[node];
+        let Process { host, port, env, .. } = &self.nodes[node];
         Process {
             program: PROGRAM.into(),
+            host: *host,
             port: port.clone(),
             env: env.clone(),
             descriptors: None,
             child: None,
             log: Arc::default(),
         }
+    }
+
+    /// A node, which is not running, will start at the port of node 0 on another loopback address.
+    pub(crate) fn move_to_host(&mut self, node: usize, host: Ipv4Addr) {
+        let port = self.nodes[0].port.clone();
+        let node = &mut self.nodes[node];
+        node.set("HOST", &host.to_string());
+        node.set("PORT", &port.number.to_string());
+        (node.host, node.port) = (host, port);
     }
 
     /// Two nodes, which are not running, will start at each other's port.

@@ -28,6 +28,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::sleep;
 
+use super::named::{self, Named};
 use crate::address::PeerUrl;
 use crate::observe::REPEATED;
 use crate::replication::raft::cluster::Cluster;
@@ -39,6 +40,10 @@ use crate::wire::CallError;
 
 /// The pause before a node that waits to restore a backup asks the others again.
 const GREETING_PAUSE: Duration = Duration::from_millis(200);
+
+/// What to do about a founder that is no longer among the addresses of `PEERS`.
+const SILENT_FOUNDER: &str =
+    "; it had begun to form a cluster: if it is gone for good, restart the nodes that wait";
 
 /// The next step of a node without data.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -162,17 +167,27 @@ pub(crate) async fn may_found(peers: &Peers, named: &[PeerUrl]) -> bool {
 }
 
 /// The answers of all nodes of `PEERS` but this one, by their addresses.
-async fn greet_peers(peers: &Peers, named: &[PeerUrl]) -> BTreeMap<String, Result<Introduction, String>> {
-    let asked = named.iter().filter(|url| **url != peers.at.url);
+async fn greet_peers(peers: &Peers, listed: &[PeerUrl]) -> BTreeMap<String, Result<Introduction, String>> {
+    let Named { urls, founders, mut responses } = named::find(peers, listed).await;
+    let asked = urls.iter().filter(|url| **url != peers.at.url);
     let answers = asked.map(async |url| {
         let answer = peers.greet(url.as_str(), false).await;
         let answer = answer.map(|reply| {
             peers.take_answer(&reply);
             reply.from
         });
-        (url.to_string(), answer.map_err(|error| reason(&error)))
+        let note = if founders.contains(url) { SILENT_FOUNDER } else { "" };
+        (url.to_string(), answer.map_err(|error| reason(&error) + note))
     });
-    join_all(answers).await.into_iter().collect()
+    for (url, answer) in join_all(answers).await {
+        // A response under the name does not make up for a missing one, and hides no other node that has responded at an address.
+        match responses.get(&url) {
+            Some(Err(_)) => {}
+            Some(Ok(_)) if answer.is_ok() => {}
+            _ => drop(responses.insert(url, answer)),
+        }
+    }
+    responses
 }
 
 /// Forms a cluster of this node alone.
@@ -213,6 +228,7 @@ mod tests {
             uptime_ms: 0,
             willing,
             is_forming: false,
+            founders: Vec::new(),
             is_replica: false,
         }
     }
@@ -276,6 +292,18 @@ mod tests {
         // PEERS may name this node by another name.
         let aliased = answers(vec![Ok(node(2, THREE)), Ok(node(3, THREE)), Ok(own.clone())]);
         assert_eq!(decide(&own, Willing::Expect(3), &aliased), NextStep::Form);
+    }
+
+    #[test]
+    fn a_read_replica_does_not_count_but_shows_a_cluster() {
+        let (own, replica) = (node(1, THREE), Introduction { is_replica: true, ..node(9, None) });
+        let decide = |others: Vec<Introduction>| {
+            decide(&own, Willing::Expect(3), &answers(others.into_iter().map(Ok).collect()))
+        };
+        waits(decide(vec![node(2, THREE), replica.clone()]), "leads to 2 nodes");
+        assert_eq!(decide(vec![node(2, THREE), node(3, THREE), replica.clone()]), NextStep::Form);
+        let member = Introduction { cluster_id: Some("c".into()), ..replica };
+        assert_eq!(decide(vec![node(2, THREE), node(3, THREE), member]), NextStep::Join);
     }
 
     /// A node that may form a cluster: what it has heard in this round of greetings, and whether it has said that it is forming.

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 
+use super::named;
 use crate::replication::diagnosis::diagnose;
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::types::StorageId;
@@ -48,7 +49,8 @@ pub(crate) async fn greet_all(cluster: &Cluster) -> Greeted {
     let learnt = members.iter().filter_map(|member| peers.addresses.find(member.storage_id));
     let learnt = learnt.map(|url| url.to_string());
     let recorded = members.iter().map(|member| member.url.clone());
-    let named = cluster.settings.member.peers.iter().map(ToString::to_string);
+    let named = named::find(peers, &cluster.settings.member.peers).await.urls;
+    let named = named.iter().map(ToString::to_string);
     let all = named.chain(peers.status().invited_by).chain(learnt).chain(recorded);
     let all: BTreeSet<String> = all.filter(|url| url != own).collect();
     // All are asked at once, because each address that does not answer takes a whole timeout.

@@ -15,6 +15,7 @@ use super::super::cluster::Cluster;
 use super::super::types::StorageId;
 use super::bootstrap::form_if_first;
 use super::discovery::greet_all;
+use super::named;
 use super::replicas::{ABOUT_VOTER, check_kind};
 use super::status::removed;
 use crate::observe::REPEATED;
@@ -173,7 +174,8 @@ async fn ask_all(cluster: &Cluster, database: &Database, url: &str) -> Result<St
         .members()
         .into_iter()
         .map(|member| addresses.find(member.storage_id).map_or(member.url, |url| url.to_string()));
-    let named = cluster.settings.member.peers.iter().map(ToString::to_string);
+    let named = named::find(&cluster.peers, &cluster.settings.member.peers).await.urls;
+    let named = named.iter().map(ToString::to_string);
     let asked = named.chain(cluster.peers.status().invited_by).chain(known);
     let asked: BTreeSet<String> = asked.filter(|other| other != url).collect();
     let mut outcome = None;

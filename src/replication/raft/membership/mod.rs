@@ -18,6 +18,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `bootstrap` | decides which node without data forms the cluster |
+//! | `named` | finds the nodes of `PEERS`, which may be one DNS name |
 //! | `discovery` | greets other nodes, to find members that have moved or run twice |
 //! | `joining` | asks to join, on the node that does not belong to the cluster yet |
 //! | `admission` | takes these requests, on the leader |
@@ -39,6 +40,7 @@ pub(crate) mod bootstrap;
 mod changes;
 pub(crate) mod discovery;
 mod joining;
+mod named;
 mod operator;
 pub(super) mod replicas;
 mod status;

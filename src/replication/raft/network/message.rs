@@ -331,6 +331,9 @@ pub(crate) struct Introduction {
     /// It is forming a cluster at this moment.
     #[serde(default)]
     pub is_forming: bool,
+    /// The nodes that have greeted it while they were forming one; only of a node that belongs to none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub founders: Vec<KnownAddress>,
     /// It runs with `VOTER=0`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_replica: bool,

@@ -36,6 +36,7 @@ fn introduction(id: StorageId, at: Sender) -> Introduction {
         uptime_ms: 0,
         willing: None,
         is_forming: false,
+        founders: Vec::new(),
         is_replica: false,
     }
 }

@@ -1,9 +1,12 @@
 //! The settings of a member.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::{Limits, MemberConfig};
+use crate::net::Resolver;
 use crate::replication::backup::Restore;
+use crate::wire::Transport;
 
 /// Bytes of the newest entries of the log in memory, at most.
 const LOG_CACHE_BYTES_MAX: usize = 64 << 20;
@@ -26,6 +29,17 @@ pub struct Settings {
 pub(crate) struct Joining {
     /// `VOTER=0`
     pub is_replica: bool,
+    /// Without it, a name in `PEERS` is one node.
+    pub lookup: Option<Lookup>,
+}
+
+/// What it takes to find the nodes behind a DNS name.
+#[derive(Clone)]
+pub(crate) struct Lookup {
+    /// Gives their addresses.
+    pub resolver: Arc<Resolver>,
+    /// Reaches a node at an address that its certificate does not name.
+    pub transport: Arc<dyn Transport>,
 }
 
 impl Settings {

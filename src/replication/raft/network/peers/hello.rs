@@ -18,6 +18,7 @@ impl Peers {
             uptime_ms: millis(self.started.elapsed()),
             willing: self.willing.filter(|_| self.cluster_id().is_none()),
             is_forming: self.status().is_forming,
+            founders: if self.cluster_id().is_none() { self.founders.all() } else { Vec::new() },
             is_replica: self.is_replica,
         }
     }
@@ -37,6 +38,10 @@ impl Peers {
         self.notice_foreign(from.cluster_id.as_deref(), &format!("{} at {}", from.node_id, from.at.url));
         if !request.is_probe && is_same_cluster {
             self.meet(from.storage_id, &from.at).await?;
+        }
+        // Before the response lists them: of two that greet this node at once, at least one learns of the other.
+        if from.is_forming && own.is_none() {
+            self.founders.learn(from.storage_id, &from.at);
         }
         // Only members get addresses; other nodes have no use for them.
         let addresses = if is_same_cluster { self.addresses.all() } else { Vec::new() };

@@ -20,6 +20,7 @@ use super::samples::EntryRows;
 use crate::address::PeerUrl;
 use crate::mode::Mode;
 use crate::replication::hash_check::HashCheck;
+use crate::replication::raft::types::settings::Lookup;
 use crate::replication::raft::types::{LogId, StorageId, Vote};
 use crate::wire::{Refusal, RefusalReason, Transport, Versions};
 
@@ -53,6 +54,10 @@ pub(crate) struct Peers {
     pub new_cluster_id: String,
     /// It runs with `VOTER=0`.
     pub is_replica: bool,
+    /// Finds the nodes behind a DNS name.
+    pub lookup: Option<Lookup>,
+    /// See [`Introduction::founders`](super::message::Introduction::founders).
+    founders: AddressBook,
     /// The time at which the node was started.
     pub started: Instant,
     /// The addresses of the other members.
@@ -168,6 +173,8 @@ impl Peers {
             willing,
             new_cluster_id,
             is_replica: false,
+            lookup: None,
+            founders: AddressBook::default(),
             addresses: AddressBook::default(),
             started: Instant::now(),
             foreign: Mutex::default(),
