@@ -66,7 +66,7 @@ pub enum StartError {
 
 impl Node {
     /// Binds, builds, starts to serve. `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES`, `PEER_STREAM`,
-    /// `ADVERTISE_CLIENT`, `DURABILITY` and, with `ROLE=follower`, `DATA_DIR` come from the environment, as do the settings of TLS and
+    /// `ADVERTISE_CLIENT`, `VOTER`, `DURABILITY` and, with `ROLE=follower`, `DATA_DIR` come from the environment, as do the settings of TLS and
     /// `AUTH_FILE`. If those or their files are wrong, the error is [`StartError::Client`].
     pub async fn start(config: Config) -> Result<Node, StartError> {
         Node::start_secured(config, load_security().map_err(StartError::Client)?).await
@@ -74,7 +74,8 @@ impl Node {
 
     /// The same with the files of [`load_security`].
     pub(crate) async fn start_secured(config: Config, security: Security) -> Result<Node, StartError> {
-        let ProcessConfig { memory, peer_stream, advertise_client, disk, .. } = ProcessConfig::from_env();
+        let ProcessConfig { memory, peer_stream, advertise_client, is_replica, disk, .. } =
+            ProcessConfig::from_env();
         let address = SocketAddr::new(config.host, config.port);
         let bind = |error| StartError::Bind { address, error };
         let listener = Listener::bind(address).map_err(bind)?;
@@ -87,7 +88,9 @@ impl Node {
         }
         let replication = match &config.role {
             RoleConfig::Member(member) => {
-                Replication::Raft(start_raft(&config, member, &context, restore, &replication_tasks).await?)
+                let joining = raft::Joining { is_replica, lookup: Some(context.lookup()) };
+                let raft = start_raft(&config, member, joining, &context, restore, &replication_tasks);
+                Replication::Raft(raft.await?)
             }
             _ => {
                 Replication::Quorum(start_quorum(&config, disk, &context, restore, &replication_tasks).await?)
@@ -197,6 +200,8 @@ async fn open_restore(config: &Config) -> Result<Option<Restore>, StartError> {
 struct NodeContext {
     /// The way to other nodes.
     transport: Arc<dyn Transport>,
+    /// The way to nodes whose names are not known yet.
+    unnamed_transport: Arc<dyn Transport>,
     /// The address at which others reach this node.
     advertise: PeerUrl,
     /// The addresses at which clients reach this node and the others.
@@ -224,16 +229,20 @@ impl NodeContext {
         let with_tls = || ClientUrl::parse(&format!("https://{}", advertise.authority())).ok();
         let client_url = client_url.or_else(|| with_tls().filter(|_| security.serves_https()));
         let client_urls = ClientUrls::new(&advertise, client_url);
-        let transport = HttpTransport::new(TransportSettings {
-            token: config.cluster_token.clone(),
-            reply_bytes_max: config.limits.max_peer_body_bytes.max(PEER_RESPONSE_BYTES_MIN),
-            offers_streams: peer_stream,
-            versions: Versions::new(mode),
-            client_urls: client_urls.clone(),
-            resolver: Resolver::system(),
-            security: security.clone(),
-        });
-        let transport: Arc<dyn Transport> = Arc::new(transport.map_err(StartError::Client)?);
+        let transport_with = |security: Security| {
+            let transport = HttpTransport::new(TransportSettings {
+                token: config.cluster_token.clone(),
+                reply_bytes_max: config.limits.max_peer_body_bytes.max(PEER_RESPONSE_BYTES_MIN),
+                offers_streams: peer_stream,
+                versions: Versions::new(mode),
+                client_urls: client_urls.clone(),
+                resolver: Resolver::system(),
+                security,
+            });
+            transport.map(Arc::new).map_err(StartError::Client)
+        };
+        let transport: Arc<dyn Transport> = transport_with(security.clone())?;
+        let unnamed_transport = transport_with(security.for_any_host())?;
         let faults = Faults::default();
         let transport = match config.allow_faults {
             true => Arc::new(FaultyTransport::new(transport, faults.clone(), mode == Mode::Raft)),
@@ -241,11 +250,16 @@ impl NodeContext {
         };
         Ok(NodeContext {
             transport,
+            unnamed_transport,
             advertise,
             client_urls,
             faults,
             observer: Observer::new(config.observe.predict_rows),
         })
+    }
+
+    fn lookup(&self) -> raft::Lookup {
+        raft::Lookup { resolver: Resolver::system(), transport: self.unnamed_transport.clone() }
     }
 }
 
@@ -267,6 +281,7 @@ pub(crate) fn host_name() -> Option<String> {
 async fn start_raft(
     config: &Config,
     member: &MemberConfig,
+    joining: raft::Joining,
     context: &NodeContext,
     restore: Option<Restore>,
     tasks: &Tasks,
@@ -285,7 +300,7 @@ async fn start_raft(
         limits: config.limits.clone(),
         restore,
     };
-    Ok(Raft::start(settings, env).await?)
+    Ok(Raft::start_with(settings, joining, env).await?)
 }
 
 /// Starts this node's part in quorum mode; its tasks go into `tasks`.

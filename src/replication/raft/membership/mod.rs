@@ -18,10 +18,12 @@
 //! | file | what it does |
 //! |---|---|
 //! | `bootstrap` | decides which node without data forms the cluster |
+//! | `named` | finds the nodes of `PEERS`, which may be one DNS name |
 //! | `discovery` | greets other nodes, to find members that have moved or run twice |
 //! | `joining` | asks to join, on the node that does not belong to the cluster yet |
 //! | `admission` | takes these requests, on the leader |
 //! | `upkeep` | corrects the list, on the leader: replaced members, dead learners, unfinished changes |
+//! | `replicas` | the rules for read replicas, which stop at step 1 |
 //! | `operator` | adds and removes members on request |
 //! | `changes` | commits one change of the list |
 //! | `status` | whether this node may serve its data |
@@ -38,7 +40,9 @@ pub(crate) mod bootstrap;
 mod changes;
 pub(crate) mod discovery;
 mod joining;
+mod named;
 mod operator;
+pub(super) mod replicas;
 mod status;
 pub(crate) mod transfer;
 mod upkeep;

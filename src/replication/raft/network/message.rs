@@ -287,6 +287,9 @@ pub(crate) struct JoinRequest {
     /// The sender's start. Older versions do not send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start: Option<Start>,
+    /// It runs with `VOTER=0`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_replica: bool,
 }
 
 /// `POST /raft/hello`: a node introduces itself and asks the receiver to do the same. Every node answers, whether it
@@ -332,6 +335,12 @@ pub(crate) struct Introduction {
     /// It is forming a cluster at this moment.
     #[serde(default)]
     pub is_forming: bool,
+    /// The nodes that have greeted it while they were forming one; only of a node that belongs to none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub founders: Vec<KnownAddress>,
+    /// It runs with `VOTER=0`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_replica: bool,
 }
 
 /// The condition on which a node without data forms a cluster although `PEERS` is set.
@@ -362,6 +371,9 @@ pub(crate) struct InviteReply {
     pub cluster_id: Option<String>,
     /// It has voted there.
     pub was_member: bool,
+    /// It runs with `VOTER=0`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_replica: bool,
 }
 
 /// The answer.

@@ -1,9 +1,12 @@
 //! The settings of a member.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::{Limits, MemberConfig};
+use crate::net::Resolver;
 use crate::replication::backup::Restore;
+use crate::wire::Transport;
 
 /// Bytes of the newest entries of the log in memory, at most.
 const LOG_CACHE_BYTES_MAX: usize = 64 << 20;
@@ -19,6 +22,24 @@ pub struct Settings {
     pub limits: Limits,
     /// `RESTORE_FROM`: the backup that the cluster begins with, if this node forms it.
     pub restore: Option<Restore>,
+}
+
+/// How a node joins its cluster. These are not in [`Settings`], which programs construct field by field.
+#[derive(Default)]
+pub(crate) struct Joining {
+    /// `VOTER=0`
+    pub is_replica: bool,
+    /// Without it, a name in `PEERS` is one node.
+    pub lookup: Option<Lookup>,
+}
+
+/// What it takes to find the nodes behind a DNS name.
+#[derive(Clone)]
+pub(crate) struct Lookup {
+    /// Gives their addresses.
+    pub resolver: Arc<Resolver>,
+    /// Reaches a node at an address that its certificate does not name.
+    pub transport: Arc<dyn Transport>,
 }
 
 impl Settings {

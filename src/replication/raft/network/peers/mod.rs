@@ -22,6 +22,7 @@ use super::samples::EntryRows;
 use crate::address::PeerUrl;
 use crate::mode::Mode;
 use crate::replication::hash_check::HashCheck;
+use crate::replication::raft::types::settings::Lookup;
 use crate::replication::raft::types::{LogId, StorageId, Vote};
 use crate::replication::window::RoundTrips;
 use crate::wire::{Refusal, RefusalReason, Transport, Versions};
@@ -51,6 +52,12 @@ pub(crate) struct Peers {
     pub willing: Option<Willing>,
     /// The id of the cluster that it would form.
     pub new_cluster_id: String,
+    /// It runs with `VOTER=0`.
+    pub is_replica: bool,
+    /// Finds the nodes behind a DNS name.
+    pub lookup: Option<Lookup>,
+    /// See [`Introduction::founders`](super::message::Introduction::founders).
+    founders: AddressBook,
     /// The time at which the node was started.
     pub started: Instant,
     /// The addresses of the other members.
@@ -140,7 +147,7 @@ pub(crate) struct StopReason {
 /// The membership of a node, as far as it knows.
 #[derive(Clone, Default)]
 pub(crate) struct MembershipStatus {
-    /// It has voted there.
+    /// It has voted there, or caught up as a read replica.
     pub was_member: bool,
     /// A leader that a majority has confirmed has reported its removal.
     pub is_removed: bool,
@@ -170,6 +177,9 @@ impl Peers {
             at,
             willing,
             new_cluster_id,
+            is_replica: false,
+            lookup: None,
+            founders: AddressBook::default(),
             addresses: AddressBook::default(),
             started: Instant::now(),
             foreign: Mutex::default(),
@@ -336,7 +346,7 @@ impl Peers {
         self.cluster_id.read().is_some() && !self.status.read().is_removed
     }
 
-    /// Returns true if this node has voted in its cluster.
+    /// Returns true if this node has voted in its cluster, or caught up with it as a read replica.
     pub(crate) fn was_member(&self) -> bool {
         self.status.read().was_member
     }
