@@ -60,6 +60,9 @@ enum CliCommand {
     /// Check whether a node works, or with --ready whether it can do its job
     #[command(after_help = EXIT_CODES_SHORT)]
     Health(commands::status::HealthArgs),
+    /// Check a cluster for what may stop it, lose its data or expose it, and print what to do
+    #[command(after_help = commands::doctor::DOCTOR_EXIT_CODES)]
+    Doctor(commands::doctor::DoctorArgs),
     /// Save one state of a cluster to a file, or check such a file
     #[command(after_help = EXIT_CODES_SHORT)]
     Backup(commands::backup::BackupArgs),
@@ -139,6 +142,7 @@ fn run_command(command: CliCommand) -> Result<(), CliError> {
         CliCommand::Status(args) => block_on(commands::status::status(args)),
         CliCommand::Top(args) => block_on(commands::top::top(args)),
         CliCommand::Health(args) => block_on(commands::status::health(args)),
+        CliCommand::Doctor(args) => block_on(commands::doctor::doctor(args)),
         CliCommand::Backup(args) => block_on(commands::backup::backup(args)),
         CliCommand::Recover(args) => block_on(commands::recover::recover(args)),
         CliCommand::Promote(args) => block_on(commands::promote::promote(args)),

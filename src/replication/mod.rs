@@ -25,6 +25,7 @@ pub mod reason;
 pub(crate) mod rows;
 pub mod status;
 pub(crate) mod storage;
+pub(crate) mod timing;
 mod verdict;
 mod waiting;
 pub mod watch;
@@ -50,6 +51,7 @@ use reason::Reason;
 use rows::{NotLeading, RecordedRows};
 use status::{ClusterStatus, Condition, Role};
 use storage::StorageStatus;
+use timing::Timing;
 pub(crate) use verdict::{Evidence, LeaderReport, RestartAdvice, Writes, WritesState};
 use watch::WatchPlace;
 
@@ -238,6 +240,14 @@ impl Replication {
         match self {
             Replication::Quorum(quorum) => quorum.storage(),
             Replication::Raft(raft) => Some(raft.storage()),
+        }
+    }
+
+    /// The round trips and syncs that this node has measured.
+    pub(crate) fn timing(&self) -> Timing {
+        match self {
+            Replication::Quorum(quorum) => quorum.timing(),
+            Replication::Raft(raft) => raft.timing(),
         }
     }
 

@@ -72,6 +72,17 @@ const NARROW: &[(&str, &[&str])] = &[
         "cli::commands::kv",
         &["wire", "config", "address", "mode", "cli::target", "cli::output", "cli::value", "cli::CliError"],
     ),
+    (
+        "cli::commands::doctor",
+        &[
+            "wire",
+            "cli::commands::doctor",
+            "cli::commands::status",
+            "cli::target",
+            "cli::output",
+            "cli::CliError",
+        ],
+    ),
     ("cli::commands::log", &["wire", "config", "address", "cli::target", "cli::output", "cli::CliError"]),
     (
         "cli::commands::members",

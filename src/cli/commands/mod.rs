@@ -5,6 +5,7 @@ pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod certs;
 pub(crate) mod cluster;
+pub(crate) mod doctor;
 pub(crate) mod elect;
 pub(crate) mod generate;
 pub(crate) mod kv;

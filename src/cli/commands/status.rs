@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use futures::future::join_all;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::cli::output::{printable, table};
 use crate::cli::target::{
@@ -104,7 +105,7 @@ pub(crate) async fn status(args: StatusArgs) -> Result<(), CliError> {
         return Err(refused(&answer, Effect::Read));
     }
     check_details(&answer)?;
-    let mut health = parse(&answer)?;
+    let mut health: HealthFields = parse(&answer)?;
     // A follower knows where its leader is. If that one does not answer, the follower's own view is shown.
     if let Some(leader) = health.leader.clone() {
         let is_leader = |found: &HealthFields| found.role.as_deref() == Some("leader");
@@ -145,18 +146,18 @@ fn versions<'a>(nodes: impl Iterator<Item = &'a HealthFields>) -> String {
 }
 
 /// The address at which a node has responded, its response, and the fields of that.
-type Reached = (BaseUrl, HttpResponse, HealthFields);
+type Reached<Fields> = (BaseUrl, HttpResponse, Fields);
 
 /// Asks a node at its address for clients, and else at the one among the nodes. In a container the first may lead nowhere, or to another
 /// node, which `is_it` tells.
-async fn reach(
+pub(super) async fn reach<Fields: DeserializeOwned>(
     client: &HttpClient,
     client_url: Option<&str>,
     url: &str,
-    is_it: impl Fn(&HealthFields) -> bool,
-) -> Result<Reached, CliError> {
+    is_it: impl Fn(&Fields) -> bool,
+) -> Result<Reached<Fields>, CliError> {
     if let Some(client_url) = client_url.filter(|client_url| *client_url != url)
-        && let Ok(reached) = fetch(client, client_url).await
+        && let Ok(reached) = fetch::<Fields>(client, client_url).await
         && is_it(&reached.2)
     {
         return Ok(reached);
@@ -164,7 +165,10 @@ async fn reach(
     fetch(client, url).await
 }
 
-async fn fetch(client: &HttpClient, url: &str) -> Result<Reached, CliError> {
+async fn fetch<Fields: DeserializeOwned>(
+    client: &HttpClient,
+    url: &str,
+) -> Result<Reached<Fields>, CliError> {
     let url = BaseUrl::parse(&client.credentials().url(url)).map_err(CliError::Failed)?;
     let answer = NodeRequest::get("/health").send(client, &url).await?;
     if !is_success(&answer) {
@@ -174,7 +178,7 @@ async fn fetch(client: &HttpClient, url: &str) -> Result<Reached, CliError> {
     Ok((url, answer, health))
 }
 
-fn parse(answer: &HttpResponse) -> Result<HealthFields, CliError> {
+pub(super) fn parse<Fields: DeserializeOwned>(answer: &HttpResponse) -> Result<Fields, CliError> {
     serde_json::from_slice(&answer.body).map_err(|error| not_understood(answer, &error, Effect::Read))
 }
 

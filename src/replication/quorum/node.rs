@@ -31,6 +31,7 @@ use crate::replication::reason::Reason;
 use crate::replication::rows::{NotLeading, RecordedRows};
 use crate::replication::status::{ClusterStatus, Role};
 use crate::replication::storage::StorageStatus;
+use crate::replication::timing::Timing;
 use crate::replication::watch::WatchPlace;
 use crate::store::{Key, RetryKey, Store, Version};
 use crate::tasks::Tasks;
@@ -204,6 +205,14 @@ impl Quorum {
         match &*self.0 {
             Side::Leader(shared) => shared.sync_times(),
             Side::Follower(_) => Vec::new(),
+        }
+    }
+
+    /// The round trips of a leader, or the syncs of a follower.
+    pub(crate) fn timing(&self) -> Timing {
+        match &*self.0 {
+            Side::Leader(shared) => shared.timing(),
+            Side::Follower(node) => node.timing(),
         }
     }
 

@@ -20,6 +20,7 @@
 //! fail all the time (`failing`). Otherwise writes could wait for a follower that never acknowledges them. Entries are
 //! sent as long as it is reachable, so that the leader notices when the failure ends.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +31,9 @@ use super::version_set::VersionSet;
 use crate::replication::status::NodeState;
 use crate::store::Version;
 use crate::wire::Incarnation;
+
+/// The heartbeats whose round trips are kept.
+const ROUND_TRIPS_KEPT: usize = 8;
 
 /// The state of a link: see the drawing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +81,8 @@ pub(crate) struct Progress {
     // Kept apart from `problem`, which every answered heartbeat clears.
     snapshot_problem: Option<String>,
     last_contact: Option<Instant>,
+    /// Newest first.
+    round_trips: VecDeque<Duration>,
 }
 
 /// A failure that lasts: entries are not accepted.
@@ -108,6 +114,7 @@ impl Progress {
             problem: None,
             snapshot_problem: None,
             last_contact: None,
+            round_trips: VecDeque::new(),
         }
     }
 
@@ -156,6 +163,17 @@ impl Progress {
         let is_new = self.directory.is_some() && through > self.synced;
         self.synced = self.synced.max(through);
         is_new
+    }
+
+    /// Records how long a heartbeat took.
+    pub(crate) fn note_round_trip(&mut self, took: Duration) {
+        self.round_trips.truncate(ROUND_TRIPS_KEPT - 1);
+        self.round_trips.push_front(took);
+    }
+
+    /// The shortest of the last heartbeats, which included no other waiting.
+    pub(crate) fn round_trip(&self) -> Option<Duration> {
+        self.round_trips.iter().min().copied()
     }
 
     /// Heartbeats missed in a row.

@@ -49,6 +49,13 @@ pub struct CommitStats {
 }
 
 impl CommitStats {
+    /// The median of the newest commits.
+    pub(crate) fn recent_median(&self) -> Option<Duration> {
+        let mut recent: Vec<Duration> = self.recent.iter().copied().collect();
+        recent.sort_unstable();
+        recent.get(recent.len() / 2).copied()
+    }
+
     fn record(&mut self, took: Duration, has_voted: bool) {
         self.commit.record(took);
         if self.recent.len() == RECENT_COMMITS {

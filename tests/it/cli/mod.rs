@@ -6,6 +6,7 @@
 )]
 
 pub(crate) mod commands;
+pub(crate) mod doctor;
 pub(crate) mod etcd;
 pub(crate) mod gateways;
 pub(crate) mod lock;

@@ -71,7 +71,7 @@ fn metric(node: &Process, name: &str) -> f64 {
 }
 
 /// Writes `balance=1000`. These followers have got another entry of that version before, and ignore the right one. Returns the version.
-fn write_with_fault(cluster: &Cluster, followers: &[usize], mut wrong: Value) -> u64 {
+pub(crate) fn write_with_fault(cluster: &Cluster, followers: &[usize], mut wrong: Value) -> u64 {
     let leader = cluster.nodes[0].health();
     let version = leader["version"].as_u64().unwrap() + 1;
     wrong["version"] = version.into();

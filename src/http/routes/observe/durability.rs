@@ -54,16 +54,26 @@ impl From<&LeaderDurability> for DurabilityResponse {
 #[derive(Serialize, ToSchema)]
 pub(super) struct LeaderSettingsResponse {
     followers: Vec<String>,
+    /// Their URLs for clients, in the same order, as far as this node knows them.
+    #[schema(required = false)]
+    client_urls: Vec<String>,
     write_quorum: usize,
     max_tail: u64,
     /// `memory` or `disk`
     durability: &'static str,
 }
 
+impl LeaderSettingsResponse {
+    pub(super) fn add_client_urls(&mut self, client_url: impl Fn(&str) -> String) {
+        self.client_urls = self.followers.iter().map(|url| client_url(url)).collect();
+    }
+}
+
 impl From<Membership> for LeaderSettingsResponse {
     fn from(terms: Membership) -> LeaderSettingsResponse {
         LeaderSettingsResponse {
             followers: terms.followers.iter().map(ToString::to_string).collect(),
+            client_urls: Vec::new(),
             write_quorum: terms.largest_quorum(),
             max_tail: terms.max_tail,
             durability: terms.disk.durability.as_str(),

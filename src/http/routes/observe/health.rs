@@ -1,5 +1,6 @@
 //! `/health` (the state of a node) and `/ready` (whether it can do its job now).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use utoipa::ToSchema;
 use super::build::BuildResponse;
 use super::durability::{DurabilityResponse, LeaderSettingsResponse};
 use super::security::SecurityResponse;
+use super::setup::{AccessResponse, TimingResponse, shared_settings};
 use super::state_hash::StateHashResponse;
 use super::writes::WritesResponse;
 use crate::config::parse_duration;
@@ -60,6 +62,15 @@ pub(crate) struct HealthResponse {
     /// Its certificates and tokens, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     security: Option<SecurityResponse>,
+    /// Who can reach it, and what they could do.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    access: Option<AccessResponse>,
+    /// Its round trips and syncs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timing: Option<TimingResponse>,
+    /// The values in force of the settings that should be equal on all nodes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shared_settings: Option<BTreeMap<&'static str, String>>,
     #[serde(flatten)]
     detail: DetailResponse,
     /// The version of this node.
@@ -306,6 +317,9 @@ impl HealthResponse {
             state_hash: None,
             store: None,
             security: None,
+            access: None,
+            timing: None,
+            shared_settings: None,
             build: None,
             detail: DetailResponse::new(status),
         }
@@ -443,11 +457,17 @@ pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
         }
     }
     answer.detail.add_disks(api.replication.durability());
+    if let DetailResponse::Follower { leader_settings: Some(settings), .. } = &mut answer.detail {
+        settings.add_client_urls(|url| api.client_url(url));
+    }
     answer.backup = BackupResponse::new(api.backups.folder_state());
     let bytes = api.replication.memory_use().store.data;
     answer.store = Some(StoreResponse { bytes, max_bytes: api.memory.store_bytes });
     answer.state_hash = Some(api.replication.hash_check().findings().into());
     answer.security = api.security.status().map(Into::into);
+    answer.access = Some(AccessResponse::new(&api));
+    answer.timing = Some(api.replication.timing().into());
+    answer.shared_settings = Some(shared_settings(&api));
     answer.build = Some(BuildResponse::new(api.replication.versions().own()));
     serialized(&answer, 1024)
 }

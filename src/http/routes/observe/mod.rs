@@ -9,6 +9,7 @@ pub(crate) mod metrics;
 pub(crate) mod predict;
 pub(crate) mod probe;
 pub(crate) mod security;
+mod setup;
 pub(crate) mod state_hash;
 pub(crate) mod status;
 pub(crate) mod status_diff;

@@ -30,6 +30,7 @@ use crate::replication::quorum::read_quorum::{KnownNodes, read_quorum};
 use crate::replication::reason::Reason;
 use crate::replication::status::{ClusterStatus, Condition, ModeStatus, NodeState, NodeStatus, Role};
 use crate::replication::storage::StorageStatus;
+use crate::replication::timing::Timing;
 use crate::replication::waiting::WaitingReads;
 use crate::replication::watch::{WatchPlace, Watches};
 use crate::store::{PointInTimeView, Store, Version};
@@ -315,6 +316,11 @@ impl FollowerNode {
     /// The state of its data directory, if it has one.
     pub(crate) fn storage(&self) -> Option<StorageStatus> {
         self.disk.as_ref().map(FollowerDisk::status)
+    }
+
+    /// The syncs of its disk, if it has one.
+    pub(crate) fn timing(&self) -> Timing {
+        self.disk.as_ref().map(FollowerDisk::timing).unwrap_or_default()
     }
 
     /// What it knows of its own disk, and of its leader's settings.

@@ -17,6 +17,7 @@ use crate::replication::rows::RecordedRows;
 use crate::replication::status::{
     ClusterStatus, Condition, ModeStatus, NodeState, NodeStatus, RecoveryStatus, Role,
 };
+use crate::replication::timing::Timing;
 use crate::store::{Entry, Group, Version};
 use crate::wire::WireEntry;
 
@@ -72,6 +73,19 @@ impl Shared {
                     message: wait.message,
                 }),
             },
+        }
+    }
+
+    /// The round trips to the followers. A message has as long as a follower may be silent.
+    pub(crate) fn timing(&self) -> Timing {
+        let (core, limits) = (self.core.lock(), &self.settings.limits);
+        let followers = self.membership.followers.iter().zip(self.members(&core));
+        Timing {
+            round_trips: followers
+                .filter_map(|(url, progress)| Some((url.to_string(), progress.round_trip()?)))
+                .collect(),
+            round_trip_max: Some(limits.down_after().min(limits.write_timeout)),
+            ..Timing::default()
         }
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Link;
 use crate::replication::diagnosis::{diagnose, diagnose_refusal};
@@ -123,6 +123,7 @@ impl Link {
             // Rounds asked for from here on are not confirmed by this heartbeat: it has left.
             (core.rounds, request)
         };
+        let sent_at = Instant::now();
         match self
             .call::<_, HeartbeatReply>(
                 Addressee::Node(to.0),
@@ -133,6 +134,7 @@ impl Link {
             .await
         {
             Ok(reply) => {
+                self.shared.core.lock().progress[self.index].note_round_trip(sent_at.elapsed());
                 self.shared.synced(self.index, to, reply.synced_through);
                 self.alive(to, round);
                 Ok(())

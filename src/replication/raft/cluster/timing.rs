@@ -29,10 +29,16 @@ pub(crate) fn sync_time(stats: &CommitStats) -> Duration {
     // The 99th percentile of fewer commits is the slowest one.
     let summary = stats.commit.summary().filter(|_| stats.commit.count() >= COMMITS_JUDGED_MIN);
     let slowest = summary.map_or(Duration::ZERO, |summary| Duration::from_secs_f64(summary.p99_us / 1e6));
-    let mut recent: Vec<Duration> = stats.recent.iter().copied().collect();
-    recent.sort_unstable();
-    let median = recent.get(recent.len() / 2).filter(|_| recent.len() >= RECENT_JUDGED_MIN);
-    slowest.max(median.copied().unwrap_or_default())
+    let median = stats.recent_median().filter(|_| stats.recent.len() >= RECENT_JUDGED_MIN);
+    slowest.max(median.unwrap_or_default())
+}
+
+/// The round trip from which the settings leave too little time for an election, a leader's lease or a forwarded write.
+pub(crate) fn round_trip_max(settings: &Settings, sync: Duration) -> Duration {
+    let election = settings.member.election_timeout_min.saturating_sub(2 * sync);
+    let lease = settings.member.election_timeout_max.saturating_sub(settings.limits.heartbeat_interval) / 2;
+    let write = (settings.limits.write_timeout / 2).saturating_sub(sync);
+    election.min(lease).min(write)
 }
 
 /// Returns the settings to use instead, as a sentence, if the current ones leave too little time.
@@ -41,10 +47,7 @@ pub(crate) fn advice(settings: &Settings, round_trip: Duration, sync: Duration) 
     let lease = 2 * round_trip + settings.limits.heartbeat_interval;
     // A write at a follower takes one round trip to the leader, and one from there to a majority.
     let write = 2 * round_trip + 2 * sync;
-    let is_enough = election < settings.member.election_timeout_min
-        && lease < settings.member.election_timeout_max
-        && write < settings.limits.write_timeout;
-    if is_enough {
+    if round_trip < round_trip_max(settings, sync) {
         return None;
     }
     // Half of the lease is enough for the minimum, because the maximum is at least twice as long.

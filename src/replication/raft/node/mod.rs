@@ -45,6 +45,7 @@ use crate::replication::status::{ClusterStatus, Role};
 use crate::replication::storage::CommitStats;
 use crate::replication::storage::StorageStatus;
 use crate::replication::storage::disk::{disk_space, folder_bytes};
+use crate::replication::timing::Timing;
 use crate::replication::watch::WatchPlace;
 use crate::store::{Key, Store, Version};
 use crate::wire::{PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message};
@@ -251,6 +252,17 @@ impl Raft {
     /// Counts and times of this node's commits to its disk since it was started.
     pub fn commit_stats(&self) -> CommitStats {
         self.0.database.stats()
+    }
+
+    /// The round trips and syncs that this member has measured.
+    pub(crate) fn timing(&self) -> Timing {
+        self.0.timing()
+    }
+
+    /// `ELECTION_TIMEOUT_MIN` and `ELECTION_TIMEOUT_MAX`.
+    pub(crate) fn election_timeouts(&self) -> (Duration, Duration) {
+        let member = &self.0.cluster.settings.member;
+        (member.election_timeout_min, member.election_timeout_max)
     }
 
     /// The folder of data. Asks the system for the sizes of its files.

@@ -12,7 +12,7 @@ use openraft::{RaftMetrics, ServerState};
 use super::shared::MemberShared;
 use crate::replication::outcome::millis;
 use crate::replication::raft::cluster::Cluster;
-use crate::replication::raft::cluster::timing::sync_time;
+use crate::replication::raft::cluster::timing::{round_trip_max, sync_time};
 use crate::replication::raft::membership::check_status;
 use crate::replication::raft::network::peers::MembershipStatus;
 use crate::replication::raft::types::{StorageId, Types};
@@ -20,6 +20,7 @@ use crate::replication::reason::Reason;
 use crate::replication::status::{
     ClusterStatus, Condition, MemberStatus, ModeStatus, NodeState, NodeStatus, Role,
 };
+use crate::replication::timing::Timing;
 
 /// The role of a member in this state of consensus.
 pub(crate) fn role_in(state: ServerState) -> Role {
@@ -84,6 +85,21 @@ impl MemberShared {
                 commit_p50_us: commit.map(|commit| commit.p50_us),
                 commit_p99_us: commit.map(|commit| commit.p99_us),
             })),
+        }
+    }
+
+    pub(super) fn timing(&self) -> Timing {
+        let (cluster, stats) = (&self.cluster, self.database.stats());
+        let (sync, leads) = (sync_time(&stats), cluster.is_leader());
+        let members = cluster.members().into_iter().filter(|_| leads);
+        Timing {
+            round_trips: members
+                .filter_map(|member| Some((member.url, cluster.peers.round_trip(member.storage_id)?)))
+                .collect(),
+            round_trip_max: leads.then(|| round_trip_max(&cluster.settings, sync)),
+            advice: cluster.timing_advice(sync),
+            sync: stats.recent_median(),
+            disk_problem: self.database.failure().or_else(|| cluster.stalled_disk()),
         }
     }
 

@@ -31,6 +31,7 @@ use crate::replication::quorum::Environment;
 use crate::replication::storage::StorageStatus;
 use crate::replication::storage::disk::{Disk, disk_space, folder_bytes};
 use crate::replication::storage::throttle::Throttle;
+use crate::replication::timing::Timing;
 use crate::store::Version;
 use crate::wire::{Epoch, Incarnation, Refusal, RefusalReason, encode};
 use journal::{Journal, Position, Row};
@@ -254,6 +255,11 @@ impl FollowerDisk {
     pub(super) fn problem(&self) -> Option<String> {
         let stalled = self.journal.check_progress().err().map(|refusal| refusal.message);
         stalled.or_else(|| self.state.lock().problem.clone())
+    }
+
+    pub(super) fn timing(&self) -> Timing {
+        let sync = self.journal.database.stats().recent_median();
+        Timing { sync, disk_problem: self.problem(), ..Timing::default() }
     }
 
     /// The figures of `/metrics`.

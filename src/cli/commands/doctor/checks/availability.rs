@@ -1,0 +1,85 @@
+//! Whether the nodes respond, and whether writes survive one more failure.
+
+use super::{SEE_NODES, no_leader, too_old};
+use crate::cli::commands::doctor::fields::{Member, Writes};
+use crate::cli::commands::doctor::report::{Check, Finding, Level};
+use crate::cli::commands::doctor::survey::Survey;
+
+pub(super) fn nodes(survey: &Survey) -> Check {
+    let mut findings = Vec::new();
+    if !survey.status.is_leaders() {
+        let advice = match survey.is_raft() {
+            true => "Start or reconnect a majority of the voters.",
+            false => "Start the leader, or replace it with quorate promote.",
+        };
+        findings.push(Finding::new(Level::Bad, "no leader is found", advice));
+    }
+    // Those that do not respond first: they are the cause of what the others complain about.
+    let (responding, missing): (Vec<_>, Vec<_>) = survey.nodes.iter().partition(|node| node.own.is_ok());
+    for node in missing.into_iter().chain(responding) {
+        let (detail, advice) = match &node.own {
+            Ok(own) if own.health.status == "healthy" => continue,
+            Ok(own) => (
+                own.health.message.clone().unwrap_or_else(|| own.health.status.clone()),
+                "If no other check explains it, see the node's log.",
+            ),
+            Err(why) if survey.status.is_leaders() && node.member.state != "down" => (
+                format!("in contact with the cluster, but not from here ({why})"),
+                "Set its ADVERTISE_CLIENT, or add its address to --url; all nodes need the same tokens and CA.",
+            ),
+            Err(why) => (format!("no response ({why})"), "Start or reconnect the nodes that do not respond."),
+        };
+        findings.push(Finding::new(Level::Warn, detail, advice).at(node.name()));
+    }
+    let mode = if survey.is_raft() { "raft" } else { "quorum" };
+    let leader = survey.nodes.iter().find(|node| node.member.role == "leader");
+    let summary = leader.map(|leader| {
+        format!("{0} of {0} are healthy; {1} leads, in {mode} mode", survey.nodes.len(), leader.name())
+    });
+    Check::new("nodes", summary, findings)
+}
+
+/// The leader's own verdict, and its advice on restarts: a voter that may not be restarted may not fail either.
+pub(super) fn writes(survey: &Survey) -> Check {
+    let status = &survey.status;
+    let Some(Writes { state, headline, detail, advice }) = &status.writes else {
+        return Check::new("writes", None, vec![too_old()]);
+    };
+    let advice_or = |other: &str| advice.clone().unwrap_or_else(|| other.to_owned());
+    // The leader of quorum mode is never replaced, whatever is done, so it would make every such cluster bad.
+    let counts = |member: &&Member| member.is_voter() && (survey.is_raft() || member.role != "leader");
+    let is_needed = |member: &Member| member.restart.as_ref().is_some_and(|restart| !restart.safe);
+    let verdict = format!("{headline} {detail}");
+    let finding = match state.as_str() {
+        "working" | "at_risk" if !status.is_leaders() => no_leader(),
+        _ if state == "stopped" || !status.is_leaders() => {
+            Finding::new(Level::Bad, verdict, advice_or(SEE_NODES))
+        }
+        "working" | "at_risk" if status.nodes.iter().filter(counts).any(is_needed) => {
+            let grow = match survey.is_raft() {
+                true => "Run at least three voters, and more followers than WRITE_QUORUM.",
+                false => "Run more followers than WRITE_QUORUM.",
+            };
+            let is_whole = status.nodes.iter().filter(counts).all(|member| member.state == "up");
+            Finding::new(Level::Bad, detail, if is_whole { grow.to_owned() } else { advice_or(SEE_NODES) })
+        }
+        "working" => Finding::new(Level::Ok, "", ""),
+        _ => Finding::new(Level::Warn, verdict, advice_or(SEE_NODES)),
+    };
+    let mut findings = vec![finding];
+    let down = survey.nodes.iter().filter(|node| node.member.replica && node.member.state == "down");
+    findings.extend(down.map(|node| {
+        Finding::new(
+            Level::Warn,
+            "this read replica is down",
+            "Start it, or remove it with quorate members remove.",
+        )
+        .at(node.name())
+    }));
+    let leader = if survey.is_raft() { "" } else { " Writes stop while the leader is down." };
+    Check::new(
+        "writes",
+        (state == "working" && status.is_leaders()).then(|| format!("{detail}{leader}")),
+        findings,
+    )
+}

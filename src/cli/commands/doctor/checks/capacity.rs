@@ -1,0 +1,67 @@
+//! How full the disks and the stores are.
+
+use super::{gather, no_response_to, size, too_old};
+use crate::cli::commands::doctor::report::{Check, Finding, Level};
+use crate::cli::commands::doctor::survey::{Node, Survey};
+
+/// The use from which a disk or a store is a warning, and bad.
+const USED_PERCENT: (f64, f64) = (80.0, 95.0);
+
+/// In bytes.
+struct Usage {
+    used: f64,
+    total: f64,
+}
+
+impl Usage {
+    fn percent(&self) -> f64 {
+        (self.used * 100.0 / self.total.max(1.0)).floor()
+    }
+
+    fn text(&self) -> String {
+        let free = size((self.total - self.used).max(0.0));
+        format!("{} % full, {free} of {} free", self.percent(), size(self.total))
+    }
+}
+
+pub(super) fn disk(survey: &Survey) -> Check {
+    let (usages, findings) = gather(survey, |own| {
+        if !own.health.has_disk() {
+            return Ok(None);
+        }
+        let metrics = own.metrics.as_ref().ok_or_else(|| no_response_to("/metrics"))?;
+        let space =
+            metrics.gauge("quorate_disk_size_bytes").zip(metrics.gauge("quorate_disk_available_bytes"));
+        let (total, free) = space.ok_or_else(|| {
+            Finding::unchecked(
+                "its metrics have no disk space",
+                "Check whether that disk hangs, or upgrade the node.",
+            )
+        })?;
+        Ok(Some(Usage { used: total - free, total }))
+    });
+    if usages.is_empty() && findings.is_empty() {
+        return Check::new("disk", Some("no node has a data directory".into()), findings);
+    }
+    judge("disk", &usages, findings, "Free or enlarge the disk with DATA_DIR: a node stops when it is full.")
+}
+
+pub(super) fn store(survey: &Survey) -> Check {
+    let (usages, findings) = gather(survey, |own| {
+        let store = own.health.store.as_ref().ok_or_else(too_old)?;
+        Ok(Some(Usage { used: store.bytes, total: store.max_bytes }))
+    });
+    judge("store", &usages, findings, "Delete keys, or raise MAX_STORE_BYTES on all nodes.")
+}
+
+fn judge(name: &'static str, usages: &[(&Node, Usage)], mut findings: Vec<Finding>, advice: &str) -> Check {
+    findings.extend(usages.iter().map(|(node, usage)| {
+        Finding::new(Level::of(usage.percent(), USED_PERCENT), usage.text(), advice).at(node.name())
+    }));
+    let fullest = usages.iter().max_by(|one, other| one.1.percent().total_cmp(&other.1.percent()));
+    Check::new(
+        name,
+        fullest.map(|(node, usage)| format!("at most {} ({})", usage.text(), node.name())),
+        findings,
+    )
+}

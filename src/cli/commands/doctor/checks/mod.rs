@@ -1,0 +1,78 @@
+//! The checks: each is a function of the survey. `docs/operations.md` lists their thresholds, which are those of the Prometheus alerts
+//! where there is one.
+
+mod availability;
+mod capacity;
+mod config;
+mod data;
+mod security;
+mod timing;
+
+use super::report::{Check, Finding};
+use super::survey::{Node, Responses, Survey};
+
+pub(super) fn all(survey: &Survey) -> Vec<Check> {
+    vec![
+        availability::nodes(survey),
+        availability::writes(survey),
+        timing::network(survey),
+        timing::sync(survey),
+        capacity::disk(survey),
+        capacity::store(survey),
+        config::config(survey),
+        data::hashes(survey),
+        data::backup(survey),
+        security::certificates(survey),
+        security::access(survey),
+    ]
+}
+
+const SEE_NODES: &str = "See the check of the nodes.";
+
+fn too_old() -> Finding {
+    Finding::unchecked("an older release does not report it", "Upgrade that node: docs/upgrading.md.")
+}
+
+fn no_leader() -> Finding {
+    Finding::unchecked("the leader does not respond", SEE_NODES)
+}
+
+fn no_response_to(path: &str) -> Finding {
+    Finding::unchecked(
+        &format!("no response to {path}"),
+        "Run this again, and check that a proxy passes that path on.",
+    )
+}
+
+/// Reads a fact of every node. Returns the facts, and a finding for each node that did not tell its own. `Ok(None)` is for a node to
+/// which the fact does not apply.
+fn gather<'a, Fact>(
+    survey: &'a Survey,
+    read: impl Fn(&'a Responses) -> Result<Option<Fact>, Finding>,
+) -> (Vec<(&'a Node, Fact)>, Vec<Finding>) {
+    let (mut facts, mut findings) = (Vec::new(), Vec::new());
+    for node in &survey.nodes {
+        match node.own.as_ref().map_err(|_| Finding::unchecked("no response", SEE_NODES)).and_then(&read) {
+            Ok(fact) => facts.extend(fact.map(|fact| (node, fact))),
+            Err(finding) => findings.push(finding.at(node.name())),
+        }
+    }
+    (facts, findings)
+}
+
+fn duration(ms: f64) -> String {
+    match ms {
+        ..10.0 => format!("{ms:.2} ms"),
+        ..2e3 => format!("{ms:.0} ms"),
+        ..120e3 => format!("{:.0} s", ms / 1e3),
+        ..7_200e3 => format!("{:.0} min", ms / 60e3),
+        _ => format!("{:.0} h", ms / 3_600e3),
+    }
+}
+
+fn size(bytes: f64) -> String {
+    let units =
+        [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)].map(|(unit, size)| (unit, f64::from(size)));
+    let unit = units.into_iter().find(|(_, size)| bytes >= *size);
+    unit.map_or_else(|| format!("{bytes} bytes"), |(unit, size)| format!("{:.1} {unit}", bytes / size))
+}

@@ -1,0 +1,80 @@
+//! Certificates that expire, and access that is left open.
+
+use super::{gather, too_old};
+use crate::cli::commands::doctor::report::{Check, Finding, Level};
+use crate::cli::commands::doctor::survey::Survey;
+
+/// A certificate with fewer whole days left is a warning.
+const WARN_BELOW_DAYS: i64 = 14;
+/// With fewer it is bad: it may not outlast a weekend.
+const BAD_BELOW_DAYS: i64 = 3;
+
+pub(super) fn certificates(survey: &Survey) -> Check {
+    let (files, mut findings) = gather(survey, |own| Ok(own.health.security.as_ref()));
+    for (node, security) in &files {
+        for (setting, days) in &security.expires_in_days {
+            let level = match *days {
+                ..BAD_BELOW_DAYS => Level::Bad,
+                BAD_BELOW_DAYS..WARN_BELOW_DAYS => Level::Warn,
+                _ => Level::Ok,
+            };
+            let advice = "Replace the files, which needs no restart: docs/security.md#rotate.";
+            findings.push(Finding::new(level, expiry(setting, *days), advice).at(node.name()));
+        }
+        let advice = "Repair the file: until then the old one applies.";
+        findings.extend(
+            security
+                .problems
+                .iter()
+                .map(|problem| Finding::new(Level::Warn, problem, advice).at(node.name())),
+        );
+    }
+    let all = files
+        .iter()
+        .flat_map(|(node, security)| security.expires_in_days.iter().map(move |file| (node, file)));
+    let summary = match all.min_by_key(|(_, (_, days))| **days) {
+        Some((node, (setting, days))) => {
+            format!("{} ({}), and none sooner", expiry(setting, *days), node.name())
+        }
+        None => "no node has a certificate".to_owned(),
+    };
+    Check::new("certificates", Some(summary), findings)
+}
+
+fn expiry(setting: &str, days: i64) -> String {
+    match days {
+        ..0 => format!("{setting} has expired"),
+        0 => format!("{setting} expires within a day"),
+        1 => format!("{setting} expires in 1 day"),
+        _ => format!("{setting} expires in {days} days"),
+    }
+}
+
+pub(super) fn access(survey: &Survey) -> Check {
+    let (nodes, mut findings) =
+        gather(survey, |own| own.health.access.as_ref().map(Some).ok_or_else(too_old));
+    for (node, access) in &nodes {
+        let is_local = access.listens_on.ip().to_canonical().is_loopback();
+        let gaps = [
+            (access.authenticates_clients, "anybody can read and delete every key", "AUTH_FILE"),
+            (access.client_tls, "clients talk in clear text", "TLS_CERT"),
+            (access.peer_tls, "nodes may talk in clear text", "PEER_TLS=require"),
+        ];
+        let (risks, settings): (Vec<&str>, Vec<&str>) = gaps
+            .iter()
+            .filter(|(is_closed, ..)| !is_closed)
+            .map(|(_, risk, setting)| (*risk, *setting))
+            .unzip();
+        let level = match () {
+            () if risks.is_empty() => Level::Ok,
+            () if is_local || access.authenticates_clients => Level::Warn,
+            () => Level::Bad,
+        };
+        let place = if is_local { "on loopback only" } else { "beyond loopback" };
+        let advice = format!("Set {}: docs/security.md.", settings.join(", "));
+        findings.push(Finding::new(level, format!("{place}, {}", risks.join(", ")), advice).at(node.name()));
+    }
+    let summary =
+        (!nodes.is_empty()).then(|| "clients need credentials and TLS, and nodes mutual TLS".to_owned());
+    Check::new("access", summary, findings)
+}

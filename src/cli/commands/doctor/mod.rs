@@ -1,0 +1,43 @@
+//! `quorate doctor`: checks a cluster for what may stop it, lose its data or expose it.
+//!
+//! `survey` asks every node for what it reports (`fields`), `checks` judges that, and `report` makes a line of each check. Only GET
+//! requests are sent. What could not be learned is a warning, never `ok`.
+
+mod checks;
+mod fields;
+mod report;
+mod survey;
+
+use clap::Args;
+
+use crate::cli::CliError;
+use crate::cli::output::print;
+use crate::cli::target::Target;
+use report::{Level, Report};
+use survey::Survey;
+
+/// The end of its `--help`.
+pub(crate) const DOCTOR_EXIT_CODES: &str = "\
+Exit codes: 0 no check is bad, 1 a check is bad or the token is rejected, 2 usage, 7 no connection to any --url. \
+A check that could not be made is a warning.";
+
+/// Arguments of `doctor`.
+#[derive(Args)]
+#[command(mut_arg("json", |json| json.help("Print the checks as JSON")))]
+pub(crate) struct DoctorArgs {
+    /// Exit with 1 for a warning too
+    #[arg(long)]
+    strict: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+pub(crate) async fn doctor(args: DoctorArgs) -> Result<(), CliError> {
+    let report = Report::new(checks::all(&Survey::take(&args.target).await?));
+    print(&if args.target.json { report.json()? } else { report.text() })?;
+    let failing = report.names_from(if args.strict { Level::Warn } else { Level::Bad });
+    match failing.is_empty() {
+        true => Ok(()),
+        false => Err(CliError::Failed(format!("failed checks: {}", failing.join(", ")))),
+    }
+}

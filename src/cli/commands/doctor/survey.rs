@@ -1,0 +1,173 @@
+//! Finds all nodes of a cluster through one of them, and collects what each reports.
+//!
+//! Only a leader knows the state of all nodes, so its status is preferred. Without a leader, a raft member still lists the members, and a
+//! follower of quorum mode the `FOLLOWERS` of its last leader.
+
+use futures::future::join_all;
+
+use super::fields::{Health, Member, Metrics, Status};
+use crate::cli::CliError;
+use crate::cli::commands::status::{parse, reach};
+use crate::cli::target::{BaseUrl, Effect, NodeRequest, Target, check_details, is_success, refused};
+use crate::wire::{HttpClient, HttpResponse};
+
+/// A cluster, as far as it could be asked.
+pub(super) struct Survey {
+    /// The leader's status, or else that of the node that was asked first.
+    pub status: Status,
+    pub nodes: Vec<Node>,
+}
+
+pub(super) struct Node {
+    /// As the cluster lists it.
+    pub member: Member,
+    /// What it says itself, or why that is not known.
+    pub own: Result<Responses, String>,
+}
+
+/// What one node has responded.
+#[derive(Clone)]
+pub(super) struct Responses {
+    pub health: Health,
+    pub status: Option<Status>,
+    pub metrics: Option<Metrics>,
+}
+
+impl Node {
+    pub(super) fn name(&self) -> &str {
+        let own = self.own.as_ref().ok().map(|own| &own.health.node_id);
+        own.or(self.member.node_id.as_ref()).unwrap_or(&self.member.url)
+    }
+}
+
+impl Responses {
+    async fn complete(client: &HttpClient, url: &BaseUrl, health: Health) -> Responses {
+        let (status, metrics) = (format!("{url}/api/status"), format!("{url}/metrics"));
+        let (status, metrics) = futures::join!(get(client, &status), get(client, &metrics));
+        Responses {
+            health,
+            status: status.and_then(|status| parse(&status).ok()),
+            metrics: metrics.map(|metrics| Metrics(String::from_utf8_lossy(&metrics.body).into_owned())),
+        }
+    }
+
+    /// The node as it lists itself.
+    fn member(&self) -> Option<&Member> {
+        let is_it = |member: &&Member| member.node_id.as_ref() == Some(&self.health.node_id);
+        self.status.as_ref()?.nodes.iter().find(is_it)
+    }
+}
+
+impl Survey {
+    /// Fails only if none of the given URLs leads to a node that tells its status.
+    pub(super) async fn take(target: &Target) -> Result<Survey, CliError> {
+        let client = target.client()?;
+        let (url, response) = target.send(&NodeRequest::get("/health")).await?;
+        let response = successful(response)?;
+        check_details(&response)?;
+        let health: Health = parse(&response)?;
+        let own: Status = parse(&successful(NodeRequest::get("/api/status").send(&client, &url).await?)?)?;
+        // Through this node, because the leader's own addresses may lead nowhere from here.
+        let relayed = match own.is_leaders() {
+            true => None,
+            false => get(&client, &format!("{url}/api/nodes/leader/api/status")).await,
+        };
+        let status =
+            relayed.and_then(|relayed| parse(&relayed).ok()).filter(Status::is_leaders).unwrap_or(own);
+
+        // The URLs before the one that responded have failed already.
+        let later = target.urls.iter().skip_while(|given| **given != url).skip(1);
+        let later = later.map(|url| ask(&client, None, url.as_str(), None));
+        let (first, later) = futures::join!(Responses::complete(&client, &url, health), join_all(later));
+        let given: Vec<Responses> = std::iter::once(first).chain(later.into_iter().flatten()).collect();
+
+        let survey = Survey::of(&client, status, &given).await;
+        // The first node may be cut off from a leader that can be reached from here.
+        let rank = |status: &Status| (status.is_leaders(), status.term);
+        let statuses = survey.responses().filter_map(|(_, own)| own.status.as_ref());
+        let newer = statuses.filter(|status| status.is_leaders() && rank(status) > rank(&survey.status));
+        match newer.max_by_key(|status| status.term).cloned() {
+            Some(status) => Ok(Survey::of(&client, status, &given).await),
+            None => Ok(survey),
+        }
+    }
+
+    /// Asks the nodes that `status` lists. `given` are those at the URLs of the command, the first of which is never left out.
+    async fn of(client: &HttpClient, status: Status, given: &[Responses]) -> Survey {
+        let first = &given[0];
+        let members = members(&status, &first.health);
+        let visits = members.iter().map(async |member| {
+            // Default names repeat on several machines.
+            let is_unique = members.iter().filter(|other| other.node_id == member.node_id).count() == 1;
+            let is_it = |own: &&Responses| match &member.node_id {
+                Some(name) => is_unique && *name == own.health.node_id,
+                None => own.member().is_some_and(|own| own.url == member.url),
+            };
+            let own = match given.iter().find(is_it) {
+                Some(own) => Ok(own.clone()),
+                None => {
+                    ask(client, member.client_url.as_deref(), &member.url, member.node_id.as_deref()).await
+                }
+            };
+            Node { member: member.clone(), own }
+        });
+        let mut nodes = join_all(visits).await;
+        if !nodes.iter().any(|node| node.name() == first.health.node_id) {
+            nodes.push(Node { member: first.member().cloned().unwrap_or_default(), own: Ok(first.clone()) });
+        }
+        Survey { status, nodes }
+    }
+
+    pub(super) fn is_raft(&self) -> bool {
+        self.status.term.is_some()
+    }
+
+    /// The nodes that have responded.
+    pub(super) fn responses(&self) -> impl Iterator<Item = (&Node, &Responses)> {
+        self.nodes.iter().filter_map(|node| Some((node, node.own.as_ref().ok()?)))
+    }
+
+    /// What the leader has responded.
+    pub(super) fn leader(&self) -> Option<&Responses> {
+        let leads =
+            |(node, own): &(&Node, &Responses)| node.member.role == "leader" && own.health.role == "leader";
+        self.responses().find(leads).map(|(_, own)| own)
+    }
+}
+
+/// All nodes that a status and the health of the first node name.
+fn members(status: &Status, first: &Health) -> Vec<Member> {
+    let Some(settings) = first.leader_settings.as_ref().filter(|_| !status.is_leaders()) else {
+        return status.nodes.clone();
+    };
+    let followers = settings.followers.iter().enumerate().map(|(nth, url)| Member {
+        url: url.clone(),
+        client_url: settings.client_urls.get(nth).cloned(),
+        role: "follower".into(),
+        ..Member::default()
+    });
+    status.nodes.iter().filter(|member| member.role == "leader").cloned().chain(followers).collect()
+}
+
+/// Asks the node of this name, or whichever is at these addresses. The error is a reason for people.
+async fn ask(
+    client: &HttpClient,
+    client_url: Option<&str>,
+    url: &str,
+    name: Option<&str>,
+) -> Result<Responses, String> {
+    let is_it = |health: &Health| name.is_none_or(|name| name == health.node_id);
+    match reach(client, client_url, url, is_it).await {
+        Ok((url, _, health)) if is_it(&health) => Ok(Responses::complete(client, &url, health).await),
+        Ok((url, _, health)) => Err(format!("{} responds at {url}", health.node_id)),
+        Err(error) => Err(error.message().lines().next().unwrap_or_default().to_owned()),
+    }
+}
+
+async fn get(client: &HttpClient, url: &str) -> Option<HttpResponse> {
+    client.get(url, &[]).await.ok().filter(is_success)
+}
+
+fn successful(response: HttpResponse) -> Result<HttpResponse, CliError> {
+    if is_success(&response) { Ok(response) } else { Err(refused(&response, Effect::Read)) }
+}
