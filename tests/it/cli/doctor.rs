@@ -92,6 +92,7 @@ fn check_secured(is_raft: bool) {
     };
     command(&["certs", "--dir", &path(""), "node"]);
     let token = command(&["token", "new", "--file", &path("tokens"), "--name", "reader", "--role", "read"]);
+    let writer = command(&["token", "new", "--file", &path("tokens"), "--name", "writer", "--role", "write"]);
     let (cert, key, ca, tokens, backups) =
         (path("node.pem"), path("node.key"), path("ca.pem"), path("tokens"), path("backups"));
     std::fs::create_dir(&backups).unwrap();
@@ -110,6 +111,29 @@ fn check_secured(is_raft: bool) {
         false => Cluster::with_disks(2, 1, directory.path(), &settings),
     };
     cluster.nodes.iter_mut().for_each(Process::start);
+    // Enough syncs that a slow one at the start is not the median.
+    let url = format!("https://{}", cluster.nodes[0].addr());
+    let put = [
+        "put",
+        "k",
+        "1",
+        "--quorum",
+        "2",
+        "--durability",
+        "disk",
+        "--url",
+        &url,
+        "--ca",
+        &ca,
+        "--token",
+        &writer,
+    ];
+    for _ in 0..5 {
+        until("all nodes store a write", || match run(&put, &[]) {
+            (0, ..) => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+    }
     let anonymous = |node: &Process| Doctor::at(&format!("https://{}", node.addr())).with(&["--ca", &ca]);
     for node in &cluster.nodes {
         anonymous(node).with(&["--token", &token]).finds(&CHECKS.map(|name| (name, "ok", "")));
@@ -165,7 +189,7 @@ fn lost_followers_and_a_lost_leader_are_found_from_a_follower() {
         ("writes", "ok", "2 more fail"),
         ("sync", "warn", "DATA_DIR"),
         ("backup", "warn", "BACKUP_DIR"),
-        ("access", "warn", "loopback only"),
+        ("access", "warn", "anybody on its machine"),
     ]);
     let (code, _, stderr) = doctor.with(&["--strict"]).run();
     assert!(code == 1 && stderr.contains("access"), "{code} {stderr}");
@@ -267,7 +291,7 @@ fn edit_json(body: &str, edit: impl Fn(&mut Value)) -> String {
 #[test]
 fn a_full_disk_an_open_node_an_older_release_and_a_lost_replica_are_found() {
     let directory = directory_in_memory();
-    let mut cluster = Cluster::members(3, directory.path(), &[PATIENT, ("ELECTION_TIMEOUT_MAX", "2s")]);
+    let mut cluster = Cluster::members(3, directory.path(), &[PATIENT, ("ELECTION_TIMEOUT_MAX", "5s")]);
     cluster.nodes.iter_mut().for_each(Process::start);
     let (proxies, current) = (Proxies::new(), Arc::new(Mutex::new(None::<Edit>)));
     let edit = current.clone();
@@ -297,7 +321,7 @@ fn a_full_disk_an_open_node_an_older_release_and_a_lost_replica_are_found() {
     );
     with(
         ("/health", |body| edit_json(body, |health| health["access"]["listens_on"] = "0.0.0.0:5000".into())),
-        &[("access", "bad", "n0: beyond loopback, anybody can read")],
+        &[("access", "bad", "n0: anybody on the network")],
     );
     with(
         ("/health", |body| {
@@ -350,5 +374,5 @@ fn nodes_are_reached_at_their_client_addresses_also_without_the_leader() {
         if known == cluster.nodes[2].url() { Ok(()) } else { Err(known.to_string()) }
     });
     cluster.kill(&[0]);
-    doctor.finds(&[("nodes", "bad", "no leader"), ("access", "warn", "n1, n2: on loopback")]);
+    doctor.finds(&[("nodes", "bad", "no leader"), ("access", "warn", "n1, n2: anybody")]);
 }

@@ -78,9 +78,12 @@ impl Check {
         findings.sort_by_key(|finding| (std::cmp::Reverse(finding.status), !finding.checked));
         let mut parts = grouped(findings.iter().map(|finding| (&finding.detail, finding.node.as_deref())))
             .into_iter()
-            .map(|(detail, nodes)| match nodes.is_empty() {
-                true => detail.clone(),
-                false => format!("{}: {detail}", nodes.join(", ")),
+            .map(|(detail, nodes)| match nodes[..] {
+                [] => detail.clone(),
+                [first, second, _, _, ..] => {
+                    format!("{first}, {second} and {} more: {detail}", nodes.len() - 2)
+                }
+                _ => format!("{}: {detail}", nodes.join(", ")),
             })
             .collect::<Vec<_>>();
         if parts.len() > FINDINGS_SHOWN_MAX {

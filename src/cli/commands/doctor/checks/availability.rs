@@ -21,7 +21,7 @@ pub(super) fn nodes(survey: &Survey) -> Check {
             Ok(own) if own.health.status == "healthy" => continue,
             Ok(own) => (
                 own.health.message.clone().unwrap_or_else(|| own.health.status.clone()),
-                "If no other check explains it, see the node's log.",
+                "See the log of a node that is not healthy.",
             ),
             Err(why) if survey.status.is_leaders() && node.member.state != "down" => (
                 format!("in contact with the cluster, but not from here ({why})"),
@@ -31,11 +31,11 @@ pub(super) fn nodes(survey: &Survey) -> Check {
         };
         findings.push(Finding::new(Level::Warn, detail, advice).at(node.name()));
     }
-    let mode = if survey.is_raft() { "raft" } else { "quorum" };
-    let leader = survey.nodes.iter().find(|node| node.member.role == "leader");
-    let summary = leader.map(|leader| {
-        format!("{0} of {0} are healthy; {1} leads, in {mode} mode", survey.nodes.len(), leader.name())
-    });
+    let mode = match survey.leader().filter(|_| survey.is_raft()) {
+        Some(leader) => format!("raft mode, led by {}", leader.health.node_id),
+        None => "quorum mode".to_owned(),
+    };
+    let summary = Some(format!("{0} of {0} are healthy ({mode})", survey.nodes.len()));
     Check::new("nodes", summary, findings)
 }
 
@@ -63,6 +63,7 @@ pub(super) fn writes(survey: &Survey) -> Check {
             let is_whole = status.nodes.iter().filter(counts).all(|member| member.state == "up");
             Finding::new(Level::Bad, detail, if is_whole { grow.to_owned() } else { advice_or(SEE_NODES) })
         }
+        "working" if status.nodes.iter().any(|member| member.restart.is_none()) => too_old(),
         "working" => Finding::new(Level::Ok, "", ""),
         _ => Finding::new(Level::Warn, verdict, advice_or(SEE_NODES)),
     };

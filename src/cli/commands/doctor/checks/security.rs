@@ -55,8 +55,12 @@ pub(super) fn access(survey: &Survey) -> Check {
         gather(survey, |own| own.health.access.as_ref().map(Some).ok_or_else(too_old));
     for (node, access) in &nodes {
         let is_local = access.listens_on.ip().to_canonical().is_loopback();
+        let open = match is_local {
+            true => "anybody on its machine can read and delete every key",
+            false => "anybody on the network can read and delete every key",
+        };
         let gaps = [
-            (access.authenticates_clients, "anybody can read and delete every key", "AUTH_FILE"),
+            (access.authenticates_clients, open, "AUTH_FILE"),
             (access.client_tls, "clients talk in clear text", "TLS_CERT"),
             (access.peer_tls, "nodes may talk in clear text", "PEER_TLS=require"),
         ];
@@ -70,9 +74,8 @@ pub(super) fn access(survey: &Survey) -> Check {
             () if is_local || access.authenticates_clients => Level::Warn,
             () => Level::Bad,
         };
-        let place = if is_local { "on loopback only" } else { "beyond loopback" };
         let advice = format!("Set {}: docs/security.md.", settings.join(", "));
-        findings.push(Finding::new(level, format!("{place}, {}", risks.join(", ")), advice).at(node.name()));
+        findings.push(Finding::new(level, risks.join(", "), advice).at(node.name()));
     }
     let summary =
         (!nodes.is_empty()).then(|| "clients need credentials and TLS, and nodes mutual TLS".to_owned());
