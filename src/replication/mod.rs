@@ -26,6 +26,7 @@ pub(crate) mod replicas;
 pub(crate) mod rows;
 pub mod status;
 pub(crate) mod storage;
+pub(crate) mod timing;
 mod verdict;
 mod waiting;
 pub mod watch;
@@ -52,6 +53,7 @@ use reason::Reason;
 use rows::{NotLeading, RecordedRows};
 use status::{ClusterStatus, Condition, Role};
 use storage::StorageStatus;
+use timing::Timing;
 pub(crate) use verdict::{Evidence, LeaderReport, RestartAdvice, Writes, WritesState};
 use watch::WatchPlace;
 
@@ -246,6 +248,14 @@ impl Replication {
         match self {
             Replication::Quorum(quorum) => quorum.storage(),
             Replication::Raft(raft) => Some(raft.storage()),
+        }
+    }
+
+    /// The round trips and syncs that this node has measured.
+    pub(crate) fn timing(&self) -> Timing {
+        match self {
+            Replication::Quorum(quorum) => quorum.timing(),
+            Replication::Raft(raft) => raft.timing(),
         }
     }
 
