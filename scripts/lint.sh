@@ -6,17 +6,6 @@ cd "$(dirname "$0")/.."
 # shellcheck source=scripts/parts.sh
 . scripts/parts.sh
 
-tools=$target/tools
-
-# wheel PACKAGE==VERSION…: installs into $tools/bin.
-wheel() {
-  if [ ! -x "$tools/bin/pip" ]; then
-    python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
-    python3 -m venv "$tools"
-  fi
-  "$tools/bin/pip" install --quiet --disable-pip-version-check "$@"
-}
-
 # select_files PATHSPEC…: sets `files` to the matching files, committed or not, that are not exempt.
 select_files() {
   local listed file
@@ -29,7 +18,7 @@ select_files() {
 
 part_shell() {
   need shellcheck
-  shellcheck .ci/run scripts/*.sh
+  shellcheck .ci/run scripts/*.sh contrib/debian/postinst contrib/debian/postrm tests/package/*.sh
 }
 
 part_spelling() {

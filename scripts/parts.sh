@@ -15,6 +15,17 @@ install_packages() {
 # need COMMAND [PACKAGE]: installs the package if the command is missing.
 need() { command -v "$1" >/dev/null || install_packages "${2:-$1}"; }
 
+tools=$target/tools
+
+# wheel PACKAGE==VERSION…: installs into $tools/bin.
+wheel() {
+  if [ ! -x "$tools/bin/pip" ]; then
+    python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
+    python3 -m venv "$tools"
+  fi
+  "$tools/bin/pip" install --quiet --disable-pip-version-check "$@"
+}
+
 need_docker() {
   docker info >/dev/null
   docker compose version >/dev/null 2>&1 || need docker-compose

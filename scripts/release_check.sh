@@ -5,7 +5,7 @@
 #   scripts/release_check.sh upgrade fuzz    only these
 #
 # SIM_SEEDS (5000), SIM_FIRST_SEED (random) and FUZZ_SECONDS (60 per target) size the searches.
-# The parts prometheus, openapi and measure test QUORATE_BIN if it is set, and a release build otherwise.
+# The parts prometheus, openapi, measure, package and cluster_soak test QUORATE_BIN if it is set, and a release build otherwise.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/parts.sh
@@ -71,6 +71,17 @@ part_image() {
   scripts/docker_test.sh
 }
 
+part_package() {
+  need_program
+  scripts/package_test.sh
+}
+
+# Takes the package from QUORATE_DEB, or builds it.
+part_cluster_soak() {
+  [ -n "${QUORATE_DEB:-}" ] || need_program
+  scripts/cluster_soak.sh
+}
+
 part_fuzz() {
   need g++
   scripts/fuzz.sh "${FUZZ_SECONDS:-60}"
@@ -78,4 +89,4 @@ part_fuzz() {
 
 part_mutants() { one_test scripts/mutants.sh; }
 
-run_parts "upgrade simulation torture soak prometheus openapi measure image fuzz mutants" "$@"
+run_parts "upgrade simulation torture soak prometheus openapi measure image package cluster_soak fuzz mutants" "$@"

@@ -18,6 +18,7 @@ use crate::net::{Listener, Resolver};
 use crate::observe::Observer;
 use crate::replication::Replication;
 use crate::replication::backup::{BackupLimits, Backups, Restore};
+use crate::replication::outcome::Unavailable;
 use crate::replication::quorum::{DiskSettings, Environment, LeaderSettings, Quorum};
 use crate::replication::raft::{self, Raft};
 use crate::security::Security;
@@ -150,6 +151,11 @@ impl Node {
     /// The address it listens on.
     pub fn addr(&self) -> SocketAddr {
         self.addr
+    }
+
+    /// Checks that it can do its job now, as `/ready` does.
+    pub(crate) fn ready(&self) -> Result<(), Unavailable> {
+        self.service.ready()
     }
 
     /// Completes when the node wants to stop by itself: one of its tasks has failed.

@@ -149,6 +149,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("maud", &["http::routes::dashboard", "bench::report::page"]),
     ("prometheus_client", &["observe::buckets", "http::routes::observe::metrics"]),
     ("humantime", &["bench::machine", "node::backups"]),
+    ("sd_notify", &["cli::process::notify"]),
     ("strsim", &["config::unknown"]),
     ("tracing_subscriber", &["cli::logging"]),
     (

@@ -6,8 +6,8 @@ use clap::Args;
 
 use crate::cli::logging::Logger;
 use crate::cli::process::child::die_with_parent;
-use crate::cli::process::descriptors;
 use crate::cli::process::signals::StopSignals;
+use crate::cli::process::{descriptors, notify};
 use crate::cli::{CliError, print};
 use crate::config::{Config, ConfigErrors, InForce, Loaded, LogFormat, RoleConfig, SETTINGS};
 use crate::node::{Node, StartError, load_security};
@@ -108,13 +108,19 @@ async fn serve(config: Config) -> Result<(), CliError> {
         }
     };
     tracing::info!(node_id, "listening on {scheme}://{}", node.addr());
+    let status = || match node.ready() {
+        Ok(()) => format!("ready, listening on {scheme}://{}", node.addr()),
+        Err(why) => format!("not ready, listening on {scheme}://{}: {why}", node.addr()),
+    };
     let result = tokio::select! {
         signal = signals.next() => {
             tracing::info!("{signal}: stopping");
             Ok(())
         }
         () = node.failed() => Err(CliError::Failed("the node has failed: the lines above say why".into())),
+        never = notify::report_running(status) => match never {},
     };
+    notify::report_stopping().await;
     tokio::select! {
         () = node.stop() => tracing::info!("stopped"),
         signal = signals.next() => {

@@ -1,5 +1,6 @@
-//! This process and its children: signals, file descriptors, and their end.
+//! This process and its children: signals, file descriptors, the service manager, and their end.
 
 pub(crate) mod child;
 pub(crate) mod descriptors;
+pub(crate) mod notify;
 pub(crate) mod signals;

@@ -9,6 +9,7 @@ pub(crate) mod commands;
 pub(crate) mod etcd;
 pub(crate) mod gateways;
 pub(crate) mod lock;
+pub(crate) mod notify;
 pub(crate) mod operator;
 pub(crate) mod watchers;
 

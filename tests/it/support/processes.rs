@@ -80,13 +80,13 @@ pub(crate) fn until<T>(what: &str, mut ask: impl FnMut() -> Result<T, String>) -
 /// A port that stays this node's own while the node is down. Bound, though nobody listens, it is handed out neither to
 /// a listener nor to a connection; and because both sides allow reuse, the node can bind it all the same.
 #[derive(Clone)]
-struct Port {
-    number: u16,
+pub(crate) struct Port {
+    pub(crate) number: u16,
     _held: Arc<TcpSocket>,
 }
 
 impl Port {
-    fn take() -> Port {
+    pub(crate) fn take() -> Port {
         let held = TcpSocket::new_v4().unwrap();
         held.set_reuseaddr(true).unwrap();
         held.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).unwrap();

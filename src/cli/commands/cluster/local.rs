@@ -27,6 +27,7 @@ use super::secrets::Secrets;
 use crate::cli::commands::serve::PORT_TAKEN;
 use crate::cli::logging::plain_line;
 use crate::cli::process::child::{own_program, terminate};
+use crate::cli::process::notify::NOTIFY_SOCKET;
 use crate::config::{SETTINGS, format_duration, format_size, memory_of_each};
 use crate::security::random_hex;
 use crate::wire::{Credentials, HttpClient, PeerUrl};
@@ -248,6 +249,7 @@ impl LocalCluster {
         }
         let mut child = command
             .args(["serve", "--die-with-parent", &std::process::id().to_string()])
+            .env_remove(NOTIFY_SOCKET)
             .envs(env)
             .stdin(Stdio::null())
             .stdout(Stdio::null())

@@ -1,0 +1,65 @@
+#!/usr/bin/env bash
+# Runs scripts/release.sh, which takes QUORATE_BIN, and tests what it builds: scripts/package_test.sh [PART…]
+#
+#   files         the checksums, the tarball, and lintian
+#   service       install, run, upgrade and remove the package under systemd, in a clean Debian (tests/package/service.sh)
+#   kubernetes    contrib/kubernetes against the schemas, and its pods as plain containers (tests/package/manifests.py)
+#
+# Needs a local Docker engine. It removes the containers, the network and the image that it makes.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+# shellcheck source=scripts/parts.sh
+. scripts/parts.sh
+
+dist=$target/dist
+name=quorate-package-test-$$
+scratch=$(mktemp --directory)
+clean_up() {
+  rm -rf "$scratch"
+  if docker image inspect "$name" >/dev/null 2>&1; then docker image rm "$name" >/dev/null; fi
+}
+trap clean_up EXIT
+
+# This machine's release of Debian, because the binary needs its C library.
+need_image() {
+  if docker image inspect "$name" >/dev/null 2>&1; then return; fi
+  need mmdebstrap
+  mmdebstrap --quiet --variant=apt --include=systemd,systemd-sysv,dbus,curl,jq \
+    "$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)" - | docker import - "$name" >/dev/null
+}
+
+unpack_tarball() { tar --extract --file "$dist"/*.tar.gz --directory "$scratch" --strip-components=1; }
+
+part_files() {
+  (cd "$dist" && sha256sum --check --strict SHA256SUMS)
+  unpack_tarball
+  dpkg-deb --fsys-tarfile "$dist"/*.deb | tar --extract --to-stdout ./usr/bin/quorate | cmp - "$scratch/quorate"
+  "$scratch/quorate" --version
+  local file
+  for file in man/quorate.1.gz completions/quorate.bash contrib/systemd/quorate.service LICENSE-MIT; do
+    [ -s "$scratch/$file" ] || { echo "the tarball lacks $file" >&2 && return 1; }
+  done
+  need lintian
+  lintian --allow-root --fail-on error,warning "$dist"/*.deb
+}
+
+part_service() {
+  need_image
+  trap 'docker rm --force "$name" >/dev/null' EXIT
+  # systemd needs CAP_SYS_ADMIN for the mounts of a hardened unit, and a writable cgroup: the container's own.
+  docker run --detach --name "$name" --hostname db1 --network none --cgroupns private --cap-add SYS_ADMIN \
+    --security-opt apparmor=unconfined --tmpfs /run --tmpfs /tmp --env container=docker \
+    --volume "$dist:/mnt/dist:ro" --volume "$PWD/tests/package:/mnt/test:ro" "$name" \
+    sh -c 'umount --recursive /sys/fs/cgroup && mount --types cgroup2 cgroup2 /sys/fs/cgroup && exec /sbin/init' >/dev/null
+  docker exec "$name" bash /mnt/test/service.sh /mnt/dist
+}
+
+part_kubernetes() {
+  need_image
+  wheel kubernetes-validate==1.37.0
+  unpack_tarball
+  "$tools/bin/python" tests/package/manifests.py "$name" "$scratch/quorate"
+}
+
+scripts/release.sh
+run_parts "files service kubernetes" "$@"

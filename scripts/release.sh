@@ -1,0 +1,72 @@
+#!/usr/bin/env bash
+# Builds a Debian package, a tarball and their SHA256SUMS for this machine's architecture, in target/dist.
+#
+#   QUORATE_BIN    the binary to package; by default a release build
+#   MAINTAINER     "Name <address>" for the package; by default the author of the last commit
+#
+# Installs cargo-deb into the target directory, unless PATH has the pinned version. Prints the paths of the three files.
+set -euo pipefail
+binary=${QUORATE_BIN:+$(realpath "$QUORATE_BIN")}
+cd "$(dirname "$0")/.."
+# shellcheck source=scripts/parts.sh
+. scripts/parts.sh
+umask 022
+
+cargo_deb_version=3.8.0
+PATH=$tools/bin:$PATH
+{
+  need dpkg-shlibdeps dpkg-dev
+  need strip binutils
+  if [ "$(cargo-deb --version 2>/dev/null)" != "cargo-deb $cargo_deb_version" ]; then
+    cargo install --debug --locked --root "$tools" "cargo-deb@$cargo_deb_version"
+  fi
+} >&2
+
+if [ -z "$binary" ]; then
+  cargo build --locked --release --bin quorate
+  binary=$target/release/quorate
+fi
+version=$(cargo pkgid --locked | sed 's/.*[#@]//')
+found=$("$binary" --version)
+if [ "$found" != "quorate $version" ]; then
+  echo "$binary is \"$found\", but this checkout is quorate $version: nothing was packaged" >&2
+  exit 1
+fi
+maintainer=${MAINTAINER:-$(git log -1 --format='%an <%ae>')}
+# The time of all files, so that the same binary and commit give the same checksums.
+SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
+export SOURCE_DATE_EPOCH
+
+mkdir -p "$target"
+stage=$(mktemp --directory "$target/package.XXXXXX")
+trap 'rm -rf "$stage"' EXIT
+# cargo-deb gets $stage as its target directory, so this is the `target/release` of its assets in Cargo.toml.
+built=$stage/release
+mkdir -p "$built/man" "$built/completions" "$stage/dist"
+
+# The symbol table stays, for backtraces.
+strip --strip-debug -o "$built/quorate" "$binary"
+"$built/quorate" man --dir "$built/man"
+gzip -9 --no-name "$built"/man/*.1
+"$built/quorate" completions bash >"$built/completions/quorate.bash"
+"$built/quorate" completions zsh >"$built/completions/_quorate"
+"$built/quorate" completions fish >"$built/completions/quorate.fish"
+# In Debian's order, 1.0.0~rc.1 comes before 1.0.0.
+deb_version=${version/-/\~}-1
+printf 'quorate (%s) stable; urgency=medium\n\n  * Release %s: see changelog.gz.\n\n -- %s  %s\n' "$deb_version" "$version" \
+  "$maintainer" "$(date --utc --rfc-email --date "@$SOURCE_DATE_EPOCH")" | gzip -9 --no-name >"$built/changelog.Debian.gz"
+
+CARGO_TARGET_DIR=$stage cargo-deb --locked --no-build --no-strip --deb-version "$deb_version" --maintainer "$maintainer" \
+  --output "$stage/dist/" >/dev/null
+
+name=quorate-$version-$(uname -m)-linux
+mkdir "$stage/$name"
+cp -r "$built"/{quorate,man,completions} contrib docs README.md CHANGELOG.md SECURITY.md LICENSE* "$stage/$name"
+rm -r "$stage/$name/contrib/debian"
+tar --create --directory "$stage" --sort=name --owner=0 --group=0 --numeric-owner --mode=u+rw,go=rX \
+  --mtime "@$SOURCE_DATE_EPOCH" "$name" | gzip --no-name >"$stage/dist/$name.tar.gz"
+
+(cd "$stage/dist" && sha256sum -- *.deb *.tar.gz >SHA256SUMS)
+rm -rf "$target/dist"
+mv "$stage/dist" "$target/dist"
+printf '%s\n' "$target"/dist/{*.deb,*.tar.gz,SHA256SUMS}
