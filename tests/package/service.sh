@@ -18,7 +18,7 @@ trap 'failed "$LINENO" "$BASH_COMMAND"' ERR
 
 step() { echo "-- $*"; }
 unit() { systemctl show --value --property "$1" quorate; }
-apt_get() { apt-get --quiet=2 --yes --no-install-recommends "$@"; }
+apt_get() { apt-get --quiet=2 --option Dpkg::Use-Pty=0 --yes --no-install-recommends "$@"; }
 same() { [ "$1" = "$2" ] || failed "${BASH_LINENO[0]}" "\"$1\" is not \"$2\""; }
 fails() { if "$@"; then failed "${BASH_LINENO[0]}" "$* succeeded"; fi; }
 status_begins() { [[ $(unit StatusText) == "$1"* ]]; }
@@ -60,9 +60,9 @@ systemd-analyze security --threshold=20 quorate.service | tail -1
 step "the default settings work, on loopback only"
 systemctl enable --now quorate
 # No waiting: systemctl has returned, so the node listens.
-same "$(curl --silent --fail 127.0.0.1:5000/health | jq --raw-output .node_id)" "$(uname -n)"
-eventually status_begins "ready, listening on http://127.0.0.1:5000"
-same "$(awk '$4 == "0A" { print $2 }' /proc/net/tcp*)" 0100007F:1388
+same "$(curl --silent --fail 127.0.0.1:8000/health | jq --raw-output .node_id)" "$(uname -n)"
+eventually status_begins "ready, listening on http://127.0.0.1:8000"
+same "$(awk '$4 == "0A" { print $2 }' /proc/net/tcp*)" 0100007F:1F40
 quorate put kept 1
 same "$(stat --format '%U %a' /var/lib/quorate)" "quorate 700"
 test -s /var/lib/quorate/data/raft.sqlite
@@ -76,7 +76,7 @@ test "$(process "$pid" Seccomp_filters)" -gt "$(process 1 Seccomp_filters)"
 same "$(findmnt --task "$pid" --noheadings --output VFS-OPTIONS --mountpoint / | cut -d , -f 1)" ro
 # It hides nothing that the node needs to size its store.
 memory=$(awk '$1 == "MemTotal:" { print $2 }' /proc/meminfo)
-test "$(curl --silent --fail 127.0.0.1:5000/health | jq .store.max_bytes)" -lt $((memory * 1024))
+test "$(curl --silent --fail 127.0.0.1:8000/health | jq .store.max_bytes)" -lt $((memory * 1024))
 
 step "a killed node is restarted"
 before=$(unit InvocationID)
@@ -132,17 +132,17 @@ cd /etc/quorate
 quorate certs node >/dev/null
 mv certs/{ca.pem,node.pem,node.key} .
 QUORATE_TOKEN=$(quorate token new --file tokens --name ops --role admin)
-export QUORATE_TOKEN QUORATE_URL=https://localhost:5000 QUORATE_CA=/etc/quorate/ca.pem
+export QUORATE_TOKEN QUORATE_URL=https://localhost:8000 QUORATE_CA=/etc/quorate/ca.pem
 chgrp quorate node.key tokens
 chmod 640 node.key tokens
 # All of the file's examples, with addresses of this machine. Names show that the resolver works in the sandbox.
-sed -E 's/^#([A-Z_]+=)/\1/; s/10\.0\.0\.1:/localhost:/g; s/10\.0\.0\.([23]):5000/localhost:500\1/g; s/^CLUSTER_TOKEN=/&secret/' \
+sed -E 's/^#([A-Z_]+=)/\1/; s/10\.0\.0\.1:/localhost:/g; s/10\.0\.0\.([23]):8000/localhost:800\1/g; s/^CLUSTER_TOKEN=/&secret/' \
   /tmp/default.env >$settings
 timeout 120 systemctl start quorate
 status_begins "not ready"
 for n in 2 3; do
   systemd-run --quiet --unit "member$n" --service-type notify --property EnvironmentFile=$settings \
-    env "NODE_ID=member$n" "PORT=500$n" "ADVERTISE=localhost:500$n" "DATA_DIR=/var/tmp/member$n" BACKUP_DIR= quorate serve
+    env "NODE_ID=member$n" "PORT=800$n" "ADVERTISE=localhost:800$n" "DATA_DIR=/var/tmp/member$n" BACKUP_DIR= quorate serve
 done
 eventually status_begins "ready, listening on https://"
 eventually quorate put kept 1
@@ -155,8 +155,9 @@ rm -r /var/lib/quorate/data
 echo ROLE=follower >$settings
 systemctl start quorate
 test -s /var/lib/quorate/data/quorum.sqlite
-printf '%s\n' ROLE=leader FOLLOWERS=localhost:5002 WRITE_QUORUM=1 >$settings
+printf '%s\n' ROLE=leader PORT=8000 DATA_DIR= FOLLOWERS=localhost:8002 WRITE_QUORUM=1 >$settings
 timeout 120 systemctl restart quorate
-systemd-run --quiet --unit follower --service-type notify env ROLE=follower PORT=5002 quorate serve
+systemd-run --quiet --unit follower --service-type notify env ROLE=follower PORT=8002 quorate serve
 eventually status_begins "ready"
 eventually quorate put kept 1
+same "$(journalctl --unit quorate | grep --count 'DATA_DIR is not used' || true)" 0
