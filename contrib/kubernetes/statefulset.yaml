@@ -79,7 +79,7 @@ spec:
               value: $(NODE_ID).quorate-peers.$(POD_NAMESPACE).svc:5000
             - name: PEERS
               value: quorate-peers.$(POD_NAMESPACE).svc:5000
-            # Must equal `replicas` when the cluster first starts.
+            # Keep it equal to `replicas`.
             - name: EXPECT_NODES
               value: "3"
             - name: DATA_DIR
