@@ -33,7 +33,7 @@ if [ "$found" != "quorate $version" ]; then
   exit 1
 fi
 maintainer=${MAINTAINER:-$(git log -1 --format='%an <%ae>')}
-# The time of all files, so that the same binary and commit give the same checksums.
+# Files get the time of the commit, not of the build.
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 export SOURCE_DATE_EPOCH
 
