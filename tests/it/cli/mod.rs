@@ -10,6 +10,7 @@ pub(crate) mod doctor;
 pub(crate) mod etcd;
 pub(crate) mod gateways;
 pub(crate) mod lock;
+pub(crate) mod notify;
 pub(crate) mod operator;
 pub(crate) mod watchers;
 
