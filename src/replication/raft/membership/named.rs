@@ -12,7 +12,7 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use crate::address::PeerUrl;
-use crate::replication::raft::network::message::{HelloReply, HelloRequest, Introduction, Willing};
+use crate::replication::raft::network::message::{HelloReply, HelloRequest, Introduction};
 use crate::replication::raft::network::peers::Peers;
 use crate::replication::raft::types::StorageId;
 use crate::replication::raft::types::settings::Lookup;
@@ -57,13 +57,8 @@ pub(super) async fn find(peers: &Peers, listed: &[PeerUrl]) -> Named {
     if urls.is_empty() {
         urls = as_listed.urls;
     }
-    let is_alone = found().all(|node| node.storage_id == peers.storage_id);
-    let mut responses: BTreeMap<_, _> =
+    let responses =
         responses.into_iter().map(|(address, response)| (name.at(address).to_string(), response)).collect();
-    if is_alone && peers.willing == Some(Willing::Bootstrap) {
-        // No number says how many nodes DNS has yet to list.
-        responses.insert(name.to_string(), Err("it leads to no other node".to_owned()));
-    }
     Named { urls, founders, responses }
 }
 

@@ -69,9 +69,9 @@ pub(super) async fn send_heartbeat(
             if peers.is_muted_in(term) {
                 return Err(held_back());
             }
-            let (path, timeout) = (PeerPath::RaftHeartbeat, peers.rpc_timeout);
+            let (path, timeout, sent_at) = (PeerPath::RaftHeartbeat, peers.rpc_timeout, Instant::now());
             let reply = peers.send_timed(to, &url, path, heartbeat, acknowledged, |_| timeout).await;
-            let result = reply.map(|reply| peers.lease.record(to, reply));
+            let result = reply.map(|reply| peers.lease.record(to, (term, sent_at), reply));
             peers.problems.record(to, MessageKind::Contact, &result, timeout);
             peers.confirmations.record(to, (term, round), &result);
             result

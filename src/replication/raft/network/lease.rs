@@ -47,8 +47,15 @@ pub(crate) struct Lease {
     pub duration: Duration,
     promise: Mutex<Promise>,
     released: Notify,
-    /// For each member: its last response to a heartbeat honoured this node's lease.
-    honoured: Mutex<BTreeMap<StorageId, bool>>,
+    /// Each member's last reply to a heartbeat of this node.
+    replies: Mutex<BTreeMap<StorageId, LastReply>>,
+}
+
+#[derive(Clone, Copy)]
+struct LastReply {
+    honours: bool,
+    /// The term and the departure of its heartbeat.
+    sent: (u64, Instant),
 }
 
 struct Promise {
@@ -70,10 +77,10 @@ impl Lease {
     pub(crate) fn new(duration: Duration) -> Lease {
         // The process before this one may have responded a moment ago.
         let promise = Promise { renewed_at: Instant::now(), released_term: 0, elections: Vec::new() };
-        Lease { duration, promise: Mutex::new(promise), released: Notify::new(), honoured: Mutex::default() }
+        Lease { duration, promise: Mutex::new(promise), released: Notify::new(), replies: Mutex::default() }
     }
 
-    /// To be called before openraft gets an append or a heartbeat of the leader of `term`.
+    /// To be called before openraft gets an append, a heartbeat or a snapshot of the leader of `term`.
     pub(crate) fn renew(&self, term: u64) -> Result<(), Refusal> {
         let mut promise = self.promise.lock();
         if term > promise.released_term && promise.elections.iter().any(|election| *election > term) {
@@ -116,18 +123,35 @@ impl Lease {
         }
     }
 
-    /// Records a member's reply to a heartbeat of this node.
-    pub(crate) fn record(&self, member: StorageId, reply: HeartbeatReply) -> AppendEntriesResponse {
-        self.honoured.lock().insert(member, reply == HeartbeatReply::Leased);
+    /// Records a member's reply to a heartbeat that this node has `sent` in a term, at a time.
+    pub(crate) fn record(
+        &self,
+        member: StorageId,
+        sent: (u64, Instant),
+        reply: HeartbeatReply,
+    ) -> AppendEntriesResponse {
+        let last = LastReply { honours: reply == HeartbeatReply::Leased, sent };
+        let mut replies = self.replies.lock();
+        // Replies may overtake one another.
+        if replies.get(&member).is_none_or(|known| known.sent <= sent) {
+            replies.insert(member, last);
+        }
         match reply {
             HeartbeatReply::Leased => AppendEntriesResponse::Success,
             HeartbeatReply::Plain(response) => response,
         }
     }
 
-    /// Whether this member honours this node's lease; `None` until it has responded to a heartbeat.
-    pub(crate) fn is_honoured_by(&self, member: StorageId) -> Option<bool> {
-        self.honoured.lock().get(&member).copied()
+    /// Returns true if this member has honoured the lease in this term, for a heartbeat that left within this time. openraft counts
+    /// appends too, whose responses do not say that.
+    pub(crate) fn is_honoured_by(&self, member: StorageId, term: u64, within: Duration) -> bool {
+        let last = self.replies.lock().get(&member).copied();
+        last.is_some_and(|last| last.honours && last.sent.0 == term && last.sent.1.elapsed() < within)
+    }
+
+    /// Returns true if this member's last reply did not honour the lease. It may then take over without waiting for it.
+    pub(crate) fn is_declined_by(&self, member: StorageId) -> bool {
+        self.replies.lock().get(&member).is_some_and(|last| !last.honours)
     }
 }
 

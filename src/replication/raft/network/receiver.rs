@@ -244,6 +244,7 @@ impl Receiver {
     /// Receives a part of a snapshot, and installs the snapshot after the last part.
     pub(crate) async fn snapshot(&self, body: &[u8]) -> Result<Bytes, Refusal> {
         let RaftSnapshotPart { vote, sending, number, records, is_last } = self.peers.receive(body)?;
+        self.peers.lease.renew(vote.leader_id.term)?;
         let disk = |error: io::Error| Refusal::new(RefusalReason::Unavailable, format!("snapshot: {error}"));
         let discarded =
             || Refusal::new(RefusalReason::SnapshotDiscarded, "this part follows none that is known here");

@@ -1,5 +1,7 @@
 //! One round: finds the index up to which the log must be applied before a read that began earlier is served.
 
+use std::time::Duration;
+
 use openraft::LinearizerOption;
 use openraft::errors::{LinearizableReadError, RaftError};
 use tokio::time::{Instant, timeout_at};
@@ -51,9 +53,9 @@ pub(super) async fn request_read_index(
 /// The read index of this node as the leader.
 async fn own_index(cluster: &Cluster, proof: Proof) -> ReadIndexResult {
     let (peers, core) = (&cluster.peers, &cluster.core);
+    let lease = peers.lease.duration * LEASE_USED_PERCENT / 100;
     // Without a valid lease, openraft sends a heartbeat and waits for it.
-    let on_lease = LinearizerOption::new(Some(peers.lease.duration * LEASE_USED_PERCENT / 100), true)
-        .with_wait_timeout(peers.rpc_timeout);
+    let on_lease = LinearizerOption::new(Some(lease), true).with_wait_timeout(peers.rpc_timeout);
     let mut round = None;
     if proof == Proof::Majority {
         round = Some(begin_round(cluster).await);
@@ -67,13 +69,12 @@ async fn own_index(cluster: &Cluster, proof: Proof) -> ReadIndexResult {
             return Err(no_quorum());
         }
     };
+    let term = read.committed_leader_id().term;
     let round = match round {
         Some(round) => round,
-        // Checked afterwards, so that it covers every response that the lease rests on.
-        None if is_lease_honoured(cluster) => return Ok(read.index()),
+        None if is_lease_honoured(cluster, term, lease) => return Ok(read.index()),
         None => begin_round(cluster).await,
     };
-    let term = read.committed_leader_id().term;
     let is_confirmed =
         || is_majority_with(cluster, |voter| peers.confirmations.has_confirmed(voter, term, round));
     tokio::select! {
@@ -91,10 +92,10 @@ async fn begin_round(cluster: &Cluster) -> u64 {
     round
 }
 
-fn is_lease_honoured(cluster: &Cluster) -> bool {
+fn is_lease_honoured(cluster: &Cluster, term: u64, within: Duration) -> bool {
     let lease = &cluster.peers.lease;
-    is_majority_with(cluster, |voter| lease.is_honoured_by(voter) == Some(true))
-        && other_voters(cluster).into_iter().all(|voter| lease.is_honoured_by(voter) != Some(false))
+    is_majority_with(cluster, |voter| lease.is_honoured_by(voter, term, within))
+        && !other_voters(cluster).into_iter().any(|voter| lease.is_declined_by(voter))
 }
 
 fn no_leader(what: &str) -> Unavailable {

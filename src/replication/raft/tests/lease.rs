@@ -9,6 +9,7 @@ use super::super::format::rpc::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use super::super::network::lease::{Heartbeat, HeartbeatReply};
+use super::super::network::message::RaftSnapshotPart;
 use super::super::types::Vote;
 use super::played::*;
 use super::{log_id, put};
@@ -121,4 +122,33 @@ async fn a_takeover_waits_for_the_lease_and_a_transfer_does_not() {
     let transfer = TransferLeaderRequest::from(transfer);
     let _: serde_json::Value = play.tell(2, PeerPath::RaftTransfer, transfer).await.unwrap();
     assert!(wait_for_marked_vote(&play).await < HEARTBEAT);
+}
+
+/// Keeps out a snapshot that renews the leader's lease while this member waits for it to end.
+/// Shows R56.
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_waits_for_the_lease_accepts_no_snapshot() {
+    let play = Play::start().await;
+    let snapshot = async {
+        sleep(HEARTBEAT).await;
+        let vote = Vote::new_committed(1, 2);
+        let part = RaftSnapshotPart { vote, sending: 1, number: 0, records: Vec::new(), is_last: false };
+        play.tell::<_, serde_json::Value>(2, PeerPath::RaftSnapshot, part).await
+    };
+    let (_, response) = tokio::join!(wait_for_marked_vote(&play), snapshot);
+    assert!(response.is_err_and(|refusal| refusal.message.contains("another leader")));
+}
+
+/// Keeps out a lease that rests on appends alone, to a voter that may have been restarted with other settings.
+#[tokio::test(start_paused = true)]
+async fn a_lease_needs_recent_replies_that_honour_it() {
+    let play = leading_with(leasing).await;
+    play.peers(|message| obedient(message).filter(|_| message.path == PeerPath::RaftAppend));
+    for _ in 0..8 {
+        sleep(HEARTBEAT).await;
+        play.raft.write(put("k", "2")).await.unwrap();
+    }
+    play.peers(|_| None);
+    sleep(TICK).await;
+    assert!(matches!(lease_read(&play).await, Err(ReadError::Unavailable(_))));
 }

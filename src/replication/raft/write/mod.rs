@@ -316,14 +316,19 @@ impl Batches {
                         patient_waiting.extend(batch.extract_if(.., is_patient));
                     }
                     if !batch.is_empty() {
-                        self.send(batch, &mut in_flight).await;
+                        self.send(batch, &mut in_flight, &mut patient).await;
                     }
                 }
             }
         }
     }
 
-    async fn send(&self, batch: Vec<Pending>, in_flight: &mut BatchesInFlight) {
+    async fn send(
+        &self,
+        batch: Vec<Pending>,
+        in_flight: &mut BatchesInFlight,
+        patient: &mut FuturesUnordered<BoxFuture<'static, ()>>,
+    ) {
         let bytes = batch.iter().map(|pending| pending.proposal.size_bytes()).sum();
         let growth = batch.iter().map(|pending| growth_max(&pending.proposal)).sum();
         // Near the limit, a batch is rehearsed on a store that must hold the batches before it.
@@ -332,9 +337,13 @@ impl Batches {
         while !in_flight.deliveries.is_empty()
             && self.cluster.is_leader()
             && may_overflow(in_flight.growth + growth)
-            && let Some(ended) = in_flight.deliveries.next().await
         {
-            in_flight.settle(&ended);
+            tokio::select! {
+                biased;
+                Some(ended) = in_flight.deliveries.next() => in_flight.settle(&ended),
+                // One from before the election may hold the resolver's turn, which the others wait for.
+                Some(()) = patient.next() => {}
+            }
         }
         in_flight.window.open(bytes);
         in_flight.growth += growth;

@@ -19,7 +19,7 @@ use crate::store::GroupLimits;
 
 /// Orders the batches that a leader appends.
 pub(crate) struct Resolver {
-    /// Shared by batches that need no resolution. There are several only just after an election.
+    /// Shared by batches that need no resolution.
     turn: RwLock<()>,
     reader: Reader,
 }
