@@ -17,7 +17,13 @@ const THREE: &[&str] = &["voter", "voter", "voter"];
 
 /// Not started. `PEERS` is `all.test`, which does not resolve yet, and node N advertises `nN.all.test`.
 fn behind_one_name(count: usize, settings: &[(&str, &str)]) -> Members {
-    let mut members = Members::new(count, settings);
+    // A new connection needs a lookup and perhaps a handshake, which a busy machine does not finish within the default timeouts.
+    let timeouts = [
+        ("ELECTION_TIMEOUT_MIN", "400ms"),
+        ("ELECTION_TIMEOUT_MAX", "800ms"),
+        ("HEARTBEAT_INTERVAL", "200ms"),
+    ];
+    let mut members = Members::new(count, &[&timeouts, settings].concat());
     let folder = members.folder().to_owned();
     fs::create_dir_all(&folder).unwrap();
     fs::write(folder.join("nsswitch.conf"), "hosts: files\n").unwrap();
@@ -82,7 +88,7 @@ fn one_name_forms_and_keeps_a_cluster_with_mutual_tls_and_a_replica() {
     members.nodes[3].set("VOTER", "0");
     members.restart(&all);
     waits_for(&members, 0, &["all.test", "cannot be resolved"]);
-    resolve(&members, &all, &[0, 1, 3], "");
+    resolve(&members, &[0, 1, 3], &[0, 1, 3], "");
     waits_for(&members, 0, &["leads to 2 nodes"]);
     // An IPv6 address of one of them, on which it does not listen.
     let silent = TcpSocket::new_v6().ok();
