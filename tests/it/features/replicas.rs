@@ -71,7 +71,9 @@ const THREE_AND_ONE: &[&str] = &["voter", "voter", "voter", "replica"];
 /// Keeps out a replica that forms a cluster, counts for `EXPECT_NODES` or a quorum, leads, or serves less than a follower.
 #[test]
 fn a_replica_serves_everything_and_counts_for_nothing() {
-    let mut members = with_replicas(3, 1, &[("EXPECT_NODES", "3")]);
+    // It counts on one leader throughout.
+    let settings = [("EXPECT_NODES", "3"), ("ELECTION_TIMEOUT_MIN", "2s"), ("ELECTION_TIMEOUT_MAX", "4s")];
+    let mut members = with_replicas(3, 1, &settings);
     let peers = Vec::from_iter(members.nodes.iter().map(Process::url)).join(",");
     members.nodes.iter_mut().for_each(|node| node.set("PEERS", &peers));
     members.restart(&[3, 0, 1, 2]);
