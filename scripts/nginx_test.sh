@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests clusters behind Debian's nginx: with its defaults, and with contrib/nginx/quorate.conf. Installs nginx if it is missing.
+# Tests clusters behind Debian's nginx: with its defaults, and with the files in contrib/nginx. Installs nginx if it is missing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/parts.sh

@@ -1,6 +1,6 @@
-//! Clusters behind a real nginx, with its defaults and with `contrib/nginx/quorate.conf`. `scripts/nginx_test.sh` runs these.
+//! Clusters behind a real nginx, with its defaults and with the files in `contrib/nginx`. `scripts/nginx_test.sh` runs these.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Child, Command};
 
@@ -8,16 +8,17 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::features::raft::Members;
-use crate::support::processes::{Client, Cluster, Process, TIME_LIMIT, until};
+use crate::support::processes::{Client, Cluster, PROGRAM, Process, TIME_LIMIT, until};
 
 /// What people write first.
 const DEFAULTS: &str = "server { listen 127.0.0.1:8080; location / { proxy_pass http://127.0.0.1:8000; } }";
 const SHIPPED: &str = include_str!("../../../contrib/nginx/quorate.conf");
+const CLUSTERS: &str = include_str!("../../../contrib/nginx/clusters.conf");
 
 /// A value that makes a request of exactly 1 MiB.
 const LARGEST_BYTES: usize = (1 << 20) - r#"{"key":"a","value":""}"#.len();
 
-/// An nginx in front of one node.
+/// An nginx on a free port.
 struct Nginx {
     addr: SocketAddr,
     process: Child,
@@ -26,9 +27,12 @@ struct Nginx {
 
 impl Nginx {
     fn before(node: &Process, server: &str) -> Nginx {
+        Nginx::start(&server.replace("127.0.0.1:8000;", &format!("{};", node.addr())))
+    }
+
+    fn start(server: &str) -> Nginx {
         let addr = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let server = server.replace("127.0.0.1:8080", &addr.to_string());
-        let server = server.replace("127.0.0.1:8000", &node.addr().to_string());
+        let server = server.replace("127.0.0.1:8080;", &format!("{addr};"));
         let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
             .map(|kind| format!("{kind}_temp_path {kind};"));
         let settings = format!(
@@ -44,6 +48,28 @@ impl Nginx {
         let nginx = Nginx { addr, process: process.expect("nginx is installed"), directory };
         until("nginx listens", || TcpStream::connect(addr).map_err(|error| error.to_string()));
         nginx
+    }
+
+    /// Sends a GET in HTTP/1.0, whose response has no chunks and ends with the connection.
+    fn get(&self, target: &str) -> BufReader<TcpStream> {
+        let mut stream = TcpStream::connect(self.addr).unwrap();
+        stream.set_read_timeout(Some(TIME_LIMIT)).unwrap();
+        write!(stream, "GET {target} HTTP/1.0\r\n\r\n").unwrap();
+        BufReader::new(stream)
+    }
+
+    /// The whole response to a GET, with its headers.
+    fn fetch(&self, target: &str) -> String {
+        let mut response = String::new();
+        self.get(target).read_to_string(&mut response).unwrap();
+        response
+    }
+
+    /// Runs a command against this path. Returns its exit code and its output.
+    fn command(&self, path: &str, args: &[&str]) -> (i32, String) {
+        let url = format!("http://{}{path}", self.addr);
+        let output = Command::new(PROGRAM).env_clear().env("QUORATE_URL", url).args(args).output().unwrap();
+        (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
     }
 
     /// The number of requests to this path that have ended with this status.
@@ -145,10 +171,7 @@ fn clients_watch_and_keep_their_keys_through_nginx() {
     for (server, prefix) in [(DEFAULTS, ""), (SHIPPED, ""), (SHIPPED, "/quorate")] {
         let nginx = Nginx::before(&cluster.nodes[0], server);
         let mut client = Client::new(nginx.addr, TIME_LIMIT);
-        let mut watch = TcpStream::connect(nginx.addr).unwrap();
-        watch.set_read_timeout(Some(TIME_LIMIT)).unwrap();
-        write!(watch, "GET {prefix}/watch HTTP/1.0\r\n\r\n").unwrap();
-        let mut events = BufReader::new(watch).lines().map(Result::unwrap);
+        let mut events = nginx.get(&format!("{prefix}/watch")).lines().map(Result::unwrap);
         assert!(events.any(|line| line.starts_with("retry: ")));
         for (path, key) in [("a//b", "a//b"), ("a%2Fb/../c%20d%3F", "a/b/../c d?"), ("100%25", "100%")] {
             let stored = client.send("PUT", &format!("{prefix}/kv/{path}"), Some("1")).unwrap();
@@ -157,4 +180,109 @@ fn clients_watch_and_keep_their_keys_through_nginx() {
             assert!(event.contains(&json!(key).to_string()), "{event}");
         }
     }
+}
+
+/// Two raft clusters behind `clusters.conf`: nodes 0 to 2 are `orders`, and 3 to 5 `users`.
+fn two_clusters() -> (Members, Nginx) {
+    let settings = [
+        ("WRITE_TIMEOUT", "30s"),
+        ("READ_TIMEOUT", "30s"),
+        ("ELECTION_TIMEOUT_MIN", "3s"),
+        ("ELECTION_TIMEOUT_MAX", "6s"),
+    ];
+    let mut members = Members::new(6, &settings);
+    let mut server = CLUSTERS.to_owned();
+    for (nodes, first_port) in members.nodes.chunks_mut(3).zip([9000, 9100]) {
+        let first = nodes[0].url();
+        for (nth, node) in nodes.iter_mut().enumerate() {
+            node.set("PEERS", if nth == 0 { "" } else { &first });
+            server =
+                server.replace(&format!("127.0.0.1:{};", first_port + nth), &format!("{};", node.addr()));
+            node.start();
+        }
+    }
+    members.wait_voters(3);
+    (members, Nginx::start(&server))
+}
+
+/// Keeps out a request that reaches another cluster than the one that its path names.
+#[test]
+#[ignore = "needs nginx: run scripts/nginx_test.sh"]
+fn clusters_behind_one_nginx_are_independent() {
+    let (mut members, nginx) = two_clusters();
+    let mut client = Client::new(nginx.addr, TIME_LIMIT);
+    let mut watches = ["orders", "users"].map(|name| {
+        let mut events = nginx.get(&format!("/s/{name}/watch")).lines().map(Result::unwrap);
+        assert!(events.any(|line| line.starts_with("retry: ")));
+        (name, events)
+    });
+    // nginx's normal form of the last path is that of the key `a` in `users`.
+    let keys = [("a", "a"), ("a//b%2Fc%20d%3F", "a//b/c d?"), ("../../users/kv/a", "../../users/kv/a")];
+    for (path, key) in keys {
+        for (name, events) in &mut watches {
+            let target = format!("/s/{name}/kv/{path}");
+            let stored = client.send("PUT", &target, Some(&json!(name).to_string())).unwrap();
+            assert_eq!((stored.status, &stored.body["key"]), (200, &json!(key)), "{target}");
+            let event = events.find_map(|line| line.strip_prefix("data: ").map(str::to_owned)).unwrap();
+            let event: serde_json::Value = serde_json::from_str(&event).unwrap();
+            assert_eq!((&event["key"], &event["value"]), (&json!(key), &json!(name)));
+        }
+    }
+    for (name, nodes) in [("orders", 0..3), ("users", 3..6)] {
+        let mut asked = Vec::new();
+        for _ in nodes.clone() {
+            let read =
+                client.send("GET", &format!("/s/{name}/read?key=a&consistency=linearizable"), None).unwrap();
+            assert_eq!((read.status, &read.body["value"]), (200, &json!(name)));
+            asked.push(read.body["node_id"].as_str().unwrap().to_owned());
+        }
+        asked.sort();
+        assert_eq!(asked, nodes.map(|nth| format!("n{nth}")).collect::<Vec<_>>(), "the members take turns");
+    }
+
+    for target in
+        ["/s/nobody/kv/a", "/s/order/kv/a", "/s/orders2/kv/a", "/s/nobody", "/s//kv/a", "/kv/a", "/"]
+    {
+        let rejected = client.send("PUT", target, Some("1")).unwrap();
+        assert_eq!((rejected.status, &rejected.body["error"]), (404, &json!("unknown_cluster")), "{target}");
+    }
+
+    members.kill(&[0, 1, 2]);
+    assert_eq!(client.send_text("PUT", "/s/orders/kv/a", Some("1")).unwrap().0, 502);
+    let stored = client.send("PUT", "/s/users/kv/a?if_version=1", Some("1")).unwrap();
+    assert_eq!(stored.status, 200, "{stored:?}");
+}
+
+/// Keeps out a command or a page that leaves its cluster's prefix, and a mistyped name that looks like a missing key.
+#[test]
+#[ignore = "needs nginx: run scripts/nginx_test.sh"]
+fn commands_and_the_dashboard_work_below_the_prefix_of_a_cluster() {
+    let (_members, nginx) = two_clusters();
+    let get = ["get", "color", "--linearizable"];
+    let (code, output) = nginx.command("/s/orders", &["put", "color", "--text", "blue"]);
+    assert_eq!(code, 0, "{output}");
+    let (code, output) = nginx.command("/s/orders", &get);
+    assert!(code == 0 && output.contains("blue"), "{code}: {output}");
+    let (code, output) = nginx.command("/s/users", &get);
+    assert_eq!(code, 3, "{output}");
+    let (code, output) = nginx.command("/s/nobody", &get);
+    assert!(code == 1 && output.contains("unknown_cluster"), "{code}: {output}");
+    let (code, output) = nginx.command("/s/users", &["status"]);
+    assert!(code == 0 && output.contains("n4") && !output.contains("n1"), "{code}: {output}");
+
+    // The page's links are relative, so it needs the final slash.
+    let moved = nginx.fetch("/s/users?a=1");
+    assert!(moved.starts_with("HTTP/1.1 308") && moved.contains("Location: /s/users/?a=1\r\n"), "{moved}");
+    let page = nginx.fetch("/s/users/");
+    let links = [" src=\"", "stylesheet\" href=\""].into_iter().flat_map(|start| page.split(start).skip(1));
+    let links: Vec<&str> = links.filter_map(|rest| rest.split('"').next()).collect();
+    assert!(links.contains(&"dashboard/page.js"), "{page:.500}");
+    for link in links.into_iter().chain(["api/status", "api/nodes/leader/api/status"]) {
+        let response = nginx.fetch(&format!("/s/users/{link}"));
+        assert!(response.starts_with("HTTP/1.1 200"), "{link}: {response:.500}");
+    }
+    let mut events = nginx.get("/s/users/api/events").lines().map(Result::unwrap);
+    assert!(events.any(|line| line == "event: status"));
+    let status = events.find(|line| line.starts_with("data: ")).unwrap();
+    assert!(status.contains("\"n4\"") && !status.contains("\"n1\""), "{status}");
 }
