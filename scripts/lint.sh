@@ -50,6 +50,7 @@ part_python() {
   select_files '*.py' ':!tests/' ':!*/tests/*'
   # Imported files give their types, but get no report of their own: they may be exempt.
   "$tools/bin/mypy" --strict --follow-imports=silent --cache-dir "$target/mypy" "${files[@]}"
+  "$tools/bin/mypy" --strict --cache-dir "$target/mypy" tests/cluster_soak
 }
 
 part_javascript() {
