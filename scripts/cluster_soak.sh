@@ -3,7 +3,7 @@
 # under load, partitions, kills, freezes and a rolling restart. Passes if porcupine accepts the history, all nodes have served
 # and agree, and memory and disk level off (tests/cluster_soak/resources.py has that criterion).
 #
-#   SOAK_MINUTES       30; every fault happens at least once, which takes about two minutes
+#   SOAK_MINUTES       30; every fault happens at least once, which takes about three minutes
 #   SOAK_SEED          random; chooses the faults and the operations
 #   SOAK_REPLICAS      2
 #   SOAK_LEASE_READS   1; 0 leaves out reads with consistency=lease

@@ -27,7 +27,8 @@ GENERATIONS_KEPT = 15
 PADDING = "x" * 4000
 WEIGHTS = {"write": 6, "cas": 4, "delete": 2, "read": 4, "lease read": 4}
 CONSISTENCY = {"read": "linearizable", "lease read": "lease"}
-SUCCEEDED_PER_MINUTE_MIN = 10
+# The rarest is a compare-and-swap at a replica, which mostly loses the race against clients of the voters.
+SUCCEEDED_PER_MINUTE_MIN = 3
 
 
 class Load:

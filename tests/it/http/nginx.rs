@@ -187,6 +187,7 @@ fn two_clusters() -> (Members, Nginx) {
     let settings = [
         ("WRITE_TIMEOUT", "30s"),
         ("READ_TIMEOUT", "30s"),
+        ("HEARTBEAT_INTERVAL", "300ms"),
         ("ELECTION_TIMEOUT_MIN", "3s"),
         ("ELECTION_TIMEOUT_MAX", "6s"),
     ];
