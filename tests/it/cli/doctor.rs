@@ -345,6 +345,10 @@ fn a_full_disk_an_open_node_an_older_release_and_a_lost_replica_are_found() {
         }),
         &[("writes", "warn", "r: this read replica is down"), ("nodes", "warn", "n0 responds at")],
     );
+    with(
+        ("/health", |body| edit_json(body, |health| health["cluster_id"] = json!("another"))),
+        &[("nodes", "bad", "n0 in another")],
+    );
 }
 
 /// As from outside a compose network, where the addresses among the nodes lead nowhere.

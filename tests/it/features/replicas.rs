@@ -90,7 +90,9 @@ fn a_replica_serves_everything_and_counts_for_nothing() {
     assert_eq!(written["acks"], 2, "{written}");
     assert!(events.any(|line| line.contains("seen")));
     let min_version = format!("&min_version={}", written["version"]);
-    for guarantee in ["&consistency=linearizable", &min_version, "&quorum=1", "&quorum=3", ""] {
+    for guarantee in
+        ["&consistency=linearizable", "&consistency=lease", &min_version, "&quorum=1", "&quorum=3", ""]
+    {
         assert!(done(replica, "GET", &format!("/read?key=k{guarantee}"), None).contains("seen"));
     }
     assert_eq!(replica.text("GET", "/read?key=k&quorum=4", None).0, 400, "it counts voters");
@@ -127,6 +129,12 @@ fn a_replica_that_is_down_costs_nothing_and_returns_by_snapshot() {
     wait_kinds(&members, THREE_AND_ONE);
     let held = members.nodes[3].get("/api/status").unwrap().body["last_index"].as_u64().unwrap();
     members.kill(&[3]);
+    until("the doctor warns, and finds no voter missing", || {
+        let (_, report, _) = run(&["doctor", "--url", &members.nodes[0].url()], &[]);
+        let is_found =
+            |line: &str| line.starts_with("warn") && line.contains("n3: this read replica is down");
+        if report.lines().any(is_found) { Ok(()) } else { Err(report) }
+    });
     until("all voters have purged what it lacks", || {
         done(&members.nodes[0], "PUT", "/kv/k?quorum=all", Some("[1]"));
         let firsts = Vec::from_iter(members.nodes[..3].iter().map(first_index));
@@ -193,6 +201,20 @@ fn a_member_stays_of_its_kind_until_it_is_removed_or_recovered() {
     waits_for(&members, 2, &["PEERS"]);
     let added = command(&members.nodes[0], &["members", "join", &members.nodes[2].url()]);
     assert!(added.contains("n2 is a read replica"), "{added}");
+    wait_kinds(&members, &["voter", "replica", "replica"]);
+    members.kill(&[2]);
+    let empty = members.folder().join("empty");
+    let mut successor = members.twin(2);
+    successor.set("DATA_DIR", empty.to_str().unwrap());
+    successor.set("PEERS", &members.nodes[0].url());
+    successor.unset("VOTER");
+    successor.start();
+    until("it says why it waits", || {
+        let health = successor.get("/health")?.body.to_string();
+        if health.contains("n2 is a read replica of its cluster") { Ok(()) } else { Err(health) }
+    });
+    successor.kill();
+    members.restart(&[2]);
     wait_kinds(&members, &["voter", "replica", "replica"]);
     command(&members.nodes[0], &["members", "remove", "n2"]);
     waits_for(&members, 2, &["was removed"]);

@@ -14,6 +14,8 @@ pub(super) struct Health {
     pub message: Option<String>,
     /// Raft mode only.
     pub term: Option<u64>,
+    /// Raft mode only, once the node has joined.
+    pub cluster_id: Option<String>,
     /// Only on a follower of quorum mode that has a disk.
     pub synced_version: Option<u64>,
     pub leader_settings: Option<LeaderSettings>,

@@ -3,6 +3,8 @@
 //! Only a leader knows the state of all nodes, so its status is preferred. Without a leader, a raft member still lists the members, and a
 //! follower of quorum mode the `FOLLOWERS` of its last leader.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use futures::future::join_all;
 
 use super::fields::{Health, Member, Metrics, Status};
@@ -16,6 +18,8 @@ pub(super) struct Survey {
     /// The leader's status, or else that of the node that was asked first.
     pub status: Status,
     pub nodes: Vec<Node>,
+    /// The names of the nodes that have responded, at a given URL or a member's address, by the raft cluster that they belong to.
+    pub clusters: BTreeMap<String, BTreeSet<String>>,
 }
 
 pub(super) struct Node {
@@ -115,7 +119,13 @@ impl Survey {
         if !nodes.iter().any(|node| node.name() == first.health.node_id) {
             nodes.push(Node { member: first.member().cloned().unwrap_or_default(), own: Ok(first.clone()) });
         }
-        Survey { status, nodes }
+        let mut clusters: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        for Responses { health, .. } in nodes.iter().filter_map(|node| node.own.as_ref().ok()).chain(given) {
+            if let Some(cluster_id) = &health.cluster_id {
+                clusters.entry(cluster_id.clone()).or_default().insert(health.node_id.clone());
+            }
+        }
+        Survey { status, nodes, clusters }
     }
 
     pub(super) fn is_raft(&self) -> bool {

@@ -99,8 +99,12 @@ impl Admission {
         let (leader, is_next) = (self.cluster.leader(), self.cluster.is_member(request.storage_id));
         let leads = leader.as_ref().is_some_and(|leader| leader.is_self);
         if leads {
-            replicas::check_admission(&self.cluster, request.storage_id, request.is_replica)
-                .map_err(|why| Refusal::new(RefusalReason::InvalidRequest, why))?;
+            replicas::check_admission(
+                &self.cluster,
+                (request.storage_id, &request.node_id),
+                request.is_replica,
+            )
+            .map_err(|why| Refusal::new(RefusalReason::InvalidRequest, why))?;
         }
         let is_accepted = leads
             // A removed member must not be admitted again only because no majority could be asked.
@@ -182,7 +186,7 @@ async fn admit(cluster: &Cluster, request: JoinRequest) -> Result<(), String> {
     let cluster_id = cluster.peers.cluster_id().unwrap_or_default();
     let start = start.map_or(0, |start| start.number);
     // The request may have waited in the queue since an earlier term.
-    replicas::check_admission(cluster, storage_id, is_replica)?;
+    replicas::check_admission(cluster, (storage_id, &node_id), is_replica)?;
     let member = Member { node_id, url, cluster_id, start, replica: is_replica, ..Member::default() };
     changes::record(cluster, storage_id, &member).await?;
     if is_replica || cluster.is_voter(storage_id) {

@@ -42,11 +42,14 @@ pub(super) fn check_kind(recorded: Option<&Member>, is_replica: bool) -> Result<
 /// Fails if this leader must not admit the node as the kind of member that it runs as.
 pub(super) fn check_admission(
     cluster: &Cluster,
-    storage_id: StorageId,
+    (storage_id, node_id): (StorageId, &str),
     is_replica: bool,
 ) -> Result<(), String> {
     let recorded = cluster.member(storage_id);
-    check_kind(recorded.as_ref(), is_replica)?;
+    // A node with an empty directory would replace the member of its name.
+    let namesake =
+        || cluster.member(cluster.members().iter().find(|member| member.node_id == node_id)?.storage_id);
+    check_kind(recorded.clone().or_else(namesake).as_ref(), is_replica)?;
     if !is_replica || recorded.is_some() {
         return Ok(());
     }

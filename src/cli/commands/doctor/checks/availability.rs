@@ -14,6 +14,15 @@ pub(super) fn nodes(survey: &Survey) -> Check {
         };
         findings.push(Finding::new(Level::Bad, "no leader is found", advice));
     }
+    if survey.clusters.len() > 1 {
+        let clusters = survey.clusters.iter().map(|(id, names)| {
+            format!("{} in {id}", Vec::from_iter(names.iter().map(String::as_str)).join(", "))
+        });
+        let detail =
+            format!("the nodes belong to different clusters: {}", Vec::from_iter(clusters).join("; "));
+        let advice = "Check --url and PEERS. Back up a node that has formed a cluster of its own, then let it join with an empty DATA_DIR.";
+        findings.push(Finding::new(Level::Bad, detail, advice));
+    }
     // Those that do not respond first: they are the cause of what the others complain about.
     let (responding, missing): (Vec<_>, Vec<_>) = survey.nodes.iter().partition(|node| node.own.is_ok());
     for node in missing.into_iter().chain(responding) {
@@ -68,15 +77,16 @@ pub(super) fn writes(survey: &Survey) -> Check {
         _ => Finding::new(Level::Warn, verdict, advice_or(SEE_NODES)),
     };
     let mut findings = vec![finding];
-    let down = survey.nodes.iter().filter(|node| node.member.replica && node.member.state == "down");
-    findings.extend(down.map(|node| {
-        Finding::new(
-            Level::Warn,
-            "this read replica is down",
-            "Start it, or remove it with quorate members remove.",
-        )
-        .at(node.name())
-    }));
+    for node in survey.nodes.iter().filter(|node| node.member.replica) {
+        let (detail, advice) = match node.member.state.as_str() {
+            "down" => ("this read replica is down", "Start it, or remove it with quorate members remove."),
+            "catching_up" => {
+                ("this read replica waits for a snapshot", "If that lasts, check its link and its disk.")
+            }
+            _ => continue,
+        };
+        findings.push(Finding::new(Level::Warn, detail, advice).at(node.name()));
+    }
     let leader = if survey.is_raft() { "" } else { " Writes stop while the leader is down." };
     Check::new(
         "writes",

@@ -56,7 +56,9 @@ pub(super) fn config(survey: &Survey) -> Check {
     }
 
     let summary = versions.first().filter(|_| !settings.is_empty());
-    let summary = summary.map(|(version, _)| format!("all run {version}, with the same limits and timeouts"));
+    let summary = summary.map(|(version, _)| {
+        format!("all run {version}, with the same limits, and the voters with the same timeouts")
+    });
     Check::new("config", summary, findings)
 }
 
