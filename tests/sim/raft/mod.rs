@@ -21,7 +21,7 @@ use crate::seeds::{self, Outcome};
 
 const SEEDS: u64 = 300;
 
-const MUST_HAPPEN: [&str; 66] = [
+const MUST_HAPPEN: [&str; 67] = [
     "state hashes agreed",
     "clusters that begin with a backup",
     "long way",

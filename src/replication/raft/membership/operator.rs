@@ -51,7 +51,7 @@ pub(in super::super) async fn add_member(cluster: &Cluster, url: &str) -> Result
     }
     // Admission checks the name as well, but the operator would then see only a timeout.
     check_name(cluster, &node_id, storage_id, &url).map_err(MemberError::Invalid)?;
-    replicas::check_admission(cluster, storage_id, is_replica).map_err(MemberError::Invalid)?;
+    replicas::check_admission(cluster, (storage_id, &node_id), is_replica).map_err(MemberError::Invalid)?;
     let joined = async {
         let mut metrics = cluster.core.metrics();
         loop {
