@@ -158,6 +158,7 @@ pub struct ReadOptions {
 /// [`ReadOptions`], and what a linearizable read may rely on.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Guarantees {
+    /// What the read asks for.
     pub options: ReadOptions,
     /// `consistency=lease`.
     pub trusts_lease: bool,
