@@ -300,13 +300,14 @@ fn a_leader_serves_after_too_many_losses_only_if_accepted() {
     let left = cluster.nodes[1].data().unwrap();
     cluster.restart(&[0, 2, 3, 4, 5]);
 
+    // Until all have responded, it names those that have not.
+    let blank: Value = [2, 3, 4, 5].map(|node| cluster.nodes[node].url()).into();
     let health = until("the leader names the missing", || {
         let health = cluster.nodes[0].get("/health")?.body;
-        let missing = health["recovery"]["missing"].as_array().map_or(0, Vec::len);
-        if health["status"] == "recovering" && missing == 4 { Ok(health) } else { Err(health.to_string()) }
+        let recovery = &health["recovery"];
+        let is_named = health["status"] == "recovering" && recovery["missing"] == blank;
+        if is_named && recovery["epoch"].is_string() { Ok(health) } else { Err(health.to_string()) }
     });
-    let blank: Vec<Value> = [2, 3, 4, 5].map(|node| cluster.nodes[node].url().into()).into();
-    assert_eq!(health["recovery"]["missing"], json!(blank));
     let answer = write_once(&cluster.nodes[0], "key-0", &oracle);
     assert_eq!(refusal(&answer), (503, "unavailable", "recovering"), "{answer:?}");
     assert_eq!(refusal(&cluster.nodes[0].get("/ready").unwrap()), (503, "unavailable", "recovering"));
