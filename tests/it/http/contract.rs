@@ -365,11 +365,11 @@ async fn a_loss_is_accepted_only_by_its_name() {
     let urls = [1, 2].map(|node| quorate::address::PeerUrl::parse(&cluster.addr(node).to_string()).unwrap());
     cluster.replace(0, config("leader-2", leader_role(&urls, 1))).await;
     wait_until("the leader says what it waits for", || async {
-        cluster.get(0, "/health").await.1["recovery"]["epoch"].is_string()
+        // Until the follower that is up has responded, it names both.
+        cluster.get(0, "/health").await.1["recovery"]["missing"] == json!([urls[1]])
     })
     .await;
     let (_, health) = cluster.get(0, "/health").await;
-    assert_eq!(health["recovery"]["missing"], json!([urls[1]]), "{health}");
     let heard = |place: usize| (&health["followers"][place]["node_id"], &health["followers"][place]["state"]);
     assert_eq!(heard(0), (&json!("follower-1"), &json!("catching_up")), "it has answered");
     assert_eq!(heard(1), (&Value::Null, &json!("down")));
