@@ -1,6 +1,5 @@
 //! `/health` (the state of a node) and `/ready` (whether it can do its job now).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use utoipa::ToSchema;
 use super::build::BuildResponse;
 use super::durability::{DurabilityResponse, LeaderSettingsResponse};
 use super::security::SecurityResponse;
-use super::setup::{AccessResponse, TimingResponse, shared_settings};
+use super::setup::{AccessResponse, SharedSettings, TimingResponse, shared_settings};
 use super::state_hash::StateHashResponse;
 use super::writes::WritesResponse;
 use crate::config::parse_duration;
@@ -73,7 +72,7 @@ pub(crate) struct HealthResponse {
     timing: Option<TimingResponse>,
     /// The values in force of the settings that should be equal on all nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
-    shared_settings: Option<BTreeMap<&'static str, String>>,
+    shared_settings: Option<SharedSettings>,
     #[serde(flatten)]
     detail: DetailResponse,
     /// The version of this node.
@@ -479,7 +478,7 @@ pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
     answer.security = api.security.status().map(Into::into);
     answer.access = Some(AccessResponse::new(&api));
     answer.timing = Some(api.replication.timing().into());
-    answer.shared_settings = Some(shared_settings(&api));
+    answer.shared_settings = Some(SharedSettings(shared_settings(&api)));
     answer.build = Some(BuildResponse::new(api.replication.versions().own()));
     serialized(&answer, 1024)
 }

@@ -88,3 +88,8 @@ pub(super) fn shared_settings(api: &Api) -> BTreeMap<&'static str, String> {
     }
     settings
 }
+
+/// The values of settings, by their names.
+// A schema of its own: client generators fail on an inline map that the variants of `/health` share.
+#[derive(Serialize, ToSchema)]
+pub(super) struct SharedSettings(pub BTreeMap<&'static str, String>);
