@@ -59,10 +59,12 @@ impl Capacity {
 
     fn fits(&self, batch: &[InFlight]) -> bool {
         let proposals = || batch.iter().map(|write| &write.pending.proposal);
-        let mut rehearsal = self.rehearsal();
         // Far from the limit, no key is looked up.
-        rehearsal.used + proposals().map(growth_max).sum::<usize>() <= self.memory.store_bytes
-            || proposals().all(|proposal| rehearsal.add(proposal).is_ok())
+        if self.has_room_for(proposals().map(growth_max).sum()) {
+            return true;
+        }
+        let mut rehearsal = self.rehearsal();
+        proposals().all(|proposal| rehearsal.add(proposal).is_ok())
     }
 
     /// Waits until a majority has confirmed this leader, and its whole log is applied. Before that, an earlier attempt of an idempotent
