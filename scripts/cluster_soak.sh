@@ -6,7 +6,6 @@
 #   SOAK_MINUTES       30; every fault happens at least once, which takes about three minutes
 #   SOAK_SEED          random; chooses the faults and the operations
 #   SOAK_REPLICAS      2
-#   SOAK_LEASE_READS   1; 0 leaves out reads with consistency=lease
 #   SOAK_DIR           where each run gets a directory for its logs, history and samples: target/cluster_soak
 #   QUORATE_DEB        the package; otherwise scripts/release.sh builds it
 #   QUORATE_BIN        a program to run instead of the package's
@@ -53,4 +52,4 @@ export JUDGE_BIN PYTHONDONTWRITEBYTECODE=1
 # `ip netns` keeps its names in /run.
 exec "${isolated[@]}" sh -c 'mount -t tmpfs tmpfs /run && exec "$@"' - \
   python3 tests/cluster_soak/main.py --program "$program" --work "$work" --minutes "${SOAK_MINUTES:-30}" \
-  --seed "${SOAK_SEED:-$SRANDOM}" --replicas "${SOAK_REPLICAS:-2}" --lease-reads "${SOAK_LEASE_READS:-1}"
+  --seed "${SOAK_SEED:-$SRANDOM}" --replicas "${SOAK_REPLICAS:-2}"

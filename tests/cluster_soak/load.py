@@ -32,8 +32,8 @@ SUCCEEDED_PER_MINUTE_MIN = 3
 
 
 class Load:
-    def __init__(self, cluster: Cluster, history: History, seed: int, has_lease_reads: bool) -> None:
-        self.kinds = [kind for kind in WEIGHTS if has_lease_reads or kind != "lease read"]
+    def __init__(self, cluster: Cluster, history: History, seed: int) -> None:
+        self.kinds = list(WEIGHTS)
         self._cluster, self._history, self._seed = cluster, history, seed
         self._lock = threading.Lock()
         self._succeeded: Counter[tuple[str, str]] = Counter()

@@ -29,7 +29,6 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--minutes", type=float, required=True)
     parser.add_argument("--seed", type=int, required=True)
     parser.add_argument("--replicas", type=int, choices=range(5), required=True)
-    parser.add_argument("--lease-reads", type=int, choices=(0, 1), required=True)
     arguments = parser.parse_args()
     if not 0 < arguments.minutes <= 24 * 60:
         parser.error("SOAK_MINUTES must be above 0, and a day at most")
@@ -86,7 +85,7 @@ def soak(arguments: argparse.Namespace) -> bool:
     write_kept_keys(cluster)
 
     history = History()
-    load = Load(cluster, history, arguments.seed, bool(arguments.lease_reads))
+    load = Load(cluster, history, arguments.seed)
     faults = Faults(cluster, network, arguments.seed)
     resources = Resources(cluster, load.writes)
     began = time.monotonic()
