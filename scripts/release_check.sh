@@ -78,8 +78,12 @@ part_package() {
 
 # Takes the package from QUORATE_DEB, or builds it.
 part_cluster_soak() {
-  [ -n "${QUORATE_DEB:-}" ] || need_program
-  scripts/cluster_soak.sh
+  if [ -z "${QUORATE_DEB:-}" ]; then
+    need_program
+    QUORATE_DEB=$(scripts/release.sh | grep '\.deb$')
+  fi
+  # With QUORATE_BIN, it would run that program instead of the package's.
+  env --unset QUORATE_BIN QUORATE_DEB="$QUORATE_DEB" scripts/cluster_soak.sh
 }
 
 part_fuzz() {
