@@ -176,9 +176,11 @@ impl Link {
         });
         if let Some((twin, _)) = twin {
             // If it counted twice, one copy would pass for two.
-            let problem = format!("this address leads to the same node as {}", self.shared.links()[twin].url);
-            self.refuses(&mut core, problem);
-            return;
+            if !self.takes_precedence(&core, twin) {
+                let url = &self.shared.links()[twin].url;
+                return self.refuses(&mut core, format!("this address leads to the same node as {url}"));
+            }
+            self.shared.forget(&mut core, twin);
         }
         if let Err(problem) = self.claim_directory(&mut core, reply.directory) {
             return self.refuses(&mut core, problem);
@@ -199,6 +201,12 @@ impl Link {
         self.wake().stream.notify_one();
     }
 
+    /// Returns true if this link takes a node or a directory from `other`, whose promise came first. A recovering leader waits
+    /// for the first of the links that lead to one node, and would never serve if a later one kept it.
+    fn takes_precedence(&self, core: &Core, other: usize) -> bool {
+        matches!(core.phase, Phase::Recovering) && self.index < other
+    }
+
     /// Makes sure that a directory counts for one link only. One that has moved here from a follower that is gone leaves that link.
     fn claim_directory(&self, core: &mut Core, directory: Option<Incarnation>) -> Result<(), String> {
         for other in (0..core.progress.len()).filter(|other| *other != self.index && directory.is_some()) {
@@ -206,7 +214,7 @@ impl Link {
             if progress.directory() != directory || progress.incarnation().is_none() {
                 continue;
             }
-            if progress.is_reachable() {
+            if progress.is_reachable() && !self.takes_precedence(core, other) {
                 let url = &self.shared.links()[other].url;
                 return Err(format!(
                     "runs on a copy of the DATA_DIR of {url}: start it with an empty directory"

@@ -30,6 +30,41 @@ fn two_addresses_of_one_node_are_one_follower() {
     assert_eq!(shared.core.lock().progress[1].incarnation(), Some(incarnation(1)));
 }
 
+/// The requirements of a recovering leader name the first link to a node. A leader that serves keeps the link that it uses.
+#[test]
+fn a_recovering_leader_uses_the_first_link_to_a_node_whichever_promise_comes_first() {
+    let same_node = [(0, None), (0, None)];
+    let copied_directory = [(0, Some(incarnation(7))), (1, Some(incarnation(7)))];
+    for followers in [same_node, copied_directory] {
+        for (phase, order, used) in [
+            (Phase::Recovering, [0, 1, 0, 1], 0),
+            (Phase::Recovering, [1, 0, 1, 0], 0),
+            (Phase::Serving, [1, 0, 1, 0], 1),
+        ] {
+            let shared = serving(3, 2, 10);
+            shared.core.lock().phase = phase;
+            (0..2).for_each(|link| shared.forget(&mut shared.core.lock(), link));
+            let promised = shared.core.lock().epoch;
+            for index in order {
+                let (start, directory) = followers[index];
+                Link { shared: shared.clone(), index }.promised(&PromiseReply {
+                    directory,
+                    ages: AgeReport::default(),
+                    status: Success::Success,
+                    node_id: "f".into(),
+                    incarnation: incarnation(start),
+                    promised,
+                    complete: None,
+                });
+            }
+            let core = shared.core.lock();
+            let (used, unused) = (&core.progress[used], &core.progress[1 - used]);
+            assert!(used.incarnation().is_some() && used.problem().is_none(), "{order:?}: {used:?}");
+            assert!(unused.incarnation().is_none() && unused.problem().is_some(), "{order:?}: {unused:?}");
+        }
+    }
+}
+
 /// Keeps out: a follower restarted between the answers to two promises, and what its earlier start had acknowledged still counted
 /// for a write that waited.
 #[test]
