@@ -86,15 +86,18 @@ impl Pace {
 
     /// The time that a message of `bytes` may take when its answer alone may take `answer`, unless answers take longer here.
     pub(crate) fn timeout(&self, answer: Duration, bytes: usize) -> Duration {
-        let answer = answer.max((self.slowest.max(self.repeated) * 2).min(ANSWER_MAX)) * self.backoff;
-        answer + transfer_time(bytes) * self.slowness
+        let measured = (self.slowest.max(self.repeated) * 2).min(ANSWER_MAX);
+        measured.max(answer * self.backoff) + transfer_time(bytes) * self.slowness
     }
 
     /// Records that a batch of `bytes` with that many entries got no answer in time. `waited`: how long the peer's disk
     /// may have been at work on it; zero if the answer needs no disk, so that the message or its answer was lost.
     pub(crate) fn timed_out(&mut self, entries: usize, bytes: usize, waited: Duration) {
         self.answers = 0;
-        self.waited = (self.waited + waited).min(ANSWER_MAX);
+        // It had more time only because of the message before. If that counted, each loss would double the next timeout.
+        if std::mem::take(&mut self.repeated).is_zero() {
+            self.waited = (self.waited + waited).min(ANSWER_MAX);
+        }
         self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
         if bytes < SMALL_BYTES {
             return;
@@ -193,6 +196,25 @@ mod tests {
             pace.answered(500, took);
             assert!(pace.timeout(answer, 0) < answer * 3);
             pace.answered(500, took);
+        }
+    }
+
+    /// A lost message holds up its link for the whole timeout, even when the network has long recovered.
+    #[test]
+    fn timeouts_do_not_compound_when_every_message_is_lost_at_first() {
+        let (answer, took) = (SECOND / 5, SECOND / 250);
+        let mut pace = Pace::new(MB);
+        for _ in 0..50 {
+            let allowed = pace.timeout(answer, 0);
+            assert!(allowed < answer * 3, "{allowed:?}");
+            pace.timed_out(1, 500, allowed);
+            pace.answered(500, took);
+        }
+        pace.answered(500, SECOND * 2);
+        for _ in 0..50 {
+            let allowed = pace.timeout(answer, 0);
+            assert!(allowed <= ANSWER_MAX, "after one slow answer: {allowed:?}");
+            pace.timed_out(1, 500, allowed);
         }
     }
 
