@@ -18,27 +18,29 @@ need_program() {
   export QUORATE_BIN=$target/release/quorate
 }
 
-# one_test COMMAND…: the command selects a test by name, and cargo succeeds even if no test has that name.
-one_test() {
-  "$@" | tee "$target/release_check.log"
-  grep -q '^test result: ok\. 1 passed' "$target/release_check.log"
+# passes COUNT COMMAND…: the command selects tests by name, and cargo succeeds even if no test has that name.
+passes() {
+  "${@:2}" | tee "$target/release_check.log"
+  grep -q "^test result: ok\. $1 passed" "$target/release_check.log"
 }
 
 part_upgrade() { scripts/upgrade_test.sh; }
 
 part_simulation() {
   unset SIM_SEED
-  SIM_FIRST_SEED=${SIM_FIRST_SEED:-$SRANDOM} SIM_SEEDS=${SIM_SEEDS:-5000} cargo test --locked --release --test sim
+  # Only the random searches. The other tests are fixed scenarios of a few slow seeds, and 5,000 of each would take hours.
+  SIM_FIRST_SEED=${SIM_FIRST_SEED:-$SRANDOM} SIM_SEEDS=${SIM_SEEDS:-5000} \
+    passes 3 cargo test --locked --release --test sim keep_every_promise
 }
 
 part_torture() {
-  one_test scripts/torture.sh
-  one_test scripts/torture_raft.sh
-  one_test scripts/lose_leaders.sh
-  POWER_CUTS=200 one_test cargo test --locked --release --test it power_cuts_under_16_writers
+  passes 1 scripts/torture.sh
+  passes 1 scripts/torture_raft.sh
+  passes 1 scripts/lose_leaders.sh
+  POWER_CUTS=200 passes 1 cargo test --locked --release --test it power_cuts_under_16_writers
 }
 
-part_soak() { one_test scripts/soak.sh; }
+part_soak() { passes 1 scripts/soak.sh; }
 
 part_prometheus() {
   need_program
@@ -91,6 +93,6 @@ part_fuzz() {
   scripts/fuzz.sh "${FUZZ_SECONDS:-60}"
 }
 
-part_mutants() { one_test scripts/mutants.sh; }
+part_mutants() { passes 1 scripts/mutants.sh; }
 
 run_parts "upgrade simulation torture soak prometheus openapi measure image package cluster_soak fuzz mutants" "$@"

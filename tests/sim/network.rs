@@ -390,11 +390,14 @@ impl<Node: Addressee> Network<Node> {
         if fate.reply_lost || node.is_dead() {
             return lose(answer);
         }
+        // A node that is killed meanwhile must not be dropped after its restart: it would delete the snapshot that its successor stages.
+        let mark = node.mark();
+        drop(node);
         if !self.passable(&to, &from).await {
             return;
         }
         sleep(fate.reply_delay + self.half_round_trip()).await;
-        let _ = answer.send(Ok(PeerResponse { mark: node.mark(), result }));
+        let _ = answer.send(Ok(PeerResponse { mark, result }));
     }
 }
 

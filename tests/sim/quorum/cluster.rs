@@ -3,6 +3,7 @@
 //! The hand keeps to the promise's terms: nodes lose their memory only while the cluster is whole, and at most W of them
 //! at once. Messages, links and clocks it treats as it likes.
 
+mod budget;
 mod deadlines;
 mod disks;
 mod overtaking;
@@ -959,15 +960,16 @@ impl Sim {
     /// Takes up to W nodes at once, if the cluster is whole, and brings them back later.
     async fn lose_memory(&self) {
         let Some(leader) = self.whole_leader() else { return };
+        let losable = self.losable(&leader);
         let (victims, wait) = {
             let rng = &mut self.inner.lock().rng;
             let mut nodes: Vec<Option<PeerUrl>> =
                 leader.members.iter().cloned().map(Some).chain([None]).collect();
             rng.shuffle(&mut nodes);
-            nodes.truncate(rng.usize(1..=leader.write_quorum.least()));
+            nodes.truncate(rng.usize(1..=losable));
             (nodes, rng.u64(0..300))
         };
-        let (takes_leader, least) = (victims.contains(&None), leader.write_quorum.least());
+        let takes_leader = victims.contains(&None);
         self.inner.lock().holders =
             leader.members.iter().filter(|url| !victims.contains(&Some((*url).clone()))).cloned().collect();
         for url in victims.iter().flatten() {
@@ -984,7 +986,7 @@ impl Sim {
             self.kill_leader(leader).await;
             self.network.count("leader restart");
         }
-        self.lose_disks(victims.iter().flatten(), least).await;
+        self.lose_disks(victims.iter().flatten(), losable).await;
         sleep(Duration::from_millis(wait)).await;
         self.start_missing_followers(victims.iter().flatten()).await;
         if takes_leader {

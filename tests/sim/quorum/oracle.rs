@@ -234,8 +234,9 @@ impl Oracle {
         for op in &self.ops {
             let (Some(version), Some(condition)) = (op.version, op.if_version) else { continue };
             for other in &self.ops {
+                // Not `version`: a replaced leader may still show an earlier attempt, which is lost.
                 let Some(between) =
-                    other.version.filter(|_| other.key == op.key && other.fate == Fate::Acknowledged)
+                    other.final_version.filter(|_| other.key == op.key && other.fate == Fate::Acknowledged)
                 else {
                     continue;
                 };

@@ -105,6 +105,12 @@ impl Plan {
         self.way.round_trip * 8
     }
 
+    /// The time that a slow way takes for the whole log, and for the writes that follow meanwhile.
+    fn log_transfer(&self) -> Duration {
+        let bytes = self.operations * 500;
+        Duration::from_millis((bytes * 1_000).checked_div(self.way.bytes_per_second).unwrap_or(0))
+    }
+
     /// Whether the logs still hold everything at the end.
     fn keeps_whole_log(&self) -> bool {
         self.snapshot_every > 1_000 && self.snapshot_every_bytes > 1_000_000
@@ -1226,7 +1232,8 @@ impl Sim {
     async fn converge(&self) {
         // Where a message holds one entry, a member that lost its folder needs a round trip for each.
         let entries = if self.plan.batch_max_bytes > 1_000 { 0 } else { self.plan.operations as u32 };
-        let deadline = Instant::now() + SERVING + self.plan.ways() * 4 + self.plan.way.round_trip * entries;
+        let catching_up = self.plan.way.round_trip * entries + self.plan.log_transfer();
+        let deadline = Instant::now() + SERVING + self.plan.ways() * 4 + catching_up;
         while !self.write_everywhere_once().await {
             assert!(Instant::now() < deadline, "no writes at all members: {}", self.describe());
         }

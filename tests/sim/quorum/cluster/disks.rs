@@ -91,6 +91,7 @@ impl Sim {
             return;
         }
         let Some(leader) = self.inner.lock().leader.clone() else { return };
+        let losable = is_whole.then(|| self.losable(&leader));
         let is_clean = self.inner.lock().rng.u8(..5) == 0;
         self.trace(format!("power cut, clean {is_clean}, whole {is_whole}"));
         if is_clean {
@@ -102,12 +103,12 @@ impl Sim {
         self.network.count(if is_clean { "clean stops of all" } else { "power cuts" });
         self.pool.iter().for_each(|url| self.network.remove(url));
         self.inner.lock().follower_tasks.values().for_each(Tasks::cancel);
-        let (members, write_quorum) = (leader.members.clone(), leader.write_quorum.least());
+        let members = leader.members.clone();
         self.inner.lock().leader = None;
         self.kill_leader(leader).await;
-        if is_whole {
+        if let Some(losable) = losable {
             self.inner.lock().holders = members.clone();
-            self.lose_disks(members.iter(), write_quorum).await;
+            self.lose_disks(members.iter(), losable).await;
         }
         let mut order: Vec<Option<&PeerUrl>> = self.pool.iter().map(Some).chain([None]).collect();
         self.inner.lock().rng.shuffle(&mut order);
