@@ -133,7 +133,7 @@ struct Bench {
 impl Bench {
     /// Builds the tests with all mutants that compile. Returns the ids of the others.
     fn build(&mut self, sources: &[Source], mut mutants: Vec<Mutant>) -> Result<BTreeSet<String>, String> {
-        let mut broken = BTreeSet::new();
+        let (mut broken, mut log) = (BTreeSet::new(), String::new());
         loop {
             let switched = switch::switch(sources, &mutants)?;
             for (path, text) in &switched.files {
@@ -142,7 +142,7 @@ impl Bench {
             let output = self.cargo();
             let messages = String::from_utf8_lossy(&output);
             let messages = messages.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-            let (mut culprits, mut log, mut is_done) = (BTreeSet::new(), String::new(), false);
+            let (mut culprits, mut is_done) = (BTreeSet::new(), false);
             for message in messages {
                 let target = &message["target"];
                 if let Some(program) = message["executable"].as_str()
@@ -152,7 +152,8 @@ impl Bench {
                         if target["kind"][0] == "lib" { "lib" } else { target["name"].as_str().unwrap() };
                     self.programs.insert(name.to_owned(), program.into());
                 }
-                if message["message"]["level"] == "error" {
+                // A crash of the compiler is an "error: internal compiler error".
+                if message["message"]["level"].as_str().is_some_and(|level| level.starts_with("error")) {
                     log += message["message"]["rendered"].as_str().unwrap_or_default();
                     for span in message["message"]["spans"].as_array().into_iter().flatten() {
                         culprits.extend(switched.mutant_at(span).map(str::to_owned));
@@ -160,7 +161,7 @@ impl Bench {
                 }
                 is_done |= message["success"] == true;
             }
-            fs::write(self.logs.join("build"), log).unwrap();
+            fs::write(self.logs.join("build"), &log).unwrap();
             if is_done {
                 return Ok(broken);
             }

@@ -207,6 +207,26 @@ async fn a_dead_idle_connection_is_noticed_before_a_write() {
     tokio::join!(played, posted);
 }
 
+/// Shows V1.
+#[tokio::test]
+async fn a_write_is_not_the_first_message_to_a_member_of_unknown_version() {
+    let peer = Played::listen().await;
+    let transport =
+        HttpTransport::new(TransportSettings { versions: Versions::new(Mode::Raft), ..settings() }).unwrap();
+    let played = async {
+        let mut stream = peer.accept().await;
+        let heard = hear(&mut stream, "}").await;
+        // Protocol 1 has no route for greetings, and marks no response.
+        say_with(&mut stream, "404 Not Found", "", r#"{"node_id":"old","error":"not_found"}"#).await;
+        heard
+    };
+    let write = Bytes::from_static(br#"{"key":"k"}"#);
+    let (heard, result) =
+        tokio::join!(played, transport.post(&peer.url, PeerPath::RaftWrite, write.into(), TIME_LIMIT));
+    assert!(heard.starts_with("POST /raft/hello "), "{heard}");
+    assert!(matches!(result, Err(CallError::Refused(refusal)) if refusal.message.contains("protocol 1")));
+}
+
 const SWITCHING: &[u8] =
     b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: quorate-stream/1\r\n\r\n";
 

@@ -666,7 +666,13 @@ fn a_write_that_waits_for_a_quorum_holds_up_no_other() {
     members.nodes[frozen].freeze();
     let slow_write = |n| write(&members, other, "/write?quorum=2", "slow", n).status;
     std::thread::scope(|scope| {
-        let slow: Vec<_> = (0..4).map(|n| scope.spawn(move || slow_write(n))).collect();
+        // One after the other: writes that arrive together are forwarded in one message, which takes one place.
+        let begin = |n| {
+            let write = scope.spawn(move || slow_write(n));
+            std::thread::sleep(Duration::from_millis(50));
+            write
+        };
+        let slow: Vec<_> = (0..4).map(begin).collect();
         until("one of them is stored", || match members.nodes[other].get("/read?key=slow").unwrap() {
             found if found.status == 200 => Ok(()),
             answer => Err(format!("{answer:?}")),

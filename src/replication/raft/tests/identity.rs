@@ -17,6 +17,7 @@ use crate::replication::raft::network::addresses::{Sender, Start};
 use crate::replication::raft::network::message::{
     HelloReply, HelloRequest, Introduction, JoinReply, JoinRequest, Message, RaftHeader,
 };
+use crate::replication::status::Role;
 use crate::wire::{PeerPath, Refusal, RefusalReason, encode};
 
 /// Longer than a learner may be silent.
@@ -278,8 +279,19 @@ async fn nobody_joins_a_cluster_that_is_being_formed() {
 /// Shows R43.
 #[tokio::test(start_paused = true)]
 async fn a_removed_voter_that_does_not_know_that_it_voted_stays_away() {
-    let play = Play::leading().await;
-    play.raft.remove_member("n3").await.unwrap();
+    let recorded = Play::leading().await;
+    recorded.raft.remove_member("n3").await.unwrap();
+    assert_member_3_stays_away(&recorded).await;
+
+    let unrecorded = Play::start().await;
+    unrecorded.append((2, 1), Some((1, 1)), vec![half_a_removal((1, 2))], Some((1, 2))).await;
+    unrecorded.append((2, 1), Some((1, 2)), vec![unrecorded_removal((1, 3))], Some((1, 3))).await;
+    unrecorded.peers(obedient);
+    unrecorded.until("it leads", |play| play.role() == Role::Leader && play.applied() == 4).await;
+    assert_member_3_stays_away(&unrecorded).await;
+}
+
+async fn assert_member_3_stays_away(play: &Play) {
     let join = JoinRequest {
         cluster_id: Some(CLUSTER.into()),
         storage_id: 3,
@@ -289,7 +301,7 @@ async fn a_removed_voter_that_does_not_know_that_it_voted_stays_away() {
         start: None,
         is_replica: false,
     };
-    let joined: Result<JoinReply, Refusal> = ask(&play, PeerPath::RaftJoin, join).await;
+    let joined: Result<JoinReply, Refusal> = ask(play, PeerPath::RaftJoin, join).await;
     assert_eq!(joined.unwrap_err().reason, RefusalReason::Removed);
     sleep(LONG).await;
     assert!(play.raft.members().iter().all(|member| member.storage_id != 3));

@@ -100,6 +100,12 @@ pub(super) fn half_a_removal(id: At) -> LogEntry {
     LogEntry::new_membership(log_id(id), Membership::new(voters, members([ME, 2, 3])).unwrap())
 }
 
+/// The entry that finishes it without recording the removal, as a leader of 2e27b1b writes it.
+pub(super) fn unrecorded_removal(id: At) -> LogEntry {
+    let voters = vec![BTreeSet::from([ME, 2])];
+    LogEntry::new_membership(log_id(id), Membership::new(voters, members([ME, 2])).unwrap())
+}
+
 /// A log of these entries without content, after the one that founds the cluster.
 pub(super) fn log_of(ids: &[At]) -> Vec<LogEntry> {
     let blanks = ids.iter().map(|at| LogEntry::new_blank(log_id(*at)));
