@@ -12,7 +12,7 @@ mod swaps;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -143,11 +143,17 @@ struct LeaderHandle {
 struct ChangingQuorum {
     least: AtomicUsize,
     most: AtomicUsize,
+    /// The last change has failed, which followers may not have heard yet.
+    is_undone: AtomicBool,
 }
 
 impl ChangingQuorum {
     fn new(quorum: usize) -> Arc<ChangingQuorum> {
-        Arc::new(ChangingQuorum { least: AtomicUsize::new(quorum), most: AtomicUsize::new(quorum) })
+        Arc::new(ChangingQuorum {
+            least: AtomicUsize::new(quorum),
+            most: AtomicUsize::new(quorum),
+            is_undone: AtomicBool::new(false),
+        })
     }
 
     fn set(&self, least: usize, most: usize) {
@@ -948,6 +954,9 @@ impl Sim {
             Ok(Ok(())) => leader.write_quorum.set(quorum, quorum),
             Ok(Err(_)) => leader.write_quorum.set(before, before),
             Err(_) => return,
+        }
+        if quorum != before {
+            leader.write_quorum.is_undone.store(matches!(changed, Ok(Err(_))), Ordering::Relaxed);
         }
         self.network.count(if quorum < before { "quorum lowered" } else { "quorum raised" });
         // What the new W promises holds from the answer on.

@@ -1,5 +1,7 @@
 //! How many nodes the hand may take at once.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use futures::FutureExt;
 use quorate::address::PeerUrl;
@@ -10,14 +12,14 @@ use serde_json::{Value, json};
 use super::{LeaderHandle, Sim};
 
 impl Sim {
-    /// W of a whole cluster, or the smaller W of an earlier leader while a follower has not recorded that this one serves.
+    /// W of a whole cluster, or a smaller one that a follower still has on record: of an earlier leader, or of a failed change.
     /// Beyond that the next leader waits for an operator.
     pub(super) fn losable(&self, leader: &LeaderHandle) -> usize {
-        let inherited = leader.members.iter().filter_map(|url| self.inherited_quorum(leader, url));
-        inherited.fold(leader.write_quorum.least(), usize::min)
+        let outdated = leader.members.iter().filter_map(|url| self.outdated_quorum(leader, url));
+        outdated.fold(leader.write_quorum.least(), usize::min)
     }
 
-    fn inherited_quorum(&self, leader: &LeaderHandle, follower: &PeerUrl) -> Option<usize> {
+    fn outdated_quorum(&self, leader: &LeaderHandle, follower: &PeerUrl) -> Option<usize> {
         let ModeStatus::Leader { epoch, .. } = leader.quorum.status().mode else { panic!("asked a leader") };
         // A repeated request for a promise changes nothing, and its response has the recorded memberships.
         let request = Bytes::from(json!({"epoch": epoch, "leader": leader.url}).to_string());
@@ -27,7 +29,9 @@ impl Sim {
             return Some(self.inner.lock().smallest_quorum);
         };
         let reply: Value = serde_json::from_slice(&reply.expect("it follows this leader")).expect("JSON");
-        let (_own, earlier) = reply["complete"]["memberships"].as_array().expect("complete").split_last()?;
-        earlier.iter().map(|membership| membership["write_quorum"].as_u64().expect("a number") as usize).min()
+        let (own, earlier) = reply["complete"]["memberships"].as_array().expect("complete").split_last()?;
+        let undone = leader.write_quorum.is_undone.load(Ordering::Relaxed).then_some(own);
+        let quorum = |membership: &Value| membership["write_quorum"].as_u64().expect("a number") as usize;
+        earlier.iter().chain(undone).map(quorum).min()
     }
 }
