@@ -7,12 +7,9 @@ use crate::replication::quorum::leader::tests::{ack, incarnation, put, serving, 
 use crate::store::AgeReport;
 use crate::wire::{PromiseReply, Success};
 
-#[test]
-fn two_addresses_of_one_node_are_one_follower() {
-    let shared = serving(3, 2, 10);
-    shared.forget(&mut shared.core.lock(), 1);
-    let link = Link { shared: shared.clone(), index: 1 };
-    let reply = |n| PromiseReply {
+/// The promise of a blank follower without a disk, in its start `n`.
+fn promise(shared: &Shared, n: usize) -> PromiseReply {
+    PromiseReply {
         directory: None,
         ages: AgeReport::default(),
         status: Success::Success,
@@ -20,7 +17,15 @@ fn two_addresses_of_one_node_are_one_follower() {
         incarnation: incarnation(n),
         promised: shared.core.lock().epoch,
         complete: None,
-    };
+    }
+}
+
+#[test]
+fn two_addresses_of_one_node_are_one_follower() {
+    let shared = serving(3, 2, 10);
+    shared.forget(&mut shared.core.lock(), 1);
+    let link = Link { shared: shared.clone(), index: 1 };
+    let reply = |n| promise(&shared, n);
     // It is behind the first address already.
     link.promised(&reply(0));
     let problem = shared.core.lock().progress[1].problem().map(str::to_owned);
@@ -44,18 +49,10 @@ fn a_recovering_leader_uses_the_first_link_to_a_node_whichever_promise_comes_fir
             let shared = serving(3, 2, 10);
             shared.core.lock().phase = phase;
             (0..2).for_each(|link| shared.forget(&mut shared.core.lock(), link));
-            let promised = shared.core.lock().epoch;
             for index in order {
                 let (start, directory) = followers[index];
-                Link { shared: shared.clone(), index }.promised(&PromiseReply {
-                    directory,
-                    ages: AgeReport::default(),
-                    status: Success::Success,
-                    node_id: "f".into(),
-                    incarnation: incarnation(start),
-                    promised,
-                    complete: None,
-                });
+                let reply = PromiseReply { directory, ..promise(&shared, start) };
+                Link { shared: shared.clone(), index }.promised(&reply);
             }
             let core = shared.core.lock();
             let (used, unused) = (&core.progress[used], &core.progress[1 - used]);
@@ -73,16 +70,7 @@ fn a_promise_of_a_new_start_forgets_the_acknowledgements() {
     let link = Link { shared: shared.clone(), index: 1 };
     let (version, mut answer) = store(&shared, put("a", Some("1")));
     ack(&shared, 1, version);
-    let promised = shared.core.lock().epoch;
-    link.promised(&PromiseReply {
-        directory: None,
-        ages: AgeReport::default(),
-        status: Success::Success,
-        node_id: "f".into(),
-        incarnation: incarnation(9),
-        promised,
-        complete: None,
-    });
+    link.promised(&promise(&shared, 9));
     ack(&shared, 0, version);
     assert!(answer.try_recv().is_err(), "one copy is not two");
     ack(&shared, 2, version);
