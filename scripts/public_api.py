@@ -3,7 +3,8 @@
 
 Each line of that file is a fact that a user's program can rely on: a path with its signature, a trait
 implementation, the complete list of an enum's variants. The facts come from rustdoc's JSON output. New facts
-pass; a missing one fails, whatever the package version says.
+pass; a missing one fails, whatever the package version says. `--record` adds nothing about `#[doc(hidden)]` items,
+and keeps what is recorded of them already.
 
 The JSON format is unstable (this reads number 57). tests/public_api/test_check.py shows whether a new toolchain fits.
 """
@@ -22,6 +23,7 @@ from typing import Any
 Json = dict[str, Any]
 
 ROOT = Path(__file__).resolve().parent.parent
+ALL_FEATURES = " [all features]"
 # No program on stable Rust needs these.
 IGNORED_TRAITS = {"core::Drop", "core::Freeze", "core::UnsafeUnpin", "core::StructuralPartialEq", "core::TrivialClone"}
 
@@ -111,7 +113,8 @@ class Signatures:
 class Library:
     """The facts of one crate. A type is named by a public path, so moving it behind a re-export changes nothing."""
 
-    def __init__(self, crate: Json, released: set[str]) -> None:
+    def __init__(self, crate: Json, released: set[str], *, with_hidden: bool) -> None:
+        self.with_hidden = with_hidden
         self.items: dict[int, Json] = {item["id"]: item for item in crate["index"].values()}
         self.exports = list(self.exports_of(self.items[crate["root"]], ""))
         # Other crates move their types between private modules too.
@@ -130,12 +133,19 @@ class Library:
             names[item["id"]] = path
         self.render = Signatures(names)
 
+    def counts(self, item: Json) -> bool:
+        return self.with_hidden or {"other": "#[doc(hidden)]"} not in item["attrs"]
+
+    def counted(self, keys: list[int]) -> Iterator[Json]:
+        return filter(self.counts, (self.items[key] for key in keys))
+
     def exports_of(self, module: Json, prefix: str) -> Iterator[tuple[str, Json]]:
-        for key in module["inner"]["module"]["items"]:
-            item = self.items[key]
+        for item in self.counted(module["inner"]["module"]["items"]):
             name = item["name"]
             if use := item["inner"].get("use"):
                 name, item = use["name"], self.items.get(use["id"], item)
+                if not self.counts(item):
+                    continue
                 if use["is_glob"]:
                     yield from self.exports_of(item, prefix)
                     continue
@@ -153,8 +163,8 @@ class Library:
         return facts
 
     def members(self, path: str, keys: list[int]) -> Iterator[str]:
-        for key in keys:
-            yield from self.describe(f"{path}::{self.items[key]['name']}", self.items[key])
+        for item in self.counted(keys):
+            yield from self.describe(f"{path}::{item['name']}", item)
 
     def listed(self, keys: list[int]) -> str:
         return "{" + ", ".join(sorted(self.items[key]["name"] for key in keys)) + "}"
@@ -199,8 +209,8 @@ class Library:
                     yield f"{path}: is dyn compatible"
             case _:
                 raise ValueError(f"{path}: cannot describe a {kind}")
-        for key in inner.get("impls", []) + inner.get("implementations", []):
-            yield from self.implementation(path, self.items[key]["inner"]["impl"])
+        for block in self.counted(inner.get("impls", []) + inner.get("implementations", [])):
+            yield from self.implementation(path, block["inner"]["impl"])
 
     def fields(self, path: str, layout: Json | str, is_exhaustive: bool) -> Iterator[str]:
         shape, inner = tagged(layout)
@@ -253,9 +263,10 @@ def document(package: Path, *features: str) -> Json:
     return crate
 
 
-def facts_of(crates: tuple[Json, Json], released: set[str]) -> tuple[set[str], set[str]]:
-    """The facts with the default features, and with all features."""
-    return Library(crates[0], released).facts(), Library(crates[1], released).facts()
+def facts_of(crates: tuple[Json, Json], released: set[str], *, with_hidden: bool) -> tuple[set[str], set[str]]:
+    """The facts with the default features, and with all features, each of the latter marked."""
+    default, full = (Library(crate, released, with_hidden=with_hidden).facts() for crate in crates)
+    return default, {fact + ALL_FEATURES for fact in full}
 
 
 def main() -> int:
@@ -269,8 +280,8 @@ def main() -> int:
     if not released and not args.record:
         sys.exit(f"{args.snapshot} is empty")
     crates = document(args.package), document(args.package, "--all-features")
-    default, full = facts_of(crates, released)
-    broken = released - default - {f"{fact} [all features]" for fact in full}
+    default, full = facts_of(crates, released, with_hidden=True)
+    broken = released - default - full
     for fact in sorted(broken):
         print(f"no longer true: {fact}")
         for current in sorted(default - released):
@@ -278,8 +289,9 @@ def main() -> int:
                 print(f"           now: {current}")
     print(f"public api: {len(released) - len(broken)} facts hold, {len(broken)} broken")
     if args.record and not broken:
-        default, full = facts_of(crates, set())
-        facts = default | {f"{fact} [all features]" for fact in full - default}
+        hidden = released.difference(*facts_of(crates, released, with_hidden=False))
+        default, full = facts_of(crates, set(), with_hidden=False)
+        facts = hidden | default | {fact for fact in full if fact.removesuffix(ALL_FEATURES) not in default}
         args.snapshot.write_text("".join(f"{fact}\n" for fact in sorted(facts)))
     return 1 if broken else 0
 

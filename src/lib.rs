@@ -25,7 +25,8 @@
 //!
 //! `tests/architecture/layers.rs` holds the code to this drawing.
 //!
-//! An item is `pub(crate)` unless `main.rs`, the tests or the examples use it, so that the compiler sees what is dead.
+//! An item is `pub(crate)` unless users need it, so that the compiler sees what is dead. What only tests and tools need is
+//! `#[doc(hidden)]`.
 
 #![warn(clippy::missing_docs_in_private_items)]
 

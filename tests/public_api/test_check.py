@@ -49,6 +49,12 @@ COMPATIBLE = [
     ("pub fn stop", "pub use store::Key; pub fn start() {} pub const fn stop"),
     ('#[cfg(feature = "extra")]', ""),
 ]
+HIDDEN = """
+#[doc(hidden)] pub mod testing { pub struct Probe; }
+mod tools { #[doc(hidden)] pub struct Tool; }
+pub use tools::Tool;
+impl Limits { #[doc(hidden)] pub fn probe(&self) -> testing::Probe { testing::Probe } }
+"""
 
 
 class Check(unittest.TestCase):
@@ -83,6 +89,13 @@ class Check(unittest.TestCase):
             result = self.check(source, "0.2.0", *options)
             self.assertEqual(result.returncode, 0, result.stdout)
         self.assertIn("start: fn()", self.snapshot.read_text())
+
+    def test_hidden_items_are_not_recorded_and_recorded_ones_stay(self) -> None:
+        recorded = self.snapshot.read_text()
+        source = RELEASED.replace("pub fn stop", "#[doc(hidden)] pub fn stop") + HIDDEN
+        self.assertEqual(self.check(source, "0.2.0", "--record").returncode, 0)
+        self.assertEqual(self.snapshot.read_text(), recorded)
+        self.assertEqual(self.check(source.replace("fn stop", "fn halt"), "0.2.0").returncode, 1)
 
 
 if __name__ == "__main__":
