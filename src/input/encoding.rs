@@ -1,4 +1,4 @@
-//! Bytes to UTF-8, as their byte order mark says: Notepad and PowerShell write UTF-8 with a mark, and UTF-16.
+//! Bytes to UTF-8, as their byte order mark says: Notepad and PowerShell write UTF-8 with a mark, and UTF-16. Pure.
 //!
 //! Nothing is guessed or replaced. That rules out `encoding_rs_io`, which turns damaged input into U+FFFD.
 

@@ -1,4 +1,4 @@
-//! The spellings of booleans and quorums, and the quotes that files of variables leave around a value.
+//! The spellings of booleans and quorums, and the quotes that files of variables leave around a value. Pure.
 
 use std::fmt;
 use std::str::FromStr;

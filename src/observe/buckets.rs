@@ -1,4 +1,4 @@
-//! The histograms of `/metrics`. Each bound is twice the one before, so a quantile that is read from them is right within a factor of two.
+//! The histograms of `/metrics`. Each bound is twice the one before, so a quantile that is read from them is right within a factor of two. Pure.
 
 use std::time::Duration;
 

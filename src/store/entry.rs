@@ -1,4 +1,4 @@
-//! The entries of the store: keys, values as the raw JSON text the client sent, and versions.
+//! The entries of the store: keys, values as the raw JSON text the client sent, and versions. Pure.
 //!
 //! Knows nothing of replication: a version is a number that orders writes, whoever assigned it.
 

@@ -1,4 +1,4 @@
-//! The versioned map that every node keeps, in the order of its keys.
+//! The versioned map that every node keeps, in the order of its keys. Pure.
 //!
 //! # The problem
 //!

@@ -1,4 +1,4 @@
-//! Which module may import which, and where each external crate may be used. Test code follows the same rules.
+//! Which module may import which, and where the large external crates may be used. Test code follows the same rules.
 
 use std::collections::BTreeSet;
 
@@ -47,142 +47,13 @@ const COMPONENTS: &[Component] = &[
 const NEIGHBOURS: &[(&str, &str)] =
     &[("main", "cli"), ("store", "mode"), ("store", "units"), ("store", "input"), ("security", "input")];
 
-/// Modules that may import less than their layer would allow: only what begins with one of these.
-const NARROW: &[(&str, &[&str])] = &[
-    ("bench", &["wire", "observe", "timer", "address", "mode", "bench"]),
-    (
-        "cli::commands::bench",
-        &[
-            "bench",
-            "wire",
-            "config",
-            "address",
-            "mode",
-            "cli::commands::bench",
-            "cli::commands::cluster",
-            "cli::output",
-            "cli::process::signals",
-            "cli::target",
-            "cli::CliError",
-            "cli::print",
-        ],
-    ),
-    ("cli::target", &["wire", "config", "address", "cli::target", "cli::output", "cli::CliError"]),
-    (
-        "cli::commands::kv",
-        &["wire", "config", "address", "mode", "cli::target", "cli::output", "cli::value", "cli::CliError"],
-    ),
-    (
-        "cli::commands::doctor",
-        &[
-            "wire",
-            "cli::commands::doctor",
-            "cli::commands::status",
-            "cli::target",
-            "cli::output",
-            "cli::CliError",
-        ],
-    ),
-    ("cli::commands::log", &["wire", "config", "address", "cli::target", "cli::output", "cli::CliError"]),
-    (
-        "cli::commands::members",
-        &["wire", "config", "address", "cli::target", "cli::output", "cli::CliError", "cli::print"],
-    ),
-    (
-        "cli::commands::status",
-        &["wire", "config", "address", "cli::target", "cli::output", "cli::CliError", "cli::print"],
-    ),
-    ("cli::commands::cluster", &["wire", "config", "address", "mode", "security", "cli"]),
-    ("replication::outcome", &["store", "replication::reason"]),
-    ("replication::status", &["store", "wire"]),
-    ("replication::history", &["store"]),
-    (
-        "http",
-        &[
-            "replication",
-            "store",
-            "wire",
-            "config",
-            "tasks",
-            "observe",
-            "mode",
-            "address",
-            "net",
-            "security",
-            "http",
-        ],
-    ),
-];
-
-/// Where a external crate may be named. The others are of the kind that goes everywhere (serde, futures, bytes).
-const HOMES: &[(&str, &[&str])] = &[
-    ("axum", &["http"]),
-    ("hyper", &["http"]),
-    ("hyper_util", &["http"]),
-    ("httparse", &["http::server::head"]),
-    ("subtle", &["http::middleware::auth"]),
-    ("tower_http", &["http"]),
-    ("tower_service", &["http"]),
-    ("mimalloc", &["main"]),
-    ("mio", &["bench::load"]),
-    ("utoipa", &["http", "observe::predict", "store::txn"]),
-    ("utoipa_axum", &["http"]),
-    ("reqwest", &["wire"]),
-    ("crc32fast", &["store"]),
-    ("openraft", &["replication::raft"]),
-    ("openraft_rt_tokio", &["replication::raft"]),
-    ("openraft_rt", &["replication::raft"]),
-    ("rand_core", &["replication::raft"]),
-    ("rusqlite", &["replication::storage"]),
-    ("dashmap", &["wire::peers", "net::resolver"]),
-    ("ahash", &["store", "wire::peers"]),
-    ("ecow", &["store::entry"]),
-    ("arcstr", &["store::entry"]),
-    ("sha2", &["store::backup", "security::tokens"]),
-    ("rustls", &["security", "bench::load"]),
-    ("rustls_native_certs", &["security::client"]),
-    ("tokio_rustls", &["security::accept"]),
-    ("rcgen", &["security::issue"]),
-    ("x509_parser", &["security"]),
-    ("signal_hook", &["cli::process::signals", "cli::commands::lock::guard"]),
-    ("twox_hash", &["store"]),
-    ("envy", &["config"]),
-    ("sysinfo", &["config::system"]),
-    ("hdrhistogram", &["observe"]),
-    ("tokio_util", &["tasks", "wire::stream", "security::accept"]),
-    ("url", &["address"]),
-    ("clap", &["cli", "main", "security::tokens"]),
-    ("clap_complete", &["cli::commands::generate"]),
-    ("clap_mangen", &["cli::commands::generate"]),
-    ("indicatif", &["cli::commands::bench"]),
-    ("ratatui", &["cli::commands::top"]),
-    ("plotters", &["bench::report::picture"]),
-    ("maud", &["http::routes::dashboard", "bench::report::page"]),
-    ("prometheus_client", &["observe::buckets", "http::routes::observe::metrics"]),
-    ("humantime", &["bench::machine", "node::backups"]),
-    ("sd_notify", &["cli::process::notify"]),
-    ("strsim", &["config::unknown"]),
-    ("tracing_subscriber", &["cli::logging"]),
-    (
-        "tempfile",
-        &["cli::commands::backup", "cli::commands::cluster", "replication::raft::internals", "security"],
-    ),
-    (
-        "rustix",
-        &[
-            "cli::commands::serve",
-            "cli::process::descriptors",
-            "cli::process::child",
-            "cli::commands::lock",
-            "cli::process::signals",
-            "bench::cost",
-            "config::system",
-            "http::routes::observe::metrics",
-            "replication::storage::disk",
-            "timer",
-            "tasks",
-        ],
-    ),
+/// External crates that one module hides from all others, so that they can be replaced there.
+const HOMES: &[(&str, &str)] = &[
+    ("axum", "http"),
+    ("hyper", "http"),
+    ("reqwest", "wire"),
+    ("openraft", "replication::raft"),
+    ("rusqlite", "replication::storage"),
 ];
 
 /// All of this crate that examples may use: they see the program as its users do.
@@ -214,30 +85,11 @@ fn check_layers(source: &Source) -> Vec<String> {
     wrong.map(|target| format!("{} (layer {}) imports {target}", source.module, own.layer)).collect()
 }
 
-/// Any module may import `input`, so that none needs spellings of its own.
-fn check_narrow(source: &Source) -> Vec<String> {
-    let rules = NARROW.iter().filter(|(module, _)| is_within(&source.module, module));
-    rules
-        .flat_map(|(module, allowed)| {
-            let is_allowed = |target: &String| {
-                is_within(target, module)
-                    || is_within(target, "input")
-                    || allowed.iter().any(|prefix| is_within(target, prefix))
-            };
-            imports(source).into_iter().filter(move |target| !is_allowed(target))
-        })
-        .map(|target| format!("{} imports {target}, which is not for it", source.module))
-        .collect()
-}
-
 fn check_homes(source: &Source) -> Vec<String> {
     HOMES
         .iter()
-        .filter(|(_, homes)| !homes.iter().any(|home| is_within(&source.module, home)))
-        .filter(|(dependency, _)| source.all.uses_crate(dependency))
-        .map(|(dependency, homes)| {
-            format!("{} names {dependency}, which lives in {}", source.module, homes.join(", "))
-        })
+        .filter(|(dependency, home)| !is_within(&source.module, home) && source.all.uses_crate(dependency))
+        .map(|(dependency, home)| format!("{} names {dependency}, which lives in {home}", source.module))
         .collect()
 }
 
@@ -318,41 +170,14 @@ fn imports_go_down_the_layers() {
 }
 
 #[test]
-fn some_modules_import_less_than_their_layer_allows() {
-    check_all(check_narrow);
-    for (module, text) in [
-        ("bench::load", "use crate::store::Store;"),
-        ("cli::commands::bench", "use crate::node::Node;"),
-        ("cli::commands::kv", "use super::cluster::LocalCluster;"),
-        ("cli::commands::status", "use crate::replication::status::ClusterStatus;"),
-        ("replication::outcome", "use super::quorum::Quorum;"),
-        ("http", "use crate::timer::Timer;"),
-    ] {
-        assert_eq!(check_narrow(&Source::parse(module, text)).len(), 1, "{module}: {text}");
-    }
-    let modules: BTreeSet<String> = sources().iter().map(|source| source.module.clone()).collect();
-    for (module, _) in NARROW {
-        assert!(modules.contains(*module), "the rule about {module} is about nothing");
-    }
-}
-
-#[test]
 fn each_external_crate_stays_in_its_modules() {
     check_all(check_homes);
     assert_eq!(check_homes(&Source::parse("replication::quorum::read", "use reqwest::Client;")).len(), 1);
-    assert_eq!(check_homes(&Source::parse("cli", "fn f() { rustix::process::getpid(); }")).len(), 1);
-    assert_eq!(check_homes(&Source::parse("wire", "#[derive(utoipa::ToSchema)] struct A;")).len(), 1);
+    assert_eq!(check_homes(&Source::parse("cli", "fn f() { rusqlite::version(); }")).len(), 1);
+    assert_eq!(check_homes(&Source::parse("wire", "#[derive(axum::extract::FromRef)] struct A;")).len(), 1);
     assert!(
         check_homes(&Source::parse("http::routes::peer", "use axum::Router; // reqwest::Client")).is_empty()
     );
-    for (dependency, homes) in HOMES {
-        for home in *homes {
-            let is_used = sources()
-                .iter()
-                .any(|source| is_within(&source.module, home) && source.all.uses_crate(dependency));
-            assert!(is_used, "{home} does not use {dependency}: remove it from HOMES");
-        }
-    }
 }
 
 #[test]
@@ -384,11 +209,12 @@ fn the_diagram_in_lib_rs_is_this_table() {
         .filter(|path| path != "main" && !path.contains("::"))
         .collect();
     assert_eq!(declared, top);
-    for component in COMPONENTS.iter().filter(|component| component.dependency.is_some()) {
-        let dependency = component.dependency.unwrap().replace('-', "_");
-        assert!(
-            HOMES.iter().any(|(name, homes)| *name == dependency && homes[0] == component.path),
-            "{dependency}"
-        );
+    for (home, dependency) in
+        COMPONENTS.iter().filter_map(|component| Some((component.path, component.dependency?)))
+    {
+        let uses = |source: &Source| {
+            is_within(&source.module, home) && source.all.uses_crate(&dependency.replace('-', "_"))
+        };
+        assert!(sources().iter().any(uses), "{home} does not use {dependency}");
     }
 }

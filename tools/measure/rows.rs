@@ -1,4 +1,4 @@
-//! What is measured: rows of work, and the systems that run each. Tables of data, and pure.
+//! What is measured: rows of work, and the systems that run each. Tables of data, and pure. Pure.
 //!
 //! Owns the lists [`compare`], [`growth`] and [`raft`]. Refuses to know how anything is measured.
 

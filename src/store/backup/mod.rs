@@ -1,4 +1,4 @@
-//! A backup: one state of a store, at one version, as lines of JSON. Bytes in, bytes out; [`verify`] and [`load`] open files.
+//! A backup: one state of a store, at one version, as lines of JSON. Bytes in, bytes out; [`verify`] and [`load`] open files. Pure.
 //!
 //! ```text
 //! {"backup":1,"mode":"raft","cluster_id":"…","version":7,"node_id":"n1","created_unix_ms":…,"program":"0.1.0"}   the head

@@ -1,4 +1,4 @@
-//! Writing a backup: entries into lines, and a view into chunks of them.
+//! Writing a backup: entries into lines, and a view into chunks of them. Pure.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The types that openraft works with: members, commands, and the outcomes of operations.
+//! The types that openraft works with: members, commands, and the outcomes of operations. Pure.
 //!
 //! Owns the types that openraft is configured with ([`Types`]) and their JSON. A command is a list of proposals, so that many
 //! requests of clients become one entry of the log; its JSON is written once and shared by the log, the links to all

@@ -1,4 +1,4 @@
-//! The requests of clients to the log, and their JSON.
+//! The requests of clients to the log, and their JSON. Pure.
 
 use std::sync::Arc;
 
