@@ -5,8 +5,6 @@
 FROM rust:1.95-slim-bookworm AS build
 LABEL org.opencontainers.image.title=quorate
 WORKDIR /build
-# Backtraces name functions without it, and the binary is a quarter of the size.
-ENV CARGO_PROFILE_RELEASE_DEBUG=none
 # The dependencies first, under an empty program: this layer is made anew only when the manifest or the lock changes.
 COPY Cargo.toml Cargo.lock ./
 # Cargo reads the manifest of every workspace member, even of those that it does not build.

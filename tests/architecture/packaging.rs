@@ -31,7 +31,7 @@ fn check_environment(file: &str, known: &[&str]) -> Vec<String> {
 fn containers_are_given_settings_that_there_are() {
     let mut known: Vec<&str> = SETTINGS.iter().map(|setting| setting.name).collect();
     assert_eq!(check_environment(&read("docker-compose.yml"), &known), Vec::<String>::new());
-    known.extend(["QUORATE_URL", "CARGO_PROFILE_RELEASE_DEBUG"]);
+    known.push("QUORATE_URL");
     assert_eq!(check_environment(&read("Dockerfile"), &known), Vec::<String>::new());
 
     assert!(check_environment("ENV HOST=a PORT=1\n# NO: x", &known).is_empty());
