@@ -15,8 +15,8 @@
 # its own network, mount and PID namespaces: it reaches no other host, and however it ends, it leaves no device or process.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=scripts/parts.sh
-. scripts/parts.sh
+# shellcheck source=scripts/lib/parts.sh
+. scripts/lib/parts.sh
 
 PATH=$PATH:/usr/sbin
 need ip iproute2

@@ -2,7 +2,7 @@
 # Brings the composed cluster up for real and hurts it: builds the image, writes and reads with curl, kills a follower,
 # cuts one off from the network and joins it again, restarts and kills the leader, changes the quorum. Meanwhile writers
 # write and delete, and keep an account of every answer. At the end all six nodes must be equal, with every acknowledged
-# write and none that was refused. Then a secured cluster (scripts/docker_test_tls.sh), and the five members of raft mode (scripts/docker_test_raft.sh).
+# write and none that was refused. Then a secured cluster (scripts/docker_test/tls.sh), and the five members of raft mode (scripts/docker_test/raft.sh).
 # It is a shell script because half of its work is creating, breaking and removing containers.
 #
 #   scripts/docker_test.sh             both clusters
@@ -40,8 +40,8 @@ export LEADER_PORT=${ports[0]} FOLLOWER1_PORT=${ports[1]} FOLLOWER2_PORT=${ports
 export FOLLOWER4_PORT=${ports[4]} FOLLOWER5_PORT=${ports[5]} ALLOW_FAULTS=1
 unset WRITE_QUORUM DURABILITY CLUSTER_TOKEN MIN_DELAY MAX_DELAY
 
-# shellcheck source=scripts/account.sh
-. scripts/account.sh
+# shellcheck source=scripts/docker_test/account.sh
+. scripts/docker_test/account.sh
 
 # ---- leaving nothing behind -------------------------------------------------------------------------------------------
 
@@ -84,12 +84,12 @@ clean_up() {
   if [ "$status" -ne 0 ] && [ "$status" -lt 128 ] && [ -s "$log" ]; then
     echo "--- the last of the log" >&2
     tail -n 40 "$log" >&2
-    scripts/compose.sh logs --tail=30 2>&1 | tail -n 120 >&2
+    scripts/lib/compose.sh logs --tail=30 2>&1 | tail -n 120 >&2
   fi
   wait
   {
     if [ -n "${secured:-}" ]; then "${secured[@]}" down --volumes --remove-orphans --timeout 5; fi
-    scripts/compose.sh down --volumes --remove-orphans --timeout 5
+    scripts/lib/compose.sh down --volumes --remove-orphans --timeout 5
     left=$(made)
     # Without pruning, which would take layers of the user's build cache as well. Each is in the way of the one below.
     docker image rm --no-prune "$image" "$build_image"
@@ -273,18 +273,18 @@ done
 ok "the image is built, has $((bytes / 1000000)) MB, and nothing of this machine's settings"
 
 if [ "$only" = tls ]; then
-  # shellcheck source=scripts/docker_test_tls.sh
-  . scripts/docker_test_tls.sh
+  # shellcheck source=scripts/docker_test/tls.sh
+  . scripts/docker_test/tls.sh
   exit 0
 elif [ "$only" = raft ]; then
-  # shellcheck source=scripts/docker_test_raft.sh
-  . scripts/docker_test_raft.sh
+  # shellcheck source=scripts/docker_test/raft.sh
+  . scripts/docker_test/raft.sh
   exit 0
 fi
 
 # ---- a cluster as it should be ----------------------------------------------------------------------------------------
 
-run scripts/compose.sh up --no-build --detach || fail "the cluster did not come up"
+run scripts/lib/compose.sh up --no-build --detach || fail "the cluster did not come up"
 for node in "${nodes[@]}"; do until_true 60 "$node to be healthy" is_healthy "$node"; done
 ok "all six are healthy"
 until_true 30 "the leader to be ready" is_ready leader
@@ -350,7 +350,7 @@ ok "nodes that are told to stop do so by themselves, in time"
 # ---- another quorum ---------------------------------------------------------------------------------------------------
 
 containers >"$work/containers_before"
-WRITE_QUORUM=5 run scripts/compose.sh up --detach || fail "the quorum was not changed"
+WRITE_QUORUM=5 run scripts/lib/compose.sh up --detach || fail "the quorum was not changed"
 export WRITE_QUORUM=5
 containers >"$work/containers_after"
 changed=$(comm -13 <(sort "$work/containers_before") <(sort "$work/containers_after") | cut -d ' ' -f 1 | xargs)
@@ -385,10 +385,10 @@ kept_after() {
 }
 until_true 30 "all six to be equal before a restart" are_equal
 cp "$work/data.leader" "$work/data.before"
-run scripts/compose.sh restart || fail "the cluster was not restarted"
+run scripts/lib/compose.sh restart || fail "the cluster was not restarted"
 kept_after "restart"
-run scripts/compose.sh down || fail "the cluster did not go down"
-run scripts/compose.sh up --no-build --detach || fail "the cluster did not come up again"
+run scripts/lib/compose.sh down || fail "the cluster did not go down"
+run scripts/lib/compose.sh up --no-build --detach || fail "the cluster did not come up again"
 kept_after "down and up"
 
 # ---- the measurement --------------------------------------------------------------------------------------------------
@@ -400,15 +400,15 @@ is_measured() {
 run scripts/quorum_latency.sh "$work/there" --writes 200 --warmup 20 || fail "the composed cluster was not measured"
 is_measured "$work/there" || fail "not all five quorums were measured"
 [ -n "$(container leader)" ] || fail "the measurement has taken the cluster down"
-run scripts/compose.sh down --volumes || fail "the cluster did not go down"
+run scripts/lib/compose.sh down --volumes || fail "the cluster did not go down"
 run scripts/quorum_latency.sh "$work/own" --writes 200 --warmup 20 || fail "no cluster was started and measured"
 is_measured "$work/own" || fail "not all five quorums were measured"
 [ -z "$(container leader)" ] || fail "the measurement has left its cluster behind"
-run scripts/compose.sh down --volumes || fail "the volumes were not removed"
+run scripts/lib/compose.sh down --volumes || fail "the volumes were not removed"
 ok "quorum_latency.sh measures a cluster that is there, and one that it starts and takes down"
 
-# shellcheck source=scripts/docker_test_tls.sh
-. scripts/docker_test_tls.sh
+# shellcheck source=scripts/docker_test/tls.sh
+. scripts/docker_test/tls.sh
 
-# shellcheck source=scripts/docker_test_raft.sh
-. scripts/docker_test_raft.sh
+# shellcheck source=scripts/docker_test/raft.sh
+. scripts/docker_test/raft.sh

@@ -3,8 +3,8 @@
 # Installs pinned tools into the target directory: biome with micromamba, the others with pip.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=scripts/parts.sh
-. scripts/parts.sh
+# shellcheck source=scripts/lib/parts.sh
+. scripts/lib/parts.sh
 
 # select_files PATHSPEC…: sets `files` to the matching files, committed or not, that are not exempt.
 select_files() {
@@ -18,7 +18,7 @@ select_files() {
 
 part_shell() {
   need shellcheck
-  shellcheck .ci/run scripts/*.sh contrib/debian/postinst contrib/debian/postrm tests/package/*.sh
+  shellcheck .ci/run scripts/*.sh scripts/*/*.sh contrib/debian/postinst contrib/debian/postrm tests/package/*.sh
 }
 
 part_spelling() {

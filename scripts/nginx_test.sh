@@ -2,8 +2,8 @@
 # Tests clusters behind Debian's nginx: with its defaults, and with the files in contrib/nginx. Installs nginx if it is missing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=scripts/parts.sh
-. scripts/parts.sh
+# shellcheck source=scripts/lib/parts.sh
+. scripts/lib/parts.sh
 
 PATH=$PATH:/usr/sbin
 need nginx

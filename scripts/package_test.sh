@@ -8,8 +8,8 @@
 # Needs a local Docker engine. It removes the containers, the network and the image that it makes.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=scripts/parts.sh
-. scripts/parts.sh
+# shellcheck source=scripts/lib/parts.sh
+. scripts/lib/parts.sh
 
 dist=$target/dist
 name=quorate-package-test-$$

@@ -8,7 +8,7 @@
 # Either way its volumes keep the keys that were written. Exit code 1 if a follower ends up different from the leader.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/..")
-compose=$root/scripts/compose.sh
+compose=$root/scripts/lib/compose.sh
 
 folder=${1:-$root/target/quorum_latency}
 shift || true

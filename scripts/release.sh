@@ -8,8 +8,8 @@
 set -euo pipefail
 binary=${QUORATE_BIN:+$(realpath "$QUORATE_BIN")}
 cd "$(dirname "$0")/.."
-# shellcheck source=scripts/parts.sh
-. scripts/parts.sh
+# shellcheck source=scripts/lib/parts.sh
+. scripts/lib/parts.sh
 umask 022
 
 cargo_deb_version=3.8.0

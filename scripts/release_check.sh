@@ -8,8 +8,8 @@
 # The parts prometheus, openapi, measure, package and cluster_soak test QUORATE_BIN if it is set, and a release build otherwise.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=scripts/parts.sh
-. scripts/parts.sh
+# shellcheck source=scripts/lib/parts.sh
+. scripts/lib/parts.sh
 
 need_program() {
   if [ -n "${QUORATE_BIN:-}" ]; then return; fi

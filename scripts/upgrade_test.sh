@@ -12,11 +12,12 @@ export RELEASED_BINARIES
 sources="$(mktemp -d)"
 trap 'rm -rf "$sources"' EXIT
 
-for commit in 3ea0dad 2e27b1b; do
+for commit in 3ea0dad 2e27b1b 238556a; do
   if [ -x "$RELEASED_BINARIES/quorate-$commit" ]; then continue; fi
   # With the time of its commit, a file would look older than the build of the release before.
   git archive --prefix="$commit/" "$commit" | tar --extract --touch --directory "$sources"
-  cargo build --locked --bin quorate --manifest-path "$sources/$commit/Cargo.toml" --target-dir "$RELEASED_BINARIES/build"
+  cargo build --locked --bin quorate --manifest-path "$sources/$commit/Cargo.toml" --target-dir "$RELEASED_BINARIES/build" \
+    --config profile.dev.package.quorate.opt-level=0
   cp "$RELEASED_BINARIES/build/debug/quorate" "$RELEASED_BINARIES/quorate-$commit"
 done
 

@@ -3,7 +3,7 @@
 # shellcheck disable=SC2154
 # The part of docker_test.sh about docker-compose.tls.yml, with the commands of docs/security.md.
 
-secured=(scripts/compose.sh --file "$PWD/docker-compose.tls.yml")
+secured=(scripts/lib/compose.sh --file "$PWD/docker-compose.tls.yml")
 ask_tls() { curl --silent --max-time 5 --cacert "$work/ca.pem" "$@"; }
 leader_tls=https://127.0.0.1:$LEADER_PORT
 

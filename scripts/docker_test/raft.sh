@@ -61,7 +61,7 @@ refused_at() {
 
 up() {
   local member
-  run scripts/compose.sh up --no-build --detach || fail "the members did not come up"
+  run scripts/lib/compose.sh up --no-build --detach || fail "the members did not come up"
   for member in "${members[@]}"; do until_true 90 "$member to be healthy" is_healthy "$member"; done
   until_true 90 "all five to know one leader" agree "${members[@]}"
 }
@@ -124,7 +124,7 @@ survivor=$(others "$leader" | sed -n 1p)
 docker kill "$(container "$leader")" >/dev/null
 publish "$survivor"
 until_true 90 "$survivor to take writes without the leader" written_at "$survivor"
-run scripts/compose.sh up --no-build --detach || fail "the members did not come up again"
+run scripts/lib/compose.sh up --no-build --detach || fail "the members did not come up again"
 until_true 90 "all five to know one leader" agree "${members[@]}"
 publish n0
 writes_continue "after the leader was killed and started"
@@ -140,13 +140,13 @@ complaints=$(judge "$work/data" "$work"/account.[0-9])
 [ -z "$complaints" ] || fail "$complaints"
 ok "of $(count acked) acknowledged writes none is lost; $(count unknown) were unknown, $(count refused) refused"
 
-run scripts/compose.sh down || fail "the members did not go down"
+run scripts/lib/compose.sh down || fail "the members did not go down"
 up
 until_true 90 "all five to be equal" members_are_equal
 cmp "$work/data.before" "$work/data.n0" || fail "down and up has changed the data"
 ok "down and up keeps the data"
 
-run scripts/compose.sh down || fail "the members did not go down"
+run scripts/lib/compose.sh down || fail "the members did not go down"
 export MEMBER_PORT=5001
 up
 until_true 90 "all five to be equal" members_are_equal

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # `docker compose` or `docker-compose`, whichever is installed, on this repository's docker-compose.yml:
-# scripts/compose.sh up --build --detach. COMPOSE=docker-compose insists on that one, and
+# scripts/lib/compose.sh up --build --detach. COMPOSE=docker-compose insists on that one, and
 # QUORATE_COMPOSE=docker-compose.raft.yml takes the cluster of raft mode.
 set -euo pipefail
-file=$(realpath "$(dirname "$0")/../${QUORATE_COMPOSE:-docker-compose.yml}")
+file=$(realpath "$(dirname "$0")/../../${QUORATE_COMPOSE:-docker-compose.yml}")
 
 if [ -z "${COMPOSE:-}" ]; then
   if docker compose version >/dev/null 2>&1; then
