@@ -8,31 +8,9 @@ use std::sync::mpsc::channel;
 
 use serde_json::Value;
 
-use crate::cli::{Cluster, exit_code, pid_of, quorate, run, text_of, wait_until};
-
-/// A folder of the test's own, removed when it ends.
-struct Folder(std::path::PathBuf);
-
-impl Folder {
-    fn new() -> Folder {
-        let name = format!("quorate-commands-{}-{:x}", std::process::id(), fastrand::u64(..));
-        let path = std::env::temp_dir().join(name);
-        std::fs::create_dir(&path).unwrap();
-        Folder(path)
-    }
-
-    fn file(&self, name: &str, content: &[u8]) -> String {
-        let path = self.0.join(name);
-        std::fs::write(&path, content).unwrap();
-        path.to_string_lossy().into_owned()
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
+use crate::support::command::{exit_code, pid_of, quorate, run, text_of, wait_until};
+use crate::support::files::Folder;
+use crate::support::local::LocalCluster;
 
 /// Runs a command with this on its standard input.
 fn run_with_input(args: &[&str], url: &str, input: &[u8]) -> (i32, String, String) {
@@ -120,11 +98,11 @@ fn fails(answer: (i32, String, String), code: i32, part: &str) {
 
 #[test]
 fn values_come_from_the_argument_standard_input_or_a_file() {
-    let cluster = Cluster::start(&["--followers", "1"]);
+    let cluster = LocalCluster::start(&["--followers", "1"]);
     let url = cluster.nodes[0].1.clone();
     let folder = Folder::new();
-    let json = folder.file("value.json", b"{\n  \"b\": 1.0,\n  \"a\": []\n}\n");
-    let text = folder.file("value.txt", b"line 1\nline \"2\"\n");
+    let json = folder.put("value.json", b"{\n  \"b\": 1.0,\n  \"a\": []\n}\n");
+    let text = folder.put("value.txt", b"line 1\nline \"2\"\n");
     let (json, text) = (format!("@{json}"), format!("@{text}"));
     for (args, input, stored) in [
         (&["hello", "--text"][..], "", r#""hello""#),
@@ -149,7 +127,7 @@ fn values_come_from_the_argument_standard_input_or_a_file() {
 
     // What cannot be a value is a usage error, and nothing is stored.
     let before = ok(cluster.ask(0, &["get", "k", "--json"]));
-    let binary = format!("@{}", folder.file("binary", b"\xff\xfd"));
+    let binary = format!("@{}", folder.put("binary", b"\xff\xfd"));
     for (args, input, part) in [
         (&["hello"][..], "", "--text"),
         (&["-"], "", "--text"),
@@ -177,7 +155,7 @@ fn values_come_from_the_argument_standard_input_or_a_file() {
 
     // A transaction is an argument, a file by its name, or on standard input.
     let write = |key: &str| format!(r#"{{"then":[{{"op":"write","key":"{key}","value":1}}]}}"#);
-    let file = folder.file("transaction.json", write("of-file").as_bytes());
+    let file = folder.put("transaction.json", write("of-file").as_bytes());
     for (argument, input, key) in [
         (&*write("of-argument"), "", "of-argument"),
         (&file, "", "of-file"),
@@ -192,7 +170,7 @@ fn values_come_from_the_argument_standard_input_or_a_file() {
 
 #[test]
 fn each_exit_code_stands_for_its_situation() {
-    let cluster = Cluster::start(&["--followers", "2"]);
+    let cluster = LocalCluster::start(&["--followers", "2"]);
     let not_sent = dead_url();
     // 2, 3, 4 and 5 as a healthy cluster answers.
     ok(cluster.ask(0, &["put", "k", "1"]));
@@ -261,7 +239,7 @@ fn each_exit_code_stands_for_its_situation() {
 /// Shows G8.
 #[test]
 fn the_next_url_is_tried_only_if_nothing_was_stored() {
-    let cluster = Cluster::start(&["--followers", "1"]);
+    let cluster = LocalCluster::start(&["--followers", "1"]);
     let (leader, follower, dead) = (&cluster.nodes[0].1, &cluster.nodes[1].1, &dead_url());
     let put = |urls: &[&String]| {
         let urls: Vec<&str> = urls.iter().map(|url| url.as_str()).collect();
@@ -294,7 +272,7 @@ fn the_next_url_is_tried_only_if_nothing_was_stored() {
 
 #[test]
 fn a_listing_says_when_it_was_cut_and_goes_on_after_a_key() {
-    let cluster = Cluster::start(&["--followers", "1"]);
+    let cluster = LocalCluster::start(&["--followers", "1"]);
     let keys = ["a", "b c", "it's", "x\u{1b}[2Jy", "z"];
     for key in keys {
         ok(cluster.ask(0, &["put", key, "{\n \"n\": 1}"]));
@@ -334,7 +312,7 @@ fn shell_words(words: &str) -> Vec<String> {
 
 #[test]
 fn a_closed_pipe_is_no_error_and_a_full_disk_is() {
-    let cluster = Cluster::start(&["--followers", "1"]);
+    let cluster = LocalCluster::start(&["--followers", "1"]);
     // More than a page of `data`, which no pipe takes at once.
     let body = "x".repeat(100);
     let value = format!("\"{body}\"");
@@ -420,8 +398,8 @@ impl Drop for Newcomer {
 #[test]
 fn members_and_transfer_commands_change_the_cluster() {
     let folder = Folder::new();
-    let data = |name: &str| folder.0.join(name).to_string_lossy().into_owned();
-    let cluster = Cluster::start(&["--mode", "raft", "--nodes", "3", "--data", &data("cluster")]);
+    let data = |name: &str| folder.path().join(name).to_string_lossy().into_owned();
+    let cluster = LocalCluster::start(&["--mode", "raft", "--nodes", "3", "--data", &data("cluster")]);
     let env = |nth: usize| [("QUORATE_URL", &*cluster.nodes[nth].1), ("CLUSTER_TOKEN", &*cluster.token)];
     let leader = || {
         let (_, stdout, _) = run(&["members"], &env(0));
@@ -485,8 +463,8 @@ fn members_and_transfer_commands_change_the_cluster() {
 #[test]
 fn get_is_linearizable_on_request_and_log_shows_all() {
     let folder = Folder::new();
-    let data = folder.0.join("cluster").to_string_lossy().into_owned();
-    let cluster = Cluster::start(&["--mode", "raft", "--nodes", "3", "--data", &data]);
+    let data = folder.path().join("cluster").to_string_lossy().into_owned();
+    let cluster = LocalCluster::start(&["--mode", "raft", "--nodes", "3", "--data", &data]);
     ok(cluster.ask(0, &["put", "k", "{\n\"n\": 1}"]));
     for nth in 0..3 {
         let (code, stdout, stderr) = cluster.ask(nth, &["get", "k", "--linearizable", "--timeout", "5s"]);
@@ -539,7 +517,7 @@ fn get_is_linearizable_on_request_and_log_shows_all() {
 
 #[test]
 fn every_node_shows_the_leader_s_log_in_quorum_mode() {
-    let cluster = Cluster::start(&["--followers", "1"]);
+    let cluster = LocalCluster::start(&["--followers", "1"]);
     ok(cluster.ask(0, &["put", "a\u{7}", "null"]));
     ok(cluster.ask(0, &["delete", "a\u{7}"]));
     let log = ok(cluster.ask(0, &["log"]));
@@ -581,9 +559,9 @@ fn help_completions_and_manual_pages_are_complete() {
     let page = ok(run(&["man", "put"], &[]));
     assert!(page.contains("quorate\\-put") && page.contains("text"), "{page}");
     let folder = Folder::new();
-    ok(run(&["man", "--dir", &folder.0.to_string_lossy()], &[]));
+    ok(run(&["man", "--dir", &folder.path().to_string_lossy()], &[]));
     for page in ["quorate.1", "quorate-get.1", "quorate-members.1"] {
-        assert!(folder.0.join(page).exists(), "{page}");
+        assert!(folder.path().join(page).exists(), "{page}");
     }
     fails(run(&["man", "--dir", "/no/such/folder"], &[]), 1, "/no/such/folder");
     fails(run(&["man", "dance"], &[]), 2, "dance");

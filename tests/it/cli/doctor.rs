@@ -6,10 +6,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::run;
-use crate::features::raft::Members;
 use crate::features::state_hash::write_with_fault;
+use crate::support::command::run;
 use crate::support::forgetful_disk::ForgetfulDisk;
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
 use crate::support::proxy::Proxies;
 use crate::support::slow_links::SlowLink;
@@ -71,10 +71,6 @@ impl Doctor {
             Err(stdout)
         })
     }
-}
-
-fn write(node: &Process, key: &str, bytes: usize) -> u16 {
-    node.post("/write", &json!({"key": key, "value": "x".repeat(bytes)})).unwrap().status
 }
 
 /// A directory whose syncs and free space do not depend on the machine's disk.
@@ -268,9 +264,10 @@ fn a_full_store_a_differing_replica_and_a_failing_backup_are_bad() {
     std::fs::rename(&backups, directory.path().join("moved")).unwrap();
     std::fs::write(&backups, "no directory").unwrap();
     write_with_fault(&cluster, &[2], json!({"key": "balance", "value": 9000}));
-    (0..54).for_each(|nth| assert_eq!(write(leader, &format!("k{nth}"), 16_000), 200));
+    (0..54)
+        .for_each(|nth| assert_eq!(leader.try_write("", &format!("k{nth}"), "x".repeat(16_000)).status, 200));
     doctor.finds(&[("store", "warn", "MAX_STORE_BYTES")]);
-    assert!((54..99).any(|nth| write(leader, &format!("k{nth}"), 16_000) == 507));
+    assert!((54..99).any(|nth| leader.try_write("", &format!("k{nth}"), "x".repeat(16_000)).status == 507));
     let faulty = format!("{}: its data differs", cluster.nodes[2].health()["node_id"].as_str().unwrap());
     doctor.finds(&[
         ("store", "bad", ""),

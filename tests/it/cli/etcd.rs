@@ -1,8 +1,8 @@
 //! What users of etcdctl expect: `delete --prefix`, `data --keys-only` with guarantees, `watch --initial` and `lease`.
 
 use super::watchers::Watcher;
-use super::{quorate, run};
-use crate::features::raft::Members;
+use crate::support::command::{quorate, run};
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
 
 fn printed(url: &str, args: &[&str]) -> String {

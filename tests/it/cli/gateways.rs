@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use super::watchers::Watcher;
-use super::{exit_code, quorate, run, wait_until};
-use crate::features::raft::Members;
+use crate::support::command::{exit_code, quorate, run, wait_until};
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, TOKEN};
 
 const PREFIX: &str = "/kv-store";
@@ -248,6 +248,7 @@ fn top_passes_over_gateways() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "full-tests"), ignore = "needs jq: run scripts/test_full.sh")]
 fn the_client_for_a_shell_passes_over_gateways() {
     let cluster = Cluster::start(1, 1, &[]);
     let leader = &cluster.nodes[0];

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::cli::{exit_code, pid_of, quorate, text_of, wait_until};
-use crate::features::raft::Members;
+use crate::support::command::{exit_code, pid_of, quorate, text_of, wait_until};
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
 
 /// A file to which commands append a line when they begin and when they end: `+token`, `-token`.
@@ -181,6 +181,7 @@ fn a_command_never_goes_on_without_its_lock() {
 /// Keeps out: the shell of a command ended at a signal, the lock was given back, and what the shell had started went on.
 /// Shows G16.
 #[test]
+#[cfg_attr(not(feature = "full-tests"), ignore = "needs util-linux: run scripts/test_full.sh")]
 fn a_command_ends_with_all_that_it_has_started() {
     let cluster = Cluster::start(2, 1, &[]);
     let journal = Journal::new();

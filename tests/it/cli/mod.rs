@@ -16,72 +16,13 @@ pub(crate) mod watchers;
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
-use std::process::{Child, Command, Output, Stdio};
-use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
+use std::process::{Output, Stdio};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Signal, kill_process};
 
+use crate::support::command::{DEADLINE, exit_code, pid_of, quorate, run, wait_until};
+use crate::support::local::LocalCluster;
 use crate::support::processes::Client;
-
-/// Long enough for a loaded machine, short enough to notice a hang.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
-
-/// The binary with an environment of its own: nothing of the test's shell gets in.
-pub(crate) fn quorate(args: &[&str], env: &[(&str, &str)]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    command.args(args).env_clear().envs(env.iter().copied()).stdin(Stdio::null());
-    command
-}
-
-/// Runs it to its end.
-pub(crate) fn run(args: &[&str], env: &[(&str, &str)]) -> (i32, String, String) {
-    let mut child =
-        quorate(args, env).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the binary starts");
-    let (mut stdout, mut stderr) = (child.stdout.take().unwrap(), child.stderr.take().unwrap());
-    let out = std::thread::spawn(move || text_of(&mut stdout));
-    let err = std::thread::spawn(move || text_of(&mut stderr));
-    let code = exit_code(&mut child);
-    (code, out.join().unwrap(), err.join().unwrap())
-}
-
-pub(crate) fn text_of(stream: &mut impl Read) -> String {
-    let mut bytes = Vec::new();
-    let _ = stream.read_to_end(&mut bytes);
-    String::from_utf8_lossy(&bytes).into_owned()
-}
-
-/// Waits for the end of a child; kills it and fails when it does not come.
-pub(crate) fn exit_code(child: &mut Child) -> i32 {
-    let mut status = None;
-    let ended = wait_until(|| {
-        status = child.try_wait().unwrap();
-        status.is_some()
-    });
-    if !ended {
-        let _ = child.kill();
-        let _ = child.wait();
-        panic!("the command did not end within {DEADLINE:?}");
-    }
-    status.and_then(|status| status.code()).unwrap_or(-1)
-}
-
-pub(crate) fn wait_until(mut condition: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        if condition() {
-            return true;
-        }
-        if Instant::now() > deadline {
-            return false;
-        }
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
-
-pub(crate) fn pid_of(id: u32) -> Pid {
-    Pid::from_raw(id.cast_signed()).expect("a process id is not 0")
-}
 
 /// Whether the process is there and is one of ours: its number may belong to another by now.
 fn is_running(pid: u32) -> bool {
@@ -89,92 +30,11 @@ fn is_running(pid: u32) -> bool {
         .is_ok_and(|line| line.windows(b"--die-with-parent".len()).any(|part| part == b"--die-with-parent"))
 }
 
-/// A `quorate cluster` that is ready.
-pub(crate) struct Cluster {
-    child: Child,
-    lines: Receiver<String>,
-    /// The nodes' ids, URLs and processes, the leader first.
-    pub(crate) nodes: Vec<(String, String, u32)>,
-    /// The token that was made up for it.
-    pub(crate) token: String,
-    /// What it has printed until it was ready.
-    pub(crate) printed: Vec<String>,
-}
-
-impl Cluster {
-    pub(crate) fn start(args: &[&str]) -> Cluster {
-        let args: Vec<&str> =
-            ["cluster", "--base-port", "0"].into_iter().chain(args.iter().copied()).collect();
-        let mut child = quorate(&args, &[])
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("the binary starts");
-        let (send, lines) = channel();
-        let streams: [Box<dyn Read + Send>; 2] =
-            [Box::new(child.stdout.take().unwrap()), Box::new(child.stderr.take().unwrap())];
-        for stream in streams {
-            let send = send.clone();
-            std::thread::spawn(move || {
-                for line in BufReader::new(stream).lines().map_while(Result::ok) {
-                    let _ = send.send(line);
-                }
-            });
-        }
-        drop(send);
-        let mut cluster =
-            Cluster { child, lines, nodes: Vec::new(), token: String::new(), printed: Vec::new() };
-        let printed = cluster.read_to("Ctrl-C stops it.");
-        for line in &printed {
-            if let [id, url, "process", pid] = line.split_whitespace().collect::<Vec<_>>()[..] {
-                cluster.nodes.push((id.to_owned(), url.to_owned(), pid.parse().unwrap()));
-            }
-            if let Some((_, token)) = line.split_once("CLUSTER_TOKEN, made up for this run: ") {
-                cluster.token = token.to_owned();
-            }
-        }
-        cluster.printed = printed;
-        cluster
-    }
-
-    /// Its lines up to one that contains `part`.
-    fn read_to(&mut self, part: &str) -> Vec<String> {
-        let mut seen = Vec::new();
-        while !seen.last().is_some_and(|line: &String| line.contains(part)) {
-            match self.lines.recv_timeout(DEADLINE) {
-                Ok(line) => seen.push(line),
-                Err(error) => panic!("no line with {part:?} ({error}), only:\n{}", seen.join("\n")),
-            }
-        }
-        seen
-    }
-
-    fn signal(&self, signal: Signal) {
-        kill_process(pid_of(self.child.id()), signal).unwrap();
-    }
-
-    fn pids(&self) -> Vec<u32> {
-        self.nodes.iter().map(|(_, _, pid)| *pid).collect()
-    }
-
-    /// Runs a client command against node `nth`.
-    pub(crate) fn ask(&self, nth: usize, args: &[&str]) -> (i32, String, String) {
-        run(args, &[("QUORATE_URL", &self.nodes[nth].1)])
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 #[test]
 fn a_cluster_prints_its_dashboard_first_and_it_answers() {
     let raft = ["--mode", "raft", "--nodes", "3"];
     for args in [&["--followers", "2"][..], &raft] {
-        let cluster = Cluster::start(args);
+        let cluster = LocalCluster::start(args);
         // What the nodes log has their names in front.
         let is_its_own = |line: &&String| !line.trim().is_empty() && !line.contains(" | ");
         let first = cluster.printed.iter().find(is_its_own).unwrap();
@@ -188,7 +48,7 @@ fn a_cluster_prints_its_dashboard_first_and_it_answers() {
 #[test]
 fn a_healthy_cluster_prints_only_its_summary_and_then_warnings() {
     for args in [&["--followers", "2"][..], &["--mode", "raft", "--nodes", "3"]] {
-        let mut cluster = Cluster::start(args);
+        let mut cluster = LocalCluster::start(args);
         kill_process(pid_of(cluster.nodes[2].2), Signal::KILL).unwrap();
         // A node's log is in order, so the lines of its start would have come by now.
         let lines = [cluster.printed.clone(), cluster.read_to(" WARN ")].concat();
@@ -304,7 +164,7 @@ fn a_node_stops_in_order_on_sigterm_and_sigint() {
 fn a_cluster_becomes_ready_and_leaves_no_process_behind() {
     // SIGUSR1 ended it without a word, and left the data of a temporary cluster behind.
     for signal in [Signal::TERM, Signal::INT, Signal::USR1] {
-        let mut cluster = Cluster::start(&["--followers", "2"]);
+        let mut cluster = LocalCluster::start(&["--followers", "2"]);
         let pids = cluster.pids();
         assert_eq!(pids.len(), 3);
         assert!(pids.iter().all(|pid| is_running(*pid)));
@@ -320,7 +180,7 @@ fn a_raft_cluster_keeps_its_data_where_it_is_told_to() {
     let folder =
         std::env::temp_dir().join(format!("quorate-cli-{}-{:x}", std::process::id(), fastrand::u64(..)));
     let data = folder.to_string_lossy().into_owned();
-    let mut cluster = Cluster::start(&["--mode", "raft", "--nodes", "3", "--data", &data]);
+    let mut cluster = LocalCluster::start(&["--mode", "raft", "--nodes", "3", "--data", &data]);
     let url = cluster.nodes[2].1.clone();
     let (code, _, stderr) = run(&["put", "k", "7", "--url", &url], &[]);
     assert_eq!(code, 0, "{stderr}");
@@ -341,7 +201,7 @@ fn a_raft_cluster_keeps_its_data_where_it_is_told_to() {
 fn a_quorum_cluster_comes_back_with_its_data_its_followers_and_its_ports() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().to_string_lossy().into_owned();
-    let mut cluster = Cluster::start(&["--followers", "2", "--write-quorum", "2", "--data", &data]);
+    let mut cluster = LocalCluster::start(&["--followers", "2", "--write-quorum", "2", "--data", &data]);
     let url = cluster.nodes[0].1.clone();
     assert_eq!(run(&["put", "k", "7", "--url", &url], &[]).0, 0);
     cluster.signal(Signal::TERM);
@@ -350,21 +210,21 @@ fn a_quorum_cluster_comes_back_with_its_data_its_followers_and_its_ports() {
         let (code, _, stderr) = run(&["cluster", wrong[0], wrong[1], "--data", &data], &[]);
         assert!(code == 2 && stderr.contains(expected), "{code} {stderr}");
     }
-    let cluster = Cluster::start(&["--write-quorum", "2", "--data", &data]);
+    let cluster = LocalCluster::start(&["--write-quorum", "2", "--data", &data]);
     assert_eq!((cluster.nodes.len(), &cluster.nodes[0].1), (3, &url));
     assert_eq!(run(&["get", "k", "--url", &url], &[]).1, "7\n");
 }
 
 #[test]
 fn no_node_outlives_a_killed_cluster_command() {
-    let mut cluster = Cluster::start(&["--followers", "1"]);
+    let mut cluster = LocalCluster::start(&["--followers", "1"]);
     let pids = cluster.pids();
     kill_process(pid_of(pids[1]), Signal::STOP).unwrap();
     cluster.signal(Signal::KILL);
     exit_code(&mut cluster.child);
     assert!(wait_until(|| !pids.iter().any(|pid| is_running(*pid))), "a node outlived its cluster");
 
-    let mut cluster = Cluster::start(&["--followers", "1"]);
+    let mut cluster = LocalCluster::start(&["--followers", "1"]);
     let pids = cluster.pids();
     kill_process(pid_of(pids[1]), Signal::STOP).unwrap();
     cluster.signal(Signal::TERM);
@@ -374,7 +234,7 @@ fn no_node_outlives_a_killed_cluster_command() {
 
 #[test]
 fn dead_nodes_are_reported_until_none_is_left() {
-    let mut cluster = Cluster::start(&["--followers", "2"]);
+    let mut cluster = LocalCluster::start(&["--followers", "2"]);
     let pids = cluster.pids();
     kill_process(pid_of(pids[2]), Signal::KILL).unwrap();
     let line = cluster.read_to("has ended").pop().unwrap();
@@ -406,7 +266,7 @@ fn settings_of_the_shell_do_not_reach_the_nodes_of_a_cluster() {
 
 #[test]
 fn the_commands_for_people_do_what_they_say() {
-    let cluster = Cluster::start(&["--followers", "2"]);
+    let cluster = LocalCluster::start(&["--followers", "2"]);
     let ok = |answer: (i32, String, String)| {
         assert_eq!((answer.0, answer.2.as_str()), (0, ""), "{}", answer.1);
         answer.1
@@ -565,7 +425,7 @@ fn status_of_a_raft_cluster_shows_term_leader_index_and_lag() {
     // The cluster is killed at the end, so its data is the test's to remove.
     let data =
         std::env::temp_dir().join(format!("quorate-cli-{}-{:x}", std::process::id(), fastrand::u64(..)));
-    let cluster = Cluster::start(&["--mode", "raft", "--nodes", "3", "--data", &data.to_string_lossy()]);
+    let cluster = LocalCluster::start(&["--mode", "raft", "--nodes", "3", "--data", &data.to_string_lossy()]);
     let url = cluster.nodes[2].1.clone();
     let mut text = String::new();
     let is_whole = wait_until(|| {

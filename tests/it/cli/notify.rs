@@ -7,7 +7,7 @@ use std::process::{Child, Stdio};
 use rustix::process::{Signal, kill_process};
 use tempfile::TempDir;
 
-use super::{DEADLINE, exit_code, pid_of, quorate, run, text_of, wait_until};
+use crate::support::command::{DEADLINE, exit_code, pid_of, quorate, run, text_of, wait_until};
 use crate::support::processes::Port;
 
 /// A process with `NOTIFY_SOCKET`, and the other end of that socket.

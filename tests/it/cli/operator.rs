@@ -7,7 +7,7 @@ use std::process::{Child, Command, Output, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::docs::tour::Guard;
+use crate::support::command::Guard;
 use crate::support::processes::until;
 
 fn quorate(args: &[&str], env: &[(&str, &str)]) -> Command {

@@ -5,20 +5,14 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::cli::{exit_code, quorate, run, text_of};
-use crate::features::raft::Members;
+use crate::support::command::{exit_code, quorate, run, text_of};
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
-
-fn put(node: &Process, key: &str, value: impl Into<Value>) -> u64 {
-    let answer = node.post("/write", &json!({"key": key, "value": value.into()})).unwrap();
-    assert_eq!(answer.status, 200, "{answer:?}");
-    answer.body["version"].as_u64().unwrap()
-}
 
 /// Writes more than a node with `WATCH_HISTORY_BYTES=4KiB` keeps.
 fn put_many(node: &Process) {
     for value in 0..100 {
-        put(node, "other", value);
+        node.write("", "other", value);
     }
 }
 
@@ -67,8 +61,8 @@ impl Drop for Watcher {
 fn watch_prints_a_line_for_each_change() {
     let cluster = Cluster::start(1, 1, &[]);
     let node = &cluster.nodes[0];
-    put(node, "app/a", json!({"text": "line\nbreak"}));
-    put(node, "b", 2);
+    node.write("", "app/a", json!({"text": "line\nbreak"}));
+    node.write("", "b", 2);
     node.post("/delete", &json!({"key": "app/a"})).unwrap();
     let two = json!({"then": [{"op": "write", "key": "app/c", "value": 1}, {"op": "write", "key": "app/d", "value": null}]});
     node.post("/txn", &two).unwrap();
@@ -98,7 +92,7 @@ fn watch_prints_a_line_for_each_change() {
         // Nobody reads on: that is no failure, but the end.
         watcher.lines = None;
         let ended = until("it has noticed", || {
-            put(node, "app/a", 0);
+            node.write("", "app/a", 0);
             watcher.process.try_wait().unwrap().ok_or_else(|| "it runs".to_owned())
         });
         assert_eq!(ended.code(), Some(0), "{args:?}");
@@ -108,17 +102,17 @@ fn watch_prints_a_line_for_each_change() {
 /// Keeps out a watch that ends, or misses a change, at a node that was restarted and has forgotten what the others still know.
 fn check_losses(cluster: &mut Cluster, writer: usize, order: [usize; 2]) {
     let urls = urls(order.map(|node| &cluster.nodes[node]));
-    let first = put(&cluster.nodes[writer], "k", 0);
+    let first = cluster.nodes[writer].write("", "k", 0);
     let mut watcher = Watcher::quorate(&["--key", "k", "--from", &(first - 1).to_string()], &urls);
     assert_eq!(watcher.line(), format!("{first}\tput\tk\t0\n"));
     for (round, lost) in order.into_iter().enumerate() {
         cluster.kill(&[lost]);
-        let version = put(&cluster.nodes[writer], "k", round);
+        let version = cluster.nodes[writer].write("", "k", round);
         assert_eq!(watcher.line(), format!("{version}\tput\tk\t{round}\n"));
-        put(&cluster.nodes[writer], "other", 0);
+        cluster.nodes[writer].write("", "other", 0);
         cluster.restart(&[lost]);
         cluster.nodes[lost].wait_ready();
-        let version = put(&cluster.nodes[writer], "k", "back");
+        let version = cluster.nodes[writer].write("", "k", "back");
         assert_eq!(watcher.line(), format!("{version}\tput\tk\t\"back\"\n"));
     }
     // A node that was restarted may not have all changes any more. The next one is asked.
@@ -142,7 +136,7 @@ fn watch_goes_on_at_another_node_in_raft_mode() {
 #[test]
 fn watch_says_why_it_ends() {
     let mut cluster = Cluster::start(2, 1, &[("WATCH_HISTORY_BYTES", "4KiB")]);
-    let first = put(&cluster.nodes[0], "k", 0);
+    let first = cluster.nodes[0].write("", "k", 0);
     put_many(&cluster.nodes[0]);
     let all = urls(&cluster.nodes);
     let from = first.to_string();
@@ -159,7 +153,7 @@ fn watch_says_why_it_ends() {
         assert!(said.contains(part), "{args:?}: {said}");
     }
     // A watch that has begun waits for its node, and ends if that comes back without the changes.
-    let last = put(&cluster.nodes[0], "k", 1);
+    let last = cluster.nodes[0].write("", "k", 1);
     let mut watcher = Watcher::quorate(&["--from", &(last - 1).to_string()], &cluster.nodes[1].url());
     assert_eq!(watcher.line(), format!("{last}\tput\tk\t1\n"));
     cluster.kill(&[1]);
@@ -191,6 +185,7 @@ fn check_shell_client(script: &str, leader: &Process) {
 
 /// Keeps out a shell's client that asked for purged changes again and again, without a pause.
 #[test]
+#[cfg_attr(not(feature = "full-tests"), ignore = "needs jq: run scripts/test_full.sh")]
 fn the_client_for_a_shell_begins_again_where_changes_are_gone() {
     let mut cluster = Cluster::start(2, 1, &[]);
     let (leader, node) = (&cluster.nodes[0], &cluster.nodes[1]);
@@ -211,17 +206,17 @@ fn the_client_for_a_shell_begins_again_where_changes_are_gone() {
         [watcher.line(), watcher.line()],
         [event("put", "app/a", "\"value\":{\"n\": 1.0},", first), synced(first)]
     );
-    let second = put(leader, "app/b", 2);
+    let second = leader.write("", "app/b", 2);
     assert_eq!(watcher.line(), event("put", "app/b", "\"value\":2,", second));
     // It comes back with a copy of the leader's data, and without the changes that led to it.
     cluster.kill(&[1]);
     let leader = &cluster.nodes[0];
     leader.post("/delete", &json!({"key": "app/a"})).unwrap();
-    let third = put(leader, "app/c", 3);
+    let third = leader.write("", "app/c", 3);
     cluster.restart(&[1]);
     let lines = [watcher.line(), watcher.line(), watcher.line()];
     let there = [event("put", "app/b", "\"value\":2,", second), event("put", "app/c", "\"value\":3,", third)];
     assert_eq!(lines, [there[0].clone(), there[1].clone(), synced(third)]);
-    let last = put(&cluster.nodes[0], "app/d", "");
+    let last = cluster.nodes[0].write("", "app/d", "");
     assert_eq!(watcher.line(), event("put", "app/d", "\"value\":\"\",", last));
 }

@@ -8,7 +8,8 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::tour::{Guard, PRINTED, Tour, blocks, interrupt, start_cluster, temporary_file};
+use super::tour::{PRINTED, Tour, blocks, interrupt, start_cluster, temporary_file};
+use crate::support::command::Guard;
 
 /// How often a step is tried whose outcome is a time.
 const ATTEMPTS_MAX: u32 = 5;

@@ -10,7 +10,8 @@ use std::time::Instant;
 use rustix::process::{Signal, kill_process};
 use serde_json::Value;
 
-use crate::cli::{Cluster, DEADLINE, exit_code, pid_of, text_of, wait_until};
+use crate::support::command::{DEADLINE, Guard, exit_code, pid_of, text_of, wait_until};
+use crate::support::local::LocalCluster;
 
 /// Where the tour keeps what `cluster` prints.
 pub(crate) const PRINTED: &str = "/tmp/quorate-cluster.txt";
@@ -219,16 +220,6 @@ pub(crate) fn interrupt(child: &mut Child) -> i32 {
     exit_code(child)
 }
 
-/// Kills what a failed test leaves behind.
-pub(crate) struct Guard(pub(crate) Child);
-
-impl Drop for Guard {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// The name of a file that no other run uses.
 pub(crate) fn temporary_file(purpose: &str) -> String {
     let name = format!("quorate-{purpose}-{}-{:x}.txt", std::process::id(), fastrand::u64(..));
@@ -332,18 +323,19 @@ fn the_first_screen_of_the_readme_is_true() {
     {
         assert!(commands.contains(&command), "{command}");
     }
-    let cluster = Cluster::start(&[]);
+    let cluster = LocalCluster::start(&[]);
     let ports = cluster.nodes.iter().map(|node| node.1.rsplit(':').next().unwrap().to_owned()).collect();
     let tour = Tour { ports, printed: String::new(), prelude: String::new(), counts_followers: true };
     tour.check(&blocks[1].text);
 }
 
 #[test]
+#[cfg_attr(not(feature = "full-tests"), ignore = "needs jq: run scripts/test_full.sh")]
 fn the_commands_at_a_shell_do_what_the_tour_says() {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/tour.md")).unwrap();
     let (_, section) = page.split_once("\n## At a shell\n").expect("there is such a section");
     let blocks = blocks(section.split("\n## ").next().unwrap());
-    let cluster = Cluster::start(&["--followers", "3"]);
+    let cluster = LocalCluster::start(&["--followers", "3"]);
     let port = |url: &String| url.rsplit(':').next().unwrap().to_owned();
     let tour = Tour {
         ports: cluster.nodes.iter().map(|node| port(&node.1)).collect(),
@@ -393,7 +385,7 @@ fn check_recipes(nth_start: usize, other: &str) {
         start.strip_prefix("quorate cluster ").unwrap().split_once(" --base-port ").unwrap();
     let url = format!("http://127.0.0.1:{}", port.trim());
     assert_eq!(*export, format!("export QUORATE_URL={url}\n"));
-    let cluster = Cluster::start(&Vec::from_iter(options.split(' ')));
+    let cluster = LocalCluster::start(&Vec::from_iter(options.split(' ')));
     let export = export.replace(&url, &cluster.nodes[0].1);
 
     let binary = std::path::Path::new(env!("CARGO_BIN_EXE_quorate"));
@@ -434,11 +426,13 @@ fn check_recipes(nth_start: usize, other: &str) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "full-tests"), ignore = "needs jq: run scripts/test_full.sh")]
 fn the_recipes_are_true_in_quorum_mode() {
     check_recipes(0, "raft");
 }
 
 #[test]
+#[cfg_attr(not(feature = "full-tests"), ignore = "needs jq: run scripts/test_full.sh")]
 fn the_recipes_are_true_in_raft_mode() {
     check_recipes(1, "quorum");
 }

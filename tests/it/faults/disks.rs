@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::features::raft::Members;
 use crate::json_text;
+use crate::support::members::Members;
 use crate::support::processes::{
     Answer, Client, Data, PROGRAM, Process, Silence, TIME_LIMIT, TOKEN, knob, say, until,
 };
@@ -32,29 +32,6 @@ const KEYS: u64 = 5;
 const HANG: Duration = Duration::from_secs(4);
 /// Memory that a node may take meanwhile.
 const HANG_GROWTH_MB: f64 = 64.0;
-
-/// The contents of files, by name.
-pub(crate) type Files = BTreeMap<String, Vec<u8>>;
-
-pub(crate) fn files_in(directory: &Path) -> Files {
-    let entries = std::fs::read_dir(directory).unwrap().map(Result::unwrap);
-    entries
-        .map(|file| (file.file_name().into_string().unwrap(), std::fs::read(file.path()).unwrap()))
-        .collect()
-}
-
-/// Replaces all files in a directory.
-fn put_files(directory: &Path, files: &Files) {
-    std::fs::read_dir(directory)
-        .unwrap()
-        .for_each(|file| std::fs::remove_file(file.unwrap().path()).unwrap());
-    files.iter().for_each(|(name, bytes)| std::fs::write(directory.join(name), bytes).unwrap());
-}
-
-pub(crate) fn stop(node: &mut Process) {
-    node.terminate();
-    assert!(node.exit().success());
-}
 
 pub(crate) fn save_backup(node: &Process, file: &Path) {
     let mut backup = Command::new(PROGRAM);

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::ways::Apart;
-use crate::cli::run;
-use crate::features::raft::Members;
+use crate::support::command::run;
+use crate::support::members::Members;
 use crate::support::processes::{Client, Cluster, Process, TIME_LIMIT, knob, say, until};
 use crate::support::slow_links::SlowLink;
 

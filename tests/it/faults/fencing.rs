@@ -12,8 +12,8 @@ use rustix::process::{Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::cli::lock::{end, start, urls};
-use crate::cli::pid_of;
-use crate::features::raft::Members;
+use crate::support::command::pid_of;
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
 
 /// What the resource knows, and what it has done.

@@ -14,8 +14,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde_json::json;
 
-use crate::features::raft::Members;
 use crate::linearizability::{Action, NEVER, Operation, Version, check};
+use crate::support::members::Members;
 use crate::support::processes::{Answer, Client, Process, Silence, knob, say, text_knob, until};
 use crate::support::proxy::{Mischief, Proxies};
 

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::features::raft::Members;
-use crate::support::processes::{Cluster, Process, TIME_LIMIT, until};
+use crate::support::members::Members;
+use crate::support::processes::{Cluster, TIME_LIMIT, until};
 
 /// A log file that has reached the limit of its size (`ulimit -f`), for which the kernel sends a signal as well.
 const LIMITED: &str = "file at its limit";
@@ -33,11 +33,6 @@ fn dev_full() -> Stdio {
     std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap().into()
 }
 
-fn write(node: &Process, key: &str) {
-    let answer = node.post("/write", &json!({"key": key, "value": [1, 2]})).unwrap();
-    assert_eq!(answer.status, 200, "{answer:?}");
-}
-
 /// Keeps out the end of a node (exit code 101) at its first line that cannot be written, and a node that waits for whoever
 /// should read its log.
 #[test]
@@ -56,7 +51,7 @@ fn a_log_that_cannot_be_written_never_hurts_a_node() {
             }
         };
         let mut cluster = Cluster::start(2, 2, &[("LOG", "debug")]);
-        write(&cluster.nodes[0], "before");
+        cluster.nodes[0].write("", "before", [1, 2]);
         // The followers keep what was written: their leader comes back with another log.
         cluster.nodes[0].terminate();
         assert_eq!(cluster.nodes[0].exit().code(), Some(0));
@@ -74,7 +69,7 @@ fn a_log_that_cannot_be_written_never_hurts_a_node() {
         });
         cluster.restart(&[2]);
         cluster.wait_whole(0);
-        write(&cluster.nodes[0], "after");
+        cluster.nodes[0].write("", "after", [1, 2]);
         assert_eq!(cluster.nodes[0].data().unwrap().len(), 2, "{which}");
         cluster.nodes[0].terminate();
         assert_eq!(cluster.nodes[0].exit().code(), Some(0), "{which}");

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use serde_json::json;
 
-use crate::features::raft::Members;
+use crate::support::members::Members;
 use crate::support::processes::{say, until};
 
 fn cut(members: &Members, caller: usize, callee: usize, direction: &str) {

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use crate::features::raft::Members;
 use crate::support::load::{Load, Oracle};
+use crate::support::members::Members;
 use crate::support::processes::{Answer, Client, Cluster, Silence, knob, say, until};
 use crate::support::proxy::{Mischief, Proxies};
 

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use crate::features::raft::Members;
 use crate::support::load::{Load, Oracle, Shape};
+use crate::support::members::Members;
 use crate::support::processes::{Client, Cluster, TIME_LIMIT, say, until};
 
 /// Time that a test allows on top of what the node promises: the machine may be busy.

@@ -10,13 +10,15 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::disks::{files_in, save_backup, stop};
+use super::disks::save_backup;
 use super::versions::{use_features, wait_for_conflict};
-use crate::features::raft::Members;
-use crate::features::retries::send;
+use crate::support::durable::Durable;
+use crate::support::files::files_in;
+use crate::support::members::Members;
 use crate::support::processes::{
     Client, Cluster, PROGRAM, Process, Silence, TIME_LIMIT, say, text_knob, until,
 };
+use crate::support::raw::send_with_key;
 
 const WRITERS: usize = 16;
 /// Writes that must be acknowledged between two steps.
@@ -44,7 +46,7 @@ impl Writers {
         let (told, is_over) = <(Arc<Mutex<Told>>, Arc<AtomicBool>)>::default();
         let spawn = |writer: usize| {
             let (addr, told, is_over) = (nodes[writer % nodes.len()].addr(), told.clone(), is_over.clone());
-            thread::spawn(move || write(writer, addr, &told, &is_over))
+            thread::spawn(move || keep_writing(writer, addr, &told, &is_over))
         };
         Writers { threads: (0..WRITERS).map(spawn).collect(), told, is_over }
     }
@@ -95,7 +97,7 @@ impl Drop for Writers {
     }
 }
 
-fn write(writer: usize, addr: SocketAddr, told: &Mutex<Told>, is_over: &AtomicBool) {
+fn keep_writing(writer: usize, addr: SocketAddr, told: &Mutex<Told>, is_over: &AtomicBool) {
     let mut client = Client::new(addr, TIME_LIMIT);
     for number in (0..50_000).take_while(|_| !is_over.load(Ordering::Relaxed)) {
         let key = format!("w/{writer}/{number}");
@@ -113,7 +115,7 @@ fn write(writer: usize, addr: SocketAddr, told: &Mutex<Told>, is_over: &AtomicBo
 }
 
 fn replace(node: &mut Process, program: &str) {
-    stop(node);
+    node.stop();
     node.program = program.into();
     node.start();
 }
@@ -162,7 +164,7 @@ fn assert_consecutive(versions: &BTreeSet<u64>) {
 
 /// Sends the same idempotent write with a TTL, which is the first write of its cluster.
 fn assert_applied_once(node: &Process) {
-    assert_eq!(send(node, "PUT", "/kv/first?ttl=1h", "first", "1").json()["version"], 1);
+    assert_eq!(send_with_key(node, "PUT", "/kv/first?ttl=1h", "first", "1").json()["version"], 1);
     assert!(node.get("/read?key=first&min_version=1").unwrap().body["expires_in_ms"].is_u64());
 }
 
@@ -170,7 +172,7 @@ fn assert_applied_once(node: &Process) {
 #[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
 fn idempotency_keys_mean_the_same_to_nodes_of_2e27b1b() {
     let version = |node: &Process, name: &str| {
-        let response = send(node, "PUT", "/kv/k", name, "1");
+        let response = send_with_key(node, "PUT", "/kv/k", name, "1");
         assert_eq!(response.status, 200, "{name}: {response:?}");
         response.json()["version"].clone()
     };
@@ -198,21 +200,57 @@ fn idempotency_keys_mean_the_same_to_nodes_of_2e27b1b() {
     check(&mut raft_cluster("2e27b1b"), 0);
 }
 
+/// Upgrades a cluster of quorum mode that runs `commit`, and rolls it back.
+fn upgrade_and_roll_back(cluster: &mut Cluster, commit: &str, is_leader_first: bool) {
+    assert_applied_once(&cluster.nodes[0]);
+    let writers = Writers::start(&cluster.nodes[..1]);
+    for program in [PROGRAM, &released(commit)] {
+        roll(cluster, &writers, &order(4, 0, is_leader_first), program, |cluster, node| {
+            cluster.nodes[node].wait_ready();
+            cluster.wait_whole(0);
+            assert_applied_once(&cluster.nodes[0]);
+        });
+    }
+    writers.check(cluster, &format!("quorum, {commit}, leader first: {is_leader_first}"));
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn quorum_mode_is_upgraded_from_238556a_and_rolled_back() {
+    for is_leader_first in [true, false] {
+        upgrade_and_roll_back(&mut quorum_cluster("238556a"), "238556a", is_leader_first);
+        let mut durable = Durable::new(3, 2, &[("DURABILITY", "disk")]);
+        durable.cluster.nodes.iter_mut().for_each(|node| node.program = released("238556a"));
+        durable.start_all();
+        upgrade_and_roll_back(&mut durable.cluster, "238556a", is_leader_first);
+    }
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn raft_mode_is_upgraded_from_238556a_and_rolled_back() {
+    for is_leader_first in [true, false] {
+        let mut members = raft_cluster("238556a");
+        assert_applied_once(&members.nodes[0]);
+        let writers = Writers::start(&members.nodes);
+        for program in [PROGRAM, &released("238556a")] {
+            let order = order(3, members.leader(), is_leader_first);
+            roll(&mut members, &writers, &order, program, |cluster, node| {
+                cluster.nodes[node].wait_ready();
+                assert_applied_once(&cluster.nodes[node]);
+            });
+        }
+        assert_consecutive(
+            &writers.check(&members, &format!("raft, 238556a, leader first: {is_leader_first}")),
+        );
+    }
+}
+
 #[test]
 #[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
 fn quorum_mode_is_upgraded_from_2e27b1b_and_rolled_back() {
     for is_leader_first in [true, false] {
-        let mut cluster = quorum_cluster("2e27b1b");
-        assert_applied_once(&cluster.nodes[0]);
-        let writers = Writers::start(&cluster.nodes[..1]);
-        for program in [PROGRAM, &released("2e27b1b")] {
-            roll(&mut cluster, &writers, &order(4, 0, is_leader_first), program, |cluster, node| {
-                cluster.nodes[node].wait_ready();
-                cluster.wait_whole(0);
-                assert_applied_once(&cluster.nodes[0]);
-            });
-        }
-        writers.check(&cluster, &format!("quorum, 2e27b1b, leader first: {is_leader_first}"));
+        upgrade_and_roll_back(&mut quorum_cluster("2e27b1b"), "2e27b1b", is_leader_first);
     }
 }
 
@@ -256,7 +294,7 @@ fn an_unfinished_raft_upgrade_from_2e27b1b_is_rolled_back_member_by_member() {
     for nth in [1, 2] {
         let directory = members.folder().join(format!("n{nth}"));
         let node = &mut members.nodes[nth];
-        stop(node);
+        node.stop();
         let migrated = files_in(&directory);
         node.program = released("2e27b1b");
         node.start();

@@ -6,13 +6,12 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::features::addresses::waits_for;
-use crate::features::raft::Members;
 use crate::features::replicas::wait_kinds;
-use crate::features::retries::send;
-use crate::support::harness;
-use crate::support::harness::{post_bytes, raw};
+use crate::support::in_process::InProcess;
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
 use crate::support::proxy::Proxies;
+use crate::support::raw::{post_bytes, raw, send_with_key};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const TOO_NEW: &str = r#"{"version":"9.0.0","protocol":9,"protocol_min":8,"features":[],"more":1}"#;
@@ -113,7 +112,7 @@ pub(crate) fn wait_for_conflict(node: &Process, texts: &[&str]) {
 /// Sends a request for every feature of protocol 2 to a quorum leader. Returns each feature with the response.
 pub(crate) fn use_features(leader: &Process) -> Vec<(&'static str, (u16, String))> {
     let once = |method, name, body| {
-        let response = send(leader, method, "/kv/once", name, body);
+        let response = send_with_key(leader, method, "/kv/once", name, body);
         (response.status, response.body)
     };
     vec![
@@ -166,7 +165,7 @@ fn a_follower_that_lacks_a_feature_in_use_gets_no_writes() {
     let proxies = Proxies::new();
     let (mut cluster, disguise) = quorum_cluster(&proxies, 1, Plays::Itself);
     cluster.wait_whole(0);
-    assert_eq!(send(&cluster.nodes[0], "PUT", "/kv/k?quorum=2", "once", "1").status, 200);
+    assert_eq!(send_with_key(&cluster.nodes[0], "PUT", "/kv/k?quorum=2", "once", "1").status, 200);
     cluster.kill(&[0]);
     *disguise.plays.lock() = Plays::Protocol1;
     disguise.paths.lock().clear();
@@ -174,7 +173,7 @@ fn a_follower_that_lacks_a_feature_in_use_gets_no_writes() {
     let leader = &cluster.nodes[0];
     leader.wait_ready();
     wait_for_conflict(leader, &["protocol 1", "upgrade that node"]);
-    assert!(send(leader, "PUT", "/kv/k?quorum=2", "once", "1").status != 503, "it is stored");
+    assert!(send_with_key(leader, "PUT", "/kv/k?quorum=2", "once", "1").status != 503, "it is stored");
     assert_eq!(leader.text("PUT", "/kv/brief?ttl=1h", Some("1")).0, 200);
     assert!(!disguise.got_writes());
     *disguise.plays.lock() = Plays::Itself;
@@ -193,7 +192,7 @@ fn a_leader_names_a_follower_that_is_too_new_and_the_safe_order() {
 
 #[tokio::test]
 async fn a_node_shows_its_version_and_rejects_a_sender_that_is_too_new() {
-    let cluster = harness::Cluster::start(1, 1).await;
+    let cluster = InProcess::start(1, 1).await;
     assert_eq!(cluster.get(1, "/health").await.1["build"]["version"], VERSION);
     assert!(
         cluster.text(1, "/metrics").await.contains(&format!("quorate_build_info{{version=\"{VERSION}\"}}"))
@@ -375,13 +374,13 @@ fn a_legacy_key_is_deleted_only_once_every_node_can() {
     assert_eq!(cluster.nodes[0].post("/delete_prefix", &json!({"all": true})).unwrap().status, 503);
     plays(&disguise, Plays::Itself, &cluster.nodes[0]);
     assert_eq!(cluster.nodes[0].post("/delete", &json!({"key": "_quorate/retry/"})).unwrap().status, 200);
-    assert_eq!(send(&cluster.nodes[0], "POST", "/delete", "once", &delete.to_string()).status, 200);
+    assert_eq!(send_with_key(&cluster.nodes[0], "POST", "/delete", "once", &delete.to_string()).status, 200);
 
     // The next leader must not deny what this one has stored.
     cluster.kill(&[0]);
     *disguise.plays.lock() = Plays::Protocol2;
     cluster.restart(&[0]);
     cluster.wait_whole(0);
-    let retried = send(&cluster.nodes[0], "POST", "/delete", "once", &delete.to_string());
+    let retried = send_with_key(&cluster.nodes[0], "POST", "/delete", "once", &delete.to_string());
     assert!(retried.status == 504 && !retried.body.contains("nothing was stored"), "{retried:?}");
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::features::raft::Members;
+use crate::support::members::Members;
 use crate::support::processes::{Client, Cluster, Process, TIME_LIMIT, knob, say, until};
 use crate::support::slow_links::SlowLink;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::raft::Members;
+use crate::support::members::Members;
 use crate::support::processes::{Process, knob, say, until};
 
 /// Where the members are, as `node` knows it from the log, by name.
@@ -36,13 +36,6 @@ fn wait_recorded(members: &Members) {
     }
 }
 
-fn write(members: &Members, node: usize, number: u64) {
-    until("a write is acknowledged", || {
-        let answer = members.nodes[node].post("/write", &json!({"key": "k", "value": [number]}))?;
-        if answer.status == 200 { Ok(()) } else { Err(format!("{answer:?}")) }
-    });
-}
-
 fn peers(members: &Members) -> String {
     members.nodes.iter().map(Process::url).collect::<Vec<_>>().join(",")
 }
@@ -57,7 +50,7 @@ fn last_index(members: &Members, node: usize) -> u64 {
 #[test]
 fn a_member_at_another_address_counts_without_a_new_leader() {
     let mut members = Members::started(3, &[]);
-    write(&members, 0, 1);
+    members.nodes[0].write_eventually("k", [1]);
     let leader = members.leader();
     let (moved, third) = ((leader + 1) % 3, (leader + 2) % 3);
     let term = members.nodes[leader].health()["term"].clone();
@@ -70,7 +63,7 @@ fn a_member_at_another_address_counts_without_a_new_leader() {
     });
     assert_eq!(members.nodes[leader].health()["term"], term, "nobody had to be elected");
     members.kill(&[third]);
-    write(&members, moved, 2);
+    members.nodes[moved].write_eventually("k", [2]);
     let data = members.converged(&[leader, moved]);
     assert_eq!(data["k"].1, 2);
 }
@@ -80,7 +73,7 @@ fn a_member_at_another_address_counts_without_a_new_leader() {
 #[test]
 fn all_members_at_other_addresses_find_each_other_through_peers() {
     let mut members = Members::started(3, &[]);
-    write(&members, 0, 1);
+    members.nodes[0].write_eventually("k", [1]);
     let all = members.all();
     members.kill(&all);
     members.nodes.iter_mut().for_each(Process::move_to_another_port);
@@ -96,7 +89,7 @@ fn all_members_at_other_addresses_find_each_other_through_peers() {
     });
     members.restart(&[0, 2]);
     members.wait_voters(3);
-    all.iter().for_each(|node| write(&members, *node, 2 + *node as u64));
+    all.iter().for_each(|node| members.nodes[*node].write_eventually("k", [2 + *node as u64]));
     wait_recorded(&members);
     assert_eq!(members.converged(&all)["k"].1, 4);
 }
@@ -118,7 +111,7 @@ fn members_that_swap_addresses_are_not_confused() {
         members.restart(&[other]);
         wait_recorded(&members);
         members.wait_voters(3);
-        write(&members, one, round);
+        members.nodes[one].write_eventually("k", [round]);
         assert_eq!(members.converged(&members.all())["k"].1, round);
     }
 }
@@ -152,7 +145,7 @@ fn copy_folder(from: &Path, to: &Path) {
 #[test]
 fn a_copied_data_folder_that_runs_twice_is_refused() {
     let mut members = Members::started(3, &[]);
-    write(&members, 0, 1);
+    members.nodes[0].write_eventually("k", [1]);
     let leader = members.leader();
     let copied = (leader + 1) % 3;
     members.kill(&[copied]);
@@ -160,7 +153,7 @@ fn a_copied_data_folder_that_runs_twice_is_refused() {
     copy_folder(&original, &copy);
     members.restart(&[copied]);
     members.nodes[copied].wait_ready();
-    write(&members, leader, 2);
+    members.nodes[leader].write_eventually("k", [2]);
     members.converged(&members.all());
     let (before, recorded_before) = (last_index(&members, leader), recorded(&members, leader).unwrap());
 
@@ -174,7 +167,7 @@ fn a_copied_data_folder_that_runs_twice_is_refused() {
     assert_eq!(recorded(&members, leader).unwrap(), recorded_before);
     // The member goes on.
     members.kill(&[3 - leader - copied]);
-    write(&members, copied, 3);
+    members.nodes[copied].write_eventually("k", [3]);
 }
 
 /// Keeps out a copy of a cluster's only member, which acknowledged writes until the original had refused it.
@@ -182,7 +175,7 @@ fn a_copied_data_folder_that_runs_twice_is_refused() {
 #[test]
 fn a_copy_of_the_only_member_never_serves() {
     let mut members = Members::started(1, &[]);
-    write(&members, 0, 1);
+    members.nodes[0].write_eventually("k", [1]);
     members.kill(&[0]);
     let copy = members.folder().join("copy");
     copy_folder(&members.folder().join("n0"), &copy);
@@ -194,13 +187,13 @@ fn a_copy_of_the_only_member_never_serves() {
     let status = twin.exit();
     let log = twin.log();
     assert!(!status.success() && log.contains("is a copy") && !log.contains("listening on"), "{log}");
-    write(&members, 0, 2);
+    members.nodes[0].write_eventually("k", [2]);
 }
 
 /// Three members with one write, the leader, and a follower that is down and whose data folder has a copy, `copy`.
 fn with_copy_of_a_follower() -> (Members, usize, usize) {
     let mut members = Members::started(3, &[]);
-    write(&members, 0, 1);
+    members.nodes[0].write_eventually("k", [1]);
     let leader = members.leader();
     let copied = (leader + 1) % 3;
     members.kill(&[copied]);
@@ -216,7 +209,7 @@ fn a_data_folder_put_back_from_an_old_copy_is_found_out() {
     let (folder, copy) = (members.folder().join(format!("n{restored}")), members.folder().join("copy"));
     members.restart(&[restored]);
     members.wait_voters(3);
-    (2..30).for_each(|number| write(&members, leader, number));
+    (2..30).for_each(|number| members.nodes[leader].write_eventually("k", [number]));
     members.converged(&members.all());
 
     members.kill(&[restored]);
@@ -251,7 +244,7 @@ fn a_member_does_not_replace_committed_writes_that_the_others_have_lost() {
     members.restart(&[restored]);
     members.wait_voters(3);
     members.kill(&[third]);
-    write(&members, leader, 2);
+    members.nodes[leader].write_eventually("k", [2]);
     members.converged(&[leader, restored]);
     members.nodes[leader].terminate();
     assert!(members.nodes[leader].exit().success());
@@ -269,7 +262,7 @@ fn a_member_does_not_replace_committed_writes_that_the_others_have_lost() {
         let answer = members.nodes[first].post("/cluster/leader", &json!({"to": next}))?;
         if answer.status == 200 { Ok(()) } else { Err(format!("{answer:?}")) }
     });
-    write(&members, third, 3);
+    members.nodes[third].write_eventually("k", [3]);
     for _ in 0..2 {
         members.restart(&[leader]);
         let status = members.nodes[leader].exit();
@@ -349,7 +342,7 @@ fn nodes_that_expect_each_other_form_one_cluster() {
     members.wait_voters(3);
     let ids = cluster_ids(&members);
     assert!(ids[0].is_string() && ids.iter().all(|id| *id == ids[0]), "{ids:?}");
-    write(&members, 1, 5);
+    members.nodes[1].write_eventually("k", [5]);
     // A blank one beside the living joins it, also while only one of them is there to say so.
     let leader = members.leader();
     let (emptied, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -374,7 +367,7 @@ fn a_first_node_whose_disk_was_emptied_forms_no_second_cluster() {
     members.nodes.iter_mut().for_each(|node| node.set("PEERS", &peers));
     members.nodes[0].set("BOOTSTRAP", "1");
     let mut members = members.start();
-    write(&members, 0, 5);
+    members.nodes[0].write_eventually("k", [5]);
     members.converged(&members.all());
     let ids = cluster_ids(&members);
     members.kill(&[0, 1, 2]);

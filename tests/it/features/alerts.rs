@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::support::harness::raw;
 use crate::support::processes::{Cluster, until};
+use crate::support::raw::raw;
 
 /// Keeps out `QuorateNoQuorum` on a healthy cluster.
 #[test]
@@ -18,7 +18,7 @@ fn followers_of_one_name_have_a_series_each() {
 /// Keeps out a histogram that has no quantiles, and so `QuorateDiskSlow` that never fires.
 #[test]
 fn every_histogram_ends_with_an_infinite_bucket() {
-    let members = super::raft::Members::started(1, &[]);
+    let members = crate::support::members::Members::started(1, &[]);
     let (_, metrics) = members.nodes[0].text("GET", "/metrics", None);
     let lines: Vec<&str> = metrics.lines().collect();
     let is_last = |pair: &&[&str]| pair[0].contains("_bucket{") && !pair[1].contains("_bucket{");

@@ -10,40 +10,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::raft::Members;
-use crate::support::processes::{Client, Cluster, Process, TIME_LIMIT, TOKEN, knob, until};
-
-/// A folder that goes with the test.
-pub(crate) struct Folder(PathBuf);
-
-impl Folder {
-    pub(crate) fn new() -> Folder {
-        let name = format!("quorate-backup-{}-{:x}", std::process::id(), fastrand::u64(..));
-        let folder = std::env::temp_dir().join(name);
-        std::fs::create_dir_all(&folder).unwrap();
-        Folder(folder)
-    }
-
-    pub(crate) fn file(&self, name: &str) -> PathBuf {
-        self.0.join(name)
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
-
-fn quorate(args: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_quorate"))
-        .args(args)
-        .env_clear()
-        .env("CLUSTER_TOKEN", TOKEN)
-        .stdin(Stdio::null())
-        .output()
-        .unwrap()
-}
+use crate::support::command::run_as_admin;
+use crate::support::files::Folder;
+use crate::support::members::Members;
+use crate::support::processes::{Client, Cluster, Process, TIME_LIMIT, knob, until};
+use crate::support::raw::send_with_key;
 
 fn text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
@@ -51,7 +22,7 @@ fn text(output: &Output) -> String {
 
 /// Saves a node, and gives the version of the backup.
 pub(crate) fn save(node: &Process, file: &Path) -> u64 {
-    let output = quorate(&["backup", &file.to_string_lossy(), "--url", &node.url(), "--json"]);
+    let output = run_as_admin(&["backup", &file.to_string_lossy(), "--url", &node.url(), "--json"]);
     assert!(output.status.success(), "{}", text(&output));
     let summary: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(std::fs::read_dir(file.parent().unwrap()).unwrap().filter(is_part).count(), 0);
@@ -340,7 +311,7 @@ fn two_hundred_damaged_files_are_refused() {
     }
     let file = folder.file("good.backup");
     save(&members.nodes[0], &file);
-    let verify = |file: &Path| quorate(&["backup", "verify", &file.to_string_lossy()]);
+    let verify = |file: &Path| run_as_admin(&["backup", "verify", &file.to_string_lossy()]);
     assert!(verify(&file).status.success());
     let good = std::fs::read(&file).unwrap();
     let lines: Vec<&[u8]> = good.split_inclusive(|byte| *byte == b'\n').collect();
@@ -387,7 +358,7 @@ fn two_hundred_damaged_files_are_refused() {
     }
     assert_eq!(verify(&folder.file("missing")).status.code(), Some(1));
     // A backup that fails leaves the file of that name alone, and nothing beside it.
-    let output = quorate(&["backup", &file.to_string_lossy(), "--url", "http://127.0.0.1:1"]);
+    let output = run_as_admin(&["backup", &file.to_string_lossy(), "--url", "http://127.0.0.1:1"]);
     assert_eq!(output.status.code(), Some(7), "{}", text(&output));
     assert_eq!(std::fs::read(&file).unwrap(), good);
 }
@@ -424,7 +395,7 @@ fn the_leader_writes_backups_by_the_clock() {
         || if names().len() == 2 { Ok(()) } else { Err(format!("{:?}", names())) },
     );
     let newest = saved.join(names().pop().unwrap());
-    let output = quorate(&["backup", "verify", &newest.to_string_lossy()]);
+    let output = run_as_admin(&["backup", "verify", &newest.to_string_lossy()]);
     assert!(output.status.success(), "{}", text(&output));
     let leader = members.leader();
     until("the leader's health shows it", || {
@@ -439,7 +410,7 @@ fn the_leader_writes_backups_by_the_clock() {
 /// Runs `quorate recover` on a folder.
 fn recover(folder: &Path, more: &[&str]) -> Output {
     let name = folder.to_string_lossy();
-    quorate(&[&["recover", "--data-dir", &*name, "--json"], more].concat())
+    run_as_admin(&[&["recover", "--data-dir", &*name, "--json"], more].concat())
 }
 
 /// Shows R52.
@@ -573,7 +544,7 @@ fn the_runbook_works_word_for_word() {
     std::fs::write(folder.file("runbook.sh"), &script).unwrap();
     let mut child = Command::new("bash")
         .args(["-x", "runbook.sh"])
-        .current_dir(&folder.0)
+        .current_dir(folder.path())
         .env_clear()
         .stdin(Stdio::null())
         .stdout(std::fs::File::create(folder.file("out.txt")).unwrap())
@@ -677,7 +648,7 @@ fn a_leased_key_of_the_greatest_length_is_restored() {
     let members = Members::started(1, &[("MAX_KEY_BYTES", "16")]);
     let lease = members.nodes[0].post("/lease", &json!({"ttl": "1h"})).unwrap().body;
     let target = format!("/kv/{key}?lease={}", lease["lease"].as_str().unwrap());
-    assert_eq!(super::retries::send(&members.nodes[0], "PUT", &target, "once", "7").status, 200);
+    assert_eq!(send_with_key(&members.nodes[0], "PUT", &target, "once", "7").status, 200);
     save(&members.nodes[0], &file);
     drop(members);
     let settings = [("MAX_KEY_BYTES", "16"), ("RESTORE_FROM", file.to_str().unwrap())];
@@ -690,7 +661,7 @@ fn a_leased_key_of_the_greatest_length_is_restored() {
 fn a_backup_goes_through_links_and_pipes_and_is_private() {
     use std::os::unix::fs::{FileTypeExt, MetadataExt, symlink};
     let (folder, scheduled) = (Folder::new(), Folder::new());
-    let cluster = Cluster::start(1, 1, &[("BACKUP_DIR", scheduled.0.to_str().unwrap())]);
+    let cluster = Cluster::start(1, 1, &[("BACKUP_DIR", scheduled.path().to_str().unwrap())]);
     let node = &cluster.nodes[0];
     assert_eq!(node.text("PUT", "/kv/k", Some("1")).0, 200);
     let [file, link, pipe, copy] = ["file", "link", "pipe", "copy"].map(|name| folder.file(name));
@@ -712,7 +683,8 @@ fn a_backup_goes_through_links_and_pipes_and_is_private() {
     let reader = std::thread::spawn(move || std::fs::read(read).unwrap());
     save(node, &pipe);
     assert!(pipe.metadata().unwrap().file_type().is_fifo());
-    let printed = ["-", "/dev/stdout"].map(|name| quorate(&["backup", name, "--url", &node.url()]).stdout);
+    let printed =
+        ["-", "/dev/stdout"].map(|name| run_as_admin(&["backup", name, "--url", &node.url()]).stdout);
     for bytes in printed.into_iter().chain([reader.join().unwrap()]) {
         std::fs::write(&copy, bytes).unwrap();
         let mut verify = Command::new(env!("CARGO_BIN_EXE_quorate"));
@@ -730,11 +702,11 @@ fn a_backup_goes_through_links_and_pipes_and_is_private() {
 fn check_stale_backup(node: &Process, folder: &Folder) {
     let file = folder.file("stale.backup");
     let args = ["backup", file.to_str().unwrap(), "--url", &node.url()];
-    let rejected = quorate(&args);
+    let rejected = run_as_admin(&args);
     assert_eq!(rejected.status.code(), Some(5), "{}", text(&rejected));
     assert!(text(&rejected).contains("may be stale") && text(&rejected).contains("--allow-stale"));
     assert!(!file.exists());
-    let saved = quorate(&[&args[..], &["--allow-stale"]].concat());
+    let saved = run_as_admin(&[&args[..], &["--allow-stale"]].concat());
     assert!(saved.status.success(), "{}", text(&saved));
     assert_eq!(keys_of(&file).len(), 1);
     std::fs::remove_file(file).unwrap();

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 use tempfile::{TempDir, tempdir};
 
-use super::raft::Members;
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
 
 fn settings(directory: &TempDir) -> [(&str, &str); 3] {

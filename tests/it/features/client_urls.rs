@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::raft::Members;
-use crate::cli::run;
+use crate::support::command::run;
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
 
 /// No election because the machine is busy.

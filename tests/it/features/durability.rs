@@ -4,90 +4,19 @@ mod directories;
 mod power_cuts;
 mod promotion;
 
-use std::path::PathBuf;
-use std::process::{Command, Output};
-
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
-use crate::features::raft::Members;
-use crate::support::forgetful_disk::ForgetfulDisk;
-use crate::support::processes::{Cluster, PROGRAM, Process, TOKEN, until};
-
-/// A cluster whose followers have disks.
-struct Durable {
-    cluster: Cluster,
-    /// Dropped after the nodes.
-    folder: TempDir,
-}
-
-impl Durable {
-    fn new(followers: usize, write_quorum: usize, settings: &[(&str, &str)]) -> Durable {
-        let folder = tempfile::tempdir().unwrap();
-        Durable { cluster: Cluster::with_disks(followers, write_quorum, folder.path(), settings), folder }
-    }
-
-    fn started(followers: usize, write_quorum: usize, settings: &[(&str, &str)]) -> Durable {
-        let mut durable = Durable::new(followers, write_quorum, settings);
-        durable.start_all();
-        durable
-    }
-
-    fn all(&self) -> Vec<usize> {
-        (0..self.cluster.nodes.len()).collect()
-    }
-
-    fn leader(&self) -> &Process {
-        &self.cluster.nodes[0]
-    }
-
-    fn directory(&self, follower: usize) -> PathBuf {
-        self.folder.path().join(format!("f{follower}"))
-    }
-
-    /// Puts the followers on disks that forget what is not synced.
-    fn forgetful(&mut self) -> Vec<ForgetfulDisk> {
-        let followers = 1..self.cluster.nodes.len();
-        let under = |nth| {
-            let directory = self.directory(nth);
-            ForgetfulDisk::under(&mut self.cluster.nodes[nth], &directory, &format!("notes{nth}"))
-        };
-        followers.map(under).collect()
-    }
-
-    fn start_all(&mut self) {
-        self.cluster.nodes.iter_mut().rev().for_each(Process::start);
-        self.cluster.wait_whole(0);
-    }
-
-    fn stop_all(&mut self) {
-        self.cluster.nodes.iter().for_each(Process::terminate);
-        self.cluster.nodes.iter_mut().for_each(|node| assert!(node.exit().success()));
-    }
-
-    fn kill_all(&mut self) {
-        self.cluster.kill(&self.all());
-    }
-
-    /// Returns the version.
-    fn write(&self, key: &str, query: &str) -> u64 {
-        let answer =
-            self.leader().post(&format!("/write?{query}"), &json!({"key": key, "value": 1})).unwrap();
-        assert_eq!(answer.status, 200, "{answer:?}");
-        answer.body["version"].as_u64().unwrap()
-    }
-}
+use crate::support::command::run_as_admin;
+use crate::support::durable::Durable;
+use crate::support::members::Members;
+use crate::support::processes::{Cluster, Process, until};
 
 fn data(node: &Process) -> Value {
     node.get("/data").unwrap().body["data"].take()
 }
 
-fn quorate(args: &[&str]) -> Output {
-    Command::new(PROGRAM).args(args).env_clear().env("CLUSTER_TOKEN", TOKEN).output().unwrap()
-}
-
 fn succeeds(args: &[&str]) -> String {
-    let output = quorate(args);
+    let output = run_as_admin(args);
     assert!(output.status.success(), "{args:?}: {output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
@@ -110,7 +39,7 @@ fn a_clean_stop_of_all_keeps_every_write_with_its_ttl_and_its_idempotency_record
     let url = durable.leader().url();
     let once = || succeeds(&["put", "once", "1", "--retry-key", "r1", "--url", &url]);
     let first = once();
-    durable.write("expiring", "ttl=1h");
+    durable.leader().write("?ttl=1h", "expiring", 1);
     let left =
         |node: &Process| node.get("/read?key=expiring").unwrap().body["expires_in_ms"].as_u64().unwrap();
     until("some of its time has passed", || {
@@ -119,7 +48,7 @@ fn a_clean_stop_of_all_keeps_every_write_with_its_ttl_and_its_idempotency_record
     for (method, path, body) in STORING {
         assert_eq!(durable.leader().text(method, path, body).0, 200, "{path}");
     }
-    let (last, before) = (durable.write("last", "durability=memory"), data(durable.leader()));
+    let (last, before) = (durable.leader().write("?durability=memory", "last", 1), data(durable.leader()));
     for _ in 0..2 {
         durable.stop_all();
         durable.start_all();
@@ -132,15 +61,15 @@ fn a_clean_stop_of_all_keeps_every_write_with_its_ttl_and_its_idempotency_record
     }
     assert!(left(durable.leader()) < 3_599_000, "its TTL has begun again");
     assert_eq!(once(), first);
-    assert!(durable.write("next", "") > last);
+    assert!(durable.leader().write("", "next", 1) > last);
 }
 
 #[test]
 fn after_a_kill_of_all_the_disk_writes_are_there_and_health_names_what_may_be_missing() {
     let mut durable = Durable::started(3, 2, &[]);
-    durable.write("before", "");
-    let synced = durable.write("synced", "durability=Disk");
-    let last = durable.write("perhaps", "");
+    durable.leader().write("", "before", 1);
+    let synced = durable.leader().write("?durability=Disk", "synced", 1);
+    let last = durable.leader().write("", "perhaps", 1);
     durable.kill_all();
     durable.start_all();
     let (held, health) = (data(durable.leader()), durable.leader().health());
@@ -150,18 +79,18 @@ fn after_a_kill_of_all_the_disk_writes_are_there_and_health_names_what_may_be_mi
     assert!(
         succeeds(&["status", "--url", &durable.leader().url()]).contains(&format!("from version {from}"))
     );
-    assert!(durable.write("next", "") > last);
+    assert!(durable.leader().write("", "next", 1) > last);
 }
 
 #[test]
 fn under_disk_by_default_a_power_cut_with_a_dead_machine_needs_no_operator() {
     let mut durable = Durable::started(3, 2, &[("DURABILITY", "disk")]);
-    durable.write("a", "");
+    durable.leader().write("", "a", 1);
     durable.kill_all();
     durable.cluster.restart(&[1, 2, 0]);
     durable.leader().wait_ready();
     assert!(data(durable.leader())["a"].is_object());
-    durable.write("b", "durability=memory");
+    durable.leader().write("?durability=memory", "b", 1);
     durable.cluster.kill(&[0, 1, 2]);
     durable.cluster.restart(&[1, 2, 0]);
     let recovery = until("the leader waits", || {
@@ -195,7 +124,7 @@ fn without_enough_disks_a_disk_request_is_rejected_on_every_route_and_stores_not
     }
     assert_eq!(leader.text("POST", "/write", Some(r#"{"key":"a","value":1,"durability":"disk"}"#)).0, 400);
     assert_eq!(
-        quorate(&["put", "a", "1", "--durability", "disk", "--url", &leader.url()]).status.code(),
+        run_as_admin(&["put", "a", "1", "--durability", "disk", "--url", &leader.url()]).status.code(),
         Some(5)
     );
 }
@@ -226,7 +155,7 @@ fn every_route_waits_for_the_disks_only_if_it_is_asked_to() {
         assert_eq!(status, if text.contains("unsettled") { 503 } else { 504 }, "{path}: {text}");
     }
     let put = |durability| {
-        quorate(&[
+        run_as_admin(&[
             "put",
             "k",
             "1",
@@ -264,10 +193,10 @@ fn a_follower_whose_disk_fails_stops_and_the_others_go_on() {
     let disks = durable.forgetful();
     durable.start_all();
     disks[0].fail_syncs(true);
-    durable.write("a", "");
+    durable.leader().write("", "a", 1);
     assert_eq!(durable.cluster.nodes[1].exit().code(), Some(1));
     durable.cluster.nodes[1].wait_for_log("can no longer be written");
-    durable.write("b", "");
+    durable.leader().write("", "b", 1);
     disks[0].fail_syncs(false);
     durable.cluster.restart(&[1]);
     assert_eq!(durable.cluster.converged(&[0, 1, 2, 3]).len(), 2);
@@ -326,7 +255,7 @@ fn predict_and_bench_show_each_quorum_in_memory_and_on_disk() {
         "{printed}"
     );
     let prediction = until("both quorums have a prediction", || {
-        durable.write("a", "");
+        durable.leader().write("", "a", 1);
         let prediction = durable.cluster.nodes[1].get("/predict")?.body;
         let has_both = prediction["disk"][1].is_object() && prediction["quorums"][1].is_object();
         if has_both { Ok(prediction) } else { Err(prediction.to_string()) }

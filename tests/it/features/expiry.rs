@@ -4,14 +4,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::raft::Members;
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
-
-fn write(node: &Process, query: &str, key: &str) -> u64 {
-    let answer = node.post(&format!("/write{query}"), &json!({"key": key, "value": key})).unwrap();
-    assert_eq!(answer.status, 200, "{answer:?}");
-    answer.body["version"].as_u64().unwrap()
-}
 
 fn read(node: &Process, key: &str) -> (u16, Value) {
     let answer = node.get(&format!("/read?key={key}")).unwrap();
@@ -28,11 +22,11 @@ fn next_change(node: &Process, key: &str, after: u64) -> Value {
 fn check_expiry(cluster: &Cluster, writer: usize) {
     let node = &cluster.nodes[writer];
     let begun = Instant::now();
-    let short = write(node, "?ttl=2s", "short");
-    let replaced = write(node, "?ttl=1s", "replaced");
-    let kept = write(node, "", "replaced");
-    let renewed = write(node, "?ttl=1s", "renewed");
-    write(node, "?ttl=1h", "long");
+    let short = node.write("?ttl=2s", "short", "short");
+    let replaced = node.write("?ttl=1s", "replaced", "replaced");
+    let kept = node.write("", "replaced", "replaced");
+    let renewed = node.write("?ttl=1s", "renewed", "renewed");
+    node.write("?ttl=1h", "long", "long");
     for node in &cluster.nodes {
         node.get(&format!("/read?key=long&min_version={}", renewed + 1)).unwrap();
         let (status, answer) = read(node, "short");
@@ -45,7 +39,7 @@ fn check_expiry(cluster: &Cluster, writer: usize) {
     // Written again before its time, it begins anew.
     std::thread::sleep(Duration::from_millis(700));
     let renewed_at = Instant::now();
-    let renewed = write(node, "?ttl=1s", "renewed");
+    let renewed = node.write("?ttl=1s", "renewed", "renewed");
     let expired = next_change(node, "renewed", renewed);
     assert!(renewed_at.elapsed() >= Duration::from_secs(1), "{:?}", renewed_at.elapsed());
     assert_eq!((&expired["event"], &expired["reason"]), (&json!("delete"), &json!("expired")), "{expired}");
@@ -79,7 +73,7 @@ fn check_punctuality(node: &Process) {
     let mut late = Vec::new();
     while late.len() < 10 {
         let sent_at = Instant::now();
-        let version = write(node, "?ttl=1s", "punctual");
+        let version = node.write("?ttl=1s", "punctual", "punctual");
         let written_at = Instant::now();
         assert_eq!(next_change(node, "punctual", version)["reason"], "expired");
         assert!(sent_at.elapsed() >= Duration::from_secs(1), "{:?}", sent_at.elapsed());
@@ -115,9 +109,9 @@ fn a_key_outlives_leaders_that_die_but_not_its_time() {
     let mut members = Members::started(3, &[("SNAPSHOT_EVERY", "10")]);
     let leader = members.leader();
     let begun = Instant::now();
-    write(&members.nodes[leader], "?ttl=3s", "k");
+    members.nodes[leader].write("?ttl=3s", "k", "k");
     for n in 0..20 {
-        write(&members.nodes[leader], "", &format!("other{n}"));
+        members.nodes[leader].write("", &format!("other{n}"), format!("other{n}"));
     }
     members.kill(&[leader]);
     let survivor = (leader + 1) % 3;
@@ -128,7 +122,7 @@ fn a_key_outlives_leaders_that_die_but_not_its_time() {
     assert!(begun.elapsed() >= Duration::from_secs(3), "{:?}", begun.elapsed());
 
     // All of them forget when it was written: it gets its whole time again.
-    write(&members.nodes[survivor], "?ttl=2s", "k");
+    members.nodes[survivor].write("?ttl=2s", "k", "k");
     let running: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     members.kill(&running);
     members.restart(&[0, 1, 2]);
@@ -140,7 +134,7 @@ fn a_key_outlives_leaders_that_die_but_not_its_time() {
 
     // In quorum mode the followers tell the next leader.
     let mut cluster = Cluster::start(2, 1, &[]);
-    write(&cluster.nodes[0], "?ttl=2s", "k");
+    cluster.nodes[0].write("?ttl=2s", "k", "k");
     cluster.kill(&[0]);
     cluster.restart(&[0]);
     cluster.nodes[0].wait_ready();

@@ -5,19 +5,13 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::raft::Members;
-use super::retries::send;
+use crate::support::members::Members;
 use crate::support::processes::{Client, Cluster, PROGRAM, Process, TIME_LIMIT, until};
+use crate::support::raw::send_with_key;
 
 const LIMIT_BYTES: u64 = 32 << 10;
 const SETTINGS: &[(&str, &str)] =
     &[("MAX_STORE_BYTES", "32KiB"), ("CLUSTER_TOKEN", ""), ("WRITE_TIMEOUT", "20s")];
-
-fn metric(node: &Process, name: &str) -> u64 {
-    let (_, metrics) = node.text("GET", "/metrics", None);
-    let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    value.unwrap_or_else(|| panic!("{name} is not in {metrics}")).parse::<f64>().unwrap() as u64
-}
 
 fn status(node: &Process, method: &str, target: &str, body: &str) -> u16 {
     node.text(method, target, Some(body)).0
@@ -46,7 +40,7 @@ fn fill(node: &Process, prefix: &str, query: &str) -> usize {
 fn check_full_store(node: &Process, leader: &Process) {
     let large = json!("x".repeat(2_000)).to_string();
     assert_eq!(status(node, "PUT", "/kv/large", &large), 200);
-    let first = send(node, "PUT", "/kv/once", "before", "1");
+    let first = send_with_key(node, "PUT", "/kv/once", "before", "1");
     assert_eq!(status(node, "DELETE", "/kv/once", ""), 200);
     assert_eq!(leader.health()["status"], "healthy");
 
@@ -56,7 +50,7 @@ fn check_full_store(node: &Process, leader: &Process) {
     let bytes = health["store"]["bytes"].as_u64().unwrap();
     assert!((LIMIT_BYTES - 100..=LIMIT_BYTES).contains(&bytes), "{health}");
     assert_eq!((&health["status"], &health["store"]["max_bytes"]), (&json!("degraded"), &json!(LIMIT_BYTES)));
-    assert_eq!(metric(leader, "quorate_store_bytes"), bytes);
+    assert_eq!((leader.metric("quorate_store_bytes") as u64), bytes);
     leader.wait_for_log("% of MAX_STORE_BYTES");
 
     let longer = json!("x".repeat(100)).to_string();
@@ -77,7 +71,7 @@ fn check_full_store(node: &Process, leader: &Process) {
     {
         let (status, text) = node.text(method, target, Some(body));
         assert!(status == 507 && text.contains(r#""error":"store_full""#), "{target}: {text}");
-        let idempotent = send(node, method, target, &format!("full-{nth}"), body);
+        let idempotent = send_with_key(node, method, target, &format!("full-{nth}"), body);
         assert!(idempotent.status == 507 && idempotent.body.contains("nothing was stored"), "{idempotent:?}");
     }
     assert_eq!(leader.health()["version"], health["version"]);
@@ -88,22 +82,22 @@ fn check_full_store(node: &Process, leader: &Process) {
     );
 
     // Its key is gone, so as a new request it would grow the store.
-    let replay = send(node, "PUT", "/kv/once", "before", "1");
+    let replay = send_with_key(node, "PUT", "/kv/once", "before", "1");
     assert_eq!((replay.status, &replay.json()["version"]), (200, &first.json()["version"]));
     assert_eq!(status(node, "PUT", "/kv/large", &large), 200);
-    assert_eq!(send(node, "PUT", "/kv/large", "overwrite", &large).status, 200);
+    assert_eq!(send_with_key(node, "PUT", "/kv/large", "overwrite", &large).status, 200);
     assert_eq!(status(node, "PUT", "/kv/new?if_version=1", "1"), 412);
     let untaken = r#"{"if":[{"key":"large","exists":false}],"then":[{"op":"write","key":"new","value":1}]}"#;
-    assert_eq!(send(node, "POST", "/txn", "untaken", untaken).json()["succeeded"], false);
+    assert_eq!(send_with_key(node, "POST", "/txn", "untaken", untaken).json()["succeeded"], false);
     let moved = format!(
         r#"{{"then":[{{"op":"write","key":"moved","value":{large}}},{{"op":"delete","key":"large"}}]}}"#
     );
     assert_eq!(status(node, "POST", "/txn", &moved), 200);
     assert_eq!(leader.text("GET", "/backup", None).0, 200);
 
-    assert_eq!(send(node, "DELETE", "/kv/moved", "delete", "").status, 200);
-    assert_eq!(send(node, "PUT", "/kv/new", "full-0-again", &longer).status, 200);
-    let retried = send(node, "POST", "/write", "full-0", r#"{"key":"new","value":1}"#);
+    assert_eq!(send_with_key(node, "DELETE", "/kv/moved", "delete", "").status, 200);
+    assert_eq!(send_with_key(node, "PUT", "/kv/new", "full-0-again", &longer).status, 200);
+    let retried = send_with_key(node, "POST", "/write", "full-0", r#"{"key":"new","value":1}"#);
     assert_eq!(retried.status, 200, "a rejection is not remembered");
 
     assert!(fill(node, "t", "?ttl=1s") > 0);
@@ -119,7 +113,7 @@ fn wait_equal(cluster: &Cluster) {
     until("all nodes hold as much", || {
         let state = |node: &Process| {
             let health = node.get("/health")?.body;
-            let records = metric(node, r#"quorate_memory_bytes{part="idempotency"}"#);
+            let records = node.metric(r#"quorate_memory_bytes{part="idempotency"}"#) as u64;
             Ok(json!([health["version"], health["store"]["bytes"], records]))
         };
         let states = cluster.nodes.iter().map(state).collect::<Result<Vec<Value>, String>>()?;
@@ -201,12 +195,12 @@ const CALM: &[(&str, &str)] =
 fn check_records_are_bounded(cluster: &Cluster, leader: &Process) {
     assert_eq!(status(leader, "PUT", "/kv/k", &json!("x".repeat(8_000)).to_string()), 200);
     let read = |nth: usize| {
-        send(leader, "POST", "/txn", &format!("r{nth}"), r#"{"then":[{"op":"read","key":"k"}]}"#)
+        send_with_key(leader, "POST", "/txn", &format!("r{nth}"), r#"{"then":[{"op":"read","key":"k"}]}"#)
     };
     for nth in 0..30 {
         assert_eq!(read(nth).status, 200);
     }
-    let bytes = metric(leader, r#"quorate_memory_bytes{part="idempotency"}"#);
+    let bytes = leader.metric(r#"quorate_memory_bytes{part="idempotency"}"#) as u64;
     assert!((40 << 10..80 << 10).contains(&bytes), "{bytes}");
     let is_replayed = |nth| read(nth).head.contains("idempotency-replayed: true");
     assert_eq!((is_replayed(29), is_replayed(0)), (true, false));
@@ -249,9 +243,9 @@ fn a_retry_gets_no_507_while_its_first_attempt_may_be_stored() {
     follower.freeze();
     assert_eq!(status(leader, "DELETE", "/kv/old", ""), 504);
     // The leader's store still holds the old value, although its log has made room.
-    assert_eq!(send(leader, "PUT", "/kv/new", "retried", &value).status, 504);
+    assert_eq!(send_with_key(leader, "PUT", "/kv/new", "retried", &value).status, 504);
     follower.thaw();
-    until("the retry succeeds", || match send(leader, "PUT", "/kv/new", "retried", &value) {
+    until("the retry succeeds", || match send_with_key(leader, "PUT", "/kv/new", "retried", &value) {
         response if response.status == 200 => Ok(()),
         response if response.status == 507 => panic!("{response:?}"),
         response => Err(format!("{response:?}")),
@@ -267,7 +261,7 @@ fn large_bodies_wait_for_memory_and_small_ones_do_not() {
         &[("MAX_MEMORY_BYTES", "64MiB"), ("HEADER_TIMEOUT", "1m"), ("WRITE_TIMEOUT", "20s")],
     );
     let leader = &cluster.nodes[0];
-    let bodies = || metric(leader, r#"quorate_memory_bytes{part="request_bodies"}"#);
+    let bodies = || leader.metric(r#"quorate_memory_bytes{part="request_bodies"}"#) as u64;
     let stall = |_| {
         let mut stream = std::net::TcpStream::connect(leader.addr()).unwrap();
         let head = "PUT /kv/k HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\ncontent-length: 1048576\r\n\r\n";

@@ -1,13 +1,12 @@
 //! Input as people type and save it gives the same result as clean input, or an error that names the cause.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
-
 use serde_json::{Value, json};
 
-use super::raft::Members;
-use crate::cli::{Cluster, DEADLINE, quorate, run};
+use crate::support::command::{quorate, run};
+use crate::support::local::LocalCluster;
+use crate::support::members::Members;
 use crate::support::processes::until;
+use crate::support::raw::exchange;
 
 const JSON: &str = "content-type: application/json\r\n";
 const TEXT: &str = "content-type: text/plain\r\n";
@@ -15,14 +14,9 @@ const FORM: &str = "content-type: application/x-www-form-urlencoded\r\n";
 
 /// `request` is the method and the target.
 fn send(url: &str, request: &str, headers: &str, body: impl AsRef<[u8]>) -> (u16, Value) {
-    let (mut stream, body) = (TcpStream::connect(url.trim_start_matches("http://")).unwrap(), body.as_ref());
-    stream.set_read_timeout(Some(DEADLINE)).unwrap();
-    let head = format!("{request} HTTP/1.0\r\nhost: x\r\n{headers}content-length: {}\r\n\r\n", body.len());
-    stream.write_all(&[head.as_bytes(), body].concat()).unwrap();
-    let mut text = String::new();
-    stream.read_to_string(&mut text).unwrap();
-    let (head, body) = text.split_once("\r\n\r\n").unwrap();
-    (head.split(' ').nth(1).unwrap().parse().unwrap(), serde_json::from_str(body).unwrap())
+    let addr = url.trim_start_matches("http://").parse().unwrap();
+    let response = exchange(addr, request, &format!("host: x\r\n{headers}"), body);
+    (response.status, response.json())
 }
 
 #[track_caller]
@@ -124,7 +118,7 @@ fn check_retries(url: &str) {
 }
 
 /// The cluster has three followers, and a write quorum below that.
-fn check_words(cluster: &Cluster, writer: usize) {
+fn check_words(cluster: &LocalCluster, writer: usize) {
     let url = &cluster.nodes[writer].1;
     let written =
         until("all followers are up", || match send(url, "PUT /kv/w?quorum=all&ttl=7d", JSON, "1") {
@@ -156,7 +150,7 @@ fn check_words(cluster: &Cluster, writer: usize) {
 
 #[test]
 fn requests_are_understood_in_quorum_mode() {
-    let cluster = Cluster::start(&["--followers", "3", "--write-quorum", "1"]);
+    let cluster = LocalCluster::start(&["--followers", "3", "--write-quorum", "1"]);
     let url = &cluster.nodes[0].1;
     check_words(&cluster, 0);
     check_encodings(url);
@@ -179,7 +173,7 @@ fn requests_are_understood_in_quorum_mode() {
 
 #[test]
 fn requests_are_understood_in_raft_mode() {
-    let cluster = Cluster::start(&["--mode", "raft", "--nodes", "4"]);
+    let cluster = LocalCluster::start(&["--mode", "raft", "--nodes", "4"]);
     // The second member forwards them.
     let url = &cluster.nodes[1].1;
     check_words(&cluster, 1);
@@ -207,7 +201,7 @@ fn a_write_quorum_of_all_follows_the_members() {
 
 #[test]
 fn commands_read_files_and_standard_input_as_they_were_saved() {
-    let cluster = Cluster::start(&["--followers", "2", "--write-quorum", "all"]);
+    let cluster = LocalCluster::start(&["--followers", "2", "--write-quorum", "all"]);
     let url = &cluster.nodes[0].1;
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("file");

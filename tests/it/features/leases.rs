@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::raft::Members;
-use super::retries::send;
+use crate::support::members::Members;
 use crate::support::processes::{Answer, Cluster, Process, until};
+use crate::support::raw::send_with_key;
 
 fn post(node: &Process, target: &str, body: &Value) -> Answer {
     node.post(target, body).unwrap()
@@ -18,21 +18,15 @@ fn grant(node: &Process, ttl: &str) -> String {
     answer.body["lease"].as_str().unwrap().to_owned()
 }
 
-fn write(node: &Process, key: &str, lease: &str) -> u64 {
-    let answer = post(node, &format!("/write?lease={lease}"), &json!({"key": key, "value": 1}));
-    assert_eq!(answer.status, 200, "{answer:?}");
-    answer.body["version"].as_u64().unwrap()
-}
-
 #[test]
 fn keys_of_a_lease_end_with_it_in_one_step() {
     let members = Members::started(3, &[]);
     let leader = members.leader();
     let (node, other) = (&members.nodes[leader], &members.nodes[(leader + 1) % 3]);
     let lease = grant(other, "30s");
-    let first = write(other, "a", &lease);
+    let first = other.write(&format!("?lease={lease}"), "a", 1);
     for key in ["b", "c/d"] {
-        write(node, key, &lease);
+        node.write(&format!("?lease={lease}"), key, 1);
     }
     // It is tied no more.
     assert_eq!(post(node, "/write", &json!({"key": "b", "value": 2})).status, 200);
@@ -63,7 +57,7 @@ fn keys_of_a_lease_end_with_it_in_one_step() {
     // What ties a key goes with it. A lease that is kept alive would collect one for each key that it ever had.
     let jobs = grant(node, "30s");
     for key in ["job/1", "job/2", "job/3"] {
-        write(node, key, &jobs);
+        node.write(&format!("?lease={jobs}"), key, 1);
         assert_eq!(post(node, "/delete", &json!({"key": key})).status, 200);
     }
     let left = node.get("/data?prefix=_quorate/lease/&keys_only=true").unwrap().body;
@@ -93,7 +87,7 @@ fn a_lease_ends_after_its_time_whoever_leads() {
     let leader = members.leader();
     let survivor = (leader + 1) % 3;
     let lease = grant(&members.nodes[leader], "2s");
-    let written = ["a", "b"].map(|key| write(&members.nodes[leader], key, &lease));
+    let written = ["a", "b"].map(|key| members.nodes[leader].write(&format!("?lease={lease}"), key, 1));
     let other = grant(&members.nodes[survivor], "1h");
     assert_eq!(post(&members.nodes[leader], "/lease", &json!({"ttl": "5s"})).status, 503, "there are two");
     members.kill(&[leader]);
@@ -154,12 +148,12 @@ fn writes_of_a_transaction_take_leases_in_both_branches() {
     }
     assert_eq!([keys_of(&one), keys_of(&two)], [json!(["a", "d"]), json!(["c"])]);
     let once = transaction(false, &[], &[&d]).to_string();
-    let first = send(node, "POST", "/txn", "before", &once).json();
+    let first = send_with_key(node, "POST", "/txn", "before", &once).json();
 
     assert_eq!(post(node, "/lease/revoke", &json!({"lease": one})).status, 200);
     let left = data();
     assert_eq!(left.as_object().unwrap().keys().collect::<Vec<_>>(), ["b", "c"]);
-    assert_eq!(send(other, "POST", "/txn", "before", &once).json()["results"], first["results"]);
+    assert_eq!(send_with_key(other, "POST", "/txn", "before", &once).json()["results"], first["results"]);
 
     // Neither branch runs once a lease has ended, whichever of them names it.
     let branches = [(&[&c, &a][..], &[&read][..]), (&[&a], &[&b]), (&[&b], &[&c, &d]), (&[&a], &[])];
@@ -168,7 +162,7 @@ fn writes_of_a_transaction_take_leases_in_both_branches() {
             let (body, name) = (transaction(holds, then, otherwise), format!("{nth}-{holds}"));
             assert_eq!(post(node, "/txn", &body).body["error"], "lease_not_found", "{body}");
             for is_replayed in [false, true] {
-                let response = send(node, "POST", "/txn", &name, &body.to_string());
+                let response = send_with_key(node, "POST", "/txn", &name, &body.to_string());
                 assert!(response.status == 404 && response.body.contains(&one), "{response:?}");
                 assert_eq!(response.head.contains("idempotency-replayed"), is_replayed);
             }

@@ -1,8 +1,6 @@
 //! `/data` with the consistency options of `/read`, at nodes that are behind.
 
-use serde_json::json;
-
-use super::raft::Members;
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process};
 
 /// The status, and the count or the error.
@@ -14,12 +12,6 @@ fn list(node: &Process, query: &str) -> (u16, String) {
     });
     assert_eq!(listed, counted, "{query}");
     listed
-}
-
-fn write(node: &Process, key: u64) -> u64 {
-    let response = node.post("/write", &json!({"key": key.to_string(), "value": 1})).unwrap();
-    assert_eq!(response.status, 200, "{response:?}");
-    response.body["version"].as_u64().unwrap()
 }
 
 fn check_advice(node: &Process, query: &str, advice: &str) {
@@ -34,7 +26,7 @@ fn a_listing_waits_for_versions_and_for_followers() {
         Cluster::start(2, 1, &[("MIN_DELAY", "1ms"), ("MAX_DELAY", "40ms"), ("READ_TIMEOUT", "1s")]);
     let (leader, followers) = (&cluster.nodes[0], &cluster.nodes[1..]);
     for count in 1..=10 {
-        let version = write(leader, count);
+        let version = leader.write("", &count.to_string(), 1);
         let query = if count % 2 == 0 { format!("min_version={version}") } else { String::new() };
         if query.is_empty() {
             assert_eq!(list(leader, "min_acks=2"), (200, count.to_string()));
@@ -62,7 +54,7 @@ fn a_linearizable_listing_has_every_acknowledged_write_or_fails() {
     let (node, behind) = (&members.nodes[leader], &members.nodes[slow]);
     assert_eq!(node.text("PUT", &format!("/faults/n{slow}"), Some(r#"{"delay_min":"40ms"}"#)).0, 200);
     for count in 1..=10 {
-        let version = write(node, count);
+        let version = node.write("", &count.to_string(), 1);
         let query =
             if count % 2 == 0 { format!("min_version={version}") } else { "consistency=linearizable".into() };
         assert_eq!(list(behind, &query), (200, count.to_string()));

@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::raft::Members;
-use super::retries::send;
+use crate::support::load::SetOnDrop;
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, TIME_LIMIT, until};
+use crate::support::raw::send_with_key;
 
 fn ok(node: &Process, target: &str, body: &Value) -> Value {
     let response = node.post(target, body).unwrap();
@@ -78,14 +79,14 @@ fn check_prefix_delete(cluster: &Cluster, first: usize, second: usize) {
     // A retry deletes no key that was written since, whether the first attempt found several, one or none.
     for (prefix, count) in [("b/", 2), ("a0", 1), ("c/", 0)] {
         let body = json!({"prefix": prefix}).to_string();
-        let once = send(node, "POST", "/delete_prefix", prefix, &body).json();
+        let once = send_with_key(node, "POST", "/delete_prefix", prefix, &body).json();
         write_all(node, &[format!("{prefix}new")]);
-        let again = send(other, "POST", "/delete_prefix", prefix, &body);
+        let again = send_with_key(other, "POST", "/delete_prefix", prefix, &body);
         assert!(again.head.contains("idempotency-replayed: true"), "{again:?}");
         assert_eq!([&once["deleted"], &again.json()["deleted"]], [count, count]);
         assert_eq!(again.json()["version"], once["version"]);
     }
-    assert_eq!(send(node, "POST", "/delete_prefix", "b/", r#"{"prefix":"a"}"#).status, 422);
+    assert_eq!(send_with_key(node, "POST", "/delete_prefix", "b/", r#"{"prefix":"a"}"#).status, 422);
 
     assert_eq!(ok(node, "/delete_prefix", &json!({"prefix": "_quorate/"}))["deleted"], 0);
     let all = ok(node, "/delete_prefix", &json!({"all": true}));
@@ -137,7 +138,7 @@ const TIGHT: &[(&str, &str)] = &[
 fn check_largest(cluster: &Cluster, writer: usize) -> Value {
     let node = &cluster.nodes[writer];
     write_all(node, &(0..=LARGEST).map(|nth| format!("k/{nth:05}")).collect::<Vec<_>>());
-    let rejected = send(node, "POST", "/delete_prefix", "largest", r#"{"prefix":"k/"}"#);
+    let rejected = send_with_key(node, "POST", "/delete_prefix", "largest", r#"{"prefix":"k/"}"#);
     let advice = format!("more than the {LARGEST} keys that fit into MAX_BODY_BYTES: nothing was deleted");
     assert!(rejected.status == 400 && rejected.body.contains(&advice), "{rejected:?}");
     ok(node, "/delete", &json!({"key": "k/00000"}));
@@ -151,7 +152,7 @@ fn check_largest(cluster: &Cluster, writer: usize) -> Value {
     );
 
     let before = ok(node, "/txn", &json!({}))["version"].clone();
-    let deleted = send(node, "POST", "/delete_prefix", "largest", r#"{"prefix":"k/"}"#).json();
+    let deleted = send_with_key(node, "POST", "/delete_prefix", "largest", r#"{"prefix":"k/"}"#).json();
     assert_eq!(deleted["deleted"], LARGEST, "{deleted}");
     for node in &cluster.nodes {
         let page = node.get(&format!("/watch?from={before}&wait=30s")).unwrap().body;
@@ -195,7 +196,7 @@ fn the_largest_prefix_leaves_a_full_store_and_its_record_survives_all_members() 
 fn max_tail_bounds_a_prefix_but_not_the_retry_of_one() {
     let cluster = Cluster::start(1, 1, &[("MAX_TAIL", "4")]);
     let node = &cluster.nodes[0];
-    let delete = || send(node, "POST", "/delete_prefix", "once", r#"{"prefix":"k"}"#);
+    let delete = || send_with_key(node, "POST", "/delete_prefix", "once", r#"{"prefix":"k"}"#);
     assert_eq!(delete().json()["deleted"], 0);
     for key in ["k1", "k2", "k3", "k4", "k5"] {
         write_all(node, &[key]);
@@ -234,15 +235,6 @@ fn retried(addr: SocketAddr, target: &str, name: &str, body: &Value) -> Value {
     })
 }
 
-/// Stops the clients, also if the test fails.
-struct StopOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 /// Writes new keys at two nodes while both delete their prefix, and restarts the leader meanwhile. Each delete must have taken exactly the
 /// keys whose versions lie between its own and that of the delete before it.
 fn check_races(cluster: &mut Cluster, leader: usize, writers: [usize; 2]) {
@@ -269,7 +261,7 @@ fn check_races(cluster: &mut Cluster, leader: usize, writers: [usize; 2]) {
         };
         let writing = [0, 1, 2, 3].map(|client| scope.spawn(move || write(client)));
         let deleting = [0, 1].map(|client| scope.spawn(move || delete(client)));
-        let stop = StopOnDrop(is_over);
+        let stop = SetOnDrop(is_over);
         let wait_for_deletes = || {
             let goal = done.load(Ordering::Relaxed) + 40;
             until("deletes find keys", || {

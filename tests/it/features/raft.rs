@@ -1,8 +1,6 @@
 //! Raft mode with real processes: joining, failing over, dying all at once, minorities, snapshots, wiped and removed members.
 
 use std::collections::BTreeMap;
-use std::ops::{Deref, DerefMut};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -10,123 +8,10 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::retries::send;
 use crate::json_text;
-use crate::support::forgetful_disk::ForgetfulDisk;
-use crate::support::processes::{Answer, Client, Cluster, Process, Silence, TIME_LIMIT, say, until};
-
-/// Members, and a folder for their data that goes with them.
-pub(crate) struct Members {
-    cluster: Cluster,
-    folder: PathBuf,
-    /// One a member, if they have such disks.
-    pub(crate) disks: Vec<ForgetfulDisk>,
-}
-
-impl Members {
-    pub(crate) fn new(count: usize, settings: &[(&str, &str)]) -> Members {
-        let folder =
-            std::env::temp_dir().join(format!("quorate-it-{}-{:x}", std::process::id(), fastrand::u64(..)));
-        Members { cluster: Cluster::members(count, &folder, settings), folder, disks: Vec::new() }
-    }
-
-    /// With disks that forget what was not synced, once the power is cut.
-    pub(crate) fn on_forgetful_disks(count: usize, settings: &[(&str, &str)]) -> Members {
-        let mut members = Members::new(count, settings);
-        let Members { cluster, folder, disks } = &mut members;
-        for (nth, node) in cluster.nodes.iter_mut().enumerate() {
-            let journal = format!("journal-of-n{nth}");
-            disks.push(ForgetfulDisk::under(node, &folder.join(format!("n{nth}")), &journal));
-        }
-        members
-    }
-
-    /// Started, and all of them voters.
-    pub(crate) fn started(count: usize, settings: &[(&str, &str)]) -> Members {
-        Members::new(count, settings).start()
-    }
-
-    /// Starts them all, and waits until all of them vote.
-    pub(crate) fn start(mut self) -> Members {
-        self.nodes.iter_mut().for_each(Process::start);
-        self.wait_voters(self.nodes.len());
-        self
-    }
-
-    /// Where the data of all of them is.
-    pub(crate) fn folder(&self) -> &std::path::Path {
-        &self.folder
-    }
-
-    /// These have ended, and their disks had no power any more.
-    pub(crate) fn cut_power(&self, nodes: &[usize], rng: &mut fastrand::Rng) {
-        for node in nodes {
-            let takes_all = rng.bool();
-            self.disks[*node].cut_power((!takes_all).then_some(&mut *rng));
-        }
-    }
-
-    pub(crate) fn all(&self) -> Vec<usize> {
-        (0..self.nodes.len()).collect()
-    }
-
-    /// Waits until every running node knows that many voters and a leader.
-    pub(crate) fn wait_voters(&self, count: usize) {
-        for node in self.nodes.iter().filter(|node| node.is_started()) {
-            until("all members vote", || {
-                let body = node.get("/cluster/members")?.body;
-                let members = body["members"].as_array().ok_or_else(|| body.to_string())?;
-                let voters = members.iter().filter(|member| member["kind"] == "voter").count();
-                if voters == count && members.len() == count { Ok(()) } else { Err(body.to_string()) }
-            });
-            node.wait_ready();
-        }
-    }
-
-    /// The node that all running ones take for their leader.
-    pub(crate) fn leader(&self) -> usize {
-        self.leader_of(&self.all())
-    }
-
-    /// The node that the running ones of `nodes` take for their leader.
-    pub(crate) fn leader_of(&self, nodes: &[usize]) -> usize {
-        until("one leader", || {
-            let running = nodes.iter().map(|node| &self.nodes[*node]).filter(|node| node.is_started());
-            let leaders: Result<Vec<Value>, String> =
-                running.map(|node| Ok(node.get("/health")?.body["leader_id"].clone())).collect();
-            let leaders = leaders?;
-            let name = leaders[0].as_str().filter(|_| leaders.iter().all(|leader| *leader == leaders[0]));
-            let nth = name.and_then(|name| name[1..].parse::<usize>().ok());
-            nth.filter(|nth| self.nodes[*nth].is_started()).ok_or_else(|| format!("{leaders:?}"))
-        })
-    }
-}
-
-impl Deref for Members {
-    type Target = Cluster;
-    fn deref(&self) -> &Cluster {
-        &self.cluster
-    }
-}
-
-impl DerefMut for Members {
-    fn deref_mut(&mut self) -> &mut Cluster {
-        &mut self.cluster
-    }
-}
-
-impl Drop for Members {
-    fn drop(&mut self) {
-        for node in self.cluster.nodes.iter_mut().filter(|node| node.is_started()) {
-            node.kill();
-        }
-        let _ = std::fs::remove_dir_all(&self.folder);
-    }
-}
-
-fn write(members: &Members, node: usize, target: &str, key: &str, number: u64) -> Answer {
-    members.nodes[node].post(target, &json!({"key": key, "value": [number]})).unwrap()
-}
+use crate::support::members::Members;
+use crate::support::processes::{Answer, Client, Process, Silence, TIME_LIMIT, say, until};
+use crate::support::raw::send_with_key;
 
 /// Shows R9.
 #[test]
@@ -135,7 +20,7 @@ fn any_member_takes_writes_and_answers_linearizable_reads() {
     let leader = members.leader();
     let mut last = 0;
     for node in members.all() {
-        let answer = write(&members, node, "/write", "k", node as u64);
+        let answer = members.nodes[node].try_write("", "k", [node as u64]);
         assert_eq!(answer.status, 200, "{answer:?}");
         let version = answer.body["version"].as_u64().unwrap();
         assert_eq!(version, last + 1, "versions have no gap");
@@ -152,11 +37,11 @@ fn any_member_takes_writes_and_answers_linearizable_reads() {
         }
     }
     let follower = (leader + 1) % 3;
-    let answer = write(&members, follower, "/write?if_version=1", "k", 9);
+    let answer = members.nodes[follower].try_write("?if_version=1", "k", [9]);
     assert_eq!((answer.status, &answer.body["version"]), (412, &json!(last)), "{answer:?}");
-    let answer = write(&members, follower, "/write?quorum=2", "other", 9);
+    let answer = members.nodes[follower].try_write("?quorum=2", "other", [9]);
     assert_eq!((answer.status, &answer.body["acks"]), (200, &json!(2)), "{answer:?}");
-    assert_eq!(write(&members, follower, "/write?quorum=3", "other", 9).status, 400);
+    assert_eq!(members.nodes[follower].try_write("?quorum=3", "other", [9]).status, 400);
     let delete = |key: &str| members.nodes[follower].post("/delete", &json!({"key": key})).unwrap();
     assert_eq!(delete("nothing").status, 404);
     assert_eq!(delete("other").body["version"], last + 2);
@@ -169,16 +54,23 @@ fn any_member_takes_writes_and_answers_linearizable_reads() {
 #[test]
 fn a_minority_refuses_and_the_majority_goes_on() {
     let members = Members::started(3, &[("WRITE_TIMEOUT", "1s"), ("READ_TIMEOUT", "1s")]);
-    assert_eq!(write(&members, 0, "/write", "k", 1).status, 200);
+    assert_eq!(members.nodes[0].try_write("", "k", [1]).status, 200);
     let leader = members.leader();
     let others: Vec<usize> = members.all().into_iter().filter(|node| *node != leader).collect();
     others.iter().for_each(|node| members.nodes[*node].freeze());
     // Sent again, it may have been stored by the first attempt: it is never said to be stored nowhere.
-    let repeated =
-        || send(&members.nodes[leader], "POST", "/write", "repeated", r#"{"key":"repeated","value":[2]}"#);
+    let repeated = || {
+        send_with_key(
+            &members.nodes[leader],
+            "POST",
+            "/write",
+            "repeated",
+            r#"{"key":"repeated","value":[2]}"#,
+        )
+    };
     assert_eq!(repeated().status, 504);
     until("the leader notices that it is alone", || {
-        let answer = write(&members, leader, "/write", "k", 2);
+        let answer = members.nodes[leader].try_write("", "k", [2]);
         // Until then it may not know what becomes of a write.
         if answer.status == 503 { Ok(answer) } else { Err(format!("{answer:?}")) }
     });
@@ -189,7 +81,7 @@ fn a_minority_refuses_and_the_majority_goes_on() {
     assert_eq!(members.nodes[leader].get("/read?key=k").unwrap().status, 200, "its own copy it shows");
     others.iter().for_each(|node| members.nodes[*node].thaw());
     until("writes go on", || {
-        let answer = write(&members, leader, "/write", "k", 3);
+        let answer = members.nodes[leader].try_write("", "k", [3]);
         if answer.status == 200 { Ok(()) } else { Err(format!("{answer:?}")) }
     });
     assert_eq!(repeated().status, 200);
@@ -201,7 +93,7 @@ fn a_minority_refuses_and_the_majority_goes_on() {
     let other = (leader + 1) % 3;
     members.nodes[leader].freeze();
     until("the majority goes on", || {
-        let answer = write(&members, other, "/write", "k", 4);
+        let answer = members.nodes[other].try_write("", "k", [4]);
         if answer.status == 200 { Ok(()) } else { Err(format!("{answer:?}")) }
     });
     members.nodes[leader].thaw();
@@ -308,11 +200,11 @@ fn two_of_five_then_all_five_killed_lose_nothing() {
 #[test]
 fn a_failed_snapshot_is_retried_and_keeps_the_log() {
     let members = Members::started(1, &[("SNAPSHOT_EVERY", "20")]);
-    let folder = members.folder.join("n0");
+    let folder = members.folder().join("n0");
     std::fs::create_dir(folder.join("snapshot.new")).unwrap();
     let write_some = |from: u64| {
         (from..from + 60)
-            .for_each(|number| assert_eq!(write(&members, 0, "/write", "k", number).status, 200));
+            .for_each(|number| assert_eq!(members.nodes[0].try_write("", "k", [number]).status, 200));
     };
     write_some(0);
     until("it says so", || match members.nodes[0].health()["message"].as_str() {
@@ -339,7 +231,7 @@ fn members_that_all_start_again_show_nothing_older_than_before() {
     for round in 0..4 {
         let last = (round + 1) * 50 - 1;
         for number in round * 50..=last {
-            assert_eq!(write(&members, 0, "/write", "k", number).status, 200);
+            assert_eq!(members.nodes[0].try_write("", "k", [number]).status, 200);
         }
         // Each has shown it.
         assert!(members.converged(&all).values().all(|(_, number)| *number == last));
@@ -403,7 +295,7 @@ fn any_json_text_survives_snapshots_restarts_and_a_new_member() {
         }
     };
     let has_snapshot =
-        |members: &Members, node: usize| members.folder.join(format!("n{node}/snapshot")).exists();
+        |members: &Members, node: usize| members.folder().join(format!("n{node}/snapshot")).exists();
     let wait_current = |members: &Members, nodes: &[usize]| {
         for node in nodes {
             let read = || members.nodes[*node].text("GET", "/read?key=config&consistency=linearizable", None);
@@ -438,24 +330,24 @@ fn a_member_away_for_longer_than_the_log_gets_a_snapshot() {
     members.kill(&[away]);
     let leader = members.leader();
     for number in 0..300 {
-        let answer = write(&members, leader, "/write", &format!("k{}", number % 50), number);
+        let answer = members.nodes[leader].try_write("", &format!("k{}", number % 50), [number]);
         assert_eq!(answer.status, 200, "{number}: {answer:?}");
     }
-    let folder = members.folder.join(format!("n{leader}"));
+    let folder = members.folder().join(format!("n{leader}"));
     assert!(folder.join("snapshot").exists());
     let begins = members.nodes[leader].get("/api/logs?from=0&limit=1").unwrap();
     assert_eq!((begins.status, &begins.body["error"]), (410, &json!("purged")), "{begins:?}");
-    let had = members.folder.join(format!("n{away}")).join("snapshot").exists();
+    let had = members.folder().join(format!("n{away}")).join("snapshot").exists();
     assert!(!had, "it was away before there was any");
     members.restart(&[away]);
     let data = members.converged(&members.all());
     assert_eq!((data.len(), data["k49"]), (50, (300, 299)));
-    assert!(members.folder.join(format!("n{away}")).join("snapshot").exists());
+    assert!(members.folder().join(format!("n{away}")).join("snapshot").exists());
     // It can take part in everything from there on, after another restart too.
     members.kill(&[away]);
     members.restart(&[away]);
     members.nodes[away].wait_ready();
-    assert_eq!(write(&members, away, "/write", "after", 7).body["version"], 301);
+    assert_eq!(members.nodes[away].try_write("", "after", [7]).body["version"], 301);
     members.converged(&members.all());
 }
 
@@ -464,7 +356,7 @@ fn a_member_away_for_longer_than_the_log_gets_a_snapshot() {
 fn a_wiped_member_rejoins_and_a_removed_one_does_not() {
     let mut members = Members::started(3, &[]);
     for number in 0..20 {
-        assert_eq!(write(&members, 0, "/write", &format!("k{number}"), number).status, 200);
+        assert_eq!(members.nodes[0].try_write("", &format!("k{number}"), [number]).status, 200);
     }
     let leader = members.leader();
     let wiped = (leader + 1) % 3;
@@ -475,7 +367,7 @@ fn a_wiped_member_rejoins_and_a_removed_one_does_not() {
     };
     let before = ids(&members);
     members.kill(&[wiped]);
-    std::fs::remove_dir_all(members.folder.join(format!("n{wiped}"))).unwrap();
+    std::fs::remove_dir_all(members.folder().join(format!("n{wiped}"))).unwrap();
     let peers = members.nodes[leader].url();
     members.nodes[wiped].set("PEERS", &peers);
     members.restart(&[wiped]);
@@ -500,7 +392,7 @@ fn a_wiped_member_rejoins_and_a_removed_one_does_not() {
     let answer = client.send("DELETE", &format!("/cluster/members/{name}"), None).unwrap();
     assert_eq!(answer.status, 200, "{answer:?}");
     members.wait_voters(2);
-    assert_eq!(write(&members, follower, "/write", "k", 1).status, 200);
+    assert_eq!(members.nodes[follower].try_write("", "k", [1]).status, 200);
     // The lead goes where it is asked to go.
     let answer =
         client.send("POST", "/cluster/leader", Some(&json!({"to": format!("n{follower}")}).to_string()));
@@ -550,12 +442,12 @@ fn a_leader_that_is_stopped_hands_the_lead_over_first() {
         [("ELECTION_TIMEOUT_MIN", "5s"), ("ELECTION_TIMEOUT_MAX", "10s"), ("WRITE_TIMEOUT", "20s")];
     let mut members = Members::started(3, &settings);
     let leader = members.leader();
-    assert_eq!(write(&members, leader, "/write", "k", 1).status, 200);
+    assert_eq!(members.nodes[leader].try_write("", "k", [1]).status, 200);
     members.nodes[leader].terminate();
     let begun = Instant::now();
     assert!(members.nodes[leader].exit().success());
     let other = (leader + 1) % 3;
-    let answer = write(&members, other, "/write", "k", 2);
+    let answer = members.nodes[other].try_write("", "k", [2]);
     assert_eq!((answer.status, &answer.body["version"]), (200, &json!(2)), "{answer:?}");
     assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
     members.restart(&[leader]);
@@ -581,7 +473,7 @@ fn large_values_are_purged_by_bytes_not_by_count() {
     let data = members.converged(&members.all());
     assert_eq!((data.len(), data["k4"]), (5, (VALUES as u64, VALUES as u64 - 1)));
     for node in members.all() {
-        let folder = members.folder.join(format!("n{node}"));
+        let folder = members.folder().join(format!("n{node}"));
         // One that is gone meanwhile was a snapshot on its way to its place.
         let length =
             |file: std::io::Result<std::fs::DirEntry>| file.unwrap().metadata().map_or(0, |file| file.len());
@@ -614,21 +506,21 @@ fn a_missed_quorum_above_the_majority_is_not_a_refusal() {
     let members = Members::started(3, &settings);
     let leader = members.leader();
     let (frozen, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    let answer = write(&members, other, "/write", "k", 1);
+    let answer = members.nodes[other].try_write("", "k", [1]);
     assert_eq!((answer.status, &answer.body["acks"], &answer.body["quorum"]), (200, &json!(2), &json!(2)));
 
     members.nodes[frozen].freeze();
-    let answer = write(&members, leader, "/write", "k", 2);
+    let answer = members.nodes[leader].try_write("", "k", [2]);
     assert_eq!((answer.status, &answer.body["error"]), (504, &json!("quorum_timeout")), "{answer:?}");
     let told = [&answer.body["version"], &answer.body["acks"], &answer.body["quorum"]];
     assert_eq!(told, [&json!(2), &json!(1), &json!(2)], "{answer:?}");
     assert!(answer.body["message"].as_str().unwrap().contains("committed and stays"), "{answer:?}");
     let read = |node: usize| members.nodes[node].get("/read?key=k&consistency=linearizable").unwrap();
     assert_eq!(read(other).body["value"], json!([2]));
-    assert_eq!(write(&members, other, "/write?quorum=1", "k", 3).status, 200);
+    assert_eq!(members.nodes[other].try_write("?quorum=1", "k", [3]).status, 200);
 
     let reason = until("the leader takes it for down", || {
-        let answer = write(&members, other, "/write", "k", 9);
+        let answer = members.nodes[other].try_write("", "k", [9]);
         // Until then it is stored, and one does not know.
         match answer.status {
             503 => Ok(answer.body["reason"].clone()),
@@ -638,7 +530,7 @@ fn a_missed_quorum_above_the_majority_is_not_a_refusal() {
     });
     assert_eq!(reason, "followers_down");
     let before = read(other).body["version"].clone();
-    assert_eq!(write(&members, other, "/write", "k", 10).status, 503);
+    assert_eq!(members.nodes[other].try_write("", "k", [10]).status, 503);
     assert_eq!(read(other).body["version"], before, "nothing was stored");
 
     // With a member less there can be no such quorum: that is no mistake of the client's, unless it asks for it itself.
@@ -647,10 +539,10 @@ fn a_missed_quorum_above_the_majority_is_not_a_refusal() {
         .send("DELETE", &format!("/cluster/members/{name}"), None)
         .unwrap();
     assert_eq!(removed.status, 200, "{removed:?}");
-    let answer = write(&members, other, "/write", "k", 11);
+    let answer = members.nodes[other].try_write("", "k", [11]);
     assert_eq!((answer.status, &answer.body["reason"]), (503, &json!("followers_down")), "{answer:?}");
-    assert_eq!(write(&members, other, "/write?quorum=2", "k", 11).status, 400);
-    assert_eq!(write(&members, other, "/write?quorum=1", "k", 12).status, 200);
+    assert_eq!(members.nodes[other].try_write("?quorum=2", "k", [11]).status, 400);
+    assert_eq!(members.nodes[other].try_write("?quorum=1", "k", [12]).status, 200);
     members.nodes[frozen].thaw();
 }
 
@@ -664,7 +556,7 @@ fn a_write_that_waits_for_a_quorum_holds_up_no_other() {
     let leader = members.leader();
     let (frozen, other) = ((leader + 1) % 3, (leader + 2) % 3);
     members.nodes[frozen].freeze();
-    let slow_write = |n| write(&members, other, "/write?quorum=2", "slow", n).status;
+    let slow_write = |n| members.nodes[other].try_write("?quorum=2", "slow", [n]).status;
     std::thread::scope(|scope| {
         // One after the other: writes that arrive together are forwarded in one message, which takes one place.
         let begin = |n| {
@@ -679,7 +571,7 @@ fn a_write_that_waits_for_a_quorum_holds_up_no_other() {
         });
         let begun = Instant::now();
         for n in 0..20 {
-            assert_eq!(write(&members, other, "/write", "quick", n).status, 200);
+            assert_eq!(members.nodes[other].try_write("", "quick", [n]).status, 200);
         }
         assert!(begun.elapsed() < Duration::from_secs(1), "{:?}", begun.elapsed());
         assert!(slow.into_iter().all(|slow| slow.join().unwrap() == 504));
@@ -693,7 +585,7 @@ fn a_read_of_several_members_shows_the_newest_of_what_they_hold() {
     let members = Members::started(3, &[("READ_TIMEOUT", "1s")]);
     let leader = members.leader();
     let (behind, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    assert_eq!(write(&members, leader, "/write", "k", 1).status, 200);
+    assert_eq!(members.nodes[leader].try_write("", "k", [1]).status, 200);
     let read = |node: usize, quorum: usize| {
         members.nodes[node].get(&format!("/read?key=k&quorum={quorum}")).unwrap()
     };
@@ -708,7 +600,7 @@ fn a_read_of_several_members_shows_the_newest_of_what_they_hold() {
         }
     }
     members.nodes[behind].freeze();
-    assert_eq!(write(&members, leader, "/write", "k", 2).status, 200);
+    assert_eq!(members.nodes[leader].try_write("", "k", [2]).status, 200);
     for node in [leader, other] {
         assert_eq!(read(node, 2).body["value"], json!([2]), "the leader is one of two");
         let answer = read(node, 3);
@@ -730,7 +622,7 @@ fn a_leader_that_is_asked_to_lead_goes_on() {
     let members = Members::started(1, &[]);
     let to = members.nodes[0].post("/cluster/leader", &json!({"to": "n0"})).unwrap();
     assert_eq!(to.status, 200, "{to:?}");
-    let answer = write(&members, 0, "/write", "k", 1);
+    let answer = members.nodes[0].try_write("", "k", [1]);
     assert_eq!(answer.status, 200, "{answer:?}");
 }
 
@@ -739,9 +631,9 @@ fn a_leader_that_is_asked_to_lead_goes_on() {
 fn a_node_that_cannot_use_its_folder_says_which_and_what_to_do() {
     let mut members = Members::started(1, &[("SNAPSHOT_EVERY", "10")]);
     for number in 0..30 {
-        assert_eq!(write(&members, 0, "/write", "k", number).status, 200);
+        assert_eq!(members.nodes[0].try_write("", "k", [number]).status, 200);
     }
-    let folder = members.folder.join("n0");
+    let folder = members.folder().join("n0");
     let ends = |node: &mut Process, expected: &str| {
         let status = node.exit();
         let log = node.log();
@@ -776,7 +668,7 @@ fn a_node_that_cannot_use_its_folder_says_which_and_what_to_do() {
     // None of that has changed anything.
     members.restart(&[0]);
     members.nodes[0].wait_ready();
-    assert_eq!(write(&members, 0, "/write", "k", 30).body["version"], 31);
+    assert_eq!(members.nodes[0].try_write("", "k", [30]).body["version"], 31);
 }
 
 #[test]
@@ -794,5 +686,5 @@ fn nodes_join_by_the_names_and_addresses_that_people_type() {
         node.start();
     }
     members.wait_voters(3);
-    assert_eq!(write(&members, 2, "/write", "k", 1).status, 200);
+    assert_eq!(members.nodes[2].try_write("", "k", [1]).status, 200);
 }

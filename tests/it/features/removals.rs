@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::raft::Members;
+use crate::support::members::Members;
 use crate::support::processes::until;
 
 /// A learner has never voted, so its own directory does not keep it out. Only the replicated state can.

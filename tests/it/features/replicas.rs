@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::addresses::waits_for;
-use super::raft::Members;
-use crate::cli::run;
+use crate::support::command::run;
+use crate::support::members::Members;
 use crate::support::processes::{Process, TIME_LIMIT, until};
 use crate::support::slow_links::SlowLink;
 

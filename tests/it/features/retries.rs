@@ -6,25 +6,10 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::raft::Members;
-use crate::cli::run;
-use crate::support::harness::{Raw, read_answer};
+use crate::support::command::run;
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
-
-/// Sends a request by a name, on a connection of its own.
-pub(crate) fn send(node: &Process, method: &str, target: &str, name: &str, body: &str) -> Raw {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async {
-        let mut stream = tokio::net::TcpStream::connect(node.addr()).await.unwrap();
-        let request = format!(
-            "{method} {target} HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\nidempotency-key: {name}\r\n\
-             content-length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        tokio::io::AsyncWriteExt::write_all(&mut stream, request.as_bytes()).await.unwrap();
-        read_answer(&mut stream).await
-    })
-}
+use crate::support::raw::{Raw, send_with_key};
 
 fn is_replayed(answer: &Raw) -> bool {
     answer.head.contains("idempotency-replayed: true")
@@ -37,8 +22,8 @@ fn check_retries(cluster: &Cluster, first: usize, second: usize) {
     let mut twice = |method: &str, target: &str, body: &str| {
         number += 1;
         let name = format!("request-{number}");
-        let before = send(first, method, target, &name, body);
-        let after = send(second, method, target, &format!("\"{name}\""), body);
+        let before = send_with_key(first, method, target, &name, body);
+        let after = send_with_key(second, method, target, &format!("\"{name}\""), body);
         assert_eq!((is_replayed(&before), is_replayed(&after)), (false, true), "{before:?}, {after:?}");
         let facts = |answer: &Raw| {
             let body = answer.json();
@@ -66,7 +51,7 @@ fn check_retries(cluster: &Cluster, first: usize, second: usize) {
 
     // Structured-field strings, which differ from each other by a space or an escape.
     for name in [r#""order 7""#, r#""order 7 ""#, r#""order \"7\"""#, r#""order \\7""#] {
-        let [before, after] = [first, second].map(|node| send(node, "PUT", "/kv/c", name, "3"));
+        let [before, after] = [first, second].map(|node| send_with_key(node, "PUT", "/kv/c", name, "3"));
         assert_eq!((before.status, is_replayed(&before), is_replayed(&after)), (200, false, true), "{name}");
     }
     let put = |name: &str| {
@@ -79,21 +64,26 @@ fn check_retries(cluster: &Cluster, first: usize, second: usize) {
         [(r#"my "order" 8"#, r#""my \"order\" 8""#), (r#""order 9""#, r#""order 9""#), (r"a\b", r"a\b")]
     {
         let version = put(option);
-        let again = send(second, "POST", "/write", header, r#"{"key":"c","value":3}"#);
+        let again = send_with_key(second, "POST", "/write", header, r#"{"key":"c","value":3}"#);
         assert_eq!((is_replayed(&again), &again.json()["version"]), (true, &version), "{option}");
     }
 
-    let reused = send(first, "POST", "/write", "request-1", r#"{"key":"a","value":5}"#);
+    let reused = send_with_key(first, "POST", "/write", "request-1", r#"{"key":"a","value":5}"#);
     assert_eq!((reused.status, &reused.json()["error"]), (422, &json!("idempotency_key_reused")));
     // So does another condition, which would have had another outcome.
-    let put_if =
-        |condition: &str| send(first, "PUT", "/kv/c", &format!("conditional\r\n{condition}"), "4").status;
+    let put_if = |condition: &str| {
+        send_with_key(first, "PUT", "/kv/c", &format!("conditional\r\n{condition}"), "4").status
+    };
     assert_eq!(
         (put_if("if-none-match: *"), put_if("if-match: \"99\""), put_if("x-other: 1")),
         (412, 422, 422)
     );
     for wrong in ["", "a b", &"x".repeat(129)] {
-        assert_eq!(send(first, "POST", "/write", wrong, r#"{"key":"a","value":5}"#).status, 400, "{wrong}");
+        assert_eq!(
+            send_with_key(first, "POST", "/write", wrong, r#"{"key":"a","value":5}"#).status,
+            400,
+            "{wrong}"
+        );
     }
     let refused = first.post("/write", &json!({"key": "_quorate/retry/request-1", "value": 1})).unwrap();
     assert_eq!(refused.status, 400, "{refused:?}");
@@ -112,7 +102,7 @@ const SHORT_MEMORY: [(&str, &str); 2] = [("IDEMPOTENCY_MAX", "8"), ("IDEMPOTENCY
 fn check_memory(nodes: &[&Process]) {
     let add = |nth: usize, name: &str| {
         let body = json!({"key": name, "value": 1}).to_string();
-        let answer = send(nodes[nth % nodes.len()], "POST", "/write", name, &body);
+        let answer = send_with_key(nodes[nth % nodes.len()], "POST", "/write", name, &body);
         assert_eq!(answer.status, 200, "{answer:?}");
         (is_replayed(&answer), answer.json()["version"].as_u64().unwrap())
     };
@@ -169,7 +159,7 @@ fn what_is_sent_twice_is_done_once_in_quorum_mode() {
     let body = r#"{"key":"late","value":1}"#;
     let attempts: Vec<Value> = (0..2)
         .map(|_| {
-            let answer = send(&cluster.nodes[0], "POST", "/write", "late", body);
+            let answer = send_with_key(&cluster.nodes[0], "POST", "/write", "late", body);
             assert_eq!(answer.status, 504, "{answer:?}");
             answer.json()["version"].clone()
         })
@@ -177,7 +167,7 @@ fn what_is_sent_twice_is_done_once_in_quorum_mode() {
     assert_eq!(attempts[0], attempts[1]);
     cluster.nodes[1..].iter().for_each(Process::thaw);
     let answer = until("it is on the quorum", || {
-        let answer = send(&cluster.nodes[0], "POST", "/write", "late", body);
+        let answer = send_with_key(&cluster.nodes[0], "POST", "/write", "late", body);
         if answer.status == 200 { Ok(answer) } else { Err(format!("{answer:?}")) }
     });
     assert_eq!((is_replayed(&answer), &answer.json()["version"]), (true, &attempts[0]));
@@ -186,13 +176,13 @@ fn what_is_sent_twice_is_done_once_in_quorum_mode() {
     cluster.nodes[1..].iter().for_each(Process::freeze);
     cluster.restart(&[0]);
     until("it listens", || cluster.nodes[0].get("/health"));
-    let answer = send(&cluster.nodes[0], "POST", "/write", "late", body);
+    let answer = send_with_key(&cluster.nodes[0], "POST", "/write", "late", body);
     assert_eq!((answer.status, &answer.json()["error"]), (504, &json!("quorum_timeout")), "{answer:?}");
     let refused = cluster.nodes[0].post("/write", &json!({"key": "new", "value": 1})).unwrap();
     assert_eq!(refused.status, 503, "a first attempt is certainly not stored: {refused:?}");
     cluster.nodes[1..].iter().for_each(Process::thaw);
     cluster.wait_whole(0);
-    let answer = send(&cluster.nodes[0], "POST", "/write", "late", body);
+    let answer = send_with_key(&cluster.nodes[0], "POST", "/write", "late", body);
     assert_eq!((is_replayed(&answer), &answer.json()["version"]), (true, &attempts[0]), "{answer:?}");
 }
 
@@ -202,7 +192,7 @@ fn what_is_sent_twice_is_done_once_in_raft_mode() {
     let leader = members.leader();
     check_retries(&members, leader, (leader + 1) % 3);
     let body = r#"{"key":"kept","value":1}"#;
-    let version = send(&members.nodes[0], "POST", "/write", "kept", body).json()["version"].clone();
+    let version = send_with_key(&members.nodes[0], "POST", "/write", "kept", body).json()["version"].clone();
     (0..50).for_each(|value| {
         assert_eq!(
             members.nodes[0].post("/write", &json!({"key": "k", "value": value})).unwrap().status,
@@ -212,7 +202,7 @@ fn what_is_sent_twice_is_done_once_in_raft_mode() {
     members.kill(&[0, 1, 2]);
     members.restart(&[0, 1, 2]);
     members.wait_voters(3);
-    let answer = send(&members.nodes[1], "POST", "/write", "kept", body);
+    let answer = send_with_key(&members.nodes[1], "POST", "/write", "kept", body);
     assert_eq!((is_replayed(&answer), &answer.json()["version"]), (true, &version), "{answer:?}");
 }
 
@@ -221,7 +211,7 @@ fn what_is_sent_twice_is_done_once_in_raft_mode() {
 fn a_lease_is_begun_kept_and_ended_once() {
     let members = Members::started(3, &[("LEASES_MAX", "2")]);
     let ask = |node: usize, route: &str, name: &str, body: &Value| {
-        send(&members.nodes[node], "POST", route, name, &body.to_string())
+        send_with_key(&members.nodes[node], "POST", route, name, &body.to_string())
     };
     let facts =
         |answer: &Raw| (answer.status, answer.json()["lease"].clone(), answer.json()["error"].clone());
@@ -299,7 +289,7 @@ fn a_counter_counts_each_request_once_while_leaders_die() {
                             let mut versions: Vec<Value> = Vec::new();
                             for attempt in 0.. {
                                 let node = &nodes[survivors[attempt % 2]];
-                                let answer = send(node, "POST", "/write", &name, &body);
+                                let answer = send_with_key(node, "POST", "/write", &name, &body);
                                 if answer.status == 200 {
                                     versions.push(answer.json()["version"].clone());
                                     // Once more, as a client does whose connection broke.
@@ -346,7 +336,7 @@ fn the_raft_log_shows_an_idempotent_or_leased_write_as_a_write() {
         ("DELETE", "/kv/k", "delete", ""),
         ("POST", "/txn", "two", two),
     ]
-    .map(|(method, target, name, body)| send(node, method, target, name, body).json());
+    .map(|(method, target, name, body)| send_with_key(node, method, target, name, body).json());
     let version = |nth: usize| &responses[nth]["version"];
     let log = node.get(&format!("/api/logs?from={from}")).unwrap().body;
     let lines = log["entries"].as_array().unwrap().iter();
@@ -374,7 +364,7 @@ fn an_unknown_outcome_never_says_that_nothing_was_stored() {
     members.kill(&[(leader + 1) % 3]);
     for node in [leader, (leader + 2) % 3] {
         until("the leader misses its follower", || {
-            let response = send(&members.nodes[node], "PUT", "/kv/k?quorum=2", "once", "1");
+            let response = send_with_key(&members.nodes[node], "PUT", "/kv/k?quorum=2", "once", "1");
             assert!(response.status == 504 && !response.body.contains("nothing was stored"), "{response:?}");
             if response.body.contains("this attempt was rejected") { Ok(()) } else { Err(response.body) }
         });

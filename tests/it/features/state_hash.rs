@@ -7,7 +7,7 @@ use std::thread::{self, JoinHandle};
 
 use serde_json::{Value, json};
 
-use super::raft::Members;
+use crate::support::members::Members;
 use crate::support::processes::{Client, Cluster, PROGRAM, Process, TIME_LIMIT, until};
 
 /// The test sends messages as a leader does. A busy machine must not make a node count as down.
@@ -64,12 +64,6 @@ fn agreed(node: &Process, count: usize, version: u64) -> u64 {
     health["state_hash"]["agreed"]["version"].as_u64().unwrap()
 }
 
-fn metric(node: &Process, name: &str) -> f64 {
-    let (_, text) = node.text("GET", "/metrics", None);
-    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    value.unwrap_or_else(|| panic!("no {name} in {text}")).parse().unwrap()
-}
-
 /// Writes `balance=1000`. These followers have got another entry of that version before, and ignore the right one. Returns the version.
 pub(crate) fn write_with_fault(cluster: &Cluster, followers: &[usize], mut wrong: Value) -> u64 {
     let leader = cluster.nodes[0].health();
@@ -104,8 +98,8 @@ fn compares_under_writes_and_when_idle(nodes: &[Process]) {
         .unwrap();
     for node in nodes {
         assert_eq!(agreed(node, 3, last), last);
-        assert_eq!(metric(node, "quorate_state_agreed_version"), last as f64);
-        assert_eq!(metric(node, "quorate_state_mismatches"), 0.0);
+        assert_eq!(node.metric("quorate_state_agreed_version"), last as f64);
+        assert_eq!(node.metric("quorate_state_mismatches"), 0.0);
         assert!(!node.log().contains("mismatch"), "{}", node.log());
     }
 }
@@ -140,7 +134,7 @@ fn a_follower_that_differs_rejects_clients_until_it_is_restarted() {
                 "{health}"
             );
             assert!(health["message"].as_str().unwrap().contains(&faulty.url()), "{health}");
-            assert_eq!(metric(node, "quorate_state_mismatches"), 1.0);
+            assert_eq!(node.metric("quorate_state_mismatches"), 1.0);
         }
         assert_rejects(
             faulty,

@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::backup::{Folder, keys_of, save};
-use super::raft::Members;
+use super::backup::{keys_of, save};
+use crate::support::files::Folder;
+use crate::support::load::SetOnDrop;
+use crate::support::members::Members;
 use crate::support::processes::{Answer, Client, Cluster, Process, TIME_LIMIT, until};
 
 fn transact(node: &Process, transaction: &Value) -> Answer {
@@ -283,15 +285,6 @@ fn transfer(node: &Process, seed: u64, is_over: &AtomicBool, count: &AtomicU64) 
     }
 }
 
-/// Ends the other threads of a test, also when it fails.
-struct EndOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for EndOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 /// The money in all accounts, as one listing shows it.
 fn total(data: &Value) -> u64 {
     let data = data["data"].as_object().unwrap();
@@ -349,7 +342,7 @@ fn check_totals(cluster: &Cluster, writers: &[usize], disturb: impl FnOnce()) {
                 }
             });
         }
-        let _end = EndOnDrop(is_over);
+        let _end = SetOnDrop(is_over);
         disturb();
         let folder = Folder::new();
         for node in cluster.nodes.iter().flat_map(|node| [node; 5]) {
@@ -441,7 +434,7 @@ fn check_killed_leader(cluster: &mut Cluster, leader: usize, last: &AtomicU64, f
                 }
             }
         });
-        let end = EndOnDrop(&is_over);
+        let end = SetOnDrop(&is_over);
         let goal = begun + fastrand::u64(5..50);
         until("transactions are acknowledged, and read", || {
             let seen = [&done, &read].map(|count| count.load(Ordering::Relaxed));

@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::raft::Members;
-use crate::cli::run;
 use crate::http::live::events;
+use crate::support::command::run;
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
 
 const FAULTS: &[(&str, &str)] = &[("CLUSTER_TOKEN", ""), ("ALLOW_FAULTS", "1")];
@@ -39,10 +39,6 @@ fn await_event(lines: &mut impl Iterator<Item = String>, state: &str) {
     assert!(data.any(|event| event["writes"]["state"] == state), "no event says {state}");
 }
 
-fn write(node: &Process) -> u16 {
-    node.post("/write", &json!({"key": "k", "value": 1})).unwrap().status
-}
-
 fn cut(from: &Process, to: &Process) {
     let path = format!("/faults/{}", to.health()["node_id"].as_str().unwrap());
     assert_eq!(from.text("PUT", &path, Some(r#"{"cut":"both"}"#)).0, 200);
@@ -56,12 +52,12 @@ fn quorum_mode_tells_working_from_rejected_writes_at_every_node() {
     both_say(&cluster, "working", "Any 3 nodes may be lost");
     cluster.kill(&[4, 5]);
     both_say(&cluster, "at_risk", "2 nodes are down");
-    assert_eq!(write(&cluster.nodes[0]), 200);
+    assert_eq!(cluster.nodes[0].try_write("", "k", 1).status, 200);
     cluster.kill(&[3]);
     for writes in both_say(&cluster, "stopped", "2 are up") {
         assert!(!writes.to_string().contains("may be lost"), "{writes}");
     }
-    assert_eq!(write(&cluster.nodes[0]), 503);
+    assert_eq!(cluster.nodes[0].try_write("", "k", 1).status, 503);
     status_prints_the_same(&cluster.nodes[1]);
 
     let mut stream = events(cluster.nodes[1].addr());
@@ -74,7 +70,7 @@ fn quorum_mode_tells_working_from_rejected_writes_at_every_node() {
     // Two of five followers cannot vouch for writes at quorum 3.
     cluster.restart(&[0]);
     both_say(&cluster, "stopped", "quorate recover --accept-loss");
-    assert_eq!(write(&cluster.nodes[0]), 503);
+    assert_eq!(cluster.nodes[0].try_write("", "k", 1).status, 503);
 }
 
 #[test]
@@ -83,10 +79,10 @@ fn a_follower_that_is_cut_off_still_knows_whether_writes_work() {
     let [leader, one, other] = &cluster.nodes[..] else { unreachable!() };
     cut(leader, one);
     says(one, "at_risk", "DELETE /faults");
-    assert_eq!(write(leader), 200);
+    assert_eq!(leader.try_write("", "k", 1).status, 200);
     cut(leader, other);
     says(one, "stopped", "DELETE /faults");
-    assert_eq!(write(leader), 503);
+    assert_eq!(leader.try_write("", "k", 1).status, 503);
     leader.text("DELETE", "/faults", None);
     says(one, "working", "2 are up");
     leader.freeze();
@@ -104,7 +100,7 @@ fn raft_survivors_of_a_lost_majority_say_that_writes_are_rejected() {
         members.kill(&[c, d]);
         says(&members.nodes[a], "at_risk", "one more failure stops writes");
         until("a write is acknowledged", || {
-            (write(&members.nodes[a]) == 200).then_some(()).ok_or_else(String::new)
+            (members.nodes[a].try_write("", "k", 1).status == 200).then_some(()).ok_or_else(String::new)
         });
         await_event(&mut stream, "at_risk");
         let (lost, survivor) = if does_leader_survive { (b, leader) } else { (leader, b) };
@@ -113,7 +109,7 @@ fn raft_survivors_of_a_lost_majority_say_that_writes_are_rejected() {
         await_event(&mut stream, "stopped");
         for node in [&members.nodes[a], &members.nodes[survivor]] {
             says(node, "stopped", "Start or reconnect");
-            assert_ne!(write(node), 200);
+            assert_ne!(node.try_write("", "k", 1).status, 200);
             status_prints_the_same(node);
         }
     }
@@ -142,7 +138,10 @@ fn the_events_of_a_raft_follower_leave_a_leader_that_is_cut_off() {
     let (_, stream) = others.into_iter().zip(streams).find(|(node, _)| *node != new).unwrap();
     let from_new = format!(r#""node_id":"n{new}","role":"leader","mode""#);
     assert!(stream.take(500).any(|line| line.contains(&from_new)), "n{new} sends no status");
-    assert_eq!((write(old), write(&members.nodes[new])), (503, 200));
+    assert_eq!(
+        (old.try_write("", "k", 1).status, members.nodes[new].try_write("", "k", 1).status),
+        (503, 200)
+    );
 }
 
 fn check_full_store(cluster: &Cluster, leader: usize) {

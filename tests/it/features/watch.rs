@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::raft::Members;
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, TIME_LIMIT, until};
 
 /// An event as it came.
@@ -152,10 +152,6 @@ fn store(node: &Process, target: &str, body: &Value) -> u64 {
     answer.body["version"].as_u64().unwrap()
 }
 
-fn put(node: &Process, key: &str, value: impl Into<Value>) -> u64 {
-    store(node, "/write", &json!({"key": key, "value": value.into()}))
-}
-
 fn put_event(key: &str, value: impl Into<Value>, version: u64) -> Event {
     let data = json!({"key": key, "value": value.into(), "version": version});
     Event { id: Some(version), name: "put".into(), data }
@@ -165,8 +161,8 @@ fn put_event(key: &str, value: impl Into<Value>, version: u64) -> Event {
 fn check_watches(cluster: &Cluster, writer: usize) {
     let writer = &cluster.nodes[writer];
     let versions: Vec<u64> =
-        ["b", "app/2", "app/1", "app"].iter().map(|key| put(writer, key, *key)).collect();
-    put(writer, "app/gone", 1);
+        ["b", "app/2", "app/1", "app"].iter().map(|key| writer.write("", key, *key)).collect();
+    writer.write("", "app/gone", 1);
     let deleted = store(writer, "/delete", &json!({"key": "app/gone"}));
 
     let mut streams: Vec<(Events, Events)> = Vec::new();
@@ -183,15 +179,15 @@ fn check_watches(cluster: &Cluster, writer: usize) {
     }
     let text = "line\nbreak";
     let expected = [
-        put_event("app/1", text, put(writer, "app/1", text)),
-        put_event("app", 3, put(writer, "app", 3)),
+        put_event("app/1", text, writer.write("", "app/1", text)),
+        put_event("app", 3, writer.write("", "app", 3)),
         {
-            put(writer, "b", "not wanted");
+            writer.write("", "b", "not wanted");
             let version = store(writer, "/delete", &json!({"key": "app/2"}));
             let data = json!({"key": "app/2", "version": version, "reason": "deleted"});
             Event { id: Some(version), name: "delete".into(), data }
         },
-        put_event("app", 4, put(writer, "app", 4)),
+        put_event("app", 4, writer.write("", "app", 4)),
     ];
     for (all, one) in &mut streams {
         assert_eq!(all.read(4), expected);
@@ -223,10 +219,10 @@ fn check_polls(node: &Process, writer: &Process) {
     thread::scope(|threads| {
         let waiting = threads.spawn(|| poll(&format!("prefix={prefix}&wait=5m&from={}", none["version"])));
         let key = format!("{prefix}/1");
-        let first = put(writer, &key, [1]);
+        let first = writer.write("", &key, [1]);
         let answer = waiting.join().unwrap();
         assert_eq!(answer["events"], json!([{"event": "put", "key": key, "value": [1], "version": first}]));
-        let second = put(writer, &key, 2);
+        let second = writer.write("", &key, 2);
         let answer = poll(&format!("prefix={prefix}&wait=5m&from={}", answer["version"]));
         assert_eq!(answer["events"][0]["version"], second, "{answer}");
         // From a version that is yet to come: it waits, and leaves out what comes before.
@@ -234,7 +230,7 @@ fn check_polls(node: &Process, writer: &Process) {
         let none = poll(&format!("{ahead}&wait=1ms"));
         assert_eq!((&none["events"], &none["version"]), (&json!([]), &json!(second + 1)));
         let waiting = threads.spawn(move || poll(&format!("{ahead}&wait=5m")));
-        let [_, last] = [3, 4].map(|value| put(writer, &key, value));
+        let [_, last] = [3, 4].map(|value| writer.write("", &key, value));
         let answer = waiting.join().unwrap();
         assert_eq!(answer["events"], json!([{"event": "put", "key": key, "value": 4, "version": last}]));
     });
@@ -258,7 +254,7 @@ fn every_node_shows_every_change_in_raft_mode() {
 fn a_change_is_shown_once_it_cannot_vanish() {
     let cluster = Cluster::start(3, 2, &[("WRITE_TIMEOUT", "500ms")]);
     let leader = &cluster.nodes[0];
-    let version = put(leader, "k", 1);
+    let version = leader.write("", "k", 1);
     let mut streams: Vec<Events> = cluster.nodes[..2]
         .iter()
         .map(|node| {
@@ -289,7 +285,7 @@ fn check_slow_reader(reader: &Process, writer: &Process) {
     let mut events = Events::open(reader, "prefix=large", None);
     // More than the sockets take.
     let text = "x".repeat(1_000_000);
-    let versions: Vec<u64> = (0..30).map(|nth| put(writer, &format!("large/{nth}"), &*text)).collect();
+    let versions: Vec<u64> = (0..30).map(|nth| writer.write("", &format!("large/{nth}"), &*text)).collect();
     let mut seen: Vec<u64> = Vec::new();
     let last = loop {
         let event = events.next().expect("it says that it ends");
@@ -326,7 +322,7 @@ fn check_keep_alive(reader: &Process, writer: &Process) {
     thread::scope(|threads| {
         let waiting = threads.spawn(|| reader.text("GET", "/watch?key=quiet&wait=16s", None));
         let mut events = Events::open(reader, "key=quiet", None);
-        let version = put(writer, "other", 1);
+        let version = writer.write("", "other", 1);
         while !events.text.contains("keep-alive") {
             assert!(events.read_chunk(), "{}", events.text);
         }
@@ -353,7 +349,7 @@ fn a_quiet_watch_gives_signs_of_life_in_raft_mode() {
 
 /// A node with `WATCH_HISTORY_BYTES=4KiB` has forgotten the first changes, says so, and has all from `first` on.
 fn check_purged(reader: &Process, writer: &Process) {
-    let versions: Vec<u64> = (0..100).map(|value| put(writer, "k", value)).collect();
+    let versions: Vec<u64> = (0..100).map(|value| writer.write("", "k", value)).collect();
     reader.get(&format!("/read?key=k&min_version={}", versions[99])).unwrap();
     let (status, answer) = Events::try_open(reader, "", Some(versions[0])).err().unwrap();
     assert_eq!((status, &answer["error"]), (410, &json!("purged")));
@@ -383,7 +379,7 @@ fn changes_that_are_not_kept_any_more_are_gone() {
     let mut open = Vec::new();
     until("the watches above are over", || {
         // A stream notices that its reader has left when it sends something.
-        put(leader, "k", 0);
+        leader.write("", "k", 0);
         open.push(Events::try_open(leader, "", None).map_err(|refused| format!("{refused:?}"))?);
         if open.len() == 2 { Ok(()) } else { Err("there is one".to_owned()) }
     });
@@ -432,7 +428,7 @@ fn watches_at_survivors_miss_nothing_when_leaders_die() {
                         for value in 0_u64.. {
                             let key = format!("k{nth}");
                             let value = round * 1_000_000 + value;
-                            written.push((put(node, &key, value), value));
+                            written.push((node.write("", &key, value), value));
                             if is_over.load(Ordering::Relaxed) {
                                 return written;
                             }
@@ -476,7 +472,7 @@ fn check_stop(node: &mut Process) {
     let begun = Instant::now();
     thread::scope(|threads| {
         let polling = threads.spawn(|| node.get("/watch?key=k&wait=5m"));
-        put(node, "other", 1);
+        node.write("", "other", 1);
         assert!(streams.iter_mut().all(|events| events.next().is_some()));
         node.terminate();
         // Either it was answered, or the node did not take it any more.

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::features::raft::Members;
-use crate::support::harness::{Cluster, post_bytes, raw, wait_until};
+use crate::support::in_process::{InProcess, wait_until};
+use crate::support::members::Members;
 use crate::support::processes::{Client, Process, TIME_LIMIT, until};
+use crate::support::raw::{post_bytes, raw};
 
 const JSON: &str = "content-type: application/json\r\n";
 
@@ -82,7 +83,7 @@ fn assert_bad(answer: (u16, Value), case: &(&str, &str, &str, u16, &str, &str)) 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_tells_the_state_of_all_nodes_and_a_follower_of_two() {
-    let mut cluster = Cluster::start(3, 2).await;
+    let mut cluster = InProcess::start(3, 2).await;
     cluster.write("k", "1").await;
     cluster.contents().await;
     wait_until("the leader knows what all hold", || async {
@@ -150,7 +151,7 @@ async fn a_leader_tells_the_state_of_all_nodes_and_a_follower_of_two() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_backlog_is_the_log_of_quorum_mode() {
-    let cluster = Cluster::start(2, 2).await;
+    let cluster = InProcess::start(2, 2).await;
     let (_, empty) = cluster.get(0, "/api/logs").await;
     assert_eq!(
         empty,
@@ -191,7 +192,7 @@ async fn the_backlog_is_the_log_of_quorum_mode() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_has_left_the_backlog_is_gone() {
     let small = |config: &mut quorate::config::Config| config.limits.backlog_max_bytes = 2_000;
-    let cluster = Cluster::tuned(1, 1, small).await;
+    let cluster = InProcess::tuned(1, 1, small).await;
     for number in 0..40 {
         cluster.write("k", &format!("\"{}\"", "x".repeat(100 + number))).await;
     }
@@ -211,7 +212,7 @@ async fn what_has_left_the_backlog_is_gone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_page_of_large_values_ends_early_and_goes_on() {
-    let cluster = Cluster::start(1, 1).await;
+    let cluster = InProcess::start(1, 1).await;
     for number in 0..7 {
         cluster.write(&format!("k{number}"), &format!("\"{}\"", "x".repeat(1_000_000))).await;
     }
@@ -229,7 +230,7 @@ async fn a_page_of_large_values_ends_early_and_goes_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_no_quorum_holds_is_not_called_committed() {
-    let mut cluster = Cluster::start(2, 2).await;
+    let mut cluster = InProcess::start(2, 2).await;
     cluster.write("k", "1").await;
     cluster.stop(2).await;
     wait_until("the leader has noticed", || async { cluster.get(0, "/ready").await.0 == 503 }).await;
@@ -248,7 +249,7 @@ async fn what_no_quorum_holds_is_not_called_committed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_is_answered_like_the_route_it_stands_for() {
-    let cluster = Cluster::start(2, 2).await;
+    let cluster = InProcess::start(2, 2).await;
     let (status, mut one) = cluster.post(0, "/write", r#"{"key":"k","value":[1]}"#).await;
     let (_, mut other) = cluster.post(0, "/api/command", r#"{"op":"write","key":"k","value":[1]}"#).await;
     assert_eq!((status, &other["version"]), (200, &json!(2)), "{other}");
@@ -272,7 +273,7 @@ async fn a_command_is_answered_like_the_route_it_stands_for() {
 /// Shows G1.
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_questions_are_refused_in_quorum_mode() {
-    let cluster = Cluster::start(2, 2).await;
+    let cluster = InProcess::start(2, 2).await;
     cluster.write("k", "1").await;
     let before = cluster.contents().await;
     for case in BAD {
@@ -299,7 +300,7 @@ async fn bad_questions_are_refused_in_quorum_mode() {
 #[tokio::test(flavor = "multi_thread")]
 async fn with_a_token_members_are_not_changed_without_it() {
     let secret = |config: &mut quorate::config::Config| config.cluster_token = Some("secret".into());
-    let cluster = Cluster::tuned(1, 1, secret).await;
+    let cluster = InProcess::tuned(1, 1, secret).await;
     let (status, answer) = cluster.post(0, "/cluster/members", r#"{"url":"127.0.0.1:1"}"#).await;
     assert_eq!((status, &answer["error"]), (401, &json!("unauthorized")), "{answer}");
     for path in ["/api/status", "/api/logs"] {
@@ -316,7 +317,7 @@ fn ask(node: &Process, method: &str, target: &str, body: &str) -> (u16, Value) {
     (answer.status, answer.body)
 }
 
-fn write(node: &Process, key: &str, value: u64) -> u64 {
+fn write_when_available(node: &Process, key: &str, value: u64) -> u64 {
     let body = json!({"key": key, "value": value}).to_string();
     // On a machine under load a leader may hear from nobody for a moment. It then says so, and has stored nothing.
     until("the write is taken", || match ask(node, "POST", "/write", &body) {
@@ -336,7 +337,7 @@ fn lines(node: &Process, query: &str) -> Vec<Value> {
 fn every_member_tells_of_all_and_the_leader_how_far_they_are() {
     let mut members = Members::started(3, &[("SYNCHRONOUS", "normal")]);
     let leader = members.leader();
-    write(&members.nodes[0], "k", 1);
+    write_when_available(&members.nodes[0], "k", 1);
     let answer = until("the leader sees all members up to date", || {
         let answer = members.nodes[leader].get("/api/status")?.body;
         let nodes = answer["nodes"].as_array().ok_or("no nodes")?;
@@ -397,7 +398,9 @@ fn the_log_has_a_line_and_an_outcome_per_operation() {
     let writers = std::thread::scope(|scope| {
         let write_some = |writer: u64| {
             let node = &members.nodes[leader];
-            move || (0..20).map(|n| write(node, &format!("w{writer}"), n)).collect::<Vec<u64>>()
+            move || {
+                (0..20).map(|n| write_when_available(node, &format!("w{writer}"), n)).collect::<Vec<u64>>()
+            }
         };
         let writers: Vec<_> = (0..16).map(|writer| scope.spawn(write_some(writer))).collect();
         writers.into_iter().flat_map(|writer| writer.join().unwrap()).collect::<Vec<u64>>()
@@ -455,7 +458,7 @@ fn a_purged_log_names_its_first_index() {
     let mut members = Members::started(1, &[("SNAPSHOT_EVERY", "20")]);
     // Entries are purged in bunches.
     for number in 0..600 {
-        write(&members.nodes[0], "k", number);
+        write_when_available(&members.nodes[0], "k", number);
     }
     let first = until("the log is purged", || {
         let (status, answer) = ask(&members.nodes[0], "GET", "/api/logs?from=0", "");
@@ -470,7 +473,7 @@ fn a_purged_log_names_its_first_index() {
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
             for number in 600..1_200 {
-                write(node, "k", number);
+                write_when_available(node, "k", number);
             }
         });
         while !writer.is_finished() {
@@ -480,7 +483,7 @@ fn a_purged_log_names_its_first_index() {
     members.kill(&[0]);
     members.restart(&[0]);
     members.nodes[0].wait_ready();
-    let version = write(&members.nodes[0], "k", 1_200);
+    let version = write_when_available(&members.nodes[0], "k", 1_200);
     let lines = lines(&members.nodes[0], "?limit=10000");
     assert_eq!(lines.last().unwrap()["version"], version);
     let (_, status) = ask(&members.nodes[0], "GET", "/api/status", "");
@@ -518,7 +521,7 @@ fn any_member_carries_out_commands() {
 #[test]
 fn bad_questions_are_refused_in_raft_mode() {
     let members = Members::started(1, &[]);
-    write(&members.nodes[0], "k", 1);
+    write_when_available(&members.nodes[0], "k", 1);
     for case in BAD {
         let (method, target, body, ..) = case;
         assert_bad(ask(&members.nodes[0], method, target, body), case);
@@ -591,7 +594,7 @@ fn a_member_is_added_by_its_address_or_it_is_said_why_not() {
     assert_eq!((&answer["member"]["node_id"], &answer["member"]["kind"]), (&json!("n2"), &json!("voter")));
     assert_eq!(answer["member"]["url"], members.nodes[2].url());
     members.nodes[2].wait_ready();
-    write(&members.nodes[2], "k", 1);
+    write_when_available(&members.nodes[2], "k", 1);
     let (status, answer) = add(leader, &url(2));
     assert_eq!((status, &answer["error"]), (409, &json!("already_member")), "{answer}");
     members.kill(&[3]);
@@ -604,7 +607,7 @@ fn a_removed_node_reports_it_and_disturbs_nobody() {
     let leader = members.leader();
     let others: Vec<usize> = members.all().into_iter().filter(|node| *node != leader).collect();
     let (up, down, stays) = (others[0], others[1], others[2]);
-    write(&members.nodes[leader], "k", 1);
+    write_when_available(&members.nodes[leader], "k", 1);
     members.kill(&[down]);
     for node in [down, up] {
         let (status, answer) =
@@ -637,7 +640,7 @@ fn a_removed_node_reports_it_and_disturbs_nobody() {
     let until_then = std::time::Instant::now() + Duration::from_secs(2);
     let mut version = 1;
     while std::time::Instant::now() < until_then {
-        version = write(&members.nodes[stays], "k", 2);
+        version = write_when_available(&members.nodes[stays], "k", 2);
     }
     assert!(version > 2);
     let health = members.nodes[leader].health();

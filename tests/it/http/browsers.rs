@@ -8,11 +8,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use crate::support::harness::{Cluster, post_bytes, raw, read_answer};
+use crate::support::in_process::InProcess;
+use crate::support::raw::{post_bytes, raw, read_answer};
 
 #[tokio::test]
 async fn the_page_and_its_files_forbid_what_is_foreign() {
-    let cluster = Cluster::start(1, 1).await;
+    let cluster = InProcess::start(1, 1).await;
     let get = async |path: &str| {
         let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\naccept-language: en\r\n\r\n");
         raw(cluster.addr(1), request.as_bytes()).await
@@ -43,7 +44,7 @@ async fn the_page_and_its_files_forbid_what_is_foreign() {
 /// Keeps out DNS rebinding: a page of another site whose name leads to this node.
 #[tokio::test]
 async fn a_browser_with_a_foreign_host_is_refused() {
-    let cluster = Cluster::start(1, 1).await;
+    let cluster = InProcess::start(1, 1).await;
     let body = br#"{"key":"k","value":1}"#;
     let write = |host: &str, header: &str| {
         let headers = format!("content-type: application/json\r\n{header}");
@@ -74,7 +75,7 @@ async fn a_browser_with_a_foreign_host_is_refused() {
 /// Keeps out streams that are closed like an idle connection, which a node keeps for two minutes.
 #[tokio::test]
 async fn idle_streams_outlive_idle_connections() {
-    let cluster = Cluster::tuned(1, 1, |config| {
+    let cluster = InProcess::tuned(1, 1, |config| {
         // What keeps the time of the system would be late once tokio's clock runs fast.
         config.observe.probe_reads = 0;
         config.limits.heartbeat_interval = Duration::from_secs(1);

@@ -5,11 +5,13 @@ use std::time::Duration;
 use quorate::wire::HttpClient;
 use serde_json::{Value, json};
 
-use crate::support::harness::{Cluster, TIME_LIMIT, config, leader_role, post_bytes, raw, wait_until};
+use crate::support::in_process::{InProcess, config, leader_role, wait_until};
+use crate::support::processes::TIME_LIMIT;
+use crate::support::raw::{post_bytes, raw};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_is_answered_with_its_version_and_its_quorum() {
-    let cluster = Cluster::start(3, 2).await;
+    let cluster = InProcess::start(3, 2).await;
     let (status, answer) = cluster.post(0, "/write", r#"{"key":"k","value":{"a":1}}"#).await;
     assert_eq!(status, 200);
     let acks = answer["acks"].as_u64().unwrap();
@@ -30,7 +32,7 @@ async fn a_write_is_answered_with_its_version_and_its_quorum() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn values_come_back_as_they_were_sent() {
-    let cluster = Cluster::start(2, 2).await;
+    let cluster = InProcess::start(2, 2).await;
     for (number, value) in [
         "1.0e+2",
         "null",
@@ -72,7 +74,7 @@ async fn values_come_back_as_they_were_sent() {
 /// Shows Q8.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_condition_holds_or_nothing_is_stored() {
-    let cluster = Cluster::start(2, 2).await;
+    let cluster = InProcess::start(2, 2).await;
     let (status, answer) = cluster.post(0, "/write?if_version=0", r#"{"key":"k","value":1}"#).await;
     assert_eq!(status, 200, "{answer}");
     let version = answer["version"].as_u64().unwrap();
@@ -97,7 +99,7 @@ async fn a_condition_holds_or_nothing_is_stored() {
 /// Shows Q2.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_delete_has_a_version_and_reaches_all() {
-    let cluster = Cluster::start(2, 2).await;
+    let cluster = InProcess::start(2, 2).await;
     let version = cluster.write("k", "1").await;
     let (status, answer) = cluster.post(0, "/delete", r#"{"key":"k"}"#).await;
     assert_eq!((status, &answer["version"], answer.get("value")), (200, &json!(version + 1), None));
@@ -114,7 +116,7 @@ async fn a_delete_has_a_version_and_reaches_all() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reads_give_the_guarantees_asked_for_or_say_why_not() {
-    let cluster = Cluster::start(3, 2).await;
+    let cluster = InProcess::start(3, 2).await;
     let version = cluster.write("k", "7").await;
     // A read of fewer nodes than F - W + 1 may ask just those that the write has not reached yet.
     cluster.contents().await;
@@ -150,7 +152,7 @@ async fn waiting_reads_end_with_what_was_missing() {
         // Followers that are gone still count as up, so that the reads have something to wait for.
         config.limits.max_missed_heartbeats = 100_000;
     };
-    let mut cluster = Cluster::tuned(2, 1, short).await;
+    let mut cluster = InProcess::tuned(2, 1, short).await;
     let version = cluster.write("k", "7").await;
     cluster.contents().await;
     let (status, answer) = cluster.get(1, &format!("/read?key=k&min_version={}", version + 1)).await;
@@ -168,7 +170,7 @@ async fn waiting_reads_end_with_what_was_missing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_comes_sorted_whole_and_in_pages() {
-    let cluster = Cluster::start(1, 1).await;
+    let cluster = InProcess::start(1, 1).await;
     let keys: Vec<String> = (0..600).map(|number| format!("p{number:04}")).collect();
     for key in keys.iter().rev() {
         cluster.write(key, &format!("\"{}\"", "x".repeat(300))).await;
@@ -215,7 +217,7 @@ async fn data_comes_sorted_whole_and_in_pages() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn health_and_readiness_tell_what_is_the_matter() {
-    let mut cluster = Cluster::start(2, 2).await;
+    let mut cluster = InProcess::start(2, 2).await;
     cluster.write("k", "1").await;
     cluster.contents().await;
     let (status, health) = cluster.get(0, "/health").await;
@@ -258,7 +260,7 @@ async fn health_and_readiness_tell_what_is_the_matter() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_sends_writers_to_its_leader() {
-    let cluster = Cluster::start(1, 1).await;
+    let cluster = InProcess::start(1, 1).await;
     for (path, body) in [("/write", r#"{"key":"k","value":1}"#), ("/delete", r#"{"key":"k"}"#)] {
         let (status, answer) = cluster.post(1, path, body).await;
         assert_eq!((status, &answer["error"]), (421, &json!("not_leader")));
@@ -273,7 +275,7 @@ async fn unavailable_before_and_unknown_after() {
     let quick = |config: &mut quorate::config::Config| {
         config.limits.write_timeout = Duration::from_millis(300);
     };
-    let mut cluster = Cluster::tuned(2, 2, quick).await;
+    let mut cluster = InProcess::tuned(2, 2, quick).await;
     let version = cluster.write("k", "1").await;
 
     // The follower has just gone and the leader does not know: the write is stored, its fate is unknown.
@@ -356,7 +358,7 @@ async fn a_leader_without_followers_recovers_in_the_open() {
 /// Shows Q13.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_loss_is_accepted_only_by_its_name() {
-    let mut cluster = Cluster::start(2, 1).await;
+    let mut cluster = InProcess::start(2, 1).await;
     cluster.write("k", "1").await;
     cluster.contents().await;
     cluster.stop(0).await;
@@ -388,7 +390,7 @@ async fn a_loss_is_accepted_only_by_its_name() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_route_is_in_the_description() {
-    let cluster = Cluster::start(1, 1).await;
+    let cluster = InProcess::start(1, 1).await;
     let (status, api) = cluster.get(0, "/openapi.json").await;
     assert_eq!(status, 200);
     assert!(api["openapi"].as_str().unwrap().starts_with("3."));

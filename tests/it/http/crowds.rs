@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
-use crate::features::raft::Members;
+use crate::support::members::Members;
 use crate::support::processes::{Client, Process, TIME_LIMIT, until};
 
 /// File descriptors of each node.
@@ -14,7 +14,7 @@ const DESCRIPTORS: u32 = 160;
 const ROOM: usize = 80;
 
 /// Over a connection that is kept: one that is in use is not closed to make room.
-fn write(client: &mut Client, number: u64) -> Result<(), String> {
+fn write_on(client: &mut Client, number: u64) -> Result<(), String> {
     let body = json!({"key": format!("k{}", number % 10), "value": [number]}).to_string();
     let answer = client.send("POST", "/write", Some(&body)).map_err(|silence| silence.to_string())?;
     if answer.status == 200 { Ok(()) } else { Err(format!("{answer:?}")) }
@@ -52,7 +52,7 @@ fn idle_clients_on_every_descriptor_stop_no_node() {
         until("writes and snapshots go on", || {
             for _ in 0..10 {
                 number += 1;
-                write(&mut client, number)?;
+                write_on(&mut client, number)?;
             }
             match snapshot_index(&mut client)? {
                 reached if reached > index => Ok(()),
@@ -74,7 +74,7 @@ fn idle_clients_on_every_descriptor_stop_no_node() {
     write_until(&members, other, 100);
     members.restart(&[leader]);
     until("the member is back", || {
-        write(&mut Client::new(members.nodes[leader].addr(), TIME_LIMIT), 1_000_000)
+        write_on(&mut Client::new(members.nodes[leader].addr(), TIME_LIMIT), 1_000_000)
     });
     members.converged(&members.all());
     for node in &members.nodes {
@@ -111,7 +111,7 @@ fn watches_on_every_connection_leave_room_for_other_nodes() {
     // A place for the one who writes.
     watches[other].remove(0);
     until("the others have a new leader", || {
-        write(&mut Client::new(members.nodes[other].addr(), TIME_LIMIT), 1)
+        write_on(&mut Client::new(members.nodes[other].addr(), TIME_LIMIT), 1)
     });
 }
 

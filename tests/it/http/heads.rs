@@ -7,7 +7,9 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::harness::{Cluster, Raw, TIME_LIMIT, post_bytes, raw, read_answer};
+use crate::support::in_process::InProcess;
+use crate::support::processes::TIME_LIMIT;
+use crate::support::raw::{Raw, post_bytes, raw, read_answer};
 
 const JSON: &str = "content-type: application/json\r\n";
 
@@ -145,7 +147,7 @@ fn refused_heads() -> Vec<(String, u16, &'static str, &'static str)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_malformed_head_gets_a_json_error_and_is_closed() {
-    let cluster = Cluster::start(1, 1).await;
+    let cluster = InProcess::start(1, 1).await;
     cluster.write("k", "1").await;
     let before = cluster.contents().await;
     let good = "GET /read?key=k HTTP/1.1\r\nhost: x\r\n\r\n";
@@ -176,7 +178,7 @@ async fn a_malformed_head_gets_a_json_error_and_is_closed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_head_is_answered_after_earlier_requests() {
-    let cluster = Cluster::start(1, 1).await;
+    let cluster = InProcess::start(1, 1).await;
     let text = "x".repeat(900_000);
     for key in 0..8 {
         cluster.write(&format!("k{key}"), &format!("\"{text}\"")).await;
@@ -226,7 +228,7 @@ async fn a_refused_head_is_answered_after_earlier_requests() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ambiguous_chunks_end_the_connection() {
-    let cluster = Cluster::start(1, 1).await;
+    let cluster = InProcess::start(1, 1).await;
     cluster.write("k", "1").await;
     let before = cluster.contents().await;
     let body = r#"{"key":"k","value":2}"#;
@@ -255,7 +257,7 @@ async fn ambiguous_chunks_end_the_connection() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_unusual_and_allowed_is_served() {
-    let cluster = Cluster::start(1, 1).await;
+    let cluster = InProcess::start(1, 1).await;
     cluster.write("a\"b{c}ü", "1").await;
     cluster.write("k", "1").await;
     let addr = cluster.addr(0);
@@ -300,7 +302,7 @@ async fn what_is_unusual_and_allowed_is_served() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_blank_line_after_a_body_is_no_request() {
-    let cluster = Cluster::start(1, 1).await;
+    let cluster = InProcess::start(1, 1).await;
     let write = String::from_utf8(post_bytes("/write", JSON, b"{\"key\":\"k\",\"value\":2}")).unwrap();
     for blank in ["\r\n", "\n", "\r\n\r\n"] {
         let found =
@@ -312,7 +314,7 @@ async fn a_blank_line_after_a_body_is_no_request() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_cache_may_keep_a_read() {
-    let cluster = Cluster::start(1, 1).await;
+    let cluster = InProcess::start(1, 1).await;
     cluster.write("k", "1").await;
     for target in ["/read?key=k&min_acks=1", "/read?key=none", "/kv/k", "/data", "/health", "/watch?wait=1ms"]
     {
@@ -328,7 +330,7 @@ async fn no_cache_may_keep_a_read() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_outlasts_a_closed_sending_side_and_ends_with_its_client() {
-    let cluster = Cluster::tuned(1, 1, |config| config.limits.max_watches = 1).await;
+    let cluster = InProcess::tuned(1, 1, |config| config.limits.max_watches = 1).await;
     let open = async || {
         let mut stream = TcpStream::connect(cluster.addr(0)).await.unwrap();
         stream.write_all(b"GET /watch HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
@@ -364,7 +366,7 @@ async fn a_watch_outlasts_a_closed_sending_side_and_ends_with_its_client() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn http_1_0_answers_are_delimited() {
-    let cluster = Cluster::start(1, 1).await;
+    let cluster = InProcess::start(1, 1).await;
     cluster.write("k", "1").await;
     let addr = cluster.addr(0);
     let get = |path: &str, headers: &str| format!("GET {path} HTTP/1.0\r\n{headers}\r\n");
@@ -404,7 +406,7 @@ async fn http_1_0_answers_are_delimited() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expectation_is_met_only_where_the_body_is_wanted() {
-    let cluster = Cluster::start(1, 1).await;
+    let cluster = InProcess::start(1, 1).await;
     let addr = cluster.addr(0);
     let head = |path: &str, headers: &str, length: usize| {
         format!(
@@ -437,7 +439,7 @@ async fn an_expectation_is_met_only_where_the_body_is_wanted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn encoded_bodies_and_long_numbers_are_refused() {
-    let cluster = Cluster::start(1, 1).await;
+    let cluster = InProcess::start(1, 1).await;
     let addr = cluster.addr(0);
     let body = b"{\"key\":\"k\",\"value\":2}";
     for (headers, status, error) in [

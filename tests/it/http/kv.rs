@@ -1,45 +1,18 @@
 //! Keys as resources, listings without values, and pages of other sites.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::features::raft::Members;
-use crate::support::processes::{Cluster, Process, TIME_LIMIT};
+use crate::support::members::Members;
+use crate::support::processes::{Cluster, Process};
+use crate::support::raw::{Raw, exchange, send_with_key};
 
 const JSON: &str = "content-type: application/json\r\n";
 const TEXT: &str = "content-type: text/plain; charset=utf-8\r\n";
 
-struct Answer {
-    status: u16,
-    /// In small letters.
-    head: String,
-    body: String,
-}
-
-impl Answer {
-    fn json(&self) -> Value {
-        serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error} in {}", self.body))
-    }
-
-    fn header(&self, name: &str) -> Option<&str> {
-        self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
-    }
-}
-
-fn ask(addr: SocketAddr, method: &str, target: &str, headers: &str, body: &str) -> Answer {
-    let mut stream = TcpStream::connect(addr).unwrap();
-    stream.set_read_timeout(Some(TIME_LIMIT)).unwrap();
-    let length = body.len();
-    let request =
-        format!("{method} {target} HTTP/1.0\r\nhost: x\r\n{headers}content-length: {length}\r\n\r\n{body}");
-    stream.write_all(request.as_bytes()).unwrap();
-    let mut text = String::new();
-    stream.read_to_string(&mut text).unwrap();
-    let (head, body) = text.split_once("\r\n\r\n").unwrap();
-    let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-    Answer { status, head: head.to_ascii_lowercase(), body: body.to_owned() }
+fn ask(addr: SocketAddr, method: &str, target: &str, headers: &str, body: &str) -> Raw {
+    exchange(addr, &format!("{method} {target}"), &format!("host: x\r\n{headers}"), body)
 }
 
 /// What holds at a node that takes writes, in both modes. `reads` is the query of its reads.
@@ -233,7 +206,7 @@ fn a_condition_is_honoured_or_rejected_on_every_route() {
 fn a_short_prefix_lists_no_internal_record() {
     let cluster = Cluster::start(1, 1, &[]);
     let node = &cluster.nodes[0];
-    assert_eq!(crate::features::retries::send(node, "PUT", "/kv/_queue", "once", "1").status, 200);
+    assert_eq!(send_with_key(node, "PUT", "/kv/_queue", "once", "1").status, 200);
     for (prefix, key) in [("_", "_queue"), ("_qu", "_queue"), ("_quorate/", "_quorate/retry/once")] {
         let listed = node.get(&format!("/data?prefix={prefix}")).unwrap().body;
         assert_eq!(Vec::from_iter(listed["data"].as_object().unwrap().keys()), [key]);
@@ -297,7 +270,7 @@ const PREFLIGHT: &str = "access-control-request-method: PUT\r\naccess-control-re
 /// What a browser learns from a node with the settings [`FRIENDS`].
 fn check_friends(node: &Process) {
     let addr = node.addr();
-    let origin = |answer: &Answer| answer.header("access-control-allow-origin").map(str::to_owned);
+    let origin = |answer: &Raw| answer.header("access-control-allow-origin").map(str::to_owned);
     let allowed = ask(addr, "OPTIONS", "/kv/k", &format!("{FRIEND}{PREFLIGHT}"), "");
     assert_eq!(origin(&allowed).as_deref(), Some("https://app.example.org"), "{}", allowed.head);
     for (header, names) in [

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use crate::features::raft::Members;
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
 
 /// A backup of raft mode with one lease that has this many keys, and the key `stays`.

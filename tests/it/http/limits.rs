@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::features::raft::Members;
+use crate::support::members::Members;
 use crate::support::processes::{Answer, Client, Cluster, TIME_LIMIT, until};
 
 const CLIENTS: usize = 8;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::features::raft::Members;
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, TIME_LIMIT};
 
 /// Of 250 kB each: several times what the buffers of a connection take.

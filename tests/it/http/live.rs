@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::features::raft::Members;
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, TIME_LIMIT, until};
 
 /// No token: on loopback anybody may change the cluster.
@@ -21,12 +21,6 @@ fn get(node: &Process, target: &str) -> Value {
 
 fn put(node: &Process, target: &str, body: &str) -> (u16, String) {
     node.text("PUT", target, Some(body))
-}
-
-fn write(node: &Process, query: &str, value: u32) -> Value {
-    let answer = node.post(&format!("/write{query}"), &json!({"key": "k", "value": value})).unwrap();
-    assert_eq!(answer.status, 200, "{answer:?}");
-    answer.body
 }
 
 /// The lines of a node's stream of events.
@@ -45,7 +39,7 @@ fn predictions_offline_have_the_digits_of_the_server() {
     let mut writes = 0;
     until("enough independent writes are recorded", || {
         for _ in 0..200 {
-            write(&cluster.nodes[0], if writes % 5 == 0 { "?quorum=3" } else { "" }, writes);
+            cluster.nodes[0].try_write(if writes % 5 == 0 { "?quorum=3" } else { "" }, "k", writes).ok();
             writes += 1;
         }
         let served = get(&cluster.nodes[0], "/predict");
@@ -179,22 +173,22 @@ fn a_member_passes_on_the_status_of_another_one() {
 #[test]
 fn a_traced_write_names_the_followers_that_have_it() {
     let cluster = Cluster::start(3, 2, &[]);
-    let answer = write(&cluster.nodes[0], "?trace=true&quorum=3", 1);
+    let answer = cluster.nodes[0].try_write("?trace=true&quorum=3", "k", 1).ok();
     let acks = answer["acknowledged_by"].as_array().unwrap();
     let times: Vec<f64> = acks.iter().map(|ack| ack["ms"].as_f64().unwrap()).collect();
     assert!(acks.len() == 3 && times.is_sorted(), "{answer}");
     assert!(answer["latency_ms"].as_f64().unwrap() >= times[2], "{answer}");
-    assert!(write(&cluster.nodes[0], "", 2).get("acknowledged_by").is_none());
+    assert!(cluster.nodes[0].try_write("", "k", 2).ok().get("acknowledged_by").is_none());
 }
 
 #[test]
 fn a_raft_leader_records_when_its_followers_had_a_write() {
     let members = Members::started(3, &[]);
     let leader = &members.nodes[members.leader()];
-    let answer = write(leader, "?trace=true", 1);
+    let answer = leader.try_write("?trace=true", "k", 1).ok();
     assert!(!answer["acknowledged_by"].as_array().unwrap().is_empty(), "{answer}");
     for value in 0..50 {
-        write(leader, "", value);
+        leader.try_write("", "k", value).ok();
     }
     until("rows are settled", || {
         let (_, rows) = leader.text("GET", "/predict/rows", None);
@@ -216,7 +210,7 @@ fn faults_set_by_hand_act_and_can_be_taken_back() {
     let name = get(leader, "/api/status")["nodes"][1]["node_id"].as_str().unwrap().to_owned();
     let path = format!("/faults/{name}");
     assert_eq!(put(leader, &path, r#"{"delay_min":"30ms","delay_max":"40ms"}"#).0, 200);
-    let answer = write(leader, "?trace=true&quorum=2", 1);
+    let answer = leader.try_write("?trace=true&quorum=2", "k", 1).ok();
     assert!(answer["latency_ms"].as_f64().unwrap() >= 30.0, "{answer}");
     assert_eq!(answer["acknowledged_by"][1]["node_id"], name, "{answer}");
 
@@ -228,7 +222,7 @@ fn faults_set_by_hand_act_and_can_be_taken_back() {
         (r#"{"cut":"from"}"#, true),
     ] {
         assert_eq!(put(leader, &path, fault).0, 200, "{fault}");
-        let version = write(leader, "", 1)["version"].clone();
+        let version = leader.try_write("", "k", 1).ok()["version"].clone();
         until("it is down", || {
             let status = get(leader, "/api/status");
             if status["nodes"][1]["state"] == "down" { Ok(()) } else { Err(status.to_string()) }
@@ -243,7 +237,7 @@ fn faults_set_by_hand_act_and_can_be_taken_back() {
         assert_eq!(leader.text("DELETE", "/faults", None).0, 200);
         cluster.wait_whole(0);
     }
-    let fast = write(leader, "?trace=true&quorum=2", 2);
+    let fast = leader.try_write("?trace=true&quorum=2", "k", 2).ok();
     assert!(fast["latency_ms"].as_f64().unwrap() < 1_000.0, "{fast}");
 
     for (wrong, body) in
@@ -263,7 +257,7 @@ fn the_write_quorum_of_a_running_leader_changes() {
     for quorum in [3, 1, 2] {
         let (status, body) = put(leader, "/config", &json!({"write_quorum": quorum}).to_string());
         assert_eq!(status, 200, "{body}");
-        assert_eq!(write(leader, "", quorum)["quorum"], quorum);
+        assert_eq!(leader.try_write("", "k", quorum).ok()["quorum"], quorum);
         until("followers know it", || {
             let known = get(&cluster.nodes[1], "/api/status")["write_quorum"].clone();
             if known == quorum { Ok(()) } else { Err(known.to_string()) }
@@ -274,14 +268,14 @@ fn the_write_quorum_of_a_running_leader_changes() {
     let (status, refused) = put(leader, "/faults/follower1", "{}");
     assert!(status == 404 && refused.contains("ALLOW_FAULTS=1"), "{refused}");
     assert_eq!(put(leader, "/config", r#"{"min_delay":"20ms","max_delay":"20ms"}"#).0, 200);
-    assert!(write(leader, "?trace=true", 1)["latency_ms"].as_f64().unwrap() >= 20.0);
+    assert!(leader.try_write("?trace=true", "k", 1).ok()["latency_ms"].as_f64().unwrap() >= 20.0);
     assert_eq!(put(leader, "/config", r#"{"write_quorum":4}"#).0, 400);
     assert_eq!(put(&cluster.nodes[1], "/config", r#"{"write_quorum":1}"#).0, 503);
     // All followers are needed, and one is not there: nothing changes.
     cluster.nodes[3].freeze();
     until("it is down", || if leader.health()["status"] == "degraded" { Ok(()) } else { Err(String::new()) });
     assert_eq!(put(leader, "/config", r#"{"write_quorum":3}"#).0, 503);
-    assert_eq!(write(leader, "", 9)["quorum"], 2);
+    assert_eq!(leader.try_write("", "k", 9).ok()["quorum"], 2);
     cluster.nodes[3].thaw();
 }
 
@@ -328,7 +322,7 @@ fn events_tell_of_faults_and_of_refused_writes() {
         assert!(refusing.contains("writes are refused (followers_down)"), "{refusing}");
         follower.thaw();
         next_of_kind(&mut events, "accepting");
-        write(leader, "", 2);
+        leader.try_write("", "k", 2).ok();
     }
 }
 
@@ -349,40 +343,33 @@ fn a_member_tells_that_another_one_leads() {
     }
 }
 
-/// The value of a metric without labels.
-fn metric(node: &Process, name: &str) -> f64 {
-    let text = node.text("GET", "/metrics", None).1;
-    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    value.unwrap_or_else(|| panic!("{name} is not in {text}")).parse().unwrap()
-}
-
 #[test]
 fn metrics_count_batches_commits_snapshots_and_bytes() {
     let cluster = Cluster::start(2, 2, &[("PROBE_READS", "0")]);
-    (0..20).for_each(|value| drop(write(&cluster.nodes[0], "", value)));
+    (0..20).for_each(|value| drop(cluster.nodes[0].try_write("", "k", value).ok()));
     let leader = &cluster.nodes[0];
     // A batch that is sent again counts again.
-    assert!(metric(leader, "quorate_batch_entries_sum") >= 40.0, "each write has gone to both");
-    assert!(metric(leader, "quorate_batch_entries_count") >= 2.0);
-    assert!(metric(leader, "quorate_snapshots_total") >= 2.0);
+    assert!(leader.metric("quorate_batch_entries_sum") >= 40.0, "each write has gone to both");
+    assert!(leader.metric("quorate_batch_entries_count") >= 2.0);
+    assert!(leader.metric("quorate_snapshots_total") >= 2.0);
 
     let members = Members::started(3, &[OPEN, ("SNAPSHOT_EVERY", "10")]);
     let old = members.leader();
     let leader = &members.nodes[old];
-    let begun = metric(leader, "quorate_raft_commit_seconds_count");
-    (0..20).for_each(|value| drop(write(leader, "", value)));
-    assert_eq!(metric(leader, "quorate_raft_commit_seconds_count"), begun + 20.0);
-    assert!(metric(leader, "quorate_raft_commit_seconds_sum") > 0.0);
-    assert!(metric(leader, "quorate_storage_fsync_seconds_count") >= 20.0);
-    assert!(metric(leader, "quorate_storage_bytes") > 1_000.0);
+    let begun = leader.metric("quorate_raft_commit_seconds_count");
+    (0..20).for_each(|value| drop(leader.try_write("", "k", value).ok()));
+    assert_eq!(leader.metric("quorate_raft_commit_seconds_count"), begun + 20.0);
+    assert!(leader.metric("quorate_raft_commit_seconds_sum") > 0.0);
+    assert!(leader.metric("quorate_storage_fsync_seconds_count") >= 20.0);
+    assert!(leader.metric("quorate_storage_bytes") > 1_000.0);
     let (size, free) =
-        (metric(leader, "quorate_disk_size_bytes"), metric(leader, "quorate_disk_available_bytes"));
+        (leader.metric("quorate_disk_size_bytes"), leader.metric("quorate_disk_available_bytes"));
     assert!(size > free && free > 0.0, "{free} of {size}");
-    until("a snapshot is written", || match metric(leader, "quorate_snapshots_total") {
+    until("a snapshot is written", || match leader.metric("quorate_snapshots_total") {
         0.0 => Err("none".to_owned()),
         _ => Ok(()),
     });
-    let changes = |node: &Process| metric(node, "quorate_raft_leader_changes_total");
+    let changes = |node: &Process| node.metric("quorate_raft_leader_changes_total");
     let before: Vec<f64> = members.nodes.iter().map(changes).collect();
     let heir = &members.nodes[(old + 1) % 3];
     let name = get(heir, "/health")["node_id"].clone();

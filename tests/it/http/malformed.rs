@@ -8,7 +8,9 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::harness::{Cluster, Raw, TIME_LIMIT, post_bytes, raw, read_answer, wait_until};
+use crate::support::in_process::{InProcess, wait_until};
+use crate::support::processes::TIME_LIMIT;
+use crate::support::raw::{Raw, post_bytes, raw, read_answer};
 
 const JSON: &str = "content-type: application/json\r\n";
 
@@ -23,14 +25,14 @@ fn assert_error(raw: &Raw, status: u16, error: &str, what: &str) -> Value {
 }
 
 /// Nothing has changed, and writes go on with the next version.
-async fn assert_unchanged(cluster: &Cluster, before: &[Value], what: &str) {
+async fn assert_unchanged(cluster: &InProcess, before: &[Value], what: &str) {
     assert_eq!(cluster.contents().await, before, "{what} changed something");
 }
 
 /// Shows G1.
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_bodies_are_refused_before_anything_is_stored() {
-    let cluster = Cluster::start(2, 2).await;
+    let cluster = InProcess::start(2, 2).await;
     cluster.write("k", "1").await;
     let before = cluster.contents().await;
     let deep = format!("{{\"key\":\"k\",\"value\":{}{}}}", "[".repeat(100_000), "]".repeat(100_000));
@@ -111,7 +113,7 @@ async fn bad_bodies_are_refused_before_anything_is_stored() {
 /// Shows G1.
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_queries_methods_and_routes_are_refused() {
-    let cluster = Cluster::start(2, 2).await;
+    let cluster = InProcess::start(2, 2).await;
     cluster.write("k", "1").await;
     let before = cluster.contents().await;
     let body = r#"{"key":"k","value":2}"#;
@@ -225,7 +227,7 @@ async fn slow_and_half_open_connections_are_let_go() {
     let hurried = |config: &mut quorate::config::Config| {
         config.limits.header_timeout = Duration::from_millis(300);
     };
-    let cluster = Cluster::tuned(1, 1, hurried).await;
+    let cluster = InProcess::tuned(1, 1, hurried).await;
     cluster.write("k", "1").await;
     let before = cluster.contents().await;
 
@@ -293,7 +295,7 @@ async fn an_idle_connection_outlives_the_header_timeout() {
     let hurried = |config: &mut quorate::config::Config| {
         config.limits.header_timeout = Duration::from_millis(200);
     };
-    let cluster = Cluster::tuned(1, 1, hurried).await;
+    let cluster = InProcess::tuned(1, 1, hurried).await;
     let mut stream = TcpStream::connect(cluster.addr(0)).await.unwrap();
     for _ in 0..3 {
         stream.write_all(b"GET /health HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
@@ -311,7 +313,7 @@ async fn connections_above_the_limit_wait_for_their_turn() {
             config.limits.max_connections = 3;
         }
     };
-    let cluster = Cluster::tuned(1, 1, few).await;
+    let cluster = InProcess::tuned(1, 1, few).await;
     // The test's own client keeps one.
     let mut kept = Vec::new();
     for _ in 0..2 {
@@ -332,7 +334,7 @@ async fn connections_above_the_limit_wait_for_their_turn() {
 /// Shows Q3, Q5.
 #[tokio::test(flavor = "multi_thread")]
 async fn forged_and_stale_messages_change_nothing() {
-    let cluster = Cluster::start(2, 2).await;
+    let cluster = InProcess::start(2, 2).await;
     cluster.write("k", "1").await;
     let before = cluster.contents().await;
     let (_, health) = cluster.get(1, "/health").await;
@@ -412,7 +414,7 @@ async fn forged_and_stale_messages_change_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_who_has_the_token_is_a_peer() {
     let token = |config: &mut quorate::config::Config| config.cluster_token = Some("s3cret".into());
-    let cluster = Cluster::tuned(2, 2, token).await;
+    let cluster = InProcess::tuned(2, 2, token).await;
     cluster.write("k", "1").await;
     let before = cluster.contents().await;
     let promise = r#"{"epoch":"99999999999999999-00000000000000ff","leader":"http://evil:1"}"#;
@@ -444,7 +446,7 @@ async fn only_who_has_the_token_is_a_peer() {
 /// Shows G3.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_stops_answers_what_is_open_and_takes_nothing_new() {
-    let mut cluster = Cluster::start(1, 1).await;
+    let mut cluster = InProcess::start(1, 1).await;
     cluster.write("k", "1").await;
     // One request is half sent when the node is told to stop; one connection idles.
     let mut idle = TcpStream::connect(cluster.addr(0)).await.unwrap();

@@ -6,17 +6,18 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::features::raft::Members;
-use crate::support::harness::{Cluster, Raw, raw, read_answer};
+use crate::support::in_process::InProcess;
+use crate::support::members::Members;
 use crate::support::processes::{self, Process};
+use crate::support::raw::{Raw, raw, read_answer};
 
 const TOKEN: &str = "secret";
 const PEEK: &str = r#"{"key":"k"}"#;
 const JSON: &str = "content-type: application/json\r\n";
 const OFFER: &str = "content-type: application/json\r\nconnection: upgrade\r\nupgrade: quorate-stream/1\r\n";
 
-async fn cluster() -> Cluster {
-    let cluster = Cluster::tuned(1, 1, |config| config.cluster_token = Some(TOKEN.into())).await;
+async fn cluster() -> InProcess {
+    let cluster = InProcess::tuned(1, 1, |config| config.cluster_token = Some(TOKEN.into())).await;
     cluster.write("k", "1").await;
     cluster
 }
@@ -27,7 +28,7 @@ fn message(token: &str, path: &str, headers: &str, body: &str) -> Vec<u8> {
 }
 
 /// A stream to the follower, whose first message has been replied to.
-async fn stream(cluster: &Cluster) -> TcpStream {
+async fn stream(cluster: &InProcess) -> TcpStream {
     let mut stream = TcpStream::connect(cluster.addr(1)).await.unwrap();
     stream.write_all(&message(TOKEN, "/replicate", OFFER, "{}")).await.unwrap();
     let mut head = Vec::new();

@@ -7,7 +7,7 @@ use std::process::{Child, Command};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::features::raft::Members;
+use crate::support::members::Members;
 use crate::support::processes::{Client, Cluster, PROGRAM, Process, TIME_LIMIT, until};
 
 /// What people write first.

@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpStream};
 
 use serde_json::{Map, Value, json};
 
-use crate::features::raft::Members;
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, TIME_LIMIT, TOKEN, until};
 
 const METHODS: [&str; 4] = ["get", "post", "put", "delete"];

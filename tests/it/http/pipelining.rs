@@ -6,9 +6,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::features::raft::Members;
-use crate::support::harness::{TIME_LIMIT, raw, read_answer};
-use crate::support::processes::{Cluster, TOKEN};
+use crate::support::members::Members;
+use crate::support::processes::{Cluster, TIME_LIMIT, TOKEN};
+use crate::support::raw::{raw, read_answer};
 
 fn request(line: &str, headers: &str, body: &str) -> String {
     format!("{line} HTTP/1.1\r\n{headers}content-length: {}\r\n\r\n{body}", body.len())

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::features::raft::Members;
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, until};
 
 /// Waits until the leader names `problem` of a follower that is down.

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::features::raft::Members;
-use crate::support::harness::{Raw, raw};
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, TOKEN, until};
+use crate::support::raw::exchange;
 
 const SETTINGS: &[(&str, &str)] =
     &[("CLUSTER_TOKEN", TOKEN), ("ALLOW_FAULTS", "1"), ("READ_TIMEOUT", "500ms")];
@@ -22,13 +22,6 @@ fn in_both_modes(check: impl Fn(&mut Cluster, [usize; 3])) {
     check(&mut members, [0, 1, 2].map(|nth| (leader + nth) % 3));
 }
 
-/// Sends `line`, a method and a target, as it is written.
-fn send(node: &Process, line: &str, headers: &str, body: &str) -> Raw {
-    let request = format!("{line} HTTP/1.0\r\n{headers}content-length: {}\r\n\r\n{body}", body.len());
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(raw(node.addr(), request.as_bytes()))
-}
-
 fn with_token() -> String {
     format!("{JSON}authorization: Bearer {TOKEN}\r\n")
 }
@@ -42,31 +35,40 @@ fn a_follower_relays_to_every_node_whatever_the_faults() {
     in_both_modes(|cluster, nodes| {
         let [leader, via, other] = nodes.map(|node| &cluster.nodes[node]);
         let put = |headers: &str| {
-            send(via, r"PUT /api/nodes/leader/kv/a%2Fb//c\d%20e?quorum=2", &[JSON, headers].concat(), "1.0")
+            exchange(
+                via.addr(),
+                r"PUT /api/nodes/leader/kv/a%2Fb//c\d%20e?quorum=2",
+                &[JSON, headers].concat(),
+                "1.0",
+            )
         };
         let stored = put("idempotency-key: once\r\n");
         assert_eq!((stored.status, &stored.json()["acks"]), (200, &json!(2)), "{stored:?}");
         assert!(put("idempotency-key: once\r\n").head.contains("idempotency-replayed: true"));
         assert_eq!(put("if-none-match: *\r\n").status, 412);
         assert_eq!(put("if-match: \"999\"\r\n").status, 412);
-        assert!(send(via, "GET /api/nodes/leader/kv/a/b//c%5Cd%20e", "", "").head.contains("etag: "));
+        assert!(
+            exchange(via.addr(), "GET /api/nodes/leader/kv/a/b//c%5Cd%20e", "", "").head.contains("etag: ")
+        );
         for node in [leader, via, other] {
             let query = format!("key=a/b//c%5Cd%20e&min_version={}", stored.json()["version"]);
-            let read = send(via, &format!("GET /api/nodes/{}/read?{query}", name(node)), "", "");
+            let read = exchange(via.addr(), &format!("GET /api/nodes/{}/read?{query}", name(node)), "", "");
             assert!(read.body.contains(r#""value":1.0"#) && read.json()["node_id"] == name(node), "{read:?}");
         }
         let listing = via.get("/api/nodes/leader/data").unwrap().body;
         assert_eq!(listing["data"][r"a/b//c\d e"]["value"], 1.0, "{listing}");
 
         let path = format!("/api/nodes/{}/faults", name(leader));
-        let cut = |line: String| assert_eq!(send(via, &line, &with_token(), r#"{"cut":"both"}"#).status, 200);
+        let cut = |line: String| {
+            assert_eq!(exchange(via.addr(), &line, &with_token(), r#"{"cut":"both"}"#).status, 200)
+        };
         let faults = via.get("/faults").unwrap().body;
         for other in faults["faults"].as_array().unwrap() {
             cut(format!("PUT /faults/{}", other["node_id"].as_str().unwrap().replace('/', "%2F")));
         }
         cut(format!("PUT {path}/{}", name(via)));
         assert!(via.text("GET", &path, None).1.contains("both"));
-        assert_eq!(send(via, &format!("DELETE {path}"), &with_token(), "").status, 200);
+        assert_eq!(exchange(via.addr(), &format!("DELETE {path}"), &with_token(), "").status, 200);
         assert!(!leader.text("GET", "/faults", None).1.contains("both"));
     });
 }
@@ -75,7 +77,7 @@ fn a_follower_relays_to_every_node_whatever_the_faults() {
 fn the_relay_gives_no_right_that_the_caller_lacks() {
     in_both_modes(|cluster, [leader, via, _]| {
         let via = &cluster.nodes[via];
-        let status = |line: &str, headers: &str| send(via, line, headers, "{}").status;
+        let status = |line: &str, headers: &str| exchange(via.addr(), line, headers, "{}").status;
         for target in ["leader".to_owned(), name(via)] {
             for (method, path) in [
                 ("DELETE", "faults"),
@@ -100,7 +102,7 @@ fn the_relay_gives_no_right_that_the_caller_lacks() {
             "data/",
             "kv",
         ] {
-            let response = send(via, &format!("GET /api/nodes/leader/{path}"), &with_token(), "");
+            let response = exchange(via.addr(), &format!("GET /api/nodes/leader/{path}"), &with_token(), "");
             assert!(
                 response.status == 404 && response.body.contains("is not relayed"),
                 "{path}: {response:?}"
@@ -150,7 +152,8 @@ fn the_load_brings_a_prediction_and_leaves_no_visible_key() {
     in_both_modes(|cluster, nodes| {
         let [leader, via, _] = nodes.map(|node| &cluster.nodes[node]);
         let load = || via.get("/api/load").unwrap().body;
-        let switch = |path: &str, body: &str| send(via, &format!("PUT {path}"), &with_token(), body);
+        let switch =
+            |path: &str, body: &str| exchange(via.addr(), &format!("PUT {path}"), &with_token(), body);
         assert_eq!((&load()["running"], &load()["ends_in_ms"]), (&json!(false), &Value::Null));
         assert_eq!(switch("/api/load", r#"{"running":true}"#).status, 421);
         assert_eq!(switch("/api/nodes/leader/api/load", r#"{"running":1}"#).status, 400);

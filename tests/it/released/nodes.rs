@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
 use std::process::Command;
+use std::sync::LazyLock;
 
 use serde_json::Value;
-use tempfile::TempDir;
 
+use crate::support::files::Folder;
 use crate::support::processes::{Cluster, Process, TIME_LIMIT, until};
 
 pub(super) const MODES: [&str; 2] = ["quorum", "raft"];
@@ -41,13 +42,13 @@ impl Response {
 pub(super) struct Nodes {
     pub(super) cluster: Cluster,
     pub(super) urls: Vec<String>,
-    pub(super) directory: TempDir,
+    pub(super) directory: Folder,
     _addresses: Option<File>,
 }
 
 impl Nodes {
     fn unstarted(addresses: Option<File>) -> Nodes {
-        let directory = tempfile::tempdir().unwrap();
+        let directory = Folder::new();
         let mut cluster = Cluster::members(3, directory.path(), &PATIENT);
         for (node, name) in cluster.nodes.iter_mut().zip(["n1", "n2", "n3"]) {
             node.set("NODE_ID", name);
@@ -57,21 +58,29 @@ impl Nodes {
         Nodes { cluster, urls, directory, _addresses: addresses }
     }
 
+    /// `n1` leads the others, with a write quorum of 2.
+    fn use_quorum_mode(&mut self) {
+        for (node, role) in self.cluster.nodes.iter_mut().zip(["leader", "follower", "follower"]) {
+            for name in ["MODE", "PEERS", "ELECTION_TIMEOUT_MIN", "ELECTION_TIMEOUT_MAX"] {
+                node.unset(name);
+            }
+            node.set("ROLE", role);
+        }
+        let leader = &mut self.cluster.nodes[0];
+        leader.unset("DATA_DIR");
+        leader.set("FOLLOWERS", &self.urls[1..].join(","));
+        leader.set("WRITE_QUORUM", "2");
+    }
+
     /// A new cluster on free ports that `n1` leads, with a write quorum of 2 in quorum mode.
     pub(super) fn start(mode: &str, backup: Option<&Path>) -> Nodes {
         let mut nodes = Nodes::unstarted(None);
-        let cluster = &mut nodes.cluster;
         if mode == "quorum" {
-            for (node, role) in cluster.nodes.iter_mut().zip(["leader", "follower", "follower"]) {
-                for name in ["MODE", "DATA_DIR", "PEERS", "ELECTION_TIMEOUT_MIN", "ELECTION_TIMEOUT_MAX"] {
-                    node.unset(name);
-                }
-                node.set("ROLE", role);
-            }
-            cluster.configure_leader(0, &[1, 2], 2);
+            nodes.use_quorum_mode();
+            nodes.cluster.nodes.iter_mut().for_each(|node| node.unset("DATA_DIR"));
         }
         if let Some(backup) = backup {
-            cluster.nodes[0].set("RESTORE_FROM", backup.to_str().unwrap());
+            nodes.cluster.nodes[0].set("RESTORE_FROM", backup.to_str().unwrap());
         }
         nodes.run();
         nodes.cluster.wait_whole(0);
@@ -84,7 +93,7 @@ impl Nodes {
         nodes
     }
 
-    /// The raft cluster whose data directories are in `archive`, at the addresses that they remember.
+    /// The cluster whose data directories are in `archive`, at the addresses that they remember.
     pub(super) fn open(archive: &Path, settings: &[(&str, &str)]) -> Nodes {
         let mut nodes = Nodes::unpack(archive, settings);
         nodes.run();
@@ -98,7 +107,8 @@ impl Nodes {
         let addresses = File::open(&lock).or_else(|_| File::create(&lock)).unwrap();
         addresses.lock().unwrap();
         let mut nodes = Nodes::unstarted(Some(addresses));
-        let unpacked = Command::new("tar").arg("-xzf").arg(archive).current_dir(&nodes.directory).status();
+        let unpacked =
+            Command::new("tar").arg("-xzf").arg(archive).current_dir(nodes.directory.path()).status();
         assert!(unpacked.unwrap().success());
         for ((node, url), port) in nodes.cluster.nodes.iter_mut().zip(&mut nodes.urls).zip(17701..) {
             node.unset("PEERS");
@@ -106,6 +116,10 @@ impl Nodes {
             node.set("PORT", &port.to_string());
             settings.iter().for_each(|(name, value)| node.set(name, value));
             *url = format!("http://{RECORDED_HOST}:{port}");
+        }
+        if mode_of(archive) == "quorum" {
+            nodes.use_quorum_mode();
+            nodes.cluster.nodes.iter_mut().for_each(|node| node.set("DURABILITY", "disk"));
         }
         nodes
     }
@@ -151,14 +165,21 @@ impl Nodes {
     }
 }
 
+pub(super) fn mode_of(archive: &Path) -> &'static str {
+    if archive.file_name().unwrap().to_string_lossy().starts_with("quorum-") { "quorum" } else { "raft" }
+}
+
 pub(super) fn send(
     method: &str,
     url: &str,
     headers: &Headers,
     body: Option<&str>,
 ) -> reqwest::Result<Response> {
-    let client = reqwest::Client::builder().no_proxy().timeout(TIME_LIMIT).build()?;
-    let (mut request, mut headers) = (client.request(method.parse().unwrap(), url), headers.clone());
+    // Building a client reads the system's certificates, which takes longer than most requests.
+    static CLIENT: LazyLock<reqwest::Client> = LazyLock::new(|| {
+        reqwest::Client::builder().no_proxy().timeout(TIME_LIMIT).pool_max_idle_per_host(0).build().unwrap()
+    });
+    let (mut request, mut headers) = (CLIENT.request(method.parse().unwrap(), url), headers.clone());
     if let Some(body) = body {
         headers.entry("content-type".into()).or_insert("application/json".into());
         request = request.body(body.to_owned());

@@ -1,4 +1,4 @@
-//! Recorded data directories, backups and prediction rows hold all that `expected.json` says.
+//! Recorded data directories, backups, tokens and prediction rows hold all that `expected.json` says.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,9 +10,11 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::difference::{Differences, differences};
-use super::nodes::{Headers, MODES, Nodes, encoded, quorate};
+use super::nodes::{Headers, MODES, Nodes, encoded, mode_of, quorate};
 use super::{Release, names_in};
-use crate::faults::disks::files_in;
+use crate::support::files::files_in;
+use crate::support::processes::Cluster;
+use crate::support::raw::exchange;
 
 /// What the clients of a release were told.
 #[derive(Clone, Deserialize)]
@@ -131,7 +133,7 @@ impl Expected {
     }
 }
 
-const SUFFIXES: [&str; 3] = [".tar.gz", ".backup", ".ndjson"];
+const SUFFIXES: [&str; 4] = [".tar.gz", ".backup", ".ndjson", ".auth"];
 
 /// The files of all releases whose names end with `suffix`, each with what is expected of it.
 pub(super) fn recorded<T: DeserializeOwned>(suffix: &str) -> Vec<(PathBuf, T)> {
@@ -151,14 +153,14 @@ pub(super) fn recorded<T: DeserializeOwned>(suffix: &str) -> Vec<(PathBuf, T)> {
 
 fn assert_opens_whole(archive: &Path, mut expected: Expected) {
     println!("{}", archive.display());
-    let mut nodes = Nodes::open(archive, &[]);
-    expected.check(&nodes, "raft");
+    let (mut nodes, mode) = (Nodes::open(archive, &[]), mode_of(archive));
+    expected.check(&nodes, mode);
     expected.write(&nodes, "written-later");
     // Opening may have rewritten files.
     nodes.kill_and_restart();
-    expected.check(&nodes, "raft");
+    expected.check(&nodes, mode);
     expected.revoke_leases(&nodes);
-    expected.check(&nodes, "raft");
+    expected.check(&nodes, mode);
 }
 
 /// Shows G18.
@@ -181,7 +183,8 @@ fn data_directories_of_layout_2_open_whole() {
 /// Shows R61.
 #[test]
 fn examining_a_data_directory_migrates_no_database() {
-    for (archive, _) in recorded::<Expected>(".tar.gz") {
+    let archives = recorded::<Expected>(".tar.gz").into_iter().map(|(archive, _)| archive);
+    for archive in archives.filter(|archive| mode_of(archive) == "raft") {
         let unpacked = tempfile::tempdir().unwrap();
         assert!(
             Command::new("tar").arg("-xzf").arg(&archive).current_dir(&unpacked).status().unwrap().success()
@@ -217,6 +220,22 @@ fn backups_restore_whole_in_both_modes() {
             }
             expected.check(&nodes, mode);
         }
+    }
+}
+
+#[test]
+fn tokens_keep_their_roles_and_prefixes() {
+    for (file, tokens) in recorded::<BTreeMap<String, String>>(".auth") {
+        let cluster = Cluster::start(1, 1, &[("AUTH_FILE", file.to_str().unwrap())]);
+        let statuses = |token: &str| {
+            let headers = format!("content-type: application/json\r\nauthorization: Bearer {token}\r\n");
+            [("PUT /kv/app/k", "1"), ("PUT /kv/k", "1"), ("GET /kv/k", ""), ("GET /backup", "")]
+                .map(|(line, body)| exchange(cluster.nodes[0].addr(), line, &headers, body).status)
+        };
+        assert_eq!(statuses(&tokens["admin"]), [200; 4]);
+        assert_eq!(statuses(&tokens["write"]), [200, 403, 403, 403]);
+        assert_eq!(statuses(&tokens["read"]), [403, 403, 200, 403]);
+        assert_eq!(statuses("qt_unknown"), [401; 4]);
     }
 }
 

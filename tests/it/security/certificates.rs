@@ -1,13 +1,12 @@
 //! Certificates as openssl makes them, those that must be rejected, and handshakes that never end.
 
 use std::io::{Read, Write};
-use std::path::Path;
 use std::process::Command;
 
 use tokio::net::TcpSocket;
 
 use super::{CLIENT_FILES, Caller, PEER_FILES, Secured, tls};
-use crate::cli::run;
+use crate::support::command::run;
 use crate::support::processes::{Process, TIME_LIMIT, TOKEN, until};
 
 /// `issue NAME ISSUER DAYS EXTENSIONS` signs `NAME.key`. `self` is self-signed, as most people begin.
@@ -59,6 +58,7 @@ fn does_not_start(node: &mut Process, expected: &str) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "full-tests"), ignore = "needs openssl: run scripts/test_full.sh")]
 fn files_of_openssl_work_with_curl_and_the_commands() {
     let mut secured = with_openssl("raft");
     let ca = secured.path("self.pem");
@@ -85,6 +85,7 @@ fn files_of_openssl_work_with_curl_and_the_commands() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "full-tests"), ignore = "needs openssl: run scripts/test_full.sh")]
 fn a_wrong_file_stops_the_start_and_is_named() {
     let mut secured = with_openssl("raft");
     for (cert, key, expected) in [
@@ -106,6 +107,7 @@ fn a_wrong_file_stops_the_start_and_is_named() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "full-tests"), ignore = "needs openssl: run scripts/test_full.sh")]
 fn an_expired_misnamed_or_foreign_certificate_is_rejected_by_commands_and_by_nodes() {
     let mut secured = with_openssl("quorum");
     let ca = secured.path("ca.pem");
@@ -132,14 +134,20 @@ fn an_expired_misnamed_or_foreign_certificate_is_rejected_by_commands_and_by_nod
     }
 }
 
-/// Shows G23.
-#[test]
-fn a_client_needs_its_certificate_and_is_no_peer_with_it() {
-    let mut secured = with_openssl("quorum");
-    // The worst case: the peers' CAs include that of the clients, and `sec1` is a client's that could be a server's.
-    let read = |name: &str| std::fs::read_to_string(secured.path(name)).unwrap();
-    std::fs::write(secured.path("clients.pem"), read("client-ca.pem") + &read("self.pem")).unwrap();
-    std::fs::write(secured.path("all.pem"), read("ca.pem") + &read("clients.pem")).unwrap();
+fn showing(secured: &Secured, own: Option<&str>, is_peer: bool) -> Caller {
+    Caller { tls: Some(tls(secured.folder.path(), own, is_peer)), token: Some(TOKEN.into()) }
+}
+
+/// `None` if the handshake fails.
+fn status(secured: &Secured, caller: Caller, request: &str) -> Option<u16> {
+    caller.try_ask(secured.node(1).addr(), request, "{}").ok().map(|(status, _)| status)
+}
+
+/// The worst case: the peers' CAs include those of the clients.
+fn start_with_client_cas(secured: &mut Secured, cas: &[&str]) {
+    let read = |name: &&str| std::fs::read_to_string(secured.path(name)).unwrap();
+    std::fs::write(secured.path("clients.pem"), String::from_iter(cas.iter().map(read))).unwrap();
+    std::fs::write(secured.path("all.pem"), read(&"ca.pem") + &read(&"clients.pem")).unwrap();
     for nth in 0..3 {
         secured.use_files(
             nth,
@@ -147,27 +155,42 @@ fn a_client_needs_its_certificate_and_is_no_peer_with_it() {
                 .concat(),
         );
     }
-    let directory = secured.folder.path().to_owned();
-    let caller = |own: Option<&str>, is_peer| Caller {
-        tls: Some(tls(Path::new(&directory), own, is_peer)),
-        token: Some(TOKEN.into()),
-    };
-    secured.root = caller(Some("client"), false);
+    secured.root = showing(secured, Some("client"), false);
     secured.start();
-    let status = |caller: Caller, request| {
-        caller.try_ask(secured.node(1).addr(), request, "{}").ok().map(|(status, _)| status)
-    };
-    for own in [None, Some("expired"), Some("node")] {
-        assert_eq!(status(caller(own, false), "GET /health"), None, "{own:?} as a client");
+}
+
+/// Shows G23.
+#[test]
+#[cfg_attr(not(feature = "full-tests"), ignore = "needs openssl: run scripts/test_full.sh")]
+fn a_client_whose_certificate_could_be_a_servers_is_no_peer() {
+    let mut secured = with_openssl("quorum");
+    start_with_client_cas(&mut secured, &["client-ca.pem", "self.pem"]);
+    let ask = |own, is_peer, request| status(&secured, showing(&secured, Some(own), is_peer), request);
+    assert_eq!(ask("expired", false, "GET /health"), None);
+    for own in ["expired", "sec1"] {
+        assert_eq!(ask(own, true, "POST /heartbeat"), None, "{own:?} as a peer");
     }
-    for own in [None, Some("expired"), Some("client"), Some("sec1")] {
-        assert_eq!(status(caller(own, true), "POST /heartbeat"), None, "{own:?} as a peer");
+    assert_eq!(ask("plain", true, "POST /heartbeat"), Some(400));
+    assert_eq!(ask("sec1", false, "POST /heartbeat"), Some(401));
+}
+
+/// Shows G23.
+#[test]
+fn a_client_needs_its_certificate_and_is_no_peer_with_it() {
+    let mut secured = Secured::new("quorum", &[]);
+    start_with_client_cas(&mut secured, &["client-ca.pem"]);
+    let ask = |own, is_peer, request| status(&secured, showing(&secured, own, is_peer), request);
+    for own in [None, Some("node")] {
+        assert_eq!(ask(own, false, "GET /health"), None, "{own:?} as a client");
     }
-    assert_eq!(status(caller(Some("plain"), true), "POST /heartbeat"), Some(400));
-    assert_eq!(status(caller(Some("sec1"), false), "POST /heartbeat"), Some(401));
+    for own in [None, Some("client")] {
+        assert_eq!(ask(own, true, "POST /heartbeat"), None, "{own:?} as a peer");
+    }
+    assert_eq!(ask(Some("node"), true, "POST /heartbeat"), Some(400));
+    assert_eq!(ask(Some("client"), false, "POST /heartbeat"), Some(401));
     let plain = Caller { tls: None, token: Some(TOKEN.into()) };
-    assert_eq!(status(plain.clone(), "POST /heartbeat"), Some(401));
-    assert_eq!(status(plain, "GET /data\nquorate-node: known-to-the-nodes-alone"), Some(400));
+    assert_eq!(status(&secured, plain.clone(), "POST /heartbeat"), Some(401));
+    assert_eq!(status(&secured, plain, "GET /data\nquorate-node: known-to-the-nodes-alone"), Some(400));
 
     let [url, ca, cert, key] = [
         format!("https://{}", secured.node(1).addr()),

@@ -14,9 +14,9 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use serde_json::Value;
-use tempfile::TempDir;
 
-use crate::cli::run;
+use crate::support::command::run;
+use crate::support::files::Folder;
 use crate::support::processes::{Cluster, Process, TIME_LIMIT, until};
 
 const MODES: [&str; 2] = ["quorum", "raft"];
@@ -27,13 +27,13 @@ struct Secured {
     /// An admin.
     root: Caller,
     /// Dropped after the nodes.
-    folder: TempDir,
+    folder: Folder,
 }
 
 impl Secured {
     /// Not started, and with none of the files in use.
     fn new(mode: &str, settings: &[(&str, &str)]) -> Secured {
-        let folder = tempfile::tempdir().unwrap();
+        let folder = Folder::new();
         let cluster = match mode {
             "raft" => Cluster::members(3, folder.path(), settings),
             _ => Cluster::with_disks(2, 1, folder.path(), settings),

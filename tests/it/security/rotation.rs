@@ -6,18 +6,11 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::{CLIENT_FILES, Caller, MODES, PEER_FILES, Secured, TOKEN_FILE, read_until, tls};
-use crate::cli::run;
 use crate::features::backup::free_ports;
+use crate::support::command::{quorate, run};
+use crate::support::load::SetOnDrop;
+use crate::support::local::LocalCluster;
 use crate::support::processes::{PROGRAM, TOKEN, until};
-
-/// Ends the load, also if the test fails.
-struct Stop<'a>(&'a AtomicBool);
-
-impl Drop for Stop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
 
 #[test]
 fn a_running_cluster_moves_to_tls_and_tokens_without_losing_a_write() {
@@ -29,7 +22,7 @@ fn a_running_cluster_moves_to_tls_and_tokens_without_losing_a_write() {
         let (addrs, is_over, written) =
             ([0, 1, 2].map(|nth| secured.node(nth).addr()), AtomicBool::new(false), AtomicU64::new(0));
         std::thread::scope(|scope| {
-            let _stop = Stop(&is_over);
+            let _stop = SetOnDrop(&is_over);
             scope.spawn(|| {
                 for addr in addrs.iter().cycle().take_while(|_| !is_over.load(Ordering::Relaxed)) {
                     let request = format!("PUT /kv/{}", written.load(Ordering::Relaxed));
@@ -202,7 +195,7 @@ fn the_runbook_rotates_everything_under_load_with_no_failed_request() {
 
 #[test]
 fn the_commands_and_the_benchmark_work_on_a_secured_cluster() {
-    let cluster = crate::cli::Cluster::start(&["--tls", "--mode", "raft", "--nodes", "3"]);
+    let cluster = LocalCluster::start(&["--tls", "--mode", "raft", "--nodes", "3"]);
     let exported = cluster.printed.iter().find_map(|line| line.trim().strip_prefix("export ")).unwrap();
     let mut env: Vec<(&str, &str)> = exported.split(' ').map(|pair| pair.split_once('=').unwrap()).collect();
     env.push(("QUORATE_URL", &cluster.nodes[2].1));
@@ -240,7 +233,7 @@ fn the_commands_and_the_benchmark_work_on_a_secured_cluster() {
         let (code, _, stderr) = run(args, &env);
         assert_eq!(code, 0, "{args:?}: {stderr}");
     }
-    let mut watch = crate::cli::quorate(&["watch", "--key", "k", "--initial"], &env);
+    let mut watch = quorate(&["watch", "--key", "k", "--initial"], &env);
     let mut watch = watch.stdout(std::process::Stdio::piped()).spawn().unwrap();
     let first = std::io::BufRead::lines(std::io::BufReader::new(watch.stdout.take().unwrap())).next();
     watch.kill().and_then(|()| watch.wait()).unwrap();

@@ -16,6 +16,7 @@ enum Needs {
     Admin,
     Peer,
 }
+use crate::support::command::run;
 use Needs::{Admin, Nothing, Peer, Read, Write};
 
 /// The operation as `/openapi.json` names it, a target, a body, and what it needs. `KEY` stands for a key inside or outside the caller's
@@ -197,8 +198,8 @@ fn a_probe_gets_the_status_and_no_details() {
         );
     }
     let url = node.url();
-    assert_eq!(crate::cli::run(&["health", "--url", &url], &[]).1, "recovering\n");
-    assert!(crate::cli::run(&["status", "--url", &url], &[]).2.contains("QUORATE_TOKEN"));
+    assert_eq!(run(&["health", "--url", &url], &[]).1, "recovering\n");
+    assert!(run(&["status", "--url", &url], &[]).2.contains("QUORATE_TOKEN"));
 }
 
 /// Shows G23.

@@ -473,3 +473,12 @@ mod tests {
         }));
     }
 }
+
+/// Tells scoped threads to end, also if the test fails.
+pub(crate) struct SetOnDrop<'a>(pub(crate) &'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}

@@ -2,8 +2,7 @@
 //!
 //! Each node is a `quorate serve` on loopback, tied to the test's thread as `quorate cluster` ties its nodes to itself:
 //! dropped or orphaned, it dies, frozen or not. Only processes started here are ever signalled, and only while their
-//! number is surely theirs (an unreaped child keeps it). Whole clusters under load share two cores with the other
-//! tests: [`Turn`] lets two of them run at a time.
+//! number is surely theirs (an unreaped child keeps it).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{BufRead, BufReader, ErrorKind, Write};
@@ -12,42 +11,20 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::Value;
+use serde::Serialize;
+use serde_json::{Value, json};
 use tokio::net::TcpSocket;
 
+use super::turns;
 use crate::json_text;
 
 /// How long a condition may take to come true: far longer than it does, for machines under load.
 pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(40);
 /// Lines of each node's log kept for the report of a failed test.
 const LOG_LINES: usize = 40;
-/// Clusters of processes that run at a time.
-const TURNS: usize = 2;
 pub(crate) const TOKEN: &str = "known-to-the-nodes-alone";
-
-static TURNS_TAKEN: Mutex<usize> = Mutex::new(0);
-static TURN_OVER: Condvar = Condvar::new();
-
-/// The right to run a cluster of processes. Two tests that each hold one and want another would wait for ever; one does.
-struct Turn;
-
-impl Turn {
-    fn take() -> Turn {
-        let mut taken = TURNS_TAKEN.lock();
-        TURN_OVER.wait_while(&mut taken, |taken| *taken >= TURNS);
-        *taken += 1;
-        Turn
-    }
-}
-
-impl Drop for Turn {
-    fn drop(&mut self) {
-        *TURNS_TAKEN.lock() -= 1;
-        TURN_OVER.notify_one();
-    }
-}
 
 /// A line past the capture of the test's output.
 pub(crate) fn say(line: &str) {
@@ -246,6 +223,12 @@ impl Process {
         self.signal(Signal::TERM);
     }
 
+    /// SIGTERM, and its end with success.
+    pub(crate) fn stop(&mut self) {
+        self.terminate();
+        assert!(self.exit().success());
+    }
+
     /// Waits for its end.
     pub(crate) fn exit(&mut self) -> ExitStatus {
         until("the process ends", || self.has_ended().ok_or_else(|| "it runs".to_owned()))
@@ -292,6 +275,33 @@ impl Process {
     pub(crate) fn post(&self, target: &str, body: &Value) -> Result<Answer, String> {
         let mut client = Client::new(self.addr(), TIME_LIMIT);
         client.send("POST", target, Some(&body.to_string())).map_err(|silence| silence.to_string())
+    }
+
+    /// `query` is empty, or begins with `?`.
+    pub(crate) fn try_write(&self, query: &str, key: &str, value: impl Serialize) -> Answer {
+        self.post(&format!("/write{query}"), &json!({"key": key, "value": value})).unwrap()
+    }
+
+    /// A write that must be acknowledged. Returns its version.
+    #[track_caller]
+    pub(crate) fn write(&self, query: &str, key: &str, value: impl Serialize) -> u64 {
+        self.try_write(query, key, value).ok()["version"].as_u64().unwrap()
+    }
+
+    /// Repeats a write until it is acknowledged, so it may be stored more than once.
+    pub(crate) fn write_eventually(&self, key: &str, value: impl Serialize) {
+        until("a write is acknowledged", || {
+            match self.post("/write", &json!({"key": key, "value": value}))? {
+                Answer { status: 200, .. } => Ok(()),
+                answer => Err(format!("{answer:?}")),
+            }
+        });
+    }
+
+    pub(crate) fn metric(&self, name: &str) -> f64 {
+        let (_, text) = self.text("GET", "/metrics", None);
+        let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        value.unwrap_or_else(|| panic!("{name} is not in {text}")).parse().unwrap()
     }
 
     /// Sends a write and does not wait for its answer, which may come as long as the connection is kept.
@@ -364,14 +374,13 @@ pub(crate) type Data = BTreeMap<String, (u64, u64)>;
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Process>,
     pub(crate) kills: usize,
-    _turn: Turn,
 }
 
 impl Cluster {
     /// A leader with that many followers, all ready. `settings` are for all of them.
     pub(crate) fn start(followers: usize, write_quorum: usize, settings: &[(&str, &str)]) -> Cluster {
-        let turn = Turn::take();
-        let mut cluster = Cluster { nodes: vec![Process::new(&[("ROLE", "leader")])], kills: 0, _turn: turn };
+        turns::take_one();
+        let mut cluster = Cluster { nodes: vec![Process::new(&[("ROLE", "leader")])], kills: 0 };
         for (name, value) in settings {
             cluster.nodes[0].set(name, value);
         }
@@ -392,7 +401,7 @@ impl Cluster {
         folder: &std::path::Path,
         settings: &[(&str, &str)],
     ) -> Cluster {
-        let turn = Turn::take();
+        turns::take_one();
         let mut nodes = vec![Process::new(&[("ROLE", "leader")])];
         nodes.extend((1..=followers).map(|nth| {
             Process::new(&[
@@ -401,7 +410,7 @@ impl Cluster {
             ])
         }));
         nodes.iter_mut().for_each(|node| settings.iter().for_each(|(name, value)| node.set(name, value)));
-        let mut cluster = Cluster { nodes, kills: 0, _turn: turn };
+        let mut cluster = Cluster { nodes, kills: 0 };
         cluster.configure_leader(0, &Vec::from_iter(1..=followers), write_quorum);
         cluster
     }
@@ -409,7 +418,7 @@ impl Cluster {
     /// So many nodes of raft mode, none of them started, with data in a folder each below `folder`. The first forms a cluster
     /// when it is started, the others ask all of them to let them join.
     pub(crate) fn members(count: usize, folder: &std::path::Path, settings: &[(&str, &str)]) -> Cluster {
-        let turn = Turn::take();
+        turns::take_one();
         // Without a token anybody may change the members, on loopback.
         let mut nodes: Vec<Process> =
             (0..count).map(|_| Process::new(&[("MODE", "raft"), ("CLUSTER_TOKEN", "")])).collect();
@@ -421,7 +430,11 @@ impl Cluster {
             node.set("PEERS", &if nth == 0 { String::new() } else { urls.join(",") });
             settings.iter().for_each(|(name, value)| node.set(name, value));
         }
-        Cluster { nodes, kills: 0, _turn: turn }
+        Cluster { nodes, kills: 0 }
+    }
+
+    pub(crate) fn all(&self) -> Vec<usize> {
+        (0..self.nodes.len()).collect()
     }
 
     /// One more follower, started; nobody leads it yet.
@@ -554,6 +567,15 @@ impl Cluster {
 pub(crate) struct Answer {
     pub(crate) status: u16,
     pub(crate) body: Value,
+}
+
+impl Answer {
+    /// The body of a response that must be 200.
+    #[track_caller]
+    pub(crate) fn ok(self) -> Value {
+        assert_eq!(self.status, 200, "{self:?}");
+        self.body
+    }
 }
 
 /// No answer, and what is known all the same.

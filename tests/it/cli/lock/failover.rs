@@ -6,9 +6,9 @@ use std::process::Stdio;
 use serde_json::json;
 
 use super::{Candidate, Journal, end, start};
-use crate::cli::{pid_of, quorate};
 use crate::features::backup::save;
-use crate::features::raft::Members;
+use crate::support::command::{pid_of, quorate};
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
 
 const FAULTS: [(&str, &str); 2] = [("ALLOW_FAULTS", "1"), ("CLUSTER_TOKEN", "")];

@@ -8,8 +8,9 @@ use std::process::Command;
 use quorate::replication::backup::Restore;
 use serde_json::json;
 
-use super::{files_in, save_backup, stop};
-use crate::features::raft::Members;
+use super::save_backup;
+use crate::support::files::files_in;
+use crate::support::members::Members;
 use crate::support::processes::{Cluster, PROGRAM, Process, until};
 
 /// Overwrites every `from` in a file with `to`, in place.
@@ -62,7 +63,7 @@ fn a_value_that_was_changed_on_disk_is_never_served() {
     let (directory, cluster_id) = (members.folder().join("n1"), cluster_id(&members.nodes[1]));
     write_balance(&members.nodes[1]);
     assert_balance(&members.nodes[1]);
-    stop(&mut members.nodes[1]);
+    members.nodes[1].stop();
     change_balance(&directory.join("raft.sqlite"));
     let damaged = files_in(&directory);
     members.restart(&[1]);
@@ -88,7 +89,7 @@ fn an_entry_that_changes_under_a_running_member_is_neither_shown_nor_replicated(
     // SQLite reads the middle of a long row from the file each time, and a short row from its cache.
     let long = Vec::from_iter((0..10_000).map(|_| [1000]));
     assert_eq!(leader.post("/write", &json!({"key": "long", "value": long})).unwrap().status, 200);
-    stop(leader);
+    leader.stop();
     for is_replicated in [false, true] {
         // After a start, the entries are no longer in memory.
         leader.start();
@@ -143,7 +144,7 @@ fn with_snapshot() -> Members {
         }
     });
     // No further snapshot becomes due.
-    stop(node);
+    node.stop();
     node.unset("SNAPSHOT_EVERY");
     node.start();
     assert_balance(node);
@@ -174,7 +175,7 @@ fn a_damaged_snapshot_stops_the_start_and_costs_no_entry() {
     let (node, snapshot) = (&mut members.nodes[0], directory.join("snapshot"));
     let cluster_id = cluster_id(node);
     assert_eq!(node.text("PUT", "/kv/last", Some("1")).0, 200);
-    stop(node);
+    node.stop();
     let sound = fs::read(&snapshot).unwrap();
     for (from, to) in [("[1000]", "[9000]"), ("\"leader_id\":1,", "\"leader_id\":9,")] {
         overwrite(&snapshot, from, to);

@@ -17,8 +17,9 @@ use quorate::store::Value;
 use quorate::tasks::Tasks;
 use quorate::wire::{CallError, Payload, PeerPath, PeerResponse, Transport};
 
-use super::{Files, files_in, put_files, save_backup, stop};
-use crate::features::raft::Members;
+use super::save_backup;
+use crate::support::files::{Files, files_in, put_files};
+use crate::support::members::Members;
 use crate::support::processes::{Process, knob, say};
 
 const FLIPS: u64 = 1_000;
@@ -58,7 +59,7 @@ fn record() -> [Recording; 4] {
     let node = &mut members.nodes[0];
     let [log, snapshot] = [20, 110].map(|writes| {
         told.write(node, writes);
-        stop(node);
+        node.stop();
         let recording = told.with_files(&directory);
         node.start();
         node.wait_ready();

@@ -6,9 +6,10 @@ use std::path::Path;
 use rusqlite::Connection;
 
 use super::damage::{assert_stops, change_balance};
-use super::{current_data, files_in, is_ready, put_files, stop};
-use crate::features::raft::Members;
+use super::{current_data, is_ready};
 use crate::json_text;
+use crate::support::files::{files_in, put_files};
+use crate::support::members::Members;
 use crate::support::processes::say;
 
 /// Turns the directory of a stopped node into what the releases called 0.1.0 wrote. Their own recordings are of three members at fixed
@@ -49,7 +50,7 @@ fn a_crash_at_any_write_of_the_migration_loses_nothing() {
     }
     assert_eq!(node.text("PUT", "/kv/balance", Some("[1000]")).0, 200);
     let acknowledged = current_data(node).unwrap();
-    stop(node);
+    node.stop();
     // Empties the disk's journal, which must not take back what this test writes.
     members.disks[0].cut_power(None);
     to_layout_1(&directory);
@@ -72,7 +73,7 @@ fn a_crash_at_any_write_of_the_migration_loses_nothing() {
             node.start();
             assert!(is_ready(node));
             assert_eq!(current_data(node).unwrap(), acknowledged, "cut at {cut_at}");
-            stop(node);
+            node.stop();
         }
         if is_migrated {
             say(&format!("disks: the migration is on disk after {cut_at} changes and syncs"));

@@ -3,9 +3,10 @@
 use std::fs;
 use std::path::Path;
 
-use super::{Durable, data};
-use crate::faults::disks::{files_in, stop};
-use crate::features::raft::Members;
+use super::data;
+use crate::support::durable::Durable;
+use crate::support::files::files_in;
+use crate::support::members::Members;
 use crate::support::processes::{Process, until};
 
 fn copy(from: &Path, to: &Path) {
@@ -37,11 +38,11 @@ fn a_damaged_or_locked_directory_stops_the_start_and_is_never_read_wrongly() {
     until("a checkpoint is written", || {
         directory.join("checkpoint").exists().then_some(()).ok_or_else(String::new)
     });
-    durable.write("in-the-journal", "quorum=2");
+    durable.leader().write("?quorum=2", "in-the-journal", 1);
     let mut twin = durable.cluster.twin(2);
     twin.move_to_another_port();
     does_not_start(&mut twin, "is in use by another process");
-    stop(&mut durable.cluster.nodes[2]);
+    durable.cluster.nodes[2].stop();
     copy(&directory, &sound);
     for (file, text, expected) in [
         ("checkpoint", "in-the-checkpoint", "checkpoint: it does not match its checksum"),
@@ -58,7 +59,7 @@ fn a_damaged_or_locked_directory_stops_the_start_and_is_never_read_wrongly() {
             fs::write(directory.join(file), bytes).unwrap();
         }
         does_not_start(&mut durable.cluster.nodes[2], expected);
-        durable.write("meanwhile", "durability=disk");
+        durable.leader().write("?durability=disk", "meanwhile", 1);
         copy(&sound, &directory);
     }
     durable.cluster.nodes[2].wait_for_log("move it away");
@@ -78,7 +79,7 @@ fn neither_mode_opens_a_directory_of_the_other() {
     let mut follower = durable.cluster.twin(1);
     drop(durable);
     let mut members = Members::started(1, &[]);
-    stop(&mut members.nodes[0]);
+    members.nodes[0].stop();
     copy(&members.folder().join("n0"), &of_raft);
     for (node, directory) in [(&mut follower, &of_raft), (&mut members.nodes[0], &of_quorum)] {
         let before = files_in(directory);
@@ -91,11 +92,11 @@ fn neither_mode_opens_a_directory_of_the_other() {
 #[test]
 fn a_younger_directory_of_another_cluster_replaces_nothing_and_is_not_replaced() {
     let mut durable = Durable::started(3, 2, &[]);
-    durable.write("own", "quorum=3");
+    durable.leader().write("?quorum=3", "own", 1);
     durable.stop_all();
     (1..=3).for_each(|nth| fs::rename(durable.directory(nth), durable.directory(10 + nth)).unwrap());
     durable.start_all();
-    durable.write("foreign", "quorum=3");
+    durable.leader().write("?quorum=3", "foreign", 1);
     durable.stop_all();
     for nth in 1..=2 {
         fs::rename(durable.directory(nth), durable.directory(20 + nth)).unwrap();
@@ -106,7 +107,7 @@ fn a_younger_directory_of_another_cluster_replaces_nothing_and_is_not_replaced()
     wait_for_problem(&durable, "DATA_DIR belongs to cluster");
     let held = data(durable.leader());
     assert!(held["own"].is_object() && held["foreign"].is_null(), "{held}");
-    durable.write("more", "durability=disk");
+    durable.leader().write("?durability=disk", "more", 1);
     durable.stop_all();
     // With one more of its own cluster, the foreign directory has the majority.
     copy(&durable.directory(21), &durable.directory(1));
@@ -118,8 +119,8 @@ fn a_younger_directory_of_another_cluster_replaces_nothing_and_is_not_replaced()
 #[test]
 fn a_copy_of_a_directory_does_not_count_twice_and_exchanged_ones_are_fine() {
     let mut durable = Durable::started(3, 2, &[]);
-    durable.write("a", "quorum=3");
-    (2..=3).for_each(|nth| stop(&mut durable.cluster.nodes[nth]));
+    durable.leader().write("?quorum=3", "a", 1);
+    (2..=3).for_each(|nth| durable.cluster.nodes[nth].stop());
     durable.cluster.exchange_ports(2, 3);
     durable.cluster.restart(&[2, 3]);
     (2..=3).for_each(|nth| durable.cluster.nodes[nth].wait_ready());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Durable;
+use crate::support::durable::Durable;
 use crate::support::load::{Load, Oracle, Shape};
 use crate::support::processes::{knob, say, until};
 

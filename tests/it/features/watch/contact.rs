@@ -15,7 +15,7 @@ fn limit_messages(cluster: &mut Cluster, node: usize) {
 }
 
 fn put_large(node: &Process) {
-    put(node, "large", "x".repeat(300_000));
+    node.write("", "large", "x".repeat(300_000));
 }
 
 /// Runs `fault` while a stream and a long poll are open at each of `nodes`. Expects that they end for one of its reasons, and that new ones
@@ -95,7 +95,7 @@ fn followers_that_get_no_messages_or_no_entries_end_their_watches() {
         set_fault(&nodes[0], &nodes[1], r#"{"cut":"both"}"#);
         put_large(&nodes[0]);
     });
-    let version = put(&nodes[0], "k", 1);
+    let version = nodes[0].write("", "k", 1);
     assert_eq!(healthy.next(), Some(put_event("k", 1, version)));
 }
 
@@ -111,7 +111,7 @@ fn members_that_are_removed_or_get_no_entries_end_their_watches() {
         assert_eq!(leader.text("DELETE", &removal, None).0, 200);
         put_large(leader);
     });
-    let version = put(leader, "k", 1);
+    let version = leader.write("", "k", 1);
     assert_eq!(healthy.next(), Some(put_event("k", 1, version)));
 }
 

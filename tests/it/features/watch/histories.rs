@@ -17,7 +17,7 @@ fn save(node: &Process) -> NamedTempFile {
 
 /// Writes `k` twelve times, and returns the versions.
 fn write_history(node: &Process, value: &str) -> Vec<u64> {
-    (0..12).map(|_| put(node, "k", value)).collect()
+    (0..12).map(|_| node.write("", "k", value)).collect()
 }
 
 fn expect_gone(node: &Process, position: u64) {
@@ -51,7 +51,7 @@ fn check_new_history(nodes: &[Process], old: &[u64]) {
 /// `restore` starts a cluster from the backup in this file, or an empty one if the name is empty.
 fn check_restores<C: std::ops::Deref<Target = Cluster>>(restore: impl Fn(&str) -> C) {
     let first = restore("");
-    let mut old = vec![put(&first.nodes[0], "k", "saved")];
+    let mut old = vec![first.nodes[0].write("", "k", "saved")];
     let backup = save(&first.nodes[0]);
     old.extend(write_history(&first.nodes[0], "old"));
     drop(first);
@@ -61,7 +61,7 @@ fn check_restores<C: std::ops::Deref<Target = Cluster>>(restore: impl Fn(&str) -
         let read = cluster.nodes[1].get("/read?key=k").unwrap().body;
         assert_eq!((&read["value"], &read["version"]), (&json!("saved"), &json!(1)));
         check_new_history(&cluster.nodes, &old);
-        old.push(put(&cluster.nodes[0], "k", "last"));
+        old.push(cluster.nodes[0].write("", "k", "last"));
     }
 }
 
@@ -134,7 +134,7 @@ fn a_quorum_cluster_that_lost_everything_rejects_old_positions() {
         cluster.wait_whole(0);
     };
     lose_all(&mut cluster);
-    assert_eq!(put(&cluster.nodes[0], "k", "new"), 1);
+    assert_eq!(cluster.nodes[0].write("", "k", "new"), 1);
     cluster.nodes.iter().for_each(|node| expect_gone(node, old[11]));
 
     cluster.nodes[0].set("RESTORE_FROM", empty.path().to_str().unwrap());
@@ -144,14 +144,14 @@ fn a_quorum_cluster_that_lost_everything_rejects_old_positions() {
 
 /// Only a position ahead of the whole cluster is of another history.
 fn check_positions_ahead(leader: &Process, follower: &Process) {
-    let version = put(leader, "k", 0);
+    let version = leader.write("", "k", 0);
     for node in [leader, follower] {
         expect_gone(node, version + 2);
     }
     set_fault(leader, follower, r#"{"delay_min":"700ms","delay_max":"700ms"}"#);
-    let [.., last] = [1, 2, 3].map(|value| put(leader, "k", value));
+    let [.., last] = [1, 2, 3].map(|value| leader.write("", "k", value));
     let mut events = Events::open(follower, "key=k", Some(last));
-    let version = put(leader, "k", 4);
+    let version = leader.write("", "k", 4);
     assert_eq!(events.next(), Some(put_event("k", 4, version)));
 }
 
@@ -172,7 +172,7 @@ fn a_position_that_cannot_be_checked_at_once_is_checked_later() {
     let settings = [FAULTS[0], FAULTS[1], ("MAX_MISSED_HEARTBEATS", "100")];
     let cluster = Cluster::start(1, 1, &settings);
     let (leader, follower) = (&cluster.nodes[0], &cluster.nodes[1]);
-    let version = put(leader, "k", 0);
+    let version = leader.write("", "k", 0);
     leader.freeze();
     let mut events = Events::open(follower, "key=k", Some(version + 9));
     leader.thaw();

@@ -19,13 +19,13 @@ impl Events {
 fn check_reconnects(reader: &Process, writer: &Process) {
     // More than one page of a listing.
     let text = "x".repeat(40_000);
-    let versions: Vec<u64> = (0..6).map(|nth| put(writer, &format!("k{nth}"), &*text)).collect();
+    let versions: Vec<u64> = (0..6).map(|nth| writer.write("", &format!("k{nth}"), &*text)).collect();
     let version = versions[5];
     Events::open(reader, "key=k5", Some(version - 1)).next().unwrap();
 
     let preamble = format!("id: {version}\nretry: 1000\n\n");
     assert_eq!(Events::open(reader, "prefix=k", None).first_block(), preamble);
-    let missed = put(writer, "k0", 1);
+    let missed = writer.write("", "k0", 1);
     let mut resumed = Events::open(reader, "prefix=k&initial=true", Some(version));
     assert_eq!(resumed.first_block(), preamble);
     assert_eq!(resumed.next(), Some(put_event("k0", 1, missed)));
@@ -121,7 +121,7 @@ fn check_list_then_watch(nodes: &[Process]) -> usize {
         // Each key is written once, so no later change hides one that is missed.
         let write = |writer: usize| {
             for nth in 0..12 {
-                put(&nodes[0], &format!("k{writer}-{nth}"), nth);
+                nodes[0].write("", &format!("k{writer}-{nth}"), nth);
                 if nth % 3 == 2 {
                     store(&nodes[0], "/delete", &json!({"key": format!("k{writer}-{}", nth - 2)}));
                 }
@@ -133,7 +133,7 @@ fn check_list_then_watch(nodes: &[Process]) -> usize {
             thread::sleep(Duration::from_millis(10));
         }
     });
-    let end = put(&nodes[0], "k-end", 0);
+    let end = nodes[0].write("", "k-end", 0);
     let (expected, _) = list(&nodes[0]);
     let ahead = listings.iter().filter(|(keys, from)| keys.values().any(|version| version > from)).count();
     for (nth, (mut keys, from)) in listings.into_iter().enumerate() {

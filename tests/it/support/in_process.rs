@@ -1,20 +1,18 @@
-//! Whole clusters in one process, for the tests: nodes on ports the system chooses, clients that are quorate's own or a
-//! bare socket, and waiting for conditions, never for a while.
+//! Whole clusters in one process, for the tests: nodes on ports the system chooses, clients that are quorate's own,
+//! and waiting for conditions, never for a while.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
+use super::processes::TIME_LIMIT;
+use super::turns;
 use bytes::Bytes;
 use quorate::address::PeerUrl;
 use quorate::config::{BackupConfig, Config, LeaderConfig, Limits, ObserveConfig, RoleConfig};
 use quorate::node::Node;
 use quorate::wire::{HttpClient, HttpResponse};
 use serde_json::Value;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-
-/// How long a condition may take to come true: far longer than it does, for machines under load.
-pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(20);
+use tokio::io::AsyncReadExt;
 
 /// A node's settings: the defaults of the program, but quick.
 pub(crate) fn config(node_id: &str, role: RoleConfig) -> Config {
@@ -54,21 +52,25 @@ pub(crate) fn leader_role(followers: &[PeerUrl], write_quorum: usize) -> RoleCon
 }
 
 /// A cluster in quorum mode. Node 0 is the leader.
-pub(crate) struct Cluster {
+pub(crate) struct InProcess {
     pub(crate) nodes: Vec<Option<Node>>,
     addrs: Vec<SocketAddr>,
     client: HttpClient,
 }
 
-impl Cluster {
+impl InProcess {
     /// A cluster that is ready, with the settings of [`config`].
-    pub(crate) async fn start(followers: usize, write_quorum: usize) -> Cluster {
-        Cluster::tuned(followers, write_quorum, |_| ()).await
+    pub(crate) async fn start(followers: usize, write_quorum: usize) -> InProcess {
+        InProcess::tuned(followers, write_quorum, |_| ()).await
     }
 
     /// The same with other settings.
-    pub(crate) async fn tuned(followers: usize, write_quorum: usize, tune: impl Fn(&mut Config)) -> Cluster {
-        let cluster = Cluster::unready(followers, write_quorum, tune).await;
+    pub(crate) async fn tuned(
+        followers: usize,
+        write_quorum: usize,
+        tune: impl Fn(&mut Config),
+    ) -> InProcess {
+        let cluster = InProcess::unready(followers, write_quorum, tune).await;
         for node in 0..=followers {
             cluster.wait_ready(node).await;
         }
@@ -80,7 +82,8 @@ impl Cluster {
         followers: usize,
         write_quorum: usize,
         tune: impl Fn(&mut Config),
-    ) -> Cluster {
+    ) -> InProcess {
+        turns::take_one();
         let mut nodes = vec![None];
         let mut addrs = vec![SocketAddr::from(([0, 0, 0, 0], 0))];
         for number in 1..=followers {
@@ -98,7 +101,7 @@ impl Cluster {
         nodes[0] = Some(leader);
         // Clients have no token: what clients may do must not need one.
         let client = HttpClient::new(TIME_LIMIT, None).unwrap();
-        Cluster { nodes, addrs, client }
+        InProcess { nodes, addrs, client }
     }
 
     /// Where node `node` listens (or listened).
@@ -206,61 +209,4 @@ pub(crate) async fn wait_until<F: Future<Output = bool>>(what: &str, mut conditi
         assert!(start.elapsed() < TIME_LIMIT, "waited {TIME_LIMIT:?} in vain until {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-}
-
-/// An answer read from a bare socket.
-#[derive(Debug)]
-pub(crate) struct Raw {
-    pub(crate) status: u16,
-    /// The head, in lower case.
-    pub(crate) head: String,
-    pub(crate) body: String,
-}
-
-impl Raw {
-    /// The body, which must be JSON.
-    pub(crate) fn json(&self) -> Value {
-        serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error} in {self:?}"))
-    }
-}
-
-/// Sends bytes as they are and reads until the other side closes, or until the answer is whole.
-pub(crate) async fn raw(addr: SocketAddr, request: &[u8]) -> Raw {
-    let mut stream = TcpStream::connect(addr).await.unwrap();
-    stream.write_all(request).await.unwrap();
-    read_answer(&mut stream).await
-}
-
-/// Reads one answer that has a content length.
-pub(crate) async fn read_answer(stream: &mut TcpStream) -> Raw {
-    let mut bytes = Vec::new();
-    let read = async {
-        loop {
-            let text = String::from_utf8_lossy(&bytes).into_owned();
-            if let Some((head, body)) = text.split_once("\r\n\r\n") {
-                let head = head.to_ascii_lowercase();
-                let length =
-                    head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
-                if length.is_none_or(|length: usize| body.len() >= length) {
-                    let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-                    return Raw { status, head, body: body.to_owned() };
-                }
-            }
-            let mut buffer = [0; 4096];
-            match stream.read(&mut buffer).await {
-                Ok(count) if count > 0 => bytes.extend_from_slice(&buffer[..count]),
-                end => panic!("the connection ended ({end:?}) after {text:?}"),
-            }
-        }
-    };
-    tokio::time::timeout(TIME_LIMIT, read).await.expect("an answer in time")
-}
-
-/// A `POST` as bytes, with a correct content length.
-pub(crate) fn post_bytes(path: &str, headers: &str, body: &[u8]) -> Vec<u8> {
-    let mut request =
-        format!("POST {path} HTTP/1.1\r\nhost: x\r\ncontent-length: {}\r\n{headers}\r\n", body.len())
-            .into_bytes();
-    request.extend_from_slice(body);
-    request
 }
