@@ -45,6 +45,9 @@ pub mod node;
 pub mod observe;
 pub mod replication;
 mod security;
+#[cfg(test)]
+#[path = "../tests/size.rs"]
+mod size;
 pub mod store;
 pub mod tasks;
 pub mod timer;

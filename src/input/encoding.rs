@@ -109,8 +109,11 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::size::size;
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(size(64, 256)))]
+
         #[test]
         fn every_marked_encoding_gives_the_same_text(part in "[a-z]\\PC{0,20}", count in 1..600_usize) {
             let text = part.repeat(count);

@@ -39,7 +39,7 @@ fn asserted(source: &str) -> BTreeSet<String> {
     starts.filter(|id| is_invariant(id)).map(str::to_owned).collect()
 }
 
-/// The ids in `/// Shows Q4, Q7.`, once for each test below such a comment. A function that is no test, or is ignored, shows nothing.
+/// The ids in `/// Shows Q4, Q7.`, once for each test below such a comment. A function that is no test, or that CI ignores, shows nothing.
 fn shown(source: &str) -> Vec<String> {
     let (mut found, mut ids) = (Vec::new(), Vec::new());
     let (mut is_test, mut is_ignored) = (false, false);
@@ -48,7 +48,7 @@ fn shown(source: &str) -> Vec<String> {
             ids = shown.split(", ").filter(|id| is_invariant(id)).collect();
         } else if line.starts_with("#[") {
             is_test |= line == "#[test]" || line.starts_with("#[tokio::test");
-            is_ignored |= line.starts_with("#[ignore");
+            is_ignored |= line.starts_with("#[ignore") && !line.contains("scripts/test_full.sh");
         } else if line.contains("fn ") && !line.starts_with("//") {
             found.extend(ids.drain(..).filter(|_| is_test && !is_ignored).map(str::to_owned));
             (is_test, is_ignored) = (false, false);

@@ -23,5 +23,7 @@ mod quorum;
 mod raft;
 mod seeds;
 mod serializability;
+#[path = "../size.rs"]
+mod size;
 mod transactions;
 mod watching;

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use crate::hashes;
 use crate::network::Counts;
+use crate::size::size;
 
 /// What one seed gave.
 pub struct Outcome {
@@ -34,7 +35,7 @@ fn knob(name: &str) -> Option<u64> {
 }
 
 /// Runs all seeds of a mode, or those that the environment asks for. What is in `must_happen` must have happened at
-/// least once over all of them: a simulation that never did it shows nothing.
+/// least once over all of them: a simulation that never did it shows nothing. The few seeds of the small size may miss a fifth.
 pub fn run_all(
     mode: &str,
     seeds: u64,
@@ -74,9 +75,9 @@ pub fn run_all(
     let _ =
         writeln!(std::io::stderr(), "simulation: {mode} mode, seeds {first}..{end}; {}", summary.join(", "));
     assert!(failed.is_empty(), "failed: run SIM_SEED=n for n in {failed:?}");
-    for what in must_happen {
-        assert!(counts.0.get(what).is_some_and(|n| *n > 0), "{what}: never happened in {seeds} seeds");
-    }
+    let missed =
+        Vec::from_iter(must_happen.iter().filter(|what| counts.0.get(*what).is_none_or(|n| *n == 0)));
+    assert!(missed.len() <= size(must_happen.len() / 5, 0), "never happened in {seeds} seeds: {missed:?}");
 }
 
 /// Each of these seeds goes the same way twice.

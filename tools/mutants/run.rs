@@ -256,12 +256,17 @@ impl Bench {
         fs::write(self.checkout.join(switch::ACTIVE), id).unwrap();
         let log = self.logs.join(format!("{id}.{target}"));
         let mut command = Command::new(&self.programs[target]);
-        command.args(tests.iter().filter(|test| !test.is_empty())).args(exact.then_some("--exact"));
+        command.args(tests.iter().filter(|test| !test.is_empty()));
+        if exact {
+            command.args(["--exact", "--include-ignored"]);
+        }
         // The same cases in every run, and none left behind by one mutant for the next.
         command.envs([
             ("PROPTEST_RNG_SEED", "1"),
             ("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1"),
             ("RUST_BACKTRACE", "0"),
+            // Some bugs show only in a few of all seeds.
+            ("FULL_SIZE", "1"),
         ]);
         command.current_dir(&self.checkout).stdin(Stdio::null());
         command

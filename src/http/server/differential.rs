@@ -89,12 +89,14 @@ async fn exchange<Server: Future<Output = ()>>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::size::size;
 
     #[tokio::test]
     async fn the_guard_and_hyper_read_damaged_requests_alike() {
         let requests = include_bytes!("../../../tests/fixtures/pipeline");
         let mut served = [0; 6];
-        for seed in 0..3_000 {
+        let seeds = size(600, 3_000);
+        for seed in 0..seeds {
             let (mut rng, mut bytes) = (fastrand::Rng::with_seed(seed), requests.to_vec());
             for _ in 0..rng.usize(..4) {
                 let (at, byte) = (rng.usize(..bytes.len()), rng.choice(*b"\r\n \t:;,#0af\0\xff").unwrap());
@@ -106,6 +108,9 @@ mod tests {
             }
             served[compare(&bytes, rng.choice([1, 7, 60, 4_096]).unwrap()).await.min(5)] += 1;
         }
-        assert!(served.iter().all(|count| *count > 50), "cases by the number of requests served: {served:?}");
+        assert!(
+            served.iter().all(|count| *count > seeds / 60),
+            "cases by the number of requests served: {served:?}"
+        );
     }
 }

@@ -7,6 +7,7 @@ use super::simulation::{SimulatedLoad, recorded, rows};
 use super::*;
 use crate::mode::Mode;
 use crate::observe::rows::{FollowerTimes, Probe, decode, encode};
+use crate::size::size;
 
 fn question(times_ms: &[f64]) -> Question {
     Question { times_ms: times_ms.to_vec(), ..Question::default() }
@@ -112,7 +113,7 @@ fn check_by_counting(seed: u64, r: usize) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(16))]
+    #![proptest_config(ProptestConfig::with_cases(size(4, 16)))]
 
     #[test]
     fn figures_match_counting(seed: u64, r in 1_usize..=5) {
@@ -281,6 +282,8 @@ fn time_of_a_prediction() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(size(24, 256)))]
+
     #[test]
     fn no_row_makes_it_panic(seed: u64, r in 0usize..70, t_ms: f64, follower in 0usize..6) {
         let rows = strange_rows(seed);

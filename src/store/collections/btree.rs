@@ -197,6 +197,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::size::size;
 
     impl Listed for usize {
         fn is_listed(&self, _: &Key) -> bool {
@@ -227,7 +228,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(48))]
+        #![proptest_config(ProptestConfig::with_cases(size(8, 48)))]
 
         #[test]
         fn matches_a_btree_map(seed in any::<u64>()) {

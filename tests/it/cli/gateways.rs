@@ -248,7 +248,7 @@ fn top_passes_over_gateways() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "full-tests"), ignore = "needs jq: run scripts/test_full.sh")]
+#[ignore = "needs jq: run scripts/test_full.sh"]
 fn the_client_for_a_shell_passes_over_gateways() {
     let cluster = Cluster::start(1, 1, &[]);
     let leader = &cluster.nodes[0];

@@ -14,6 +14,7 @@ use serde_json::Value;
 use crate::support::command::{exit_code, pid_of, quorate, text_of, wait_until};
 use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
+use crate::support::turns;
 
 /// A file to which commands append a line when they begin and when they end: `+token`, `-token`.
 struct Journal(PathBuf);
@@ -89,6 +90,7 @@ fn nodes_that_are_not_there_are_waited_for_as_long_as_asked() {
 /// Shows G16.
 #[test]
 fn commands_run_one_at_a_time_while_leaders_are_killed() {
+    turns::take_a_core();
     let mut members = Members::started(3, &[]);
     let (journal, urls) = (Journal::new(), urls(&members));
     let script = |seconds: &str| {
@@ -181,7 +183,7 @@ fn a_command_never_goes_on_without_its_lock() {
 /// Keeps out: the shell of a command ended at a signal, the lock was given back, and what the shell had started went on.
 /// Shows G16.
 #[test]
-#[cfg_attr(not(feature = "full-tests"), ignore = "needs util-linux: run scripts/test_full.sh")]
+#[ignore = "needs util-linux: run scripts/test_full.sh"]
 fn a_command_ends_with_all_that_it_has_started() {
     let cluster = Cluster::start(2, 1, &[]);
     let journal = Journal::new();

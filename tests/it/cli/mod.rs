@@ -14,7 +14,7 @@ pub(crate) mod notify;
 pub(crate) mod operator;
 pub(crate) mod watchers;
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::process::{Output, Stdio};
 
@@ -23,6 +23,7 @@ use rustix::process::{Signal, kill_process};
 use crate::support::command::{DEADLINE, exit_code, pid_of, quorate, run, wait_until};
 use crate::support::local::LocalCluster;
 use crate::support::processes::Client;
+use crate::support::turns;
 
 /// Whether the process is there and is one of ours: its number may belong to another by now.
 fn is_running(pid: u32) -> bool {
@@ -312,6 +313,7 @@ fn the_commands_for_people_do_what_they_say() {
 
 #[test]
 fn a_bench_writes_its_report_to_a_folder() {
+    turns::take_one();
     let scratch = std::env::temp_dir().join(format!("quorate-cli-report-{}", std::process::id()));
     let folder = scratch.join("made/by the bench");
     let bench = |folder: &std::path::Path| {

@@ -185,7 +185,7 @@ fn check_shell_client(script: &str, leader: &Process) {
 
 /// Keeps out a shell's client that asked for purged changes again and again, without a pause.
 #[test]
-#[cfg_attr(not(feature = "full-tests"), ignore = "needs jq: run scripts/test_full.sh")]
+#[ignore = "needs jq: run scripts/test_full.sh"]
 fn the_client_for_a_shell_begins_again_where_changes_are_gone() {
     let mut cluster = Cluster::start(2, 1, &[]);
     let (leader, node) = (&cluster.nodes[0], &cluster.nodes[1]);

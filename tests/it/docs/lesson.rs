@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::tour::{PRINTED, Tour, blocks, interrupt, start_cluster, temporary_file};
 use crate::support::command::Guard;
+use crate::support::turns;
 
 /// How often a step is tried whose outcome is a time.
 const ATTEMPTS_MAX: u32 = 5;
@@ -98,7 +99,9 @@ fn is_close(measured_ms: f64, predicted_ms: f64) -> bool {
 }
 
 #[test]
+#[ignore = "compares times, so it runs alone: run scripts/test_full.sh"]
 fn the_lesson_works_word_for_word() {
+    turns::take_all();
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/lesson.md")).unwrap();
     let printed = temporary_file("lesson");
     let terminal =

@@ -330,7 +330,7 @@ fn the_first_screen_of_the_readme_is_true() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "full-tests"), ignore = "needs jq: run scripts/test_full.sh")]
+#[ignore = "needs jq: run scripts/test_full.sh"]
 fn the_commands_at_a_shell_do_what_the_tour_says() {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/tour.md")).unwrap();
     let (_, section) = page.split_once("\n## At a shell\n").expect("there is such a section");
@@ -426,13 +426,13 @@ fn check_recipes(nth_start: usize, other: &str) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "full-tests"), ignore = "needs jq: run scripts/test_full.sh")]
+#[ignore = "needs jq: run scripts/test_full.sh"]
 fn the_recipes_are_true_in_quorum_mode() {
     check_recipes(0, "raft");
 }
 
 #[test]
-#[cfg_attr(not(feature = "full-tests"), ignore = "needs jq: run scripts/test_full.sh")]
+#[ignore = "needs jq: run scripts/test_full.sh"]
 fn the_recipes_are_true_in_raft_mode() {
     check_recipes(1, "quorum");
 }

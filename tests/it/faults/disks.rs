@@ -18,19 +18,17 @@ use crate::support::members::Members;
 use crate::support::processes::{
     Answer, Client, Data, PROGRAM, Process, Silence, TIME_LIMIT, TOKEN, knob, say, until,
 };
+use crate::support::size;
+use crate::support::turns;
 
-/// Lives of a node in the normal run.
-const LIVES: u64 = 40;
-/// And then from the beginning.
+/// After so many lives a node starts with an empty directory.
 const LIVES_OF_A_FOLDER: usize = 8;
 /// A life ends at one of that many of its changes and syncs.
 const CHANGES: u64 = 400;
 /// Or, at the latest, after that many writes.
 const WRITES_OF_A_LIFE: usize = 100;
 const KEYS: u64 = 5;
-/// How long disks hang, each time.
-const HANG: Duration = Duration::from_secs(4);
-/// Memory that a node may take meanwhile.
+/// Memory that a node may take while disks hang.
 const HANG_GROWTH_MB: f64 = 64.0;
 
 pub(crate) fn save_backup(node: &Process, file: &Path) {
@@ -155,7 +153,7 @@ fn cut_power_again_and_again(
 /// Shows R24.
 #[test]
 fn a_power_cut_at_any_disk_write_loses_nothing() {
-    let lives = knob("POWER_CUTS").unwrap_or(LIVES);
+    let lives = knob("POWER_CUTS").unwrap_or(size(16, 40));
     let seed = knob("POWER_SEED").unwrap_or_else(|| fastrand::u64(..));
     let mut rng = fastrand::Rng::with_seed(seed);
     let (mut acknowledged, mut ends) = (0, BTreeMap::new());
@@ -169,11 +167,17 @@ fn a_power_cut_at_any_disk_write_loses_nothing() {
     assert!(acknowledged as u64 > 5 * lives, "it hardly ever served");
 }
 
+/// The changes of a disk at which to cut, without end: all at full size, and otherwise every `step`th from a random one on.
+fn cuts(rng: &mut fastrand::Rng, step: usize) -> impl Iterator<Item = usize> + use<> {
+    let step = size(step, 1);
+    (rng.usize(1..=step)..).step_by(step)
+}
+
 /// Shows R25.
 #[test]
 fn a_half_made_data_folder_is_completed() {
     let mut rng = fastrand::Rng::new();
-    for cut_at in 1.. {
+    for cut_at in cuts(&mut rng, 8) {
         let mut was_made = false;
         for is_power_cut in [false, true] {
             let mut members = Members::on_forgetful_disks(1, &[]);
@@ -319,7 +323,7 @@ fn a_kill_while_a_snapshot_replaces_the_log_is_survived() {
         });
 
         let mut lives = 0;
-        for cut_at in 1.. {
+        for cut_at in cuts(&mut rng, 3) {
             members.nodes[old].set("DISK_CUT_AT", &cut_at.to_string());
             members.restart(&[old]);
             if is_ready(&mut members.nodes[old]) {
@@ -342,14 +346,16 @@ fn a_kill_while_a_snapshot_replaces_the_log_is_survived() {
 /// Entries that are sent again to a member whose disk hangs must not pile up there, nor at the leader.
 #[test]
 fn followers_whose_disks_hang_take_little_memory_and_catch_up() {
+    turns::take_a_core();
     let members = Members::on_forgetful_disks(3, &[("WRITE_TIMEOUT", "1s")]).start();
     let leader = members.leader();
     let (one, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let padding = "x".repeat(64 << 10);
     let write = |members: &Members, number: u64| {
-        let body = json!({"key": "k", "value": [number, padding]});
-        members.nodes[leader].post("/write", &body).unwrap()
+        let body = format!(r#"{{"key":"k","value":[{number},"{padding}"]}}"#);
+        Client::new(members.nodes[leader].addr(), TIME_LIMIT).send("POST", "/write", Some(&body)).unwrap()
     };
+    let hang = Duration::from_secs(size(2, 4));
     // The log's cache fills in any case.
     for number in 0..1_000 {
         assert_eq!(write(&members, number).status, 200);
@@ -359,13 +365,13 @@ fn followers_whose_disks_hang_take_little_memory_and_catch_up() {
     let (before, begun) = (memory(&members), Instant::now());
     members.disks[one].hang_syncs(true);
     let mut number = 1_000;
-    while begun.elapsed() < HANG {
+    while begun.elapsed() < hang {
         number += 1;
         assert_eq!(write(&members, number).status, 200, "a majority has disks that work");
     }
     members.disks[other].hang_syncs(true);
     let (begun, mut refused) = (Instant::now(), 0);
-    while begun.elapsed() < HANG {
+    while begun.elapsed() < hang {
         number += 1;
         match write(&members, number) {
             Answer { status: 503 | 504, .. } => refused += 1,

@@ -15,6 +15,7 @@ use crate::cli::lock::{end, start, urls};
 use crate::support::command::pid_of;
 use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
+use crate::support::turns;
 
 /// What the resource knows, and what it has done.
 #[derive(Default)]
@@ -91,6 +92,7 @@ fn serve(stream: TcpStream, fence: &Mutex<Fence>) {
 
 #[test]
 fn whoever_has_the_lock_is_served_while_leaders_are_killed() {
+    turns::take_a_core();
     let mut members = Members::started(3, &[]);
     let (resource, urls) = (Resource::start(), urls(&members));
     let uses = resource.user("for nth in $(seq 25);", true);

@@ -18,6 +18,8 @@ use crate::linearizability::{Action, NEVER, Operation, Version, check};
 use crate::support::members::Members;
 use crate::support::processes::{Answer, Client, Process, Silence, knob, say, text_knob, until};
 use crate::support::proxy::{Mischief, Proxies};
+use crate::support::size;
+use crate::support::turns;
 
 /// Members of each cluster: any two of them may fail.
 const MEMBERS: usize = 5;
@@ -192,6 +194,7 @@ fn blow(members: &mut Members, rng: &mut fastrand::Rng, history: &History) -> &'
 /// Deals blows until that many processes were killed, and judges what the clients saw. That is also written to the file
 /// `TORTURE_HISTORY`, for another judge.
 fn torment(kills: usize, seed: u64) {
+    turns::take_a_core();
     let mut rng = fastrand::Rng::with_seed(seed);
     let proxies = Proxies::new();
     let mut members = Members::on_forgetful_disks(MEMBERS, &SETTINGS);
@@ -256,7 +259,7 @@ fn torment(kills: usize, seed: u64) {
 /// Shows R24.
 #[test]
 fn random_kills_and_freezes_are_linearizable() {
-    torment(12, fastrand::u64(..));
+    torment(size(4, 12), fastrand::u64(..));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! and an oracle that holds the cluster to what the clients were told.
 //!
 //! Nothing here sleeps for luck: conditions are awaited with a deadline. Where a time stands, it is the fault's own
-//! length (frozen for 10 s). Each test ends with one line that says how much it has seen.
+//! length. Each test ends with one line that says how much it has seen.
 
 pub(crate) mod disks;
 pub(crate) mod distance;
@@ -22,6 +22,7 @@ use serde_json::{Value, json};
 
 use crate::support::load::{Load, Oracle, Shape, write_once};
 use crate::support::processes::{Answer, Client, Cluster, Data, Process, TIME_LIMIT, knob, say, until};
+use crate::support::{size, turns};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_MISSED_HEARTBEATS: u32 = 5;
@@ -128,7 +129,8 @@ fn a_frozen_follower_is_down_and_catches_up_later() {
     assert!(noticed > down_after / 2, "down after {noticed:?}: the first late answer was enough");
     assert!(noticed < down_after * 4, "down only after {noticed:?}");
 
-    std::thread::sleep(Duration::from_secs(10).saturating_sub(frozen_at.elapsed()));
+    let seconds = size(4, 10);
+    std::thread::sleep(Duration::from_secs(seconds).saturating_sub(frozen_at.elapsed()));
     assert_eq!(cluster.follower_health(0, 4)["state"], "down");
     let thawed_at = Instant::now();
     cluster.nodes[4].thaw();
@@ -139,7 +141,7 @@ fn a_frozen_follower_is_down_and_catches_up_later() {
     let during = oracle.latencies(frozen_at, thawed_at);
     let (p50_before, p50, p99) =
         (percentile(&before, 0.5), percentile(&during, 0.5), percentile(&during, 0.99));
-    assert!(during.len() > 500, "only {} writes in 10 s", during.len());
+    assert!(during.len() as u64 > 50 * seconds, "only {} writes in {seconds} s", during.len());
     assert!(p50 < p50_before * 3 + Duration::from_millis(5), "p50 went from {p50_before:?} to {p50:?}");
     assert!(p99 < down_after, "p99 {p99:?}: writes waited for the frozen follower");
     assert_eq!(oracle.refused("followers_down"), refused_before, "{oracle}");
@@ -147,7 +149,7 @@ fn a_frozen_follower_is_down_and_catches_up_later() {
     assert_eq!(snapshots(&cluster), snapshots_before, "the backlog had all it missed");
     let more =
         format!(", down after {noticed:?}, p50 {p50_before:?} before, {p50:?} while frozen, p99 {p99:?}");
-    report("a follower frozen for 10 s", &cluster, &oracle, &more);
+    report(&format!("a follower frozen for {seconds} s"), &cluster, &oracle, &more);
 }
 
 /// Keeps out: the leader, back from a pause longer than the time after which a follower is down, took every follower for down whose answer had
@@ -387,7 +389,11 @@ fn a_write_that_times_out_is_still_replicated() {
 #[test]
 fn a_stopped_follower_does_not_make_the_leader_grow() {
     // All that grows with writes is bounded. With small bounds the plateau comes early enough to be seen here.
-    let growth = leader_memory(99_000, &[("BACKLOG_MAX_BYTES", "2MiB"), ("WATCH_HISTORY_BYTES", "1MiB")]);
+    let (writes, backlog, history) = size((24_000, "256KiB", "128KiB"), (99_000, "2MiB", "1MiB"));
+    let growth = leader_memory(
+        writes,
+        &[("BACKLOG_MAX_BYTES", backlog), ("WATCH_HISTORY_BYTES", history), ("MAX_BODY_BYTES", "64KiB")],
+    );
     assert!(growth.high_water_mb < 100.0, "{growth:?}");
     assert!(growth.third_mb < growth.second_mb * 1.05 + 2.0, "it goes on growing: {growth:?}");
 }
@@ -409,6 +415,7 @@ struct Growth {
 
 /// So many writes on 100 keys with one follower stopped, as fast as they go.
 fn leader_memory(writes: usize, settings: &[(&str, &str)]) -> Growth {
+    turns::take_a_core();
     const WRITERS: usize = 32;
     let no_delay = [("MIN_DELAY", "0ms"), ("MAX_DELAY", "0ms")];
     let (cluster, started) = (Cluster::start(5, 3, &[settings, &no_delay].concat()), Instant::now());

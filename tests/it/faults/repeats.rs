@@ -13,6 +13,7 @@ use crate::support::load::{Load, Oracle};
 use crate::support::members::Members;
 use crate::support::processes::{Answer, Client, Cluster, Silence, knob, say, until};
 use crate::support::proxy::{Mischief, Proxies};
+use crate::support::{size, turns};
 
 const MISCHIEF: Mischief = Mischief { repeats: 150, answers: 30, drops: 30 };
 const KEYS: u64 = 5;
@@ -124,6 +125,7 @@ impl Told {
 /// Shows R16.
 #[test]
 fn writes_behind_repeating_proxies_are_applied_once() {
+    turns::take_a_core();
     let proxies = Proxies::new();
     let mut members = Members::new(3, &NO_SNAPSHOTS);
     for node in &mut members.nodes {
@@ -133,7 +135,7 @@ fn writes_behind_repeating_proxies_are_applied_once() {
     let members = members.start();
     let told = Told::default();
     let addrs: Vec<SocketAddr> = members.nodes.iter().map(|node| node.addr()).collect();
-    let writes = knob("REPEATED_WRITES").unwrap_or(400) as usize;
+    let writes = knob("REPEATED_WRITES").unwrap_or(size(200, 400)) as usize;
     told.under_load(&addrs, || {
         let mut left = writes;
         while left > 0 {
@@ -187,6 +189,7 @@ fn repeated_messages_lose_no_write_in_quorum_mode() {
 
 /// Loses leaders under load at the other members. Returns the longest wait of a write.
 fn lose_leaders(kills: usize, freezes: usize, write_timeout: &str) -> Duration {
+    turns::take_a_core();
     let settings: Vec<(&str, &str)> =
         NO_SNAPSHOTS.into_iter().chain([("WRITE_TIMEOUT", write_timeout)]).collect();
     let mut members = Members::started(5, &settings);
@@ -229,7 +232,7 @@ fn lose_leaders(kills: usize, freezes: usize, write_timeout: &str) -> Duration {
 /// time-out is long here, for an election may take its time on a machine that does other things as well.
 #[test]
 fn a_lost_leader_leaves_no_write_of_a_survivor_unknown() {
-    let longest = lose_leaders(3, 2, "20s");
+    let longest = lose_leaders(size(2, 3), size(1, 2), "20s");
     assert!(longest < Duration::from_secs(15), "a write waited {longest:?}");
 }
 

@@ -13,6 +13,7 @@ use serde_json::json;
 use crate::support::load::{Load, Oracle, Shape};
 use crate::support::members::Members;
 use crate::support::processes::{Client, Cluster, TIME_LIMIT, say, until};
+use crate::support::turns;
 
 /// Time that a test allows on top of what the node promises: the machine may be busy.
 const SLACK: Duration = Duration::from_secs(3);
@@ -150,6 +151,7 @@ fn send_half(addr: SocketAddr) -> TcpStream {
 /// kept everybody from writing for `SHUTDOWN_TIMEOUT`.
 #[test]
 fn a_stopping_member_causes_no_pause_in_writes() {
+    turns::take_a_core();
     let mut members = Members::started(3, &[]);
     for is_leader in [true, false] {
         let leader = members.leader();

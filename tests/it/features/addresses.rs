@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::support::members::Members;
 use crate::support::processes::{Process, knob, say, until};
+use crate::support::size;
 
 /// Where the members are, as `node` knows it from the log, by name.
 fn recorded(members: &Members, node: usize) -> Result<Vec<String>, String> {
@@ -98,7 +99,7 @@ fn all_members_at_other_addresses_find_each_other_through_peers() {
 #[test]
 fn members_that_swap_addresses_are_not_confused() {
     let mut members = Members::started(3, &[]);
-    for round in 0..knob("EXCHANGES").unwrap_or(6) {
+    for round in 0..knob("EXCHANGES").unwrap_or(size(2, 6)) {
         // The leader is one of them in two rounds of three, and they start together or one after the other.
         let one = fastrand::usize(..3);
         let other = (one + 1 + fastrand::usize(..2)) % 3;

@@ -15,6 +15,7 @@ use crate::support::files::Folder;
 use crate::support::members::Members;
 use crate::support::processes::{Client, Cluster, Process, TIME_LIMIT, knob, until};
 use crate::support::raw::send_with_key;
+use crate::support::turns;
 
 fn text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
@@ -155,6 +156,7 @@ fn unstarted_quorum(followers: usize) -> Cluster {
 /// Shows G6, G7.
 #[test]
 fn a_busy_quorum_cluster_is_saved_at_any_node_and_restored() {
+    turns::take_a_core();
     let folder = Folder::new();
     // Long delays: entries overtake one another by far.
     let mut cluster = Cluster::start(3, 2, &[("MIN_DELAY", "1us"), ("MAX_DELAY", "40ms")]);
@@ -219,6 +221,7 @@ fn damaged(file: &Path, folder: &Folder) -> PathBuf {
 /// Shows G7.
 #[test]
 fn a_busy_raft_cluster_is_saved_at_any_member_and_restored() {
+    turns::take_a_core();
     let folder = Folder::new();
     let members = Members::started(3, &[("SNAPSHOT_EVERY", "200")]);
     let addrs: Vec<SocketAddr> = members.nodes.iter().map(Process::addr).collect();
@@ -589,6 +592,7 @@ pub(crate) fn free_ports() -> String {
 /// A large store: what a backup adds to the node, and to the time that writers wait. `BACKUP_MB=1000` for the real size.
 #[test]
 fn a_backup_of_a_large_store_costs_little_memory() {
+    turns::take_a_core();
     let megabytes = knob("BACKUP_MB").unwrap_or(40);
     let folder = Folder::new();
     // A long history of changes takes more memory with many small ones than with a few large ones, which would look as if the backup took it.
@@ -598,7 +602,7 @@ fn a_backup_of_a_large_store_costs_little_memory() {
     let filler = "x".repeat(100_000);
     let mut client = Client::new(leader.addr(), TIME_LIMIT);
     for n in 0..megabytes * 10 {
-        let body = json!({"key": format!("fill{n:08}"), "value": format!("{filler}{n}")}).to_string();
+        let body = format!(r#"{{"key":"fill{n:08}","value":"{filler}{n}"}}"#);
         assert_eq!(client.send("POST", "/write", Some(&body)).unwrap().status, 200);
     }
     let measure = |stop: &AtomicBool| {

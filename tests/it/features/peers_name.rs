@@ -74,7 +74,7 @@ fn cluster_id(members: &Members, node: usize) -> Value {
 /// Keeps out a name that counts as one node, a node that counts twice, certificates that must name addresses, and a wiped member that
 /// forms a second cluster while DNS lists only itself.
 #[test]
-#[cfg_attr(not(feature = "full-tests"), ignore = "needs user namespaces: run scripts/test_full.sh")]
+#[ignore = "needs user namespaces: run scripts/test_full.sh"]
 fn one_name_forms_and_keeps_a_cluster_with_mutual_tls_and_a_replica() {
     let mut members = behind_one_name(4, &[("EXPECT_NODES", "3")]);
     let (all, certs) = (members.all(), members.folder().join("certs"));
@@ -119,7 +119,7 @@ fn one_name_forms_and_keeps_a_cluster_with_mutual_tls_and_a_replica() {
 
 /// Keeps out a cluster for each group of `EXPECT_NODES` that DNS shows.
 #[test]
-#[cfg_attr(not(feature = "full-tests"), ignore = "needs user namespaces: run scripts/test_full.sh")]
+#[ignore = "needs user namespaces: run scripts/test_full.sh"]
 fn nodes_that_see_different_addresses_form_one_cluster() {
     let mut members = behind_one_name(5, &[("EXPECT_NODES", "3")]);
     let all = members.all();
@@ -154,7 +154,7 @@ fn nodes_that_see_different_addresses_form_one_cluster() {
 
 /// Keeps out a founder that waits for its own address.
 #[test]
-#[cfg_attr(not(feature = "full-tests"), ignore = "needs user namespaces: run scripts/test_full.sh")]
+#[ignore = "needs user namespaces: run scripts/test_full.sh"]
 fn a_backup_is_restored_behind_one_name() {
     let mut members = behind_one_name(3, &[]);
     let all = members.all();

@@ -12,6 +12,7 @@ use crate::json_text;
 use crate::support::members::Members;
 use crate::support::processes::{Answer, Client, Process, Silence, TIME_LIMIT, say, until};
 use crate::support::raw::send_with_key;
+use crate::support::{size, turns};
 
 /// Shows R9.
 #[test]
@@ -139,6 +140,7 @@ fn client(name: usize, addrs: &[std::net::SocketAddr], stop: &AtomicBool, told: 
 /// Shows R7.
 #[test]
 fn two_of_five_then_all_five_killed_lose_nothing() {
+    turns::take_a_core();
     let mut members = Members::started(5, &[("WRITE_TIMEOUT", "1s"), ("SNAPSHOT_EVERY", "500")]);
     let addrs: Vec<_> = members.nodes.iter().map(Process::addr).collect();
     let (stop, told) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(Told::default())));
@@ -458,20 +460,21 @@ fn a_leader_that_is_stopped_hands_the_lead_over_first() {
 /// Shows R28.
 #[test]
 fn large_values_are_purged_by_bytes_not_by_count() {
+    turns::take_a_core();
     // Far more than the log may take, in far fewer entries than would make a snapshot.
-    const VALUES: usize = 300;
+    let (values, snapshot_every, folder_mb) = size((60, "4MiB", 36), (300, "", 150));
     const VALUE_BYTES: usize = 900_000;
-    let mut members = Members::started(3, &[]);
+    let mut members = Members::started(3, &[("SNAPSHOT_EVERY_BYTES", snapshot_every)]);
     let leader = members.leader();
     let mut client = Client::new(members.nodes[leader].addr(), TIME_LIMIT);
     let value = "x".repeat(VALUE_BYTES);
-    for number in 0..VALUES {
-        let body = json!({"key": format!("k{}", number % 5), "value": [number, value]}).to_string();
+    for number in 0..values {
+        let body = format!(r#"{{"key":"k{}","value":[{number},"{value}"]}}"#, number % 5);
         let answer = client.send("POST", "/write", Some(&body)).unwrap();
         assert_eq!(answer.status, 200, "{number}: {}", answer.body["message"]);
     }
     let data = members.converged(&members.all());
-    assert_eq!((data.len(), data["k4"]), (5, (VALUES as u64, VALUES as u64 - 1)));
+    assert_eq!((data.len(), data["k4"]), (5, (values, values - 1)));
     for node in members.all() {
         let folder = members.folder().join(format!("n{node}"));
         // One that is gone meanwhile was a snapshot on its way to its place.
@@ -479,7 +482,7 @@ fn large_values_are_purged_by_bytes_not_by_count() {
             |file: std::io::Result<std::fs::DirEntry>| file.unwrap().metadata().map_or(0, |file| file.len());
         let bytes: u64 = std::fs::read_dir(&folder).unwrap().map(length).sum();
         // What may come between snapshots, what is kept behind one, the snapshot, and room for SQLite's own.
-        assert!(bytes < 150 << 20, "{} MB in the folder of n{node}", bytes >> 20);
+        assert!(bytes < folder_mb << 20, "{} MB in the folder of n{node}", bytes >> 20);
     }
     let all = members.all();
     members.kill(&all);

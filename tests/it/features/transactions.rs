@@ -12,6 +12,7 @@ use crate::support::files::Folder;
 use crate::support::load::SetOnDrop;
 use crate::support::members::Members;
 use crate::support::processes::{Answer, Client, Cluster, Process, TIME_LIMIT, until};
+use crate::support::{size, turns};
 
 fn transact(node: &Process, transaction: &Value) -> Answer {
     node.post("/txn", transaction).unwrap()
@@ -305,6 +306,7 @@ fn total_of_backup(node: &Process, folder: &Folder) -> u64 {
 /// Clients at `writers` move money, while every node is asked again and again how much there is. `disturb` does what it wants
 /// meanwhile.
 fn check_totals(cluster: &Cluster, writers: &[usize], disturb: impl FnOnce()) {
+    turns::take_a_core();
     let first = &cluster.nodes[writers[0]];
     let operations =
         (0..ACCOUNTS).map(|number| json!({"op": "write", "key": account(number), "value": IN_EACH}));
@@ -345,7 +347,7 @@ fn check_totals(cluster: &Cluster, writers: &[usize], disturb: impl FnOnce()) {
         let _end = SetOnDrop(is_over);
         disturb();
         let folder = Folder::new();
-        for node in cluster.nodes.iter().flat_map(|node| [node; 5]) {
+        for node in cluster.nodes.iter().flat_map(|node| vec![node; size(2, 5)]) {
             node.wait_ready();
             assert_eq!(
                 total_of_backup(node, &folder),

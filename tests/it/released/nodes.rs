@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::support::files::Folder;
 use crate::support::processes::{Cluster, Process, TIME_LIMIT, until};
+use crate::support::{size, turns};
 
 pub(super) const MODES: [&str; 2] = ["quorum", "raft"];
 /// The host of all recordings. Node `n` had the port `1770n`.
@@ -102,6 +103,8 @@ impl Nodes {
 
     /// The same, not started.
     pub(super) fn unpack(archive: &Path, settings: &[(&str, &str)]) -> Nodes {
+        // Before the lock: its holder must not wait for the turns of those who wait for it.
+        turns::take_one();
         // A file lock, because the tests of another checkout need the same addresses.
         let lock = std::env::temp_dir().join("quorate-recorded-addresses.lock");
         let addresses = File::open(&lock).or_else(|_| File::create(&lock)).unwrap();
@@ -112,6 +115,9 @@ impl Nodes {
         assert!(unpacked.unwrap().success());
         for ((node, url), port) in nodes.cluster.nodes.iter_mut().zip(&mut nodes.urls).zip(17701..) {
             node.unset("PEERS");
+            // These clusters run one after another, and each start waits for an election.
+            node.set("ELECTION_TIMEOUT_MIN", size("600ms", "1500ms"));
+            node.set("ELECTION_TIMEOUT_MAX", size("900ms", "3s"));
             node.set("HOST", RECORDED_HOST);
             node.set("PORT", &port.to_string());
             settings.iter().for_each(|(name, value)| node.set(name, value));

@@ -159,8 +159,10 @@ fn assert_opens_whole(archive: &Path, mut expected: Expected) {
     // Opening may have rewritten files.
     nodes.kill_and_restart();
     expected.check(&nodes, mode);
-    expected.revoke_leases(&nodes);
-    expected.check(&nodes, mode);
+    if !expected.leases.is_empty() {
+        expected.revoke_leases(&nodes);
+        expected.check(&nodes, mode);
+    }
 }
 
 /// Shows G18.

@@ -58,7 +58,7 @@ fn does_not_start(node: &mut Process, expected: &str) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "full-tests"), ignore = "needs openssl: run scripts/test_full.sh")]
+#[ignore = "needs openssl: run scripts/test_full.sh"]
 fn files_of_openssl_work_with_curl_and_the_commands() {
     let mut secured = with_openssl("raft");
     let ca = secured.path("self.pem");
@@ -85,7 +85,7 @@ fn files_of_openssl_work_with_curl_and_the_commands() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "full-tests"), ignore = "needs openssl: run scripts/test_full.sh")]
+#[ignore = "needs openssl: run scripts/test_full.sh"]
 fn a_wrong_file_stops_the_start_and_is_named() {
     let mut secured = with_openssl("raft");
     for (cert, key, expected) in [
@@ -107,7 +107,7 @@ fn a_wrong_file_stops_the_start_and_is_named() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "full-tests"), ignore = "needs openssl: run scripts/test_full.sh")]
+#[ignore = "needs openssl: run scripts/test_full.sh"]
 fn an_expired_misnamed_or_foreign_certificate_is_rejected_by_commands_and_by_nodes() {
     let mut secured = with_openssl("quorum");
     let ca = secured.path("ca.pem");
@@ -161,7 +161,7 @@ fn start_with_client_cas(secured: &mut Secured, cas: &[&str]) {
 
 /// Shows G23.
 #[test]
-#[cfg_attr(not(feature = "full-tests"), ignore = "needs openssl: run scripts/test_full.sh")]
+#[ignore = "needs openssl: run scripts/test_full.sh"]
 fn a_client_whose_certificate_could_be_a_servers_is_no_peer() {
     let mut secured = with_openssl("quorum");
     start_with_client_cas(&mut secured, &["client-ca.pem", "self.pem"]);

@@ -11,9 +11,11 @@ use crate::support::command::{quorate, run};
 use crate::support::load::SetOnDrop;
 use crate::support::local::LocalCluster;
 use crate::support::processes::{PROGRAM, TOKEN, until};
+use crate::support::turns;
 
 #[test]
 fn a_running_cluster_moves_to_tls_and_tokens_without_losing_a_write() {
+    turns::take_a_core();
     for mode in MODES {
         let mut secured = Secured::new(mode, &[("CLUSTER_TOKEN", TOKEN)]);
         let plain = Caller { tls: None, ..secured.root.clone() };
@@ -164,6 +166,7 @@ const END_OF_LOAD: &str = r#"
 /// The shell of docs/security.md, block by block as it stands there, but for the ports and the load.
 #[test]
 fn the_runbook_rotates_everything_under_load_with_no_failed_request() {
+    turns::take_a_core();
     let page = include_str!("../../../docs/security.md");
     let mut blocks: Vec<&str> =
         page.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();

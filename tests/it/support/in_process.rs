@@ -12,7 +12,6 @@ use quorate::config::{BackupConfig, Config, LeaderConfig, Limits, ObserveConfig,
 use quorate::node::Node;
 use quorate::wire::{HttpClient, HttpResponse};
 use serde_json::Value;
-use tokio::io::AsyncReadExt;
 
 /// A node's settings: the defaults of the program, but quick.
 pub(crate) fn config(node_id: &str, role: RoleConfig) -> Config {

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::processes::{Answer, Client, Cluster, Data, Process, Silence, TIME_LIMIT, until};
+use super::turns;
 
 /// Keys that are written: few, so that most writes supersede others.
 const KEYS: usize = 40;
@@ -300,6 +301,7 @@ impl Load {
     }
 
     pub(crate) fn shaped(cluster: &Cluster, leader: usize, oracle: &Oracle, shape: Shape) -> Load {
+        turns::take_a_core();
         let stop = Arc::new(AtomicBool::new(false));
         let addr = cluster.nodes[leader].addr();
         let mut threads: Vec<JoinHandle<()>> = (0..shape.writers)

@@ -31,7 +31,7 @@ pub(crate) fn take_one() {
     take(1);
 }
 
-/// For a test under load. Call it before the cluster starts.
+/// For a test under load. `Load` takes it.
 pub(crate) fn take_a_core() {
     take(TURNS_PER_CORE);
 }

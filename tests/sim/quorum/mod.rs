@@ -10,8 +10,7 @@ use cluster::Plan;
 use quorate::mode::Durability;
 
 use crate::seeds::{self, Outcome};
-
-const SEEDS: u64 = 1_000;
+use crate::size::size;
 
 const MUST_HAPPEN: [&str; 43] = [
     "state hashes agreed",
@@ -66,7 +65,7 @@ fn run_seed(seed: u64, verbose: bool) -> Outcome {
 /// Shows Q9, Q18, R16, G5, G14, G17, G21.
 #[test]
 fn a_thousand_seeds_keep_every_promise() {
-    seeds::run_all("quorum", SEEDS, &MUST_HAPPEN, run_seed);
+    seeds::run_all("quorum", size(100, 1_000), &MUST_HAPPEN, run_seed);
 }
 
 /// Shows G4.
@@ -74,8 +73,6 @@ fn a_thousand_seeds_keep_every_promise() {
 fn two_runs_of_one_seed_are_the_same() {
     seeds::run_twice(&[3, 17, 4_242], |seed| run_seed(seed, false));
 }
-
-const SEEDS_WITH_DISKS: u64 = 300;
 
 const MUST_HAPPEN_WITH_DISKS: [&str; 13] = [
     "power cuts",
@@ -101,7 +98,7 @@ fn run_seed_with_disks(seed: u64, verbose: bool) -> Outcome {
 /// Shows Q21, Q22, Q23, Q24.
 #[test]
 fn followers_with_disks_keep_every_promise_through_power_cuts() {
-    seeds::run_all("quorum with disks", SEEDS_WITH_DISKS, &MUST_HAPPEN_WITH_DISKS, run_seed_with_disks);
+    seeds::run_all("quorum with disks", size(40, 300), &MUST_HAPPEN_WITH_DISKS, run_seed_with_disks);
 }
 
 /// Shows G4.

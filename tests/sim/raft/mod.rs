@@ -18,8 +18,7 @@ mod oracle;
 use cluster::Plan;
 
 use crate::seeds::{self, Outcome};
-
-const SEEDS: u64 = 300;
+use crate::size::size;
 
 const MUST_HAPPEN: [&str; 67] = [
     "state hashes agreed",
@@ -98,11 +97,11 @@ fn run_seed(seed: u64, verbose: bool) -> Outcome {
 /// Shows Q20, R16, R17, R18, R19, R22, R29, G14, G17, G21.
 #[test]
 fn hundreds_of_raft_seeds_keep_every_promise() {
-    seeds::run_all("raft", SEEDS, &MUST_HAPPEN, run_seed);
+    seeds::run_all("raft", size(20, 300), &MUST_HAPPEN, run_seed);
 }
 
 /// Shows R21.
 #[test]
 fn two_runs_of_one_raft_seed_are_the_same() {
-    seeds::run_twice(&[3, 17, 4_242], |seed| run_seed(seed, false));
+    seeds::run_twice(size(&[3], &[3, 17, 4_242]), |seed| run_seed(seed, false));
 }

@@ -217,6 +217,7 @@ mod tests {
     use super::*;
     use crate::address::PeerUrl;
     use crate::replication::raft::network::addresses::{Sender, Start};
+    use crate::size::size;
 
     fn node(storage_id: StorageId, willing: Option<Willing>) -> Introduction {
         let url = PeerUrl::parse(&format!("n{storage_id}:1")).unwrap();
@@ -339,7 +340,8 @@ mod tests {
     #[test]
     fn no_two_nodes_form_whatever_they_see() {
         let (mut formed_early, mut restarts) = (0, 0);
-        for seed in 0..20_000 {
+        let seeds = size(2_000, 20_000);
+        for seed in 0..seeds {
             let mut rng = fastrand::Rng::with_seed(seed);
             let count = rng.usize(2..5);
             let expects = Some(Willing::Expect(count as u64));
@@ -390,6 +392,9 @@ mod tests {
                 "seed {seed}: no cluster, with nothing in its way"
             );
         }
-        assert!(formed_early > 1_000 && restarts > 1_000, "{formed_early} formed, {restarts} restarts");
+        assert!(
+            formed_early as u64 > seeds / 20 && restarts > seeds / 20,
+            "{formed_early} formed, {restarts} restarts"
+        );
     }
 }

@@ -130,7 +130,7 @@ fn stop_process_1(mut unshare: Child) -> i32 {
 
 /// Keeps out a container that `docker stop` has to kill.
 #[test]
-#[cfg_attr(not(feature = "full-tests"), ignore = "needs user namespaces: run scripts/test_full.sh")]
+#[ignore = "needs user namespaces: run scripts/test_full.sh"]
 fn sigterm_stops_process_1() {
     let cluster = Cluster::start(1, 1, &[]);
     let (node, journal) = (&cluster.nodes[0], Journal::new());
@@ -188,7 +188,7 @@ fn start_at_terminal(url: &str, ttl: &str, script: &str) -> Child {
 
 /// Shows G16.
 #[test]
-#[cfg_attr(not(feature = "full-tests"), ignore = "needs util-linux: run scripts/test_full.sh")]
+#[ignore = "needs util-linux: run scripts/test_full.sh"]
 fn at_a_terminal_the_children_of_a_script_end_with_the_lock() {
     let cluster = Cluster::start(1, 1, &[]);
     let (node, journal) = (&cluster.nodes[0], Journal::new());
@@ -215,7 +215,7 @@ fn at_a_terminal_the_children_of_a_script_end_with_the_lock() {
 
 /// Shows G16.
 #[test]
-#[cfg_attr(not(feature = "full-tests"), ignore = "needs util-linux: run scripts/test_full.sh")]
+#[ignore = "needs util-linux: run scripts/test_full.sh"]
 fn nothing_outlives_a_killed_holder_or_guard() {
     let cluster = Cluster::start(1, 1, &[]);
     let node = &cluster.nodes[0];

@@ -21,8 +21,8 @@ use super::save_backup;
 use crate::support::files::{Files, files_in, put_files};
 use crate::support::members::Members;
 use crate::support::processes::{Process, knob, say};
+use crate::support::size;
 
-const FLIPS: u64 = 1_000;
 const BACKUP: &str = "saved.backup";
 
 /// The files of a node at one moment, and what its clients were told until then.
@@ -181,7 +181,7 @@ fn a_flipped_bit_in_any_file_is_harmless_or_detected() {
         let (sound, bytes) = (start(directory, &told.files, told).unwrap(), &told.files[name]);
         // Free space is zeros in the database, and blanks in the mark.
         let in_use = Vec::from_iter((0..bytes.len()).filter(|at| !matches!(bytes[*at], 0 | b' ')));
-        for _ in 0..knob("FLIPS").unwrap_or(FLIPS).div_ceil(targets.len() as u64) {
+        for _ in 0..knob("FLIPS").unwrap_or(size(160, 1_000)).div_ceil(targets.len() as u64) {
             let at = if rng.u8(..10) == 0 { rng.usize(..bytes.len()) } else { *rng.choice(&in_use).unwrap() };
             let (bit, mut files) = (rng.u8(..8), told.files.clone());
             files.get_mut(name).unwrap()[at] ^= 1 << bit;

@@ -5,15 +5,13 @@ use std::time::Duration;
 use crate::support::durable::Durable;
 use crate::support::load::{Load, Oracle, Shape};
 use crate::support::processes::{knob, say, until};
-
-/// Power cuts in the normal run. `POWER_CUTS` sets another number.
-const CUTS: u64 = 12;
+use crate::support::size;
 
 /// Shows Q21.
 #[test]
 fn power_cuts_under_16_writers_lose_no_disk_write() {
     let (cuts, seed) =
-        (knob("POWER_CUTS").unwrap_or(CUTS), knob("POWER_SEED").unwrap_or_else(|| fastrand::u64(..)));
+        (knob("POWER_CUTS").unwrap_or(size(5, 12)), knob("POWER_SEED").unwrap_or_else(|| fastrand::u64(..)));
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut durable = Durable::new(5, 3, &[("DURABILITY", "disk"), ("SNAPSHOT_EVERY_BYTES", "64KiB")]);
     let (disks, oracle) = (durable.forgetful(), Oracle::default());

@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{CONVERGENCE, LeaderHandle, Plan, Sim};
 use crate::seeds::{self, Outcome};
+use crate::size::size;
 
 const KEY: &str = "a";
 
@@ -128,5 +129,7 @@ async fn run(seed: u64, verbose: bool) -> Outcome {
 #[test]
 fn a_replaced_idempotent_write_is_never_stored_again() {
     let must_happen = ["retries after an expiry", "retries after a later write"];
-    seeds::run_all("quorum", 500, &must_happen, |seed, verbose| seeds::run(seed, run(seed, verbose)));
+    seeds::run_all("quorum", size(150, 500), &must_happen, |seed, verbose| {
+        seeds::run(seed, run(seed, verbose))
+    });
 }

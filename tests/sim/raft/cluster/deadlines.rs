@@ -10,6 +10,7 @@ use super::{CONVERGENCE, Plan, Sim};
 use crate::expiry::{BURST_KEYS, burst};
 use crate::network::Way;
 use crate::seeds::{self, Outcome};
+use crate::size::size;
 
 impl Sim {
     async fn calm(seed: u64, way: Way) -> Sim {
@@ -123,14 +124,14 @@ async fn outlive(seed: u64) -> Outcome {
 #[test]
 fn the_time_left_outlives_restarts_elections_and_members() {
     let must_happen = ["lead handed over", "leader restart", "restart of all", "member wiped"];
-    seeds::run_all("raft", 12, &must_happen, |seed, _| seeds::run(seed, outlive(seed)));
+    seeds::run_all("raft", size(4, 12), &must_happen, |seed, _| seeds::run(seed, outlive(seed)));
 }
 
 /// Its client could not renew it meanwhile.
 /// Shows G15.
 #[test]
 fn a_lease_can_be_renewed_after_an_outage_longer_than_its_ttl() {
-    seeds::run_all("raft", 6, &[], |seed, _| {
+    seeds::run_all("raft", size(3, 6), &[], |seed, _| {
         seeds::run(seed, async move {
             let (sim, ttl) = (Sim::calm(seed, Way::default()).await, Duration::from_secs(6));
             sim.write_leased(ttl).await;

@@ -13,6 +13,7 @@ use super::{CONVERGENCE, KEYS, Place, Plan, Sim, data_of, name};
 use crate::network::Way;
 use crate::partition::Partition;
 use crate::seeds::{self, Outcome};
+use crate::size::size;
 
 /// From the beginning of a partition until a write is acknowledged, at most, with the default timeouts.
 const RECOVERY_MAX: Duration = Duration::from_secs(3);
@@ -209,7 +210,7 @@ async fn run(seed: u64, verbose: bool) -> (Outcome, Duration) {
 fn a_connected_majority_writes_within_three_seconds() {
     let must_happen = ["leaders kept", "leaders replaced", "writes that fail away from the leader"];
     let slowest_ms = AtomicU64::new(0);
-    seeds::run_all("raft", 4 * SHAPES.len() as u64, &must_happen, |seed, verbose| {
+    seeds::run_all("raft", size(1, 4) * SHAPES.len() as u64, &must_happen, |seed, verbose| {
         let (outcome, took) = seeds::run(seed, run(seed, verbose));
         slowest_ms.fetch_max(took.as_millis() as u64, Ordering::Relaxed);
         outcome

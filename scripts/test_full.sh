@@ -1,0 +1,27 @@
+#!/usr/bin/env bash
+# The tests at full size: all seeds and repetitions, and the tests that need more than `cargo test` does.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+missing=()
+for tool in curl jq openssl script setpriv setsid unshare mount; do
+  command -v "$tool" >/dev/null || missing+=("$tool")
+done
+if command -v unshare >/dev/null && ! unshare --map-root-user --mount --pid --fork true 2>/dev/null; then
+  missing+=("user namespaces")
+fi
+if [ ${#missing[@]} -gt 0 ]; then
+  printf 'missing: %s\n' "${missing[@]}" >&2
+  echo "On Debian the tools are in the packages curl, jq, openssl, bsdutils, util-linux and mount." >&2
+  exit 2
+fi
+
+# Only these targets have sizes.
+FULL_SIZE=1 cargo test --locked --no-fail-fast --lib --test sim --test it
+
+# Other tests are ignored too, and have scripts of their own.
+mapfile -t needy < <(grep -rhA1 '^#\[ignore = .*scripts/test_full.sh' tests/it | sed -nE 's/^(async )?fn (\w+).*/::\2/p')
+log=$(mktemp)
+trap 'rm "$log"' EXIT
+FULL_SIZE=1 cargo test --locked --test it -- --ignored "${needy[@]}" | tee "$log"
+grep -q "^test result: ok\. ${#needy[@]} passed" "$log"
