@@ -197,7 +197,7 @@ fn torment(kills: usize, seed: u64) {
     turns::take_a_core();
     let mut rng = fastrand::Rng::with_seed(seed);
     let proxies = Proxies::new();
-    let mut members = Members::on_forgetful_disks(MEMBERS, &SETTINGS);
+    let mut members = Members::on_forgetful_disks(MEMBERS, &SETTINGS).with_default_timeouts();
     for node in &mut members.nodes {
         let proxy = proxies.before(node.addr(), MISCHIEF);
         node.set("ADVERTISE", &proxy.to_string());

@@ -192,7 +192,7 @@ fn lose_leaders(kills: usize, freezes: usize, write_timeout: &str) -> Duration {
     turns::take_a_core();
     let settings: Vec<(&str, &str)> =
         NO_SNAPSHOTS.into_iter().chain([("WRITE_TIMEOUT", write_timeout)]).collect();
-    let mut members = Members::started(5, &settings);
+    let mut members = Members::new(5, &settings).with_default_timeouts().start();
     let told = Told::default();
     let mut blows: Vec<bool> = (0..kills + freezes).map(|nth| nth < kills).collect();
     fastrand::shuffle(&mut blows);

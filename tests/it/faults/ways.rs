@@ -170,7 +170,7 @@ fn a_member_behind_a_slow_link_catches_up() {
 
 #[test]
 fn raft_works_with_its_defaults_at_long_round_trips() {
-    let apart = Apart::new(Members::new(3, &[]));
+    let apart = Apart::new(Members::new(3, &[]).with_default_timeouts());
     let round_trip = Duration::from_millis(knob("WAYS_RTT_MS").unwrap_or(150));
     apart.round_trip(round_trip);
     let mut apart = apart.start();
@@ -206,7 +206,7 @@ fn raft_works_with_its_defaults_at_long_round_trips() {
 /// Shows G5.
 #[test]
 fn raft_works_with_its_defaults_on_slow_disks() {
-    let members = Members::on_forgetful_disks(3, &[]);
+    let members = Members::on_forgetful_disks(3, &[]).with_default_timeouts();
     let ms = knob("WAYS_SYNC_MS").unwrap_or(400);
     members.disks.iter().for_each(|disk| disk.slow_syncs(ms));
     let mut members = members.start();

@@ -554,7 +554,7 @@ fn a_missed_quorum_above_the_majority_is_not_a_refusal() {
 #[test]
 fn a_write_that_waits_for_a_quorum_holds_up_no_other() {
     let settings =
-        [("WRITE_TIMEOUT", "3s"), ("HEARTBEAT_INTERVAL", "50ms"), ("MAX_MISSED_HEARTBEATS", "100")];
+        [("WRITE_TIMEOUT", "5s"), ("HEARTBEAT_INTERVAL", "50ms"), ("MAX_MISSED_HEARTBEATS", "200")];
     let members = Members::started(3, &settings);
     let leader = members.leader();
     let (frozen, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -572,11 +572,10 @@ fn a_write_that_waits_for_a_quorum_holds_up_no_other() {
             found if found.status == 200 => Ok(()),
             answer => Err(format!("{answer:?}")),
         });
-        let begun = Instant::now();
         for n in 0..20 {
             assert_eq!(members.nodes[other].try_write("", "quick", [n]).status, 200);
         }
-        assert!(begun.elapsed() < Duration::from_secs(1), "{:?}", begun.elapsed());
+        assert!(!slow.iter().any(|slow| slow.is_finished()), "they have waited for a slow one");
         assert!(slow.into_iter().all(|slow| slow.join().unwrap() == 504));
     });
     members.nodes[frozen].thaw();

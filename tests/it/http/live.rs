@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, TIME_LIMIT, until};
+use crate::support::turns;
 
 /// No token: on loopback anybody may change the cluster.
 const OPEN: (&str, &str) = ("CLUSTER_TOKEN", "");
@@ -33,6 +34,7 @@ pub(crate) fn events(addr: SocketAddr) -> impl Iterator<Item = String> {
 
 #[test]
 fn predictions_offline_have_the_digits_of_the_server() {
+    turns::take_all();
     // Delays that outweigh what else the machine is doing: the writes are independent of each other.
     let delays = [("PROBE_READS", "0"), ("MIN_DELAY", "1ms"), ("MAX_DELAY", "4ms")];
     let cluster = Cluster::start(3, 2, &delays);
@@ -212,7 +214,8 @@ fn faults_set_by_hand_act_and_can_be_taken_back() {
     assert_eq!(put(leader, &path, r#"{"delay_min":"30ms","delay_max":"40ms"}"#).0, 200);
     let answer = leader.try_write("?trace=true&quorum=2", "k", 1).ok();
     assert!(answer["latency_ms"].as_f64().unwrap() >= 30.0, "{answer}");
-    assert_eq!(answer["acknowledged_by"][1]["node_id"], name, "{answer}");
+    let delayed = answer["acknowledged_by"].as_array().unwrap().iter().find(|ack| ack["node_id"] == name);
+    assert!(delayed.unwrap()["ms"].as_f64().unwrap() >= 30.0, "{answer}");
 
     let follower = &cluster.nodes[1];
     for (fault, arrives) in [

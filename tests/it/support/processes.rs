@@ -9,6 +9,7 @@ use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::Arc;
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -24,6 +25,9 @@ use crate::json_text;
 pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(40);
 /// Lines of each node's log kept for the report of a failed test.
 const LOG_LINES: usize = 40;
+/// A busy machine stalls a member for longer than the defaults allow, and its cluster then rejects a write or elects another leader.
+pub(crate) const STEADY_ELECTIONS: [(&str, &str); 2] =
+    [("ELECTION_TIMEOUT_MIN", "500ms"), ("ELECTION_TIMEOUT_MAX", "800ms")];
 pub(crate) const TOKEN: &str = "known-to-the-nodes-alone";
 
 /// A line past the capture of the test's output.
@@ -85,6 +89,8 @@ pub(crate) struct Process {
     descriptors: Option<u32>,
     child: Option<Child>,
     log: Arc<Mutex<VecDeque<String>>>,
+    /// Fills `log`, until the process has ended.
+    log_reader: Option<JoinHandle<()>>,
 }
 
 impl Process {
@@ -98,6 +104,7 @@ impl Process {
             descriptors: None,
             child: None,
             log: Arc::default(),
+            log_reader: None,
         };
         let number = process.port.number.to_string();
         let always =
@@ -161,7 +168,7 @@ impl Process {
             .spawn()
             .unwrap();
         let (stderr, log) = (child.stderr.take(), self.log.clone());
-        std::thread::spawn(move || {
+        self.log_reader = Some(std::thread::spawn(move || {
             let Some(stderr) = stderr else { return };
             for line in BufReader::new(stderr).lines().map_while(Result::ok) {
                 let mut log = log.lock();
@@ -170,7 +177,7 @@ impl Process {
                 }
                 log.push_back(line);
             }
-        });
+        }));
         self.child = Some(child);
     }
 
@@ -234,10 +241,11 @@ impl Process {
         until("the process ends", || self.has_ended().ok_or_else(|| "it runs".to_owned()))
     }
 
-    /// Whether it has ended by itself, and how. It can be started again then.
+    /// Whether it has ended by itself, and how. Its log is complete then, and it can be started again.
     pub(crate) fn has_ended(&mut self) -> Option<ExitStatus> {
         let status = self.child.as_mut()?.try_wait().unwrap()?;
         self.child = None;
+        self.log_reader.take().unwrap().join().unwrap();
         Some(status)
     }
 
@@ -428,6 +436,9 @@ impl Cluster {
             node.set("NODE_ID", &name);
             node.set("DATA_DIR", &folder.join(name).to_string_lossy());
             node.set("PEERS", &if nth == 0 { String::new() } else { urls.join(",") });
+            if count > 1 && !settings.iter().any(|(name, _)| name.starts_with("ELECTION_TIMEOUT")) {
+                STEADY_ELECTIONS.iter().for_each(|(name, value)| node.set(name, value));
+            }
             settings.iter().for_each(|(name, value)| node.set(name, value));
         }
         Cluster { nodes, kills: 0 }
@@ -467,6 +478,7 @@ impl Cluster {
             descriptors: None,
             child: None,
             log: Arc::default(),
+            log_reader: None,
         }
     }
 
