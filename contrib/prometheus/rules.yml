@@ -189,11 +189,13 @@ groups:
             to another disk, see docs/operations.md#replace.
 
       - alert: QuorateDiskFull
-        expr: 1 - quorate_disk_available_bytes / quorate_disk_size_bytes > 0.8
+        # Older releases lack quorate_disk_needed_bytes.
+        expr: >-
+          1 - (quorate_disk_available_bytes - quorate_disk_needed_bytes or quorate_disk_available_bytes) / quorate_disk_size_bytes > 0.8
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The disk of member {{ $labels.instance }} of cluster {{ $labels.cluster }} is {{ $value | humanizePercentage }} full"
+          summary: "The disk of member {{ $labels.instance }} of cluster {{ $labels.cluster }} is {{ $value | humanizePercentage }} full, with the space that snapshots need"
           description: >-
             A member stops when its disk is full. Remove other files, enlarge the disk, or move the member to a larger one:
             docs/operations.md#replace.

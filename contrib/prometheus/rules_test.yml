@@ -192,11 +192,16 @@ tests:
       - { series: 'quorate_disk_available_bytes{job="quorate", cluster="c", instance="n1"}', values: 220x20 190x60 }
       - { series: 'quorate_disk_size_bytes{job="quorate", cluster="c", instance="n2"}', values: 1000x80 }
       - { series: 'quorate_disk_available_bytes{job="quorate", cluster="c", instance="n2"}', values: 220x80 }
+      - { series: 'quorate_disk_size_bytes{job="quorate", cluster="c", instance="n3"}', values: 1000x80 }
+      - { series: 'quorate_disk_available_bytes{job="quorate", cluster="c", instance="n3"}', values: 500x80 }
+      - { series: 'quorate_disk_needed_bytes{job="quorate", cluster="c", instance="n3"}', values: 280x20 310x60 }
     promql_expr_test:
       - { expr: ALERTS, eval_time: 5m, exp_samples: [] }
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 15m
-        exp_samples: [{ labels: '{alertname="QuorateDiskFull", instance="n1"}', value: 1 }]
+        exp_samples:
+          - { labels: '{alertname="QuorateDiskFull", instance="n1"}', value: 1 }
+          - { labels: '{alertname="QuorateDiskFull", instance="n3"}', value: 1 }
 
   - name: the store fills up, and then rejects writes
     interval: 15s

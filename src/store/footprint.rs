@@ -29,6 +29,11 @@ pub(crate) struct Footprint {
 }
 
 impl Footprint {
+    /// Roughly the size of a snapshot or a checkpoint: a record's JSON and frame take about as much as its slot.
+    pub(crate) fn on_disk(&self) -> u64 {
+        (self.data + self.tombstones + self.idempotency) as u64
+    }
+
     /// Records that a key which held `old` holds `new`. `None`: the map has no slot for it.
     pub(super) fn replace(&mut self, key: &str, old: Option<&Change>, new: Option<&Change>) {
         let tombstone = |change: Option<&Change>| match change {

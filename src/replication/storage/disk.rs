@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::replication::storage::DiskSpace;
+use super::{DiskSpace, database_file};
+use crate::mode::Mode;
 use crate::tasks::Tasks;
 
 /// The disk, as its users see it. Cheap to clone.
@@ -51,8 +52,21 @@ impl Disk {
 
 /// Bytes of the files in a folder. One that is removed meanwhile does not count.
 pub(crate) fn folder_bytes(folder: &Path) -> u64 {
+    bytes_of(folder, "")
+}
+
+fn bytes_of(folder: &Path, prefix: &str) -> u64 {
     let files = fs::read_dir(folder).into_iter().flatten().flatten();
-    files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
+    let named = files.filter(|file| file.file_name().as_encoded_bytes().starts_with(prefix.as_bytes()));
+    named.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
+}
+
+/// Bytes by which a data directory may still grow. The log reaches `log_bytes` and never shrinks, and each `image` of the store, a snapshot or a
+/// checkpoint, is written beside the last one.
+pub(crate) fn needed_bytes(folder: &Path, mode: Mode, image: &str, store_bytes: u64, log_bytes: u64) -> u64 {
+    let last = fs::metadata(folder.join(image)).map_or(0, |file| file.len());
+    let for_images = (last.max(store_bytes) + store_bytes).saturating_sub(bytes_of(folder, image));
+    for_images.saturating_add(log_bytes.saturating_sub(bytes_of(folder, database_file(mode))))
 }
 
 /// The space of the disk that a folder is on, as `df` counts it.

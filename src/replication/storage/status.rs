@@ -11,6 +11,8 @@ pub(crate) struct StorageStatus {
     pub snapshots: u64,
     /// Bytes of its files.
     pub bytes: u64,
+    /// Bytes by which they may grow while the store keeps its size.
+    pub needed: u64,
     /// The disk that it is on, if the system tells.
     pub disk: Option<DiskSpace>,
 }

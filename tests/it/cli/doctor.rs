@@ -313,6 +313,14 @@ fn a_full_disk_an_open_node_an_older_release_and_a_lost_replica_are_found() {
         &[("disk", "bad", "n0: 99 % full")],
     );
     with(
+        ("/metrics", |body| {
+            format!(
+                "quorate_disk_size_bytes 1000\nquorate_disk_available_bytes 370\nquorate_disk_needed_bytes 400\n{body}"
+            )
+        }),
+        &[("disk", "bad", "n0: 63 % full"), ("disk", "bad", "103 % with")],
+    );
+    with(
         ("/metrics", |body| body.replace("quorate_disk_", "other_")),
         &[("disk", "warn", "n0: not checked")],
     );

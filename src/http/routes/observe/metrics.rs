@@ -348,7 +348,7 @@ fn consensus(member: &MemberStatus, observer: &Observer) -> [Family; 5] {
 
 /// The node's data directory, and its disk.
 fn storage(storage: StorageStatus) -> Vec<Family> {
-    let StorageStatus { transactions, snapshots, bytes, disk } = storage;
+    let StorageStatus { transactions, snapshots, bytes, needed, disk } = storage;
     let mut families = vec![
         Family::new(
             "quorate_storage_fsync_seconds",
@@ -356,6 +356,11 @@ fn storage(storage: StorageStatus) -> Vec<Family> {
             vec![(Labels::new(), MetricValue::Buckets(transactions))],
         ),
         Family::gauge("quorate_storage_bytes", "Size of the files in DATA_DIR", bytes as f64),
+        Family::gauge(
+            "quorate_disk_needed_bytes",
+            "What the files in DATA_DIR may take in addition, with a store of the present size",
+            needed as f64,
+        ),
         snapshots_made(snapshots),
     ];
     families.extend(disk.into_iter().flat_map(|disk| {

@@ -315,7 +315,8 @@ impl FollowerNode {
 
     /// The state of its data directory, if it has one.
     pub(crate) fn storage(&self) -> Option<StorageStatus> {
-        self.disk.as_ref().map(FollowerDisk::status)
+        let footprint = self.core.lock().follower.footprint();
+        self.disk.as_ref().map(|disk| disk.status(footprint))
     }
 
     /// The syncs of its disk, if it has one.

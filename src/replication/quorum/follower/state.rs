@@ -20,7 +20,7 @@ use crate::address::PeerUrl;
 use crate::replication::expiry::Expirations;
 use crate::replication::quorum::version_set::VersionSet;
 use crate::replication::watch::Watches;
-use crate::store::{AgeReport, Companion, Entry, Group, PointInTimeView, Store, Version};
+use crate::store::{AgeReport, Companion, Entry, Footprint, Group, PointInTimeView, Store, Version};
 use crate::wire::{
     CompleteState, Epoch, Header, HeartbeatReply, HeartbeatRequest, HeldState, Incarnation, Membership,
     PromiseReply, PromiseRequest, Refusal, RefusalReason, ReplicateReply, ReplicateRequest, Success,
@@ -170,6 +170,11 @@ impl Follower {
     /// Every version up to this one is held in the last complete store.
     pub(crate) fn applied_through(&self) -> Version {
         self.complete.as_ref().map_or(0, |complete| complete.held.through())
+    }
+
+    /// The size of the last complete store, loaded or not.
+    pub(crate) fn footprint(&self) -> Footprint {
+        self.complete.as_ref().map(|complete| complete.store.footprint()).unwrap_or_default()
     }
 
     fn refuse<T>(&self, reason: RefusalReason, message: impl Into<String>) -> Result<T, Refusal> {

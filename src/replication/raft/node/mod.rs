@@ -45,7 +45,7 @@ use crate::replication::rows::{NotLeading, RecordedRows};
 use crate::replication::status::{ClusterStatus, Role};
 use crate::replication::storage::CommitStats;
 use crate::replication::storage::StorageStatus;
-use crate::replication::storage::disk::{disk_space, folder_bytes};
+use crate::replication::storage::disk::{disk_space, folder_bytes, needed_bytes};
 use crate::replication::timing::Timing;
 use crate::replication::watch::WatchPlace;
 use crate::store::{Key, Store, Version};
@@ -290,11 +290,13 @@ impl Raft {
 
     /// The folder of data. Asks the system for the sizes of its files.
     pub(crate) fn storage(&self) -> StorageStatus {
-        let folder = self.0.database.folder();
+        let (folder, store) = (self.0.database.folder(), self.0.reader.store().footprint().on_disk());
+        let log = store.max(self.0.cluster.settings.member.snapshot_every_bytes);
         StorageStatus {
             transactions: self.0.database.stats().commit.buckets(),
             snapshots: self.0.snapshots.written(),
             bytes: folder_bytes(folder),
+            needed: needed_bytes(folder, Mode::Raft, super::snapshot::FILE, store, log),
             disk: disk_space(folder),
         }
     }

@@ -38,7 +38,7 @@ const LAYOUT_WITH_REMOVALS: u32 = 3;
 /// The same layout, in which members may also be read replicas.
 const LAYOUT_WITH_REPLICAS: u32 = 4;
 /// The snapshot in use.
-const FILE: &str = "snapshot";
+pub(super) const FILE: &str = "snapshot";
 /// The one being written.
 const NEW_FILE: &str = "snapshot.new";
 /// Files of snapshots that are being received: this name and a number.

@@ -10,17 +10,27 @@ const USED_PERCENT: (f64, f64) = (80.0, 95.0);
 /// In bytes.
 struct Usage {
     used: f64,
+    /// What the node will take in addition without any further key.
+    needed: f64,
     total: f64,
 }
 
 impl Usage {
     fn percent(&self) -> f64 {
-        (self.used * 100.0 / self.total.max(1.0)).floor()
+        self.percent_of(self.used + self.needed)
+    }
+
+    fn percent_of(&self, bytes: f64) -> f64 {
+        (bytes * 100.0 / self.total.max(1.0)).floor()
     }
 
     fn text(&self) -> String {
         let free = size((self.total - self.used).max(0.0));
-        format!("{} % full, {free} of {} free", self.percent(), size(self.total))
+        let now = format!("{} % full, {free} of {} free", self.percent_of(self.used), size(self.total));
+        match self.percent() > self.percent_of(self.used) {
+            true => format!("{now}; {} % with the {} that snapshots need", self.percent(), size(self.needed)),
+            false => now,
+        }
     }
 }
 
@@ -38,7 +48,9 @@ pub(super) fn disk(survey: &Survey) -> Check {
                 "Check whether that disk hangs, or upgrade the node.",
             )
         })?;
-        Ok(Some(Usage { used: total - free, total }))
+        // Older releases do not tell.
+        let needed = metrics.gauge("quorate_disk_needed_bytes").unwrap_or_default();
+        Ok(Some(Usage { used: total - free, needed, total }))
     });
     if usages.is_empty() && findings.is_empty() {
         return Check::new("disk", Some("no node has a data directory".into()), findings);
@@ -49,7 +61,7 @@ pub(super) fn disk(survey: &Survey) -> Check {
 pub(super) fn store(survey: &Survey) -> Check {
     let (usages, findings) = gather(survey, |own| {
         let store = own.health.store.as_ref().ok_or_else(too_old)?;
-        Ok(Some(Usage { used: store.bytes, total: store.max_bytes }))
+        Ok(Some(Usage { used: store.bytes, needed: 0.0, total: store.max_bytes }))
     });
     judge("store", &usages, findings, "Delete keys, or raise MAX_STORE_BYTES on all nodes.")
 }

@@ -27,12 +27,13 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::state::{Follower, GivenUp, SavedState};
+use crate::mode::Mode;
 use crate::replication::quorum::Environment;
 use crate::replication::storage::StorageStatus;
-use crate::replication::storage::disk::{Disk, disk_space, folder_bytes};
+use crate::replication::storage::disk::{Disk, disk_space, folder_bytes, needed_bytes};
 use crate::replication::storage::throttle::Throttle;
 use crate::replication::timing::Timing;
-use crate::store::Version;
+use crate::store::{Footprint, Version};
 use crate::wire::{Epoch, Incarnation, Refusal, RefusalReason, encode};
 use journal::{Journal, Position, Row};
 
@@ -262,14 +263,17 @@ impl FollowerDisk {
         Timing { sync, disk_problem: self.problem(), ..Timing::default() }
     }
 
-    /// The figures of `/metrics`.
-    pub(super) fn status(&self) -> StorageStatus {
-        let directory = &self.settings.directory;
-        let snapshots = self.state.lock().checkpoints;
+    /// The figures of `/metrics`, for a store of this size.
+    pub(super) fn status(&self, store: Footprint) -> StorageStatus {
+        let DiskSettings { directory, checkpoint_every_bytes, .. } = &self.settings;
+        let (snapshots, store) = (self.state.lock().checkpoints, store.on_disk());
+        // A whole snapshot goes through the journal, and may come just before a checkpoint is due.
+        let journal = (store / 2).max(*checkpoint_every_bytes).saturating_add(store);
         StorageStatus {
             transactions: self.journal.database.stats().commit.buckets(),
             snapshots,
             bytes: folder_bytes(directory),
+            needed: needed_bytes(directory, Mode::Quorum, checkpoint::FILE, store, journal),
             disk: disk_space(directory),
         }
     }
