@@ -362,6 +362,14 @@ impl Replication {
         }
     }
 
+    /// The same from a sender that does not name its build, as the releases called 0.1.0 do.
+    pub(crate) async fn handle_unnamed(&self, path: PeerPath, body: Bytes) -> Result<Bytes, Refusal> {
+        match (self, path) {
+            (Replication::Quorum(quorum), PeerPath::Promise) => quorum.promise_to_old_leader(body).await,
+            _ => self.handle(path, body).await,
+        }
+    }
+
     /// Lets a recovering leader continue without the followers it waits for, and gives up what only `epoch` may have
     /// held.
     pub(crate) fn accept_loss(&self, epoch: Epoch) -> Result<(), Unavailable> {

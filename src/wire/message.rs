@@ -118,6 +118,12 @@ pub(crate) struct PromiseReply {
     pub promised: Epoch,
     /// Its last complete state; `None` from a blank follower.
     pub complete: Option<CompleteState>,
+    /// That state has no version above this one. Older versions do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub highest_version: Option<Version>,
+    /// It has a store that this leader must not use. So it may have acknowledged writes under its present name, although it is blank.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub withholds: bool,
     /// Of the keys that expire in that state. Older versions do not send it.
     #[serde(default, skip_serializing_if = "AgeReport::is_empty")]
     pub ages: AgeReport,

@@ -17,18 +17,22 @@
 //! it is asked for, and a node accepts a verdict only on a hash that it holds.
 //!
 //! A node that a majority contradicts is *outvoted*: it rejects clients and passes its data on to no other node. It still replicates and
-//! votes, and serves again once its hash is that of a majority.
+//! votes, and serves again once its hash is that of a majority, or a snapshot has replaced a follower's store. A node with a data directory
+//! keeps the verdict through a restart ([`stored`]).
 //!
 //! # Caveats
 //!
-//! A node serves what it has until a round has found it out, also after a restart: verdicts are not stored. A majority may be wrong.
+//! A node serves what it has until a round has found it out. A majority may be wrong.
 
 mod message;
 mod rounds;
+mod stored;
 mod verdict;
 
-use std::sync::Arc;
+use std::io;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -38,11 +42,15 @@ use tokio::time::{Instant, sleep};
 use super::outcome::Unavailable;
 use super::reason::Reason;
 use super::status::{ClusterStatus, Condition, Role};
+use super::storage::disk::Disk;
 use crate::mode::Mode;
+use crate::observe::REPEATED;
 use crate::store::{HashProgress, Store, Version};
 use crate::wire::{Epoch, Refusal, RefusalReason};
 use message::Step;
 pub(crate) use message::{HashReply, HashRequest, PeekOrHash, understands};
+use stored::StoredVerdict;
+pub(crate) use stored::outvoted_at;
 pub(crate) use verdict::{Mismatch, Participant};
 use verdict::{Verdict, describe};
 
@@ -52,6 +60,8 @@ const PAGE_PAUSE: Duration = Duration::from_millis(1);
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(10);
 /// A node that does not reach the common version in this time is left out of the round.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause before a verdict that could not be stored is tried again.
+const SAVE_PAUSE: Duration = Duration::from_secs(1);
 
 /// What the check needs of a mode.
 pub(crate) trait Replica: Send + Sync + 'static {
@@ -90,6 +100,8 @@ pub(crate) struct Findings {
     pub mismatches: Vec<Mismatch>,
     /// This node is among them.
     pub differs: bool,
+    /// The version at which a majority has contradicted it.
+    outvoted_at: Option<Version>,
 }
 
 /// A round without a difference.
@@ -111,6 +123,8 @@ pub(crate) struct HashCheck {
     findings: Mutex<Findings>,
     /// The store may have a version to hash.
     has_work: Notify,
+    stored: OnceLock<StoredVerdict>,
+    has_verdict: Notify,
 }
 
 impl HashCheck {
@@ -121,7 +135,42 @@ impl HashCheck {
             is_outvoted: AtomicBool::new(false),
             findings: Mutex::default(),
             has_work: Notify::new(),
+            stored: OnceLock::new(),
+            has_verdict: Notify::new(),
         }
+    }
+
+    /// Takes up the verdict in this directory, and keeps later ones there. The node has this [`Participant::id`], name and address. Blocks.
+    pub(crate) fn keep_in(
+        &self,
+        directory: &Path,
+        disk: &Disk,
+        (id, node_id, url): (u64, String, String),
+    ) -> io::Result<()> {
+        let outvoted_at = outvoted_at(directory)?;
+        self.stored.get_or_init(|| StoredVerdict::new(directory.into(), disk.clone(), outvoted_at.is_some()));
+        if let Some(version) = outvoted_at {
+            let findings = &mut self.findings.lock();
+            self.set_mismatches(findings, vec![Mismatch { id, node_id, url, version, is_outvoted: true }]);
+            findings.differs = true;
+            self.set_outvoted(findings, outvoted_at);
+        }
+        Ok(())
+    }
+
+    /// Forgets what was found about this node: the store that differed is gone, also from its disk.
+    pub(crate) fn clear(&self) {
+        let findings = &mut self.findings.lock();
+        if std::mem::take(&mut findings.differs) {
+            self.set_mismatches(findings, Vec::new());
+            self.set_outvoted(findings, None);
+        }
+    }
+
+    /// Waits until the data directory, if there is one, says whether this node is outvoted.
+    pub(crate) async fn save(&self) -> io::Result<()> {
+        let Some(stored) = self.stored.get() else { return Ok(()) };
+        stored.save(|| self.findings.lock().outvoted_at).await
     }
 
     /// What the rounds have found.
@@ -211,7 +260,14 @@ impl HashCheck {
             findings.agreement = Some(Agreement { version, at: Instant::now(), nodes: agreed });
         }
         self.set_mismatches(&mut findings, mismatches);
-        self.is_outvoted.store(is_outvoted, Ordering::Relaxed);
+        self.set_outvoted(&mut findings, is_outvoted.then_some(version));
+    }
+
+    fn set_outvoted(&self, findings: &mut Findings, at: Option<Version>) {
+        findings.outvoted_at = at;
+        if self.is_outvoted.swap(at.is_some(), Ordering::Relaxed) != at.is_some() {
+            self.has_verdict.notify_one();
+        }
     }
 
     /// Forgets the mismatches of nodes that have left the cluster, or have started again without their data.
@@ -235,9 +291,21 @@ impl HashCheck {
     }
 }
 
-/// The task of every node: computes its hashes, and holds the rounds while it leads.
+/// The task of every node: computes its hashes, stores its verdict, and holds the rounds while it leads.
 pub(crate) async fn compare_states(replica: Arc<impl Replica>) {
-    tokio::join!(biased; compute(&*replica), rounds::hold(&*replica), rounds::yield_if_outvoted(&*replica));
+    let replica = &*replica;
+    let saving = save_verdicts(replica.hash_check());
+    tokio::join!(biased; compute(replica), saving, rounds::hold(replica), rounds::yield_if_outvoted(replica));
+}
+
+async fn save_verdicts(check: &HashCheck) {
+    loop {
+        check.has_verdict.notified().await;
+        while let Err(error) = check.save().await {
+            tracing::error!(target: REPEATED, "{error}: empty DATA_DIR before this node is started again");
+            sleep(SAVE_PAUSE).await;
+        }
+    }
 }
 
 async fn compute(replica: &impl Replica) {

@@ -81,9 +81,11 @@ pub(super) fn judge(
 
 /// The mismatches and their remedy, for the status, the log and rejected clients.
 pub(super) fn describe(mismatches: &[Mismatch], mode: Mode) -> String {
-    let remedy = match mode {
-        Mode::Quorum => "restart it",
-        Mode::Raft => "stop it, move its DATA_DIR away and start it with PEERS",
+    const REPLACE: &str = "stop it, move its DATA_DIR away and start it with PEERS";
+    // A follower that is not outvoted keeps the data on its disk through a restart.
+    let (remedy, if_undecided) = match mode {
+        Mode::Quorum => ("restart it", "restart it, with an empty DATA_DIR if it has one"),
+        Mode::Raft => (REPLACE, REPLACE),
     };
     let (outvoted, undecided): (Vec<_>, Vec<_>) =
         mismatches.iter().partition(|mismatch| mismatch.is_outvoted);
@@ -95,7 +97,7 @@ pub(super) fn describe(mismatches: &[Mismatch], mode: Mode) -> String {
     if let Some(version) = undecided.iter().map(|mismatch| mismatch.version).max() {
         let names = Vec::from_iter(undecided.iter().map(name)).join(", ");
         parts.push(format!(
-            "the nodes {names} disagree at version {version}, and no majority decides: compare their /data to find the wrong one, and {remedy}"
+            "the nodes {names} disagree at version {version}, and no majority decides: compare their /data to find the wrong one, and {if_undecided}"
         ));
     }
     format!("state mismatch: {} (docs/operations.md#state-mismatch)", parts.join("; "))

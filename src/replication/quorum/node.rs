@@ -462,6 +462,14 @@ impl Quorum {
         }
     }
 
+    /// Handles a request for a promise from a release that does not name its build.
+    pub(crate) async fn promise_to_old_leader(&self, body: Bytes) -> Result<Bytes, Refusal> {
+        match &*self.0 {
+            Side::Leader(_) => self.handle(PeerPath::Promise, body).await,
+            Side::Follower(node) => node.promise(&body, false).await,
+        }
+    }
+
     /// Lets a leader that starts go on without the followers it waits for, giving up what only `epoch` may have held.
     pub(crate) fn accept_loss(&self, epoch: Epoch) -> Result<(), Unavailable> {
         let Side::Leader(shared) = &*self.0 else {

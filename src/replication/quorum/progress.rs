@@ -30,7 +30,7 @@ use tokio::time::Instant;
 use super::version_set::VersionSet;
 use crate::replication::status::NodeState;
 use crate::store::Version;
-use crate::wire::Incarnation;
+use crate::wire::{HeldState, Incarnation, PromiseReply};
 
 /// The heartbeats whose round trips are kept.
 const ROUND_TRIPS_KEPT: usize = 8;
@@ -58,6 +58,24 @@ pub(crate) enum LinkState {
     Complete,
 }
 
+/// The store with which a follower has promised.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Brought {
+    /// What a snapshot names to add to it.
+    pub(crate) state: HeldState,
+    /// It has no version above this one.
+    pub(crate) highest_version: Version,
+}
+
+impl Brought {
+    /// `None` from a blank follower, and from a release that does not store a verdict: there a restart must replace the store.
+    pub(crate) fn of(reply: &PromiseReply) -> Option<Brought> {
+        let complete = reply.complete.as_ref()?;
+        let state = HeldState { data_epoch: complete.data_epoch, applied_through: complete.applied_through };
+        Some(Brought { state, highest_version: reply.highest_version? })
+    }
+}
+
 /// One follower, as the leader knows it.
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
@@ -65,6 +83,8 @@ pub(crate) struct Progress {
     incarnation: Option<Incarnation>,
     node_id: Option<Arc<str>>,
     held: VersionSet,
+    /// Until a snapshot is installed or discarded.
+    brought: Option<Brought>,
     /// The id of the data directory with which it promised last. It outlasts a restart, as the directory does.
     directory: Option<Incarnation>,
     synced: Version,
@@ -102,6 +122,7 @@ impl Progress {
             incarnation: None,
             node_id: None,
             held: VersionSet::default(),
+            brought: None,
             directory: None,
             synced: 0,
             missed: 0,
@@ -136,6 +157,17 @@ impl Progress {
     /// The versions that it has acknowledged. They count only if [`Progress::is_complete`].
     pub(crate) fn held(&self) -> &VersionSet {
         &self.held
+    }
+
+    /// The store that a snapshot may add to.
+    pub(crate) fn brought(&self) -> Option<Brought> {
+        self.brought
+    }
+
+    /// Records the store with which it has promised, or that it does not hold that one any more.
+    pub(crate) fn set_brought(&mut self, brought: Option<Brought>) {
+        // A late response to another promise must not bring it back.
+        self.brought = brought.filter(|_| !self.is_complete());
     }
 
     /// The id of its data directory, if it has one.
@@ -311,6 +343,7 @@ impl Progress {
         self.held = VersionSet::default();
         self.synced = 0;
         self.confirmed = 0;
+        self.brought = None;
         self.failing = None;
         self.snapshot_problem = None;
         self.session += 1;
@@ -398,6 +431,7 @@ impl Progress {
         }
         assert!(self.incarnation.is_some(), "Q3: a snapshot was installed by nobody");
         self.state = LinkState::Complete;
+        self.brought = None;
         self.snapshot_problem = None;
         self.snapshots += 1;
         true

@@ -3,6 +3,7 @@
 mod directories;
 mod power_cuts;
 mod promotion;
+mod returns;
 
 use serde_json::{Value, json};
 

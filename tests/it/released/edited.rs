@@ -6,6 +6,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::nodes::{Headers, Nodes, send};
+use crate::support::command::run;
 use crate::support::processes::until;
 
 const KEY: &str = "log/value/7";
@@ -83,6 +84,21 @@ fn an_edited_member_is_outvoted_until_it_is_replaced() {
         health["term"].as_u64() >= Some(term + 2) && health["role"] == "follower"
     });
     assert!(nodes.get(sound_leader(&nodes), &read).text.contains(RIGHT));
+
+    // Alone after a restart, it has only its directory to go by.
+    let directory = nodes.directory.path().join("n2");
+    until("the verdict is stored", || {
+        directory.join("outvoted").exists().then_some(()).ok_or_else(String::new)
+    });
+    let cluster_id = nodes.get(1, "/health").json()["cluster_id"].as_str().unwrap().to_owned();
+    nodes.cluster.kill(&[0, 1, 2]);
+    let (code, _, error) =
+        run(&["recover", "--data-dir", directory.to_str().unwrap(), "--accept-loss", &cluster_id], &[]);
+    assert!(code != 0 && error.contains("differed from the majority's"), "{error}");
+    nodes.cluster.restart(&[1]);
+    assert!(blames_n2(&health_when(&nodes, 1, "it responds", |_| true)));
+    assert!(nodes.get(1, "/data").text.contains("state mismatch"));
+    nodes.cluster.restart(&[0, 2]);
 
     nodes.cluster.kill(&[1]);
     std::fs::remove_dir_all(nodes.directory.path().join("n2")).unwrap();

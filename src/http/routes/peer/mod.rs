@@ -33,10 +33,18 @@ pub(crate) async fn handle(api: Arc<Api>, path: PeerPath, mut request: Request) 
     if let Some(address) = request.headers().get(ADDRESS) {
         api.client_urls.record_sender(address.as_bytes());
     }
+    let is_named = request.headers().contains_key(BUILD);
     let offer = stream::offer(&api, path, &mut request);
     let response = match (read_message(&api, request).await, offer) {
         (Ok(Some(message)), Some(offer)) => Ok(stream::accept(&api, path, offer, message)),
-        (Ok(Some(message)), None) => reply(&api, path, message).await.map(|reply| json(reply.into())),
+        (Ok(Some(message)), None) => {
+            let reply = match is_named {
+                true => reply(&api, path, message).await,
+                // In a box: its future would make that of every message larger.
+                false => Box::pin(api.replication.handle_unnamed(path, message)).await.map_err(Into::into),
+            };
+            reply.map(|reply| json(reply.into()))
+        }
         (Ok(None), _) => Ok(StatusCode::ACCEPTED.into_response()),
         (Err(failure), _) => Err(failure),
     };

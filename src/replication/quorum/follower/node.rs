@@ -56,6 +56,10 @@ struct FollowerCore {
     last_contact: Option<Instant>,
     /// The version up to which everything is final, according to the last heartbeat.
     stable: Version,
+    /// A whole snapshot has replaced the store, and may not be on disk yet.
+    is_replaced: bool,
+    /// The epoch of a leader that was not told of a stale store.
+    hidden_from: Option<Epoch>,
 }
 
 impl FollowerNode {
@@ -70,7 +74,13 @@ impl FollowerNode {
             limits,
             env,
             incarnation,
-            core: Mutex::new(FollowerCore { follower, last_contact: None, stable: 0 }),
+            core: Mutex::new(FollowerCore {
+                follower,
+                last_contact: None,
+                stable: 0,
+                is_replaced: false,
+                hidden_from: None,
+            }),
             changed: Notify::new(),
             waiting_reads,
             watches,
@@ -88,10 +98,15 @@ impl FollowerNode {
     ) -> Result<FollowerNode, String> {
         let node = FollowerNode::new(limits, env);
         let core = node.core.into_inner();
+        let (directory, worker) = (settings.directory.clone(), settings.disk.clone());
         let (disk, follower) =
             FollowerDisk::open(settings, &node.limits, core.follower, node.incarnation).await?;
-        if let Some((epoch, version)) = follower.position() {
-            tracing::info!(%epoch, version, "the data directory is loaded");
+        let own = (node.incarnation.0, node.env.node_id.clone(), node.env.advertise.to_string());
+        let kept = node.hash_check.keep_in(&directory, &worker, own);
+        kept.map_err(|error| format!("the data directory {} cannot be used: {error}", directory.display()))?;
+        match follower.position() {
+            Some((epoch, version)) => tracing::info!(%epoch, version, "the data directory is loaded"),
+            None => node.hash_check.clear(),
         }
         Ok(FollowerNode { core: Mutex::new(FollowerCore { follower, ..core }), disk: Some(disk), ..node })
     }

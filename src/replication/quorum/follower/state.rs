@@ -53,6 +53,10 @@ impl Complete {
     fn is_state(&self, state: HeldState) -> bool {
         (self.epoch, self.held.through()) == (state.data_epoch, state.applied_through)
     }
+
+    fn highest_version(&self) -> Version {
+        self.store.highest_version().max(self.held.through())
+    }
 }
 
 /// A follower.
@@ -152,7 +156,7 @@ impl Follower {
         preserved_bytes_max: usize,
     ) -> Option<(Arc<PointInTimeView>, Epoch)> {
         let complete = self.served()?;
-        let at = complete.store.highest_version().max(complete.held.through());
+        let at = complete.highest_version();
         Some((complete.store.open_view(prefix, at, preserved_bytes_max), complete.epoch))
     }
 
@@ -248,6 +252,8 @@ impl Follower {
             directory: self.directory,
             promised: self.promised,
             ages: AgeReport::default(),
+            highest_version: self.complete.as_ref().map(Complete::highest_version),
+            withholds: false,
             complete: self.complete.as_ref().map(|complete| CompleteState {
                 data_epoch: complete.epoch,
                 memberships: complete.memberships.clone(),

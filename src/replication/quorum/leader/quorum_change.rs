@@ -215,6 +215,7 @@ mod tests {
                 disk: Default::default(),
             };
             let answer = |n: usize| PromiseResponse {
+                withholds: false,
                 directory: None,
                 incarnation: Incarnation(n as u64),
                 complete: Some(CompleteState {

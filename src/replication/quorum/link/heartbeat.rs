@@ -10,6 +10,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use super::Link;
 use crate::replication::diagnosis::{diagnose, diagnose_refusal};
 use crate::replication::quorum::leader::{Core, Phase};
+use crate::replication::quorum::progress::Brought;
 use crate::replication::window::{RoundTrips, Window};
 use crate::wire::{
     Addressee, CallError, Epoch, Header, HeartbeatReply, HeartbeatRequest, Incarnation, PeerPath,
@@ -195,6 +196,7 @@ impl Link {
         }
         core.progress[self.index].promised(reply.incarnation, reply.node_id.clone());
         core.progress[self.index].set_directory(reply.directory);
+        core.progress[self.index].set_brought(Brought::of(reply));
         drop(core);
         self.wake().snapshot.notify_one();
         // It may have been down, and complete.

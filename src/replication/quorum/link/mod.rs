@@ -3,7 +3,7 @@
 //! ```text
 //!   stream      sends entries, each after its own delay              state: Outbox (pure)
 //!   heartbeat   asks for promises, confirms the leader to readers    state: heartbeats in flight
-//!   snapshot    sends the whole store to a follower that the backlog cannot serve
+//!   snapshot    sends the store, or what it lacks, to a follower that the backlog cannot serve
 //!   sync        asks a follower with a disk for syncs
 //! ```
 //!
@@ -98,8 +98,8 @@ impl Link {
                 }
                 self.wake().snapshot.notify_one();
             }
-            // The task that sends the snapshot begins another one.
-            (RefusalReason::SnapshotDiscarded, _) => {}
+            // The task that sends the snapshot begins another one, and a whole one: the follower may hold another store by now.
+            (RefusalReason::SnapshotDiscarded, _) => core.progress[self.index].set_brought(None),
             _ => return false,
         }
         true

@@ -1,22 +1,24 @@
 //! Sends the whole store to a follower that the backlog cannot serve: a new one, one that restarted, or one that lags too
 //! far behind. Entries flow meanwhile, so a snapshot need not outrun the backlog.
 //!
-//! After the start of a leader, a follower whose store it has read gets only what it lacks ([`Addition`]).
+//! Two kinds of follower get only what they lack: one whose store a starting leader has read ([`Addition`]), and one that returns with a
+//! part of the leader's history ([`is_behind_only`]).
 
 use std::time::Duration;
 
+use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::{Link, RETRY_WAIT_MAX};
 use crate::observe::REPEATED;
 use crate::replication::diagnosis::{diagnose, diagnose_refusal};
 use crate::replication::quorum::leader::Core;
-use crate::replication::quorum::progress::LinkState;
+use crate::replication::quorum::progress::{Brought, LinkState};
 use crate::replication::quorum::recovery::Addition;
-use crate::store::{Checksum, Entry, Key, Version};
+use crate::store::{Checksum, Entry, Key, Store, Version};
 use crate::wire::{
-    Addressee, CallError, CompactWriter, Header, Membership, Pace, Payload, PeerPath, SnapshotPart,
-    SnapshotReply, SnapshotRequest, decode, encode,
+    Addressee, CallError, CompactWriter, Header, HeldState, Membership, Pace, Payload, PeerPath,
+    SnapshotPart, SnapshotReply, SnapshotRequest, decode, encode,
 };
 
 /// Attempts to send one part of a snapshot before the snapshot is abandoned. Another one begins after a heartbeat interval.
@@ -33,6 +35,9 @@ struct Sending {
     snapshot: u64,
     through: Version,
     memberships: Vec<Membership>,
+    /// The pages hold only what is newer than this state.
+    onto: Option<HeldState>,
+    /// Those entries, if they were chosen when the leader started.
     addition: Option<Addition>,
 }
 
@@ -70,11 +75,16 @@ impl Link {
                         let addition = core.additions.take(to);
                         let through = addition.as_ref().map_or(core.version, |addition| addition.through);
                         progress.begin_snapshot(core.snapshots, through);
+                        let brought = progress.brought();
+                        let brought =
+                            brought.filter(|brought| is_behind_only(*brought, core, &self.shared.store));
+                        let onto = addition.as_ref().map(|addition| addition.onto);
                         Some(Sending {
                             header: Header { epoch: core.epoch, to },
                             snapshot: core.snapshots,
                             through,
                             memberships: self.shared.memberships(core),
+                            onto: onto.or(brought.map(|brought| brought.state)),
                             addition,
                         })
                     }
@@ -100,7 +110,7 @@ impl Link {
         let begin = SnapshotPart::Begin {
             through: sending.through,
             memberships: sending.memberships.clone(),
-            onto: sending.addition.as_ref().map(|addition| addition.onto),
+            onto: sending.onto,
             is_former: self.index >= self.shared.follower_count(),
         };
         let mut pace = Pace::new(self.shared.settings.limits.batch_max_bytes);
@@ -134,7 +144,7 @@ impl Link {
         if !self.shared.installed(self.index, sending.snapshot) {
             return Err("the link has changed");
         }
-        let what = if sending.addition.is_some() { "what it lacked was added" } else { "snapshot installed" };
+        let what = if sending.onto.is_some() { "what it lacked was added" } else { "snapshot installed" };
         tracing::info!(follower = %self.wake().url, entries = count, through = sending.through, "complete: {what}");
         Ok(())
     }
@@ -147,11 +157,14 @@ impl Link {
         for number in 0.. {
             let for_distance = round_trip.map_or(0, |time| time.as_millis() as usize * PAGE_BYTES_PER_MS);
             let bytes_max = for_distance.max(PAGE_BYTES_NEARBY).min(pace.batch_bytes());
-            let page = match &mut lacking {
-                Some(entries) => next_page(entries, bytes_max),
+            let page = match (&mut lacking, sending.onto) {
+                (Some(entries), _) => next_page(entries, bytes_max),
+                (None, Some(onto)) => {
+                    newer_page(&self.shared.store, onto.applied_through, after.take(), bytes_max).await?
+                }
                 // The store changes between two pages. Whatever changes has a version above the snapshot's, and comes as an
                 // entry too.
-                None => self.shared.store.snapshot_page(after.as_deref(), bytes_max),
+                (None, None) => self.shared.store.snapshot_page(after.as_deref(), bytes_max),
             };
             let Some(last) = page.last() else { break };
             after = Some(last.key.clone());
@@ -238,6 +251,43 @@ impl Link {
     }
 }
 
+/// Returns true if a follower's store becomes the leader's with the entries that are newer than what it holds without gaps. It must hold no
+/// write that the leader has given up, and the leader must have the tombstone of every delete that it lacks.
+fn is_behind_only(Brought { state, highest_version }: Brought, core: &Core, store: &Store) -> bool {
+    let is_inherited = || {
+        core.adopted
+            .is_some_and(|found| found.data_epoch == state.data_epoch && highest_version <= found.through)
+            && core.additions.forgotten_through.is_some_and(|at_start| at_start <= state.applied_through)
+    };
+    (state.data_epoch == core.epoch || is_inherited()) && store.forgotten_through() <= state.applied_through
+}
+
+/// The next entries that are newer than version `above`, at most about `bytes_max`: at least one, if there is one. Reads the store in small
+/// steps, because writes wait during each.
+async fn newer_page(
+    store: &Store,
+    above: Version,
+    mut after: Option<Key>,
+    bytes_max: usize,
+) -> Result<Vec<Entry>, &'static str> {
+    let (mut page, mut bytes, half) = (Vec::new(), 0, bytes_max.div_ceil(2));
+    while bytes < half {
+        let step = store.snapshot_page(after.as_deref(), half.min(PAGE_BYTES_NEARBY));
+        // Checked after the step, from which that tombstone would be missing.
+        if store.forgotten_through() > above {
+            return Err("the leader has forgotten a delete that the follower lacks");
+        }
+        let Some(last) = step.last() else { break };
+        after = Some(last.key.clone());
+        for entry in step.into_iter().filter(|entry| entry.version > above) {
+            bytes += entry.size_bytes();
+            page.push(entry);
+        }
+        yield_now().await;
+    }
+    Ok(page)
+}
+
 /// The next entries, until they reach `bytes_max`: at least one, if there is one.
 fn next_page<'a>(entries: &mut impl Iterator<Item = &'a Entry>, bytes_max: usize) -> Vec<Entry> {
     let (mut page, mut bytes) = (Vec::new(), 0);
@@ -248,4 +298,28 @@ fn next_page<'a>(entries: &mut impl Iterator<Item = &'a Entry>, bytes_max: usize
         page.push(entry.clone());
     }
     page
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+    use crate::store::{Change, Value};
+
+    /// Keeps out a deleted key that stays at the follower, because its tombstone was dropped before the scan reached it.
+    /// Shows Q2.
+    #[tokio::test]
+    async fn newer_entries_are_given_up_if_a_tombstone_among_them_is_dropped_meanwhile() {
+        let store = Store::new();
+        for (key, version) in [("a", 1), ("b", 2), ("c", 3)] {
+            let change = Change::from((key != "c").then(|| Value::from_json_text("1")));
+            store.apply(&Entry { key: key.into(), version, change });
+        }
+        assert_eq!(newer_page(&store, 2, None, 1).await.unwrap()[0].version, 3);
+        let mut page = std::pin::pin!(newer_page(&store, 2, None, 1));
+        assert!((&mut page).now_or_never().is_none());
+        store.drop_tombstones(3);
+        assert!(page.await.is_err());
+    }
 }

@@ -17,6 +17,8 @@ fn promise(shared: &Shared, n: usize) -> PromiseReply {
         incarnation: incarnation(n),
         promised: shared.core.lock().epoch,
         complete: None,
+        highest_version: None,
+        withholds: false,
     }
 }
 

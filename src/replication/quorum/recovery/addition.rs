@@ -7,7 +7,7 @@
 //! - What it holds above was read, so it is in the result, or something newer is.
 //! - A delete that it lacks is in the result too, unless its tombstone was dropped. So nobody may have dropped one above that version.
 //!
-//! A follower that was not read may hold writes that the result lacks. It gets a whole snapshot, and so does one that has restarted since.
+//! A follower that was not read may hold writes that the result lacks. Its link decides what it gets, as for one that has restarted since.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -159,6 +159,7 @@ mod tests {
                 (
                     follower.url.clone(),
                     PromiseResponse {
+                        withholds: false,
                         directory: None,
                         incarnation: follower.incarnation,
                         complete: Some(complete),
@@ -220,6 +221,7 @@ mod tests {
         };
         for (forgotten, is_there) in [(None, false), (Some(2), false), (Some(1), true)] {
             let answer = PromiseResponse {
+                withholds: false,
                 directory: None,
                 incarnation: held.incarnation,
                 complete: Some(complete(forgotten)),

@@ -44,12 +44,19 @@ pub(crate) struct PromiseResponse {
     pub directory: Option<Incarnation>,
     /// The state that it holds; `None` if it is blank.
     pub complete: Option<CompleteState>,
+    /// It is blank although it has a store, so its name does not show that it never counted.
+    pub withholds: bool,
 }
 
 impl PromiseResponse {
     /// The cluster of its data. Data of 2e27b1b names none, and fits every cluster.
     pub(super) fn cluster(&self) -> Option<Incarnation> {
         self.complete.as_ref()?.memberships.last()?.disk.cluster
+    }
+
+    /// Returns true if it has acknowledged nothing under `membership`.
+    fn never_counted(&self, url: &PeerUrl, membership: &Membership) -> bool {
+        !self.withholds && membership.never_synced.get(url) == Some(&self.identity())
     }
 
     /// The name of the follower's memory: that of its directory, which outlasts a restart, or else of its start.
@@ -178,11 +185,11 @@ pub(crate) fn decide(
         !terms().all(|terms| terms.is_all_synced()) && !has_enough_intact(own, data_epoch, answers)
     });
     let mut has_disk_writes = true;
-    for Membership { followers, write_quorum, never_synced, .. } in &requirements {
+    for membership @ Membership { followers, write_quorum, .. } in &requirements {
         let needed = followers.len() + 1 - write_quorum.min(&followers.len());
         assert!(needed >= 1, "Q10: a list of followers would be satisfied without an answer");
         let is_clear = |url: &PeerUrl, answer: &PromiseResponse| {
-            answer.complete.is_some() || never_synced.get(url) == Some(&answer.identity())
+            answer.complete.is_some() || answer.never_counted(url, membership)
         };
         let have = distinct(followers, answers, is_clear);
         has_disk_writes &= have >= needed;
@@ -258,7 +265,7 @@ fn has_enough_intact(
 ) -> bool {
     let is_intact = |url: &PeerUrl, answer: &PromiseResponse| match &answer.complete {
         Some(state) => !state.is_stale || state.data_epoch < data_epoch,
-        None => own.never_synced.get(url) == Some(&answer.identity()),
+        None => answer.never_counted(url, own),
     };
     distinct(&own.followers, answers, is_intact) + own.write_quorum > own.followers.len()
 }
@@ -350,12 +357,25 @@ mod tests {
         };
         (
             url(n),
-            PromiseResponse { directory: None, incarnation: Incarnation(n as u64), complete: Some(complete) },
+            PromiseResponse {
+                withholds: false,
+                directory: None,
+                incarnation: Incarnation(n as u64),
+                complete: Some(complete),
+            },
         )
     }
 
     fn blank(n: usize) -> (PeerUrl, PromiseResponse) {
-        (url(n), PromiseResponse { directory: None, incarnation: Incarnation(n as u64), complete: None })
+        (
+            url(n),
+            PromiseResponse {
+                withholds: false,
+                directory: None,
+                incarnation: Incarnation(n as u64),
+                complete: None,
+            },
+        )
     }
 
     fn decide_all(new: &Membership, answers: Vec<(PeerUrl, PromiseResponse)>, waited: bool) -> Decision {
@@ -499,6 +519,7 @@ mod tests {
                     (
                         url.clone(),
                         PromiseResponse {
+                            withholds: false,
                             directory: None,
                             incarnation: Incarnation(n + number),
                             complete: None,
@@ -653,6 +674,8 @@ mod tests {
         let m = [Membership { never_synced: [(url(1), Incarnation(71))].into(), ..new.clone() }];
         assert!(!waits(&decide_all(&new, vec![on(70, holder(0, 9, 0, &m)), on(71, blank(1))], true)));
         assert!(waits(&decide_all(&new, vec![on(70, holder(0, 9, 0, &m)), on(72, blank(1))], true)));
+        let outvoted = (url(1), PromiseResponse { withholds: true, ..blank(1).1 });
+        assert!(waits(&decide_all(&new, vec![on(70, holder(0, 9, 0, &m)), on(71, outvoted)], true)));
         assert!(waits(&decide_all(
             &new,
             vec![on(70, holder(0, 9, 0, &m)), on(70, holder(1, 9, 0, &m))],

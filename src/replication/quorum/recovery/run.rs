@@ -188,7 +188,7 @@ impl<'a> Recovery<'a> {
             // It has promised an epoch that this leader has outbid since.
             _ if epoch != self.epoch => Ok(vec![(url, false)]),
             Ok(reply) => {
-                let PromiseReply { incarnation, directory, .. } = reply;
+                let PromiseReply { incarnation, directory, withholds, .. } = reply;
                 tracing::debug!(follower = %url, state = ?reply.complete, "promised");
                 self.record(&url, |progress| {
                     progress.promised(incarnation, reply.node_id);
@@ -196,8 +196,10 @@ impl<'a> Recovery<'a> {
                     progress.record_contact(Instant::now());
                 });
                 self.ages.insert(url.clone(), Ages::of(&reply.ages, Instant::now()));
-                self.answers
-                    .insert(url, PromiseResponse { incarnation, directory, complete: reply.complete });
+                self.answers.insert(
+                    url,
+                    PromiseResponse { incarnation, directory, complete: reply.complete, withholds },
+                );
                 Ok(Vec::new())
             }
             Err(CallError::Refused(refusal)) => match refusal.promised {

@@ -28,6 +28,7 @@ use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 
 use super::verify::check_snapshot;
 use crate::replication::backup::{Restore, version_after_loss};
+use crate::replication::hash_check::outvoted_at;
 use crate::replication::raft::machine::Machine;
 use crate::replication::raft::snapshot;
 use crate::replication::raft::snapshot::SnapshotStore;
@@ -331,6 +332,13 @@ async fn recover_opened(
     }
     let failed = |error: String| RecoverError::Failed { folder: folder.to_owned(), error };
     let unreadable = |error: String| RecoverError::Unreadable { folder: folder.to_owned(), error };
+    let outvoted = outvoted_at(folder).map_err(|error| unreadable(text(error)))?;
+    if let Some(version) = outvoted.filter(|_| accept_loss.is_some()) {
+        return Err(refused(format!(
+            "the data of this member differed from the majority's at version {version}: recover another one, or delete the file \
+             `outvoted` in its directory to continue with wrong data"
+        )));
+    }
     // Without its snapshot, a purged log yields only the last writes. The snapshot of a recovery that did not end covers
     // everything already, and names the new cluster.
     if identity.unfinished.is_none() {

@@ -7,11 +7,15 @@ use std::path::Path;
 use super::{Disk, snapshot};
 use crate::config::Synchronous;
 use crate::mode::Mode;
+use crate::replication::hash_check::outvoted_at;
 use crate::replication::storage::{self, Contents};
 pub use crate::replication::storage::{Database, OpenError, Opened};
 
 /// What a member keeps in its directory.
-const CONTENTS: Contents = Contents { mode: Mode::Raft, check_formats: snapshot::check_format };
+const CONTENTS: Contents = Contents {
+    mode: Mode::Raft,
+    check_formats: |folder| outvoted_at(folder).and_then(|_| snapshot::check_format(folder)),
+};
 
 /// Returns true if this folder contains a node's data.
 pub fn exists(folder: &Path) -> bool {

@@ -12,12 +12,16 @@ use super::journal::{Journal, Position};
 use super::{DiskSettings, FORMAT, FollowerDisk, checkpoint};
 use crate::config::{Limits, Synchronous};
 use crate::mode::Mode;
+use crate::replication::hash_check::outvoted_at;
 use crate::replication::storage::{self, Contents, OpenError, Opened};
 use crate::store::NewerFormat;
 use crate::wire::Incarnation;
 
 /// What a follower keeps in its directory.
-const CONTENTS: Contents = Contents { mode: Mode::Quorum, check_formats: checkpoint::check_format };
+const CONTENTS: Contents = Contents {
+    mode: Mode::Quorum,
+    check_formats: |directory| outvoted_at(directory).and_then(|_| checkpoint::check_format(directory)),
+};
 /// Bytes of the journal that are read at a time.
 const READ_BYTES: usize = 1 << 20;
 /// A disk has stalled after this many times the silence that makes a node count as down: 2 s by default.

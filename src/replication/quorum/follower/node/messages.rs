@@ -6,13 +6,14 @@ use tokio::time::{Instant, timeout_at};
 use super::super::disk::Message;
 use super::super::state::Follower;
 use super::FollowerNode;
+use crate::observe::REPEATED;
 use crate::replication::diagnosis::wrong_mode;
 use crate::replication::hash_check::PeekOrHash;
 use crate::store::Version;
 use crate::tasks::spawn_background_thread;
 use crate::wire::{
-    Header, HeartbeatReply, HeartbeatRequest, PeerPath, PromiseReply, Refusal, RefusalReason, ReplicateReply,
-    ReplicateRequest, SnapshotPart, SnapshotRequest, Success, encode, parse_message,
+    Header, HeartbeatReply, HeartbeatRequest, PeerPath, PromiseReply, PromiseRequest, Refusal, RefusalReason,
+    ReplicateReply, ReplicateRequest, SnapshotPart, SnapshotRequest, Success, encode, parse_message,
 };
 
 impl FollowerNode {
@@ -80,13 +81,7 @@ impl FollowerNode {
                 self.sync_terms().await?;
                 Ok(encode(&HeartbeatReply { synced_through: self.synced_through(header), ..reply }))
             }
-            PeerPath::Promise => {
-                let request = parse_message(body)?;
-                let reply = self.accept((Message::Promise, body), |follower| follower.promise(request))?;
-                let ages = self.expirations.ages().report(Instant::now());
-                self.sync_terms().await?;
-                Ok(encode(&PromiseReply { ages, ..reply }))
-            }
+            PeerPath::Promise => self.promise(body, true).await,
             PeerPath::Snapshot => self.snapshot(body).await,
             PeerPath::Pull => {
                 let request = parse_message(body)?;
@@ -108,8 +103,48 @@ impl FollowerNode {
         }
     }
 
+    /// Promises an epoch. The follower claims to be blank if its store is outvoted, or if it is stale and the leader does not know disks:
+    /// that one would take it for all that the follower has acknowledged.
+    pub(crate) async fn promise(&self, body: &[u8], names_build: bool) -> Result<Bytes, Refusal> {
+        let request: PromiseRequest = parse_message(body)?;
+        let knows_disks = names_build || request.cluster.is_some();
+        let mut reply = self.accept((Message::Promise, body), |follower| follower.promise(request))?;
+        let is_misleading = !knows_disks && reply.complete.as_ref().is_some_and(|state| state.is_stale);
+        if is_misleading {
+            self.core.lock().hidden_from = Some(reply.promised);
+            tracing::warn!(
+                target: REPEATED,
+                "the leader runs 0.1.0, and cannot tell that this follower did not stop cleanly: it counts as blank"
+            );
+        }
+        reply.withholds =
+            reply.complete.take_if(|_| is_misleading || self.hash_check.is_outvoted()).is_some();
+        let ages = self.expirations.ages().report(Instant::now());
+        self.sync_terms().await?;
+        Ok(encode(&PromiseReply { ages, ..reply }))
+    }
+
+    /// Rejects a snapshot that is behind a store which its leader was not told of. After a crash of all followers, that leader takes them
+    /// for a new cluster, and would empty every disk.
+    fn check_hidden(&self, header: Header, through: Version) -> Result<(), Refusal> {
+        let core = self.core.lock();
+        let held = core.follower.applied_through();
+        if core.hidden_from != Some(header.epoch) || through >= held {
+            return Ok(());
+        }
+        let message = format!(
+            "its disk has the writes up to version {held}, and this leader of 0.1.0 only those up to {through}: upgrade the leader to \
+             recover them, or empty this follower's DATA_DIR to give them up"
+        );
+        tracing::error!(target: REPEATED, "a snapshot is rejected: {message}");
+        Err(Refusal::new(RefusalReason::Unavailable, message))
+    }
+
     async fn snapshot(&self, body: &[u8]) -> Result<Bytes, Refusal> {
         let request: SnapshotRequest = parse_message(body)?;
+        if let SnapshotPart::Begin { through, .. } = request.part {
+            self.check_hidden(request.header, through)?;
+        }
         let is_end = matches!(request.part, SnapshotPart::End { .. });
         let is_begin = matches!(request.part, SnapshotPart::Begin { .. });
         if let Some(disk) = &self.disk {
@@ -120,12 +155,25 @@ impl FollowerNode {
             self.accept((message, body), |follower| follower.snapshot(request, Instant::now()))?;
         // Dropping a large store takes long. Meanwhile this node must answer heartbeats.
         if let Some(replaced) = replaced {
+            self.core.lock().is_replaced = true;
             let _ = spawn_background_thread("old store", move || drop(replaced));
         }
-        if let Some(disk) = self.disk.as_ref().filter(|_| is_end) {
-            disk.sync_all().await?;
+        if is_end {
+            self.sync_snapshot().await?;
         }
         Ok(encode(&reply))
+    }
+
+    /// Waits until an installed snapshot is on disk. Only then does the verdict on the store before it go: a start could still load that.
+    async fn sync_snapshot(&self) -> Result<(), Refusal> {
+        if let Some(disk) = &self.disk {
+            disk.sync_all().await?;
+        }
+        if std::mem::take(&mut self.core.lock().is_replaced) {
+            self.hash_check.clear();
+        }
+        let saved = self.hash_check.save().await;
+        saved.map_err(|error| Refusal::new(RefusalReason::Unavailable, error.to_string()))
     }
 
     async fn sync_terms(&self) -> Result<(), Refusal> {

@@ -68,6 +68,9 @@ impl FollowerNode {
     pub(crate) async fn close(&self) {
         let Some(disk) = self.disk.as_ref().filter(|_| !self.env.tasks.is_stopping()) else { return };
         disk.record_stop(&self.core.lock().follower);
+        if let Err(error) = self.hash_check.save().await {
+            tracing::error!("{error}: empty DATA_DIR before this node is started again");
+        }
         match disk.sync_all().await {
             Ok(()) => disk.close(),
             Err(refusal) => tracing::error!("the stop is not clean: {}", refusal.message),

@@ -120,8 +120,12 @@ impl Follower {
                     {
                         own.clone_from(known);
                     }
+                    let mut forgotten_at_start = forgotten_through;
                     let store = match self.complete.as_ref().filter(|_| stage.is_addition) {
                         Some(complete) => {
+                            // It may have dropped tombstones that the leader still has, and these are not added.
+                            let both = forgotten_through.zip(complete.forgotten_at_start);
+                            forgotten_at_start = both.map(|(leaders, own)| leaders.max(own));
                             let _whole = complete.store.begin_group();
                             stage.store.snapshot_page(None, usize::MAX).iter().for_each(|entry| {
                                 complete.store.apply(entry);
@@ -135,7 +139,7 @@ impl Follower {
                         memberships,
                         held: stage.held,
                         store,
-                        forgotten_at_start: forgotten_through,
+                        forgotten_at_start,
                         is_former: stage.is_former,
                         is_loaded: false,
                         is_stale: false,

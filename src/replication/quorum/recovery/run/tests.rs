@@ -38,7 +38,17 @@ fn adoption(requirements: Vec<Membership>, loss_accepted: bool) -> Adoption {
 fn recovery(shared: &Arc<Shared>) -> Recovery<'_> {
     let mut recovery = Recovery::new(shared);
     recovery.answers = (0..6)
-        .map(|n| (url(n), PromiseResponse { directory: None, incarnation: incarnation(n), complete: None }))
+        .map(|n| {
+            (
+                url(n),
+                PromiseResponse {
+                    withholds: false,
+                    directory: None,
+                    incarnation: incarnation(n),
+                    complete: None,
+                },
+            )
+        })
         .collect();
     recovery
 }
@@ -116,6 +126,8 @@ async fn a_recovering_leader_reports_its_followers() {
         incarnation: incarnation(n),
         promised: epoch,
         complete: None,
+        highest_version: None,
+        withholds: false,
     };
     let refused = |reason, promised| {
         let message = "no".to_owned();
@@ -152,9 +164,10 @@ async fn the_same_node_under_another_address_gets_one_link() {
     let shared = recovering(2, 1, 10);
     let mut recovery = recovery(&shared);
     // Follower 5 of the old list is what the new one calls 1.
-    recovery
-        .answers
-        .insert(url(5), PromiseResponse { directory: None, incarnation: incarnation(1), complete: None });
+    recovery.answers.insert(
+        url(5),
+        PromiseResponse { withholds: false, directory: None, incarnation: incarnation(1), complete: None },
+    );
     recovery.begin(Some(&adoption(vec![membership([0, 5], 2)], false)));
     assert_eq!(shared.links().len(), 2);
     assert_eq!(shared.core.lock().requirements[0].links, [0, 1]);

@@ -165,6 +165,18 @@ fn only_a_whole_snapshot_is_ever_installed() {
     );
 }
 
+/// Keeps out a later leader that takes this follower's tombstones for complete, and never tells another one of a delete.
+#[test]
+fn an_addition_does_not_undo_what_the_follower_has_forgotten() {
+    let mut follower = complete(1, 5, &[entry(1, 4, false)]);
+    follower.complete.as_mut().unwrap().forgotten_at_start = Some(3);
+    let onto = Some(HeldState { data_epoch: epoch(1), applied_through: 5 });
+    let begin = SnapshotPart::Begin { through: 9, memberships: vec![membership(2)], onto, is_former: false };
+    part(&mut follower, header(1), 2, begin).unwrap();
+    part(&mut follower, header(1), 2, end(&[])).unwrap();
+    assert_eq!(promise(&mut follower, 2).unwrap().complete.unwrap().forgotten_through, Some(3));
+}
+
 #[test]
 fn an_inconsistent_snapshot_keeps_the_old_store() {
     let pages = [vec![entry(1, 12, true)], vec![entry(4, 15, true)]];
