@@ -311,7 +311,10 @@ impl ClusterStatus {
 
     /// What to do about the nodes that are down or behind.
     fn repair_advice(&self, evidence: &Evidence) -> Option<String> {
-        let down: Vec<&str> = self.down().map(NodeStatus::name).collect();
+        // Starting or reconnecting a node that responds would not help.
+        let (failing, silent): (Vec<_>, Vec<_>) =
+            self.down().partition(|node| node.missed_heartbeats == Some(0) && node.problem.is_some());
+        let down: Vec<&str> = silent.into_iter().map(NodeStatus::name).collect();
         let behind: Vec<&str> = self.behind().map(NodeStatus::name).collect();
         let steps: Vec<String> = [
             evidence.has_faults.then(|| REMOVE_FAULTS.to_owned()),
@@ -320,6 +323,7 @@ impl ClusterStatus {
         ]
         .into_iter()
         .flatten()
+        .chain(failing.iter().filter_map(|node| Some(format!("{} {}.", node.name(), node.problem.as_ref()?))))
         .collect();
         (!steps.is_empty()).then(|| steps.join(" "))
     }

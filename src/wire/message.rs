@@ -223,6 +223,9 @@ pub(crate) struct HeartbeatReply {
     /// Every version up to this one is on the follower's disk, in a complete state of this epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub synced_through: Option<Version>,
+    /// Why its disk makes it reject entries. The heartbeat itself succeeds, because reads and backups need its confirmation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stalled: Option<String>,
 }
 
 /// `POST /snapshot`: one part of a snapshot, to be staged beside the store in use.

@@ -94,6 +94,8 @@ pub(crate) struct Progress {
     reachable: bool,
     /// Entries are not accepted.
     failing: Option<Failing>,
+    /// Why it would reject entries, as its last heartbeat says.
+    stalled: Option<String>,
     session: u64,
     confirmed: u64,
     snapshots: u64,
@@ -129,6 +131,7 @@ impl Progress {
             missed_max,
             reachable: false,
             failing: None,
+            stalled: None,
             session: 0,
             confirmed: 0,
             snapshots: 0,
@@ -215,7 +218,9 @@ impl Progress {
 
     /// Returns true if it answers, and accepts entries.
     pub(crate) fn is_up(&self) -> bool {
-        self.reachable && !self.failing.as_ref().is_some_and(|failing| failing.is_down)
+        self.reachable
+            && self.stalled.is_none()
+            && !self.failing.as_ref().is_some_and(|failing| failing.is_down)
     }
 
     /// Returns true if it answers heartbeats: it may accept what is sent to it.
@@ -257,7 +262,7 @@ impl Progress {
     pub(crate) fn problem(&self) -> Option<&str> {
         let failing = self.failing.as_ref().filter(|failing| failing.is_down);
         let text = failing.map(|failing| failing.problem.as_str()).or(self.problem.as_deref());
-        text.or(self.snapshot_problem.as_deref())
+        text.or(self.stalled.as_deref()).or(self.snapshot_problem.as_deref())
     }
 
     /// The time of its last answer.
@@ -306,6 +311,11 @@ impl Progress {
         was_up && failing.is_down
     }
 
+    /// Records why it would reject entries, or that it would not. Returns whether one has turned into the other.
+    pub(crate) fn set_stalled(&mut self, problem: Option<String>) -> bool {
+        std::mem::replace(&mut self.stalled, problem).is_some() != self.stalled.is_some()
+    }
+
     /// Records that it has acknowledged entries.
     pub(crate) fn entries_accepted(&mut self) {
         self.failing = None;
@@ -345,6 +355,7 @@ impl Progress {
         self.confirmed = 0;
         self.brought = None;
         self.failing = None;
+        self.stalled = None;
         self.snapshot_problem = None;
         self.session += 1;
     }

@@ -415,6 +415,7 @@ impl Follower {
             node_id: self.node_id.clone(),
             applied_through: self.applied_through(),
             synced_through: None,
+            stalled: None,
         })
     }
 }

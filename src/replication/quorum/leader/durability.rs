@@ -162,6 +162,19 @@ impl Shared {
         }
     }
 
+    /// Records whether `link`'s follower reports a stalled disk. Without further writes nothing else would show it.
+    pub(crate) fn stalled(&self, link: usize, incarnation: Incarnation, cause: Option<String>) {
+        let progress = &mut self.core.lock().progress[link];
+        let problem = cause.map(|cause| format!("rejects entries: {cause}"));
+        if progress.incarnation() == Some(incarnation) && progress.set_stalled(problem.clone()) {
+            let follower = &self.links()[link].url;
+            match problem {
+                Some(problem) => tracing::warn!(%follower, problem, "down"),
+                None => tracing::info!(%follower, "its disk syncs again"),
+            }
+        }
+    }
+
     fn synced_versions(&self, core: &Core) -> Vec<Version> {
         self.members(core)
             .iter()

@@ -140,6 +140,7 @@ impl Link {
             Ok(reply) => {
                 self.shared.core.lock().progress[self.index].note_round_trip(sent_at.elapsed());
                 self.shared.synced(self.index, to, reply.synced_through);
+                self.shared.stalled(self.index, to, reply.stalled);
                 self.alive(to, round);
                 Ok(())
             }

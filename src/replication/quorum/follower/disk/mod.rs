@@ -252,10 +252,14 @@ impl FollowerDisk {
         }
     }
 
+    /// Why entries are rejected, if they are.
+    pub(super) fn stalled(&self) -> Option<String> {
+        self.journal.check_progress().err().map(|refusal| refusal.message)
+    }
+
     /// What is wrong with the disk, in a sentence.
     pub(super) fn problem(&self) -> Option<String> {
-        let stalled = self.journal.check_progress().err().map(|refusal| refusal.message);
-        stalled.or_else(|| self.state.lock().problem.clone())
+        self.stalled().or_else(|| self.state.lock().problem.clone())
     }
 
     pub(super) fn timing(&self) -> Timing {

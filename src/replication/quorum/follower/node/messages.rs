@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
-use super::super::disk::Message;
+use super::super::disk::{FollowerDisk, Message};
 use super::super::state::Follower;
 use super::FollowerNode;
 use crate::observe::REPEATED;
@@ -79,7 +79,8 @@ impl FollowerNode {
                     self.accept((Message::Heartbeat, body), |follower| follower.heartbeat(request))?;
                 self.core.lock().stable = stable;
                 self.sync_terms().await?;
-                Ok(encode(&HeartbeatReply { synced_through: self.synced_through(header), ..reply }))
+                let stalled = self.disk.as_ref().and_then(FollowerDisk::stalled);
+                Ok(encode(&HeartbeatReply { synced_through: self.synced_through(header), stalled, ..reply }))
             }
             PeerPath::Promise => self.promise(body, true).await,
             PeerPath::Snapshot => self.snapshot(body).await,
