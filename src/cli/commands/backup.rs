@@ -17,7 +17,7 @@ use crate::cli::CliError;
 use crate::cli::output::{print, remark};
 use crate::cli::target::{BaseUrl, Effect, Target, check_origin, not_answered, refused};
 use crate::store::backup::{Summary, verify};
-use crate::wire::{Credentials, Download, Downloaded};
+use crate::wire::{Credentials, Download, Downloaded, HttpResponse};
 
 /// The time for which a node may be silent, unless --timeout says otherwise.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -164,6 +164,15 @@ async fn begin(
                 not_ready @ Downloaded::Refused(_) => not_ready,
             }
         }
+        Downloaded::Refused(answer) if allow_stale && has_gaps(&answer) => match get("/backup?gaps=true").await? {
+            begun @ Downloaded::Begun(_) => {
+                let cause = refused(&answer, Effect::Read);
+                remark(&format!("the backup may have gaps, so save the other followers too: {}", cause.message()));
+                begun
+            }
+            // Older releases do not know `gaps`.
+            Downloaded::Refused(_) => Downloaded::Refused(answer),
+        },
         started => started,
     };
     match started {
@@ -175,6 +184,10 @@ async fn begin(
         }
         Downloaded::Refused(answer) => Err(refused(&answer, Effect::Read)),
     }
+}
+
+fn has_gaps(answer: &HttpResponse) -> bool {
+    serde_json::from_slice::<serde_json::Value>(&answer.body).is_ok_and(|body| body["reason"] == "not_caught_up")
 }
 
 /// Downloads a backup into a temporary file, and checks it.

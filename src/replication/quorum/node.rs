@@ -324,6 +324,18 @@ impl Quorum {
         Ok(Viewed { view, mode: Mode::Quorum, cluster_id: None, epoch: Some(epoch.to_string()) })
     }
 
+    /// See [`FollowerNode::salvage`].
+    pub(crate) fn salvage(
+        &self,
+        allows_gaps: bool,
+        preserved_bytes_max: usize,
+    ) -> Result<Option<Viewed>, Unavailable> {
+        match &*self.0 {
+            Side::Leader(_) => Ok(None),
+            Side::Follower(node) => node.salvage(allows_gaps, preserved_bytes_max),
+        }
+    }
+
     /// Where the data comes from, at a leader that serves.
     pub(crate) fn lineage(&self) -> Option<Lineage> {
         match &*self.0 {

@@ -19,6 +19,7 @@ use crate::http::codec::body;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::query::Query;
 use crate::http::openapi::errors::TokenErrors;
+use crate::replication::Replication;
 use crate::replication::backup::Backup;
 use crate::replication::backup::freshness::confirm_fresh;
 use crate::tasks::spawn_background_thread;
@@ -26,7 +27,9 @@ use crate::tasks::spawn_background_thread;
 /// One state of this node's store, as a file: see docs/operations.md, "Back up".
 #[utoipa::path(get, path = "/backup", tag = "cluster", security((), ("cluster_token" = [])),
     params(("fresh" = Option<bool>, Query, description =
-        "`true`: it has every write that was acknowledged before the request, or is rejected. Otherwise it is this node's own copy, which may be stale")),
+        "`true`: it has every write that was acknowledged before the request, or is rejected. Otherwise it is this node's own copy, which may be stale"),
+        ("gaps" = Option<bool>, Query, description =
+        "`true`: a follower without a leader returns its copy even if writes below its version are missing. Not with `fresh`")),
     responses(
         (status = 200, description = "Lines of JSON: a head, a line for each key, a tail with count and SHA-256. Without its tail it is not whole",
             content_type = "application/x-ndjson", body = String),
@@ -40,12 +43,24 @@ pub(crate) async fn backup(State(api): State<Arc<Api>>, request: Request) -> Res
 async fn begin(api: &Api, request: Request) -> Result<Response, ApiError> {
     let (head, body) = request.into_parts();
     body::discard(&head.headers, body, api.limits.header_timeout).await;
-    let is_fresh = Query::parse(head.uri.query(), &["fresh"])?.flag("fresh")?;
+    let query = Query::parse(head.uri.query(), &["fresh", "gaps"])?;
+    let (is_fresh, allows_gaps) = (query.flag("fresh")?, query.flag("gaps")?);
+    if is_fresh && allows_gaps {
+        return Err("a backup with gaps is never fresh: leave out fresh or gaps".to_owned().into());
+    }
     let backup = api.backups.enter()?;
     if is_fresh {
         confirm_fresh(&api.replication, api.limits.read_timeout).await?;
     }
-    let viewed = api.replication.view("", api.backups.limits().preserved_bytes_max()).await?;
+    let preserved_bytes_max = api.backups.limits().preserved_bytes_max();
+    let salvaged = match &api.replication {
+        Replication::Quorum(quorum) if !is_fresh => quorum.salvage(allows_gaps, preserved_bytes_max)?,
+        _ => None,
+    };
+    let viewed = match salvaged {
+        Some(viewed) => viewed,
+        None => api.replication.view("", preserved_bytes_max).await?,
+    };
     let backup = backup.begin(viewed, &api.node_id);
     let name = format!("attachment; filename=\"quorate-{}.backup\"", backup.version());
     let (chunks, sent) = mpsc::channel(1);

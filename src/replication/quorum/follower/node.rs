@@ -5,6 +5,7 @@
 
 mod contact;
 mod messages;
+mod salvage;
 mod upkeep;
 
 use std::sync::Arc;

@@ -155,7 +155,17 @@ impl Follower {
         prefix: &str,
         preserved_bytes_max: usize,
     ) -> Option<(Arc<PointInTimeView>, Epoch)> {
-        let complete = self.served()?;
+        self.served()?;
+        self.open_any_view(prefix, preserved_bytes_max)
+    }
+
+    /// The same, also of a store that waits for a leader.
+    pub(crate) fn open_any_view(
+        &self,
+        prefix: &str,
+        preserved_bytes_max: usize,
+    ) -> Option<(Arc<PointInTimeView>, Epoch)> {
+        let complete = self.complete.as_ref()?;
         let at = complete.highest_version();
         Some((complete.store.open_view(prefix, at, preserved_bytes_max), complete.epoch))
     }
