@@ -1,6 +1,6 @@
 //! `quorate promote`: becomes a leader in place of one that is gone. A leader has no data, so its settings are all that it needs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::cli::process::child::own_program;
 use crate::cli::target::{Effect, QueryParams, Target, check_details, is_success, not_understood, refused};
 use crate::cli::{CliError, print};
 use crate::config::env_value;
-use crate::wire::{HttpClient, PeerUrl};
+use crate::wire::{Epoch, HttpClient, PeerUrl};
 
 /// The time that the old leader and the other followers have to respond.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -26,8 +26,8 @@ const OF_FOLLOWER: [&str; 6] = ["NODE_ID", "SERVER_ID", "PORT", "ADVERTISE", "AD
 /// Arguments of `promote`.
 #[derive(Args)]
 #[command(long_about = "Quorum mode: run a replacement for a leader whose machine is gone.\n\n\
-    --url names a follower, which knows FOLLOWERS, WRITE_QUORUM, MAX_TAIL and DURABILITY. This process then becomes `quorate serve` with \
-    these settings, unless the environment has others, and recovers the data from the followers. It refuses while the old leader \
+    --url names a follower, which leads to the others. This process then becomes `quorate serve` with the newest FOLLOWERS, \
+    WRITE_QUORUM, MAX_TAIL and DURABILITY that any of them knows, unless the environment has others, and recovers the data from the followers. It refuses while the old leader \
     responds, or a follower still hears from it.")]
 pub(crate) struct PromoteArgs {
     /// The new leader's port [default: PORT, or 5000]
@@ -48,6 +48,8 @@ pub(crate) struct PromoteArgs {
 struct Health {
     mode: String,
     role: String,
+    epoch: Option<Epoch>,
+    data_epoch: Option<Epoch>,
     leader: Option<String>,
     leader_client_url: Option<String>,
     last_contact_ms: Option<u64>,
@@ -64,9 +66,21 @@ struct Protection {
 #[derive(Deserialize)]
 struct LeaderSettings {
     followers: Vec<String>,
+    #[serde(default)]
+    client_urls: Vec<String>,
     write_quorum: usize,
     max_tail: u64,
     durability: String,
+    epoch: Option<Epoch>,
+    #[serde(default)]
+    revision: u64,
+    cluster: Option<String>,
+}
+
+/// The responses of the follower of `--url`, and of the nodes that it leads to, with their URLs.
+struct Survey {
+    first: Health,
+    others: Vec<(String, Health)>,
 }
 
 pub(crate) async fn promote(mut args: PromoteArgs) -> Result<(), CliError> {
@@ -78,18 +92,21 @@ pub(crate) async fn promote(mut args: PromoteArgs) -> Result<(), CliError> {
     check_details(&response)?;
     let health: Health = serde_json::from_slice(&response.body)
         .map_err(|error| not_understood(&response, &error, Effect::Read))?;
-    let known = match &health.leader_settings {
-        _ if health.mode != "quorum" => {
-            return Err(CliError::Usage("in raft mode the members elect a new leader themselves".into()));
-        }
-        _ if health.role == "leader" => return Err(still_runs("--url is a leader, and it responds")),
-        Some(known) => known,
-        None => {
-            let message = "this follower does not know its cluster: it is blank, or runs an older release; ask another one";
-            return Err(CliError::Failed(message.into()));
-        }
+    if health.mode != "quorum" {
+        return Err(CliError::Usage("in raft mode the members elect a new leader themselves".into()));
+    }
+    if health.role == "leader" {
+        return Err(still_runs("--url is a leader, and it responds"));
+    }
+    let survey = Survey::begin_at(health, &args.target).await?;
+    let Some((_, known)) = survey.newest() else {
+        let message =
+            "this follower does not know its cluster: it is blank, or runs an older release; ask another one";
+        return Err(CliError::Failed(message.into()));
     };
-    check_gone(&args.target, &health, known).await?;
+    survey.check_gone()?;
+    survey.warn_if_too_few(known);
+    let health = &survey.first;
     let mut settings = vec![("ROLE", "leader".to_owned())];
     let inherited = [
         ("FOLLOWERS", known.followers.join(",")),
@@ -124,30 +141,83 @@ pub(crate) async fn promote(mut args: PromoteArgs) -> Result<(), CliError> {
         serve.env_remove(name);
     }
     // Without AUTH_FILE, the only token there is, is the cluster's.
-    let token =
-        args.target.identity.token.filter(|_| !health.security.is_some_and(|security| security.tokens));
+    let token = args
+        .target
+        .identity
+        .token
+        .filter(|_| !health.security.as_ref().is_some_and(|security| security.tokens));
     let error = serve.arg("serve").envs(settings).envs(token.map(|token| ("CLUSTER_TOKEN", token))).exec();
     Err(CliError::Failed(format!("cannot start the leader: {error}")))
 }
 
-/// Fails if the old leader responds, or if any follower hears from a leader.
-async fn check_gone(target: &Target, follower: &Health, known: &LeaderSettings) -> Result<(), CliError> {
-    let client = HttpClient::with(PROBE_TIMEOUT, target.credentials()?).map_err(CliError::Failed)?;
-    let ask = async |url: &String| {
-        let response = client.get(&format!("{url}/health"), &[]).await.ok()?;
-        Some((url.clone(), serde_json::from_slice::<Health>(&response.body).ok()?))
-    };
-    let urls = follower.leader.iter().chain(&follower.leader_client_url).chain(&known.followers);
-    let others: Vec<(String, Health)> = join_all(urls.map(ask)).await.into_iter().flatten().collect();
-    if let Some((url, _)) =
-        others.iter().find(|(_, health)| health.mode == "quorum" && health.role == "leader")
-    {
-        return Err(still_runs(&format!("the leader at {} responds", printable(url))));
+impl Survey {
+    /// Asks all nodes that the newest settings name, until they name no others: a follower that was down knows an old list.
+    async fn begin_at(first: Health, target: &Target) -> Result<Survey, CliError> {
+        let client = HttpClient::with(PROBE_TIMEOUT, target.credentials()?).map_err(CliError::Failed)?;
+        let ask = async |url: String| {
+            let response = client.get(&format!("{url}/health"), &[]).await.ok()?;
+            Some((url, serde_json::from_slice::<Health>(&response.body).ok()?))
+        };
+        let (mut survey, mut asked) = (Survey { first, others: Vec::new() }, BTreeSet::new());
+        while let Some((follower, known)) = survey.newest() {
+            let leader = follower.leader.iter().chain(&follower.leader_client_url);
+            let named = leader.chain(&known.followers).chain(&known.client_urls).cloned();
+            let named = named.chain(target.urls.iter().map(ToString::to_string));
+            let urls: Vec<String> = named.filter(|url| asked.insert(url.clone())).collect();
+            if urls.is_empty() {
+                break;
+            }
+            survey.others.extend(join_all(urls.into_iter().map(&ask)).await.into_iter().flatten());
+        }
+        Ok(survey)
     }
-    let mut followers = others.iter().map(|(_, health)| health).chain([follower]);
-    match followers.find_map(|health| health.last_contact_ms.filter(|ms| *ms < SILENCE_MIN_MS)) {
-        Some(ms) => Err(still_runs(&format!("a follower has heard from its leader {ms} ms ago"))),
-        None => Ok(()),
+
+    fn all(&self) -> impl Iterator<Item = (&str, &Health)> {
+        self.others.iter().map(|(url, health)| (url.as_str(), health)).chain([("", &self.first)])
+    }
+
+    /// The followers that know settings of the first one's cluster. An old address may lead to another cluster by now.
+    fn informed(&self) -> impl Iterator<Item = (&str, &Health, &LeaderSettings)> {
+        let own = self.first.leader_settings.as_ref().and_then(|known| known.cluster.as_ref());
+        self.all().filter_map(|(url, health)| Some((url, health, health.leader_settings.as_ref()?))).filter(
+            move |(.., known)| own.zip(known.cluster.as_ref()).is_none_or(|(own, other)| own == other),
+        )
+    }
+
+    fn newest(&self) -> Option<(&Health, &LeaderSettings)> {
+        // 0.2.0 does not name the epoch of its settings, and has no `data_epoch` after a restart.
+        self.informed().map(|(_, health, known)| (health, known)).max_by_key(|(health, known)| {
+            (known.epoch.or(health.data_epoch).or(health.epoch), known.revision)
+        })
+    }
+
+    /// Fails if the old leader responds, or if any follower hears from a leader.
+    fn check_gone(&self) -> Result<(), CliError> {
+        if let Some((url, _)) =
+            self.others.iter().find(|(_, health)| health.mode == "quorum" && health.role == "leader")
+        {
+            return Err(still_runs(&format!("the leader at {} responds", printable(url))));
+        }
+        match self.all().find_map(|(_, health)| health.last_contact_ms.filter(|ms| *ms < SILENCE_MIN_MS)) {
+            Some(ms) => Err(still_runs(&format!("a follower has heard from its leader {ms} ms ago"))),
+            None => Ok(()),
+        }
+    }
+
+    /// A later leader has served only after W of these followers had its settings, so one of any F − W + 1 knows them.
+    fn warn_if_too_few(&self, known: &LeaderSettings) {
+        let responds = |url: &String| self.informed().any(|(other, ..)| other == url);
+        let followers = known.followers.iter().enumerate();
+        let count = followers
+            .filter(|(nth, url)| responds(url) || known.client_urls.get(*nth).is_some_and(responds))
+            .count();
+        if count + known.write_quorum <= known.followers.len() {
+            remark(&format!(
+                "only {count} of {} followers have responded with settings, and the others may know newer ones: check them, or start \
+                 those followers first",
+                known.followers.len()
+            ));
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::mode::Durability;
 use crate::store::Version;
-use crate::wire::Membership;
+use crate::wire::{Epoch, Membership};
 
 /// The versions among which `memory` writes may be missing, because followers lost their memory together with the last leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,8 +34,8 @@ pub(crate) enum DurabilityStatus {
     Follower {
         /// Every version up to this one is on its disk; `None` without one.
         synced_version: Option<Version>,
-        /// The settings of its last leader.
-        terms: Option<Membership>,
+        /// The epoch and the settings of its last leader.
+        terms: Option<(Epoch, Membership)>,
     },
 }
 

@@ -6,7 +6,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::replication::quorum::{LeaderDurability, PossibleLoss};
-use crate::wire::Membership;
+use crate::wire::{Epoch, Membership};
 
 /// Writes that a median needs, and that a 95th percentile needs.
 const MEDIAN_WRITES_MIN: usize = 5;
@@ -61,6 +61,15 @@ pub(super) struct LeaderSettingsResponse {
     max_tail: u64,
     /// `memory` or `disk`
     durability: &'static str,
+    /// That leader's epoch.
+    #[schema(required = false)]
+    epoch: String,
+    /// Counts the changes of the settings within the epoch.
+    #[schema(required = false)]
+    revision: u64,
+    /// Names the cluster, unless its leader ran 0.1.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster: Option<String>,
 }
 
 impl LeaderSettingsResponse {
@@ -69,14 +78,17 @@ impl LeaderSettingsResponse {
     }
 }
 
-impl From<Membership> for LeaderSettingsResponse {
-    fn from(terms: Membership) -> LeaderSettingsResponse {
+impl From<(Epoch, Membership)> for LeaderSettingsResponse {
+    fn from((epoch, terms): (Epoch, Membership)) -> LeaderSettingsResponse {
         LeaderSettingsResponse {
             followers: terms.followers.iter().map(ToString::to_string).collect(),
             client_urls: Vec::new(),
             write_quorum: terms.largest_quorum(),
             max_tail: terms.max_tail,
             durability: terms.disk.durability.as_str(),
+            epoch: epoch.to_string(),
+            revision: terms.revision,
+            cluster: terms.disk.cluster.map(|cluster| cluster.to_string()),
         }
     }
 }

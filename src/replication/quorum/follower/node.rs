@@ -343,10 +343,7 @@ impl FollowerNode {
     /// What it knows of its own disk, and of its leader's settings.
     pub(crate) fn durability(&self) -> DurabilityStatus {
         let synced_version = self.disk.as_ref().map(|disk| disk.synced().map_or(0, |(_, through)| through));
-        DurabilityStatus::Follower {
-            synced_version,
-            terms: self.core.lock().follower.known_membership().cloned(),
-        }
+        DurabilityStatus::Follower { synced_version, terms: self.core.lock().follower.known_terms() }
     }
 
     pub(crate) fn status(&self) -> ClusterStatus {

@@ -116,8 +116,14 @@ impl Follower {
     }
 
     /// The newest terms that it knows: those of its leader or, while a new one starts, of the last one.
-    pub(crate) fn known_membership(&self) -> Option<&Membership> {
+    fn known_membership(&self) -> Option<&Membership> {
         self.membership.as_ref().or_else(|| self.complete.as_ref()?.memberships.last())
+    }
+
+    /// The same terms, with their epoch.
+    pub(crate) fn known_terms(&self) -> Option<(Epoch, Membership)> {
+        let epoch = if self.membership.is_some() { self.promised } else { self.complete.as_ref()?.epoch };
+        Some((epoch, self.known_membership()?.clone()))
     }
 
     /// The highest epoch promised.
