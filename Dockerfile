@@ -22,8 +22,9 @@ RUN cargo build --release --locked --bin quorate && mkdir /build/empty
 FROM gcr.io/distroless/cc-debian12:nonroot
 LABEL org.opencontainers.image.title=quorate
 COPY --from=build /build/target/release/quorate /usr/local/bin/quorate
-# For a volume with a node's data: a new one takes the owner of the folder that it is mounted over.
+# For volumes with a node's data, and with a backup to restore: a new one takes the owner of the folder that it is mounted over.
 COPY --from=build --chown=65532:65532 /build/empty /data
+COPY --from=build --chown=65532:65532 /build/empty /restore
 # Within a container loopback reaches nobody. On any other address a node wants CLUSTER_TOKEN.
 ENV HOST=0.0.0.0 PORT=5000
 # Which node the client commands ask: `docker compose exec leader quorate status`.

@@ -3,8 +3,8 @@
 #   docker compose --file docker-compose.raft.yml up --build --detach
 #
 # The data is in one volume for each member: `down` and `up` keep it, at other addresses too, and `down --volumes` removes it.
-# All members have the same settings but for their names. They form a cluster once all five see each other; a member whose
-# volume was lost joins it as a new one.
+# n0 forms the cluster once the other four have responded that they belong to none; a member whose volume was lost, n0 too,
+# joins it as a new one.
 
 x-member: &member
   image: ${QUORATE_IMAGE:-quorate}
@@ -33,15 +33,21 @@ x-settings: &settings
   PORT: ${MEMBER_PORT:-5000}
   QUORATE_URL: http://127.0.0.1:${MEMBER_PORT:-5000}
   PEERS: n0:${MEMBER_PORT:-5000},n1:${MEMBER_PORT:-5000},n2:${MEMBER_PORT:-5000},n3:${MEMBER_PORT:-5000},n4:${MEMBER_PORT:-5000}
-  EXPECT_NODES: "5"
   CLUSTER_TOKEN: ${CLUSTER_TOKEN:-local-only}
   ALLOW_FAULTS: ${ALLOW_FAULTS:-0}
 
 services:
   n0:
     <<: *member
-    environment: { <<: *settings, NODE_ID: n0, ADVERTISE: "n0:${MEMBER_PORT:-5000}", ADVERTISE_CLIENT: "127.0.0.1:${N0_PORT:-9000}" }
-    volumes: ["n0:/data"]
+    environment:
+      <<: *settings
+      NODE_ID: n0
+      ADVERTISE: n0:${MEMBER_PORT:-5000}
+      ADVERTISE_CLIENT: "127.0.0.1:${N0_PORT:-9000}"
+      # Not EXPECT_NODES: the member that has the backup must be the one that forms the cluster.
+      BOOTSTRAP: "1"
+      RESTORE_FROM: ${RESTORE_FROM:-}
+    volumes: ["n0:/data", "restore:/restore"]
     ports: ["127.0.0.1:${N0_PORT:-9000}:${MEMBER_PORT:-5000}"]
 
   n1:
@@ -69,6 +75,8 @@ services:
     ports: ["127.0.0.1:${N4_PORT:-9004}:${MEMBER_PORT:-5000}"]
 
 volumes:
+  # For the file of RESTORE_FROM: docs/deployment.md#back-up-and-restore.
+  restore:
   n0:
   n1:
   n2:

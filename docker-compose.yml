@@ -2,8 +2,8 @@
 #
 #   docker compose up --build --detach
 #
-# Each follower keeps its data in a volume: `restart`, and `down` and `up`, keep it, and `down --volumes` removes it. The leader needs
-# none. WRITE_QUORUM, DURABILITY, MIN_DELAY and MAX_DELAY belong to the leader alone, so a change replaces only that container.
+# Each follower keeps its data in a volume: `restart`, and `down` and `up`, keep it, and `down --volumes` removes it. The leader has
+# no data. WRITE_QUORUM, DURABILITY, MIN_DELAY, MAX_DELAY and RESTORE_FROM belong to it alone, so a change replaces only that container.
 
 x-node: &node
   image: ${QUORATE_IMAGE:-quorate}
@@ -49,6 +49,8 @@ services:
       DURABILITY: ${DURABILITY:-memory}
       MIN_DELAY: ${MIN_DELAY:-0.1ms}
       MAX_DELAY: ${MAX_DELAY:-1ms}
+      RESTORE_FROM: ${RESTORE_FROM:-}
+    volumes: ["restore:/restore"]
     ports: ["127.0.0.1:${LEADER_PORT:-8000}:5000"]
 
   follower1:
@@ -82,6 +84,8 @@ services:
     ports: ["127.0.0.1:${FOLLOWER5_PORT:-8005}:5000"]
 
 volumes:
+  # For the file of RESTORE_FROM: docs/deployment.md#back-up-and-restore.
+  restore:
   follower1:
   follower2:
   follower3:

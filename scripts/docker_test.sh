@@ -38,7 +38,7 @@ for ((port = 20000 + $$ % 10000; ${#ports[@]} < 11; port++)); do
 done
 export LEADER_PORT=${ports[0]} FOLLOWER1_PORT=${ports[1]} FOLLOWER2_PORT=${ports[2]} FOLLOWER3_PORT=${ports[3]}
 export FOLLOWER4_PORT=${ports[4]} FOLLOWER5_PORT=${ports[5]} ALLOW_FAULTS=1
-unset WRITE_QUORUM DURABILITY CLUSTER_TOKEN MIN_DELAY MAX_DELAY
+unset WRITE_QUORUM DURABILITY CLUSTER_TOKEN MIN_DELAY MAX_DELAY RESTORE_FROM QUORATE_TOKEN
 
 # shellcheck source=scripts/docker_test/account.sh
 . scripts/docker_test/account.sh
@@ -240,6 +240,33 @@ are_equal() {
   done
 }
 
+# restores NODE OTHER [OPTION…]: the documented backup and restore at NODE bring OTHER back to the state of the backup. OPTION: of compose.
+restores() {
+  local node=$1 other=$2 compose
+  shift 2
+  compose=$(printf '%q ' "$PWD/scripts/lib/compose.sh")
+  # documented N: that block of commands in the section. Only `down` goes without the options.
+  documented() {
+    local lines
+    lines=$(sed -n '/^### Back up and restore$/,/^## /p' docs/deployment.md | awk -v n="$1" '/^```/ { fence++; next } fence == 2 * n - 1')
+    shift
+    lines=${lines// leader / $node }
+    lines=${lines//docker compose down/$compose down}
+    (cd "$work" && bash -e -c "${lines//docker compose/$compose \"\$@\"}" bash "$@") >>"$log" 2>&1
+  }
+  at() { docker exec --env QUORATE_TOKEN "$(container "$1")" quorate "${@:2}" 2>>"$log"; }
+  is_restored() { at "$other" data | cmp --silent - "$work/data.saved"; }
+  at "$node" put saved 1 >/dev/null || fail "no write before the backup"
+  documented 1 "$@" || fail "the documented backup has failed at $node"
+  [ "$(stat --format %a "$work/monday.backup")" = 600 ] || fail "others can read the backup"
+  at "$node" data >"$work/data.saved"
+  at "$node" put not-saved 1 >/dev/null || fail "no write after the backup"
+  documented 2 "$@" || fail "the documented restore has failed at $node"
+  until_true 60 "$other to hold the backup's keys and no others" is_restored
+  rm "$work/monday.backup"
+  ok "the documented backup and restore work at $node $*"
+}
+
 # ---- the images -------------------------------------------------------------------------------------------------------
 
 check_judge
@@ -390,6 +417,9 @@ kept_after "restart"
 run scripts/lib/compose.sh down || fail "the cluster did not go down"
 run scripts/lib/compose.sh up --no-build --detach || fail "the cluster did not come up again"
 kept_after "down and up"
+
+restores leader follower5
+until_true 30 "all followers to be up" is_whole
 
 # ---- the measurement --------------------------------------------------------------------------------------------------
 

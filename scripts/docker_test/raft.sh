@@ -77,7 +77,7 @@ writes_continue() {
 up
 [ "$(in_node n0 status | grep -Ec '^n[0-4] ')" -eq 5 ] || fail "not five members: $(in_node n0 status)"
 for member in "${members[@]}"; do until_true 90 "a write at $member" written_at "$member"; done
-ok "five blank nodes with the same settings have formed one cluster, and each of them takes writes"
+ok "five blank nodes have formed one cluster, and each of them takes writes"
 
 publish n0
 for ((writer = 1; writer <= writers; writer++)); do
@@ -157,3 +157,5 @@ ok "all five come back at other addresses, with their data"
 
 leader=$(leader_at n0)
 serves_the_host "$leader" "$(others "$leader" | sed -n 1p)" 5 --mode raft
+
+restores n0 n4

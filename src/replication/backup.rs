@@ -10,7 +10,7 @@
 
 pub(crate) mod freshness;
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
@@ -24,7 +24,7 @@ use super::outcome::Unavailable;
 use super::status::ClusterStatus;
 use crate::mode::Mode;
 use crate::replication::reason::Reason;
-use crate::store::backup::{self, BackupContents, BackupHead, Stream, StreamError, Summary};
+use crate::store::backup::{self, BackupContents, BackupError, BackupHead, Stream, StreamError, Summary};
 use crate::store::{PointInTimeView, Version};
 use crate::timer::unix_ms;
 
@@ -332,8 +332,15 @@ impl Restore {
     /// Checks the file. Its values must not be larger than what this cluster takes, or they could not be replicated. Blocks.
     pub fn open(path: &Path, max_key_bytes: usize, max_body_bytes: usize) -> Result<Restore, String> {
         let shown = path.display();
-        let summary = backup::verify(path)
-            .map_err(|error| format!("RESTORE_FROM={shown}: {error}; nothing was restored"))?;
+        let summary = backup::verify(path).map_err(|error| {
+            let advice = match &error {
+                BackupError::Io(cause) if matches!(cause.kind(), ErrorKind::PermissionDenied | ErrorKind::NotFound) => {
+                    ". The node's user must be able to read the file; for a container, see docs/deployment.md#back-up-and-restore"
+                }
+                _ => "",
+            };
+            format!("RESTORE_FROM={shown}: {error}; nothing was restored{advice}")
+        })?;
         for (name, limit, longest) in [
             ("MAX_KEY_BYTES", max_key_bytes, summary.longest_key_bytes),
             ("MAX_BODY_BYTES", max_body_bytes, summary.longest_value_bytes),

@@ -4,15 +4,17 @@
 //! name is always a complete backup. It knows `/backup` from the HTTP contract and the format from `store::backup`, as
 //! a node that restores it does.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::MetadataExt;
+mod destination;
+
+use std::fs::File;
+use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use tempfile::NamedTempFile;
 
+use self::destination::{Destination, Output};
 use crate::cli::CliError;
 use crate::cli::output::{print, remark};
 use crate::cli::target::{BaseUrl, Effect, Target, check_origin, not_answered, refused};
@@ -49,29 +51,40 @@ enum BackupCommand {
 struct VerifyArgs {
     /// The file to check; - for standard input
     file: PathBuf,
+    /// Also write it to this file, which appears only if it is whole: brings a backup into a container
+    #[arg(long, value_name = "FILE")]
+    copy_to: Option<PathBuf>,
 }
 
 pub(crate) async fn backup(args: BackupArgs) -> Result<(), CliError> {
     let json = args.target.json;
-    if let Some(BackupCommand::Verify(VerifyArgs { file })) = args.command {
-        let summary = verify(if file == Path::new("-") { Path::new("/dev/stdin") } else { &file })
-            .map_err(|error| failed(&file, &error))?;
-        return print(&describe(&file, &summary, json));
+    if let Some(BackupCommand::Verify(VerifyArgs { file, copy_to })) = args.command {
+        let source = if file == Path::new("-") { Path::new("/dev/stdin") } else { &file };
+        let Some(copy) = copy_to else {
+            let summary = verify(source).map_err(|error| failed(&file, &error))?;
+            return print(&describe(&file, &summary, json));
+        };
+        let mut input = File::open(source).map_err(|error| failed(&file, &error))?;
+        let destination = destination_of(&copy)?;
+        let mut output = destination.begin().map_err(|error| failed(&copy, &error))?;
+        io::copy(&mut input, &mut output).map_err(|error| failed(&copy, &error))?;
+        return deliver(output.finish().map_err(|error| failed(&file, &error))?, &copy, &destination, json);
     }
     let Some(file) = args.file else {
         return Err(CliError::Usage("no file is named: quorate backup FILE".into()));
     };
-    if file.file_name().is_none() {
-        return Err(CliError::Usage(format!("{} names no file", file.display())));
-    }
-    let destination = Destination::of(&file).map_err(|error| failed(&file, &error))?;
+    let destination = destination_of(&file)?;
     let idle_timeout = args.target.timeout.unwrap_or(IDLE_TIMEOUT);
     let credentials = args.target.clone().of_operator().credentials()?;
     // Any node will do: the first one that can.
     let mut outcome = Err(CliError::Usage("no node is named".into()));
     for (nth, url) in args.target.urls.iter().enumerate() {
         outcome = match begin(url, &credentials, idle_timeout, args.allow_stale).await {
-            Ok(download) => save(url, download, &file, &destination).await,
+            Ok(download) => match destination.begin().map_err(|error| failed(&file, &error))? {
+                // What a stream has got cannot be taken back, so no other node is tried.
+                direct @ Output::Direct { .. } => Ok(save(url, download, &file, direct).await?),
+                part @ Output::Part(_) => save(url, download, &file, part).await,
+            },
             Err(error) => Err(error),
         };
         match (&outcome, args.target.urls.get(nth + 1)) {
@@ -79,67 +92,34 @@ pub(crate) async fn backup(args: BackupArgs) -> Result<(), CliError> {
             _ => break,
         }
     }
-    let (part, summary) = outcome?;
-    destination.deliver(part).map_err(|error| failed(&file, &error))?;
-    let description = describe(&file, &summary, json);
-    if let Destination::Stdout = destination {
+    deliver(outcome?, &file, &destination, json)
+}
+
+fn destination_of(file: &Path) -> Result<Destination, CliError> {
+    if file.file_name().is_none() {
+        return Err(CliError::Usage(format!("{} names no file", file.display())));
+    }
+    Destination::of(file).map_err(|error| failed(file, &error))
+}
+
+fn deliver(
+    (part, summary): (Option<NamedTempFile>, Summary),
+    file: &Path,
+    destination: &Destination,
+    json: bool,
+) -> Result<(), CliError> {
+    if let Some(part) = part {
+        destination.deliver(part).map_err(|error| failed(file, &error))?;
+    }
+    let description = describe(file, &summary, json);
+    match destination {
+        // A terminal joins both outputs, as that of `docker exec --tty` does, and nothing may follow the backup's tail.
+        Destination::Stdout if io::stdout().is_terminal() => {}
         // The backup is delivered, whether or not anybody reads this.
-        let _ = io::stderr().write_all(description.as_bytes());
-        return Ok(());
+        Destination::Stdout => drop(io::stderr().write_all(description.as_bytes())),
+        _ => print(&description)?,
     }
-    print(&description)
-}
-
-/// Where a checked backup goes.
-enum Destination {
-    /// A regular file, which is replaced atomically.
-    File(PathBuf),
-    /// A pipe or a device.
-    Stream(PathBuf),
-    Stdout,
-}
-
-impl Destination {
-    fn of(path: &Path) -> io::Result<Destination> {
-        let inode = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
-        match fs::metadata(path) {
-            _ if path == Path::new("-") => Ok(Destination::Stdout),
-            Ok(_) if inode(path) == inode(Path::new("/dev/stdout")) => Ok(Destination::Stdout),
-            Ok(found) if found.is_dir() => Err(ErrorKind::IsADirectory.into()),
-            Ok(found) if !found.is_file() => Ok(Destination::Stream(path.to_owned())),
-            // This includes a loop of links.
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            _ => match fs::read_link(path) {
-                Ok(target) => Destination::of(&directory_of(path).join(target)),
-                Err(_) => Ok(Destination::File(path.to_owned())),
-            },
-        }
-    }
-
-    /// A file that only its owner can read, and that is removed when it is dropped.
-    fn create_part(&self) -> io::Result<NamedTempFile> {
-        match self {
-            // A rename works only within one file system.
-            Destination::File(path) => NamedTempFile::with_prefix_in(".quorate.part-", directory_of(path)),
-            _ => NamedTempFile::new(),
-        }
-    }
-
-    fn deliver(&self, part: NamedTempFile) -> io::Result<()> {
-        let mut checked = part.reopen()?;
-        match self {
-            Destination::File(path) => {
-                part.persist(path)?;
-                File::open(directory_of(path))?.sync_all()
-            }
-            Destination::Stream(path) => {
-                io::copy(&mut checked, &mut File::options().write(true).open(path)?).map(drop)
-            }
-            Destination::Stdout => {
-                io::copy(&mut checked, &mut io::stdout()).and_then(|_| io::stdout().flush())
-            }
-        }
-    }
+    Ok(())
 }
 
 /// Asks a node for its backup.
@@ -164,15 +144,20 @@ async fn begin(
                 not_ready @ Downloaded::Refused(_) => not_ready,
             }
         }
-        Downloaded::Refused(answer) if allow_stale && has_gaps(&answer) => match get("/backup?gaps=true").await? {
-            begun @ Downloaded::Begun(_) => {
-                let cause = refused(&answer, Effect::Read);
-                remark(&format!("the backup may have gaps, so save the other followers too: {}", cause.message()));
-                begun
+        Downloaded::Refused(answer) if allow_stale && has_gaps(&answer) => {
+            match get("/backup?gaps=true").await? {
+                begun @ Downloaded::Begun(_) => {
+                    let cause = refused(&answer, Effect::Read);
+                    remark(&format!(
+                        "the backup may have gaps, so save the other followers too: {}",
+                        cause.message()
+                    ));
+                    begun
+                }
+                // Older releases do not know `gaps`.
+                Downloaded::Refused(_) => Downloaded::Refused(answer),
             }
-            // Older releases do not know `gaps`.
-            Downloaded::Refused(_) => Downloaded::Refused(answer),
-        },
+        }
         started => started,
     };
     match started {
@@ -187,38 +172,32 @@ async fn begin(
 }
 
 fn has_gaps(answer: &HttpResponse) -> bool {
-    serde_json::from_slice::<serde_json::Value>(&answer.body).is_ok_and(|body| body["reason"] == "not_caught_up")
+    serde_json::from_slice::<serde_json::Value>(&answer.body)
+        .is_ok_and(|body| body["reason"] == "not_caught_up")
 }
 
-/// Downloads a backup into a temporary file, and checks it.
+/// Downloads a backup, and checks it.
 async fn save(
     url: &BaseUrl,
     mut download: Download,
     file: &Path,
-    destination: &Destination,
-) -> Result<(NamedTempFile, Summary), CliError> {
-    let mut output = destination.create_part().map_err(|error| failed(file, &error))?;
+    mut output: Output,
+) -> Result<(Option<NamedTempFile>, Summary), CliError> {
     loop {
         match download.chunk().await {
             Ok(Some(chunk)) => output.write_all(&chunk).map_err(|error| failed(file, &error))?,
             Ok(None) => break,
             Err(error) => {
+                let state = if let Output::Part(_) = output { "was not written" } else { "is incomplete" };
                 return Err(CliError::Failed(format!(
-                    "{url}: the node broke the backup off ({error}); {} was not written. Its log says why; try again, or \
+                    "{url}: the node broke the backup off ({error}); {} {state}. Its log says why; try again, or \
                      ask another node",
                     file.display()
                 )));
             }
         }
     }
-    output.as_file().sync_all().map_err(|error| failed(file, &error))?;
-    // The file on disk is checked, not the received bytes.
-    let summary = verify(output.path()).map_err(|error| failed(file, &error))?;
-    Ok((output, summary))
-}
-
-fn directory_of(file: &Path) -> &Path {
-    file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    output.finish().map_err(|error| failed(file, &error))
 }
 
 fn failed(file: &Path, error: &dyn std::fmt::Display) -> CliError {

@@ -223,21 +223,25 @@ pub(crate) struct BackupContents {
     pub store: Store,
 }
 
-/// Opens a backup in a file.
-fn open(path: &Path) -> Result<BackupReader<BufReader<File>>, BackupError> {
-    BackupReader::open(BufReader::with_capacity(256 << 10, File::open(path)?))
+fn open<R: Read>(input: R) -> Result<BackupReader<BufReader<R>>, BackupError> {
+    BackupReader::open(BufReader::with_capacity(256 << 10, input))
 }
 
 /// Reads a file to its end and keeps nothing of it but the summary. Blocks.
 pub(crate) fn verify(path: &Path) -> Result<Summary, BackupError> {
-    let mut reader = open(path)?;
+    verify_stream(File::open(path)?)
+}
+
+/// The same for any input.
+pub(crate) fn verify_stream(input: impl Read) -> Result<Summary, BackupError> {
+    let mut reader = open(input)?;
     while reader.next_entry()?.is_some() {}
     reader.summary().ok_or(BackupError::NotABackup)
 }
 
 /// Reads a file into a store of its own, which counts only because all of it was checked. Blocks.
 pub(crate) fn load(path: &Path) -> Result<BackupContents, BackupError> {
-    let (mut reader, store) = (open(path)?, Store::new());
+    let (mut reader, store) = (open(File::open(path)?)?, Store::new());
     while let Some(entry) = reader.next_entry()? {
         store.apply(&entry);
     }

@@ -1,0 +1,120 @@
+//! Where a backup goes, and how it is checked on its way there.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, PipeWriter, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::thread::{self, JoinHandle};
+
+use tempfile::NamedTempFile;
+
+use crate::store::backup::{BackupError, Summary, verify, verify_stream};
+
+/// What the operator has named.
+pub(super) enum Destination {
+    /// A regular file, which is replaced atomically.
+    File(PathBuf),
+    /// A pipe or a device.
+    Stream(PathBuf),
+    Stdout,
+}
+
+/// A backup that is being written.
+pub(super) enum Output {
+    /// A file that only its owner can read, and that is removed when it is dropped.
+    Part(NamedTempFile),
+    /// A stream that gets the backup while it is checked. A container often has no writable `TMPDIR`, and a copy in memory would
+    /// count against the limit of the node that runs there.
+    Direct {
+        stream: Box<dyn Write + Send>,
+        to_check: PipeWriter,
+        check: JoinHandle<Result<Summary, BackupError>>,
+    },
+}
+
+impl Destination {
+    pub(super) fn of(path: &Path) -> io::Result<Destination> {
+        let inode = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
+        match fs::metadata(path) {
+            _ if path == Path::new("-") => Ok(Destination::Stdout),
+            Ok(_) if inode(path) == inode(Path::new("/dev/stdout")) => Ok(Destination::Stdout),
+            Ok(found) if found.is_dir() => Err(ErrorKind::IsADirectory.into()),
+            Ok(found) if !found.is_file() => Ok(Destination::Stream(path.to_owned())),
+            // This includes a loop of links.
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+            _ => match fs::read_link(path) {
+                Ok(target) => Destination::of(&directory_of(path).join(target)),
+                Err(_) => Ok(Destination::File(path.to_owned())),
+            },
+        }
+    }
+
+    pub(super) fn begin(&self) -> io::Result<Output> {
+        if let Destination::File(path) = self {
+            // A rename works only within one file system.
+            return NamedTempFile::with_prefix_in(".quorate.part-", directory_of(path)).map(Output::Part);
+        }
+        NamedTempFile::new().map(Output::Part).or_else(|_| {
+            let (stream, (checked, to_check)) = (self.open_stream()?, io::pipe()?);
+            let check = thread::Builder::new().spawn(|| verify_stream(checked))?;
+            Ok(Output::Direct { stream, to_check, check })
+        })
+    }
+
+    fn open_stream(&self) -> io::Result<Box<dyn Write + Send>> {
+        Ok(match self {
+            Destination::Stream(path) => Box::new(File::options().write(true).open(path)?),
+            _ => Box::new(io::stdout()),
+        })
+    }
+
+    /// Delivers a part that was checked.
+    pub(super) fn deliver(&self, part: NamedTempFile) -> io::Result<()> {
+        if let Destination::File(path) = self {
+            part.persist(path)?;
+            return File::open(directory_of(path))?.sync_all();
+        }
+        let mut stream = self.open_stream()?;
+        io::copy(&mut part.reopen()?, &mut stream)?;
+        stream.flush()
+    }
+}
+
+impl Output {
+    /// Checks all that was written. Returns the part that is still to be delivered, if there is one.
+    pub(super) fn finish(mut self) -> Result<(Option<NamedTempFile>, Summary), BackupError> {
+        self.flush()?;
+        match self {
+            // The file on disk is checked, not the received bytes.
+            Output::Part(part) => verify(part.path()).map(|summary| (Some(part), summary)),
+            Output::Direct { to_check, check, .. } => {
+                drop(to_check);
+                Ok((None, check.join().map_err(|_| io::Error::other("the check has panicked"))??))
+            }
+        }
+    }
+}
+
+impl Write for Output {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self {
+            Output::Part(part) => part.write(bytes),
+            Output::Direct { stream, to_check, .. } => {
+                // This fails once the check has, and `finish` says why.
+                let _ = to_check.write_all(bytes);
+                stream.write_all(bytes).map(|()| bytes.len())
+            }
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        match self {
+            Output::Part(part) => part.as_file().sync_all(),
+            Output::Direct { stream, .. } => stream.flush(),
+        }
+    }
+}
+
+fn directory_of(file: &Path) -> &Path {
+    file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
