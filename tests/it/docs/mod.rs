@@ -1,4 +1,5 @@
 //! Pages of the manual, run as they are written.
 
 pub(crate) mod lesson;
+pub(crate) mod runbook;
 pub(crate) mod tour;

@@ -1,10 +1,10 @@
 //! Backup, restore and lost quorum with the real binary: busy clusters saved at any node, restored into either mode,
-//! damaged files, folders that hold data already, and a cluster of one made of what is left. And the runbook, word for word.
+//! damaged files, folders that hold data already, and a cluster of one made of what is left.
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
@@ -528,65 +528,6 @@ fn leftover_log(url: &str, cluster_id: &str) -> String {
     let mut client = Client::new(addr, TIME_LIMIT);
     let answer = client.send("POST", "/raft/read_index", Some(&message.to_string()));
     answer.map_or_else(|silence| silence.to_string(), |answer| answer.body.to_string())
-}
-
-/// The shell of docs/operations.md, block by block as it stands there, but for the ports.
-#[test]
-fn the_runbook_works_word_for_word() {
-    let page = include_str!("../../../docs/operations.md");
-    let blocks: Vec<&str> =
-        page.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();
-    assert!(blocks.len() >= 10, "only {} blocks", blocks.len());
-    let binary = Path::new(env!("CARGO_BIN_EXE_quorate")).parent().unwrap();
-    let folder = Folder::new();
-    let script = format!(
-        "set -eu\nexport PATH={}:/usr/bin:/bin\ntrap 'kill -9 $(jobs -p) 2> /dev/null || true' EXIT\n{}",
-        binary.display(),
-        blocks.join("\n").replace("900", &free_ports())
-    );
-    std::fs::write(folder.file("runbook.sh"), &script).unwrap();
-    let mut child = Command::new("bash")
-        .args(["-x", "runbook.sh"])
-        .current_dir(folder.path())
-        .env_clear()
-        .stdin(Stdio::null())
-        .stdout(std::fs::File::create(folder.file("out.txt")).unwrap())
-        .stderr(std::fs::File::create(folder.file("err.txt")).unwrap())
-        .spawn()
-        .unwrap();
-    let deadline = std::time::Instant::now() + TIME_LIMIT * 6;
-    let status = loop {
-        if let Some(status) = child.try_wait().unwrap() {
-            break Some(status);
-        }
-        if std::time::Instant::now() > deadline {
-            // Bash ends its nodes when it is told to end.
-            let _ = Command::new("kill").arg(child.id().to_string()).status();
-            let _ = child.wait();
-            break None;
-        }
-        std::thread::sleep(std::time::Duration::from_millis(50));
-    };
-    let read = |name: &str| std::fs::read_to_string(folder.file(name)).unwrap_or_default();
-    let tail: Vec<String> = read("err.txt").lines().rev().take(30).map(str::to_owned).collect();
-    assert!(
-        status.is_some_and(|status| status.success()),
-        "{status:?}\n{}\n{}",
-        read("out.txt"),
-        tail.into_iter().rev().collect::<Vec<_>>().join("\n")
-    );
-}
-
-/// What stands in place of 900 in 9000 to 9004, so that these five ports are free.
-pub(crate) fn free_ports() -> String {
-    for _ in 0..500 {
-        let base = fastrand::u16(1100..3000);
-        let is_free = |n: u16| TcpListener::bind(("127.0.0.1", base * 10 + n)).is_ok();
-        if (0..5).all(is_free) {
-            return base.to_string();
-        }
-    }
-    panic!("no five ports in a row are free");
 }
 
 /// A large store: what a backup adds to the node, and to the time that writers wait. `BACKUP_MB=1000` for the real size.

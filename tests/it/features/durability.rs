@@ -4,6 +4,8 @@ mod directories;
 mod power_cuts;
 mod promotion;
 mod returns;
+mod salvage;
+mod stalls;
 
 use serde_json::{Value, json};
 

@@ -3,6 +3,7 @@
 pub(crate) mod addresses;
 pub(crate) mod alerts;
 pub(crate) mod backup;
+mod backup_in_containers;
 pub(crate) mod backup_retention;
 mod client_urls;
 pub(crate) mod durability;

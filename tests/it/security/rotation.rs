@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::{CLIENT_FILES, Caller, MODES, PEER_FILES, Secured, TOKEN_FILE, read_until, tls};
-use crate::features::backup::free_ports;
+use crate::docs::runbook::free_ports;
 use crate::support::command::{quorate, run};
 use crate::support::load::SetOnDrop;
 use crate::support::local::LocalCluster;

@@ -48,3 +48,55 @@ fn a_replacement_takes_a_followers_settings_but_not_while_the_old_leader_respond
     durable.leader().write("", "b", 1);
     assert_eq!(durable.cluster.converged(&[0, 1, 2, 3]).len(), 2);
 }
+
+/// What `promote --print` prints and says, once these followers respond.
+fn printed(durable: &Durable, running: &[usize]) -> (String, String) {
+    for nth in running {
+        until("the follower is back", || durable.cluster.nodes[*nth].get("/health"));
+    }
+    let output = run_as_admin(&["promote", "--print", "--url", &durable.cluster.nodes[running[0]].url()]);
+    assert!(output.status.success(), "{output:?}");
+    (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap())
+}
+
+/// Keeps out a leader that goes back to `DURABILITY=memory` and an old list.
+/// Shows Q40.
+#[test]
+fn a_follower_that_was_down_leads_to_the_newest_settings() {
+    let mut durable = Durable::new(4, 2, &[]);
+    let lead = |durable: &mut Durable, followers: &[usize], durability| {
+        durable.cluster.configure_leader(0, followers, 2);
+        durable.cluster.nodes[0].set("DURABILITY", durability);
+        durable.cluster.restart(&[0]);
+        durable.cluster.wait_whole(0);
+        durable.cluster.nodes[0].stop();
+    };
+    durable.cluster.restart(&[1, 2, 3, 4]);
+    lead(&mut durable, &[1, 2, 3], "memory");
+    durable.cluster.nodes[1].stop();
+    lead(&mut durable, &[2, 3, 4], "disk");
+    durable.cluster.kill(&[2, 3, 4]);
+
+    durable.cluster.restart(&[1]);
+    let (settings, said) = printed(&durable, &[1]);
+    assert!(settings.contains("DURABILITY=memory") && said.contains("only 1 of 3"), "{settings}{said}");
+
+    durable.cluster.restart(&[2, 4]);
+    let (settings, said) = printed(&durable, &[1, 2, 4]);
+    let followers = settings.lines().find_map(|line| line.strip_prefix("FOLLOWERS=")).unwrap();
+    let is_listed = |nth: usize| followers.contains(&durable.cluster.nodes[nth].url());
+    assert_eq!([1, 2, 3, 4].map(is_listed), [false, true, true, true], "{settings}");
+    assert!(settings.contains("DURABILITY=disk") && said.is_empty(), "{settings}{said}");
+}
+
+#[test]
+fn newer_settings_of_another_cluster_are_not_taken() {
+    let mut durable = Durable::started(2, 1, &[("DURABILITY", "disk")]);
+    durable.stop_all();
+    let mut other = Durable::started(1, 1, &[]);
+    other.stop_all();
+    durable.cluster.nodes[2].set("DATA_DIR", &other.directory(1).to_string_lossy());
+    durable.cluster.restart(&[1, 2]);
+    let (settings, _) = printed(&durable, &[1, 2]);
+    assert!(settings.contains("DURABILITY=disk"), "{settings}");
+}
