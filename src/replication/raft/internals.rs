@@ -8,8 +8,8 @@ use tempfile::TempDir;
 use super::snapshot::SnapshotStore;
 use super::snapshot::record::{END, End, HEAD, Record, SnapshotHead};
 use super::types::SnapshotMeta;
-use crate::replication::storage::HighWaterMark;
 use crate::replication::storage::frames::FrameWriter;
+use crate::replication::storage::{Directory, HighWaterMark};
 use crate::store::Checksum;
 
 /// Bytes as they are. And their lines as records of a file whose checksums are right, so that more than the first check is reached.
@@ -40,7 +40,7 @@ pub fn snapshot(bytes: &[u8]) {
 
 /// Loads the snapshot in a folder as a member does when it starts.
 fn load(folder: &TempDir) {
-    if let Ok(store) = SnapshotStore::open(folder.path())
+    if let Ok(store) = Directory::open(folder.path()).and_then(|directory| SnapshotStore::open(&directory))
         && let Some((_, file)) = store.get()
     {
         // Either way, it has answered.

@@ -24,6 +24,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use super::directory::private_file;
 use super::disk::sync_folder;
 use super::{LogPosition, VoteRecord};
 use crate::store::{Checksum, NewerFormat};
@@ -115,7 +116,7 @@ impl HighWaterMark {
     /// Creates the file with an empty mark. The file is either complete or absent.
     pub(crate) fn create(folder: &Path, name: &str) -> io::Result<HighWaterMark> {
         let (path, new_path) = (folder.join(name), folder.join(format!("{name}.new")));
-        let file = File::options().read(true).write(true).create(true).truncate(true).open(&new_path)?;
+        let file = private_file().create(true).truncate(true).open(&new_path)?;
         let mut mark = HighWaterMark {
             file,
             sequence: 0,

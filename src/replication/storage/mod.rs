@@ -20,9 +20,10 @@
 //! means. People can read the file with `sqlite3` while the node is stopped. A running node locks it.
 //!
 //! `open` and `layout` open and migrate it, `worker` and `writer` carry out requests, and
-//! `high_water_mark` detects lost transactions. `disk` runs blocking work on threads, or on the simulation's clock. `frames` and
-//! `throttle` serve the snapshots and checkpoints that replace the beginning of a log.
+//! `high_water_mark` detects lost transactions, and `directory` a path that leads elsewhere. `disk` runs blocking work on threads, or
+//! on the simulation's clock. `frames` and `throttle` serve the snapshots and checkpoints that replace the beginning of a log.
 
+pub(crate) mod directory;
 pub(crate) mod disk;
 mod entries;
 mod error;
@@ -46,7 +47,6 @@ mod writer;
 
 use std::io;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::thread::JoinHandle;
@@ -55,6 +55,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 
+pub(crate) use directory::Directory;
 pub use error::OpenError;
 pub(crate) use high_water_mark::{DurableState, HighWaterMark};
 pub use open::Opened;
@@ -123,7 +124,7 @@ const MARK_SYNC_REST_MAX: Duration = Duration::from_secs(5);
 
 /// The handle. Requests are taken in the order in which they are handed in.
 pub struct Database {
-    folder: PathBuf,
+    directory: Directory,
     inbox: Sender<Request>,
     failure: watch::Receiver<Option<String>>,
     stats: Arc<Mutex<CommitStats>>,
@@ -136,7 +137,8 @@ pub struct Database {
 
 impl Database {
     /// Starts the thread.
-    fn start(folder: PathBuf, writer: Writer, disk: &Disk) -> io::Result<Database> {
+    fn start(writer: Writer, disk: &Disk) -> io::Result<Database> {
+        let directory = writer.directory.clone();
         let (inbox, requests) = channel();
         let (failed, failure) = watch::channel(None);
         let (stats, committed) = (writer.stats(), writer.committed());
@@ -153,12 +155,12 @@ impl Database {
             }
         }
         let (unsynced, thread) = (Arc::default(), Mutex::new(thread));
-        Ok(Database { folder, inbox, failure, stats, committed, unsynced, thread, task })
+        Ok(Database { directory, inbox, failure, stats, committed, unsynced, thread, task })
     }
 
-    /// The data folder.
-    pub(crate) fn folder(&self) -> &Path {
-        &self.folder
+    /// The directory that it has locked.
+    pub(crate) fn directory(&self) -> &Directory {
+        &self.directory
     }
 
     /// Appends entries. `done` is called when they are on disk.

@@ -1,13 +1,15 @@
 //! Opens or creates a data folder: the lock, the checks, and the refusals.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use rusqlite::config::DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
 use rusqlite::{Connection, MAIN_DB, TransactionBehavior};
 
+use super::directory::{Directory, private_file};
 use super::disk::{Disk, sync_folder};
 use super::error::{Fault, OpenError, OtherMode};
 use super::layout::{LAYOUT, check_tables, create_tables};
@@ -91,8 +93,7 @@ pub(crate) fn open_unchanged(
 }
 
 fn start_thread(folder: &Path, writer: Writer, disk: &Disk) -> Result<Database, OpenError> {
-    Database::start(folder.to_owned(), writer, disk)
-        .map_err(|error| OpenError::Folder { folder: folder.to_owned(), error })
+    Database::start(writer, disk).map_err(|error| OpenError::Folder { folder: folder.to_owned(), error })
 }
 
 /// Locks and checks the folder. The numbers of this start, of which [`Opened::start`] is returned, wait for the first transaction.
@@ -111,6 +112,7 @@ fn load(
     if permissions.readonly() {
         return Err(OpenError::ReadOnly { folder: folder.to_owned() });
     }
+    let directory = Directory::open(folder).map_err(system)?;
     // SQLite locks only its own file. This lock covers the mark and the snapshots too.
     let lock = lock(folder)?;
     let (database, mark) = (folder.join(name), folder.join(MARK_FILE));
@@ -128,13 +130,17 @@ fn load(
     if has_mark && !database.exists() {
         return Err(damaged(format!("{name} is missing")));
     }
+    if !database.exists() {
+        // SQLite would let everybody read it. The write-ahead log gets the same mode.
+        private_file().create(true).truncate(false).open(&database).map_err(system)?;
+    }
     let mut connection = connect(folder, name).map_err(failed)?;
     // A database without a number is new or damaged, which `prepare` finds out.
     if let Some(found) = NodeState::foreign_layout(&connection) {
         NewerFormat::check(name, found, LAYOUT).map_err(|newer| system(newer.into()))?;
     }
     let state = prepare(&mut connection, storage_id, has_mark, synchronous).map_err(failed)?;
-    let mut writer = Writer::new(connection, state, folder.to_owned(), mode, lock);
+    let mut writer = Writer::new(connection, state, directory.clone(), mode, lock);
     let (identity, facts) = writer.load().map_err(failed)?;
     let there = writer.acknowledged();
     // The mark is created after the database, and before anything is acknowledged.
@@ -154,6 +160,10 @@ fn load(
     if identity.is_reverted {
         return Err(OpenError::Reverted { folder: folder.to_owned() });
     }
+    directory.pin(&[name, &format!("{name}-wal"), MARK_FILE]);
+    // The files were opened by name, and checking a long log takes time.
+    directory.check().map_err(system)?;
+    warn_if_public(folder, &database);
     writer.set_mark(mark, synchronous);
     let start = next_start(writer.state.number(WRITE_START).unwrap_or_default());
     writer.state.put(WRITE_START, start);
@@ -179,8 +189,7 @@ pub(super) fn open_with_pages(folder: &Path, pages_max: u32) -> Result<Opened, O
 
 fn lock(folder: &Path) -> Result<File, OpenError> {
     let system = |error| OpenError::Folder { folder: folder.to_owned(), error };
-    let options = File::options().read(true).write(true).create(true).truncate(false).clone();
-    let lock = options.open(folder.join(LOCK_FILE)).map_err(system)?;
+    let lock = private_file().create(true).truncate(false).open(folder.join(LOCK_FILE)).map_err(system)?;
     match lock.try_lock() {
         Ok(()) => Ok(lock),
         Err(TryLockError::WouldBlock) => Err(OpenError::InUse { folder: folder.to_owned() }),
@@ -188,15 +197,26 @@ fn lock(folder: &Path) -> Result<File, OpenError> {
     }
 }
 
-/// Makes the folder if it is missing, and those above it.
+/// Creates the directory, for its owner alone, if it is missing. Those above it get the usual mode, because others may share them.
 fn create_folder(folder: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = folder.ancestors().take_while(|folder| !folder.exists()).collect();
-    fs::create_dir_all(folder)?;
+    folder.parent().map_or(Ok(()), fs::create_dir_all)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     // The name of a new folder is durable only once the folder above it is synced.
     for above in missing.into_iter().filter_map(Path::parent) {
         sync_folder(if above.as_os_str().is_empty() { Path::new(".") } else { above })?;
     }
     Ok(())
+}
+
+/// The modes of what exists are the operator's, and are not changed.
+fn warn_if_public(folder: &Path, database: &Path) {
+    let allows = |path: &Path, bit: u32| fs::metadata(path).is_ok_and(|file| file.mode() & bit != 0);
+    let is_reachable =
+        folder.canonicalize().is_ok_and(|path| path.ancestors().all(|above| allows(above, 0o001)));
+    if is_reachable && allows(database, 0o004) {
+        tracing::warn!("every local user can read the data in {0}: run chmod -R go= {0}", folder.display());
+    }
 }
 
 /// Fails with the system's reason if a file cannot be read and written. SQLite gives none, or silently opens the file read-only.

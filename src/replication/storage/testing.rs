@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::Directory;
+
 /// A folder of its own below the system's folder for such things.
 pub(crate) struct Folder(PathBuf);
 
@@ -18,6 +20,10 @@ impl Folder {
 
     pub(crate) fn path(&self) -> &Path {
         &self.0
+    }
+
+    pub(crate) fn directory(&self) -> Directory {
+        Directory::open(&self.0).unwrap()
     }
 }
 

@@ -3,7 +3,7 @@
 mod damage;
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep};

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,9 +16,9 @@ use super::node_state::NodeState;
 use super::records::{checksum, read_position};
 use super::request::{Done, Request};
 use super::{
-    DurableState, FIRST_INDEX, Facts, FoundedOn, HighWaterMark, IS_REVERTED, Identity, LogPosition, LogRow,
-    MARK_SYNC_EVERY, MARK_SYNC_REST, MARK_SYNC_REST_MAX, RECOVERED_FROM, RESTORED_FROM, RESTORES_NOTHING,
-    STARTS, UNFINISHED, VoteRecord, WAS_MEMBER, WAS_REMOVED,
+    Directory, DurableState, FIRST_INDEX, Facts, FoundedOn, HighWaterMark, IS_REVERTED, Identity,
+    LogPosition, LogRow, MARK_SYNC_EVERY, MARK_SYNC_REST, MARK_SYNC_REST_MAX, RECOVERED_FROM, RESTORED_FROM,
+    RESTORES_NOTHING, STARTS, UNFINISHED, VoteRecord, WAS_MEMBER, WAS_REMOVED,
 };
 use crate::config::Synchronous;
 use crate::mode::Mode;
@@ -27,6 +26,9 @@ use crate::observe::LatencyRecorder;
 
 /// The commit index is written with other data, but not more often than this.
 const COMMITTED_EVERY: Duration = Duration::from_millis(100);
+
+/// The interval between two checks that the path of the directory still leads to it.
+const DIRECTORY_CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// The newest commits whose times are kept one by one: a disk that becomes slow shows there first.
 const RECENT_COMMITS: usize = 32;
@@ -73,7 +75,8 @@ pub(super) struct Writer {
     pub(super) connection: Connection,
     /// Set before anything is written.
     mark: Option<HighWaterMark>,
-    folder: PathBuf,
+    pub(super) directory: Directory,
+    directory_checked: Instant,
     mode: Mode,
     pub(super) state: NodeState,
     pub(super) facts: Facts,
@@ -99,14 +102,15 @@ impl Writer {
     pub(super) fn new(
         connection: Connection,
         state: NodeState,
-        folder: PathBuf,
+        directory: Directory,
         mode: Mode,
         lock: std::fs::File,
     ) -> Writer {
         Writer {
             connection,
             mark: None,
-            folder,
+            directory,
+            directory_checked: Instant::now(),
             mode,
             state,
             facts: Facts::default(),
@@ -247,6 +251,11 @@ impl Writer {
     /// Carries out a group of requests in one transaction, in order, and answers them. The group was complete at `begun`.
     /// `is_last` means that the node stops, so data that could be written later must be written now.
     pub(super) fn carry_out(&mut self, group: &mut Vec<Request>, begun: Instant, is_last: bool) {
+        if self.directory_checked.elapsed() >= DIRECTORY_CHECK_EVERY {
+            self.directory_checked = Instant::now();
+            // Not a failure of the database, which would stop the node. The modes ask `Directory::lost`.
+            let _ = self.directory.check();
+        }
         let (mut waiting, mut reads) = (Vec::new(), Vec::new());
         let has_writes = group.iter().any(Request::is_write);
         let is_idle = group.is_empty();
@@ -288,9 +297,10 @@ impl Writer {
     }
 
     fn fail(&mut self, fault: Fault) {
+        let path = self.directory.path();
         let reason = match fault {
-            Fault::Damaged(_) => fault.in_folder(&self.folder, self.mode).to_string(),
-            _ => format!("the database in {} can no longer be written: {fault}", self.folder.display()),
+            Fault::Damaged(_) => fault.in_folder(path, self.mode).to_string(),
+            _ => format!("the database in {} can no longer be written: {fault}", path.display()),
         };
         tracing::error!("{reason}");
         self.failure = Some(reason);
@@ -454,6 +464,16 @@ impl Writer {
             self.mark_sync_took = self.mark_synced - begun;
         }
         Ok(())
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        // Closing removes the write-ahead log by name. SQLite's own check compares only inodes, which two volumes may have in common.
+        if self.directory.check().is_err() {
+            let _ = self.connection.set_db_config(SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
+        }
+        self.directory.pin(&[]);
     }
 }
 

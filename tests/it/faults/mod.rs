@@ -9,6 +9,7 @@ pub(crate) mod distance;
 pub(crate) mod fencing;
 pub(crate) mod histories;
 pub(crate) mod logs;
+mod lost_directories;
 pub(crate) mod partitions;
 pub(crate) mod repeats;
 pub(crate) mod shutdown;

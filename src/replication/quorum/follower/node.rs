@@ -350,7 +350,9 @@ impl FollowerNode {
         let core = self.core.lock();
         let since_contact = core.last_contact.map(|at| at.elapsed());
         let time_limit = self.limits.down_after();
+        let lost = self.disk.as_ref().and_then(FollowerDisk::lost);
         let (condition, message) = match (core.follower.complete(), since_contact) {
+            _ if lost.is_some() => (Condition::Degraded, lost),
             (None, _) if core.follower.is_loaded() => (
                 Condition::Recovering,
                 Some("has loaded its data from disk: waits for a leader to bring it up to date".into()),

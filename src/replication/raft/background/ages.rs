@@ -10,7 +10,7 @@
 //! ```
 
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +25,7 @@ use crate::replication::hash_check::PeekOrHash;
 use crate::replication::outcome::MemberInfo;
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::machine::Reader;
+use crate::replication::storage::Directory;
 use crate::replication::storage::disk::Disk;
 use crate::store::{AgeReport, Ages, Checksum};
 use crate::wire::PeerPath;
@@ -55,11 +56,11 @@ struct SavedAges {
 
 /// Loads the saved ages, then exchanges and saves them while any key expires. Never ends.
 pub(crate) async fn run(cluster: Arc<Cluster>, reader: Reader, expirations: Expirations, disk: Disk) {
-    let directory = &cluster.settings.member.data_dir;
-    let (path, cluster_id) = (directory.join(FILE), cluster.peers.cluster_id());
+    let directory = cluster.database.directory();
+    let (path, cluster_id) = (directory.path().join(FILE), cluster.peers.cluster_id());
     let started_at = Instant::now();
     let saved = disk.work(move || load(&path, cluster_id.as_deref())).await.unwrap_or_else(|error| {
-        let path = directory.join(FILE);
+        let path = directory.path().join(FILE);
         tracing::warn!("{} is ignored: {error}; TTLs may start over, no data is lost", path.display());
         AgeReport::default()
     });
@@ -70,7 +71,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, reader: Reader, expirations: Expi
     expirations.learn(&Ages::of(&saved, started_at), reader.applied().version, true).await;
     let mut saves = 0;
     loop {
-        if expirations.has_keys() {
+        if expirations.has_keys() && directory.lost().is_none() {
             if saves % SAVES_PER_QUESTION == 0 {
                 ask_all(&cluster, &reader, &expirations).await;
             }
@@ -109,10 +110,10 @@ fn checksum_of(line: &str) -> String {
 }
 
 /// Blocks.
-fn save(directory: &Path, saved: &SavedAges) -> io::Result<()> {
+fn save(directory: &Directory, saved: &SavedAges) -> io::Result<()> {
     let line = serde_json::to_string(saved)?;
-    fs::write(directory.join(NEW_FILE), format!("{line}\n{}", checksum_of(&line)))?;
-    fs::rename(directory.join(NEW_FILE), directory.join(FILE))
+    directory.create(NEW_FILE)?.write_all(format!("{line}\n{}", checksum_of(&line)).as_bytes())?;
+    directory.rename(NEW_FILE, FILE)
 }
 
 /// Nothing if there is no file, or if it is of another cluster, whose versions mean something else. Blocks.
@@ -145,8 +146,11 @@ mod tests {
         let path = directory.path().join(FILE);
         assert!(load(&path, Some("c")).unwrap().is_empty());
         let ages: AgeReport = serde_json::from_str("[[812,40250],[830,1000]]").unwrap();
-        save(directory.path(), &SavedAges { format: 1, cluster_id: Some("c".into()), ages: ages.clone() })
-            .unwrap();
+        save(
+            &directory.directory(),
+            &SavedAges { format: 1, cluster_id: Some("c".into()), ages: ages.clone() },
+        )
+        .unwrap();
         assert_eq!(fs::read(&path).unwrap(), fixture);
         assert_eq!(load(&path, Some("c")).unwrap(), ages);
         assert!(load(&path, Some("other")).unwrap().is_empty());

@@ -4,6 +4,8 @@
 //! leader whose own disk hangs could acknowledge writes until its memory is full. Therefore the entries that wait for
 //! its disk are limited in bytes (`UNSYNCED_MAX_BYTES`) and in time ([`crate::replication::raft::cluster::STALL_MAX`]). Above either limit it refuses
 //! writes with `overloaded`, before anything is stored. Above the time limit it also asks another member to lead.
+//!
+//! So does a leader that has lost its directory, and such a member never stands for election again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,18 +18,20 @@ use crate::replication::raft::membership::transfer::step_down;
 /// The interval between two looks at the disk.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Transfers the leadership whenever this node leads and its disk has stalled.
+/// Transfers the leadership whenever this node leads and its disk has stalled, or its directory is lost.
 pub(crate) async fn watch_disk(cluster: Arc<Cluster>) {
     let mut is_logged = false;
     loop {
         sleep(CHECK_INTERVAL).await;
-        let Some(problem) = cluster.stalled_disk() else {
+        if cluster.check_directory().is_err() {
+            cluster.bar_elections();
+        } else if let Some(problem) = cluster.stalled_disk() {
+            if !std::mem::replace(&mut is_logged, true) {
+                tracing::warn!("{problem}");
+            }
+        } else {
             is_logged = false;
             continue;
-        };
-        if !is_logged {
-            is_logged = true;
-            tracing::warn!("{problem}");
         }
         // Tried again at every check, because a transfer does nothing while no other voter is up.
         if cluster.is_leader() {

@@ -173,8 +173,17 @@ impl Cluster {
         }
     }
 
+    /// Rejects writes if this node has lost its directory.
+    pub(super) fn check_directory(&self) -> Result<(), Unavailable> {
+        let rejected = |lost| {
+            Unavailable::new(Reason::Overloaded, format!("nothing was stored, ask another node: {lost}"))
+        };
+        self.database.directory().lost().map(rejected).map_or(Ok(()), Err)
+    }
+
     /// Refuses writes until this leader's disk has caught up.
     fn check_disk(&self) -> Result<(), Unavailable> {
+        self.check_directory()?;
         let (bytes, age) = (self.database.unsynced().bytes(), self.database.unsynced().age());
         if bytes < self.settings.member.unsynced_max_bytes && age < STALL_MAX {
             return Ok(());
@@ -191,7 +200,7 @@ impl Cluster {
     /// another member leads, because it cannot store the newer term.
     pub(super) fn stalled_disk(&self) -> Option<String> {
         let age = self.database.unsynced().age();
-        let folder = self.database.folder().display();
+        let folder = self.database.directory().path().display();
         (age >= STALL_MAX)
             .then(|| format!("the disk of {folder} has not finished a write for {} ms", millis(age)))
     }

@@ -79,7 +79,7 @@ mod tests {
     async fn a_large_lease_ends_atomically_while_other_tasks_run() {
         const KEYS: usize = 5 * PAGE_KEYS + 7;
         let directory = Folder::new();
-        let mut machine = Machine::new(directory.path(), Disk::Threads).unwrap();
+        let mut machine = Machine::new(&directory.directory(), Disk::Threads).unwrap();
         let (reader, now) = (machine.reader(), Instant::now());
         let (store, key) = (reader.store(), |nth: usize| Key::from(format!("k{nth:05}")));
         let [ending, staying] = [1, 2].map(|number| LeaseId::new(Ttl::new(Ttl::MAX).unwrap(), number));

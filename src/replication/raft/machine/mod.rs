@@ -16,7 +16,6 @@ pub(crate) mod outcomes;
 mod reader;
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -37,8 +36,8 @@ use super::types::runtime;
 use super::types::{Command, LogId, Outcome, Outcomes, SnapshotMeta, StoredMembership, Types, WriteId};
 use crate::config::Limits;
 use crate::replication::expiry::Expirations;
-use crate::replication::storage::Database;
 use crate::replication::storage::disk::Disk;
+use crate::replication::storage::{Database, Directory};
 use crate::replication::watch::Watches;
 use crate::store::{
     Ages, Companion, Decided, Entry, Group, Store, Transaction, TransactionOutcome, Version, lease_of,
@@ -69,8 +68,8 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// An empty machine whose snapshots are in `folder`. openraft loads the saved snapshot into it.
-    pub(crate) fn new(folder: &Path, disk: Disk) -> io::Result<Machine> {
+    /// An empty machine whose snapshots are in `directory`. openraft loads the saved snapshot into it.
+    pub(crate) fn new(directory: &Directory, disk: Disk) -> io::Result<Machine> {
         Ok(Machine {
             disk,
             store: Arc::new(RwLock::new(Arc::new(Store::new()))),
@@ -79,7 +78,7 @@ impl Machine {
             last_applied: None,
             membership: StoredMembership::default(),
             dedup: Dedup::default(),
-            snapshots: SnapshotStore::open(folder)?,
+            snapshots: SnapshotStore::open(directory)?,
             database: None,
             recent: Arc::default(),
             watches: Watches::new(&Limits::default()),

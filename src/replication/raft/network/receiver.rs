@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +32,7 @@ use crate::replication::raft::format::unknown::explain_refusal;
 use crate::replication::raft::snapshot::IncomingSnapshot;
 use crate::replication::raft::storage::log::Log;
 use crate::replication::raft::types::{LogId, Types, Vote};
+use crate::replication::storage::Directory;
 use crate::replication::storage::disk::Disk;
 use crate::tasks::Tasks;
 use crate::wire::{Refusal, RefusalReason, encode};
@@ -49,7 +49,7 @@ pub(crate) struct Receiver {
     peers: Arc<Peers>,
     log: Log,
     incoming: Mutex<Incoming>,
-    folder: PathBuf,
+    directory: Directory,
     disk: Disk,
     tasks: Tasks,
 }
@@ -76,16 +76,16 @@ struct Staging {
 }
 
 impl Receiver {
-    /// Passes messages to `core`, and stages snapshots in `folder`.
+    /// Passes messages to `core`, and stages snapshots in `directory`.
     pub(crate) fn new(
         core: Consensus,
         peers: Arc<Peers>,
         log: Log,
-        folder: PathBuf,
+        directory: Directory,
         disk: Disk,
         tasks: Tasks,
     ) -> Receiver {
-        Receiver { core, peers, log, incoming: Mutex::default(), folder, disk, tasks }
+        Receiver { core, peers, log, incoming: Mutex::default(), directory, disk, tasks }
     }
 
     /// Takes entries. A stale term gets 200 with the newer vote, not 409, because its sender must learn that term.
@@ -270,7 +270,7 @@ impl Receiver {
                         begun.pop_front();
                     }
                     begun.push_back(sending);
-                    let stage = IncomingSnapshot::begin(&self.folder, sending).map_err(disk)?;
+                    let stage = IncomingSnapshot::begin(&self.directory, sending).map_err(disk)?;
                     *staging = Some(Staging { sending, next: 0, stage });
                     *installing = None;
                 }

@@ -99,6 +99,7 @@ impl Raft {
         let shared = &*self.0;
         // A learner that is removed may come back under the same id, and what it has sent before would count as new.
         check_complete(&shared.cluster.peers).map_err(WriteError::Refused)?;
+        shared.cluster.check_directory().map_err(WriteError::Refused)?;
         let Write { key, change, quorum, if_version, is_traced } = write;
         let deadline = Instant::now() + shared.cluster.settings.limits.write_timeout;
         let operation = Operation { key, change, if_version };
@@ -115,6 +116,7 @@ impl Raft {
     pub async fn transact(&self, request: TransactionRequest) -> Result<Written, WriteError> {
         let shared = &*self.0;
         check_complete(&shared.cluster.peers).map_err(|refused| request.refused_unseen(refused))?;
+        shared.cluster.check_directory().map_err(|refused| request.refused_unseen(refused))?;
         let deadline = Instant::now() + shared.cluster.settings.limits.write_timeout;
         let proposal = Proposal::Transaction(request.transaction.clone());
         let result = shared.writes.write(proposal, request.quorum, deadline, false).await;
@@ -240,6 +242,7 @@ impl Raft {
 
     /// Returns `Ok` if this node knows a leader that a majority follows, as far as it can tell.
     fn has_leader(&self) -> Result<(), Unavailable> {
+        self.0.cluster.check_directory()?;
         match self.0.cluster.leader() {
             // A leader that was cut off may not know of its successor, but it no longer gets the answers of a majority.
             Some(leader) if leader.is_self => self.0.cluster.check_quorum(),
@@ -290,7 +293,7 @@ impl Raft {
 
     /// The folder of data. Asks the system for the sizes of its files.
     pub(crate) fn storage(&self) -> StorageStatus {
-        let (folder, store) = (self.0.database.folder(), self.0.reader.store().footprint().on_disk());
+        let (folder, store) = (self.0.database.directory().path(), self.0.reader.store().footprint().on_disk());
         let log = store.max(self.0.cluster.settings.member.snapshot_every_bytes);
         StorageStatus {
             transactions: self.0.database.stats().commit.buckets(),
@@ -368,6 +371,10 @@ impl Raft {
     /// Handles a message from another node.
     pub async fn handle(&self, path: PeerPath, body: Bytes) -> Result<Bytes, Refusal> {
         let shared = &*self.0;
+        // A vote or an entry would be acknowledged, and be gone at the next start.
+        if let Some(lost) = shared.database.directory().lost() {
+            return Err(Refusal::new(RefusalReason::Unavailable, lost));
+        }
         match path {
             PeerPath::RaftAppend => shared.receiver.append(&body).await,
             PeerPath::RaftHeartbeat => shared.receiver.heartbeat(&body).await,

@@ -184,7 +184,14 @@ pub(crate) async fn start(
         expirations,
         reads: Reads::start(cluster.clone(), &env.tasks),
         admission: Admission::start(cluster.clone(), &env.tasks),
-        receiver: Receiver::new(core, peers, log.clone(), folder, env.disk.clone(), env.tasks.clone()),
+        receiver: Receiver::new(
+            core,
+            peers,
+            log.clone(),
+            database.directory().clone(),
+            env.disk.clone(),
+            env.tasks.clone(),
+        ),
         cluster: cluster.clone(),
         database: database.clone(),
         snapshots,
@@ -246,7 +253,7 @@ async fn load(
     wanted: Option<&Restore>,
 ) -> Result<LoadedFolder, String> {
     let Opened { database, identity, facts, .. } = opened;
-    let folder = &settings.member.data_dir;
+    let directory = database.directory().clone();
     let member = Member {
         node_id: settings.node_id.clone(),
         url: env.advertise.to_string(),
@@ -255,11 +262,11 @@ async fn load(
         ..Member::default()
     };
     let forms = settings.member.bootstrap || settings.member.peers.is_empty();
-    let founder = Founder { folder, disk: &env.disk, storage_id: identity.storage_id, forms, member };
+    let founder = Founder { directory, disk: &env.disk, storage_id: identity.storage_id, forms, member };
     // This comes before the machine opens the snapshot in the folder, because a restore replaces it.
     let (identity, mut facts) = restore(founder, &database, identity, facts, wanted).await?;
     let database = Arc::new(database);
-    let machine = Machine::new(folder, env.disk.clone()).map_err(|error| error.to_string())?;
+    let machine = Machine::new(database.directory(), env.disk.clone()).map_err(|error| error.to_string())?;
     let machine = machine.ordered_after(database.clone()).watched_by(Watches::new(&settings.limits));
     let head = machine.snapshot_head();
     // Checked before the log is repaired: only a snapshot of this cluster may decide which entries are removed.

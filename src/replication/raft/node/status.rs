@@ -44,7 +44,7 @@ impl MemberShared {
         let replicas = self.cluster.replicas();
         let (read_only, counted): (Vec<_>, Vec<_>) =
             followers.iter().partition(|node| replicas.has_node(node));
-        let problem = self.database.failure().or_else(|| self.problem(leader.is_some(), &counted));
+        let problem = self.disk_failure().or_else(|| self.problem(leader.is_some(), &counted));
         let remark = timing.or_else(|| replicas_down(&read_only));
         let foreign = self.cluster.peers.foreign_cluster();
         let problem = problem.or_else(|| self.snapshots.problem());
@@ -104,8 +104,13 @@ impl MemberShared {
             round_trip_max: leads.then(|| round_trip_max(&cluster.settings, sync)),
             advice: cluster.timing_advice(sync),
             sync: stats.recent_median(),
-            disk_problem: self.database.failure().or_else(|| cluster.stalled_disk()),
+            disk_problem: self.disk_failure().or_else(|| cluster.stalled_disk()),
         }
+    }
+
+    /// Why this node can store nothing more.
+    fn disk_failure(&self) -> Option<String> {
+        self.database.failure().or_else(|| self.database.directory().lost().map(str::to_owned))
     }
 
     /// The most important problem, as a sentence.

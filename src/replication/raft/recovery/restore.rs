@@ -37,7 +37,7 @@ use crate::replication::raft::storage::{exists, open_unchanged};
 use crate::replication::raft::types::{LogEntry, LogId, Member, STORAGE_ID_MAX, StorageId};
 use crate::replication::storage::disk::Disk;
 use crate::replication::storage::{
-    Database, Facts, FoundedOn, Founding, Identity, LogPosition, OpenError, Opened, VoteRecord,
+    Database, Directory, Facts, FoundedOn, Founding, Identity, LogPosition, OpenError, Opened, VoteRecord,
 };
 use crate::store::Version;
 use crate::timer::unix_ms;
@@ -47,7 +47,7 @@ const READ_BYTES: usize = 4 << 20;
 
 /// The founder: the only member of the new cluster.
 pub(crate) struct Founder<'a> {
-    pub(crate) folder: &'a Path,
+    pub(crate) directory: Directory,
     pub(crate) disk: &'a Disk,
     pub(crate) storage_id: StorageId,
     /// This node is to form a cluster if its folder is empty.
@@ -80,7 +80,7 @@ pub(crate) async fn restore(
             return Err(format!(
                 "a recovery from cluster {cluster_id} was begun here and has not ended: run quorate recover --data-dir \
                  {} --accept-loss {cluster_id} again",
-                founder.folder.display()
+                founder.directory.path().display()
             ));
         }
         None => {}
@@ -124,11 +124,11 @@ pub(crate) async fn restore(
     let origin = FoundedOn::RestoredFrom(sha256.clone());
     database.begin_founding(origin.clone()).await.map_err(text)?;
     // A snapshot never replaces one that covers more, and one that was left in the folder may cover more than the new one.
-    snapshot::remove(founder.folder).map_err(text)?;
+    snapshot::remove(&founder.directory).map_err(text)?;
     let loading = wanted.clone();
     let contents =
         founder.disk.work(move || loading.load().map_err(std::io::Error::other)).await.map_err(text)?;
-    let mut machine = Machine::new(founder.folder, founder.disk.clone()).map_err(text)?;
+    let mut machine = Machine::new(&founder.directory, founder.disk.clone()).map_err(text)?;
     let (version, keys) = (contents.summary.head.version, contents.summary.count);
     let now_ms = match founder.disk {
         Disk::Threads => unix_ms(),
@@ -342,13 +342,12 @@ async fn recover_opened(
     // Without its snapshot, a purged log yields only the last writes. The snapshot of a recovery that did not end covers
     // everything already, and names the new cluster.
     if identity.unfinished.is_none() {
-        let path = folder.to_owned();
-        let head = disk.work(move || Ok(SnapshotStore::open(&path)?.head())).await;
+        let directory = database.directory().clone();
+        let head = disk.work(move || Ok(SnapshotStore::open(&directory)?.head())).await;
         check_snapshot(identity, facts, head.map_err(|error| unreadable(text(error)))?.as_ref())
             .map_err(refused)?;
     }
-    let (mut machine, mut survivor) =
-        read(folder, disk, database, identity, facts).await.map_err(unreadable)?;
+    let (mut machine, mut survivor) = read(disk, database, identity, facts).await.map_err(unreadable)?;
     // If an earlier attempt was interrupted, its snapshot names the cluster that it was about to found.
     survivor.member.cluster_id.clone_from(&old_id);
     if accept_loss.is_none() {
@@ -362,7 +361,13 @@ async fn recover_opened(
         replica: false,
         ..survivor.member.clone()
     };
-    let founder = Founder { folder, disk, storage_id: identity.storage_id, forms: true, member };
+    let founder = Founder {
+        directory: database.directory().clone(),
+        disk,
+        storage_id: identity.storage_id,
+        forms: true,
+        member,
+    };
     let origin = FoundedOn::RecoveredFrom(old_id);
     database.begin_founding(origin.clone()).await.map_err(|error| failed(text(error)))?;
     let last = LogId::new_term_index(survivor.last.term, survivor.last.index);
@@ -375,13 +380,12 @@ async fn recover_opened(
 
 /// Loads the snapshot and the whole log into a machine, and reports what they hold. Changes nothing.
 async fn read(
-    folder: &Path,
     disk: &Disk,
     database: &Arc<Database>,
     identity: &Identity,
     facts: &Facts,
 ) -> Result<(Machine, Survivor), String> {
-    let mut machine = Machine::new(folder, disk.clone()).map_err(text)?;
+    let mut machine = Machine::new(database.directory(), disk.clone()).map_err(text)?;
     if let Some(held) = machine.get_current_snapshot().await.map_err(text)? {
         machine.install_snapshot(&held.meta, held.snapshot).await.map_err(text)?;
     }
@@ -469,7 +473,7 @@ mod tests {
             start: 1,
             ..Member::default()
         };
-        Founder { folder: folder.path(), disk: &Disk::Threads, storage_id: 7, forms: true, member }
+        Founder { directory: folder.directory(), disk: &Disk::Threads, storage_id: 7, forms: true, member }
     }
 
     /// A member of cluster `OLD` with ten writes in its log, of which three are known to be committed.
@@ -504,7 +508,7 @@ mod tests {
             (facts.purged, facts.purged),
             "the snapshot covers everything"
         );
-        let mut machine = Machine::new(folder.path(), Disk::Threads).unwrap();
+        let mut machine = Machine::new(&folder.directory(), Disk::Threads).unwrap();
         let held = machine.get_current_snapshot().await.unwrap().unwrap();
         assert_eq!(held.meta.last_log_id.map(|last| last.index), facts.last.map(|last| last.index));
         machine.install_snapshot(&held.meta, held.snapshot).await.unwrap();
@@ -535,8 +539,7 @@ mod tests {
                 assert!(refused.unwrap_err().contains(OLD), "no node starts on it");
             }
             if interrupted_after > 1 {
-                let (machine, survivor) =
-                    read(folder.path(), &Disk::Threads, &database, &identity, &facts).await.unwrap();
+                let (machine, survivor) = read(&Disk::Threads, &database, &identity, &facts).await.unwrap();
                 let last = LogId::new_term_index(survivor.last.term, survivor.last.index);
                 write_snapshot(&founder(&folder), machine, Some(last), facts.vote, origin).await.unwrap();
             }
@@ -631,7 +634,7 @@ mod tests {
                 // Begun, and its snapshot written, but not ended.
                 let origin = FoundedOn::RestoredFrom(wanted.summary.sha256.clone());
                 database.begin_founding(origin.clone()).await.unwrap();
-                let machine = Machine::new(folder.path(), Disk::Threads).unwrap();
+                let machine = Machine::new(&folder.directory(), Disk::Threads).unwrap();
                 write_snapshot(&founder(&folder), machine, None, None, origin.clone()).await.unwrap();
                 for asked in [None, Some(&other)] {
                     let identity = Identity { unfinished: Some(origin.clone()), ..identity.clone() };
@@ -655,7 +658,7 @@ mod tests {
         assert_eq!(identity.origin, Some(FoundedOn::RestoredFrom(wanted.summary.sha256.clone())));
         assert_eq!((facts.last, facts.last), (facts.purged, Some(LogPosition { term: 1, index: 1 })));
         database.close();
-        let mut machine = Machine::new(folder.path(), Disk::Threads).unwrap();
+        let mut machine = Machine::new(&folder.directory(), Disk::Threads).unwrap();
         let held = machine.get_current_snapshot().await.unwrap().unwrap();
         machine.install_snapshot(&held.meta, held.snapshot).await.unwrap();
         assert!(machine.reader().applied().version > 1_700_000_000_000_000);

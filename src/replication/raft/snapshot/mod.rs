@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use super::format::unknown::{explain, names_unknown, parse_strictly};
 use super::types::SnapshotMeta;
 use super::types::dedup::Dedup;
-use crate::replication::storage::disk::sync_folder;
+use crate::replication::storage::directory::{Directory, private_file};
 use crate::replication::storage::frames::{Frame, FrameReader, FrameWriter};
 pub(crate) use crate::replication::storage::throttle::Throttle;
 use crate::store::{Checksum, NewerFormat, Store, Version};
@@ -59,10 +59,7 @@ pub(crate) struct SnapshotFile {
 /// replace it, because the log up to there may be purged.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotStore {
-    folder: PathBuf,
-    /// The folder itself, which must be synced. It is opened at the start, so that no descriptor is needed when a
-    /// snapshot is written.
-    folder_file: Arc<File>,
+    directory: Directory,
     /// Held while one snapshot replaces another, by threads that may wait for the disk.
     turn: Arc<Mutex<()>>,
     held: Arc<Mutex<Option<(SnapshotHead, SnapshotFile)>>>,
@@ -73,26 +70,23 @@ pub(crate) struct SnapshotStore {
 }
 
 impl SnapshotStore {
-    /// Opens the snapshot in `folder`, if there is one. Removes incomplete files, and rewrites a snapshot of layout 1.
+    /// Opens the snapshot in `directory`, if there is one. Removes incomplete files, and rewrites a snapshot of layout 1.
     /// Blocks.
-    pub(crate) fn open(folder: &Path) -> io::Result<SnapshotStore> {
-        for entry in fs::read_dir(folder)? {
-            let entry = entry?;
-            let name = entry.file_name();
-            if name == NEW_FILE || name.to_string_lossy().starts_with(STAGED_FILE) {
-                fs::remove_file(entry.path())?;
+    pub(crate) fn open(directory: &Directory) -> io::Result<SnapshotStore> {
+        for entry in fs::read_dir(directory.path())? {
+            let name = entry?.file_name().into_string().unwrap_or_default();
+            if name == NEW_FILE || name.starts_with(STAGED_FILE) {
+                directory.remove(&name)?;
             }
         }
-        let folder_file = Arc::new(File::open(folder)?);
         let in_use = SnapshotStore {
-            folder: folder.to_owned(),
-            folder_file,
+            directory: directory.clone(),
             turn: Arc::default(),
             held: Arc::default(),
             failed: Arc::default(),
             written: Arc::default(),
         };
-        let file = match SnapshotFile::open(folder.join(FILE)) {
+        let file = match SnapshotFile::open(directory.file(FILE)?) {
             Ok(file) => file,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(in_use),
             Err(error) => return Err(error),
@@ -132,7 +126,7 @@ impl SnapshotStore {
     /// Why no snapshot can be written at present, in a sentence.
     pub(crate) fn problem(&self) -> Option<String> {
         let (attempts, error) = self.failed.lock().clone()?;
-        let folder = self.folder.display();
+        let folder = self.directory.path().display();
         Some(format!(
             "no snapshot can be written in {folder} ({attempts} attempts failed, the last: {error}): the log is kept and grows; \
              it will be retried"
@@ -150,12 +144,16 @@ impl SnapshotStore {
             attempts
         };
         if attempts == 1 {
-            let folder = self.folder.display();
+            let folder = self.directory.path().display();
             tracing::warn!(
                 "a snapshot could not be written in {folder}: {error}; the log is kept, and it will be retried"
             );
         }
-        SnapshotFile { path: self.folder.clone(), file: self.folder_file.clone(), _stage: None }
+        SnapshotFile {
+            path: self.directory.path().to_owned(),
+            file: self.directory.handle().clone(),
+            _stage: None,
+        }
     }
 
     fn write_succeeded(&self) {
@@ -167,7 +165,7 @@ impl SnapshotStore {
 
     /// An error of this folder, with its name. It stops the node.
     pub(crate) fn named(&self, error: &io::Error) -> io::Error {
-        let folder = self.folder.display();
+        let folder = self.directory.path().display();
         io::Error::new(error.kind(), format!("no snapshot can be kept in {folder}: {error}"))
     }
 
@@ -180,11 +178,11 @@ impl SnapshotStore {
         throttle: Throttle,
         next_page: impl FnMut() -> Vec<Record>,
     ) -> io::Result<SnapshotFile> {
-        let path = self.folder.join(NEW_FILE);
+        let path = self.directory.file(NEW_FILE)?;
         let written = write(&path, meta.clone(), version, throttle, next_page).and_then(|file| {
             if !self.put(meta, &file)? {
                 // Only the name goes. Whoever asked for this snapshot can still read it through the open file.
-                fs::remove_file(&file.path)?;
+                self.directory.remove(NEW_FILE)?;
             }
             Ok(file)
         });
@@ -192,7 +190,7 @@ impl SnapshotStore {
             Ok(_) => self.write_succeeded(),
             // The incomplete file takes space that the log may need. If it cannot be removed now, the next start
             // removes it.
-            Err(_) => drop(fs::remove_file(path)),
+            Err(_) => drop(self.directory.remove(NEW_FILE)),
         }
         written
     }
@@ -207,22 +205,22 @@ impl SnapshotStore {
             return Ok(false);
         }
         let head = file.head()?;
-        let (path, opened) = if file.path.parent() == Some(&self.folder) {
+        let (path, opened) = if file.path.parent() == Some(self.directory.path()) {
             (file.path.clone(), file.file.clone())
         } else {
             // From elsewhere.
-            let path = self.folder.join(format!("{STAGED_FILE}copy"));
+            let path = self.directory.file(&format!("{STAGED_FILE}copy"))?;
             let mut copy = create(&path)?;
             io::copy(&mut file.reader(), &mut copy)?;
             copy.sync_all()?;
             (path, Arc::new(copy))
         };
-        let place = self.folder.join(FILE);
+        let place = self.directory.file(FILE)?;
         // When it starts, openraft installs the snapshot that is in place already, so there is nothing to rename.
         if path != place {
             fs::rename(path, &place)?;
             // The log up to here may be purged next. Without this sync, a power cut could bring back the old snapshot.
-            self.folder_file.sync_all()?;
+            self.directory.sync()?;
         }
         let replaced =
             self.held.lock().replace((head, SnapshotFile { path: place, file: opened, _stage: None }));
@@ -295,15 +293,15 @@ pub(crate) fn write(
 
 /// Makes a file that is read again through the same descriptor.
 fn create(path: &Path) -> io::Result<File> {
-    File::options().read(true).write(true).create(true).truncate(true).open(path)
+    private_file().create(true).truncate(true).open(path)
 }
 
-/// Removes the snapshot in `folder`, if there is one: on disk when it returns. Blocks.
-pub(crate) fn remove(folder: &Path) -> io::Result<()> {
-    match fs::remove_file(folder.join(FILE)) {
+/// Removes the snapshot in `directory`, if there is one: on disk when it returns. Blocks.
+pub(crate) fn remove(directory: &Directory) -> io::Result<()> {
+    match directory.remove(FILE) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         // Synced even if there is no file: an interrupted attempt may have removed it without syncing the folder.
-        _ => sync_folder(folder),
+        _ => directory.sync(),
     }
 }
 
@@ -486,8 +484,8 @@ pub(crate) struct IncomingSnapshot {
 
 impl IncomingSnapshot {
     /// Begins to receive one. `number` distinguishes it from others that may still be in progress.
-    pub(crate) fn begin(folder: &Path, number: u64) -> io::Result<IncomingSnapshot> {
-        let path = folder.join(format!("{STAGED_FILE}{number}"));
+    pub(crate) fn begin(directory: &Directory, number: u64) -> io::Result<IncomingSnapshot> {
+        let path = directory.file(&format!("{STAGED_FILE}{number}"))?;
         Ok(IncomingSnapshot { frames: FrameWriter::new(create(&path)?), file: StagedFile(path) })
     }
 
@@ -519,7 +517,7 @@ mod tests {
         let folder = Folder::new();
         fs::write(folder.path().join(FILE), include_bytes!("../../../../tests/fixtures/formats/snapshot-3"))
             .unwrap();
-        let (_, file) = SnapshotStore::open(folder.path()).unwrap().get().unwrap();
+        let (_, file) = SnapshotStore::open(&folder.directory()).unwrap().get().unwrap();
         let SnapshotContents { head, store, .. } = file.load().unwrap();
         let removed: Vec<_> =
             head.meta.last_membership.nodes().map(|(_, member)| member.removed.clone()).collect();
@@ -533,7 +531,7 @@ mod tests {
         let folder = Folder::new();
         fs::write(folder.path().join(FILE), include_bytes!("../../../../tests/fixtures/formats/snapshot-4"))
             .unwrap();
-        let (_, file) = SnapshotStore::open(folder.path()).unwrap().get().unwrap();
+        let (_, file) = SnapshotStore::open(&folder.directory()).unwrap().get().unwrap();
         let SnapshotContents { head, store, .. } = file.load().unwrap();
         let members = head.meta.last_membership.nodes().map(|(_, member)| member);
         let replicas: Vec<_> =
@@ -562,11 +560,14 @@ mod tests {
     fn write_some(folder: &Path, count: u64) -> SnapshotFile {
         let mut pages = vec![records(count)].into_iter();
         let next_page = || pages.next().unwrap_or_default();
-        SnapshotStore::open(folder).unwrap().write(meta(count), count + 7, Throttle::Off, next_page).unwrap()
+        SnapshotStore::open(&Directory::open(folder).unwrap())
+            .unwrap()
+            .write(meta(count), count + 7, Throttle::Off, next_page)
+            .unwrap()
     }
 
     fn in_use(folder: &Folder) -> Option<SnapshotContents> {
-        SnapshotStore::open(folder.path()).unwrap().get().map(|(_, file)| file.load().unwrap())
+        SnapshotStore::open(&folder.directory()).unwrap().get().map(|(_, file)| file.load().unwrap())
     }
 
     #[test]
@@ -613,7 +614,7 @@ mod tests {
         let (from, to) = (Folder::new(), Folder::new());
         write_some(to.path(), 1);
         let sent = write_some(from.path(), 40);
-        let mut stage = IncomingSnapshot::begin(to.path(), 1).unwrap();
+        let mut stage = IncomingSnapshot::begin(&to.directory(), 1).unwrap();
         let mut frames = sent.frames().unwrap();
         while let Some(frame) = frames.read().unwrap() {
             stage.record(frame.kind, frame.text).unwrap();
@@ -621,10 +622,10 @@ mod tests {
         let staged = stage.finish().unwrap();
         assert_eq!(staged.load().unwrap().store.count(), 40);
         assert_eq!(SnapshotFile::open(to.path().join(FILE)).unwrap().load().unwrap().store.count(), 1);
-        SnapshotStore::open(to.path()).unwrap().put(meta(40), &sent).unwrap();
+        SnapshotStore::open(&to.directory()).unwrap().put(meta(40), &sent).unwrap();
         assert_eq!(in_use(&to).unwrap().store.count(), 40);
         // Half of one that was left behind is removed, and harms nobody.
-        drop(IncomingSnapshot::begin(to.path(), 2).unwrap());
+        drop(IncomingSnapshot::begin(&to.directory(), 2).unwrap());
         fs::write(to.path().join("snapshot.staged-3"), b"{").unwrap();
         assert_eq!(in_use(&to).unwrap().store.count(), 40);
         drop(staged);
@@ -635,10 +636,10 @@ mod tests {
     #[test]
     fn what_is_staged_and_not_put_in_place_leaves_nothing_behind() {
         let folder = Folder::new();
-        let in_use = SnapshotStore::open(folder.path()).unwrap();
+        let in_use = SnapshotStore::open(&folder.directory()).unwrap();
         let head = serde_json::to_string(&SnapshotHead::new(meta(3), 3)).unwrap();
         let stage = |number| {
-            let mut stage = IncomingSnapshot::begin(folder.path(), number).unwrap();
+            let mut stage = IncomingSnapshot::begin(&folder.directory(), number).unwrap();
             stage.record(HEAD, &head).unwrap();
             stage.finish().unwrap()
         };
@@ -660,7 +661,7 @@ mod tests {
     fn an_older_one_does_not_take_the_place_of_a_newer_one() {
         let (folder, elsewhere) = (Folder::new(), Folder::new());
         let newer = write_some(elsewhere.path(), 9);
-        let in_use = SnapshotStore::open(folder.path()).unwrap();
+        let in_use = SnapshotStore::open(&folder.directory()).unwrap();
         let mut pages = vec![records(5)].into_iter();
         let older = in_use
             .write(meta(5), 12, Throttle::Off, || {
@@ -670,7 +671,7 @@ mod tests {
             })
             .unwrap();
         assert_eq!(older.load().unwrap().store.count(), 5, "whoever asked for it may still send it");
-        for in_use in [in_use, SnapshotStore::open(folder.path()).unwrap()] {
+        for in_use in [in_use, SnapshotStore::open(&folder.directory()).unwrap()] {
             let (held, file) = in_use.get().unwrap();
             assert_eq!((held, file.load().unwrap().store.count()), (meta(9), 9));
         }
@@ -694,7 +695,7 @@ mod tests {
             let expected: Vec<Entry> = store.into_values().collect();
             let folder = Folder::new();
             let mut pages = expected.chunks(7).map(|page| page.iter().cloned().map(Record::Entry).collect());
-            SnapshotStore::open(folder.path()).unwrap().write(meta(9), 99, Throttle::Off, || pages.next().unwrap_or_default()).unwrap();
+            SnapshotStore::open(&folder.directory()).unwrap().write(meta(9), 99, Throttle::Off, || pages.next().unwrap_or_default()).unwrap();
             let contents = in_use(&folder).unwrap();
             prop_assert_eq!(contents.store.snapshot_page(None, usize::MAX), expected);
         }
@@ -715,7 +716,7 @@ mod tests {
         for record in [bad, Record::Entry(Entry { key: "k".into(), version: 9, change: value.into() })] {
             let mut pages = vec![vec![record]].into_iter();
             let written =
-                SnapshotStore::open(folder.path())
+                SnapshotStore::open(&folder.directory())
                     .unwrap()
                     .write(meta(4), 9, Throttle::Off, || pages.next().unwrap_or_default());
             assert!(written.is_err());
@@ -770,7 +771,7 @@ mod tests {
             flipped[at] ^= 1;
             for bad in [flipped, good[..at].to_vec()] {
                 fs::write(&path, &bad).unwrap();
-                let error = SnapshotStore::open(folder.path()).err();
+                let error = SnapshotStore::open(&folder.directory()).err();
                 let error = error.unwrap_or_else(|| panic!("byte {at} of {}", String::from_utf8_lossy(&bad)));
                 assert!(error.to_string().contains("is damaged"), "{error}");
                 assert_eq!(fs::read(&path).unwrap(), bad);

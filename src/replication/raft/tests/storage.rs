@@ -181,7 +181,7 @@ async fn a_snapshot_is_renamed_only_after_its_log_is_durable() {
     let Opened { database, facts, .. } =
         open(folder.path(), 1, Synchronous::Full, &disk(Duration::from_secs(1))).unwrap();
     let database = Arc::new(database);
-    let machine = Machine::new(folder.path(), disk(Duration::ZERO)).unwrap();
+    let machine = Machine::new(&folder.directory(), disk(Duration::ZERO)).unwrap();
     let mut machine = machine.ordered_after(database.clone());
     let mut log = Log::new(database.clone(), &facts, 1000, 32 << 20);
     log.append(entries(2, 1..51), IOFlushed::noop()).await.unwrap();

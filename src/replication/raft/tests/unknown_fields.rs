@@ -199,7 +199,7 @@ fn write_snapshot(folder: &Folder, records: &mut Value) {
 }
 
 fn count_keys(folder: &Folder) -> io::Result<usize> {
-    let (_, file) = SnapshotStore::open(folder.path())?.get().unwrap();
+    let (_, file) = SnapshotStore::open(&folder.directory())?.get().unwrap();
     Ok(file.load()?.store.snapshot_page(None, usize::MAX).len())
 }
 

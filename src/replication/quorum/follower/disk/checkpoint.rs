@@ -9,7 +9,7 @@
 //! The entries are read while the store changes, so some are newer than the head. The journal has these too, and applying an entry twice
 //! changes nothing. So a checkpoint is put in place only once the journal is synced beyond its last page.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Write};
 use std::path::Path;
 
@@ -19,7 +19,7 @@ use super::super::state::{GivenUp, SavedState};
 use super::FORMAT;
 use super::journal::Row;
 use crate::mode::Mode;
-use crate::replication::storage::disk::sync_folder;
+use crate::replication::storage::Directory;
 use crate::replication::storage::frames::{FrameReader, FrameWriter};
 use crate::replication::storage::throttle::Throttle;
 use crate::store::backup::{BackupHead, Stream};
@@ -51,9 +51,13 @@ struct End {
 }
 
 /// Writes a checkpoint beside the one in use, and reads it back. Gives up when `tasks` stop. Blocks.
-pub(super) fn write(directory: &Path, head: &Head, mut throttle: Throttle, tasks: &Tasks) -> io::Result<()> {
-    let path = directory.join(NEW_FILE);
-    let mut frames = FrameWriter::new(File::create(&path)?);
+pub(super) fn write(
+    directory: &Directory,
+    head: &Head,
+    mut throttle: Throttle,
+    tasks: &Tasks,
+) -> io::Result<()> {
+    let mut frames = FrameWriter::new(directory.create(NEW_FILE)?);
     frames.write("head", serde_json::to_vec(head)?)?;
     let mut page = head.state.store().map_or_else(Vec::new, |store| store.snapshot_page(None, PAGE_BYTES));
     while let (Some(store), Some(last)) = (head.state.store(), page.last().map(|last| last.key.clone())) {
@@ -69,19 +73,19 @@ pub(super) fn write(directory: &Path, head: &Head, mut throttle: Throttle, tasks
     }
     frames.write("end", serde_json::to_vec(&End { checksum: frames.checksum() })?)?;
     frames.sync()?;
-    read(&path, |_, _| Ok(())).map(drop)
+    read(&directory.file(NEW_FILE)?, |_, _| Ok(())).map(drop)
 }
 
 /// Puts the checkpoint that was written last in place, durably. Blocks.
-pub(super) fn put(directory: &Path) -> io::Result<()> {
-    fs::rename(directory.join(NEW_FILE), directory.join(FILE))?;
-    sync_folder(directory)
+pub(super) fn put(directory: &Directory) -> io::Result<()> {
+    directory.rename(NEW_FILE, FILE)?;
+    directory.sync()
 }
 
 /// Removes an unfinished file, whose space the journal may need.
-pub(super) fn discard(directory: &Path) {
+pub(super) fn discard(directory: &Directory) {
     // The next checkpoint overwrites one that stays.
-    let _ = fs::remove_file(directory.join(NEW_FILE));
+    let _ = directory.remove(NEW_FILE);
 }
 
 /// Fails if the checkpoint cannot be opened or has a newer format. Blocks.
@@ -139,13 +143,18 @@ fn invalid(what: impl ToString) -> io::Error {
 }
 
 /// Saves a store that was given up as a backup, durably. Blocks.
-pub(super) fn set_aside(directory: &Path, given_up: &GivenUp, node_id: &str, unix_ms: u64) -> io::Result<()> {
+pub(super) fn set_aside(
+    directory: &Directory,
+    given_up: &GivenUp,
+    node_id: &str,
+    unix_ms: u64,
+) -> io::Result<()> {
     let GivenUp { epoch, store } = given_up;
-    let path = directory.join(format!("given-up-{epoch}.backup"));
+    let name = format!("given-up-{epoch}.backup");
     let view = store.open_view("", store.highest_version(), usize::MAX);
     let head =
         BackupHead { epoch: Some(epoch.to_string()), ..BackupHead::new(Mode::Quorum, 0, node_id, unix_ms) };
-    let (mut stream, mut file) = (Stream::new(head, view), File::create(directory.join(NEW_FILE))?);
+    let (mut stream, mut file) = (Stream::new(head, view), directory.create(NEW_FILE)?);
     let (mut chunk, mut has_more) = (Vec::new(), true);
     while has_more {
         chunk.clear();
@@ -153,10 +162,10 @@ pub(super) fn set_aside(directory: &Path, given_up: &GivenUp, node_id: &str, uni
         file.write_all(&chunk)?;
     }
     file.sync_all()?;
-    fs::rename(directory.join(NEW_FILE), &path)?;
+    directory.rename(NEW_FILE, &name)?;
     tracing::warn!(
         "a loss was accepted since this follower was last up to date: what it held is kept in {}",
-        path.display()
+        directory.path().join(name).display()
     );
-    sync_folder(directory)
+    directory.sync()
 }

@@ -11,6 +11,7 @@
 //! | anything | that the directory is in use again, so that a crash is not taken for a clean stop |
 //!
 //! Nothing waits for the disk under the follower's lock. A failed sync stops the node; a failed checkpoint is tried again.
+//! A follower whose directory is lost rejects its leader's messages, and so counts as down.
 
 mod checkpoint;
 mod journal;
@@ -29,9 +30,9 @@ use tokio::time::Instant;
 use super::state::{Follower, GivenUp, SavedState};
 use crate::mode::Mode;
 use crate::replication::quorum::Environment;
-use crate::replication::storage::StorageStatus;
 use crate::replication::storage::disk::{Disk, disk_space, folder_bytes, needed_bytes};
 use crate::replication::storage::throttle::Throttle;
+use crate::replication::storage::{Directory, StorageStatus};
 use crate::replication::timing::Timing;
 use crate::store::{Footprint, Version};
 use crate::wire::{Epoch, Incarnation, Refusal, RefusalReason, encode};
@@ -109,6 +110,15 @@ impl FollowerDisk {
         FollowerDisk { settings, id, journal, state: Mutex::default(), growth: Arc::default() }
     }
 
+    fn directory(&self) -> &Directory {
+        self.journal.database.directory()
+    }
+
+    /// See [`Directory::lost`].
+    pub(super) fn lost(&self) -> Option<String> {
+        self.directory().lost().map(str::to_owned)
+    }
+
     /// Lets `follower` handle a message whose JSON is `body`, and records what has changed.
     pub(super) fn record<T>(
         &self,
@@ -119,6 +129,9 @@ impl FollowerDisk {
         let mut state = self.state.lock();
         if state.is_closed {
             return Err(Refusal::new(RefusalReason::Unavailable, "this node stops"));
+        }
+        if let Some(lost) = self.lost() {
+            return Err(Refusal::new(RefusalReason::Unavailable, lost));
         }
         let terms = matches!(message, Message::Promise | Message::Heartbeat).then(|| follower.terms());
         let (staged, cut) = (follower.staged(), (message == Message::Begin).then(|| self.cut(follower)));
@@ -202,7 +215,7 @@ impl FollowerDisk {
         let due_at =
             state.covered_bytes + self.settings.checkpoint_every_bytes.max(state.checkpoint_bytes / 2);
         let cut = match follower.staged() {
-            _ if state.is_closed => None,
+            _ if state.is_closed || self.lost().is_some() => None,
             Some(_) => state.before_stage.take_if(|cut| cut.at.bytes >= due_at),
             None => (self.journal.end().bytes >= due_at).then(|| self.cut(follower)),
         };
@@ -212,7 +225,7 @@ impl FollowerDisk {
 
     /// Writes a checkpoint, and drops the rows that it covers.
     pub(super) async fn checkpoint(&self, Cut { at, state }: Cut, env: &Environment) -> io::Result<()> {
-        let DiskSettings { directory, disk, .. } = &self.settings;
+        let (directory, disk) = (self.directory(), &self.settings.disk);
         let head = checkpoint::Head { format: FORMAT, directory: self.id, row: at.row, state };
         self.growth.store(0, Ordering::Relaxed);
         let (path, throttle, tasks) =
@@ -220,7 +233,7 @@ impl FollowerDisk {
         disk.work(move || checkpoint::write(&path, &head, throttle, &tasks)).await?;
         self.sync_all().await.map_err(|refusal| io::Error::other(refusal.message))?;
         let path = directory.clone();
-        let put = move || checkpoint::put(&path).and_then(|()| path.join(checkpoint::FILE).metadata());
+        let put = move || checkpoint::put(&path).and_then(|()| path.file(checkpoint::FILE)?.metadata());
         let bytes = disk.work(put).await?.len();
         self.journal.database.purge(journal::position(at.row));
         let mut state = self.state.lock();
@@ -231,8 +244,7 @@ impl FollowerDisk {
 
     /// Saves a store that was given up. That must precede the next checkpoint, until which a start would find it again.
     pub(super) async fn set_aside(&self, given_up: GivenUp, env: &Environment) -> io::Result<()> {
-        let (path, node_id, unix_ms) =
-            (self.settings.directory.clone(), env.node_id.clone(), (env.unix_ms)());
+        let (path, node_id, unix_ms) = (self.directory().clone(), env.node_id.clone(), (env.unix_ms)());
         self.settings.disk.work(move || checkpoint::set_aside(&path, &given_up, &node_id, unix_ms)).await
     }
 
@@ -240,7 +252,7 @@ impl FollowerDisk {
     pub(super) fn note_attempt(&self, result: &io::Result<()>) {
         let directory = &self.settings.directory;
         let problem = result.as_ref().err().map(|error| {
-            checkpoint::discard(directory);
+            checkpoint::discard(self.directory());
             format!(
                 "no checkpoint can be written in {} ({error}): the journal is kept and grows",
                 directory.display()
@@ -259,7 +271,7 @@ impl FollowerDisk {
 
     /// What is wrong with the disk, in a sentence.
     pub(super) fn problem(&self) -> Option<String> {
-        self.stalled().or_else(|| self.state.lock().problem.clone())
+        self.lost().or_else(|| self.stalled()).or_else(|| self.state.lock().problem.clone())
     }
 
     pub(super) fn timing(&self) -> Timing {

@@ -89,7 +89,7 @@ fn read_files(
     disk: &storage::disk::Disk,
 ) -> Result<(Opened, Option<checkpoint::Head>), OpenError> {
     let opened = storage::open(directory, CONTENTS, new_id.0, Synchronous::Full, disk)?;
-    checkpoint::discard(directory);
+    checkpoint::discard(opened.database.directory());
     let folder = directory.to_owned();
     match checkpoint::load(directory) {
         Ok(head) => Ok((opened, head)),
