@@ -20,7 +20,7 @@ use super::super::snapshot;
 use super::super::snapshot::record::Record;
 use super::super::types::{SnapshotMeta, StorageId, StoredMembership, Vote};
 use super::played::*;
-use super::{entry, log_id, put, write};
+use super::{At, entry, log_id, put, write};
 use crate::replication::outcome::{ReadError, ReadOptions};
 use crate::replication::raft::network::message::{
     BatchOrigin, ForwardedWrite, InviteReply, InviteRequest, JoinReply, JoinRequest, PartRecord,
@@ -99,10 +99,14 @@ async fn pre_vote_promises_a_vote_and_gives_none() {
 
 /// The records of a snapshot of two keys, up to index 40 of term 2.
 fn snapshot_records() -> Vec<PartRecord> {
+    snapshot_records_through((2, 40))
+}
+
+fn snapshot_records_through(last: At) -> Vec<PartRecord> {
     let folder = Folder::new();
     let membership = Membership::new(vec![BTreeSet::from([ME, 2, 3])], members([ME, 2, 3])).unwrap();
     let last_membership = StoredMembership::new(Some(log_id((0, 0))), membership);
-    let meta = SnapshotMeta { last_log_id: Some(log_id((2, 40))), last_membership };
+    let meta = SnapshotMeta { last_log_id: Some(log_id(last)), last_membership };
     let entry = |key: &str, version| {
         let value = Some(store::Value::from_json_text("{\n \"n\": 1\r\n}"));
         Record::Entry(store::Entry { key: key.into(), version, change: value.into() })
@@ -164,6 +168,37 @@ async fn snapshot_is_installed_after_its_last_part() {
     assert_eq!(answer, AppendEntriesResponse::Success);
     play.until("it is applied", |play| play.applied() == 41).await;
     assert_eq!(play.raft.version(), 34);
+}
+
+/// Keeps out a panic of openraft, which applied entries that a queued snapshot had replaced.
+#[tokio::test(start_paused = true)]
+async fn late_appends_between_two_snapshots_do_not_stop_the_member() {
+    const SYNC: Duration = Duration::from_millis(20);
+    let log = log_of(&[(1, 1), (1, 2), (1, 3), (1, 4)]);
+    let play = Play::with_log(log, Vote::new_committed(2, 2)).await;
+    play.slow_down_disk(SYNC);
+    let send = async |sending, last| {
+        let whole = RaftSnapshotPart { sending, ..part(0, &snapshot_records_through(last), true) };
+        let _: SnapshotPartReply = play.tell(2, PeerPath::RaftSnapshot, whole).await.unwrap();
+    };
+    let append = |prev| play.append((2, 2), Some(prev), Vec::new(), None);
+    let during_the_first = async {
+        sleep(SYNC + WAY).await;
+        tokio::join!(biased; append((1, 3)), append((1, 4)), send(2, (2, 40)))
+    };
+    tokio::join!(biased; send(1, (1, 2)), during_the_first);
+    play.until("the second is installed", |play| play.applied() == 40).await;
+    assert!(!play.is_stopping());
+}
+
+/// Keeps out entries of a deposed leader that count as committed, because its stream carried the commit index of a later term.
+#[tokio::test(start_paused = true)]
+async fn a_commit_index_of_a_later_term_commits_nothing() {
+    let play = Play::start().await;
+    let entries = vec![entry((1, 2), vec![write("k", "1")])];
+    let response = play.append((2, 1), Some((1, 1)), entries, Some((3, 2))).await;
+    assert_eq!(response, AppendEntriesResponse::Success);
+    assert_eq!((play.state().await.log.last(), play.value("k")), (Some(&(1, 2)), None));
 }
 
 #[tokio::test(start_paused = true)]
