@@ -9,6 +9,8 @@ use crate::wire::{CallError, Refusal, RefusalReason};
 const RUNS_MODE: &str = "this node runs MODE=";
 /// A part of the refusal of a node that is about to join.
 pub(crate) const NO_CLUSTER: &str = "this node does not belong to a cluster yet";
+/// A part of the refusal of a node whose `NODE_ID` is in use.
+pub(crate) const NAME_TAKEN: &str = "has this name already";
 /// The problem of a member that is about to join.
 pub(crate) const NOT_JOINED: &str = "has not joined the cluster yet";
 /// Longest foreign text repeated in a diagnosis, in characters.
@@ -73,6 +75,9 @@ pub(crate) fn diagnose_refusal(refusal: &Refusal) -> String {
         }
         RefusalReason::InvalidRequest if refusal.message.starts_with(RUNS_MODE) => {
             format!("is a node of another kind ({message}): check the address")
+        }
+        RefusalReason::InvalidRequest if refusal.message.contains(NAME_TAKEN) => {
+            format!("rejects this node's NODE_ID: {}", refusal.message)
         }
         RefusalReason::InvalidRequest => {
             format!("does not understand this node's messages ({message}): is it of another version?")

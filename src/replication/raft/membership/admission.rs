@@ -16,7 +16,7 @@ use super::upkeep::{Upkeep, remove_replaced};
 use super::{changes, replicas};
 use crate::address::PeerUrl;
 use crate::observe::REPEATED;
-use crate::replication::diagnosis::NO_CLUSTER;
+use crate::replication::diagnosis::{NAME_TAKEN, NO_CLUSTER};
 use crate::replication::outcome::MemberInfo;
 use crate::replication::raft::network::addresses::Sender;
 use crate::replication::raft::network::message::{InviteReply, InviteRequest, JoinReply, JoinRequest};
@@ -87,6 +87,7 @@ impl Admission {
             return Err(removed);
         }
         check_name(&self.cluster, &request.node_id, request.storage_id, &request.url).map_err(|twin| {
+            tracing::warn!(target: REPEATED, "the node at {} cannot join with its NODE_ID: {twin}", request.url);
             let message = format!("{twin}: choose another NODE_ID, or remove that member first");
             Refusal::new(RefusalReason::InvalidRequest, message)
         })?;
@@ -278,7 +279,7 @@ pub(super) fn check_name(
         member.node_id == node_id && member.storage_id != storage_id && member.url != url
     };
     match members.iter().find(is_twin) {
-        Some(twin) => Err(format!("{} at {} has this name already", twin.node_id, twin.url)),
+        Some(twin) => Err(format!("{} at {} {NAME_TAKEN}", twin.node_id, twin.url)),
         None => Ok(()),
     }
 }

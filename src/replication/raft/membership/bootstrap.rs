@@ -103,6 +103,18 @@ fn decide(
                 other.node_id, other.at.url
             ));
         }
+        // Only one of them could join, and the cluster would serve with fewer members than were asked for.
+        let mut named = BTreeMap::from([(&own.node_id, own)]);
+        for other in voters() {
+            if let Some(twin) =
+                named.insert(&other.node_id, other).filter(|twin| twin.storage_id != other.storage_id)
+            {
+                return NextStep::Wait(format!(
+                    "the nodes at {} and {} are both named {}: give each node its own NODE_ID",
+                    twin.at.url, other.at.url, other.node_id
+                ));
+            }
+        }
     }
     if let Some(other) = others().find(|other| other.is_forming) {
         return NextStep::Wait(format!("{} at {} is forming the cluster", other.node_id, other.at.url));
@@ -293,6 +305,19 @@ mod tests {
         // PEERS may name this node by another name.
         let aliased = answers(vec![Ok(node(2, THREE)), Ok(node(3, THREE)), Ok(own.clone())]);
         assert_eq!(decide(&own, Willing::Expect(3), &aliased), NextStep::Form);
+    }
+
+    /// Keeps out a ready cluster of two, of three nodes that were expected.
+    #[test]
+    fn nobody_forms_while_two_others_have_one_name() {
+        let twin = Introduction { node_id: "n2".into(), ..node(3, THREE) };
+        let twins = answers(vec![Ok(node(2, THREE)), Ok(twin)]);
+        waits(
+            decide(&node(1, THREE), Willing::Expect(3), &twins),
+            "http://n2:1 and http://n3:1 are both named n2",
+        );
+        let aliased = answers(vec![Ok(node(2, THREE)), Ok(node(2, THREE)), Ok(node(3, THREE))]);
+        assert_eq!(decide(&node(1, THREE), Willing::Expect(3), &aliased), NextStep::Form);
     }
 
     #[test]
