@@ -27,6 +27,7 @@ use crate::timer::{ExactTimers, unix_ms};
 use crate::wire::{
     ClientUrls, Faults, FaultyTransport, HttpTransport, Relay, Transport, TransportSettings, Versions,
 };
+use backups::Room;
 
 /// A response of a peer may always be this large: the outcome of a forwarded transaction has up to 1 MiB of values, however small its request.
 const PEER_RESPONSE_BYTES_MIN: usize = 2 << 20;
@@ -87,6 +88,12 @@ impl Node {
         if let Some(exposure) = security.exposure().filter(|_| !addr.ip().to_canonical().is_loopback()) {
             tracing::warn!("{exposure}");
         }
+        let room = match &config.role {
+            RoleConfig::Member(member) => {
+                Room::new(Some(member.data_dir.clone()), member.snapshot_every_bytes)
+            }
+            _ => Room::new(None, disk.checkpoint_every_bytes),
+        };
         let replication = match &config.role {
             RoleConfig::Member(member) => {
                 let joining = raft::Joining { is_replica, lookup: Some(context.lookup()) };
@@ -119,6 +126,7 @@ impl Node {
             let saving = backups::run(
                 backup,
                 folder,
+                room,
                 replication.clone(),
                 backups.clone(),
                 node_id.clone(),

@@ -3,9 +3,10 @@
 //! A backup is written under another name, synced, read back and checked, and only then renamed: a file with a backup's
 //! name is whole. None is written while nothing has changed since the newest one in the folder. All nodes may have the
 //! same settings, and even the same folder; only the one that leads writes. Backups of another history are never
-//! pruned ([`retention`]).
+//! pruned ([`retention`]), and none is written into the space that a data directory needs ([`room`]).
 
 mod retention;
+mod room;
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Write};
@@ -27,6 +28,7 @@ use crate::store::Version;
 use crate::store::backup::{BackupHead, BackupReader, verify};
 use crate::tasks::spawn_background_thread;
 use retention::Retention;
+pub(super) use room::Room;
 
 /// The interval at which a node checks that it leads, and that a backup is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -44,6 +46,7 @@ const PART_SUFFIX: &str = ".backup.part";
 pub(super) async fn run(
     config: BackupConfig,
     folder: PathBuf,
+    room: Room,
     replication: Replication,
     backups: Backups,
     node_id: String,
@@ -68,6 +71,7 @@ pub(super) async fn run(
         if replication.role() != Role::Leader {
             // Another node's backups may be in the folder by the time that this one leads again.
             due = None;
+            backups.forget_failure();
             continue;
         }
         if due.is_some_and(|due| Instant::now() < due) {
@@ -81,7 +85,9 @@ pub(super) async fn run(
             due = Some(Instant::now() + (config.backup_every - age));
             continue;
         }
-        match save_fresh(&folder, &replication, &backups, &node_id, newest.as_ref()).await {
+        let stale = confirm_fresh(&replication, CONFIRM_TIMEOUT).await.err().map(|stale| stale.message);
+        let is_confirmed = stale.is_none();
+        match save_fresh(&folder, &room, &replication, &backups, &node_id, newest.as_ref(), stale).await {
             Ok(saved) => {
                 if let Some(Saved { path, version, count }) = saved {
                     tracing::info!(file = %path.display(), version, keys = count, "backup written");
@@ -89,16 +95,18 @@ pub(super) async fn run(
                 }
                 backups.note_success();
                 due = Some(Instant::now() + config.backup_every);
-                if let Err(error) =
-                    update(&mut retention, move |retention| retention.prune(config.backup_keep)).await
-                {
-                    tracing::warn!("BACKUP_DIR={}: old backups are not removed: {error}", folder.display());
-                }
             }
             Err(error) => {
                 note_failure(&backups, &folder, &error);
                 due = Some(Instant::now() + RETRY_AFTER.min(config.backup_every));
             }
+        }
+        // Also after a failure: a lower `BACKUP_KEEP` must free a disk that has no room for another backup.
+        if is_confirmed
+            && let Err(error) =
+                update(&mut retention, move |retention| retention.prune(config.backup_keep)).await
+        {
+            tracing::warn!(target: REPEATED, "BACKUP_DIR={}: old backups are not removed: {error}", folder.display());
         }
     }
 }
@@ -209,30 +217,34 @@ impl BackupFile {
     }
 }
 
-/// [`save`], which fails unless a quorum confirms this leader: one that was cut off may have been replaced.
+/// [`save`], which fails with `stale` if no quorum has confirmed this leader: one that was cut off may have been replaced.
 async fn save_fresh(
     folder: &Path,
+    room: &Room,
     replication: &Replication,
     backups: &Backups,
     node_id: &str,
     newest: Option<&BackupFile>,
+    stale: Option<String>,
 ) -> Result<Option<Saved>, String> {
-    let Err(stale) = confirm_fresh(replication, CONFIRM_TIMEOUT).await else {
-        return save(folder, replication, backups, node_id, newest).await;
+    let Some(stale) = stale else {
+        return save(folder, room, replication, backups, node_id, newest).await;
     };
     // Without its followers, a leader in quorum mode may have the last copy of its writes.
     if matches!(replication, Replication::Quorum(_))
         && newest.is_none_or(|newest| newest.head.version < replication.version())
-        && let Some(Saved { path, version, .. }) = save(folder, replication, backups, node_id, newest).await?
+        && let Some(Saved { path, version, .. }) =
+            save(folder, room, replication, backups, node_id, newest).await?
     {
         tracing::warn!(file = %path.display(), version, "backup written without a quorum: it may be stale");
     }
-    Err(stale.message)
+    Err(stale)
 }
 
 /// Writes a backup, unless `newest` holds the same and is sound.
 async fn save(
     folder: &Path,
+    room: &Room,
     replication: &Replication,
     backups: &Backups,
     node_id: &str,
@@ -251,12 +263,17 @@ async fn save(
         return Ok(None);
     }
     let same = newest.filter(|newest| is_same(&newest.head)).map(|newest| folder.join(&newest.name));
+    let footprint = viewed.view.store().footprint();
+    let store_bytes = (footprint.data + footprint.idempotency) as u64;
     let backup = entered.begin(viewed, node_id);
-    let folder = folder.to_owned();
+    let (folder, room, replication) = (folder.to_owned(), room.clone(), replication.clone());
     let (done, written) = oneshot::channel();
     let work = move || {
-        let saved =
-            if same.is_some_and(|same| is_sound(&same)) { None } else { Some(write(&folder, &backup)) };
+        let saved = (!same.is_some_and(|same| is_sound(&same))).then(|| {
+            fs::create_dir_all(&folder).map_err(text)?;
+            room.check(&folder, &replication, store_bytes)?;
+            write(&folder, &backup)
+        });
         // Nobody waits for it any more if the node stops.
         let _ = done.send(saved);
     };
@@ -273,7 +290,6 @@ fn is_sound(path: &Path) -> bool {
 
 /// Blocks.
 fn write(folder: &Path, backup: &Backup) -> Result<Saved, String> {
-    fs::create_dir_all(folder).map_err(text)?;
     let version = backup.version();
     let name = format!("{PREFIX}{}-v{version}", timestamp(SystemTime::now()));
     let (part, path) = (folder.join(format!("{name}{PART_SUFFIX}")), folder.join(format!("{name}{SUFFIX}")));

@@ -182,15 +182,21 @@ impl Backups {
         folder.warning().filter(|_| is_news)
     }
 
-    /// Adds the warning about such backups to the status of this node.
+    /// Adds the warnings about such backups, and about one that has failed, to the status of this node.
     pub(crate) fn with_warning(&self, status: ClusterStatus) -> ClusterStatus {
-        self.folder.lock().warning().into_iter().fold(status, ClusterStatus::degraded)
+        let folder = self.folder.lock();
+        folder.warning().into_iter().chain(folder.problem.clone()).fold(status, ClusterStatus::degraded)
     }
 
     /// Records that everything is saved.
     pub(crate) fn note_success(&self) {
         let mut folder = self.folder.lock();
         (folder.current_at, folder.problem) = (Some(Instant::now()), None);
+    }
+
+    /// Records that this node does not lead, so that backups are no longer its concern.
+    pub(crate) fn forget_failure(&self) {
+        self.folder.lock().problem = None;
     }
 
     /// Records that a backup was not written. Returns whether that is news.
