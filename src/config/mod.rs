@@ -13,6 +13,7 @@ mod fallback;
 mod in_force;
 mod member;
 mod memory;
+mod paths;
 mod quotes;
 mod raw;
 mod security;
@@ -274,6 +275,7 @@ impl Loaded {
         }
         vars.extend(overrides.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
         warnings.extend(quotes::remove(&mut vars));
+        warnings.extend(paths::check(&read(vars.clone()), &mut errors));
         fallback::load(vars, errors, warnings, available_memory())
     }
 
@@ -305,6 +307,7 @@ impl Config {
             |setting: Setting| format!("{} is enforced only if it is set in the environment", setting.name);
         warnings.extend(misplaced.map(warn));
         let (mut errors, of_process) = (ConfigErrors::default(), ProcessConfig::raw());
+        warnings.extend(paths::check(&raw, &mut errors));
         for setting in &security::SETTINGS {
             if setting.given(&raw).is_some_and(|given| Some(given) != setting.given(&of_process)) {
                 errors.push(setting, None, "it is enforced only if it is set in the environment");

@@ -406,6 +406,32 @@ fn every_setting_but_the_token_means_the_same_in_quotes() {
     }
 }
 
+/// Keeps out backups in the local directory `s3:`, and data next to the volume that was meant.
+#[test]
+fn paths_that_another_tool_was_to_interpret_are_rejected_or_named() {
+    let check = |role: &str, name: &str, path: &str| {
+        let raw = read([("ROLE".to_owned(), role.to_owned()), (name.to_owned(), path.to_owned())]);
+        let mut errors = ConfigErrors::default();
+        let warnings = paths::check(&raw, &mut errors);
+        (errors.errors.len(), warnings.len())
+    };
+    for (name, role, ignored_by) in [("DATA_DIR", "follower", "leader"), ("BACKUP_DIR", "leader", "follower")]
+    {
+        for path in
+            ["s3://bucket/x", "volume # remark", "~/data", "$HOME/x", "/a/${B}", "$(pwd)/x", "/a/{{ b }}"]
+        {
+            assert_eq!((check(role, name, path), check(ignored_by, name, path)), ((1, 0), (0, 0)), "{path}");
+        }
+        for path in ["host:/a", "remote:bucket", "%h/a", "/a/$b", "/a/*", "`pwd`", "\"/a", "C:\\a", "<path>"]
+        {
+            assert_eq!(check(role, name, path), (0, 1), "{path}");
+        }
+        for path in ["/var/lib/quorate", "./data/n-0", "/my data/#1", "/a/b~", "/by-time/12:30", "données"] {
+            assert_eq!(check(role, name, path), (0, 0), "{path}");
+        }
+    }
+}
+
 #[test]
 fn switches_and_the_quorum_take_words() {
     let config = from_vars(&[LEADER, &[("WRITE_QUORUM", "all"), ("ALLOW_FAULTS", "true")]].concat());

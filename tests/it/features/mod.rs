@@ -18,6 +18,7 @@ pub(crate) mod raft;
 pub(crate) mod removals;
 pub(crate) mod replicas;
 pub(crate) mod retries;
+mod setup;
 pub(crate) mod state_hash;
 pub(crate) mod transactions;
 mod verdict;

@@ -1,0 +1,106 @@
+//! What a first start makes of its directories and its name.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
+
+use crate::support::command::quorate;
+use crate::support::durable::Durable;
+use crate::support::files::Folder;
+use crate::support::members::Members;
+use crate::support::processes::{Process, until};
+
+/// Writes until `directory` has these files, and checks the modes of all.
+fn assert_private(leader: &Process, directory: &Path, expected: &[&str]) {
+    until("the files are there", || {
+        leader.write_eventually("large", "x".repeat(100_000));
+        leader.try_write("?ttl=1h", "expiring", 1);
+        expected
+            .iter()
+            .find(|name| !directory.join(name).exists())
+            .map_or(Ok(()), |name| Err((*name).to_owned()))
+    });
+    assert_eq!(directory.metadata().unwrap().mode() & 0o777, 0o700);
+    for file in fs::read_dir(directory).unwrap().map(Result::unwrap) {
+        // A new snapshot may have been renamed meanwhile.
+        let Ok(metadata) = file.metadata() else { continue };
+        assert_eq!(metadata.mode() & 0o777, 0o600, "{file:?}");
+    }
+}
+
+/// Keeps out keys and values that every local user can read.
+#[test]
+fn data_directories_and_their_files_are_private() {
+    let settings = [("SNAPSHOT_EVERY_BYTES", "64KiB")];
+    let durable = Durable::started(1, 1, &settings);
+    assert_private(durable.leader(), &durable.directory(1), &["quorum.sqlite-wal", "checkpoint", "mark"]);
+    drop(durable);
+    let members = Members::started(1, &settings);
+    assert_private(&members.nodes[0], &members.folder().join("n0"), &["raft.sqlite-wal", "snapshot", "ages"]);
+}
+
+#[test]
+fn a_public_directory_keeps_its_mode_and_gives_a_warning() {
+    let mut members = Members::started(1, &[]);
+    members.nodes[0].stop();
+    let directory = members.folder().join("n0");
+    for path in [members.folder(), &directory, &directory.join("raft.sqlite")] {
+        fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
+    }
+    members.nodes[0].start();
+    members.nodes[0].wait_for_log("every local user can read");
+    assert_eq!(directory.metadata().unwrap().mode() & 0o777, 0o755);
+}
+
+/// Keeps out backups in `./s3:`, and a node that no longer starts on the data that it has in such a directory.
+#[test]
+fn a_path_for_another_tool_is_rejected_unless_it_exists() {
+    for (name, path) in [("BACKUP_DIR", "s3://bucket/x"), ("DATA_DIR", "volume # remark")] {
+        let current = Folder::new();
+        let check = || {
+            let mut command = quorate(&["serve", "--print-settings"], &[("MODE", "raft"), (name, path)]);
+            let output = command.current_dir(current.path()).output().unwrap();
+            (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+        };
+        let (code, text) = check();
+        assert!(code == Some(2) && text.contains(&format!("{name}={path}: it ")), "{text}");
+        fs::create_dir_all(current.file(path)).unwrap();
+        let (code, text) = check();
+        assert!(code == Some(0) && text.contains(&format!("{name} is taken literally")), "{text}");
+    }
+}
+
+fn wait_message(node: &Process, text: &str) {
+    until(text, || {
+        let message = node.get("/health")?.body["message"].to_string();
+        if message.contains(text) { Ok(()) } else { Err(message) }
+    });
+}
+
+/// Keeps out a ready cluster of one where three were expected.
+#[test]
+fn clones_with_one_name_form_no_cluster_until_they_are_renamed() {
+    let mut members = Members::new(3, &[("EXPECT_NODES", "3"), ("NODE_ID", "clone")]);
+    let peers = members.nodes.iter().map(Process::url).collect::<Vec<_>>().join(",");
+    members.nodes[0].set("PEERS", &peers);
+    members.nodes.iter_mut().for_each(Process::start);
+    for node in &members.nodes {
+        wait_message(node, "are both named clone: give each node its own NODE_ID");
+        assert_eq!(node.get("/ready").unwrap().status, 503);
+    }
+    for nth in [1, 2] {
+        members.nodes[nth].stop();
+        members.nodes[nth].set("NODE_ID", &format!("n{nth}"));
+        members.nodes[nth].start();
+    }
+    members.wait_voters(3);
+}
+
+/// Keeps out advice to look at the version.
+#[test]
+fn a_node_that_joins_under_a_name_in_use_blames_the_name() {
+    let mut members = Members::new(2, &[("NODE_ID", "clone")]);
+    members.nodes.iter_mut().for_each(Process::start);
+    wait_message(&members.nodes[1], "rejects this node's NODE_ID: clone at");
+    members.nodes[0].wait_for_log("cannot join with its NODE_ID");
+}
