@@ -33,7 +33,8 @@ pub(crate) struct Membership {
     /// Versions that its leader may assign above what `write_quorum` followers hold. The next leader has to skip as
     /// many.
     pub max_tail: u64,
-    /// Counts the changes of this record within an epoch: a late message must not bring an older one back.
+    /// Counts the changes of this record within an epoch: a late message must not bring an older one back. The first is that the
+    /// epoch serves.
     #[serde(default)]
     pub revision: u64,
     /// Followers that had never been complete in this epoch when this was recorded, with their directories or else their
@@ -42,6 +43,9 @@ pub(crate) struct Membership {
     // The name in messages stays, so that builds of different ages understand each other.
     #[serde(rename = "uncounted")]
     pub never_synced: BTreeMap<PeerUrl, Incarnation>,
+    /// The epoch whose data this one began with, the one that that began with, and so on, for a few steps. Nodes before 0.3.0 drop it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ancestors: Vec<Epoch>,
     /// The SHA-256 of the backup that the cluster began with, if it began with one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<String>,
@@ -100,6 +104,9 @@ pub(crate) struct PromiseRequest {
     /// Its cluster, once it knows that. A follower whose directory is of another one rejects the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<Incarnation>,
+    /// Only say what is held, and promise nothing. It comes with [`Epoch::ZERO`], which nodes before 0.3.0 reject.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_inquiry: bool,
 }
 
 /// The state of a follower that promises.
@@ -145,6 +152,18 @@ pub(crate) struct CompleteState {
     /// It was loaded after an unclean stop, and may lack what the follower acknowledged from memory.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stale: bool,
+}
+
+impl CompleteState {
+    /// Its cluster. Data of 2e27b1b names none, and fits every cluster.
+    pub(crate) fn cluster(&self) -> Option<Incarnation> {
+        self.memberships.last()?.disk.cluster
+    }
+
+    /// Returns true if its epoch is known to have served.
+    pub(crate) fn has_served(&self) -> bool {
+        self.memberships.last().is_some_and(|own| own.revision > 0)
+    }
 }
 
 /// The state that a snapshot adds to: that of a follower when it promised the epoch.

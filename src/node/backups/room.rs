@@ -80,7 +80,7 @@ mod tests {
     }
 
     /// Keeps out scheduled backups that fill the data's disk, and so stop one leader after another.
-    /// Shows G35.
+    /// Shows G25.
     #[tokio::test]
     async fn backups_stop_while_the_log_still_has_room_and_resume_with_a_lower_backup_keep() {
         let root = tempfile::tempdir().unwrap();

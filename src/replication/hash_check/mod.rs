@@ -30,7 +30,6 @@ mod stored;
 mod verdict;
 
 use std::io;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -42,6 +41,7 @@ use tokio::time::{Instant, sleep};
 use super::outcome::Unavailable;
 use super::reason::Reason;
 use super::status::{ClusterStatus, Condition, Role};
+use super::storage::Directory;
 use super::storage::disk::Disk;
 use crate::mode::Mode;
 use crate::observe::REPEATED;
@@ -143,12 +143,13 @@ impl HashCheck {
     /// Takes up the verdict in this directory, and keeps later ones there. The node has this [`Participant::id`], name and address. Blocks.
     pub(crate) fn keep_in(
         &self,
-        directory: &Path,
+        directory: &Directory,
         disk: &Disk,
         (id, node_id, url): (u64, String, String),
     ) -> io::Result<()> {
-        let outvoted_at = outvoted_at(directory)?;
-        self.stored.get_or_init(|| StoredVerdict::new(directory.into(), disk.clone(), outvoted_at.is_some()));
+        let outvoted_at = outvoted_at(directory.path())?;
+        self.stored
+            .get_or_init(|| StoredVerdict::new(directory.clone(), disk.clone(), outvoted_at.is_some()));
         if let Some(version) = outvoted_at {
             let findings = &mut self.findings.lock();
             self.set_mismatches(findings, vec![Mismatch { id, node_id, url, version, is_outvoted: true }]);

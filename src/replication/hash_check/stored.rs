@@ -3,14 +3,15 @@
 //! A checkpoint or a snapshot that was written from faulty memory has valid checksums. Without this file a restart would make it look
 //! sound, and it could spread until it is the majority's.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, ErrorKind, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
-use crate::replication::storage::disk::{Disk, sync_folder};
+use crate::replication::storage::Directory;
+use crate::replication::storage::disk::Disk;
 use crate::store::{NewerFormat, Version};
 use crate::wire::encode;
 
@@ -36,14 +37,14 @@ pub(crate) fn outvoted_at(directory: &Path) -> io::Result<Option<Version>> {
 
 /// The file of a running node.
 pub(super) struct StoredVerdict {
-    directory: PathBuf,
+    directory: Directory,
     disk: Disk,
     /// Whether the file exists on disk; `None` after a failure. Held while that changes.
     exists: Mutex<Option<bool>>,
 }
 
 impl StoredVerdict {
-    pub(super) fn new(directory: PathBuf, disk: Disk, exists: bool) -> StoredVerdict {
+    pub(super) fn new(directory: Directory, disk: Disk, exists: bool) -> StoredVerdict {
         StoredVerdict { directory, disk, exists: Mutex::new(Some(exists)) }
     }
 
@@ -56,7 +57,7 @@ impl StoredVerdict {
         }
         *exists = None;
         self.disk.work(move || write(&directory, outvoted_at)).await.map_err(|error| {
-            let path = self.directory.join(FILE);
+            let path = self.directory.path().join(FILE);
             io::Error::new(error.kind(), format!("{} cannot be updated: {error}", path.display()))
         })?;
         *exists = Some(outvoted_at.is_some());
@@ -64,16 +65,15 @@ impl StoredVerdict {
     }
 }
 
-fn write(directory: &Path, outvoted_at: Option<Version>) -> io::Result<()> {
-    let path = directory.join(FILE);
+fn write(directory: &Directory, outvoted_at: Option<Version>) -> io::Result<()> {
     if let Some(version) = outvoted_at {
-        let mut file = File::create(path)?;
+        let mut file = directory.create(FILE)?;
         file.write_all(&encode(&Contents { format: FORMAT, version }))?;
         file.sync_all()?;
-    } else if path.try_exists()? {
-        fs::remove_file(path)?;
+    } else if directory.file(FILE)?.try_exists()? {
+        directory.remove(FILE)?;
     }
-    sync_folder(directory)
+    directory.sync()
 }
 
 #[cfg(test)]

@@ -483,7 +483,8 @@ impl Quorum {
     }
 
     /// Lets a leader that starts go on without the followers it waits for, giving up what only `epoch` may have held.
-    pub(crate) fn accept_loss(&self, epoch: Epoch) -> Result<(), Unavailable> {
+    #[doc(hidden)]
+    pub fn accept_loss(&self, epoch: Epoch) -> Result<(), Unavailable> {
         let Side::Leader(shared) = &*self.0 else {
             return Err(Unavailable::new(
                 Reason::NotRecovering,

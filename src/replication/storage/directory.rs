@@ -133,7 +133,7 @@ mod tests {
     use crate::replication::storage::testing::Folder;
 
     /// Keeps out a snapshot that was begun before a volume was mounted, and then replaced the volume's.
-    /// Shows G34.
+    /// Shows G24.
     #[test]
     fn no_file_of_another_directory_is_changed() {
         let (own, other, links) = (Folder::new(), Folder::new(), Folder::new());

@@ -63,7 +63,7 @@ fn mount_late(cluster: &mut Cluster, link: &Path) {
 }
 
 /// Keeps out an empty store in place of the volume's snapshot.
-/// Shows G34.
+/// Shows G24.
 #[test]
 fn a_member_leaves_a_volume_alone_that_is_mounted_late() {
     let mut members = Members::new(1, SETTINGS);
@@ -72,7 +72,7 @@ fn a_member_leaves_a_volume_alone_that_is_mounted_late() {
 }
 
 /// Keeps out an empty store in place of the volume's checkpoint.
-/// Shows G34.
+/// Shows G24.
 #[test]
 fn a_follower_leaves_a_volume_alone_that_is_mounted_late() {
     let mut durable = Durable::new(1, 1, SETTINGS);

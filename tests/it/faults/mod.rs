@@ -10,6 +10,7 @@ pub(crate) mod fencing;
 pub(crate) mod histories;
 pub(crate) mod logs;
 mod lost_directories;
+mod old_claims;
 pub(crate) mod partitions;
 pub(crate) mod repeats;
 pub(crate) mod shutdown;

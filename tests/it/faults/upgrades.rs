@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
@@ -200,8 +201,8 @@ fn idempotency_keys_mean_the_same_to_nodes_of_2e27b1b() {
     check(&mut raft_cluster("2e27b1b"), 0);
 }
 
-/// Upgrades a cluster of quorum mode that runs `commit`, and rolls it back.
-fn upgrade_and_roll_back(cluster: &mut Cluster, commit: &str, is_leader_first: bool) {
+/// Upgrades a cluster of quorum mode that runs `commit`, and rolls it back. Followers with disks go back into empty directories below `empty`.
+fn upgrade_and_roll_back(cluster: &mut Cluster, commit: &str, is_leader_first: bool, empty: Option<&Path>) {
     assert_applied_once(&cluster.nodes[0]);
     let writers = Writers::start(&cluster.nodes[..1]);
     for program in [PROGRAM, &released(commit)] {
@@ -210,6 +211,11 @@ fn upgrade_and_roll_back(cluster: &mut Cluster, commit: &str, is_leader_first: b
             cluster.wait_whole(0);
             assert_applied_once(&cluster.nodes[0]);
         });
+        if let Some(empty) = empty {
+            (1..4).for_each(|nth| {
+                cluster.nodes[nth].set("DATA_DIR", &empty.join(nth.to_string()).to_string_lossy())
+            });
+        }
     }
     writers.check(cluster, &format!("quorum, {commit}, leader first: {is_leader_first}"));
 }
@@ -218,11 +224,11 @@ fn upgrade_and_roll_back(cluster: &mut Cluster, commit: &str, is_leader_first: b
 #[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
 fn quorum_mode_is_upgraded_from_238556a_and_rolled_back() {
     for is_leader_first in [true, false] {
-        upgrade_and_roll_back(&mut quorum_cluster("238556a"), "238556a", is_leader_first);
+        upgrade_and_roll_back(&mut quorum_cluster("238556a"), "238556a", is_leader_first, None);
         let mut durable = Durable::new(3, 2, &[("DURABILITY", "disk")]);
         durable.cluster.nodes.iter_mut().for_each(|node| node.program = released("238556a"));
         durable.start_all();
-        upgrade_and_roll_back(&mut durable.cluster, "238556a", is_leader_first);
+        upgrade_and_roll_back(&mut durable.cluster, "238556a", is_leader_first, Some(durable.folder.path()));
     }
 }
 
@@ -250,7 +256,7 @@ fn raft_mode_is_upgraded_from_238556a_and_rolled_back() {
 #[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
 fn quorum_mode_is_upgraded_from_2e27b1b_and_rolled_back() {
     for is_leader_first in [true, false] {
-        upgrade_and_roll_back(&mut quorum_cluster("2e27b1b"), "2e27b1b", is_leader_first);
+        upgrade_and_roll_back(&mut quorum_cluster("2e27b1b"), "2e27b1b", is_leader_first, None);
     }
 }
 

@@ -4,6 +4,7 @@
 //! ([`oracle`]) judges every answer, and the end state. The test prints how often each fault occurred, and fails if one never did.
 
 mod cluster;
+mod directories;
 mod oracle;
 
 use cluster::Plan;
@@ -105,4 +106,21 @@ fn followers_with_disks_keep_every_promise_through_power_cuts() {
 #[test]
 fn two_runs_of_one_seed_with_disks_are_the_same() {
     seeds::run_twice(&[2, 5], |seed| run_seed_with_disks(seed, false));
+}
+
+fn run_seed_with_directories(seed: u64, verbose: bool) -> Outcome {
+    seeds::run(seed, directories::run(seed, verbose))
+}
+
+/// Shows Q25, Q26, Q27.
+#[test]
+fn no_directory_that_returns_takes_a_cluster_back_in_time() {
+    let must_happen = &directories::MUST_HAPPEN;
+    seeds::run_all("quorum with directories", size(12, 500), must_happen, run_seed_with_directories);
+}
+
+/// Shows G4.
+#[test]
+fn two_runs_of_one_seed_with_directories_are_the_same() {
+    seeds::run_twice(&[1], |seed| run_seed_with_directories(seed, false));
 }

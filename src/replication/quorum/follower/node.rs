@@ -99,11 +99,12 @@ impl FollowerNode {
     ) -> Result<FollowerNode, String> {
         let node = FollowerNode::new(limits, env);
         let core = node.core.into_inner();
-        let (directory, worker) = (settings.directory.clone(), settings.disk.clone());
+        let worker = settings.disk.clone();
         let (disk, follower) =
             FollowerDisk::open(settings, &node.limits, core.follower, node.incarnation).await?;
         let own = (node.incarnation.0, node.env.node_id.clone(), node.env.advertise.to_string());
-        let kept = node.hash_check.keep_in(&directory, &worker, own);
+        let kept = node.hash_check.keep_in(disk.directory(), &worker, own);
+        let directory = disk.directory().path();
         kept.map_err(|error| format!("the data directory {} cannot be used: {error}", directory.display()))?;
         match follower.position() {
             Some((epoch, version)) => tracing::info!(%epoch, version, "the data directory is loaded"),

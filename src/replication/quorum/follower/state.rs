@@ -261,7 +261,12 @@ impl Follower {
             self.membership = None;
         }
         self.leader = Some(request.leader);
-        Ok(PromiseReply {
+        Ok(self.claim())
+    }
+
+    /// Says what is held. It binds this follower only as part of a promise.
+    pub(crate) fn claim(&self) -> PromiseReply {
+        PromiseReply {
             status: Success::Success,
             node_id: self.node_id.clone(),
             incarnation: self.incarnation,
@@ -279,7 +284,7 @@ impl Follower {
                     .map(|at_start| at_start.max(complete.store.forgotten_through())),
                 is_stale: complete.is_stale,
             }),
-        })
+        }
     }
 
     /// Stores entries. The acknowledgement says that all of them are stored here.

@@ -126,6 +126,8 @@ impl Shared {
             core.phase = Phase::Serving;
             self.is_serving.store(true, Ordering::Release);
             core.earlier.clear();
+            // Followers learn from this that the epoch has served.
+            core.recorded.revision += 1;
             core.disk_terms.memory_lost_above = None;
             // Their links end. A node that was in an earlier list under another address can have a link of its own from now on.
             for former in self.follower_count()..core.progress.len() {
@@ -151,10 +153,17 @@ impl Shared {
     /// Somebody has promised a higher epoch.
     /// This is final: leaders that restart to depose each other are worse than waiting for an operator.
     pub(crate) fn deposed(&self, by: Epoch) {
+        self.step_down(format!(
+            "another leader has taken over with epoch {by}: stop this one, or restart it if it is the right one"
+        ));
+    }
+
+    /// Stops serving and sending for good.
+    pub(crate) fn step_down(&self, why: String) {
         let mut core = self.core.lock();
         if !matches!(core.phase, Phase::Deposed(_)) {
-            tracing::error!(own = %core.epoch, %by, "deposed: another leader has a higher epoch");
-            core.phase = Phase::Deposed(by);
+            tracing::error!(own = %core.epoch, "deposed: {why}");
+            core.phase = Phase::Deposed(why);
             self.is_serving.store(false, Ordering::Release);
             if let Err(deposed) = self.check_serving(&core) {
                 self.watches.interrupt(&deposed);

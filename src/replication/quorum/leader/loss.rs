@@ -72,12 +72,12 @@ impl Shared {
         let data_epoch = adopted.data_epoch;
         let message = format!(
             "{needed} of the {} followers of an earlier start must have the data before this one serves, or a later start could \
-             miss what is written now. Start those that do not answer: {}. Only if they will never come back: quorate recover \
-             --accept-loss {data_epoch}",
+             miss what is written now. Start those that do not answer: {}. If they will never come back, restart this leader, \
+             which may do without them, or else: quorate recover --accept-loss {data_epoch}",
             links.len(),
             names.join(", ")
         );
-        Some(Wait { data_epoch, missing, is_overdue: true, message })
+        Some(Wait { data_epoch, missing, is_overdue: true, is_loss: true, message })
     }
 
     /// Lets a leader that starts go on without the followers it waits for, giving up what only `epoch` may have held.
@@ -87,6 +87,9 @@ impl Shared {
         let Some(wait) = self.waits_for(&core) else {
             return refused("this leader waits for no follower: there is no loss to accept".to_owned());
         };
+        if !wait.is_loss {
+            return refused(format!("accepting a loss would not help: {}", wait.message));
+        }
         // A follower with data of a newer epoch may have answered since the operator looked. That data is not given up.
         if wait.data_epoch != epoch {
             return refused(format!(

@@ -56,8 +56,8 @@ pub(super) enum Phase {
     Recovering,
     /// Taking requests.
     Serving,
-    /// The followers have promised another leader a higher epoch. This is final.
-    Deposed(Epoch),
+    /// A follower has shown that this leader must not go on, for this reason. This is final.
+    Deposed(String),
 }
 
 /// Followers that must be complete before the leader serves, out of a list of links.
@@ -101,6 +101,8 @@ pub(super) struct Core {
     pub(super) accepted_loss: Option<Epoch>,
     /// The data that the store was made from; `None` before that, and at a first start.
     pub(super) adopted: Option<Adopted>,
+    /// See [`Membership::ancestors`].
+    pub(super) ancestors: Vec<Epoch>,
     /// The backup that the cluster began with, by its checksum.
     pub(super) restored_from: Option<String>,
     pub(super) delays: Delays,
@@ -204,6 +206,7 @@ impl Shared {
             max_tail: settings.limits.max_tail,
             revision: 0,
             never_synced: BTreeMap::new(),
+            ancestors: Vec::new(),
             restored_from: None,
             disk: DiskTerms { durability, ..DiskTerms::default() },
         };
@@ -229,6 +232,7 @@ impl Shared {
             waiting_for: None,
             accepted_loss: None,
             adopted: None,
+            ancestors: Vec::new(),
             restored_from: None,
             delays: Delays::new(
                 DelayRange { min: settings.leader.min_delay, max: settings.leader.max_delay },
@@ -299,6 +303,7 @@ impl Shared {
             larger_quorum,
             revision,
             never_synced,
+            ancestors: core.ancestors.clone(),
             restored_from,
             disk: core.disk_terms,
             ..self.membership.clone()
@@ -311,7 +316,11 @@ impl Shared {
     pub(super) fn memberships(&self, core: &Core) -> Vec<Membership> {
         let mut memberships = core.earlier.clone();
         let same = memberships.iter().position(|earlier| earlier.has_terms_of(&self.membership));
-        let own = same.map(|at| Membership { disk: core.disk_terms, ..memberships.remove(at) });
+        let own = same.map(|at| Membership {
+            disk: core.disk_terms,
+            ancestors: core.ancestors.clone(),
+            ..memberships.remove(at)
+        });
         memberships.push(own.unwrap_or_else(|| self.membership_now(core)));
         memberships
     }
@@ -345,12 +354,7 @@ impl Shared {
         match &core.phase {
             Phase::Serving => self.hash_check.check_trusted(),
             Phase::Recovering => Err(Unavailable::new(Reason::Recovering, self.recovery_message(core))),
-            Phase::Deposed(by) => Err(Unavailable::new(
-                Reason::Deposed,
-                format!(
-                    "another leader has taken over with epoch {by}: stop this one, or restart it if it is the right one"
-                ),
-            )),
+            Phase::Deposed(why) => Err(Unavailable::new(Reason::Deposed, why.clone())),
         }
     }
 

@@ -211,6 +211,7 @@ mod tests {
                 max_tail: 10,
                 revision: recorded.revision,
                 never_synced: BTreeMap::new(),
+                ancestors: Vec::new(),
                 restored_from: None,
                 disk: Default::default(),
             };

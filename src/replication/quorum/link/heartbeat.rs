@@ -11,6 +11,7 @@ use super::Link;
 use crate::replication::diagnosis::{diagnose, diagnose_refusal};
 use crate::replication::quorum::leader::{Core, Phase};
 use crate::replication::quorum::progress::Brought;
+use crate::replication::quorum::recovery::is_skipped;
 use crate::replication::window::{RoundTrips, Window};
 use crate::wire::{
     Addressee, CallError, Epoch, Header, HeartbeatReply, HeartbeatRequest, Incarnation, PeerPath,
@@ -156,7 +157,8 @@ impl Link {
 
     async fn promise(&self, epoch: Epoch) -> Result<(), CallError> {
         let cluster = self.shared.core.lock().disk_terms.cluster;
-        let request = PromiseRequest { epoch, leader: self.shared.env.advertise.clone(), cluster };
+        let request =
+            PromiseRequest { epoch, leader: self.shared.env.advertise.clone(), cluster, is_inquiry: false };
         let reply = self
             .call::<_, PromiseReply>(Addressee::Anyone, PeerPath::Promise, &request, self.heartbeat_timeout())
             .await;
@@ -173,6 +175,17 @@ impl Link {
 
     pub(super) fn promised(&self, reply: &PromiseReply) {
         let mut core = self.shared.core.lock();
+        if let Some(claim) = &reply.complete
+            && is_skipped(claim, core.epoch, &self.shared.membership_now(&core))
+        {
+            drop(core);
+            return self.shared.step_down(format!(
+                "{} holds writes of epoch {}, which this leader began without, and must not be overwritten: restart this leader \
+                 while that follower runs, and it says how to choose between the two histories",
+                self.wake().url,
+                claim.data_epoch
+            ));
+        }
         let twin = core.progress.iter().enumerate().find(|(other, progress)| {
             *other != self.index && progress.incarnation() == Some(reply.incarnation)
         });

@@ -145,6 +145,7 @@ mod tests {
                 max_tail: rng.u64(1..20),
                 requirements: Vec::new(),
                 loss_accepted: false,
+                ancestors: Vec::new(),
                 restored_from: None,
                 disk: Default::default(),
             };
@@ -216,6 +217,7 @@ mod tests {
             max_tail: 5,
             requirements: Vec::new(),
             loss_accepted: false,
+            ancestors: Vec::new(),
             restored_from: None,
             disk: Default::default(),
         };

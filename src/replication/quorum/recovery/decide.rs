@@ -1,9 +1,21 @@
 //! A starting leader's decision: which followers' answers are enough, and which state follows from them. PURE.
 //!
-//! A restarted leader has lost its memory, but its followers have not lost theirs. It asks all of them to promise its
-//! new epoch, which excludes the old leader, and to return what they hold. [`decide`] says when it has enough answers.
+//! A restarted leader has lost its memory, but its followers have not lost theirs. Each *claims* what it holds, and any directory that
+//! ever existed may return with its claim, at any address and time.
 //!
-//! **The rule.** Let e be the highest data epoch among the answers, with the followers F and the quorum W that are
+//! **The rule.** A leader believes the newest claim, and asks for promises, only once all of this holds (`judge` in `history.rs`):
+//!
+//! 1. *It is of its cluster* (`cluster.rs`): the one that most of `FOLLOWERS` name. Followers outside of `FOLLOWERS` are used only if the
+//!    newest record names one of `FOLLOWERS`.
+//! 2. *No newer epoch can have served* (`history.rs`). W of the recorded followers have responded, and will hold the new epoch before it
+//!    serves, so the F − W + 1 of any other start include one. If W = F, a majority with data will do, because two majorities meet too.
+//!    So will half of them if all of `FOLLOWERS` have responded, which include a present follower. W of `FOLLOWERS` have responded as
+//!    well, so that a start which cannot serve leaves no record.
+//! 3. *It skips no epoch that has served* (`history.rs`), as it may if another start was forced past 2. An operator then chooses. A leader
+//!    that meets such an epoch later stops.
+//! 4. *It has every acknowledged write* ([`decide`]), as follows.
+//!
+//! Let e be the highest data epoch among the answers, with the followers F and the quorum W that are
 //! recorded there. A write acknowledged in e is held by W of those F followers. A follower that answers with data of e
 //! still holds what it held. One that answers with data of an *older* epoch was never complete in e, and acknowledged
 //! nothing there. One that does not answer, or is blank, may have held anything. So once F − W + 1 followers have
@@ -29,13 +41,14 @@
 //! answered and F − W + 1 have data: waiting cannot bring more, and the leader reports from which version writes may be missing. Stale
 //! data of an older epoch is no obstacle, because a follower syncs its snapshot before it counts.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::address::PeerUrl;
 use crate::store::Version;
 use crate::wire::{CompleteState, DiskTerms, Epoch, Incarnation, Membership};
 
-/// A follower's answer to the request to promise the new epoch.
+/// A follower's claim, in its response to an inquiry or to the request to promise the new epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PromiseResponse {
     /// The start of the follower that answered.
@@ -49,9 +62,14 @@ pub(crate) struct PromiseResponse {
 }
 
 impl PromiseResponse {
-    /// The cluster of its data. Data of 2e27b1b names none, and fits every cluster.
+    /// The cluster of its data.
     pub(super) fn cluster(&self) -> Option<Incarnation> {
-        self.complete.as_ref()?.memberships.last()?.disk.cluster
+        self.complete.as_ref()?.cluster()
+    }
+
+    /// Returns true if it holds what the follower at `url` has acknowledged under `membership`.
+    pub(super) fn vouches(&self, url: &PeerUrl, membership: &Membership) -> bool {
+        self.complete.is_some() || self.never_counted(url, membership)
     }
 
     /// Returns true if it has acknowledged nothing under `membership`.
@@ -94,6 +112,8 @@ pub(crate) struct Adoption {
     pub requirements: Vec<Membership>,
     /// An operator has accepted that acknowledged writes may be missing.
     pub loss_accepted: bool,
+    /// See [`Membership::ancestors`].
+    pub ancestors: Vec<Epoch>,
     /// The backup that the cluster began with, if it began with one.
     pub restored_from: Option<String>,
     /// What the new epoch inherits, with the `memory` writes that may be missing.
@@ -109,11 +129,41 @@ pub(crate) struct Wait {
     pub missing: Vec<PeerUrl>,
     /// The followers have had their time to answer, so an operator may have to accept a loss.
     pub is_overdue: bool,
+    /// Accepting a loss would end it.
+    pub is_loss: bool,
     /// For people.
     pub message: String,
 }
 
-/// Decides. `asked` are all followers known, the new list's and those that answers named; `waited` says whether
+impl Wait {
+    /// One that accepting a loss would not end.
+    pub(super) fn without_loss(data_epoch: Epoch, missing: Vec<PeerUrl>, message: String) -> Wait {
+        Wait { data_epoch, missing, is_overdue: false, is_loss: false, message }
+    }
+}
+
+/// Ancestors that an epoch records. Each heartbeat has them.
+const ANCESTORS_MAX: usize = 8;
+
+/// The ancestors of an epoch that begins with the newest of these claims. An accepted loss gives up all that is older than those.
+fn ancestors(answers: &BTreeMap<PeerUrl, PromiseResponse>, loss_accepted: bool) -> Vec<Epoch> {
+    let Some(parent) = newest(answers) else { return Vec::new() };
+    let older = parent.memberships.last().filter(|_| !loss_accepted).map_or(&[][..], |own| &own.ancestors);
+    std::iter::once(parent.data_epoch).chain(older.iter().copied()).take(ANCESTORS_MAX).collect()
+}
+
+/// The claim of the highest data epoch that knows most of it.
+pub(super) fn newest(answers: &BTreeMap<PeerUrl, PromiseResponse>) -> Option<&CompleteState> {
+    answers.values().flat_map(|answer| &answer.complete).max_by_key(|state| {
+        (
+            state.data_epoch,
+            Reverse(state.memberships.len()),
+            state.memberships.last().map(|own| own.ancestors.len()),
+        )
+    })
+}
+
+/// Decides whether the answers have every acknowledged write. `asked` are all followers known, the new list's and those that answers named; `waited` says whether
 /// `RECOVERY_WAIT` is over; `accepted_loss` is the epoch an operator gave up, if one did.
 pub(crate) fn decide(
     new: &Membership,
@@ -146,6 +196,7 @@ pub(crate) fn decide(
         own.larger_quorum = largest.filter(|largest| *largest > own.write_quorum);
         // The next epoch counts from 0 again.
         own.revision = 0;
+        own.ancestors.clear();
     }
 
     if data_epoch == Epoch::ZERO && !loss_accepted {
@@ -177,7 +228,13 @@ pub(crate) fn decide(
                 ),
             }
         };
-        return Decision::Wait(Wait { data_epoch, missing: unanswered, is_overdue: waited, message });
+        return Decision::Wait(Wait {
+            data_epoch,
+            missing: unanswered,
+            is_overdue: waited,
+            is_loss: true,
+            message,
+        });
     }
 
     let terms = || newest().filter_map(|(_, state)| Some(state.memberships.last()?.disk));
@@ -188,9 +245,7 @@ pub(crate) fn decide(
     for membership @ Membership { followers, write_quorum, .. } in &requirements {
         let needed = followers.len() + 1 - write_quorum.min(&followers.len());
         assert!(needed >= 1, "Q10: a list of followers would be satisfied without an answer");
-        let is_clear = |url: &PeerUrl, answer: &PromiseResponse| {
-            answer.complete.is_some() || answer.never_counted(url, membership)
-        };
+        let is_clear = |url: &PeerUrl, answer: &PromiseResponse| answer.vouches(url, membership);
         let have = distinct(followers, answers, is_clear);
         has_disk_writes &= have >= needed;
         if have < needed && !loss_accepted {
@@ -205,7 +260,7 @@ pub(crate) fn decide(
                 true => format!("{what}. {}", advice(&missing, answers, data_epoch)),
                 false => format!("{what}; waiting for {}", list(&missing)),
             };
-            return Decision::Wait(Wait { data_epoch, missing, is_overdue: waited, message });
+            return Decision::Wait(Wait { data_epoch, missing, is_overdue: waited, is_loss: true, message });
         }
     }
     if !loss_accepted {
@@ -220,7 +275,13 @@ pub(crate) fn decide(
         // smaller `quorum`.
         if !waited && !unanswered.is_empty() {
             let message = "enough followers answered; waiting RECOVERY_WAIT for the others".to_owned();
-            return Decision::Wait(Wait { data_epoch, missing: unanswered, is_overdue: waited, message });
+            return Decision::Wait(Wait {
+                data_epoch,
+                missing: unanswered,
+                is_overdue: waited,
+                is_loss: true,
+                message,
+            });
         }
     }
 
@@ -254,6 +315,7 @@ pub(crate) fn decide(
         // The followers that were given up may never return, and then the old quorums could not be reached.
         requirements: if loss_accepted { Vec::new() } else { requirements },
         loss_accepted,
+        ancestors: ancestors(answers, loss_accepted),
     })
 }
 
@@ -281,7 +343,7 @@ fn wait_for_intact(missing: Vec<PeerUrl>, data_epoch: Epoch, waited: bool) -> Wa
             ". Start those. Only if they will never come back: quorate recover --accept-loss {data_epoch}"
         );
     }
-    Wait { data_epoch, missing, is_overdue: waited, message }
+    Wait { data_epoch, missing, is_overdue: waited, is_loss: true, message }
 }
 
 /// Advice about followers that do not answer or have lost their memory: the mildest remedy first.
@@ -299,12 +361,12 @@ fn advice(missing: &[PeerUrl], answers: &BTreeMap<PeerUrl, PromiseResponse>, dat
     )
 }
 
-fn list(urls: &[PeerUrl]) -> String {
+pub(super) fn list(urls: &[PeerUrl]) -> String {
     urls.iter().map(PeerUrl::as_str).collect::<Vec<_>>().join(", ")
 }
 
 /// Different nodes of `followers` whose answer is as wanted: two addresses of one node, or copies of one directory, count once.
-fn distinct(
+pub(super) fn distinct(
     followers: &[PeerUrl],
     answers: &BTreeMap<PeerUrl, PromiseResponse>,
     wanted: impl Fn(&PeerUrl, &PromiseResponse) -> bool,
@@ -333,6 +395,7 @@ mod tests {
             max_tail: 100,
             revision: 0,
             never_synced: BTreeMap::new(),
+            ancestors: Vec::new(),
             restored_from: None,
             disk: Default::default(),
         }

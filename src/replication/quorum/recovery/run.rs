@@ -1,31 +1,32 @@
 //! A leader's start: asks the followers, pulls their data, and spreads the result. Carries out what [`super::decide`]
 //! decides.
 //!
-//! 1. Ask every follower (and every one that the answers name) to promise the epoch, until the decision is made. A
-//!    follower that has promised a higher one is outbid, a few times: a clock may have been ahead. Two leaders that start
-//!    at once end with one of them deposed.
+//! 1. Ask every follower (and every one that the answers name) what it holds, again and again, until that is enough. Only then ask them
+//!    to promise the epoch, which deposes their leader, and decide on what they hold with that promise. A follower that has promised a
+//!    higher one is outbid, a few times: a clock may have been ahead. Two leaders that start at once end with one of them deposed.
 //! 2. Pull the base's whole store, and from the others what is newer. They have promised, so what they hold does not change.
 //!    One that goes away meanwhile is asked again, and the decision made again.
 //! 3. Make the links. They bring every follower up to date from a snapshot, and the leader serves once enough of them
 //!    are complete (`Shared::check_requirements`).
 
+mod ask;
 mod pull;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
+use ask::Stage;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use super::addition::Additions;
-use super::cluster::without_foreign;
-use super::decide::{Adoption, Decision, PromiseResponse, decide};
+use super::cluster::Cluster;
+use super::decide::{Adoption, Decision, PromiseResponse, Wait, distinct};
+use super::history::judge;
 use crate::address::PeerUrl;
 use crate::observe::REPEATED;
 use crate::replication::backup::version_after_loss;
-use crate::replication::diagnosis::{diagnose, diagnose_refusal, needs_operator};
 use crate::replication::quorum::backlog::Backlog;
 use crate::replication::quorum::leader::{Adopted, LinkHandle, Phase, QuorumRequirement, Shared};
 use crate::replication::quorum::progress::Progress;
@@ -33,15 +34,7 @@ use crate::replication::quorum::tally::Tally;
 use crate::replication::quorum::{PossibleLoss, link};
 use crate::store::backup::Summary;
 use crate::store::{Ages, Version};
-use crate::wire::{
-    Addressee, CallError, DiskTerms, Epoch, Membership, PeerPath, PromiseReply, PromiseRequest, call,
-};
-
-/// Times that a leader that starts outbids a higher epoch before it takes itself for deposed.
-const OUTBIDS_MAX: u32 = 8;
-
-/// A follower, the epoch that it was asked to promise, and its answer.
-type Asked = (PeerUrl, Epoch, Result<PromiseReply, CallError>);
+use crate::wire::{DiskTerms, Epoch, Incarnation, Membership};
 
 /// Recovers, then starts the links.
 pub(crate) async fn recover(shared: Arc<Shared>) {
@@ -50,13 +43,15 @@ pub(crate) async fn recover(shared: Arc<Shared>) {
 
 /// 16 s by default.
 const PULL_TIMEOUT_FACTOR_MAX: u32 = 32;
-/// 2 s by default.
-const PROMISE_TIMEOUT_FACTOR_MAX: u32 = 4;
 
 struct Recovery<'a> {
     shared: &'a Arc<Shared>,
     epoch: Epoch,
-    asked: BTreeSet<PeerUrl>,
+    /// The end of `RECOVERY_WAIT`.
+    wait_until: Instant,
+    /// The cluster for which promises are asked, once it is chosen.
+    cluster: Option<Incarnation>,
+    stages: BTreeMap<PeerUrl, Stage>,
     answers: BTreeMap<PeerUrl, PromiseResponse>,
     /// What each of them knows of the keys that expire.
     ages: BTreeMap<PeerUrl, Ages>,
@@ -71,11 +66,12 @@ impl<'a> Recovery<'a> {
     fn new(shared: &'a Arc<Shared>) -> Recovery<'a> {
         let epoch = Epoch { number: (shared.env.unix_ms)(), leader: shared.incarnation };
         shared.core.lock().epoch = epoch;
-        let asked = shared.membership.followers.iter().cloned().collect();
         Recovery {
             shared,
             epoch,
-            asked,
+            wait_until: Instant::now() + shared.settings.leader.recovery_wait,
+            cluster: None,
+            stages: BTreeMap::new(),
             answers: BTreeMap::new(),
             ages: BTreeMap::new(),
             outbids: 0,
@@ -85,55 +81,35 @@ impl<'a> Recovery<'a> {
     }
 
     async fn run(mut self) {
-        let give_up_waiting_at = Instant::now() + self.shared.settings.leader.recovery_wait;
         let mut asking = FuturesUnordered::new();
-        for url in &self.asked {
-            asking.push(self.request_promise(url.clone(), false));
-        }
         loop {
             // Anything that happens next may change the decision: an answer, the end of the wait, an operator's
             // command.
-            let accepted = self.shared.core.lock().accepted_loss;
-            let waited = Instant::now() >= give_up_waiting_at;
-            let decision = match without_foreign(&self.answers, waited) {
-                Ok(answers) => {
-                    for url in self.newly_named(&answers, waited) {
-                        asking.push(self.request_promise(url, false));
-                    }
-                    decide(&self.shared.membership, &self.asked, &answers, waited, accepted)
-                }
-                Err(wait) => Decision::Wait(wait),
-            };
+            let waited = Instant::now() >= self.wait_until;
+            let (decision, to_ask) = self.decide(waited);
+            asking.extend(to_ask.into_iter().map(|url| self.ask(url, false)));
             match decision {
-                Decision::FirstStart => return self.begin_first(None).await,
+                None => {}
+                Some(Decision::FirstStart) => return self.begin_first(None).await,
                 // An operator gave up what only the missing followers may hold, and the others hold nothing.
-                Decision::Adopt(adoption) if adoption.base.is_none() => {
+                Some(Decision::Adopt(adoption)) if adoption.base.is_none() => {
                     return self.begin_first(Some(&adoption)).await;
                 }
-                Decision::Adopt(adoption) => match self.check_restore(&adoption) {
+                Some(Decision::Adopt(adoption)) => match self.check_restore(&adoption) {
                     Err(refused) => return self.stop(&refused),
                     Ok(()) => match self.pull(&adoption).await {
                         Ok(()) => return self.begin(Some(&adoption)),
                         Err(lost) => {
                             tracing::warn!(target: REPEATED, follower = %lost, "it stopped answering while its store was being read: asking again");
                             self.answers.remove(&lost);
+                            self.stages.insert(lost.clone(), Stage::Promising);
                             self.pull_timeout_factor =
                                 (self.pull_timeout_factor * 2).min(PULL_TIMEOUT_FACTOR_MAX);
-                            asking.push(self.request_promise(lost, true));
+                            asking.push(self.ask(lost, true));
                         }
                     },
                 },
-                Decision::Wait(wait) => {
-                    let mut core = self.shared.core.lock();
-                    if core.waiting_for.as_ref() != Some(&wait) {
-                        // The missing followers change with every answer. A line is logged when the reason changes.
-                        if core.waiting_for.as_ref().is_none_or(|last| last.message != wait.message) {
-                            let missing: Vec<&str> = wait.missing.iter().map(PeerUrl::as_str).collect();
-                            tracing::info!(missing = missing.join(","), "recovering: {}", wait.message);
-                        }
-                        core.waiting_for = Some(wait);
-                    }
-                }
+                Some(Decision::Wait(wait)) => self.report(wait),
             }
             let again = tokio::select! {
                 biased;
@@ -141,119 +117,59 @@ impl<'a> Recovery<'a> {
                     Ok(again) => again,
                     Err(by) => return self.shared.deposed(by),
                 },
-                () = sleep_until(give_up_waiting_at), if !waited => Vec::new(),
+                () = sleep_until(self.wait_until), if !waited => Vec::new(),
                 () = self.shared.accepted.notified() => Vec::new(),
             };
-            for (url, after_wait) in again {
-                asking.push(self.request_promise(url, after_wait));
-            }
+            asking.extend(again.into_iter().map(|(url, after_wait)| self.ask(url, after_wait)));
         }
     }
 
-    /// The followers that the answers name and that were not asked yet. Those of a directory wait until its cluster is known to be this
-    /// one: a promise would depose the leader of another cluster.
-    fn newly_named(
-        &mut self,
-        answers: &BTreeMap<PeerUrl, PromiseResponse>,
-        waited: bool,
-    ) -> BTreeSet<PeerUrl> {
-        let followers = &self.shared.membership.followers;
-        let answered = followers.iter().filter(|url| answers.contains_key(url)).count();
-        let is_known = answered == followers.len() || waited && answered * 2 > followers.len();
-        let trusted = answers.values().filter(|answer| is_known || answer.directory.is_none());
-        let memberships = trusted.flat_map(|answer| &answer.complete).flat_map(|state| &state.memberships);
-        let named = memberships.flat_map(|membership| &membership.followers);
-        named.filter(|url| self.asked.insert((*url).clone())).cloned().collect()
-    }
-
-    /// Asks a follower to follow this epoch and no lower one.
-    fn request_promise(&self, url: PeerUrl, after_wait: bool) -> impl Future<Output = Asked> + use<'a> {
-        let (shared, epoch) = (self.shared, self.epoch);
-        let limits = &shared.settings.limits;
-        let wait = if after_wait { limits.heartbeat_interval } else { Duration::ZERO };
-        // A follower may be busy dropping a large store: it gets more time than the time between two heartbeats.
-        let deadline = limits.down_after() * self.promise_timeout_factor;
-        async move {
-            sleep(wait).await;
-            let request = PromiseRequest { epoch, leader: shared.env.advertise.clone(), cluster: None };
-            let transport = &*shared.env.transport;
-            let reply = call(transport, &url, Addressee::Anyone, PeerPath::Promise, &request, deadline).await;
-            (url, epoch, reply)
+    /// Returns the decision, unless it lacks promises, and the followers whose stage has changed, which are to be asked.
+    fn decide(&mut self, waited: bool) -> (Option<Decision>, Vec<PeerUrl>) {
+        let cluster = match Cluster::of(&self.shared.membership.followers, &self.answers) {
+            Ok(cluster) => cluster,
+            Err(wait) => return (Some(Decision::Wait(wait)), Vec::new()),
+        };
+        for (url, problem) in &cluster.barred {
+            self.record(url, |progress| _ = progress.refuses(problem.clone()));
         }
-    }
-
-    /// Takes an answer in. Returns the followers to ask (again), and whether to wait before; fails if deposed.
-    fn answered(&mut self, (url, epoch, result): Asked) -> Result<Vec<(PeerUrl, bool)>, Epoch> {
-        match result {
-            // It has promised an epoch that this leader has outbid since.
-            _ if epoch != self.epoch => Ok(vec![(url, false)]),
-            Ok(reply) => {
-                let PromiseReply { incarnation, directory, withholds, .. } = reply;
-                tracing::debug!(follower = %url, state = ?reply.complete, "promised");
-                self.record(&url, |progress| {
-                    progress.promised(incarnation, reply.node_id);
-                    progress.set_directory(directory);
-                    progress.record_contact(Instant::now());
-                });
-                self.ages.insert(url.clone(), Ages::of(&reply.ages, Instant::now()));
-                self.answers.insert(
-                    url,
-                    PromiseResponse { incarnation, directory, complete: reply.complete, withholds },
-                );
-                Ok(Vec::new())
-            }
-            Err(CallError::Refused(refusal)) => match refusal.promised {
-                Some(promised) if promised > self.epoch => {
-                    self.record(&url, Progress::alive);
-                    self.outbids += 1;
-                    if self.outbids > OUTBIDS_MAX {
-                        return Err(promised);
-                    }
-                    self.outbid(promised);
-                    // All followers have to promise the new epoch. Those that are being asked now are asked again after
-                    // their answer.
-                    let answered = std::mem::take(&mut self.answers).into_keys().map(|url| (url, false));
-                    Ok(answered.chain([(url, false)]).collect())
-                }
-                _ => {
-                    let problem = diagnose_refusal(&refusal);
-                    tracing::warn!(target: REPEATED, follower = %url, problem, "the follower does not promise");
-                    self.record(&url, |progress| {
-                        progress.refuses(problem);
-                    });
-                    Ok(vec![(url, true)])
-                }
-            },
-            Err(error) => {
-                self.promise_timeout_factor =
-                    (self.promise_timeout_factor * 2).min(PROMISE_TIMEOUT_FACTOR_MAX);
-                let problem = diagnose(&error);
-                if needs_operator(&error) {
-                    tracing::warn!(target: REPEATED, follower = %url, problem, "the follower cannot be used");
-                }
-                self.record(&url, |progress| {
-                    progress.went_down();
-                    progress.set_problem(problem);
-                });
-                Ok(vec![(url, true)])
+        let mut to_ask: Vec<PeerUrl> =
+            cluster.asked.iter().filter(|url| !self.stages.contains_key(url)).cloned().collect();
+        self.stages.extend(to_ask.iter().map(|url| (url.clone(), Stage::Inquiring)));
+        let accepted = self.shared.core.lock().accepted_loss;
+        let decision = judge(&self.shared.membership, &cluster, waited, accepted);
+        let name = match &decision {
+            Decision::Wait(_) => return (Some(decision), to_ask),
+            Decision::Adopt(adoption) => adoption.disk.cluster,
+            Decision::FirstStart => None,
+        };
+        // Any name makes a directory reject that was exchanged for a foreign one since its answer.
+        self.cluster = name.or(Some(self.shared.incarnation));
+        for (url, _) in cluster.usable() {
+            if let Some(stage @ Stage::Inquiring) = self.stages.get_mut(url) {
+                *stage = Stage::Promising;
+                to_ask.push(url.clone());
             }
         }
+        if cluster.usable().any(|(url, _)| self.stages[url] != Stage::Promised) {
+            return (None, to_ask);
+        }
+        // The others get no link, and count for no requirement.
+        for url in cluster.barred.keys() {
+            self.answers.remove(url);
+        }
+        (Some(decision), to_ask)
     }
 
-    /// Records what an answer, or none, says about one of the followers: for `/health`. The links begin again.
-    fn record(&self, url: &PeerUrl, note: impl FnOnce(&mut Progress)) {
-        let place = self.shared.membership.followers.iter().position(|follower| follower == url);
+    /// Shows why it waits in `/health` and the log.
+    fn report(&self, wait: Wait) {
         let mut core = self.shared.core.lock();
-        if let Some(progress) = place.and_then(|place| core.progress.get_mut(place)) {
-            note(progress);
+        // The missing followers change with every answer. A line is logged when the reason changes.
+        if core.waiting_for.as_ref().is_none_or(|last| last.message != wait.message) {
+            let missing: Vec<&str> = wait.missing.iter().map(PeerUrl::as_str).collect();
+            tracing::info!(missing = missing.join(","), "recovering: {}", wait.message);
         }
-    }
-
-    fn outbid(&mut self, promised: Epoch) {
-        let number = (self.shared.env.unix_ms)().max(promised.number + 1);
-        tracing::info!(%promised, number, "a follower has promised a higher epoch: outbidding it");
-        self.epoch = Epoch { number, leader: self.shared.incarnation };
-        self.shared.core.lock().epoch = self.epoch;
+        core.waiting_for = Some(wait);
     }
 
     /// Begins with nothing, or with the backup that was asked for.
@@ -351,6 +267,7 @@ impl<'a> Recovery<'a> {
         core.additions = additions;
         core.requirements = self.requirements(requirements, &urls);
         core.earlier = requirements.to_vec();
+        core.ancestors = adoption.map_or_else(Vec::new, |adoption| adoption.ancestors.clone());
         if let Some(adoption) = adoption.filter(|adoption| adoption.base.is_some()) {
             core.restored_from.clone_from(&adoption.restored_from);
         }
@@ -398,11 +315,11 @@ impl<'a> Recovery<'a> {
         terms
     }
 
-    /// The followers, then those of earlier lists that are not the same node under another address.
+    /// The followers, then those of earlier lists that have promised, and are not the same node under another address.
     fn link_urls(&self, requirements: &[Membership]) -> Vec<PeerUrl> {
         let mut urls = self.shared.membership.followers.clone();
         for url in requirements.iter().flat_map(|membership| &membership.followers) {
-            if self.index_of(url, &urls).is_none() {
+            if self.answers.contains_key(url) && self.index_of(url, &urls).is_none() {
                 urls.push(url.clone());
             }
         }
@@ -417,16 +334,17 @@ impl<'a> Recovery<'a> {
         urls.iter().position(is_same)
     }
 
-    /// max(largest old W, new W) followers of each old list, and W of the new.
+    /// max(largest old W, new W) followers of each old list, or as many as have promised, and W of the new.
     fn requirements(&self, old: &[Membership], urls: &[PeerUrl]) -> Vec<QuorumRequirement> {
         let new = &self.shared.membership;
-        old.iter()
-            .map(|membership| (membership, membership.largest_quorum().max(new.write_quorum)))
-            .chain([(new, new.write_quorum)])
+        let old = old.iter().map(|old| {
+            let promised = distinct(&old.followers, &self.answers, |_, _| true);
+            (old, old.largest_quorum().max(new.write_quorum).min(promised))
+        });
+        old.chain([(new, new.write_quorum)])
             .map(|(membership, needed)| {
                 let links: BTreeSet<usize> =
                     membership.followers.iter().filter_map(|url| self.index_of(url, urls)).collect();
-                // The new W may be larger than an old list.
                 QuorumRequirement { needed: needed.min(links.len()), links: links.into_iter().collect() }
             })
             .collect()

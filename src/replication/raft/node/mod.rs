@@ -293,7 +293,8 @@ impl Raft {
 
     /// The folder of data. Asks the system for the sizes of its files.
     pub(crate) fn storage(&self) -> StorageStatus {
-        let (folder, store) = (self.0.database.directory().path(), self.0.reader.store().footprint().on_disk());
+        let (folder, store) =
+            (self.0.database.directory().path(), self.0.reader.store().footprint().on_disk());
         let log = store.max(self.0.cluster.settings.member.snapshot_every_bytes);
         StorageStatus {
             transactions: self.0.database.stats().commit.buckets(),

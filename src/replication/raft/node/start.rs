@@ -147,7 +147,10 @@ pub(crate) async fn start(
     let log = Log::new(database.clone(), &facts, settings.limits.batch_max_bytes, settings.log_cache_bytes());
     let peers = Arc::new(peers_of(&identity));
     let own = (storage_id, settings.node_id.clone(), env.advertise.to_string());
-    peers.hash_check.keep_in(&folder, &env.disk, own).map_err(|error| failed(error.to_string()))?;
+    peers
+        .hash_check
+        .keep_in(database.directory(), &env.disk, own)
+        .map_err(|error| failed(error.to_string()))?;
     peers.update_status(|status| {
         (status.was_member, status.is_removed) = (identity.was_member, identity.was_removed);
     });

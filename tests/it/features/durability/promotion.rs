@@ -60,7 +60,7 @@ fn printed(durable: &Durable, running: &[usize]) -> (String, String) {
 }
 
 /// Keeps out a leader that goes back to `DURABILITY=memory` and an old list.
-/// Shows Q40.
+/// Shows Q28.
 #[test]
 fn a_follower_that_was_down_leads_to_the_newest_settings() {
     let mut durable = Durable::new(4, 2, &[]);

@@ -39,7 +39,7 @@ use crate::wire::{Epoch, Incarnation, Refusal, RefusalReason, encode};
 use journal::{Journal, Position, Row};
 
 /// The format of the journal's records and of the checkpoint.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 
 /// Where and how a follower keeps its data.
 #[derive(Clone)]
@@ -110,7 +110,8 @@ impl FollowerDisk {
         FollowerDisk { settings, id, journal, state: Mutex::default(), growth: Arc::default() }
     }
 
-    fn directory(&self) -> &Directory {
+    /// The data directory.
+    pub(super) fn directory(&self) -> &Directory {
         self.journal.database.directory()
     }
 

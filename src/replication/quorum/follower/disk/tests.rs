@@ -246,10 +246,10 @@ async fn a_newer_journal_is_called_newer() {
         || Follower::new("f".into(), Incarnation(1), recovering(1, 1, 9).watches.clone(), Default::default());
     let (disk, _) =
         FollowerDisk::open(settings(), &Limits::default(), blank(), Incarnation(1)).await.unwrap();
-    disk.journal.append("start", br#"{"format":2}"#, None);
+    disk.journal.append("start", br#"{"format":3}"#, None);
     disk.journal.flush().await.unwrap();
     drop(disk);
     let error =
         FollowerDisk::open(settings(), &Limits::default(), blank(), Incarnation(1)).await.err().unwrap();
-    assert!(error.contains("the journal has format 2, which is newer"), "{error}");
+    assert!(error.contains("the journal has format 3, which is newer"), "{error}");
 }

@@ -104,12 +104,17 @@ impl FollowerNode {
         }
     }
 
-    /// Promises an epoch. The follower claims to be blank if its store is outvoted, or if it is stale and the leader does not know disks:
+    /// Promises an epoch, or responds to an inquiry. The follower claims to be blank if its store is outvoted, or if it is stale and the leader does not know disks:
     /// that one would take it for all that the follower has acknowledged.
     pub(crate) async fn promise(&self, body: &[u8], names_build: bool) -> Result<Bytes, Refusal> {
         let request: PromiseRequest = parse_message(body)?;
-        let knows_disks = names_build || request.cluster.is_some();
-        let mut reply = self.accept((Message::Promise, body), |follower| follower.promise(request))?;
+        let is_inquiry = request.is_inquiry;
+        let knows_disks = names_build || is_inquiry || request.cluster.is_some();
+        let mut reply = match is_inquiry {
+            // Not through `accept`: it may come from the leader of another cluster.
+            true => self.core.lock().follower.claim(),
+            false => self.accept((Message::Promise, body), |follower| follower.promise(request))?,
+        };
         let is_misleading = !knows_disks && reply.complete.as_ref().is_some_and(|state| state.is_stale);
         if is_misleading {
             self.core.lock().hidden_from = Some(reply.promised);
@@ -120,6 +125,9 @@ impl FollowerNode {
         }
         reply.withholds =
             reply.complete.take_if(|_| is_misleading || self.hash_check.is_outvoted()).is_some();
+        if is_inquiry {
+            return Ok(encode(&reply));
+        }
         let ages = self.expirations.ages().report(Instant::now());
         self.sync_terms().await?;
         Ok(encode(&PromiseReply { ages, ..reply }))

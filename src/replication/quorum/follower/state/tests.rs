@@ -81,6 +81,7 @@ fn membership(write_quorum: usize) -> Membership {
         max_tail: 10,
         revision: 0,
         never_synced: BTreeMap::new(),
+        ancestors: Vec::new(),
         restored_from: None,
         disk: Default::default(),
     }
@@ -97,7 +98,12 @@ fn invalid() -> WireEntry {
 }
 
 fn promise(follower: &mut Follower, number: u64) -> Result<PromiseReply, Refusal> {
-    follower.promise(PromiseRequest { cluster: None, epoch: epoch(number), leader: url("leader") })
+    follower.promise(PromiseRequest {
+        is_inquiry: false,
+        cluster: None,
+        epoch: epoch(number),
+        leader: url("leader"),
+    })
 }
 
 fn replicate(
@@ -346,7 +352,7 @@ fn a_promise_is_kept() {
         let refusal = promise(&mut follower, number).unwrap_err();
         assert_eq!((refusal.reason, refusal.promised), (RefusalReason::StaleEpoch, Some(epoch(2))));
     }
-    let zero = PromiseRequest { cluster: None, epoch: Epoch::ZERO, leader: url("leader") };
+    let zero = PromiseRequest { is_inquiry: false, cluster: None, epoch: Epoch::ZERO, leader: url("leader") };
     assert!(blank().promise(zero).is_err(), "nobody's epoch");
     assert_eq!(whole(&follower), before);
 }

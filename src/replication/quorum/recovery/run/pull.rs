@@ -4,9 +4,10 @@
 //! next one is read and sent.
 
 use std::fmt;
+use std::sync::OnceLock;
 
 use bytes::Bytes;
-use futures::future::try_join_all;
+use futures::future::join_all;
 use serde::Deserializer;
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use tokio::task::yield_now;
@@ -29,26 +30,32 @@ impl Recovery<'_> {
     /// Fills the store with all that the base has, and what the others have above it. Fails with the follower that went away, and leaves
     /// nothing then: the next adoption may be of other data.
     pub(super) async fn pull(&self, adoption: &Adoption) -> Result<(), PeerUrl> {
+        let lost = OnceLock::new();
         let above_base = adoption.others.iter().map(|url| (url, adoption.applied_through));
         let pulls = adoption.base.iter().map(|base| (base, 0)).chain(above_base).map(async |(url, above)| {
-            self.pull_from(url, above).await.map_err(|error| {
-                match &error {
-                    CallError::Refused(refusal) => {
-                        tracing::warn!(target: REPEATED, follower = %url, problem = refusal.message, "pull rejected");
-                    }
-                    _ => tracing::debug!(follower = %url, %error, "pull failed"),
+            let Err(error) = self.pull_from(url, above, &lost).await else { return };
+            match &error {
+                CallError::Refused(refusal) => {
+                    tracing::warn!(target: REPEATED, follower = %url, problem = refusal.message, "pull rejected");
                 }
-                url.clone()
-            })
+                _ => tracing::debug!(follower = %url, %error, "pull failed"),
+            }
+            lost.get_or_init(|| url.clone());
         });
-        let pulled = try_join_all(pulls).await;
-        if pulled.is_err() {
-            self.shared.store.clear();
-        }
-        pulled.map(|_| ())
+        // No request is dropped: to the transport that is silence, and it would hold back the next messages to a sound follower.
+        join_all(pulls).await;
+        let Some(lost) = lost.into_inner() else { return Ok(()) };
+        self.shared.store.clear();
+        Err(lost)
     }
 
-    async fn pull_from(&self, url: &PeerUrl, above: Version) -> Result<(), CallError> {
+    /// Ends early, with the page that is in flight, once another follower is `lost`.
+    async fn pull_from(
+        &self,
+        url: &PeerUrl,
+        above: Version,
+        lost: &OnceLock<PeerUrl>,
+    ) -> Result<(), CallError> {
         let to = self.answers.get(url).map_or(Incarnation(0), |answer| answer.incarnation);
         let request = |after| PullRequest { header: Header { epoch: self.epoch, to }, above, after };
         // This needs no lock: the leader does not serve yet, so nobody else uses its store.
@@ -57,7 +64,7 @@ impl Recovery<'_> {
         loop {
             // While this page is stored, the follower reads the next one.
             let next = async {
-                match next_after(&page)? {
+                match next_after(&page)?.filter(|_| lost.get().is_none()) {
                     Some(after) => self.pull_page(url, request(Some(after))).await.map(Some),
                     None => Ok(None),
                 }

@@ -1,10 +1,18 @@
 //! Tests of what a leader that starts makes of an adoption: versions, links, requirements.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::time::sleep;
+
 use super::*;
 use crate::replication::quorum::leader::tests::{incarnation, recovering, url};
 use crate::replication::status::NodeState;
 use crate::store::AgeReport;
-use crate::wire::{Refusal, RefusalReason, Success};
+use crate::wire::{
+    CallError, Payload, PeerPath, PeerResponse, PromiseReply, Refusal, RefusalReason, Success, Transport,
+};
 
 fn membership(followers: impl IntoIterator<Item = usize>, write_quorum: usize) -> Membership {
     let followers = followers.into_iter().map(url).collect();
@@ -15,6 +23,7 @@ fn membership(followers: impl IntoIterator<Item = usize>, write_quorum: usize) -
         max_tail: 50,
         revision: 0,
         never_synced: BTreeMap::new(),
+        ancestors: Vec::new(),
         restored_from: None,
         disk: Default::default(),
     }
@@ -29,6 +38,7 @@ fn adoption(requirements: Vec<Membership>, loss_accepted: bool) -> Adoption {
         max_tail: 50,
         requirements,
         loss_accepted,
+        ancestors: Vec::new(),
         restored_from: None,
         disk: Default::default(),
     }
@@ -98,7 +108,7 @@ async fn a_promise_has_more_time_after_a_silence() {
     let mut waited = Vec::new();
     for _ in 0..4 {
         let begun = Instant::now();
-        let silence = recovery.request_promise(url(0), false).await;
+        let silence = recovery.ask(url(0), false).await;
         waited.push(begun.elapsed());
         recovery.answered(silence).unwrap();
     }
@@ -171,4 +181,37 @@ async fn the_same_node_under_another_address_gets_one_link() {
     recovery.begin(Some(&adoption(vec![membership([0, 5], 2)], false)));
     assert_eq!(shared.links().len(), 2);
     assert_eq!(shared.core.lock().requirements[0].links, [0, 1]);
+}
+
+/// Follower 0 rejects every message at once, and the others respond to a pull after a moment. Counts those responses.
+#[derive(Default)]
+struct OneRejects(Arc<AtomicUsize>);
+
+impl Transport for OneRejects {
+    fn post(
+        &self,
+        to: &PeerUrl,
+        _: PeerPath,
+        _: Payload,
+        _: Duration,
+    ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
+        let (rejects, responses) = (*to == url(0), self.0.clone());
+        Box::pin(async move {
+            if !rejects {
+                sleep(Duration::from_millis(5)).await;
+                responses.fetch_add(1, Ordering::Relaxed);
+            }
+            Err(CallError::Refused(Refusal::new(RefusalReason::Unavailable, "no")))
+        })
+    }
+}
+
+/// Keeps out: the pulls from sound followers were dropped, which the transport took for silence, so it held the next ones back.
+#[tokio::test(start_paused = true)]
+async fn a_pull_that_fails_drops_no_other_request() {
+    let (mut shared, transport) = (recovering(3, 2, 10), Arc::new(OneRejects::default()));
+    Arc::get_mut(&mut shared).unwrap().env.transport = transport.clone();
+    let adoption = Adoption { others: vec![url(1), url(2)], ..adoption(Vec::new(), false) };
+    assert_eq!(recovery(&shared).pull(&adoption).await, Err(url(0)));
+    assert_eq!(transport.0.load(Ordering::Relaxed), 2);
 }

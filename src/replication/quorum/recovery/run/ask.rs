@@ -1,0 +1,161 @@
+//! Asks the followers of a starting leader what they hold, and then for their promises.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::{Cluster, PromiseResponse, Recovery};
+use crate::address::PeerUrl;
+use crate::observe::REPEATED;
+use crate::replication::diagnosis::{diagnose, diagnose_refusal, needs_operator};
+use crate::replication::quorum::progress::Progress;
+use crate::store::Ages;
+use crate::wire::{Addressee, CallError, Epoch, PeerPath, PromiseReply, PromiseRequest, RefusalReason, call};
+
+/// Times that a leader that starts outbids a higher epoch before it takes itself for deposed.
+const OUTBIDS_MAX: u32 = 8;
+/// 2 s by default.
+const PROMISE_TIMEOUT_FACTOR_MAX: u32 = 4;
+
+/// A follower, the epoch that it was asked to promise ([`Epoch::ZERO`] in an inquiry), and its answer.
+type Asked = (PeerUrl, Epoch, Result<PromiseReply, CallError>);
+
+/// How far a starting leader is with one follower.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// It is asked what it holds, which changes nothing there.
+    Inquiring,
+    /// It is asked to promise, until it does.
+    Promising,
+    /// It has promised, so its answer stays true.
+    Promised,
+}
+
+impl<'a> Recovery<'a> {
+    /// Asks a follower what it holds or, at a later stage, to follow this epoch and no lower one.
+    pub(super) fn ask(&self, url: PeerUrl, after_wait: bool) -> impl Future<Output = Asked> + use<'a> {
+        let (shared, cluster) = (self.shared, self.cluster);
+        let is_inquiry = self.stages.get(&url) == Some(&Stage::Inquiring);
+        let epoch = if is_inquiry { Epoch::ZERO } else { self.epoch };
+        let limits = &shared.settings.limits;
+        let wait = if after_wait { limits.heartbeat_interval } else { Duration::ZERO };
+        // A follower may be busy dropping a large store: it gets more time than the time between two heartbeats.
+        let deadline = limits.down_after() * self.promise_timeout_factor;
+        async move {
+            sleep(wait).await;
+            let request = PromiseRequest { epoch, leader: shared.env.advertise.clone(), cluster, is_inquiry };
+            let transport = &*shared.env.transport;
+            let reply = call(transport, &url, Addressee::Anyone, PeerPath::Promise, &request, deadline).await;
+            (url, epoch, reply)
+        }
+    }
+
+    /// Takes an answer in. Returns the followers to ask (again), and whether to wait before; fails if deposed.
+    pub(super) fn answered(&mut self, (url, epoch, result): Asked) -> Result<Vec<(PeerUrl, bool)>, Epoch> {
+        let is_inquiry = epoch == Epoch::ZERO;
+        match result {
+            // It has been asked to promise since.
+            _ if is_inquiry && self.stages.get(&url) != Some(&Stage::Inquiring) => return Ok(Vec::new()),
+            // It has promised an epoch that this leader has outbid since.
+            _ if !is_inquiry && epoch != self.epoch => return Ok(vec![(url, false)]),
+            Ok(reply) => {
+                let PromiseReply { incarnation, directory, withholds, .. } = reply;
+                self.record(&url, |progress| {
+                    progress.promised(incarnation, reply.node_id);
+                    progress.set_directory(directory);
+                    progress.record_contact(Instant::now());
+                });
+                self.ages.insert(url.clone(), Ages::of(&reply.ages, Instant::now()));
+                let answer = PromiseResponse { incarnation, directory, complete: reply.complete, withholds };
+                if is_inquiry {
+                    self.answers.insert(url.clone(), answer);
+                    return Ok(vec![(url, true)]);
+                }
+                tracing::debug!(follower = %url, state = ?answer.complete, "promised");
+                self.answers.insert(url.clone(), answer);
+                self.stages.insert(url, Stage::Promised);
+                return Ok(Vec::new());
+            }
+            Err(CallError::Refused(refusal)) => match refusal.promised {
+                // A node before 0.3.0, which says what it holds only with a promise.
+                Some(_) if is_inquiry && refusal.reason == RefusalReason::StaleEpoch => {
+                    if self.may_ask_unseen(&url) {
+                        self.stages.insert(url.clone(), Stage::Promising);
+                        return Ok(vec![(url, false)]);
+                    }
+                }
+                Some(promised) if promised > self.epoch => {
+                    self.record(&url, Progress::alive);
+                    self.outbids += 1;
+                    if self.outbids > OUTBIDS_MAX {
+                        return Err(promised);
+                    }
+                    self.outbid(promised);
+                    // All followers have to promise the new epoch. Those that are being asked now are asked again after
+                    // their answer.
+                    let promised = self.stages.iter_mut().filter(|(_, stage)| **stage == Stage::Promised);
+                    let again = promised.map(|(url, stage)| {
+                        *stage = Stage::Promising;
+                        (url.clone(), false)
+                    });
+                    return Ok(again.chain([(url, false)]).collect());
+                }
+                _ => {
+                    let problem = diagnose_refusal(&refusal);
+                    tracing::warn!(target: REPEATED, follower = %url, problem, "the follower does not promise");
+                    self.record(&url, |progress| {
+                        progress.refuses(problem);
+                    });
+                    // The choice of the cluster may still change.
+                    if refusal.reason == RefusalReason::WrongCluster {
+                        self.stages.insert(url.clone(), Stage::Inquiring);
+                    }
+                }
+            },
+            Err(error) => {
+                self.promise_timeout_factor =
+                    (self.promise_timeout_factor * 2).min(PROMISE_TIMEOUT_FACTOR_MAX);
+                let problem = diagnose(&error);
+                if needs_operator(&error) {
+                    tracing::warn!(target: REPEATED, follower = %url, problem, "the follower cannot be used");
+                }
+                self.record(&url, |progress| {
+                    progress.went_down();
+                    progress.set_problem(problem);
+                });
+            }
+        }
+        self.answers.remove(&url);
+        Ok(vec![(url, true)])
+    }
+
+    /// Returns true if a follower that takes no inquiry may be asked to promise. One outside of `FOLLOWERS` may have been named by a
+    /// foreign directory, until enough have responded to outvote that.
+    fn may_ask_unseen(&self, url: &PeerUrl) -> bool {
+        let followers = &self.shared.membership.followers;
+        let answered = followers.iter().filter(|url| self.answers.contains_key(url)).count();
+        let is_outvoted = answered * 2 > followers.len() && Instant::now() >= self.wait_until;
+        let has_disks = self.answers.values().any(|answer| answer.directory.is_some());
+        let is_named = || {
+            Cluster::of(followers, &self.answers)
+                .is_ok_and(|cluster| cluster.asked.contains(url) && cluster.shares_a_node(followers))
+        };
+        followers.contains(url) || (!has_disks || answered == followers.len() || is_outvoted) && is_named()
+    }
+
+    /// Records what an answer, or none, says about one of the followers: for `/health`. The links begin again.
+    pub(super) fn record(&self, url: &PeerUrl, note: impl FnOnce(&mut Progress)) {
+        let place = self.shared.membership.followers.iter().position(|follower| follower == url);
+        let mut core = self.shared.core.lock();
+        if let Some(progress) = place.and_then(|place| core.progress.get_mut(place)) {
+            note(progress);
+        }
+    }
+
+    fn outbid(&mut self, promised: Epoch) {
+        let number = (self.shared.env.unix_ms)().max(promised.number + 1);
+        tracing::info!(%promised, number, "a follower has promised a higher epoch: outbidding it");
+        self.epoch = Epoch { number, leader: self.shared.incarnation };
+        self.shared.core.lock().epoch = self.epoch;
+    }
+}
