@@ -60,7 +60,7 @@ fn run(commands: &str, ports: &str) {
 }
 
 /// What must hold after each procedure of quorum mode, beside that the data is there and writes work.
-const OUTCOMES: [(&str, &str); 10] = [
+const OUTCOMES: [(&str, &str); 11] = [
     ("Start (quorum mode)", "shows 'needs 2 of 3 followers; 3 are up'"),
     ("Turn disks on", "shows 'up with a disk: 3. Writes wait for the disks'"),
     ("Grow", "shows 'needs 3 of 5 followers; 5 are up'"),
@@ -68,6 +68,7 @@ const OUTCOMES: [(&str, &str); 10] = [
     ("Back up and restore (quorum mode)", "grep 'the cluster begins with a backup' 8000.log"),
     ("Replace", "quorate get greeting --url http://127.0.0.1:8006"),
     ("Lost followers (quorum mode)", "grep greeting survivor.backup"),
+    ("Two histories (quorum mode)", ""),
     ("Lost leader (quorum mode)", "shows 'Writes wait for the disks'"),
     ("Move to raft mode", "shows 'needs 2 of 3 members'"),
     ("Clean up (quorum mode)", ""),

@@ -56,6 +56,9 @@ enum Action {
 
 impl Step {
     fn replay(&self, nodes: &Nodes) -> Differences {
+        if self.answer["json"]["state_hash"]["agreed"].is_object() {
+            nodes.wait_for_agreement();
+        }
         let (mut now, text) = match &self.action {
             Action::Request { node, method, target, headers, body } => {
                 let response = nodes.send(node - 1, method, target, headers, body.as_deref());

@@ -151,6 +151,16 @@ impl Nodes {
         }
     }
 
+    /// Waits until every node knows of a round in which the hashes agreed. Some fields and metrics exist only then.
+    pub(super) fn wait_for_agreement(&self) {
+        for node in 0..self.urls.len() {
+            until("the hashes were compared", || {
+                let health = self.get(node, "/health");
+                if health.json()["state_hash"]["agreed"].is_object() { Ok(()) } else { Err(health.text) }
+            });
+        }
+    }
+
     pub(super) fn get(&self, node: usize, target: &str) -> Response {
         self.send(node, "GET", target, &Headers::new(), None)
     }

@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 use super::Release;
 use super::difference::{Differences, differences};
 use super::nodes::{MODES, Nodes, quorate};
-use crate::support::processes::until;
 
 type Facts = BTreeSet<String>;
 
@@ -138,10 +137,8 @@ fn metrics_keep_their_types() {
         let nodes = Nodes::start(mode, None);
         assert_eq!(nodes.post("/write?quorum=2", &json!({"key": "k", "value": 1})).status, 200);
         let accept = [("accept".into(), "application/openmetrics-text".into())].into();
-        let text = until("the replicas have compared their hashes", || {
-            let text = nodes.send(0, "GET", "/metrics", &accept, None).text;
-            if text.contains("quorate_state_agreed_version") { Ok(text) } else { Err(text) }
-        });
+        nodes.wait_for_agreement();
+        let text = nodes.send(0, "GET", "/metrics", &accept, None).text;
         let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
         (mode, types.collect::<Value>())
     });

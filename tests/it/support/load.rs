@@ -336,6 +336,15 @@ impl Drop for Load {
     }
 }
 
+/// Tells scoped threads to end, also if the test fails.
+pub(crate) struct SetOnDrop<'a>(pub(crate) &'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
 fn write_on(addr: SocketAddr, shape: Shape, oracle: &Oracle, stop: &AtomicBool) {
     let mut client = Client::new(addr, TIME_LIMIT);
     let padding = "x".repeat(shape.padding);
@@ -473,14 +482,5 @@ mod tests {
             oracle.accept_loss();
             oracle.judge(&Data::new());
         }));
-    }
-}
-
-/// Tells scoped threads to end, also if the test fails.
-pub(crate) struct SetOnDrop<'a>(pub(crate) &'a AtomicBool);
-
-impl Drop for SetOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
     }
 }
