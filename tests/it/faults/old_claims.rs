@@ -175,6 +175,17 @@ fn a_directory_that_was_in_another_cluster_by_mistake_goes_back_unchanged() {
     durable.leader().write("?quorum=3", "k", "new");
 }
 
+/// Keeps out: it responded first, and this leader took over its cluster.
+/// Shows Q27.
+#[test]
+fn one_follower_of_another_cluster_does_not_choose_the_cluster() {
+    let mut durable = three_of(5, 2);
+    let other = durable.cluster.add_leader(&[3, 4, 5], 1);
+    durable.cluster.restart(&[other]);
+    says(&durable.cluster.nodes[other], "to tell which cluster this is");
+    durable.leader().write("?quorum=3", "k", "new");
+}
+
 #[test]
 fn a_dead_follower_is_replaced_without_accepting_a_loss_whatever_w_is() {
     let mut durable = three_of(6, 2);

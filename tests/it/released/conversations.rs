@@ -57,7 +57,7 @@ enum Action {
 impl Step {
     fn replay(&self, nodes: &Nodes) -> Differences {
         if self.answer["json"]["state_hash"]["agreed"].is_object() {
-            nodes.wait_for_agreement();
+            nodes.wait_until_measured();
         }
         let (mut now, text) = match &self.action {
             Action::Request { node, method, target, headers, body } => {

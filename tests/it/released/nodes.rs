@@ -151,8 +151,14 @@ impl Nodes {
         }
     }
 
-    /// Waits until every node knows of a round in which the hashes agreed. Some fields and metrics exist only then.
-    pub(super) fn wait_for_agreement(&self) {
+    /// Waits until every node knows of a round in which the hashes agreed, and the leader of its round trips. Some fields and
+    /// metrics exist only then.
+    pub(super) fn wait_until_measured(&self) {
+        until("the round trips are measured", || {
+            let health = self.get(0, "/health");
+            let count = health.json()["timing"]["round_trips_ms"].as_object().map(|times| times.len());
+            if count == Some(2) { Ok(()) } else { Err(health.text) }
+        });
         for node in 0..self.urls.len() {
             until("the hashes were compared", || {
                 let health = self.get(node, "/health");

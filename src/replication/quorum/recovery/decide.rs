@@ -9,7 +9,7 @@
 //!    newest record names one of `FOLLOWERS`.
 //! 2. *No newer epoch can have served* (`history.rs`). W of the recorded followers have responded, and will hold the new epoch before it
 //!    serves, so the F − W + 1 of any other start include one. If W = F, a majority with data will do, because two majorities meet too.
-//!    So will half of them if all of `FOLLOWERS` have responded, which include a present follower. W of `FOLLOWERS` have responded as
+//!    So will half of them if all of `FOLLOWERS` have responded, unless the operator lists none of the present followers. W of `FOLLOWERS` have responded as
 //!    well, so that a start which cannot serve leaves no record.
 //! 3. *It skips no epoch that has served* (`history.rs`), as it may if another start was forced past 2. An operator then chooses. A leader
 //!    that meets such an epoch later stops.

@@ -14,14 +14,22 @@ pub(super) fn judge(
     waited: bool,
     accepted_loss: Option<Epoch>,
 ) -> Decision {
-    let fork = wait_at_fork(&cluster.answers, waited).filter(|fork| accepted_loss != Some(fork.data_epoch));
-    if let Some(wait) = cluster.gone_on.clone().or(fork) {
+    if let Some(wait) = cluster.gone_on.clone() {
         return Decision::Wait(wait);
     }
-    match decide(new, &cluster.asked, &cluster.answers, waited, accepted_loss) {
+    let decision = match decide(new, &cluster.asked, &cluster.answers, waited, accepted_loss) {
         Decision::Adopt(adoption) => wait_for_quorums(new, cluster, &adoption, waited)
             .map_or(Decision::Adopt(adoption), Decision::Wait),
         other => other,
+    };
+    let fork = wait_at_fork(&cluster.answers, waited).filter(|fork| accepted_loss != Some(fork.data_epoch));
+    match (fork, decision) {
+        (None, decision) => decision,
+        // One accepted loss ends both waits, so the operator must see both.
+        (Some(fork), Decision::Wait(wait)) => {
+            Decision::Wait(Wait { message: format!("{}. Also, {}", wait.message, fork.message), ..wait })
+        }
+        (Some(fork), _) => Decision::Wait(fork),
     }
 }
 
@@ -40,7 +48,13 @@ fn wait_at_fork(answers: &BTreeMap<PeerUrl, PromiseResponse>, waited: bool) -> O
     let newest = newest(answers)?;
     let (data_epoch, own) = (newest.data_epoch, newest.memberships.last()?);
     let claims = || answers.iter().filter_map(|(url, answer)| Some((url, answer.complete.as_ref()?)));
-    let skipped = claims().filter(|(_, claim)| is_skipped(claim, data_epoch, own));
+    // Versions rise from epoch to epoch. A leader of 0.1.0 records no ancestors, and begins anew if the disks are blank to it.
+    let is_ahead = |url: &PeerUrl, claim: &CompleteState| {
+        answers[url].directory.is_some()
+            && claim.data_epoch < data_epoch
+            && claim.applied_through > newest.applied_through
+    };
+    let skipped = claims().filter(|(url, claim)| is_skipped(claim, data_epoch, own) || is_ahead(url, claim));
     let skipped = skipped.map(|(_, claim)| claim.data_epoch).max()?;
     let holders = |is_wanted: &dyn Fn(Epoch) -> bool| {
         let holders = claims().filter(|(_, claim)| is_wanted(claim.data_epoch));
@@ -75,6 +89,19 @@ fn wait_for_quorums(new: &Membership, cluster: &Cluster, adoption: &Adoption, wa
             missing => format!(". Start these, or see in /health why they cannot: {}", list(&missing)),
         };
         return Some(Wait::without_loss(data_epoch, missing(new), message));
+    }
+    // One follower of another cluster, listed by mistake, must not make this leader take over the rest of that cluster.
+    let is_recorded = |url: &PeerUrl| adoption.requirements.iter().any(|old| old.followers.contains(url));
+    let is_unknown = |url: &&PeerUrl| !cluster.answers.contains_key(url) && !is_recorded(url);
+    let unknown = Vec::from_iter(new.followers.iter().filter(is_unknown).cloned());
+    if unknown.len() * 2 >= new.followers.len()
+        && cluster.usable().any(|(url, answer)| answer.directory.is_some() && !new.followers.contains(url))
+    {
+        let message = format!(
+            "too few of FOLLOWERS have responded to tell which cluster this is. Start these: {}",
+            list(&unknown)
+        );
+        return Some(Wait::without_loss(data_epoch, unknown, message));
     }
     let have_all_responded = new.followers.iter().all(|url| cluster.answers.contains_key(url));
     let is_met = |old: &&Membership| {

@@ -102,20 +102,20 @@ fn a_follower_that_missed_a_forgotten_delete_gets_the_whole_store() {
 
 #[test]
 fn a_follower_that_missed_the_leaders_start_keeps_only_what_that_has_found() {
-    let mut durable = Durable::started(2, 2, &[]);
+    let mut durable = Durable::started(3, 2, &[]);
     fill(&durable, 3);
     let start_without_it = |durable: &mut Durable| {
         // So that the log shows only this start.
         durable.cluster.nodes[0] = durable.cluster.twin(0);
-        durable.cluster.restart(&[1, 0]);
-        durable.leader().wait_for_log("recovered: ");
+        durable.cluster.restart(&[1, 3, 0]);
+        durable.leader().wait_ready();
     };
     durable.stop_all();
     start_without_it(&mut durable);
     assert_added(&bring_back(&mut durable), 0);
 
     durable.cluster.wait_whole(0);
-    durable.cluster.nodes[1].stop();
+    [1, 3].into_iter().for_each(|node| durable.cluster.nodes[node].stop());
     durable.leader().write("?quorum=1", "only-at-2", 1);
     [0, 2].into_iter().for_each(|node| durable.cluster.nodes[node].stop());
     start_without_it(&mut durable);
@@ -215,5 +215,39 @@ fn a_crashed_follower_is_blank_to_a_leader_that_cannot_tell_and_keeps_its_data()
     assert!(first_start.status == 503 && first_start.body.contains("upgrade the leader"), "{first_start:?}");
     assert_eq!(begin(version).status, 200);
     durable.cluster.restart(&[0]);
+    assert_eq!(durable.cluster.converged(&durable.all())["k"].0, version);
+}
+
+/// Keeps out an empty store that replaces the disks: a leader of 2e27b1b took them for blank, and began anew at a follower without one.
+/// Shows Q26.
+#[test]
+fn an_empty_start_of_a_leader_that_cannot_tell_replaces_no_disk() {
+    let mut durable = Durable::new(3, 2, &[OPEN, ("DURABILITY", "disk")]);
+    durable.cluster.nodes[3].unset("DATA_DIR");
+    durable.cluster.nodes.iter_mut().for_each(Process::start);
+    durable.leader().wait_ready();
+    let version = durable.leader().write("", "k", 1);
+    let epoch = format!("9{}", durable.leader().health()["epoch"].as_str().unwrap());
+    durable.kill_all();
+    durable.cluster.restart(&[1, 2, 3]);
+    let followers = Vec::from_iter(durable.cluster.nodes[1..].iter().map(Process::url));
+    let diskless = &durable.cluster.nodes[3];
+    until("it listens", || diskless.get("/health"));
+    let blank = send(diskless, "/promise", json!({"epoch": epoch}), false).json();
+    let membership = json!({"followers": followers, "write_quorum": 2, "max_tail": 1000, "uncounted": {}});
+    let parts = [
+        json!({"begin": {"through": 0, "memberships": [membership]}}),
+        json!({"end": {"count": 0, "checksum": 0}}),
+    ];
+    for part in parts {
+        let header = json!({"epoch": epoch, "to": blank["incarnation"]});
+        let response =
+            send(diskless, "/snapshot", json!({"header": header, "snapshot": 1, "part": part}), false);
+        assert_eq!(response.status, 200, "{response:?}");
+    }
+    durable.cluster.restart(&[0]);
+    durable.leader().wait_for_log("two histories");
+    durable.cluster.kill(&[3]);
+    durable.cluster.restart(&[3]);
     assert_eq!(durable.cluster.converged(&durable.all())["k"].0, version);
 }

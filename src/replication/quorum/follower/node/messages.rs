@@ -109,7 +109,8 @@ impl FollowerNode {
     pub(crate) async fn promise(&self, body: &[u8], names_build: bool) -> Result<Bytes, Refusal> {
         let request: PromiseRequest = parse_message(body)?;
         let is_inquiry = request.is_inquiry;
-        let knows_disks = names_build || is_inquiry || request.cluster.is_some();
+        let is_old_start = !is_inquiry && request.cluster.is_none();
+        let knows_disks = names_build || !is_old_start;
         let mut reply = match is_inquiry {
             // Not through `accept`: it may come from the leader of another cluster.
             true => self.core.lock().follower.claim(),
@@ -125,6 +126,8 @@ impl FollowerNode {
         }
         reply.withholds =
             reply.complete.take_if(|_| is_misleading || self.hash_check.is_outvoted()).is_some();
+        // A starting leader of 0.2.0 ignores `withholds`, and could take this directory for one that never counted.
+        reply.directory.take_if(|_| reply.withholds && is_old_start);
         if is_inquiry {
             return Ok(encode(&reply));
         }
