@@ -29,6 +29,8 @@ const CHECKS: [&str; 11] = [
 ];
 /// A busy machine must not make a node count as down.
 const PATIENT: (&str, &str) = ("MAX_MISSED_HEARTBEATS", "20");
+/// The default would need more than the 64 MiB of a container's `/dev/shm`.
+const SMALL_LOG: (&str, &str) = ("SNAPSHOT_EVERY_BYTES", "1MiB");
 
 /// The command with its options.
 struct Doctor(Vec<String>);
@@ -103,8 +105,8 @@ fn check_secured(is_raft: bool) {
         PATIENT,
     ];
     let mut cluster = match is_raft {
-        true => Cluster::members(3, directory.path(), &settings),
-        false => Cluster::with_disks(2, 1, directory.path(), &settings),
+        true => Cluster::members(3, directory.path(), &[&settings[..], &[SMALL_LOG]].concat()),
+        false => Cluster::with_disks(2, 1, directory.path(), &[&settings[..], &[SMALL_LOG]].concat()),
     };
     cluster.nodes.iter_mut().for_each(Process::start);
     // Enough syncs that a slow one at the start is not the median.
@@ -288,7 +290,8 @@ fn edit_json(body: &str, edit: impl Fn(&mut Value)) -> String {
 #[test]
 fn a_full_disk_an_open_node_an_older_release_and_a_lost_replica_are_found() {
     let directory = directory_in_memory();
-    let mut cluster = Cluster::members(3, directory.path(), &[PATIENT, ("ELECTION_TIMEOUT_MAX", "5s")]);
+    let mut cluster =
+        Cluster::members(3, directory.path(), &[PATIENT, SMALL_LOG, ("ELECTION_TIMEOUT_MAX", "5s")]);
     cluster.nodes.iter_mut().for_each(Process::start);
     let (proxies, current) = (Proxies::new(), Arc::new(Mutex::new(None::<Edit>)));
     let edit = current.clone();
@@ -360,7 +363,7 @@ fn a_full_disk_an_open_node_an_older_release_and_a_lost_replica_are_found() {
 #[test]
 fn nodes_are_reached_at_their_client_addresses_also_without_the_leader() {
     let directory = directory_in_memory();
-    let mut cluster = Cluster::with_disks(2, 1, directory.path(), &[PATIENT]);
+    let mut cluster = Cluster::with_disks(2, 1, directory.path(), &[PATIENT, SMALL_LOG]);
     let proxies = Proxies::new();
     let only_peers = |request: &[u8], response: Vec<u8>| match request.starts_with(b"GET /health") {
         true => b"HTTP/1.1 502 Bad Gateway\r\ncontent-length: 0\r\n\r\n".to_vec(),

@@ -68,7 +68,10 @@ async fn both_formats_have_the_same_series_and_each_its_own_types() {
     for accept in ["*/*", "text/plain", "application/openmetrics-text;q=0, */*"] {
         let plain = scrape(accept).await;
         assert!(plain.head.contains("content-type: text/plain; version=0.0.4"), "{}", plain.head);
-        assert_eq!(names(&plain.body), names(&open.body));
+        // Some series appear only with their first value.
+        let later = scrape("application/openmetrics-text").await;
+        assert_eq!(&names(&open.body) - &names(&plain.body), BTreeSet::new());
+        assert_eq!(&names(&plain.body) - &names(&later.body), BTreeSet::new());
         for name in names(&plain.body) {
             let family = ["_bucket", "_sum", "_count"].iter().find_map(|suffix| name.strip_suffix(suffix));
             let (family, kind) = match family {

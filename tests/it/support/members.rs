@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::files::Folder;
 use super::forgetful_disk::ForgetfulDisk;
-use super::processes::{Cluster, Process, STEADY_ELECTIONS, until};
+use super::processes::{Cluster, Process, STEADY_TIMEOUTS, until};
 
 /// Members, and a folder for their data that goes with them.
 pub(crate) struct Members {
@@ -34,10 +34,10 @@ impl Members {
         members
     }
 
-    /// With the program's own election timeouts, for a test that is about them or bears any election.
+    /// With the program's own timeouts, for a test that is about them or bears any election.
     pub(crate) fn with_default_timeouts(mut self) -> Members {
         for node in &mut self.nodes {
-            STEADY_ELECTIONS.iter().for_each(|(name, _)| node.unset(name));
+            STEADY_TIMEOUTS.iter().for_each(|(name, value)| node.unset_if(name, value));
         }
         self
     }

@@ -26,8 +26,9 @@ pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(40);
 /// Lines of each node's log kept for the report of a failed test.
 const LOG_LINES: usize = 40;
 /// A busy machine stalls a member for longer than the defaults allow, and its cluster then rejects a write or elects another leader.
-pub(crate) const STEADY_ELECTIONS: [(&str, &str); 2] =
-    [("ELECTION_TIMEOUT_MIN", "500ms"), ("ELECTION_TIMEOUT_MAX", "800ms")];
+/// A write must outlast the slower failover, also with a split vote.
+pub(crate) const STEADY_TIMEOUTS: [(&str, &str); 3] =
+    [("ELECTION_TIMEOUT_MIN", "500ms"), ("ELECTION_TIMEOUT_MAX", "800ms"), ("WRITE_TIMEOUT", "5500ms")];
 pub(crate) const TOKEN: &str = "known-to-the-nodes-alone";
 
 /// A line past the capture of the test's output.
@@ -123,6 +124,11 @@ impl Process {
     /// No such setting, from the next start on.
     pub(crate) fn unset(&mut self, name: &str) {
         self.env.remove(name);
+    }
+
+    /// The same, only if it has this value.
+    pub(crate) fn unset_if(&mut self, name: &str, value: &str) {
+        self.env.retain(|other, own| (other.as_str(), own.as_str()) != (name, value));
     }
 
     /// A limit of file descriptors, soft and hard, from the next start on.
@@ -437,7 +443,7 @@ impl Cluster {
             node.set("DATA_DIR", &folder.join(name).to_string_lossy());
             node.set("PEERS", &if nth == 0 { String::new() } else { urls.join(",") });
             if count > 1 && !settings.iter().any(|(name, _)| name.starts_with("ELECTION_TIMEOUT")) {
-                STEADY_ELECTIONS.iter().for_each(|(name, value)| node.set(name, value));
+                STEADY_TIMEOUTS.iter().for_each(|(name, value)| node.set(name, value));
             }
             settings.iter().for_each(|(name, value)| node.set(name, value));
         }
