@@ -6,12 +6,13 @@ mod resuming;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use crate::support::load::SetOnDrop;
 use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, TIME_LIMIT, until};
 
@@ -408,7 +409,13 @@ fn changes_that_are_not_kept_any_more_are_gone() {
 #[test]
 fn watches_at_survivors_miss_nothing_when_leaders_die() {
     let mut members = Members::started(3, &[]);
-    let is_over = AtomicBool::new(false);
+    let (is_over, count) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let wait_for_writes = || {
+        let goal = count.load(Ordering::Relaxed) + 20;
+        until("writes succeed", || {
+            (count.load(Ordering::Relaxed) >= goal).then_some(()).ok_or_else(String::new)
+        });
+    };
     let mut written = Vec::new();
     for round in 0..3 {
         let leader = members.leader();
@@ -422,13 +429,14 @@ fn watches_at_survivors_miss_nothing_when_leaders_die() {
             let writers: Vec<_> = others
                 .iter()
                 .map(|(nth, node)| {
-                    let is_over = &is_over;
+                    let (is_over, count) = (&is_over, &count);
                     threads.spawn(move || {
                         let mut written = Vec::new();
                         for value in 0_u64.. {
                             let key = format!("k{nth}");
                             let value = round * 1_000_000 + value;
                             written.push((node.write("", &key, value), value));
+                            count.fetch_add(1, Ordering::Relaxed);
                             if is_over.load(Ordering::Relaxed) {
                                 return written;
                             }
@@ -437,12 +445,13 @@ fn watches_at_survivors_miss_nothing_when_leaders_die() {
                     })
                 })
                 .collect();
-            thread::sleep(Duration::from_millis(200));
+            let end = SetOnDrop(&is_over);
+            wait_for_writes();
             for (_, node) in killed {
                 node.kill();
             }
-            thread::sleep(Duration::from_secs(1));
-            is_over.store(true, Ordering::Relaxed);
+            wait_for_writes();
+            drop(end);
             writers.into_iter().flat_map(|writer| writer.join().unwrap()).collect()
         });
         round_written.sort_unstable();
