@@ -218,15 +218,22 @@ async fn a_load_that_is_dropped_stops() {
             let run = move |watch: &LoadWatch| {
                 Load::new(options).map_err(|error| error.to_string())?.run(endless, watch)
             };
+            let has_begun = async {
+                while watch.done.load(Ordering::SeqCst) == 0 {
+                    tokio::time::sleep(Duration::from_millis(1)).await;
+                }
+            };
             tokio::select! {
                 _ = on_own_thread(watch.clone(), run) => panic!("it ended"),
-                () = tokio::time::sleep(Duration::from_millis(50)) => {}
+                () = has_begun => {}
             }
             // The load's thread lets go of what it shares when it is gone.
-            while Arc::strong_count(&watch) > 1 {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-            assert!(watch.done.load(Ordering::SeqCst) > 0);
+            let is_gone = async {
+                while Arc::strong_count(&watch) > 1 {
+                    tokio::time::sleep(Duration::from_millis(1)).await;
+                }
+            };
+            tokio::time::timeout(Duration::from_secs(60), is_gone).await.expect("the load goes on");
         },
     )
     .await;
