@@ -1,4 +1,4 @@
-# The image of a node: the binary on the C library, with no shell and nothing else, run by a user who is not root.
+# The image of a node: the binary and its licences on the C library, with no shell and nothing else, run by a user who is not root.
 #
 # scripts/base_images.sh makes both images named by FROM where no registry is in reach.
 
@@ -17,11 +17,12 @@ RUN mkdir src \
     && cargo build --release --locked \
     && cargo clean --release --package quorate
 COPY . .
-RUN cargo build --release --locked --bin quorate && mkdir /build/empty
+RUN cargo build --release --locked --bin quorate && mkdir /build/empty && scripts/notices.sh >THIRD-PARTY-NOTICES
 
 FROM gcr.io/distroless/cc-debian12:nonroot
 LABEL org.opencontainers.image.title=quorate
 COPY --from=build /build/target/release/quorate /usr/local/bin/quorate
+COPY --from=build /build/LICENSE* /build/THIRD-PARTY-NOTICES /usr/share/doc/quorate/
 # For volumes with a node's data, and with a backup to restore: a new one takes the owner of the folder that it is mounted over.
 COPY --from=build --chown=65532:65532 /build/empty /data
 COPY --from=build --chown=65532:65532 /build/empty /restore

@@ -6,7 +6,7 @@
 #   scripts/base_images.sh remove    removes those that this script has made, and no others
 #
 # What builds has to reach crates as this machine does. So this machine's certificates, cargo's configuration and its
-# variables go into that image, and into it alone: the node's image takes one file from it, the binary.
+# variables go into that image, and into it alone: the node's image takes only the binary and its licences from it.
 # These images are for this machine; do not push them anywhere.
 #
 # Needs mmdebstrap, and rustc of the version that the Dockerfile names.

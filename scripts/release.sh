@@ -51,6 +51,7 @@ gzip -9 --no-name "$built"/man/*.1
 "$built/quorate" completions bash >"$built/completions/quorate.bash"
 "$built/quorate" completions zsh >"$built/completions/_quorate"
 "$built/quorate" completions fish >"$built/completions/quorate.fish"
+scripts/notices.sh >"$built/THIRD-PARTY-NOTICES"
 # In Debian's order, 1.0.0~rc.1 comes before 1.0.0.
 deb_version=${version/-/\~}-1
 printf 'quorate (%s) stable; urgency=medium\n\n  * Release %s: see changelog.gz.\n\n -- %s  %s\n' "$deb_version" "$version" \
@@ -61,7 +62,7 @@ CARGO_TARGET_DIR=$stage cargo-deb --locked --no-build --no-strip --deb-version "
 
 name=quorate-$version-$(uname -m)-linux
 mkdir "$stage/$name"
-cp -r "$built"/{quorate,man,completions} contrib docs README.md CHANGELOG.md SECURITY.md LICENSE* "$stage/$name"
+cp -r "$built"/{quorate,man,completions,THIRD-PARTY-NOTICES} contrib docs README.md CHANGELOG.md SECURITY.md LICENSE* "$stage/$name"
 rm -r "$stage/$name/contrib/debian"
 tar --create --directory "$stage" --sort=name --owner=0 --group=0 --numeric-owner --mode=u+rw,go=rX \
   --mtime "@$SOURCE_DATE_EPOCH" "$name" | gzip --no-name >"$stage/dist/$name.tar.gz"
