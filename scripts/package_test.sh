@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Runs scripts/release.sh, which takes QUORATE_BIN, and tests what it builds: scripts/package_test.sh [PART…]
 #
-#   files         the checksums, the tarball, and lintian
+#   files         the checksums, the tarball, the licence notices (tests/package/notices.sh), and lintian
 #   service       install, run, upgrade and remove the package under systemd, in a clean Debian (tests/package/service.sh)
 #   kubernetes    contrib/kubernetes against the schemas, and its pods as plain containers (tests/package/manifests.py)
+#   overlay       contrib/kubernetes-tls, rendered, and its pods as processes (tests/package/manifests_tls.py)
 #
-# Needs a local Docker engine. It removes the containers, the network and the image that it makes.
+# Needs a local Docker engine, micromamba and user namespaces. It removes the containers, the network and the image that it makes.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/lib/parts.sh
@@ -39,6 +40,9 @@ part_files() {
   for file in man/quorate.1.gz completions/quorate.bash contrib/systemd/quorate.service LICENSE-MIT; do
     [ -s "$scratch/$file" ] || { echo "the tarball lacks $file" >&2 && return 1; }
   done
+  tests/package/notices.sh "$scratch/THIRD-PARTY-NOTICES" "$scratch/quorate"
+  dpkg-deb --fsys-tarfile "$dist"/*.deb | tar --extract --to-stdout ./usr/share/doc/quorate/THIRD-PARTY-NOTICES |
+    cmp - "$scratch/THIRD-PARTY-NOTICES"
   need lintian
   lintian --allow-root --fail-on error,warning "$dist"/*.deb
 }
@@ -61,5 +65,16 @@ part_kubernetes() {
   "$tools/bin/python" tests/package/manifests.py "$name" "$scratch/quorate"
 }
 
+part_overlay() {
+  local version=1.34.3
+  local prefix=$target/kubectl-$version
+  [ -x "$prefix/bin/kubectl" ] || micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge "kubernetes-client=$version"
+  wheel kubernetes-validate==1.37.0
+  need ip iproute2
+  need openssl
+  unpack_tarball
+  PATH=$prefix/bin:$PATH unshare --map-root-user --net --mount "$tools/bin/python" -B tests/package/manifests_tls.py "$scratch/quorate"
+}
+
 scripts/release.sh
-run_parts "files service kubernetes" "$@"
+run_parts "files service kubernetes overlay" "$@"

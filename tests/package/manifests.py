@@ -63,12 +63,12 @@ def check_references() -> None:
     assert CONTAINER["image"] == f"quorate:{version}", "the image is not of this release"
 
 
-def environment(pod: str) -> dict[str, str]:
+def environment(pod: str, container: dict = CONTAINER, token: str = "secret") -> dict[str, str]:
     """As the kubelet builds it: `$(NAME)` refers to an earlier variable."""
     fields = {"metadata.name": pod, "metadata.namespace": NAMESPACE}
-    secrets = {("quorate", "cluster-token"): "secret"}
+    secrets = {("quorate", "cluster-token"): token}
     values = dict(INJECTED)
-    for variable in CONTAINER["env"]:
+    for variable in container["env"]:
         match variable:
             case {"value": text}:
                 value = re.sub(r"\$\((\w+)\)", lambda found: values[found[1]], text)
