@@ -6,6 +6,17 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
+/// Takes a URL, or `host:port` for short.
+fn parse_url(text: &str) -> Result<Url, String> {
+    let (scheme, rest) = text.trim().split_once("://").unwrap_or(("http", text.trim()));
+    Url::parse(&format!("{scheme}://{rest}")).map_err(|error| match rest.split('/').next() {
+        Some(host) if !host.contains(['[', '@']) && host.matches(':').count() > 1 => {
+            "an IPv6 address is written in brackets: [::1]:8001".into()
+        }
+        _ => error.to_string(),
+    })
+}
+
 /// The base URL of a node, normalised (`http://host:port`, no trailing slash), so that equal addresses compare equal.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -22,9 +33,7 @@ impl PeerUrl {
 
     /// The same for `https` too, and whether it was that. A node has one address among the nodes, with or without TLS.
     pub(crate) fn parse_any(text: &str) -> Result<(PeerUrl, bool), String> {
-        let text = text.trim();
-        let full = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
-        let url = Url::parse(&full).map_err(|error| error.to_string())?;
+        let url = parse_url(text)?;
         match url {
             _ if !["http", "https"].contains(&url.scheme()) => {
                 Err(format!("scheme {} is not supported, only http and https", url.scheme()))
@@ -95,9 +104,7 @@ pub(crate) struct ClientUrl(Url);
 impl ClientUrl {
     /// Takes a URL, or `host:port` for short. The error says what is wrong with it.
     pub(crate) fn parse(text: &str) -> Result<ClientUrl, String> {
-        let text = text.trim();
-        let full = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
-        let url = Url::parse(&full).map_err(|error| error.to_string())?;
+        let url = parse_url(text)?;
         let problem = match url.scheme() {
             "http" | "https" if !url.username().is_empty() || url.password().is_some() => {
                 "a user or password does not belong in it"
@@ -147,6 +154,9 @@ mod tests {
         assert_eq!(url("localhost:8001").unwrap(), "http://localhost:8001");
         assert_eq!(url("http://LocalHost:8001/").unwrap(), "http://localhost:8001");
         assert_eq!(url(" http://follower1 ").unwrap(), "http://follower1:80");
+        for bare in ["::1:8001", "http://fe80::1:8001/", "2001:db8::1"] {
+            assert!(url(bare).unwrap_err().contains("brackets"), "{bare}");
+        }
         for nonsense in [
             "",
             "http://",

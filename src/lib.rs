@@ -28,8 +28,6 @@
 //! An item is `pub(crate)` unless users need it, so that the compiler sees what is dead. What only tests and tools need is
 //! `#[doc(hidden)]`.
 
-#![warn(clippy::missing_docs_in_private_items)]
-
 pub mod address;
 #[cfg(feature = "bench")]
 pub mod bench;

@@ -5,13 +5,14 @@
 //! links to other nodes; then it stops the replication.
 
 mod backups;
+mod error;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::address::{ClientUrl, PeerUrl};
-use crate::config::{BackupConfig, Config, DiskConfig, Limits, MemberConfig, ProcessConfig, RoleConfig};
+use crate::config::{BackupConfig, Config, Limits, MemberConfig, NodeConfig, RoleConfig};
 use crate::http::{self, ApiSetup};
 use crate::mode::Mode;
 use crate::net::{Listener, Resolver};
@@ -28,6 +29,8 @@ use crate::wire::{
     ClientUrls, Faults, FaultyTransport, HttpTransport, Relay, Transport, TransportSettings, Versions,
 };
 use backups::Room;
+pub use error::StartError;
+pub(crate) use error::StartFailure;
 
 /// A response of a peer may always be this large: the outcome of a forwarded transaction has up to 1 MiB of values, however small its request.
 const PEER_RESPONSE_BYTES_MIN: usize = 2 << 20;
@@ -44,47 +47,30 @@ pub struct Node {
     service: Replication,
 }
 
-/// Why a node did not start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The address cannot be bound.
-    #[error("cannot listen on {address}: {error}")]
-    Bind {
-        /// The address.
-        address: SocketAddr,
-        /// The system's error.
-        error: std::io::Error,
-    },
-    /// The HTTP client for the other nodes cannot be made.
-    #[error("cannot make the client for the other nodes: {0}")]
-    Client(String),
-    /// The backup to begin with cannot be used.
-    #[error("{0}")]
-    Restore(String),
-    /// The data directory cannot be used, in either mode.
-    #[error(transparent)]
-    Raft(#[from] raft::StartError),
-}
-
 impl Node {
     /// Binds, builds, starts to serve. `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES`, `PEER_STREAM`,
-    /// `ADVERTISE_CLIENT`, `VOTER`, `DURABILITY` and, with `ROLE=follower`, `DATA_DIR` come from the environment, as do the settings of TLS and
-    /// `AUTH_FILE`. If those or their files are wrong, the error is [`StartError::Client`].
+    /// `ADVERTISE_CLIENT`, `VOTER`, `DURABILITY` and, with `ROLE=follower`, `DATA_DIR` come from the environment, as do the settings of TLS,
+    /// `AUTH_FILE` and `CLUSTER_TOKEN_FILE`. If those or their files are wrong, the error is [`StartError::Client`].
     pub async fn start(config: Config) -> Result<Node, StartError> {
-        Node::start_secured(config, load_security().map_err(StartError::Client)?).await
+        let config = config.completed().map_err(|errors| StartFailure::Security(errors.to_string()));
+        async { Node::run(config?).await }.await.map_err(StartFailure::released)
     }
 
-    /// The same with the files of [`load_security`].
-    pub(crate) async fn start_secured(config: Config, security: Security) -> Result<Node, StartError> {
-        let ProcessConfig { memory, peer_stream, advertise_client, is_replica, disk, .. } =
-            ProcessConfig::from_env();
+    pub(crate) async fn run(settings: NodeConfig) -> Result<Node, StartFailure> {
+        let (config, memory) = (&settings.base, settings.memory);
+        let security = Security::load(settings.security.clone()).map_err(StartFailure::Security)?;
         let address = SocketAddr::new(config.host, config.port);
-        let bind = |error| StartError::Bind { address, error };
+        let bind = |error| StartFailure::Bind { address, error };
         let listener = Listener::bind(address).map_err(bind)?;
         let addr = listener.address().map_err(bind)?;
-        let restore = open_restore(&config).await?;
+        let restore = open_restore(config).await?;
         let (connections, replication_tasks) = (Tasks::new(), Tasks::new());
-        let context = NodeContext::new(&config, addr, peer_stream, advertise_client.clone(), &security)?;
+        let context = NodeContext::new(&settings, addr, &security)?;
+        let (own_host, is_follower) = (context.advertise.host(), matches!(config.role, RoleConfig::Follower));
+        security.serve_at(
+            settings.advertise_client.as_ref().map_or(own_host, ClientUrl::host),
+            (!is_follower).then_some(own_host),
+        );
         if let Some(exposure) = security.exposure().filter(|_| !addr.ip().to_canonical().is_loopback()) {
             tracing::warn!("{exposure}");
         }
@@ -92,32 +78,23 @@ impl Node {
             RoleConfig::Member(member) => {
                 Room::new(Some(member.data_dir.clone()), member.snapshot_every_bytes)
             }
-            _ => Room::new(None, disk.checkpoint_every_bytes),
+            _ => Room::new(None, settings.checkpoint_every_bytes),
         };
         let replication = match &config.role {
             RoleConfig::Member(member) => {
-                let joining = raft::Joining { is_replica, lookup: Some(context.lookup()) };
-                let raft = start_raft(&config, member, joining, &context, restore, &replication_tasks);
+                let joining =
+                    raft::Joining { is_replica: settings.is_replica, lookup: Some(context.lookup()) };
+                let raft = start_raft(config, member, joining, &context, restore, &replication_tasks);
                 Replication::Raft(raft.await?)
             }
-            _ => {
-                Replication::Quorum(start_quorum(&config, disk, &context, restore, &replication_tasks).await?)
-            }
+            _ => Replication::Quorum(start_quorum(&settings, &context, restore, &replication_tasks).await?),
         };
         replication.limit_memory(memory);
         connections.spawn_until_stopped("security files", security.clone().follow_files());
         connections.spawn_until_stopped("store warnings", replication.clone().log_store_warnings(memory));
         replication.start_probes(config.observe.probe_reads, config.observe.probe_writes);
-        let Config {
-            node_id,
-            cluster_token,
-            limits,
-            backup,
-            allow_faults,
-            mut allowed_hosts,
-            cors_origins,
-            ..
-        } = config;
+        let Config { node_id, limits, backup, allow_faults, mut allowed_hosts, cors_origins, .. } =
+            settings.base;
         let shutdown_timeout = limits.shutdown_timeout;
         let service = replication.clone();
         let BackupConfig { backups_max, backup_buffer_bytes, .. } = backup;
@@ -135,18 +112,18 @@ impl Node {
             connections.spawn_until_stopped("backups", saving);
         }
         allowed_hosts.push(context.advertise.host().to_owned());
-        allowed_hosts.extend(advertise_client.map(|url| url.host().to_owned()));
+        allowed_hosts.extend(settings.advertise_client.map(|url| url.host().to_owned()));
         let router = http::router(ApiSetup {
             node_id,
             addr,
             advertise: context.advertise,
             client_urls: context.client_urls,
-            relay: Relay::new(security.clone(), cluster_token.as_deref()),
+            relay: Relay::new(security.clone()),
             security: security.clone(),
-            cluster_token,
+            ignored_settings: settings.ignored,
             limits: limits.clone(),
             memory,
-            peer_stream,
+            peer_stream: settings.peer_stream,
             replication,
             backups,
             allowed_hosts,
@@ -193,13 +170,8 @@ impl Node {
     }
 }
 
-/// Reads the files of TLS and tokens that the environment names. Blocks.
-pub(crate) fn load_security() -> Result<Security, String> {
-    Security::load(ProcessConfig::from_env().security?)
-}
-
 /// The backup that the cluster is to begin with, checked to its end. A follower gets its data from its leader.
-async fn open_restore(config: &Config) -> Result<Option<Restore>, StartError> {
+async fn open_restore(config: &Config) -> Result<Option<Restore>, StartFailure> {
     let Some(path) = config.backup.restore_from.clone() else { return Ok(None) };
     if matches!(config.role, RoleConfig::Follower) {
         return Ok(None);
@@ -207,7 +179,7 @@ async fn open_restore(config: &Config) -> Result<Option<Restore>, StartError> {
     let Limits { max_key_bytes, max_body_bytes, .. } = config.limits;
     let opening = tokio::task::spawn_blocking(move || Restore::open(&path, max_key_bytes, max_body_bytes));
     let restore = opening.await.map_err(|error| error.to_string()).flatten();
-    restore.map(Some).map_err(StartError::Restore)
+    restore.map(Some).map_err(StartFailure::Restore)
 }
 
 /// The parts of a node that both modes need.
@@ -229,31 +201,30 @@ struct NodeContext {
 impl NodeContext {
     /// For a node that listens at `addr`: that is its own address too, unless `ADVERTISE` is set.
     fn new(
-        config: &Config,
+        settings: &NodeConfig,
         addr: SocketAddr,
-        peer_stream: bool,
-        client_url: Option<ClientUrl>,
         security: &Security,
-    ) -> Result<NodeContext, StartError> {
+    ) -> Result<NodeContext, StartFailure> {
+        let config = &settings.base;
         let mode = if matches!(config.role, RoleConfig::Member(_)) { Mode::Raft } else { Mode::Quorum };
         let advertise = match &config.advertise {
             Some(advertise) => advertise.clone(),
-            None => own_url(addr, host_name().as_deref()).map_err(StartError::Client)?,
+            None => own_url(addr, host_name().as_deref()).map_err(StartFailure::Transport)?,
         };
         let with_tls = || ClientUrl::parse(&format!("https://{}", advertise.authority())).ok();
-        let client_url = client_url.or_else(|| with_tls().filter(|_| security.serves_https()));
+        let client_url =
+            settings.advertise_client.clone().or_else(|| with_tls().filter(|_| security.serves_https()));
         let client_urls = ClientUrls::new(&advertise, client_url);
         let transport_with = |security: Security| {
             let transport = HttpTransport::new(TransportSettings {
-                token: config.cluster_token.clone(),
                 reply_bytes_max: config.limits.max_peer_body_bytes.max(PEER_RESPONSE_BYTES_MIN),
-                offers_streams: peer_stream,
+                offers_streams: settings.peer_stream,
                 versions: Versions::new(mode),
                 client_urls: client_urls.clone(),
                 resolver: Resolver::system(),
                 security,
             });
-            transport.map(Arc::new).map_err(StartError::Client)
+            transport.map(Arc::new).map_err(StartFailure::Transport)
         };
         let transport: Arc<dyn Transport> = transport_with(security.clone())?;
         let unnamed_transport = transport_with(security.for_any_host())?;
@@ -299,7 +270,7 @@ async fn start_raft(
     context: &NodeContext,
     restore: Option<Restore>,
     tasks: &Tasks,
-) -> Result<Raft, StartError> {
+) -> Result<Raft, StartFailure> {
     let env = raft::Environment {
         advertise: context.advertise.clone(),
         transport: context.transport.clone(),
@@ -319,12 +290,12 @@ async fn start_raft(
 
 /// Starts this node's part in quorum mode; its tasks go into `tasks`.
 async fn start_quorum(
-    config: &Config,
-    disk: DiskConfig,
+    settings: &NodeConfig,
     context: &NodeContext,
     restore: Option<Restore>,
     tasks: &Tasks,
-) -> Result<Quorum, StartError> {
+) -> Result<Quorum, StartFailure> {
+    let config = &settings.base;
     let env = Environment {
         node_id: config.node_id.clone(),
         advertise: context.advertise.clone(),
@@ -337,19 +308,18 @@ async fn start_quorum(
         faults: context.faults.clone(),
     };
     let limits = config.limits.clone();
-    match (&config.role, disk.data_dir) {
+    match (&config.role, settings.follower_dir.clone()) {
         (RoleConfig::Leader(leader), _) => Ok(Quorum::leader_with(
             LeaderSettings { leader: leader.clone(), limits, restore },
-            disk.durability,
+            settings.durability,
             env,
         )),
         (_, None) => Ok(Quorum::follower(limits, env)),
         (_, Some(directory)) => {
             let folder = directory.display().to_string();
-            let disk = DiskSettings::new(directory, disk.checkpoint_every_bytes, raft::Disk::Threads);
+            let disk = DiskSettings::new(directory, settings.checkpoint_every_bytes, raft::Disk::Threads);
             let follower = Quorum::follower_with_disk(limits, disk, env).await;
-            // `StartError` is exhaustive in the released library, and this variant is the one about data directories.
-            follower.map_err(|error| raft::StartError::Load { folder, error }.into())
+            follower.map_err(|error| StartFailure::Directory { folder, error })
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Durations and sizes as people write them: `0.1ms`, `2s`, `64MiB`. Pure text to number and back.
+//! Durations and sizes as people write them: `0.1ms`, `1h30m`, `64MiB`, `1.5Gi`. Pure text to number and back.
 //!
 //! A duration needs a unit, because `MIN_DELAY=5` could be five seconds or five milliseconds. Zero needs none.
 //! Fractions are exact decimals (`0.1ms` is 100,000 ns, not a float near it).
@@ -7,6 +7,8 @@
 //! and `1 2s` as twelve seconds.
 
 use std::time::Duration;
+
+const TOO_LARGE: &str = "it is too large";
 
 const NANOS: [(&str, u64); 10] = [
     ("ns", 1),
@@ -21,40 +23,57 @@ const NANOS: [(&str, u64); 10] = [
     ("d", 86_400_000_000_000),
 ];
 
-/// Reads a duration: a decimal number and one of `ns`, `us`, `ms`, `s`, `m`, `h`, `d`. The error says what is wrong.
+/// Reads a duration: a decimal number and one of `ns`, `us`, `ms`, `s`, `m`, `h`, `d`, or several such parts with ever smaller units. The
+/// error says what is wrong.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let text = text.trim();
-    let (number, unit) = split_unit(text);
-    if number.is_empty() {
-        return Err("it is not a duration: write a number and a unit (ns, us, ms, s, m, h, d)".into());
-    }
-    let is_zero = number.bytes().all(|byte| byte == b'0');
-    if unit.is_empty() && is_zero {
+    let (mut rest, mut total, mut last_unit) = (text.trim(), 0_u64, u64::MAX);
+    if !rest.is_empty() && rest.bytes().all(|byte| byte == b'0') {
         return Ok(Duration::ZERO);
     }
-    if unit.is_empty() {
-        return Err(format!("the number has no unit: write {number}ms or {number}s"));
+    loop {
+        let (number, after) = split_unit(rest);
+        let (unit, next) = after.split_at(after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len()));
+        let unit = unit.trim_end();
+        if number.is_empty() {
+            return Err("it is not a duration: write a number and a unit (ns, us, ms, s, m, h, d)".into());
+        }
+        if unit.is_empty() {
+            return Err(format!("the number has no unit: write {number}ms or {number}s"));
+        }
+        // `M` may mean months.
+        let Some((_, nanos)) = NANOS.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit) && unit != "M")
+        else {
+            return Err(format!("the unit {unit:?} is not known: write ns, us, ms, s, m, h or d"));
+        };
+        if *nanos >= std::mem::replace(&mut last_unit, *nanos) {
+            return Err("its larger units must come first, as in 1h30m".into());
+        }
+        let (part, is_exact) = multiply(number, *nanos)?;
+        if !is_exact {
+            return Err("it is finer than a nanosecond".into());
+        }
+        total = total.checked_add(part).ok_or(TOO_LARGE)?;
+        if next.is_empty() {
+            return Ok(Duration::from_nanos(total));
+        }
+        rest = next;
     }
-    let Some((_, nanos)) = NANOS.iter().find(|(name, _)| *name == unit) else {
-        return Err(format!("the unit {unit:?} is not known: write ns, us, ms, s, m, h or d"));
-    };
+}
+
+/// A decimal number of units, rounded down, and whether nothing was rounded.
+fn multiply(number: &str, unit: u64) -> Result<(u64, bool), String> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let is_digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
-    if whole.is_empty() || !is_digits(whole) || !is_digits(fraction) || number.ends_with('.') {
+    if whole.is_empty() || fraction.contains('.') || number.ends_with('.') {
         return Err(format!("{number:?} is not a decimal number"));
     }
-    let too_long = || "it is too long".to_owned();
     let fraction = fraction.trim_end_matches('0');
     if fraction.len() > 13 {
         return Err("it has too many decimal places".into());
     }
     let scale = 10_u128.pow(fraction.len() as u32);
-    let digits: u128 = format!("{whole}{fraction}").parse().map_err(|_| too_long())?;
-    let scaled = digits.checked_mul(u128::from(*nanos)).ok_or_else(too_long)?;
-    if scaled % scale != 0 {
-        return Err("it is finer than a nanosecond".into());
-    }
-    u64::try_from(scaled / scale).map(Duration::from_nanos).map_err(|_| too_long())
+    let digits: u128 = format!("{whole}{fraction}").parse().map_err(|_| TOO_LARGE)?;
+    let scaled = digits.checked_mul(unit.into()).ok_or(TOO_LARGE)?;
+    Ok((u64::try_from(scaled / scale).map_err(|_| TOO_LARGE)?, scaled % scale == 0))
 }
 
 /// Writes a duration so that [`parse_duration`] gives back exactly the same one.
@@ -72,18 +91,27 @@ pub fn format_duration(duration: Duration) -> String {
     }
 }
 
-/// Reads a number of bytes: plain, or with `KiB`, `MiB` or `GiB`. The error says what is wrong.
+/// Reads a number of bytes, plain or with a unit as Kubernetes, Docker and Redis spell it. All units are powers of 1024, but for a capital
+/// letter alone, which is a power of 1000 as in Kubernetes. The error says what is wrong.
 pub fn parse_size(text: &str) -> Result<usize, String> {
     let (number, unit) = split_unit(text.trim());
-    let shift = match unit.to_ascii_lowercase().as_str() {
-        "" | "b" => 0,
-        "kib" => 10,
-        "mib" => 20,
-        "gib" => 30,
-        _ => return Err(format!("the unit {unit:?} is not known: write bytes, or KiB, MiB or GiB")),
-    };
-    let number: usize = number.parse().map_err(|_| "it is not a whole number of bytes".to_owned())?;
-    number.checked_mul(1 << shift).ok_or_else(|| "it is too large".to_owned())
+    let lower = unit.to_ascii_lowercase();
+    let with_prefix = (1..).zip(['k', 'm', 'g', 't', 'p']).find_map(|(power, prefix)| {
+        let base: u64 = match lower.strip_prefix(prefix)? {
+            "" if unit != lower => 1000,
+            "" | "b" | "i" | "ib" => 1024,
+            _ => return None,
+        };
+        Some(base.pow(power))
+    });
+    let factor = (matches!(&*lower, "" | "b").then_some(1))
+        .or(with_prefix)
+        .or_else(|| 10_u64.checked_pow(lower.strip_prefix('e')?.parse().ok()?))
+        .ok_or_else(|| format!("the unit {unit:?} is not known: write bytes, or KiB, MiB, GiB or TiB"))?;
+    match multiply(number, factor)? {
+        (_, false) if factor == 1 => Err("it is not a whole number of bytes".into()),
+        (bytes, _) => usize::try_from(bytes).map_err(|_| TOO_LARGE.into()),
+    }
 }
 
 /// Writes a number of bytes so that [`parse_size`] gives back exactly the same one.
@@ -129,6 +157,9 @@ mod tests {
             ("100\u{3bc}s", 100_000),
             ("0.5000000000min", 30_000_000_000),
             ("0.0001h", 360_000_000),
+            ("1h30m", 5_400_000_000_000),
+            ("1h0m0.5s", 3_600_500_000_000),
+            ("1m 30S", 90_000_000_000),
         ] {
             assert_eq!(parse_duration(text), Ok(Duration::from_nanos(nanos)), "{text}");
         }
@@ -148,6 +179,8 @@ mod tests {
             "1.2.3s",
             "1ms 2s",
             "1day",
+            "1h30",
+            "1m1min",
             "5M",
             "0.1ns",
             "1e3ms",
@@ -163,12 +196,16 @@ mod tests {
 
     #[test]
     fn sizes_are_read_in_bytes() {
-        for (text, bytes) in
-            [("0", 0), ("1024", 1024), ("1KiB", 1024), ("64 MiB", 64 << 20), ("1gib", 1 << 30), ("12B", 12)]
-        {
+        let own =
+            [("0", 0), ("1024", 1024), ("1KiB", 1024), ("64 MiB", 64 << 20), ("1gib", 1 << 30), ("12B", 12)];
+        let kubernetes =
+            [("512Mi", 512 << 20), ("1.5Gi", 3 << 29), ("129M", 129_000_000), ("129e6", 129_000_000)];
+        let docker_and_redis =
+            [("512m", 512 << 20), ("0.3g", 322_122_547), ("100mb", 100 << 20), ("2GB", 2 << 30)];
+        for (text, bytes) in [&own[..], &kubernetes, &docker_and_redis].concat() {
             assert_eq!(parse_size(text), Ok(bytes), "{text}");
         }
-        for text in ["", "MiB", "1MB", "1.5MiB", "-1", "1 2", "99999999999999999GiB"] {
+        for text in ["", "MiB", "1Mbit", "1.5", "1e", "-1", "1 2", "99999999999999999GiB"] {
             assert!(parse_size(text).is_err(), "{text:?} was accepted");
         }
     }

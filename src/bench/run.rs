@@ -22,7 +22,7 @@ use super::report::{QuorumFigures, Report, Round};
 use super::settings::Settings;
 use super::{QUESTION_TIMEOUT, cost};
 use crate::mode::Durability;
-use crate::wire::{HttpClient, PeerUrl};
+use crate::wire::{HttpClient, PeerUrl, Token};
 
 /// Bytes that an answer may have beyond the value it repeats.
 const ANSWER_BYTES: usize = 64 * 1024;
@@ -177,7 +177,7 @@ impl BenchRun<'_> {
                 settings.leader.authority(),
                 &format!("/write?quorum={quorum}{durability}"),
             )
-            .with_token(credentials.token.as_deref()),
+            .with_token(credentials.token.as_ref().map(Token::current).as_deref()),
             read_answer: Box::new(move |bytes| quorate_answer(bytes, max_body_bytes)),
         };
         let warm_up = LoadPhase::closed(RunLength::Requests(settings.warmup_writes));

@@ -14,7 +14,7 @@ mod identity;
 use std::time::Duration;
 
 use bytes::Bytes;
-use clap::Args;
+use clap::{ArgMatches, Args, Command, FromArgMatches};
 use serde::{Deserialize, Serialize};
 
 use super::CliError;
@@ -36,9 +36,20 @@ const MAY_BE_MADE: &str =
     "The change may have been made, or may still be made: check before you send it again.";
 
 /// The node to talk to, and the form of its answers. Part of the arguments of every client command.
-#[derive(Args, Clone)]
+#[derive(Clone)]
 pub(super) struct Target {
-    /// The node to ask, with a path if a proxy serves it below one. Several, separated by commas, are tried in turn until one can do it
+    pub(super) urls: Vec<BaseUrl>,
+    pub(super) json: bool,
+    pub(super) timeout: Option<Duration>,
+    /// A node has responded, so the URLs are right, and whatever a gateway responds from now on is an outage.
+    has_reached_node: bool,
+    pub(super) identity: Identity,
+}
+
+// A `Target` as it is typed. What a URL means depends on the other options.
+#[derive(Args)]
+struct TargetArgs {
+    /// The node to ask, with a path if a proxy serves it below one. Several, separated by commas, are tried in turn until one can do it. With --ca or --cert, https is the default
     #[arg(
         id = "url",
         long = "url",
@@ -47,20 +58,41 @@ pub(super) struct Target {
         global = true,
         default_value = "http://127.0.0.1:8000",
         value_delimiter = ',',
-        value_parser = BaseUrl::parse
+        value_parser = |text: &str| BaseUrl::parse(text).map(|_| text.to_owned())
     )]
-    pub(super) urls: Vec<BaseUrl>,
+    urls: Vec<String>,
     /// Print the node's answer as JSON, as it came
     #[arg(long, global = true)]
-    pub(super) json: bool,
+    json: bool,
     /// Wait this long for the answer of a node, such as 500ms or 1m; a whole number alone is seconds [default: 10s; 60s for changes of members]
     #[arg(long, value_name = "DURATION", global = true, value_parser = parse_timeout)]
-    pub(super) timeout: Option<Duration>,
-    /// A node has responded, so the URLs are right, and whatever a gateway responds from now on is an outage.
-    #[arg(skip)]
-    has_reached_node: bool,
+    timeout: Option<Duration>,
     #[command(flatten)]
-    pub(super) identity: Identity,
+    identity: Identity,
+}
+
+impl FromArgMatches for Target {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Target, clap::Error> {
+        let TargetArgs { urls, json, timeout, identity } = TargetArgs::from_arg_matches(matches)?;
+        let urls =
+            urls.iter().map(|url| BaseUrl::parse_for(url, identity.expects_tls())).collect::<Result<_, _>>();
+        let urls = urls.map_err(|problem| clap::Error::raw(clap::error::ErrorKind::InvalidValue, problem))?;
+        Ok(Target { urls, json, timeout, has_reached_node: false, identity })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Target::from_arg_matches(matches).map(|target| *self = target)
+    }
+}
+
+impl Args for Target {
+    fn augment_args(command: Command) -> Command {
+        TargetArgs::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        TargetArgs::augment_args_for_update(command)
+    }
 }
 
 fn parse_timeout(text: &str) -> Result<Duration, String> {
@@ -309,13 +341,26 @@ impl Target {
         request: &NodeRequest<'_>,
         unknown: &mut Option<CliError>,
     ) -> Result<HttpResponse, CliError> {
-        request.send(client, url).await.map_err(|error| match error {
-            CliError::UnknownOutcome(_) => unknown.insert(error).clone(),
-            CliError::Failed(message) | CliError::Usage(message) if self.has_reached_node => {
-                CliError::Unavailable(message)
+        request.send(client, url).await.and_then(|answer| self.check_scheme(answer)).map_err(|error| {
+            match error {
+                CliError::UnknownOutcome(_) => unknown.insert(error).clone(),
+                CliError::Failed(message) | CliError::Usage(message) if self.has_reached_node => {
+                    CliError::Unavailable(message)
+                }
+                error => error,
             }
-            error => error,
         })
+    }
+
+    /// While a cluster moves to TLS, each node has two URLs, and the wrong one counts as not connected.
+    pub(super) fn check_scheme(&self, answer: HttpResponse) -> Result<HttpResponse, CliError> {
+        match answer.status == 400
+            && error_code(&answer) == "tls_required"
+            && self.urls.iter().any(BaseUrl::is_https)
+        {
+            true => Err(CliError::NoConnection(refused(&answer, Effect::Read).message().to_owned())),
+            false => Ok(answer),
+        }
     }
 
     /// Reads from the first node that answers.

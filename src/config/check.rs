@@ -8,12 +8,14 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::errors::ConfigErrors;
+use super::member::is_replica;
 use super::raw::RawConfig;
 use super::raw::names::*;
 use super::values::{Check, parse_peer};
-use super::{BackupConfig, Config, LeaderConfig, Limits, LogFormat, ObserveConfig, RoleConfig};
+use super::{BackupConfig, Config, LeaderConfig, Limits, LogFormat, NodeConfig, ObserveConfig, RoleConfig};
 use crate::address::PeerUrl;
 use crate::input::QuorumSize;
+use crate::security::{Settings, check_token, trim_token};
 use crate::units::{format_duration, format_size};
 
 /// Followers of one leader, at most.
@@ -27,9 +29,6 @@ pub(super) const EXPECT_NODES_MAX: u64 = FOLLOWERS_MAX as u64 + 1;
 
 /// Characters of a node's name, at most.
 const NODE_ID_CHARS_MAX: usize = 64;
-
-/// Bytes of a cluster token, at most: it travels in a header of every message.
-const TOKEN_BYTES_MAX: usize = 1024;
 
 /// Bytes in a peer's message beside keys and values.
 const MESSAGE_ROOM_BYTES: usize = 64 << 10;
@@ -52,8 +51,12 @@ pub(super) enum NodeRole {
     Member,
 }
 
-/// Checks all settings. `errors` are those that reading them has given already.
-pub(super) fn check(raw: &RawConfig, errors: ConfigErrors) -> Result<Config, ConfigErrors> {
+/// Checks all settings. `errors` are those that reading them has given already. The system has `available` bytes of memory for the node.
+pub(super) fn check(
+    raw: &RawConfig,
+    errors: ConfigErrors,
+    available: usize,
+) -> Result<NodeConfig, ConfigErrors> {
     let mut check = Check { raw, errors };
     let role = check.role();
     let port = check.number(&PORT, 0..=u16::MAX);
@@ -72,8 +75,6 @@ pub(super) fn check(raw: &RawConfig, errors: ConfigErrors) -> Result<Config, Con
     check.voter(role, &member);
     check.expected_nodes(role, &member, host, port, advertise.as_ref());
     let backup = check.backup();
-    // For its errors alone: `Config` has no field for it.
-    check.memory(usize::MAX);
     let config = Config {
         node_id,
         host,
@@ -95,13 +96,41 @@ pub(super) fn check(raw: &RawConfig, errors: ConfigErrors) -> Result<Config, Con
         allowed_hosts: check.allowed_hosts(),
         cors_origins: check.cors_origins(),
     };
-    check.switch(&PEER_STREAM);
-    check.advertise_client();
-    check.durability();
+    let mut config = check.node_config(config, security, available);
+    config.memory.scale(raw, &mut config.base);
     if check.errors.errors.is_empty() { Ok(config) } else { Err(check.errors) }
 }
 
 impl Check<'_> {
+    /// Adds the settings that a [`Config`] has no field for.
+    pub(super) fn node_config(
+        &mut self,
+        base: Config,
+        mut security: Settings,
+        available: usize,
+    ) -> NodeConfig {
+        security.cluster_token.clone_from(&base.cluster_token);
+        NodeConfig {
+            base,
+            security,
+            memory: self.memory(available),
+            peer_stream: self.switch(&PEER_STREAM),
+            advertise_client: self.advertise_client(),
+            is_replica: is_replica(self.raw),
+            durability: self.read(
+                &DURABILITY,
+                |text| text.parse().map_err(|problem| format!("it {problem}")),
+                |_| Ok(()),
+            ),
+            follower_dir: self
+                .given(&DATA_DIR)
+                .filter(|_| self.given(&ROLE) == Some("follower"))
+                .map(Into::into),
+            checkpoint_every_bytes: self.snapshot_every_bytes(),
+            ignored: Vec::new(),
+        }
+    }
+
     /// The role of the node: given by `ROLE`, or found out by election.
     fn role(&mut self) -> Option<NodeRole> {
         match self.given(&MODE).unwrap_or(MODE.default) {
@@ -126,13 +155,11 @@ impl Check<'_> {
             }
             "quorum" => {}
             other => {
-                let (problem, example) = match other.to_ascii_lowercase().as_str() {
+                let (problem, example) = match other {
                     "grpc" => (
                         "there is no gRPC here, nodes speak HTTP: for an elected leader and a log on disk write raft",
                         "MODE=raft",
                     ),
-                    "raft" => ("it is written in lower case", "MODE=raft"),
-                    "quorum" => ("it is written in lower case", "MODE=quorum"),
                     _ => ("there is no such mode: write quorum or raft", "MODE=quorum"),
                 };
                 self.errors.push_with(&MODE, Some(other), problem, example);
@@ -194,7 +221,7 @@ impl Check<'_> {
 
     fn host(&mut self) -> IpAddr {
         let text = self.given(&HOST).unwrap_or(HOST.default);
-        let text = if text == "localhost" { HOST.default } else { text };
+        let text = if text == "localhost" { HOST.default } else { text.trim_matches(['[', ']']) };
         text.parse().unwrap_or_else(|_| {
             self.reject(&HOST, "it must be an IP address of this machine (0.0.0.0 for all of them)");
             IpAddr::from([127, 0, 0, 1])
@@ -202,19 +229,15 @@ impl Check<'_> {
     }
 
     fn cluster_token(&mut self, host: IpAddr, is_optional: bool) -> Option<String> {
-        // Taken as it is, not trimmed: all nodes must mean the same bytes.
-        let token = CLUSTER_TOKEN.given(self.raw);
-        if let Some(token) = token {
-            let fits = token.bytes().all(|byte| byte.is_ascii_graphic()) && token.len() <= TOKEN_BYTES_MAX;
-            if !fits {
-                // The value is not repeated in the error, because it is a secret.
-                let problem = format!(
-                    "it does not fit into an HTTP header: at most {TOKEN_BYTES_MAX} visible ASCII characters, \
-                     no spaces, no line break"
-                );
-                self.errors.push(&CLUSTER_TOKEN, None, problem);
-            }
-        } else if !is_optional && !host.to_canonical().is_loopback() {
+        let (token, has_file) =
+            (self.given(&CLUSTER_TOKEN).map(trim_token), self.given(&CLUSTER_TOKEN_FILE).is_some());
+        // No error repeats the value, which is a secret.
+        if let Some(Err(problem)) = token.map(check_token) {
+            self.errors.push(&CLUSTER_TOKEN, None, problem);
+        } else if token.is_some() && has_file {
+            let problem = "CLUSTER_TOKEN is set too: set one of them";
+            self.errors.push(&CLUSTER_TOKEN_FILE, None, problem);
+        } else if token.is_none() && !has_file && !is_optional && !host.to_canonical().is_loopback() {
             let problem = format!(
                 "it is not set, and HOST={host} can be reached from elsewhere, where a forged message could shut \
                  out the leader: give all nodes the same secret, or listen on 127.0.0.1"

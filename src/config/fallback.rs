@@ -10,7 +10,7 @@ use super::in_force::in_force;
 use super::member::is_replica;
 use super::raw::names::*;
 use super::raw::{RawConfig, Setting};
-use super::{DiskConfig, Loaded, MemoryConfig, read};
+use super::{Loaded, RoleConfig, read};
 
 /// The settings whose default is always safe.
 const HARMLESS: [Setting; 20] = [
@@ -52,14 +52,15 @@ pub(super) fn load(
     mut warnings: Vec<String>,
     available: usize,
 ) -> Result<Loaded, ConfigErrors> {
-    let given = read(vars.clone());
-    for error in check(&given, errors.clone()).err().unwrap_or_default().errors {
+    let (given, mut ignored) = (read(vars.clone()), Vec::new());
+    for error in check(&given, errors.clone(), available).err().unwrap_or_default().errors {
         if has_fallback(error.variable, &given) {
-            warnings.push(format!("{error}; it was ignored, and the default applies"));
+            ignored.push(format!("{error}; it was ignored, and the default applies"));
             vars.retain(|(name, _)| name != error.variable);
             errors.errors.retain(|other| other.variable != error.variable);
         }
     }
+    warnings.extend_from_slice(&ignored);
     if let Some(Ok(asked @ 1..CONNECTIONS_MIN)) =
         MAX_CONNECTIONS.given(&given).map(|text| text.trim().parse())
     {
@@ -69,13 +70,16 @@ pub(super) fn load(
         vars.push((MAX_CONNECTIONS.name.into(), CONNECTIONS_MIN.to_string()));
     }
     let raw = read(vars);
-    match check(&raw, errors) {
+    match check(&raw, errors, available) {
         Ok(mut config) => {
-            let memory = MemoryConfig::of(&raw, available);
-            memory.scale(&raw, &mut config);
-            warnings.extend(memory.warning());
-            warnings.extend(DiskConfig::warning(&raw));
-            Ok(Loaded { in_force: in_force(&raw, &config, &memory), config, warnings })
+            config.ignored = ignored;
+            warnings.extend(config.memory.warning());
+            if matches!(config.base.role, RoleConfig::Leader(_)) && DATA_DIR.given(&raw).is_some() {
+                warnings.push(
+                    "DATA_DIR is not used: a leader needs no disk, because it recovers the data from its followers; give each of them one".into(),
+                );
+            }
+            Ok(Loaded { in_force: in_force(&raw, &config.base, &config.memory), config, warnings })
         }
         // A warning is often the very reason for an error about a setting that is missing.
         Err(errors) => Err(ConfigErrors {

@@ -78,6 +78,10 @@ impl Check<'_> {
         }
     }
 
+    pub(super) fn snapshot_every_bytes(&mut self) -> u64 {
+        self.size(&SNAPSHOT_EVERY_BYTES, 1 << 16..=1 << 40) as u64
+    }
+
     /// A read replica only ever joins a raft cluster.
     pub(super) fn voter(&mut self, role: Option<NodeRole>, member: &MemberConfig) {
         if self.switch(&VOTER) || role.is_none() {

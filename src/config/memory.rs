@@ -3,7 +3,6 @@
 //! The store gets a quarter of what the process itself leaves. A follower that receives a snapshot holds a second store beside its own, and a listing or a raft snapshot may
 //! preserve as much again of overwritten values. The rest is for the buffers, the connections and the allocator.
 
-use super::errors::ConfigErrors;
 use super::raw::names::*;
 use super::raw::{RawConfig, Setting};
 use super::values::Check;
@@ -25,7 +24,7 @@ const MEMORY_BYTES_MIN: usize = 16 << 20;
 /// The largest value of these settings.
 const BYTES_MAX: usize = 1 << 50;
 
-/// The limits on memory. They are not in [`Config`], because programs construct that field by field.
+/// The limits on memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemoryConfig {
     /// `MAX_MEMORY_BYTES`.
@@ -37,14 +36,6 @@ pub(crate) struct MemoryConfig {
 }
 
 impl MemoryConfig {
-    /// The settings of this section.
-    pub(super) const SETTINGS: [Setting; 3] = [MAX_MEMORY_BYTES, MAX_STORE_BYTES, IDEMPOTENCY_MAX_BYTES];
-
-    /// The limits of a node to which the system gives `available` bytes. A wrong value counts as not set.
-    pub(super) fn of(raw: &RawConfig, available: usize) -> MemoryConfig {
-        Check { raw, errors: ConfigErrors::default() }.memory(available)
-    }
-
     /// The size of one buffer. A store that was given more than its share leaves no more for buffers.
     fn buffer_bytes(&self) -> usize {
         let store_bytes = self.store_bytes.min(default_store_bytes(self.memory_bytes));

@@ -1,4 +1,4 @@
-//! Settings: what was read from the environment ([`RawConfig`]) and what was checked ([`Config`]).
+//! Settings: what was read from the environment ([`RawConfig`]) and what was checked ([`NodeConfig`]).
 //!
 //! A node takes its settings from environment variables alone, read here and nowhere else. Wrong ones stop the start
 //! with every error at once: the variable, what is wrong, a valid example. [`SETTINGS`] is the table of all of
@@ -7,7 +7,6 @@
 mod access;
 mod check;
 mod defaults;
-mod disk;
 mod errors;
 mod fallback;
 mod in_force;
@@ -16,6 +15,7 @@ mod memory;
 mod paths;
 mod quotes;
 mod raw;
+mod released;
 mod security;
 mod system;
 #[cfg(test)]
@@ -28,10 +28,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::address::{ClientUrl, PeerUrl};
+use crate::mode::Durability;
 
 pub use crate::units::{format_duration, format_size, parse_duration, parse_size};
 pub use check::FOLLOWERS_MAX;
-pub(crate) use disk::DiskConfig;
 pub(crate) use errors::ConfigErrors;
 pub use errors::{Complaints, ConfigError as Complaint};
 pub(crate) use in_force::InForce;
@@ -40,6 +40,26 @@ use raw::RawConfig;
 pub use raw::{SETTINGS, Setting};
 use system::available_memory;
 pub(crate) use system::memory_of_each;
+
+/// All settings of a node, checked. They are read once, and passed down from here.
+#[derive(Clone, Debug)]
+pub(crate) struct NodeConfig {
+    /// Programs construct this part field by field, so a new setting goes next to it.
+    pub base: Config,
+    pub memory: MemoryConfig,
+    pub peer_stream: bool,
+    pub advertise_client: Option<ClientUrl>,
+    /// `VOTER=0`.
+    pub is_replica: bool,
+    pub durability: Durability,
+    /// `DATA_DIR`, if `ROLE` is `follower`. A program that starts several followers in one process does not set that.
+    pub follower_dir: Option<PathBuf>,
+    /// `SNAPSHOT_EVERY_BYTES`.
+    pub checkpoint_every_bytes: u64,
+    pub security: crate::security::Settings,
+    /// Why given values were replaced by their defaults.
+    pub ignored: Vec<String>,
+}
 
 /// A node's settings, checked.
 #[derive(Clone, Debug)]
@@ -250,8 +270,7 @@ impl Limits {
 /// A node's settings with what there is to say about them.
 #[derive(Clone, Debug)]
 pub(crate) struct Loaded {
-    /// The settings, checked.
-    pub config: Config,
+    pub config: NodeConfig,
     /// All of them as text, without secrets.
     pub in_force: Vec<InForce>,
     /// Variables that look like settings and are none, and values that were replaced.
@@ -278,95 +297,6 @@ impl Loaded {
         warnings.extend(paths::check(&read(vars.clone()), &mut errors));
         fallback::load(vars, errors, warnings, available_memory())
     }
-
-    fn log_warnings(self) -> Config {
-        self.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        self.config
-    }
-}
-
-impl Config {
-    /// The settings in this process's environment, as `quorate serve` reads them. Warnings go to `tracing`.
-    pub fn from_env() -> Result<Config, Complaints> {
-        Loaded::from_env(&[]).map(Loaded::log_warnings).map_err(|wrong| Complaints(wrong.errors))
-    }
-
-    /// The same from names and values. Unknown names are ignored, and of a name given twice the last counts.
-    ///
-    /// A `Config` does not hold `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES`, `PEER_STREAM`, `ADVERTISE_CLIENT`,
-    /// `DURABILITY` and a follower's `DATA_DIR`: a node takes them from the environment of its process. Here they only scale the defaults of buffers, and give a warning.
-    /// The same holds for `VOTER=0`, the settings of TLS and `AUTH_FILE`, which are an error here unless the environment has them too.
-    pub fn from_vars(vars: impl IntoIterator<Item = (String, String)>) -> Result<Config, Complaints> {
-        let mut vars: Vec<(String, String)> = vars.into_iter().collect();
-        let mut warnings = quotes::remove(&mut vars);
-        let raw = read(vars.clone());
-        let misplaced = ProcessConfig::settings()
-            .chain(DiskConfig::of(&raw).in_use())
-            .filter(|setting| setting.given(&raw).is_some());
-        let warn =
-            |setting: Setting| format!("{} is enforced only if it is set in the environment", setting.name);
-        warnings.extend(misplaced.map(warn));
-        let (mut errors, of_process) = (ConfigErrors::default(), ProcessConfig::raw());
-        warnings.extend(paths::check(&raw, &mut errors));
-        for setting in &security::SETTINGS {
-            if setting.given(&raw).is_some_and(|given| Some(given) != setting.given(&of_process)) {
-                errors.push(setting, None, "it is enforced only if it is set in the environment");
-            }
-        }
-        if member::is_replica(&raw) && !member::is_replica(&of_process) {
-            errors.push(&raw::names::VOTER, None, "0 is enforced only if it is set in the environment");
-        }
-        let loaded = fallback::load(vars, errors, warnings, available_memory());
-        loaded.map(Loaded::log_warnings).map_err(|wrong| Complaints(wrong.errors))
-    }
-}
-
-/// The settings that a node takes from the environment of its process, because programs construct a [`Config`] field by field.
-pub(crate) struct ProcessConfig {
-    /// The limits on memory.
-    pub memory: MemoryConfig,
-    /// `PEER_STREAM`.
-    pub peer_stream: bool,
-    /// `ADVERTISE_CLIENT`.
-    pub advertise_client: Option<ClientUrl>,
-    /// `VOTER=0`.
-    pub is_replica: bool,
-    /// The disks of quorum mode.
-    pub disk: DiskConfig,
-    /// The files of TLS and tokens, or what is wrong with their settings.
-    pub security: Result<crate::security::Settings, String>,
-}
-
-impl ProcessConfig {
-    fn settings() -> impl Iterator<Item = Setting> {
-        MemoryConfig::SETTINGS.into_iter().chain([raw::names::PEER_STREAM, raw::names::ADVERTISE_CLIENT])
-    }
-
-    fn raw() -> RawConfig {
-        let value =
-            |name: &str| Some((name.to_owned(), std::env::var_os(name)?.to_string_lossy().into_owned()));
-        let settings = ProcessConfig::settings().chain(DiskConfig::SETTINGS).chain(security::SETTINGS);
-        let settings = settings.chain([raw::names::VOTER]);
-        let mut vars = Vec::from_iter(settings.filter_map(|setting| value(setting.name)));
-        quotes::remove(&mut vars);
-        read(vars)
-    }
-
-    /// Reads them. A wrong value counts as not set, except in `security`.
-    pub(crate) fn from_env() -> ProcessConfig {
-        let raw = ProcessConfig::raw();
-        let mut check = values::Check { raw: &raw, errors: ConfigErrors::default() };
-        let peer_stream = check.switch(&raw::names::PEER_STREAM);
-        let advertise_client = check.advertise_client();
-        ProcessConfig {
-            memory: MemoryConfig::of(&raw, available_memory()),
-            peer_stream,
-            advertise_client,
-            is_replica: member::is_replica(&raw),
-            disk: DiskConfig::of(&raw),
-            security: security::of(&raw).map_err(|errors| errors.to_string()),
-        }
-    }
 }
 
 /// The value of a variable in this process's environment, unless it is empty.
@@ -381,5 +311,8 @@ fn read(vars: impl IntoIterator<Item = (String, String)>) -> RawConfig {
     let known: std::collections::BTreeMap<String, String> =
         vars.into_iter().filter(|(name, _)| SETTINGS.iter().any(|setting| setting.name == name)).collect();
     // Optional texts under names that are there once each: nothing is left that could fail.
-    envy::from_iter(known).unwrap_or_default()
+    let mut raw: RawConfig = envy::from_iter(known).unwrap_or_default();
+    let keywords = [&mut raw.mode, &mut raw.role, &mut raw.host, &mut raw.log_format, &mut raw.synchronous];
+    keywords.into_iter().flatten().for_each(|keyword| keyword.make_ascii_lowercase());
+    raw
 }

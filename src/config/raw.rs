@@ -86,6 +86,7 @@ settings! {
     backup_buffer_bytes BACKUP_BUFFER_BYTES = "48MiB", "48MiB", "what is overwritten while backups are read, for all of them; beyond it they are cut off";
     recovery_wait RECOVERY_WAIT = "2s", "2s", "leader: how long its start waits for all followers when enough have answered";
     cluster_token CLUSTER_TOKEN = "", "a-long-random-text", "secret that nodes send each other; without one only loopback is allowed";
+    cluster_token_file CLUSTER_TOKEN_FILE = "", "/run/secrets/cluster-token", "file that holds CLUSTER_TOKEN; the tokens on further lines are accepted too";
     tls_cert TLS_CERT = "", "certs/node1.pem", "PEM file of the certificate for clients, with its chain; they must then use https";
     tls_key TLS_KEY = "", "certs/node1.key", "PEM file of its private key";
     tls_client_ca TLS_CLIENT_CA = "", "certs/client-ca.pem", "PEM file of the CAs from which every client needs a certificate";

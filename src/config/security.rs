@@ -1,21 +1,22 @@
 //! The settings of TLS and access control. Pure: the files are read by `security`. A wrong value always stops the start.
 
-use super::errors::ConfigErrors;
+use super::raw::Setting;
 use super::raw::names::*;
-use super::raw::{RawConfig, Setting};
 use super::values::Check;
 use crate::security::{Settings, Source};
 
 /// All of them.
-pub(super) const SETTINGS: [Setting; 8] =
-    [TLS_CERT, TLS_KEY, TLS_CLIENT_CA, PEER_TLS, PEER_TLS_CERT, PEER_TLS_KEY, PEER_TLS_CA, AUTH_FILE];
-
-/// The files that these settings name.
-pub(super) fn of(raw: &RawConfig) -> Result<Settings, ConfigErrors> {
-    let mut check = Check { raw, errors: ConfigErrors::default() };
-    let settings = check.security();
-    if check.errors.errors.is_empty() { Ok(settings) } else { Err(check.errors) }
-}
+pub(super) const SETTINGS: [Setting; 9] = [
+    CLUSTER_TOKEN_FILE,
+    TLS_CERT,
+    TLS_KEY,
+    TLS_CLIENT_CA,
+    PEER_TLS,
+    PEER_TLS_CERT,
+    PEER_TLS_KEY,
+    PEER_TLS_CA,
+    AUTH_FILE,
+];
 
 /// Returns true if the value is the contents of a PEM file, which may be a private key.
 pub(super) fn is_pem(value: &str) -> bool {
@@ -42,6 +43,8 @@ impl Check<'_> {
             peers,
             allows_plain_peers: mode.as_deref() == Some("prefer"),
             tokens: self.files(&[AUTH_FILE], &[]),
+            cluster_token: None,
+            cluster_token_file: self.files(&[CLUSTER_TOKEN_FILE], &[]),
         }
     }
 
@@ -74,7 +77,8 @@ impl Check<'_> {
             }
         }
         let cause = [AUTH_FILE, TLS_CLIENT_CA].into_iter().find(|setting| self.given(setting).is_some());
-        let has_credentials = self.given(&CLUSTER_TOKEN).is_some() || settings.requires_peer_tls();
+        let has_credentials = self.given(&CLUSTER_TOKEN).or(self.given(&CLUSTER_TOKEN_FILE)).is_some()
+            || settings.requires_peer_tls();
         if let Some(cause) =
             cause.filter(|_| has_peers && !has_credentials && !self.errors.has(&CLUSTER_TOKEN))
         {
@@ -89,8 +93,8 @@ impl Check<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fallback::load;
-    use super::*;
+    use crate::config::ConfigErrors;
+    use crate::config::fallback::load;
 
     const PEER: &str = "PEER_TLS_CERT=c PEER_TLS_KEY=k PEER_TLS_CA=a";
 
@@ -110,6 +114,7 @@ mod tests {
             ("TLS_CLIENT_CA=a CLUSTER_TOKEN=t", "TLS_CERT: it is not set"),
             ("PEER_TLS=require", "PEER_TLS_CA: it is not set"),
             ("PEER_TLS=yes", "off, prefer or require"),
+            ("CLUSTER_TOKEN=t CLUSTER_TOKEN_FILE=f", "set one of them"),
             ("AUTH_FILE=f", "with AUTH_FILE nodes must prove"),
             (&format!("AUTH_FILE=f PEER_TLS=prefer {PEER}"), "with AUTH_FILE nodes must prove"),
             (&format!("HOST=0.0.0.0 {PEER}"), "CLUSTER_TOKEN: it is not set"),

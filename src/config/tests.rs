@@ -8,7 +8,8 @@ const FOLLOWER: &[(&str, &str)] = &[("ROLE", "follower")];
 
 fn check(base: &[(&str, &str)], more: &[(&str, &str)]) -> Result<Config, ConfigErrors> {
     let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-    check::check(&read(base.iter().chain(more).map(owned)), ConfigErrors::default())
+    check::check(&read(base.iter().chain(more).map(owned)), ConfigErrors::default(), usize::MAX)
+        .map(|config| config.base)
 }
 
 fn variables(result: &Result<Config, ConfigErrors>) -> Vec<&'static str> {
@@ -16,6 +17,21 @@ fn variables(result: &Result<Config, ConfigErrors>) -> Vec<&'static str> {
         Ok(_) => Vec::new(),
         Err(errors) => errors.errors.iter().map(|error| error.variable).collect(),
     }
+}
+
+#[test]
+fn values_are_read_as_people_type_them() {
+    let typed = [
+        ("ROLE", "Follower"),
+        ("MODE", "QUORUM"),
+        ("LOG_FORMAT", "JSON"),
+        ("SYNCHRONOUS", "Off"),
+        ("HOST", "[::1]"),
+    ];
+    let config =
+        check(&typed, &[("CLUSTER_TOKEN", "\u{feff}secret\r\n"), ("BACKUP_EVERY", "1h30m")]).unwrap();
+    assert_eq!((config.cluster_token.as_deref(), config.log_format), (Some("secret"), LogFormat::Json));
+    assert_eq!(config.backup.backup_every, Duration::from_mins(90));
 }
 
 #[test]
@@ -60,7 +76,6 @@ fn every_other_wrong_setting_is_refused_by_name() {
     let long = "x".repeat(65);
     for (base, more, expected) in [
         (LEADER, &[("MODE", "grpc")][..], "MODE"),
-        (LEADER, &[("MODE", "Quorum")], "MODE"),
         (LEADER, &[("ROLE", "boss")], "ROLE"),
         (&[], &[], "ROLE"),
         (&[("ROLE", "leader")], &[], "FOLLOWERS"),
@@ -85,7 +100,7 @@ fn every_other_wrong_setting_is_refused_by_name() {
         (LEADER, &[("ADVERTISE", "[::]:5000")], "ADVERTISE"),
         (LEADER, &[("ADVERTISE", "https://leader:5000")], "ADVERTISE"),
         (FOLLOWER, &[("CLUSTER_TOKEN", "two words")], "CLUSTER_TOKEN"),
-        (FOLLOWER, &[("CLUSTER_TOKEN", "secret\n")], "CLUSTER_TOKEN"),
+        (FOLLOWER, &[("CLUSTER_TOKEN", "sec\nret")], "CLUSTER_TOKEN"),
         (LEADER, &[("HEARTBEAT_INTERVAL", "0ms")], "HEARTBEAT_INTERVAL"),
         (LEADER, &[("MAX_MISSED_HEARTBEATS", "0")], "MAX_MISSED_HEARTBEATS"),
         (LEADER, &[("RECOVERY_WAIT", "2")], "RECOVERY_WAIT"),
@@ -95,7 +110,7 @@ fn every_other_wrong_setting_is_refused_by_name() {
         (LEADER, &[("MAX_DELAY", "2s")], "MAX_DELAY"),
         (LEADER, &[("WRITE_TIMEOUT", "0s")], "WRITE_TIMEOUT"),
         (LEADER, &[("MAX_KEY_BYTES", "0")], "MAX_KEY_BYTES"),
-        (LEADER, &[("MAX_BODY_BYTES", "1MB")], "MAX_BODY_BYTES"),
+        (LEADER, &[("MAX_BODY_BYTES", "1Mbit")], "MAX_BODY_BYTES"),
         (LEADER, &[("MAX_BODY_BYTES", "1KiB")], "MAX_BODY_BYTES"),
         (LEADER, &[("BACKLOG_MAX_BYTES", "64KiB")], "BACKLOG_MAX_BYTES"),
         (LEADER, &[("MAX_PEER_BODY_BYTES", "2MiB")], "MAX_PEER_BODY_BYTES"),
@@ -331,8 +346,8 @@ fn whoever_follows_the_example_is_not_told_the_same_again() {
 fn the_settings_in_force_have_every_name_and_no_secret() {
     let vars = [("ROLE", "follower"), ("PORT", "7"), ("CLUSTER_TOKEN", "hunter2"), ("MIN_DELAY", "0")];
     let raw = read(vars.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    let config = check::check(&raw, ConfigErrors::default()).unwrap();
-    let all = in_force::in_force(&raw, &config, &MemoryConfig::of(&raw, 1 << 40));
+    let config = check::check(&raw, ConfigErrors::default(), 1 << 40).unwrap();
+    let all = in_force::in_force(&raw, &config.base, &config.memory);
     assert_eq!(
         all.iter().map(|one| one.name).collect::<Vec<_>>(),
         SETTINGS.iter().map(|setting| setting.name).collect::<Vec<_>>()
@@ -361,7 +376,7 @@ fn common_mistakes_in_a_list_of_addresses_are_named() {
         let errors = check(&LEADER[..1], &[("FOLLOWERS", text), ("WRITE_QUORUM", "1")]).unwrap_err();
         assert!(errors.to_string().contains(expected), "{text}: {errors}");
     }
-    for mode in ["RAFT", "Raft", "x"] {
+    for mode in ["GRPC", "x"] {
         let result = check(&[("MODE", mode)], &[]);
         assert_eq!(variables(&result), ["MODE"], "one mistake, one error: {result:?}");
     }
@@ -376,12 +391,12 @@ fn the_settings_of_security_may_have_quotes_and_are_never_ignored() {
     let vars = |quote: &str| {
         let of_security = security::SETTINGS
             .map(|setting| (setting.name.to_owned(), format!("{quote}{}{quote}", setting.example)));
-        [&of_security[..], &[("ROLE".into(), "follower".into()), ("CLUSTER_TOKEN".into(), "t".into())]]
-            .concat()
+        [&of_security[..], &[("ROLE".into(), "follower".into())]].concat()
     };
     let mut quoted = vars("\"");
     quotes::remove(&mut quoted);
-    assert_eq!(security::of(&read(quoted)), security::of(&read(vars(""))));
+    let files = |vars| values::Check { raw: &read(vars), errors: ConfigErrors::default() }.security();
+    assert_eq!(files(quoted), files(vars("")));
     assert_eq!(
         Config::from_vars(vars("")).unwrap_err().0.len(),
         security::SETTINGS.len(),

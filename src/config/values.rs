@@ -21,7 +21,9 @@ impl<'a> Check<'a> {
 
     pub(super) fn reject(&mut self, setting: &Setting, problem: impl Into<String>) {
         let value = self.given(setting);
-        self.errors.push(setting, value, problem);
+        if !self.errors.has(setting) {
+            self.errors.push(setting, value, problem);
+        }
     }
 
     /// Reports an error with a valid value and the reason, unless `holds`. Does nothing if one of the settings that the
@@ -105,9 +107,6 @@ fn address_mistake(part: &str) -> Option<&'static str> {
     match part {
         "" => Some("it is empty: there is a comma too many, or a variable without a value between two"),
         _ if part.contains([' ', ';', '\n', '\t']) => Some("addresses are separated by commas"),
-        _ if !part.contains(['[', '/']) && part.matches(':').count() > 1 => {
-            Some("an IPv6 address is written in brackets: [::1]:8001")
-        }
         _ => None,
     }
 }

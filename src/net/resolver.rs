@@ -3,14 +3,18 @@
 //! `getaddrinfo` blocks, cannot be cancelled, and may take longer than any message waits. So each name is looked up once at a time, on a
 //! thread of its own, and the result is kept even if every caller has given up. While a lookup is slow or fails, the last good addresses
 //! serve. Such an address may belong to another node by now, so a name is looked up again while its connections are in use.
+//!
+//! "No such name" is a result, not a failure. It withdraws the addresses from new connections, and leaves those that exist alone: the name of a
+//! container or pod also goes while it restarts or is not ready.
 
 use std::io;
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::Duration;
 
 use dashmap::DashMap;
+use dns_lookup::LookupErrorKind;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -36,6 +40,8 @@ pub(crate) struct Resolver {
 struct Name {
     /// Sorted, because a DNS server may shuffle them and callers take turns by position.
     addresses: Vec<IpAddr>,
+    /// The name does not exist, so `addresses` are only those that it had last.
+    is_gone: bool,
     /// Why the last lookup failed.
     error: String,
     /// The start of the lookup in flight.
@@ -50,12 +56,18 @@ impl Resolver {
     /// The resolver of this process, which asks the system.
     pub(crate) fn system() -> Arc<Resolver> {
         static SYSTEM: LazyLock<Arc<Resolver>> = LazyLock::new(|| {
-            Resolver::new(|name| Ok((name, 0).to_socket_addrs()?.map(|address| address.ip()).collect()))
+            Resolver::new(|name| match dns_lookup::lookup_host(name) {
+                Ok(addresses) => Ok(addresses.collect()),
+                Err(error) if matches!(error.kind(), LookupErrorKind::NoName | LookupErrorKind::NoData) => {
+                    Err(io::Error::new(io::ErrorKind::NotFound, error.to_string()))
+                }
+                Err(error) => Err(io::Error::other(error.to_string())),
+            })
         });
         SYSTEM.clone()
     }
 
-    /// A resolver that asks `lookup`, which may block.
+    /// A resolver that asks `lookup`, which may block. [`io::ErrorKind::NotFound`] means that there is no such name.
     pub(crate) fn new(
         lookup: impl Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync + 'static,
     ) -> Arc<Resolver> {
@@ -70,13 +82,22 @@ impl Resolver {
         let name = self.names.entry(host.to_owned()).or_default().clone();
         let mut result = name.subscribe();
         let since = self.look_up(host, &name);
-        if name.borrow().addresses.is_empty() {
+        if name.borrow().usable().is_empty() {
             let _ = result.changed().await;
         } else {
             let _ = timeout_at(since + LOOKUP_PATIENCE, result.changed()).await;
         }
-        let Name { addresses, error, .. } = &*name.borrow();
-        if addresses.is_empty() { Err(io::Error::other(error.clone())) } else { Ok(addresses.clone()) }
+        let name = name.borrow();
+        let kind = if name.is_gone { io::ErrorKind::NotFound } else { io::ErrorKind::Other };
+        match name.usable() {
+            [] => Err(io::Error::new(kind, name.error.clone())),
+            addresses => Ok(addresses.to_vec()),
+        }
+    }
+
+    /// Returns true if the last word of DNS is that `host` does not exist.
+    pub(crate) fn is_gone(&self, host: &str) -> bool {
+        self.names.get(host).is_some_and(|name| name.borrow().is_gone)
     }
 
     /// How often `host` has lost an address. A connection that was made at another count may lead to a stranger. Keeps the count
@@ -118,16 +139,23 @@ impl Resolver {
 }
 
 impl Name {
+    fn usable(&self) -> &[IpAddr] {
+        if self.is_gone { &[] } else { &self.addresses }
+    }
+
     fn record(&mut self, found: io::Result<Vec<IpAddr>>) {
         (self.pending_since, self.looked_up_at) = (None, Some(Instant::now()));
         match found {
             Ok(addresses) if addresses.is_empty() => self.error = "the name has no address".into(),
             Ok(addresses) => {
                 self.moves += u64::from(self.addresses.iter().any(|old| !addresses.contains(old)));
-                self.addresses = addresses;
+                (self.addresses, self.is_gone) = (addresses, false);
                 self.addresses.sort_unstable();
             }
-            Err(error) => self.error = error.to_string(),
+            Err(error) => {
+                self.is_gone |= error.kind() == io::ErrorKind::NotFound;
+                self.error = error.to_string();
+            }
         }
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use rustls::server::Acceptor;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -89,7 +89,7 @@ impl Security {
 
     async fn handshake(&self, stream: TcpStream) -> io::Result<Box<Secured>> {
         let generation = self.generation();
-        let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        let mut begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let is_peer =
             begun.client_hello().alpn().is_some_and(|mut names| names.any(|name| name == PEER_PROTOCOL));
         let (channel, config) = match is_peer {
@@ -98,19 +98,29 @@ impl Security {
                 (Channel::Client, self.0.clients.as_ref().map(|files| files.get().incoming.config.clone()))
             }
         };
-        let config = config
-            .ok_or_else(|| io::Error::other("this node has no certificate for this kind of connection"))?;
+        let Some(config) = config else {
+            // As a server without TLS responds, which clients recognise.
+            begun
+                .io
+                .write_all(b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 0\r\n\r\n")
+                .await?;
+            return Err(io::Error::other("this node has no certificate for this kind of connection"));
+        };
         let stream = begun.into_stream(config).await?;
         let secured = Secured { stream, channel, security: self.clone(), generation };
         if is_peer {
             secured.verify()?;
+            let (socket, session) = secured.stream.get_ref();
+            // An address is not sent as a server name.
+            let address = socket.local_addr()?.ip().to_canonical();
+            self.called_at(session.server_name().map_or_else(|| address.to_string(), str::to_owned));
         }
         Ok(Box::new(secured))
     }
 
     /// Changes whenever a CA may have.
     fn generation(&self) -> u64 {
-        self.peer_tls_generation() + self.0.clients.as_ref().map_or(0, Reloaded::generation)
+        self.peer_generation() + self.0.clients.as_ref().map_or(0, Reloaded::generation)
     }
 
     /// Succeeds if the CAs in force accept this chain for this channel.

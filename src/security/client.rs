@@ -25,7 +25,7 @@ impl ClientTls {
     ) -> Result<ClientTls, String> {
         let trust = match ca.map(File::read).transpose()? {
             Some(file) => Trust {
-                roots: pem::roots(&file)?.0.into(),
+                roots: pem::Roots::parse(&file)?.store.into(),
                 listed: pem::certificates(&file)?,
                 ignores_host: false,
             },

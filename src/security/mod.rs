@@ -9,7 +9,8 @@
 //! server.rs        what a node shows to clients and to peers, and whom it trusts
 //! accept.rs        the handshake of an accepted connection
 //! client.rs        what a command trusts
-//! tokens.rs        `AUTH_FILE`, and what a token grants
+//! tokens.rs        `AUTH_FILE` and `CLUSTER_TOKEN`, and what a token grants
+//! upkeep.rs        applies changed files, and finds what has stopped working
 //! issue.rs         makes CAs and certificates
 //! save.rs          replaces a file atomically
 //! ```
@@ -22,28 +23,30 @@ mod reload;
 mod save;
 mod server;
 mod tokens;
+mod upkeep;
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use tokio::time::{Instant, sleep};
+use sha2::{Digest, Sha256};
+use tokio::time::Instant;
 
 pub(crate) use accept::Channel;
 use accept::Handshakes;
 pub(crate) use client::{ClientTls, is_certificate_rejected};
 pub(crate) use issue::{CertificateDirectory, DAYS_DEFAULT, Holder};
-pub(crate) use pem::Expiry;
 use reload::Reloaded;
 use server::{ForClients, ForPeers, check_separate};
-use tokens::Tokens;
-pub(crate) use tokens::{Grant, Role, TokenFile};
+use tokens::{ClusterTokens, Tokens};
+pub(crate) use tokens::{Grant, Role, TokenFile, check_token, trim_token};
+use upkeep::Hosts;
+pub(crate) use upkeep::SecurityStatus;
 
-/// The time between two readings of the files. A change applies once two in a row agree.
-const READ_INTERVAL: Duration = Duration::from_millis(250);
 /// Under `PEER_TLS=prefer`, the time for which a peer gets plain messages before TLS is tried again.
 const PLAIN_TIME: Duration = Duration::from_secs(3);
 
@@ -59,6 +62,18 @@ pub(crate) struct Source {
     pub path: PathBuf,
 }
 
+impl Source {
+    /// An error that names this file.
+    fn wrong(&self, problem: impl fmt::Display) -> String {
+        format!("{} {}: {problem}", self.name, self.path.display())
+    }
+
+    /// The token in this file. Blocks.
+    pub(crate) fn read_token(&self) -> Result<String, String> {
+        Ok(ClusterTokens::parse(&[reload::File::read(self)?], None)?.own)
+    }
+}
+
 /// The files of a node. An empty list turns that part off.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Settings {
@@ -70,6 +85,8 @@ pub(crate) struct Settings {
     pub allows_plain_peers: bool,
     /// `AUTH_FILE`.
     pub tokens: Vec<Source>,
+    pub cluster_token: Option<String>,
+    pub cluster_token_file: Vec<Source>,
 }
 
 impl Settings {
@@ -98,21 +115,13 @@ struct Parts {
     clients: Option<Reloaded<ForClients>>,
     peers: Option<Reloaded<ForPeers>>,
     tokens: Option<Reloaded<Tokens>>,
+    cluster_tokens: Option<Reloaded<ClusterTokens>>,
+    hosts: Mutex<Hosts>,
+    /// Why certificates in force do not work.
+    defects: Mutex<Vec<String>>,
     handshakes: Handshakes,
     /// The peers with which TLS has failed last, and when.
     plain_peers: Mutex<BTreeMap<String, Instant>>,
-}
-
-/// The state of the files, for `/health` and `/metrics`.
-pub(crate) struct SecurityStatus {
-    /// One for each file with certificates.
-    pub expiries: Vec<Expiry>,
-    /// There is an `AUTH_FILE`.
-    pub has_tokens: bool,
-    /// Why changed files are not in force.
-    pub problems: Vec<String>,
-    /// The peers to which this node has lately sent without TLS.
-    pub plain_peers: Vec<String>,
 }
 
 impl Security {
@@ -122,6 +131,12 @@ impl Security {
             clients: Reloaded::open(&settings.clients, ForClients::parse)?,
             peers: Reloaded::open(&settings.peers, ForPeers::parse)?,
             tokens: Reloaded::open(&settings.tokens, Tokens::parse)?,
+            cluster_tokens: match &settings.cluster_token {
+                Some(token) => {
+                    Some(Reloaded::new(ClusterTokens::new(token, None)?, Vec::new(), ClusterTokens::parse))
+                }
+                None => Reloaded::open(&settings.cluster_token_file, ClusterTokens::parse)?,
+            },
             settings,
             ..Parts::default()
         };
@@ -129,28 +144,6 @@ impl Security {
             check_separate(&clients.get(), &peers.get())?;
         }
         Ok(Security(Arc::new(parts), PeerHosts::Called))
-    }
-
-    /// Applies changes of the files, for ever. Ends at once if there are none.
-    pub(crate) async fn follow_files(self) {
-        while self.has_tls() || self.has_tokens() {
-            sleep(READ_INTERVAL).await;
-            let parts = self.0.clone();
-            let read = tokio::task::spawn_blocking(move || {
-                let Parts { clients, peers, tokens, .. } = &*parts;
-                if let Some(files) = clients {
-                    files.refresh(|new| peers.iter().try_for_each(|peers| check_separate(new, &peers.get())));
-                }
-                if let Some(files) = peers {
-                    files.refresh(|new| {
-                        clients.iter().try_for_each(|clients| check_separate(&clients.get(), new))
-                    });
-                }
-                tokens.iter().for_each(|file| file.refresh(|_| Ok(())));
-            });
-            // It fails only if the runtime ends.
-            drop(read.await);
-        }
     }
 
     /// Returns true if some connections may be TLS.
@@ -183,6 +176,20 @@ impl Security {
         self.0.tokens.as_ref()?.get().find(token)
     }
 
+    pub(crate) fn has_cluster_token(&self) -> bool {
+        self.0.cluster_tokens.is_some()
+    }
+
+    /// The token that this node shows to others.
+    pub(crate) fn cluster_token(&self) -> Option<String> {
+        Some(self.0.cluster_tokens.as_ref()?.get().own.clone())
+    }
+
+    /// The rights of an admin, if `token` is the cluster's.
+    pub(crate) fn cluster_grant(&self, token: &[u8]) -> Option<Arc<Grant>> {
+        self.0.cluster_tokens.as_ref()?.get().accepted.find(token)
+    }
+
     /// The TLS of connections to peers, if there is any.
     pub(crate) fn peer_tls(&self) -> Option<ClientTls> {
         let files = self.0.peers.as_ref()?.get();
@@ -198,9 +205,10 @@ impl Security {
         Security(self.0.clone(), PeerHosts::Any)
     }
 
-    /// Changes whenever [`Security::peer_tls`] does.
-    pub(crate) fn peer_tls_generation(&self) -> u64 {
+    /// Grows whenever [`Security::peer_tls`] or the cluster's tokens change.
+    pub(crate) fn peer_generation(&self) -> u64 {
         self.0.peers.as_ref().map_or(0, Reloaded::generation)
+            + self.0.cluster_tokens.as_ref().map_or(0, Reloaded::generation)
     }
 
     /// Returns true if the next request to this peer is to use TLS.
@@ -225,24 +233,6 @@ impl Security {
         self.0.plain_peers.lock().remove(peer).is_some()
     }
 
-    /// `None` if this node has no such files.
-    pub(crate) fn status(&self) -> Option<SecurityStatus> {
-        let Parts { clients, peers, tokens, plain_peers, .. } = &*self.0;
-        let expiries = (clients.iter().flat_map(|files| files.get().expiries.clone()))
-            .chain(peers.iter().flat_map(|files| files.get().expiries.clone()));
-        let problems = (clients.iter().flat_map(Reloaded::problem))
-            .chain(peers.iter().flat_map(Reloaded::problem))
-            .chain(tokens.iter().flat_map(Reloaded::problem));
-        let plain_peers = plain_peers.lock();
-        let lately = plain_peers.iter().filter(|(_, at)| at.elapsed() < PLAIN_TIME * 2);
-        (self.has_tls() || self.has_tokens()).then(|| SecurityStatus {
-            expiries: expiries.collect(),
-            has_tokens: self.has_tokens(),
-            problems: problems.collect(),
-            plain_peers: lately.map(|(peer, _)| peer.clone()).collect(),
-        })
-    }
-
     /// What anybody on the network could do to this node, in a sentence.
     pub(crate) fn exposure(&self) -> Option<String> {
         let risks = [
@@ -264,6 +254,12 @@ pub(crate) fn random_hex(count: usize) -> Result<String, String> {
     let mut bytes = vec![0; count];
     PROVIDER.secure_random.fill(&mut bytes).map_err(|_| "the system gives no random numbers")?;
     Ok(hex(&bytes))
+}
+
+/// A short digest of a set.
+fn digest(items: impl Iterator<Item = Vec<u8>>) -> String {
+    let sorted = std::collections::BTreeSet::from_iter(items);
+    hex(&sorted.iter().fold(Sha256::new(), Sha256::chain_update).finalize()[..6])
 }
 
 fn hex(bytes: &[u8]) -> String {

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{Error, RootCertStore};
 use x509_parser::certificate::X509Certificate;
 
-use super::PROVIDER;
 use super::reload::File;
+use super::{PROVIDER, Source, digest};
 
 /// Seconds of a day.
 pub(super) const DAY: u64 = 24 * 60 * 60;
@@ -48,9 +49,15 @@ pub(super) fn is_for_servers(certificate: &CertificateDer<'_>) -> bool {
     })
 }
 
+/// The text of a file with each section on a line of its own. `cat` joins files as they are: with a byte order mark, or without a last line
+/// end, and a reader would pass over the section after that.
+pub(super) fn sections(file: &File) -> String {
+    file.text.replace('\u{feff}', "").replace("----------BEGIN ", "-----\n-----BEGIN ")
+}
+
 /// The certificates of a file: at least one.
 pub(super) fn certificates(file: &File) -> Result<Vec<CertificateDer<'static>>, String> {
-    match CertificateDer::pem_slice_iter(file.text.as_bytes()).collect::<Result<Vec<_>, _>>() {
+    match CertificateDer::pem_slice_iter(sections(file).as_bytes()).collect::<Result<Vec<_>, _>>() {
         Ok(found) if found.is_empty() => Err(file.wrong(
             "it has no certificate in PEM (BEGIN CERTIFICATE); `openssl x509 -inform der` converts one in DER",
         )),
@@ -59,29 +66,45 @@ pub(super) fn certificates(file: &File) -> Result<Vec<CertificateDer<'static>>, 
     }
 }
 
-/// The first and the last second of each certificate.
-fn lifetimes(file: &File, certificates: &[CertificateDer<'_>]) -> Result<Vec<(i64, i64)>, String> {
-    let lifetime = |certificate| {
-        let fields = fields(certificate).map_err(|problem| file.wrong(problem))?;
-        Ok((fields.validity().not_before.timestamp(), fields.validity().not_after.timestamp()))
-    };
-    certificates.iter().map(lifetime).collect()
+/// The CAs of a file.
+pub(super) struct Roots {
+    pub store: Arc<RootCertStore>,
+    /// That of the newest, because an old one stays next to it during a rotation.
+    pub expiry: Expiry,
+    pub digest: String,
 }
 
-/// The CAs of a file. They last as long as the newest, because an old one stays beside it during a rotation.
-pub(super) fn roots(file: &File) -> Result<(Arc<RootCertStore>, Expiry), String> {
-    let (certificates, mut roots) = (certificates(file)?, RootCertStore::empty());
-    let at = lifetimes(file, &certificates)?.iter().map(|(_, end)| *end).max().unwrap_or_default();
-    for certificate in certificates {
-        roots.add(certificate).map_err(|error| file.wrong(error))?;
+impl Roots {
+    pub(super) fn parse(file: &File) -> Result<Roots, String> {
+        let (certificates, mut store, mut at) = (certificates(file)?, RootCertStore::empty(), 0);
+        for certificate in &certificates {
+            at = at.max(
+                fields(certificate).map_err(|problem| file.wrong(problem))?.validity().not_after.timestamp(),
+            );
+            store.add(certificate.clone()).map_err(|error| file.wrong(error))?;
+        }
+        let digest = digest(certificates.iter().map(|certificate| certificate.to_vec()));
+        Ok(Roots { store: Arc::new(store), expiry: Expiry { setting: file.source.name, at }, digest })
     }
-    Ok((Arc::new(roots), Expiry { setting: file.source.name, at }))
+}
+
+/// The first and the last second in which a chain's first certificate and its issuer are valid. Of several versions of the issuer the best
+/// one counts. The rest may be spares, such as a cross-signed root.
+fn lifetime(chain: &[CertificateDer<'_>]) -> Result<(i64, i64), String> {
+    let chain = chain.iter().map(fields).collect::<Result<Vec<_>, _>>()?;
+    let (own, rest) = chain.split_first().ok_or("no certificate")?;
+    let issuers =
+        rest.iter().filter(|other| other.subject() == own.issuer() && other.subject() != other.issuer());
+    let issuer = issuers.map(|issuer| issuer.validity()).max_by_key(|time| (time.is_valid(), time.not_after));
+    let (own, issuer) = (own.validity(), issuer.unwrap_or(own.validity()));
+    Ok((own.not_before.max(issuer.not_before).timestamp(), own.not_after.min(issuer.not_after).timestamp()))
 }
 
 /// A certificate with its chain and its key.
 pub(super) struct Identity {
     pub certified: Arc<CertifiedKey>,
-    /// The first second in which all of the chain is valid.
+    pub source: Source,
+    /// The first second in which it is valid.
     pub valid_from: i64,
     pub expiry: Expiry,
 }
@@ -90,13 +113,13 @@ impl Identity {
     /// Both may be one file.
     pub(super) fn parse(cert: &File, key: &File) -> Result<Identity, String> {
         let chain = certificates(cert)?;
-        let lifetimes = lifetimes(cert, &chain)?;
+        let (valid_from, at) = lifetime(&chain).map_err(|problem| cert.wrong(problem))?;
         if chain.first().is_some_and(|own| fields(own).is_ok_and(|fields| fields.version().0 < 2)) {
             return Err(
                 cert.wrong("it is X.509 version 1: issue it with a subjectAltName, which makes it version 3")
             );
         }
-        let private = PrivateKeyDer::from_pem_slice(key.text.as_bytes());
+        let private = PrivateKeyDer::from_pem_slice(sections(key).as_bytes());
         if key.text.contains("ENCRYPTED PRIVATE KEY") || key.text.contains("Proc-Type: 4,ENCRYPTED") {
             return Err(
                 key.wrong("the key is encrypted: `openssl pkey -in KEY -out NEW` removes the passphrase")
@@ -114,23 +137,44 @@ impl Identity {
         })?;
         Ok(Identity {
             certified: Arc::new(certified),
-            valid_from: lifetimes.iter().map(|(start, _)| *start).max().unwrap_or_default(),
-            expiry: Expiry {
-                setting: cert.source.name,
-                at: lifetimes.iter().map(|(_, end)| *end).min().unwrap_or_default(),
-            },
+            source: cert.source.clone(),
+            valid_from,
+            expiry: Expiry { setting: cert.source.name, at },
         })
     }
 
     /// Fails if others would reject it now.
-    pub(super) fn check_time(&self, cert: &File) -> Result<(), String> {
+    pub(super) fn check_time(&self) -> Result<(), String> {
         match now() {
-            now if now > self.expiry.at => Err(cert.wrong("the certificate has expired")),
+            now if now > self.expiry.at => Err(self.source.wrong("the certificate has expired")),
             now if now < self.valid_from => {
-                Err(cert.wrong("the certificate is not valid yet: check the clock"))
+                Err(self.source.wrong("the certificate is not valid yet: check the clock"))
             }
             _ => Ok(()),
         }
+    }
+
+    /// Fails if others would reject it now as a server's, at one of these hosts.
+    pub(super) fn check_serving<'a>(
+        &self,
+        mut hosts: impl Iterator<Item = &'a String>,
+    ) -> Result<(), String> {
+        self.check_time()?;
+        if !self.certified.cert.first().is_some_and(is_for_servers) {
+            return Err(self.source.wrong("the certificate is only for clients: it needs serverAuth"));
+        }
+        match hosts.find(|host| !self.is_valid_for(host)) {
+            Some(host) => Err(self
+                .source
+                .wrong(format!("the certificate is not valid for {host}, at which this node is reached"))),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn is_valid_for(&self, host: &str) -> bool {
+        let own = self.certified.cert.first().and_then(|own| ParsedCertificate::try_from(own).ok());
+        let host = ServerName::try_from(host.trim_matches(['[', ']'])).ok();
+        own.zip(host).is_some_and(|(own, host)| rustls::client::verify_server_name(&own, &host).is_ok())
     }
 
     /// For rustls.

@@ -4,6 +4,7 @@
 //! agree: a file that is being written, or a key whose certificate is still to come, is not judged.
 
 use std::fmt;
+use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -17,21 +18,35 @@ use crate::input::{Content, to_utf8};
 pub(super) struct File {
     pub source: Source,
     pub text: String,
+    /// No directory has it any more. A mount of a single file goes on showing one that was replaced.
+    pub is_unlinked: bool,
 }
 
 impl File {
     /// Reads it, in any encoding and with any line ends that editors save. Blocks.
     pub(super) fn read(source: &Source) -> Result<File, String> {
-        let mut file = File { source: source.clone(), text: String::new() };
-        let bytes = std::fs::read(&source.path).map_err(|error| file.wrong(error))?;
-        let utf8 = to_utf8(&bytes, Content::Json).map_err(|problem| file.wrong(problem))?;
-        file.text = String::from_utf8_lossy(&utf8).replace("\r\n", "\n").replace('\r', "\n");
-        Ok(file)
+        let bytes = std::fs::read(&source.path).map_err(|error| source.wrong(error))?;
+        let utf8 = to_utf8(&bytes, Content::Json).map_err(|problem| source.wrong(problem))?;
+        Ok(File {
+            source: source.clone(),
+            text: String::from_utf8_lossy(&utf8).replace("\r\n", "\n").replace('\r', "\n"),
+            is_unlinked: source.path.metadata().is_ok_and(|file| file.nlink() == 0),
+        })
+    }
+
+    /// The same path now. Some file systems count no links, so only a file that had one can have lost it.
+    fn read_again(&self) -> Result<File, String> {
+        match File::read(&self.source)? {
+            File { is_unlinked: true, .. } if !self.is_unlinked => Err(self.wrong(
+                "it was replaced outside its mount, which hides that: mount its directory instead, and restart",
+            )),
+            file => Ok(file),
+        }
     }
 
     /// An error that names this file.
     pub(super) fn wrong(&self, problem: impl fmt::Display) -> String {
-        format!("{} {}: {problem}", self.source.name, self.source.path.display())
+        self.source.wrong(problem)
     }
 }
 
@@ -59,13 +74,18 @@ impl<T> Reloaded<T> {
             return Ok(None);
         }
         let files = sources.iter().map(File::read).collect::<Result<Vec<_>, _>>()?;
-        Ok(Some(Reloaded {
+        Ok(Some(Reloaded::new(parse(&files, None)?, files, parse)))
+    }
+
+    /// Without files, the value stays.
+    pub(super) fn new(value: T, files: Vec<File>, parse: Parse<T>) -> Reloaded<T> {
+        Reloaded {
             parse,
-            current: RwLock::new(Arc::new(parse(&files, None)?)),
+            current: RwLock::new(Arc::new(value)),
             generation: AtomicU64::new(0),
             readings: Mutex::new(Readings { last: Ok(files.clone()), in_force: files }),
             problem: Mutex::default(),
-        }))
+        }
     }
 
     /// The value in force.
@@ -86,8 +106,7 @@ impl<T> Reloaded<T> {
     /// Reads the files, and applies or reports a change. `check` judges a new value beside other files. Blocks.
     pub(super) fn refresh(&self, check: impl FnOnce(&T) -> Result<(), String>) {
         let readings = &mut *self.readings.lock();
-        let read: Result<Vec<File>, String> =
-            readings.in_force.iter().map(|file| File::read(&file.source)).collect();
+        let read: Result<Vec<File>, String> = readings.in_force.iter().map(File::read_again).collect();
         if std::mem::replace(&mut readings.last, read.clone()) != read {
             return;
         }
@@ -120,6 +139,17 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
+
+    /// A path through a descriptor keeps its file, as a mount of a single file does.
+    #[test]
+    fn a_file_that_was_replaced_behind_its_path_is_reported() {
+        let old = tempfile::NamedTempFile::new().unwrap();
+        let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&old)).into();
+        let file = Reloaded::open(&[Source { name: "N", path }], |_, _| Ok(())).unwrap().unwrap();
+        tempfile::NamedTempFile::new().unwrap().persist(old.path()).unwrap();
+        (0..2).for_each(|_| file.refresh(|()| Ok(())));
+        assert!(file.problem().unwrap().contains("replaced outside its mount"));
+    }
 
     #[test]
     fn a_change_applies_once_it_is_steady_and_a_bad_one_is_reported() {

@@ -9,7 +9,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
-use super::pem::{self, Expiry, Identity};
+use super::pem::{self, Identity, Roots};
 use super::reload::File;
 use super::{ClientTls, PROVIDER};
 
@@ -53,36 +53,22 @@ impl Incoming {
     }
 }
 
-/// A certificate that is out of date replaces no other. At a start it is better than no node, and is reported.
-fn identity(cert: &File, key: &File, old: Option<&Identity>) -> Result<Identity, String> {
-    let identity = Identity::parse(cert, key)?;
-    match identity.check_time(cert) {
-        Err(problem) if old.is_some_and(|old| old.certified.cert != identity.certified.cert) => {
-            return Err(problem);
-        }
-        Err(problem) if old.is_none() => tracing::warn!("{problem}"),
-        _ => {}
-    }
-    Ok(identity)
-}
-
 /// `TLS_CERT`, `TLS_KEY` and `TLS_CLIENT_CA`.
 pub(super) struct ForClients {
     pub incoming: Incoming,
-    pub expiries: Vec<Expiry>,
-    identity: Identity,
+    pub identity: Identity,
+    pub roots: Option<Roots>,
 }
 
 impl ForClients {
-    pub(super) fn parse(files: &[File], old: Option<&ForClients>) -> Result<ForClients, String> {
+    pub(super) fn parse(files: &[File], _old: Option<&ForClients>) -> Result<ForClients, String> {
         let [cert, key, ca @ ..] = files else { return Err("TLS_CERT needs TLS_KEY".into()) };
-        let identity = identity(cert, key, old.map(|old| &old.identity))?;
-        let (roots, ca_expiry) = ca.first().map(pem::roots).transpose()?.unzip();
-        let incoming = Incoming::new(&identity, roots, &[b"http/1.1", b"http/1.0"])?;
+        let (identity, roots) = (Identity::parse(cert, key)?, ca.first().map(Roots::parse).transpose()?);
+        let trusted = roots.as_ref().map(|roots| roots.store.clone());
         Ok(ForClients {
-            incoming,
-            expiries: [identity.expiry.clone()].into_iter().chain(ca_expiry).collect(),
+            incoming: Incoming::new(&identity, trusted, &[b"http/1.1", b"http/1.0"])?,
             identity,
+            roots,
         })
     }
 }
@@ -93,21 +79,31 @@ pub(super) struct ForPeers {
     pub outgoing: ClientTls,
     /// See [`Security::for_any_host`](super::Security::for_any_host).
     pub outgoing_to_any_host: ClientTls,
-    pub expiries: Vec<Expiry>,
-    identity: Identity,
+    pub identity: Identity,
+    pub roots: Roots,
 }
 
 impl ForPeers {
-    pub(super) fn parse(files: &[File], old: Option<&ForPeers>) -> Result<ForPeers, String> {
+    /// Fails if other nodes would reject its chain now.
+    pub(super) fn check_chain(&self) -> Result<(), String> {
+        self.identity.check_time()?;
+        let verified = self.incoming.verify(&self.identity.certified.cert, pem::now());
+        // Without the error's text, which has the present time in it.
+        verified.map_err(|_| self.identity.source.wrong("a certificate of its chain is not valid now"))
+    }
+
+    pub(super) fn parse(files: &[File], _old: Option<&ForPeers>) -> Result<ForPeers, String> {
         let [cert, key, ca] = files else {
             return Err("PEER_TLS_CERT needs PEER_TLS_KEY and PEER_TLS_CA".into());
         };
-        let (identity, (roots, ca_expiry)) =
-            (identity(cert, key, old.map(|old| &old.identity))?, pem::roots(ca)?);
-        let incoming = Incoming::new(&identity, Some(roots.clone()), &[PEER_PROTOCOL])?;
+        let (identity, roots) = (Identity::parse(cert, key)?, Roots::parse(ca)?);
+        let incoming = Incoming::new(&identity, Some(roots.store.clone()), &[PEER_PROTOCOL])?;
         let chain = &identity.certified.cert;
         let usable = match chain.first().is_some_and(pem::is_for_servers) {
-            true => incoming.verify(chain, identity.valid_from),
+            // At a start, one that is out of date is better than no node.
+            true => {
+                incoming.verify(chain, pem::now()).or_else(|_| incoming.verify(chain, identity.valid_from))
+            }
             false => Err("it is only for clients".to_owned()),
         };
         usable.map_err(|error| {
@@ -119,14 +115,21 @@ impl ForPeers {
         let mut outgoing = ClientConfig::builder_with_provider(PROVIDER.clone())
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?
-            .with_root_certificates(roots.clone())
+            .with_root_certificates(roots.store.clone())
             .with_client_cert_resolver(identity.resolver());
         outgoing.alpn_protocols = vec![PEER_PROTOCOL.to_vec()];
         outgoing.resumption = Resumption::disabled();
-        let expiries = vec![identity.expiry.clone(), ca_expiry];
         let outgoing = ClientTls(Arc::new(outgoing));
-        let outgoing_to_any_host = outgoing.for_any_host(roots);
-        Ok(ForPeers { incoming, outgoing, outgoing_to_any_host, expiries, identity })
+        let outgoing_to_any_host = outgoing.for_any_host(roots.store.clone());
+        Ok(ForPeers { incoming, outgoing, outgoing_to_any_host, identity, roots })
+    }
+}
+
+/// A certificate replaces another only if it works now, at all the `hosts` at which the old one does.
+pub(super) fn check_successor(new: &Identity, old: &Identity, hosts: &[String]) -> Result<(), String> {
+    match new.certified.cert == old.certified.cert {
+        true => Ok(()),
+        false => new.check_serving(hosts.iter().filter(|host| old.is_valid_for(host))),
     }
 }
 

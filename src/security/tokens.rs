@@ -17,12 +17,13 @@ use sha2::{Digest, Sha256};
 use tokio::sync::SetOnce;
 
 use super::reload::File;
-use super::{Source, hex, random_hex, save};
+use super::{Source, digest, hex, random_hex, save};
 
 /// The format of a line.
 const FORMAT: u32 = 1;
 /// Characters of a name.
 const NAME_CHARS_MAX: usize = 64;
+const TOKEN_BYTES_MAX: usize = 1024;
 /// The name of the holder of `CLUSTER_TOKEN`.
 const CLUSTER_NAME: &str = "cluster";
 /// The nodes' own records are below this, and repeat the keys and values of all clients.
@@ -128,11 +129,6 @@ pub(crate) struct Grant {
 }
 
 impl Grant {
-    /// That of `CLUSTER_TOKEN`.
-    pub(crate) fn of_cluster() -> Arc<Grant> {
-        Grant::named(CLUSTER_NAME, Role::Admin, &[])
-    }
-
     /// One that no file lists.
     pub(crate) fn named(name: &str, role: Role, prefixes: &[&str]) -> Arc<Grant> {
         let prefixes = prefixes.iter().map(ToString::to_string).collect();
@@ -162,7 +158,12 @@ impl Drop for Listed {
 }
 
 /// The tokens that a node accepts, by their hashes.
-pub(super) struct Tokens(HashMap<[u8; 32], Arc<Listed>>);
+#[derive(Default)]
+pub(super) struct Tokens {
+    listed: HashMap<[u8; 32], Arc<Listed>>,
+    /// Equal on two nodes if they accept the same tokens with the same rights.
+    pub digest: String,
+}
 
 impl Tokens {
     pub(super) fn parse(files: &[File], old: Option<&Tokens>) -> Result<Tokens, String> {
@@ -170,19 +171,65 @@ impl Tokens {
         for file in files {
             for record in lines(file)?.into_iter().filter_map(|(_, record)| record) {
                 let (digest, name) = (record.digest().unwrap_or_default(), record.name.clone());
-                let kept =
-                    old.and_then(|old| old.0.get(&digest)).filter(|kept| kept.0.record == record).cloned();
+                let kept = old
+                    .and_then(|old| old.listed.get(&digest))
+                    .filter(|kept| kept.0.record == record)
+                    .cloned();
                 let new = || Arc::new(Listed(Arc::new(Grant { record, revoked: SetOnce::new() })));
                 if tokens.insert(digest, kept.unwrap_or_else(new)).is_some() {
                     return Err(file.wrong(format!("the token of {name} is listed twice")));
                 }
             }
         }
-        Ok(Tokens(tokens))
+        let digest =
+            digest(tokens.values().map(|listed| serde_json::to_vec(&listed.0.record).unwrap_or_default()));
+        Ok(Tokens { listed: tokens, digest })
     }
 
     pub(super) fn find(&self, token: &[u8]) -> Option<Arc<Grant>> {
-        self.0.get(Sha256::digest(token).as_slice()).map(|listed| listed.0.clone())
+        self.listed.get(Sha256::digest(token).as_slice()).map(|listed| listed.0.clone())
+    }
+}
+
+/// `CLUSTER_TOKEN`, or the lines of `CLUSTER_TOKEN_FILE`: several while it is rotated.
+pub(super) struct ClusterTokens {
+    /// The first one, which this node shows to others.
+    pub own: String,
+    pub accepted: Tokens,
+}
+
+impl ClusterTokens {
+    pub(super) fn parse(files: &[File], old: Option<&ClusterTokens>) -> Result<ClusterTokens, String> {
+        let file = files.first().ok_or("no file")?;
+        ClusterTokens::new(&file.text, old).map_err(|problem| file.wrong(problem))
+    }
+
+    pub(super) fn new(text: &str, old: Option<&ClusterTokens>) -> Result<ClusterTokens, String> {
+        let mut tokens = text.lines().map(trim_token).filter(|line| !line.is_empty());
+        let mut accepted = Tokens::default();
+        for token in tokens.clone() {
+            check_token(token)?;
+            let digest: [u8; 32] = Sha256::digest(token).into();
+            let kept = old.and_then(|old| old.accepted.listed.get(&digest)).cloned();
+            let new = || Arc::new(Listed(Grant::named(CLUSTER_NAME, Role::Admin, &[])));
+            accepted.listed.insert(digest, kept.unwrap_or_else(new));
+        }
+        Ok(ClusterTokens { own: tokens.next().ok_or("it holds no token")?.to_owned(), accepted })
+    }
+}
+
+/// A token without what editors and `echo` put around it.
+pub(crate) fn trim_token(text: &str) -> &str {
+    text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
+}
+
+/// Fails for a cluster token that cannot travel in the header of every message. The error does not quote it.
+pub(crate) fn check_token(token: &str) -> Result<(), String> {
+    match token.bytes().all(|byte| byte.is_ascii_graphic()) && token.len() <= TOKEN_BYTES_MAX {
+        true => Ok(()),
+        false => Err(format!(
+            "it does not fit into an HTTP header: at most {TOKEN_BYTES_MAX} visible ASCII characters, no spaces, no line break"
+        )),
     }
 }
 
@@ -248,7 +295,10 @@ mod tests {
     const FIXTURE: &str = include_str!("../../tests/fixtures/formats/tokens-1");
 
     fn parse(text: &str, old: Option<&Tokens>) -> Result<Tokens, String> {
-        Tokens::parse(&[File { source: Source { name: "F", path: "f".into() }, text: text.into() }], old)
+        Tokens::parse(
+            &[File { source: Source { name: "F", path: "f".into() }, text: text.into(), is_unlinked: false }],
+            old,
+        )
     }
 
     #[test]

@@ -3,12 +3,14 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 
+use super::token::Token;
 use crate::net::Resolver;
 use crate::security::{ClientTls, is_certificate_rejected};
 
@@ -19,7 +21,7 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Default)]
 pub(crate) struct Credentials {
     /// The bearer token.
-    pub token: Option<String>,
+    pub token: Option<Token>,
     /// `None` trusts the system's CAs, and shows no certificate.
     pub tls: Option<ClientTls>,
     /// Every request uses TLS, whatever its URL says. Nodes name each other by `http` URLs, which must not lead a token into clear text.
@@ -40,13 +42,26 @@ impl Credentials {
             None => url.to_owned(),
         }
     }
+
+    /// Sends a request with the token as it is now. After a 401 nothing was done, so it is sent again if the token has two versions.
+    pub(super) async fn send(&self, request: reqwest::RequestBuilder) -> reqwest::Result<reqwest::Response> {
+        let Some((token, again)) = self.token.as_ref().zip(request.try_clone()) else {
+            return request.send().await;
+        };
+        let sent = token.current();
+        let response = request.bearer_auth(&sent).send().await?;
+        match (response.status() == 401).then(|| token.other_than(&sent)).flatten() {
+            Some(other) => again.bearer_auth(other).send().await,
+            None => Ok(response),
+        }
+    }
 }
 
 pub(super) fn builder(credentials: &Credentials) -> Result<reqwest::ClientBuilder, String> {
     let ClientTls(tls) = credentials.tls.clone().map_or_else(|| ClientTls::load(None, None), Ok)?;
     let mut headers = HeaderMap::new();
     if let Some(token) = &credentials.token {
-        headers.insert(AUTHORIZATION, bearer(token)?);
+        headers.insert(AUTHORIZATION, bearer(&token.current())?);
     }
     // A proxy from the environment must not come between nodes; redirects are no part of the protocol.
     Ok(reqwest::Client::builder()
@@ -54,19 +69,19 @@ pub(super) fn builder(credentials: &Credentials) -> Result<reqwest::ClientBuilde
         .no_proxy()
         .redirect(reqwest::redirect::Policy::none())
         .tcp_nodelay(true)
-        .dns_resolver(Addresses { resolver: Resolver::system(), first: 0 })
+        .dns_resolver(Addresses { resolver: Resolver::system(), first: Arc::default() })
         .default_headers(headers))
 }
 
 /// Gives reqwest the addresses of a name, beginning with the one at position `first`.
 pub(super) struct Addresses {
     pub(super) resolver: Arc<Resolver>,
-    pub(super) first: usize,
+    pub(super) first: Arc<AtomicUsize>,
 }
 
 impl Resolve for Addresses {
     fn resolve(&self, name: Name) -> Resolving {
-        let (resolver, first) = (self.resolver.clone(), self.first);
+        let (resolver, first) = (self.resolver.clone(), self.first.load(Ordering::Relaxed));
         Box::pin(async move {
             let mut addresses = resolver.resolve(name.as_str()).await?;
             let first = first % addresses.len();
@@ -122,7 +137,7 @@ pub struct HttpClient {
 impl HttpClient {
     /// A client that abandons a request after `timeout`, and sends `token` if there is one.
     pub fn new(timeout: Duration, token: Option<&str>) -> Result<HttpClient, String> {
-        HttpClient::with(timeout, Credentials { token: token.map(str::to_owned), ..Credentials::default() })
+        HttpClient::with(timeout, Credentials { token: token.map(Token::fixed), ..Credentials::default() })
     }
 
     /// The same with certificates.
@@ -186,7 +201,7 @@ impl HttpClient {
     }
 
     async fn send(&self, request: reqwest::RequestBuilder) -> Result<HttpResponse, RequestError> {
-        let response = request.send().await.map_err(|error| self.classify(&error))?;
+        let response = self.credentials.send(request).await.map_err(|error| self.classify(&error))?;
         let status = response.status().as_u16();
         let body = response.bytes().await.map_err(|error| self.classify(&error))?;
         Ok(HttpResponse { status, body })

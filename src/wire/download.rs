@@ -41,7 +41,7 @@ impl Download {
         idle_timeout: Duration,
     ) -> Result<Downloaded, RequestError> {
         let url = with_query(&credentials.url(url), query)?;
-        Downloaded::of(send(client(credentials, idle_timeout)?.get(url)).await?).await
+        Downloaded::of(send(credentials, client(credentials, idle_timeout)?.get(url)).await?).await
     }
 
     /// The next bytes; `None` after the last. An answer that is cut off is an error.
@@ -63,8 +63,11 @@ pub(super) fn client(credentials: &Credentials, idle_timeout: Duration) -> Resul
     client.map_err(RequestError::NotSent)
 }
 
-pub(super) async fn send(request: RequestBuilder) -> Result<Response, RequestError> {
-    request.send().await.map_err(|error| match is_unsent(&error) {
+pub(super) async fn send(
+    credentials: &Credentials,
+    request: RequestBuilder,
+) -> Result<Response, RequestError> {
+    credentials.send(request).await.map_err(|error| match is_unsent(&error) {
         true => RequestError::NotSent(chain(&error)),
         false => RequestError::NoResponse(chain(&error)),
     })

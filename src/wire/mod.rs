@@ -42,6 +42,7 @@ mod protocol;
 mod refusal;
 mod relay;
 mod stream;
+mod token;
 mod trace;
 mod versions;
 
@@ -72,8 +73,9 @@ pub use payload::Payload;
 pub(crate) use peers::{HttpTransport, TransportSettings};
 pub(crate) use protocol::{BUILD_HEADER, Build, Feature};
 pub use refusal::{Refusal, RefusalReason};
-pub(crate) use relay::{CHECK_HEADER, NODE_HEADER, RELAYED, Relay};
+pub(crate) use relay::{CHECK_HEADER, NODE_HEADER, RELAYED, Relay, SENDER_HEADER};
 pub(crate) use stream::{PeerStream, STREAM_PROTOCOL};
+pub(crate) use token::Token;
 pub(crate) use trace::TRACEPARENT;
 pub use trace::TraceContext;
 pub(crate) use versions::Versions;

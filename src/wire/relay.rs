@@ -9,7 +9,7 @@ use bytes::Bytes;
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use reqwest::{Method, Response, StatusCode};
 
-use super::client::{Credentials, RequestError};
+use super::client::{CONNECT_TIMEOUT, Credentials, RequestError};
 use super::download::{self, Download, Downloaded};
 use super::trace::{TRACEPARENT, TraceContext};
 use crate::security::Security;
@@ -22,31 +22,29 @@ pub(crate) const NODE_HEADER: &str = "quorate-node";
 
 /// In the relayed requests of a node with `AUTH_FILE`, which counts on the target to check the token's role and prefixes.
 pub(crate) const CHECK_HEADER: &str = "quorate-check-token";
+/// The address of the client for which a request is relayed, for the audit log.
+pub(crate) const SENDER_HEADER: &str = "quorate-sender";
 
 /// A node's way to the other nodes. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Relay {
     security: Security,
-    proof: HeaderValue,
 }
 
 impl Relay {
-    /// For a node with this `CLUSTER_TOKEN`.
-    pub(crate) fn new(security: Security, token: Option<&str>) -> Relay {
-        let mut proof =
-            token.and_then(|token| token.try_into().ok()).unwrap_or(HeaderValue::from_static("-"));
-        proof.set_sensitive(true);
-        Relay { security, proof }
+    pub(crate) fn new(security: Security) -> Relay {
+        Relay { security }
     }
 
-    /// `GET target` at `node`, with the caller's `authorization`. Gives up when nothing comes for `idle_timeout`.
+    /// `GET target` at `node`, for the caller whose request had the headers `asked`. Gives up when nothing comes for `idle_timeout`.
     pub(crate) async fn get(
         &self,
         (node, target): (&str, &str),
-        authorization: Option<&HeaderValue>,
+        asked: &HeaderMap,
         idle_timeout: Duration,
     ) -> Result<Downloaded, RequestError> {
-        let mut headers = HeaderMap::from_iter(authorization.map(|value| (AUTHORIZATION, value.clone())));
+        let passed = asked.iter().filter(|(name, _)| *name == AUTHORIZATION || *name == SENDER_HEADER);
+        let mut headers = HeaderMap::from_iter(passed.map(|(name, value)| (name.clone(), value.clone())));
         headers.insert(RELAYED, HeaderValue::from_static("1"));
         Downloaded::of(self.send(Method::GET, (node, target), headers, Bytes::new(), idle_timeout).await?)
             .await
@@ -66,6 +64,11 @@ impl Relay {
         Ok((response.status(), std::mem::take(response.headers_mut()), Download(response)))
     }
 
+    /// What a request needs besides its own time, because each one has a new connection.
+    pub(crate) fn handshake_time(&self) -> Duration {
+        self.security.peer_tls().map_or(Duration::ZERO, |_| CONNECT_TIMEOUT)
+    }
+
     async fn send(
         &self,
         method: Method,
@@ -74,7 +77,10 @@ impl Relay {
         body: Bytes,
         idle_timeout: Duration,
     ) -> Result<Response, RequestError> {
-        headers.insert(NODE_HEADER, self.proof.clone());
+        let proof = self.security.cluster_token().and_then(|token| token.try_into().ok());
+        let mut proof = proof.unwrap_or(HeaderValue::from_static("-"));
+        proof.set_sensitive(true);
+        headers.insert(NODE_HEADER, proof);
         if self.security.has_tokens() && headers.contains_key(AUTHORIZATION) {
             headers.insert(CHECK_HEADER, HeaderValue::from_static("1"));
         }
@@ -83,8 +89,9 @@ impl Relay {
         }
         let send = async |credentials: Credentials| {
             let url = credentials.url(&[node, target].concat());
-            let request = download::client(&credentials, idle_timeout)?.request(method.clone(), url);
-            download::send(request.headers(headers.clone()).body(body.clone())).await
+            let request = download::client(&credentials, idle_timeout + self.handshake_time())?
+                .request(method.clone(), url);
+            download::send(&credentials, request.headers(headers.clone()).body(body.clone())).await
         };
         let Some(tls) = self.security.peer_tls() else { return send(Credentials::default()).await };
         match send(Credentials { token: None, tls: Some(tls), is_https_only: true }).await {

@@ -16,7 +16,7 @@ use crate::security::{CertificateDirectory, DAYS_DEFAULT, Holder};
     PEER_TLS_CA and the --ca of clients, and client-ca.pem its TLS_CLIENT_CA. No node needs the keys of the CAs."
 )]
 pub(crate) struct CertsArgs {
-    /// A node. Its certificate is valid for its name, these hosts and addresses, and loopback. One that is there and fits is kept
+    /// A node. Its certificate is valid for its name, these hosts and addresses, and loopback. A node that has one keeps its hosts
     #[arg(value_name = "NAME[=HOST,…]", value_parser = Holder::node)]
     nodes: Vec<Holder>,
     /// A client, whose certificate comes from a CA of its own; may be repeated
@@ -48,6 +48,7 @@ pub(crate) fn certs(args: &CertsArgs) -> Result<(), CliError> {
     }
     let mut directory = CertificateDirectory::open(&args.dir).map_err(CliError::Failed)?;
     let done = change(args, &mut directory).map_err(CliError::Failed);
+    directory.notes.iter().for_each(|note| remark(note));
     if done.is_ok() && directory.written.is_empty() {
         remark("nothing had to change");
     }
@@ -64,5 +65,9 @@ fn change(args: &CertsArgs, directory: &mut CertificateDirectory) -> Result<(), 
     if args.renew {
         directory.holders()?.iter().try_for_each(|holder| directory.issue(holder, args.days))?;
     }
-    args.nodes.iter().chain(&args.clients).try_for_each(|holder| directory.provide(holder, args.days))
+    args.nodes.iter().chain(&args.clients).try_for_each(|holder| directory.provide(holder, args.days))?;
+    let others = directory.holders().unwrap_or_default();
+    let unsound = Vec::from_iter(others.iter().filter_map(|holder| directory.check_issuer(holder).err()));
+    directory.notes.extend(unsound.iter().map(|problem| format!("{problem}; --renew replaces it")));
+    Ok(())
 }

@@ -115,7 +115,7 @@ pub(crate) async fn promote(mut args: PromoteArgs) -> Result<(), CliError> {
         ("DURABILITY", known.durability.clone()),
     ];
     // A follower's environment says nothing about its leader: it may hold anything that a follower ignores.
-    let is_beside_follower = env_value("ROLE").as_deref() == Some("follower");
+    let is_beside_follower = env_value("ROLE").is_some_and(|role| role.eq_ignore_ascii_case("follower"));
     let own = |name| env_value(name).filter(|_| !is_beside_follower);
     settings.extend(inherited.map(|(name, value)| (name, own(name).unwrap_or(value))));
     settings.extend(args.port.map(|port| ("PORT", port.to_string())));
@@ -141,12 +141,15 @@ pub(crate) async fn promote(mut args: PromoteArgs) -> Result<(), CliError> {
         serve.env_remove(name);
     }
     // Without AUTH_FILE, the only token there is, is the cluster's.
-    let token = args
-        .target
-        .identity
-        .token
-        .filter(|_| !health.security.as_ref().is_some_and(|security| security.tokens));
-    let error = serve.arg("serve").envs(settings).envs(token.map(|token| ("CLUSTER_TOKEN", token))).exec();
+    if !health.security.as_ref().is_some_and(|security| security.tokens) {
+        let (token, file) = (args.target.identity.token, args.target.identity.token_file);
+        if token.is_some() || file.is_some() {
+            serve
+                .env("CLUSTER_TOKEN", token.unwrap_or_default())
+                .env("CLUSTER_TOKEN_FILE", file.unwrap_or_default());
+        }
+    }
+    let error = serve.arg("serve").envs(settings).exec();
     Err(CliError::Failed(format!("cannot start the leader: {error}")))
 }
 

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use clap::Args;
+use rustix::process::Signal;
 
 use crate::cli::logging::Logger;
 use crate::cli::process::child::die_with_parent;
 use crate::cli::process::signals::StopSignals;
 use crate::cli::process::{descriptors, notify};
 use crate::cli::{CliError, print};
-use crate::config::{Config, ConfigErrors, InForce, Loaded, LogFormat, RoleConfig, SETTINGS};
-use crate::node::{Node, StartError, load_security};
+use crate::config::{ConfigErrors, InForce, Loaded, LogFormat, NodeConfig, RoleConfig, SETTINGS};
+use crate::node::{Node, StartFailure};
 
 /// The time to wait for threads that still block after the node has stopped.
 const RUNTIME_STOP_MAX: Duration = Duration::from_secs(1);
@@ -39,14 +40,14 @@ pub(crate) fn run(args: ServeArgs) -> Result<(), CliError> {
     let overrides: &[(&str, &str)] = if args.bootstrap { &[("BOOTSTRAP", "1")] } else { &[] };
     let loaded = Loaded::from_env(overrides).map_err(|errors| wrong_settings(&errors))?;
     let Loaded { mut config, in_force, warnings } = loaded;
-    if args.bootstrap && !matches!(config.role, RoleConfig::Member(_)) {
+    if args.bootstrap && !matches!(config.base.role, RoleConfig::Member(_)) {
         return Err(CliError::Usage("--bootstrap forms a raft cluster: it needs MODE=raft".into()));
     }
     if args.print_settings {
         let notes: String = warnings.iter().map(|warning| format!("\n{warning}\n")).collect();
         return print(&format!("{}{notes}", settings_table(&in_force)));
     }
-    let log = Logger::start(&config.log, config.log_format)?;
+    let log = Logger::start(&config.base.log, config.base.log_format)?;
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let given = in_force.iter().filter(|setting| !setting.is_default);
     let given: Vec<String> = given.map(|setting| format!("{}={}", setting.name, setting.value)).collect();
@@ -54,7 +55,7 @@ pub(crate) fn run(args: ServeArgs) -> Result<(), CliError> {
         "settings: {}; all others have their defaults (quorate serve --print-settings)",
         given.join(" ")
     );
-    descriptors::fit(&mut config);
+    descriptors::fit(&mut config.base);
     let result = run_node(config);
     if let Err(error) = &result {
         log.log_exit(error.message());
@@ -77,15 +78,15 @@ fn wrong_settings(errors: &ConfigErrors) -> CliError {
     }
 }
 
-fn run_node(config: Config) -> Result<(), CliError> {
+fn run_node(config: NodeConfig) -> Result<(), CliError> {
     use_small_pages();
-    let mut builder = if config.worker_threads == 1 {
+    let mut builder = if config.base.worker_threads == 1 {
         tokio::runtime::Builder::new_current_thread()
     } else {
         tokio::runtime::Builder::new_multi_thread()
     };
     let runtime = builder
-        .worker_threads(config.worker_threads)
+        .worker_threads(config.base.worker_threads)
         .enable_all()
         .build()
         .map_err(|error| CliError::Failed(format!("cannot start the runtime: {error}")))?;
@@ -94,17 +95,16 @@ fn run_node(config: Config) -> Result<(), CliError> {
     result
 }
 
-async fn serve(config: Config) -> Result<(), CliError> {
+async fn serve(config: NodeConfig) -> Result<(), CliError> {
     let mut signals = StopSignals::catch()?;
-    let node_id = config.node_id.clone();
-    let security = load_security().map_err(CliError::Usage)?;
-    let scheme = if security.serves_https() { "https" } else { "http" };
+    let node_id = config.base.node_id.clone();
+    let scheme = if config.security.clients.is_empty() { "http" } else { "https" };
     let node = tokio::select! {
-        node = Node::start_secured(config, security) => node.map_err(|error| not_started(&error))?,
+        node = Node::run(config) => node.map_err(|error| not_started(&error))?,
         // It may have to wait for others.
-        signal = signals.next() => {
+        (signal, result) = next_stop(&mut signals) => {
             tracing::info!("{signal}: stopping before the node has started");
-            return Ok(());
+            return result;
         }
     };
     tracing::info!(node_id, "listening on {scheme}://{}", node.addr());
@@ -113,9 +113,9 @@ async fn serve(config: Config) -> Result<(), CliError> {
         Err(why) => format!("not ready, listening on {scheme}://{}: {why}", node.addr()),
     };
     let result = tokio::select! {
-        signal = signals.next() => {
+        (signal, result) = next_stop(&mut signals) => {
             tracing::info!("{signal}: stopping");
-            Ok(())
+            result
         }
         () = node.failed() => Err(CliError::Failed("the node has failed: the lines above say why".into())),
         never = notify::report_running(status) => match never {},
@@ -123,27 +123,45 @@ async fn serve(config: Config) -> Result<(), CliError> {
     notify::report_stopping().await;
     tokio::select! {
         () = node.stop() => tracing::info!("stopped"),
-        signal = signals.next() => {
+        (signal, _) = next_stop(&mut signals) => {
             return Err(CliError::Failed(format!("{signal} again: open requests were cut off")));
         }
     }
     result
 }
 
-fn not_started(error: &StartError) -> CliError {
+/// Waits for a signal that stops a node, and returns it with the node's result. Only SIGINT and SIGTERM end it with success, after which
+/// a supervisor leaves it down.
+async fn next_stop(signals: &mut StopSignals) -> (&'static str, Result<(), CliError>) {
+    loop {
+        match signals.next_kind().await {
+            (name, Signal::INT | Signal::TERM) => return (name, Ok(())),
+            (name, Signal::QUIT) => {
+                return (name, Err(CliError::CommandEnded(131, format!("stopped by {name}"))));
+            }
+            (name, Signal::HUP) => tracing::info!(
+                "{name}: changed certificates and tokens apply within a second; settings need a restart"
+            ),
+            (name, _) => tracing::warn!("{name} is ignored: SIGTERM stops a node"),
+        }
+    }
+}
+
+fn not_started(error: &StartFailure) -> CliError {
     use std::io::ErrorKind;
     match error {
-        StartError::Bind { address, error } if error.kind() == ErrorKind::AddrInUse => {
+        StartFailure::Bind { address, error } if error.kind() == ErrorKind::AddrInUse => {
             CliError::Usage(format!(
                 "port {} {PORT_TAKEN} on {}: set PORT to another, or to 0 for any",
                 address.port(),
                 address.ip()
             ))
         }
-        StartError::Bind { .. } => CliError::Usage(format!("{error}: check HOST and PORT")),
-        StartError::Client(_) => CliError::Failed(error.to_string()),
-        StartError::Restore(error) => CliError::Usage(error.clone()),
-        StartError::Raft(error) => CliError::Failed(error.to_string()),
+        StartFailure::Bind { .. } => CliError::Usage(format!("{error}: check HOST and PORT")),
+        StartFailure::Security(_) | StartFailure::Restore(_) => CliError::Usage(error.to_string()),
+        StartFailure::Transport(_) | StartFailure::Directory { .. } | StartFailure::Raft(_) => {
+            CliError::Failed(error.to_string())
+        }
     }
 }
 
@@ -193,7 +211,7 @@ fn settings_help() -> String {
         }
     }
     text.push_str(
-        "\nSizes are in bytes, or with KiB, MiB, GiB; durations need a unit (but 0):\nns, us, ms, s, m, h, d.",
+        "\nSizes are in bytes, or such as 64MiB, 512Mi, 2gb; durations need a unit (but 0):\nns, us, ms, s, m, h, d, or several, as in 1h30m.",
     );
     text
 }

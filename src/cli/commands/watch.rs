@@ -94,7 +94,7 @@ impl Changes<'_> {
         let mut purged = None;
         let urls = self.target.urls.clone();
         for (nth, url) in urls.iter().enumerate() {
-            failure = match self.poll(url).await {
+            failure = match self.poll(url).await.and_then(|answer| self.target.check_scheme(answer)) {
                 Ok(answer) if is_success(&answer) => {
                     let page: WatchPage = serde_json::from_slice(&answer.body)
                         .map_err(|error| not_understood(&answer, &error, Effect::Read))?;

@@ -76,7 +76,7 @@ impl StopSignals {
         self.next_kind().await.1
     }
 
-    async fn next_kind(&mut self) -> (&'static str, Signal) {
+    pub(crate) async fn next_kind(&mut self) -> (&'static str, Signal) {
         poll_fn(|context| {
             let mut all = self.0.iter_mut();
             let arrived =

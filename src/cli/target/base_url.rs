@@ -38,12 +38,24 @@ impl BaseUrl {
         Ok(BaseUrl(format!("{}{}", origin_of(origin)?, prefix.trim_end_matches('/'))))
     }
 
+    /// The same, where a URL without a scheme means `https` if the command `expects_tls`.
+    pub(in crate::cli) fn parse_for(text: &str, expects_tls: bool) -> Result<BaseUrl, String> {
+        BaseUrl::parse(&with_scheme(text, expects_tls))
+    }
+
     pub(in crate::cli) fn is_https(&self) -> bool {
         self.0.starts_with("https://")
     }
 
     pub(in crate::cli) fn as_str(&self) -> &str {
         &self.0
+    }
+}
+
+fn with_scheme(text: &str, expects_tls: bool) -> String {
+    match expects_tls && !text.contains("://") {
+        true => format!("https://{}", unquote(text).unwrap_or(text).trim()),
+        false => text.to_owned(),
     }
 }
 

@@ -1,10 +1,12 @@
 //! The options by which a command proves who it is, and checks who responds.
 
+use std::sync::{Arc, OnceLock};
+
 use clap::Args;
 
 use crate::cli::CliError;
 use crate::config::env_value;
-use crate::wire::{ClientTls, Credentials, Source};
+use crate::wire::{ClientTls, Credentials, Source, Token};
 
 /// A token and certificates. An empty variable counts as not set.
 #[derive(Args, Clone, Debug, Default)]
@@ -13,6 +15,16 @@ pub(in crate::cli) struct Identity {
     /// The bearer token [env: QUORATE_TOKEN=]. Commands that change the cluster prefer the cluster's [env: CLUSTER_TOKEN=]
     #[arg(id = "token", long = "token", value_name = "TOKEN", global = true)]
     pub token: Option<String>,
+    /// Take the token from this file, again whenever it changes [env: QUORATE_TOKEN_FILE=]. Commands that change the cluster prefer the
+    /// cluster's [env: CLUSTER_TOKEN_FILE=]
+    #[arg(
+        id = "token_file",
+        long = "token-file",
+        value_name = "FILE",
+        global = true,
+        conflicts_with = "token"
+    )]
+    pub token_file: Option<String>,
     /// Trust the CAs in this PEM file instead of the system's
     #[arg(
         id = "tls_ca",
@@ -39,6 +51,9 @@ pub(in crate::cli) struct Identity {
     /// `CLUSTER_TOKEN` stands in for a missing token.
     #[arg(skip)]
     pub is_operator: bool,
+    /// Shared by all requests of the command, which so remember the file's last token.
+    #[arg(skip)]
+    file_token: Arc<OnceLock<Result<Token, String>>>,
 }
 
 impl Identity {
@@ -55,14 +70,38 @@ impl Identity {
         }
         let identity = cert.as_ref().map(|cert| (cert, key.as_ref().unwrap_or(cert)));
         let tls = ClientTls::load(source("--ca", &self.ca).as_ref(), identity).map_err(CliError::Usage)?;
-        // As it is, with any quotes: that is how nodes take it.
-        let of_cluster = || {
-            std::env::var_os("CLUSTER_TOKEN")?
-                .into_string()
-                .ok()
-                .filter(|token| self.is_operator && !token.is_empty())
-        };
-        let token = self.token.clone().or_else(of_cluster).or_else(|| env_value("QUORATE_TOKEN"));
-        Ok(Credentials { token: token.filter(|token| !token.is_empty()), tls: Some(tls), is_https_only })
+        Ok(Credentials { token: self.token().map_err(CliError::Usage)?, tls: Some(tls), is_https_only })
+    }
+
+    /// Returns true if an option is about TLS, so that a URL without a scheme means `https`.
+    pub(in crate::cli) fn expects_tls(&self) -> bool {
+        [&self.ca, &self.cert].into_iter().flatten().any(|path| !path.is_empty())
+    }
+
+    /// Options come before variables, and at an operator the cluster's token before a client's.
+    fn token(&self) -> Result<Option<Token>, String> {
+        // With any quotes: that is how nodes take it.
+        let of_cluster = std::env::var_os("CLUSTER_TOKEN").and_then(|token| token.into_string().ok());
+        let sources = [
+            (true, self.token.clone(), "--token-file", self.token_file.clone()),
+            (
+                self.is_operator,
+                of_cluster.filter(|token| !token.trim().is_empty()),
+                "CLUSTER_TOKEN_FILE",
+                env_value("CLUSTER_TOKEN_FILE"),
+            ),
+            (true, env_value("QUORATE_TOKEN"), "QUORATE_TOKEN_FILE", env_value("QUORATE_TOKEN_FILE")),
+        ];
+        for (_, token, name, file) in sources.into_iter().filter(|(applies, ..)| *applies) {
+            match (token, file) {
+                (Some(token), _) => return Ok((!token.trim().is_empty()).then(|| Token::fixed(token))),
+                (None, Some(path)) => {
+                    let read = || Token::in_file(Source { name, path: path.into() });
+                    return self.file_token.get_or_init(read).clone().map(Some);
+                }
+                (None, None) => {}
+            }
+        }
+        Ok(None)
     }
 }

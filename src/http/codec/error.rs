@@ -86,7 +86,14 @@ impl Code {
         match self {
             // Followers come back and recoveries end, so a retry after a second may succeed.
             Code::Unavailable => Some((RETRY_AFTER, HeaderValue::from_static("1"))),
-            Code::Unauthorized => Some((WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))),
+            // RFC 6750, section 3.
+            Code::Unauthorized => {
+                Some((WWW_AUTHENTICATE, HeaderValue::from_static(r#"Bearer realm="quorate""#)))
+            }
+            Code::Forbidden => Some((
+                WWW_AUTHENTICATE,
+                HeaderValue::from_static(r#"Bearer realm="quorate", error="insufficient_scope""#),
+            )),
             // The rest of the body may still arrive, and cannot be distinguished from a next request.
             Code::RequestTimeout | Code::TooLarge => Some((CONNECTION, HeaderValue::from_static("close"))),
             _ => None,
@@ -94,13 +101,17 @@ impl Code {
     }
 }
 
-/// An error for the client. Only the node's name is still missing.
-#[derive(Debug)]
-pub(crate) struct ApiError {
+/// An error for the client. Only the node's name is still missing. In a box, because every step of a request returns room for one.
+#[derive(Clone, Debug)]
+pub(crate) struct ApiError(Box<Failure>);
+
+#[derive(Clone, Debug)]
+struct Failure {
     code: Code,
     message: String,
     reason: Option<Reason>,
     details: Map<String, Value>,
+    header: Option<(HeaderName, HeaderValue)>,
     closes: bool,
     is_replayed: bool,
 }
@@ -126,14 +137,15 @@ struct Shape<'a> {
 impl ApiError {
     /// A code and what to do about it.
     pub(crate) fn new(code: Code, message: impl Into<String>) -> ApiError {
-        ApiError {
+        ApiError(Box::new(Failure {
             code,
             message: message.into(),
             reason: None,
             details: Map::new(),
+            header: code.header(),
             closes: false,
             is_replayed: false,
-        }
+        }))
     }
 
     /// A 400.
@@ -141,9 +153,17 @@ impl ApiError {
         ApiError::new(Code::InvalidRequest, message)
     }
 
+    /// A 401 for a token that was sent.
+    pub(crate) fn invalid_token(message: impl Into<String>) -> ApiError {
+        let challenge = HeaderValue::from_static(r#"Bearer realm="quorate", error="invalid_token""#);
+        let mut failure = ApiError::new(Code::Unauthorized, message);
+        failure.0.header = Some((WWW_AUTHENTICATE, challenge));
+        failure
+    }
+
     /// Adds `connection: close`: the connection ends with the answer.
     pub(crate) fn closing(mut self) -> ApiError {
-        self.closes = true;
+        self.0.closes = true;
         self
     }
 
@@ -157,7 +177,7 @@ impl ApiError {
 
     /// Records whether it is the answer to an earlier request.
     pub(crate) fn replayed(mut self, is_replayed: bool) -> ApiError {
-        self.is_replayed = is_replayed;
+        self.0.is_replayed = is_replayed;
         self
     }
 
@@ -167,21 +187,23 @@ impl ApiError {
             // This code promises that nothing is stored.
             WriteStored::Nowhere | WriteStored::NotAWrite => Code::Unavailable,
         };
-        ApiError { reason: Some(reason), ..ApiError::new(code, message) }.with("reason", reason.code())
+        let mut failure = ApiError::new(code, message);
+        failure.0.reason = Some(reason);
+        failure.with("reason", reason.code())
     }
 
     /// What to do about it.
     pub(crate) fn message(&self) -> &str {
-        &self.message
+        &self.0.message
     }
 
     /// The reason, if the node is unavailable.
     pub(crate) fn reason(&self) -> Option<Reason> {
-        self.reason
+        self.0.reason
     }
 
     pub(in crate::http) fn with(mut self, name: &str, value: impl Into<Value>) -> ApiError {
-        self.details.insert(name.to_owned(), value.into());
+        self.0.details.insert(name.to_owned(), value.into());
         self
     }
 
@@ -253,34 +275,35 @@ impl ApiError {
 
     /// Names the leader by its address for clients, if it has one, and keeps the other one in `leader_peer`.
     pub(crate) fn for_clients(mut self, client_urls: &ClientUrls) -> ApiError {
-        let Some(url) = self.details.get("leader").and_then(Value::as_str).map(str::to_owned) else {
+        let Some(url) = self.0.details.get("leader").and_then(Value::as_str).map(str::to_owned) else {
             return self;
         };
         let Some(client_url) = client_urls.of(&url).filter(|client_url| *client_url != url) else {
             return self;
         };
-        self.message = self.message.replace(&url, &format!("{client_url} (among the nodes: {url})"));
+        self.0.message = self.0.message.replace(&url, &format!("{client_url} (among the nodes: {url})"));
         self.with("leader", client_url).with("leader_peer", url)
     }
 
     /// The answer.
     pub(crate) fn into_response(self, node_id: &str) -> Response {
-        let (status, error) = self.code.facts();
-        let shape = Shape { status: "error", error, message: &self.message, node_id, details: &self.details };
+        let (status, error) = self.0.code.facts();
+        let shape =
+            Shape { status: "error", error, message: &self.0.message, node_id, details: &self.0.details };
         // Strings and numbers always serialize.
         let body = serde_json::to_vec(&shape).unwrap_or_default();
         let mut response = (status, body).into_response();
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        if let Some((name, value)) = self.code.header() {
+        if let Some((name, value)) = self.0.header {
             response.headers_mut().insert(name, value);
         }
-        if self.closes {
+        if self.0.closes {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        mark_replayed(&mut response, self.is_replayed);
+        mark_replayed(&mut response, self.0.is_replayed);
         if tracing::enabled!(Level::DEBUG) {
-            let reason = self.reason.map(Reason::code);
-            response.extensions_mut().insert(LoggedError { error, reason, message: self.message });
+            let reason = self.0.reason.map(Reason::code);
+            response.extensions_mut().insert(LoggedError { error, reason, message: self.0.message });
         }
         response
     }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use futures::stream;
@@ -23,7 +22,7 @@ pub(crate) async fn relay(
     kind: &'static str,
     timeout: Duration,
 ) -> Result<Response, RequestError> {
-    match relay.get(to, headers.get(AUTHORIZATION), timeout).await? {
+    match relay.get(to, headers, timeout).await? {
         Downloaded::Begun(download) => Ok(typed(streamed(download, ()), kind)),
         Downloaded::Refused(answer) => {
             let mut response = json(Body::from(answer.body));

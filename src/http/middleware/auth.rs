@@ -2,6 +2,7 @@
 //! forget to ask. Which keys a caller may use is in [`super::caller`].
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::body::{Body, HttpBody};
@@ -11,7 +12,6 @@ use axum::http::{HeaderMap, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
 use futures::{StreamExt, stream};
-use subtle::ConstantTimeEq;
 
 use super::caller::{CURRENT, Caller};
 use super::hosts;
@@ -21,7 +21,7 @@ use crate::http::routes::peer;
 use crate::http::server::connection::{Arrival, Origin};
 use crate::observe::{AUDIT, REPEATED};
 use crate::security::{Channel, Grant, Role};
-use crate::wire::{CHECK_HEADER, NODE_HEADER, PeerPath};
+use crate::wire::{CHECK_HEADER, NODE_HEADER, PeerPath, SENDER_HEADER};
 
 /// The sender of a request, by its rights.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,7 +134,9 @@ struct AuditLine {
     method: Method,
     /// Never the path, which may hold a key.
     route: Option<MatchedPath>,
-    origin: Origin,
+    from: SocketAddr,
+    /// The node that has relayed it.
+    via: Option<SocketAddr>,
     is_administrative: bool,
     status: Option<u16>,
     is_denied: bool,
@@ -146,11 +148,12 @@ impl Drop for AuditLine {
             self.token.as_ref().map(|grant| &*grant.record.name),
             self.route.as_ref().map(MatchedPath::as_str),
         );
-        let (method, from, status) = (&self.method, self.origin.address, self.status);
+        let (method, from, status, via) =
+            (&self.method, self.from, self.status, self.via.map(tracing::field::display));
         if self.is_denied {
-            tracing::warn!(target: AUDIT, token, %method, route, status, %from, "audit: denied");
+            tracing::warn!(target: AUDIT, token, %method, route, status, %from, via, "audit: denied");
         } else if self.is_administrative {
-            tracing::info!(target: AUDIT, token, %method, route, status, %from, "audit: administrative");
+            tracing::info!(target: AUDIT, token, %method, route, status, %from, via, "audit: administrative");
         }
     }
 }
@@ -159,9 +162,16 @@ async fn run_audited(
     api: &Api,
     required: Principal,
     judged: Result<Caller, ApiError>,
-    request: Request,
+    mut request: Request,
     next: Next,
 ) -> Response {
+    let address = origin_of(&request).address;
+    // Only a node is believed about whom it asks for.
+    let named = request.headers().get(SENDER_HEADER).filter(|_| is_from_node(api, &request));
+    let sender: Option<SocketAddr> = named.and_then(|sender| sender.to_str().ok()?.parse().ok());
+    if let Ok(from) = sender.unwrap_or(address).to_string().try_into() {
+        request.headers_mut().insert(SENDER_HEADER, from);
+    }
     let mut line = AuditLine {
         token: judged
             .as_ref()
@@ -169,7 +179,8 @@ async fn run_audited(
             .and_then(|caller| caller.grant().cloned()),
         method: request.method().clone(),
         route: request.extensions().get().cloned(),
-        origin: origin_of(&request),
+        from: sender.unwrap_or(address),
+        via: sender.map(|_| address),
         is_administrative: required == Principal::Operator,
         status: None,
         is_denied: judged.is_err(),
@@ -190,7 +201,7 @@ async fn until_revoked(api: &Api, caller: &Caller, request: Request, next: Next)
     };
     let response = tokio::select! {
         biased;
-        () = grant.revoked() => return api.answer(Err(ApiError::new(Code::Unauthorized, "the token was revoked or changed"))),
+        () = grant.revoked() => return api.answer(Err(ApiError::invalid_token("the token was revoked or changed"))),
         response = next.run(request) => response,
     };
     if response.body().size_hint().exact().is_some() {
@@ -213,11 +224,7 @@ async fn until_revoked(api: &Api, caller: &Caller, request: Request, next: Next)
 fn judge(api: &Api, required: Principal, request: &Request) -> Result<Caller, ApiError> {
     let (headers, security) = (request.headers(), &api.security);
     let channel = || origin_of(request).channel;
-    let is_from_node = || {
-        headers
-            .get(NODE_HEADER)
-            .is_some_and(|proof| check_node(api, channel(), Some(proof.as_bytes())).is_ok())
-    };
+    let is_from_node = || is_from_node(api, request);
     let caller = match required {
         Principal::Peer => check_node(api, channel(), bearer(headers)).map(|()| Caller::Nobody)?,
         _ if security.serves_https() && channel() == Channel::Plain && !is_from_node() => {
@@ -253,12 +260,14 @@ fn judge(api: &Api, required: Principal, request: &Request) -> Result<Caller, Ap
 /// The caller by `AUTH_FILE`. Fails for a token that is not valid.
 fn identify(api: &Api, headers: &HeaderMap) -> Result<Caller, ApiError> {
     let Some(token) = bearer(headers) else { return Ok(Caller::Nobody) };
-    let of_cluster =
-        || api.cluster_token.as_deref().filter(|own| is_same(token, own)).map(|_| Grant::of_cluster());
-    let grant = api.security.grant(token).or_else(of_cluster);
-    grant
-        .map(Caller::Holder)
-        .ok_or_else(|| ApiError::new(Code::Unauthorized, "the token is unknown, or was revoked"))
+    let grant = api.security.grant(token).or_else(|| api.security.cluster_grant(token));
+    grant.map(Caller::Holder).ok_or_else(|| ApiError::invalid_token("the token is unknown, or was revoked"))
+}
+
+/// Returns true if another node has sent this request to a route of the clients.
+fn is_from_node(api: &Api, request: &Request) -> bool {
+    let proof = request.headers().get(NODE_HEADER);
+    proof.is_some_and(|proof| check_node(api, origin_of(request).channel, Some(proof.as_bytes())).is_ok())
 }
 
 /// Succeeds if a request shows every credential that this node asks of other nodes.
@@ -268,7 +277,7 @@ fn check_node(api: &Api, channel: Channel, token: Option<&[u8]>) -> Result<(), A
         _ if api.security.requires_peer_tls() => {
             "this node has PEER_TLS=require: give all nodes certificates of its PEER_TLS_CA"
         }
-        _ if api.cluster_token.is_none() && api.security.authenticates_clients() => {
+        _ if !api.security.has_cluster_token() && api.security.authenticates_clients() => {
             "this node authenticates its clients, so nodes need a CLUSTER_TOKEN or PEER_TLS"
         }
         _ => return check_cluster_token(api, token),
@@ -277,17 +286,13 @@ fn check_node(api: &Api, channel: Channel, token: Option<&[u8]>) -> Result<(), A
 }
 
 fn check_cluster_token(api: &Api, shown: Option<&[u8]>) -> Result<(), ApiError> {
-    let problem = match (&api.cluster_token, shown) {
-        (Some(_), None) => "the token is missing",
-        (Some(own), Some(shown)) if !is_same(shown, own) => "the token is not this cluster's",
-        _ => return Ok(()),
-    };
     let advice = "send `authorization: Bearer <CLUSTER_TOKEN>`; all nodes share one CLUSTER_TOKEN";
-    Err(ApiError::new(Code::Unauthorized, format!("{problem}: {advice}")))
-}
-
-fn is_same(shown: &[u8], own: &str) -> bool {
-    shown.ct_eq(own.as_bytes()).into()
+    match shown {
+        _ if !api.security.has_cluster_token() => Ok(()),
+        None => Err(ApiError::new(Code::Unauthorized, format!("the token is missing: {advice}"))),
+        Some(shown) if api.security.cluster_grant(shown).is_some() => Ok(()),
+        Some(_) => Err(ApiError::invalid_token(format!("the token is not this cluster's: {advice}"))),
+    }
 }
 
 fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
@@ -301,9 +306,11 @@ mod tests {
 
     #[test]
     fn only_the_whole_token_is_the_token() {
+        let files = crate::security::Settings { cluster_token: Some("secret".into()), ..Default::default() };
+        let security = crate::security::Security::load(files).unwrap();
         let passes = |value: &str| {
             let headers = HeaderMap::from_iter([(AUTHORIZATION, value.parse().unwrap())]);
-            bearer(&headers).is_some_and(|shown| is_same(shown, "secret"))
+            bearer(&headers).is_some_and(|shown| security.cluster_grant(shown).is_some())
         };
         assert!(passes("Bearer secret") && passes("bearer  secret "));
         for wrong in ["", "secre", "secrets", "Secret", "terces"] {

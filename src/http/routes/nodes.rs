@@ -27,13 +27,20 @@ use crate::http::openapi::errors::WriteErrors;
 use crate::http::state::RELAYS_MAX;
 use crate::replication::reason::Reason;
 use crate::replication::status::{ClusterStatus, Role};
-use crate::wire::RequestError;
+use crate::wire::{RequestError, SENDER_HEADER};
 
 /// The route.
 pub(crate) const PATH: &str = "/api/nodes/{node_id}/{*path}";
 
-const REQUEST_HEADERS: [HeaderName; 6] =
-    [ACCEPT, AUTHORIZATION, CONTENT_TYPE, IDEMPOTENCY_KEY, IF_MATCH, IF_NONE_MATCH];
+const REQUEST_HEADERS: [HeaderName; 7] = [
+    HeaderName::from_static(SENDER_HEADER),
+    ACCEPT,
+    AUTHORIZATION,
+    CONTENT_TYPE,
+    IDEMPOTENCY_KEY,
+    IF_MATCH,
+    IF_NONE_MATCH,
+];
 const RESPONSE_HEADERS: [HeaderName; 10] = [
     ALLOW,
     CONTENT_LENGTH,

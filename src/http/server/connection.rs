@@ -22,7 +22,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until};
-use tower_service::Service;
+use tower::Service;
 
 use super::guard::{Guard, GuardState};
 use super::head::{HEAD_BYTES_MAX, InvalidHead};

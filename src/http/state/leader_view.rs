@@ -94,7 +94,7 @@ impl LeaderView {
 }
 
 async fn update(view: Arc<watch::Sender<Fetched>>, relay: Relay, leader: String) {
-    let status = timeout(FETCH_TIMEOUT, fetch(&relay, &leader)).await.ok().flatten();
+    let status = timeout(FETCH_TIMEOUT + relay.handshake_time(), fetch(&relay, &leader)).await.ok().flatten();
     view.send_modify(|fetched| {
         (fetched.is_in_flight, fetched.from) = (false, Some((leader, Instant::now())));
         fetched.report = LeaderReport::Missing;
@@ -106,7 +106,8 @@ async fn update(view: Arc<watch::Sender<Fetched>>, relay: Relay, leader: String)
 }
 
 async fn fetch(relay: &Relay, leader: &str) -> Option<StatusFields> {
-    let Ok(Downloaded::Begun(response)) = relay.get((leader, "/api/status"), None, FETCH_TIMEOUT).await
+    let Ok(Downloaded::Begun(response)) =
+        relay.get((leader, "/api/status"), &Default::default(), FETCH_TIMEOUT).await
     else {
         return None;
     };

@@ -55,8 +55,8 @@ pub(crate) struct ApiSetup {
     pub relay: Relay,
     /// The addresses at which clients reach this node and the others.
     pub client_urls: ClientUrls,
-    /// The token that peers must send, if it is set.
-    pub cluster_token: Option<String>,
+    /// Why given settings were replaced by their defaults.
+    pub ignored_settings: Vec<String>,
     /// Sizes and times of requests.
     pub limits: Limits,
     /// The limits on memory.
@@ -161,7 +161,8 @@ impl Api {
     /// The status of the replication, with what else makes this node `degraded`.
     pub(super) fn status(&self) -> ClusterStatus {
         let status = self.replication.with_store_warning(self.replication.status(), &self.memory);
-        let problems = self.security.status().into_iter().flat_map(|files| files.problems);
+        let problems =
+            self.security.status().into_iter().flat_map(|files| [files.defects, files.rejected].concat());
         problems.fold(self.backups.with_warning(status), ClusterStatus::degraded)
     }
 

@@ -62,7 +62,7 @@ mod tests {
     use super::super::{SUFFIX, names, run};
     use super::*;
     use crate::config::{BackupConfig, Config, RoleConfig};
-    use crate::node::{NodeContext, load_security, start_raft};
+    use crate::node::{NodeContext, start_raft};
     use crate::replication::backup::{BackupLimits, Backups};
     use crate::replication::outcome::Write;
     use crate::replication::raft::Joining;
@@ -90,7 +90,8 @@ mod tests {
             Config::from_vars(vars.map(|(name, value)| (name.to_owned(), value.to_owned()))).unwrap();
         let RoleConfig::Member(member) = &config.role else { panic!("not a member") };
         let (tasks, address) = (Tasks::new(), "127.0.0.1:1".parse().unwrap());
-        let context = NodeContext::new(&config, address, false, None, &load_security().unwrap()).unwrap();
+        let context =
+            NodeContext::new(&config.clone().completed().unwrap(), address, &Default::default()).unwrap();
         let joining = Joining { is_replica: false, lookup: None };
         let node =
             Replication::Raft(start_raft(&config, member, joining, &context, None, &tasks).await.unwrap());

@@ -8,6 +8,7 @@
 //! may arrive more than once. Only forwarded writes are repeated by their sender, which counts the attempts.
 
 mod backoff;
+mod connect;
 mod negotiation;
 mod post;
 mod streams;
@@ -30,6 +31,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::client::{Addresses, CONNECT_TIMEOUT, Credentials, builder};
 use super::stream::FRAME_BYTES_MAX;
+use super::token::Token;
 use super::{
     ADDRESS_HEADER, BUILD_HEADER, Build, CallError, ClientUrls, MARK_HEADER, PART_HEADER, Part, Payload,
     PeerPath, PeerResponse, PeerUrl, STREAM_PROTOCOL, Transport, Versions, transfer_time,
@@ -37,6 +39,7 @@ use super::{
 use crate::net::Resolver;
 use crate::security::Security;
 use backoff::Backoff;
+use connect::KeepConnecting;
 use negotiation::{Negotiation, PROBE};
 use post::Progress;
 use streams::Streams;
@@ -61,8 +64,6 @@ pub(crate) struct HttpTransport {
 
 /// What is the same for all peers.
 pub(crate) struct TransportSettings {
-    /// `CLUSTER_TOKEN`.
-    pub token: Option<String>,
     /// A larger reply is an error.
     pub reply_bytes_max: usize,
     /// `PEER_STREAM`.
@@ -73,7 +74,7 @@ pub(crate) struct TransportSettings {
     pub client_urls: ClientUrls,
     /// Finds the peers that are given by name.
     pub resolver: Arc<Resolver>,
-    /// `PEER_TLS`, and its files.
+    /// `PEER_TLS` with its files, and `CLUSTER_TOKEN`.
     pub security: Security,
 }
 
@@ -81,10 +82,13 @@ pub(crate) struct TransportSettings {
 struct Peer {
     url: PeerUrl,
     settings: Arc<TransportSettings>,
-    /// One for each peer, because reqwest closes pooled connections only with their client. Made by the first POST that needs it.
-    client: Mutex<Option<Client>>,
+    /// One for each peer, because reqwest closes pooled connections only with their client. Made by the first POST that needs it: the
+    /// first for `http`, the second for `https`.
+    clients: Mutex<[Option<Client>; 2]>,
     /// The position of the name's address that is tried first.
-    first_address: AtomicUsize,
+    first_address: Arc<AtomicUsize>,
+    /// Counts its responses.
+    responses: AtomicU64,
     /// [`TransportSettings::changes`] when the kept connections were last closed for it.
     moves: AtomicU64,
     streams: Streams,
@@ -108,7 +112,7 @@ struct RawResponse {
 /// Why an attempt has no response.
 #[derive(Debug, thiserror::Error)]
 enum Broken {
-    /// Nothing listens at the address.
+    /// Nothing listens at the address, or there is no such name.
     #[error("{0}")]
     Refused(String),
     /// No connection was made, for another reason.
@@ -125,7 +129,7 @@ enum Broken {
 impl HttpTransport {
     /// Fails if the token fits into no header.
     pub(crate) fn new(settings: TransportSettings) -> Result<HttpTransport, String> {
-        settings.client(0)?;
+        settings.client(Arc::default())?;
         Ok(HttpTransport { settings: Arc::new(settings), peers: DashMap::default() })
     }
 
@@ -139,8 +143,9 @@ impl HttpTransport {
         let new = || Peer {
             url: url.clone(),
             settings: self.settings.clone(),
-            client: Mutex::default(),
-            first_address: AtomicUsize::new(0),
+            clients: Mutex::default(),
+            first_address: Arc::default(),
+            responses: AtomicU64::new(0),
             moves: AtomicU64::new(self.settings.changes(url)),
             streams: Streams::default(),
             part_bytes: AtomicUsize::new(usize::MAX),
@@ -154,15 +159,16 @@ impl HttpTransport {
 }
 
 impl TransportSettings {
-    /// Grows when kept connections to `url` are out of date: its name has moved, or the certificates have changed.
+    /// Grows when kept connections to `url` are out of date: its name has moved, or the credentials have changed.
     fn changes(&self, url: &PeerUrl) -> u64 {
-        self.resolver.moves(url.host()) + self.security.peer_tls_generation()
+        self.resolver.moves(url.host()) + self.security.peer_generation()
     }
 
-    fn client(&self, first_address: usize) -> Result<Client, String> {
-        let (token, tls) = (self.token.clone(), self.security.peer_tls());
+    fn client(&self, first_address: Arc<AtomicUsize>) -> Result<Client, String> {
+        let (token, tls) = (self.security.cluster_token().map(Token::fixed), self.security.peer_tls());
         let builder = builder(&Credentials { token, tls, is_https_only: false })?
             .dns_resolver(Addresses { resolver: self.resolver.clone(), first: first_address })
+            .connector_layer(tower::layer::layer_fn(KeepConnecting::new))
             .connect_timeout(CONNECT_TIMEOUT)
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
             .pool_idle_timeout(IDLE_TIME_MAX);
@@ -193,22 +199,28 @@ impl Transport for HttpTransport {
                 return Err(CallError::NotSent(format!("earlier messages got no response: {cause}")));
             }
             peer.follow_name();
-            let address = peer.first_address.load(Ordering::Relaxed);
+            let (address, responses) =
+                (peer.first_address.load(Ordering::Relaxed), peer.responses.load(Ordering::Relaxed));
             let mut call = pin!(peer.call(path, &body, &progress));
             let mut allowed = deadline;
             loop {
                 if let Ok(result) = timeout_at(begun + allowed, call.as_mut()).await {
                     return result;
                 }
-                // A response that is arriving has the time that its bytes need.
-                let extended = deadline + transfer_time(progress.received.load(Ordering::Relaxed));
+                // A response that is arriving has the time that its bytes need. The time for connecting does not count, or a connection
+                // that was made just in time would be lost with its first message.
+                let connecting =
+                    progress.posted_at.get().map_or(Duration::ZERO, |at| *at - begun).min(deadline);
+                let extended =
+                    deadline + connecting + transfer_time(progress.received.load(Ordering::Relaxed));
                 if extended <= allowed {
                     let error = peer.give_up(&progress, format!("nothing within {allowed:?}"));
                     if matches!(error, CallError::NotSent(_)) {
                         // The name's first address may be silent. Messages that fail together pass over it once.
                         peer.first_address.fetch_max(address + 1, Ordering::Relaxed);
+                    } else if peer.responses.load(Ordering::Relaxed) == responses {
+                        peer.close_connections();
                     }
-                    peer.close_connections();
                     return Err(error);
                 }
                 allowed = extended;
@@ -236,7 +248,7 @@ impl Peer {
 
     /// After one connection has failed, the others may lead to a machine that is gone too. One in use is closed after its response.
     fn close_connections(&self) {
-        *self.client.lock() = None;
+        *self.clients.lock() = [None, None];
         self.streams.close();
     }
 
@@ -274,6 +286,12 @@ impl Peer {
             match self.attempt(path, body, progress).await {
                 Ok(response) => {
                     self.backoff.reset();
+                    self.responses.fetch_add(1, Ordering::Relaxed);
+                    // A stranger at the address that the name once had must not go on getting the token.
+                    let is_stranger = response.mark.is_none() || response.status == StatusCode::UNAUTHORIZED;
+                    if is_stranger && self.settings.resolver.is_gone(self.url.host()) {
+                        self.close_connections();
+                    }
                     return self.negotiation.read(path, response);
                 }
                 Err(Broken::Lost(error)) if std::mem::take(&mut may_repeat) => {
@@ -407,14 +425,12 @@ impl Peer {
     }
 
     fn request(&self, path: PeerPath, scheme: &str) -> Result<RequestBuilder, Broken> {
-        let mut kept = self.client.lock();
-        let client = match &*kept {
+        let kept = &mut self.clients.lock()[usize::from(scheme == "https://")];
+        let client = match kept {
             Some(client) => client,
-            None => kept.insert(
-                self.settings
-                    .client(self.first_address.load(Ordering::Relaxed))
-                    .map_err(Broken::Unreachable)?,
-            ),
+            None => {
+                kept.insert(self.settings.client(self.first_address.clone()).map_err(Broken::Unreachable)?)
+            }
         };
         let request = client.post([scheme, self.url.authority(), path.as_str()].concat());
         let request = request.header(ADDRESS_HEADER, &*self.settings.client_urls.header());

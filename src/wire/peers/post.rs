@@ -1,12 +1,13 @@
 //! A message as a POST, by reqwest.
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use reqwest::{Body, RequestBuilder, Response};
+use tokio::time::Instant;
 
 use super::{Broken, RawResponse};
 use crate::wire::client::{is_unsent, root_cause};
@@ -21,6 +22,8 @@ const WITHDRAWN: u8 = 2;
 #[derive(Default)]
 pub(super) struct Progress {
     state: AtomicU8,
+    /// When it first had a connection for a POST.
+    pub(super) posted_at: OnceLock<Instant>,
     /// Bytes of the response.
     pub(super) received: AtomicUsize,
 }
@@ -47,7 +50,10 @@ pub(super) async fn send(
 ) -> Result<Response, Broken> {
     let request = request.header(CONTENT_TYPE, content_type).header(CONTENT_LENGTH, body.len());
     let progress = progress.clone();
-    let body = futures::stream::once(async move { progress.send().then_some(body).ok_or("withdrawn") });
+    let body = futures::stream::once(async move {
+        progress.posted_at.get_or_init(Instant::now);
+        progress.send().then_some(body).ok_or("withdrawn")
+    });
     Ok(request.body(Body::wrap_stream(body)).send().await?)
 }
 
@@ -86,7 +92,9 @@ impl From<reqwest::Error> for Broken {
         let cause = root_cause(&error);
         let kind = cause.downcast_ref().map(io::Error::kind);
         match is_unsent(&error) {
-            true if kind == Some(io::ErrorKind::ConnectionRefused) => Broken::Refused(cause.to_string()),
+            true if matches!(kind, Some(io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound)) => {
+                Broken::Refused(cause.to_string())
+            }
             true => Broken::Unreachable(cause.to_string()),
             false => Broken::Lost(cause.to_string()),
         }

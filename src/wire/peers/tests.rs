@@ -11,7 +11,6 @@ fn settings() -> TransportSettings {
     let (versions, resolver) = (Versions::new(Mode::Quorum), Resolver::system());
     let client_urls = ClientUrls::new(&PeerUrl::parse("own:1").unwrap(), None);
     TransportSettings {
-        token: None,
         reply_bytes_max: 1_000,
         offers_streams: true,
         versions,
@@ -22,7 +21,8 @@ fn settings() -> TransportSettings {
 }
 
 fn transport(token: Option<&str>) -> HttpTransport {
-    HttpTransport::new(TransportSettings { token: token.map(str::to_owned), ..settings() }).unwrap()
+    let files = crate::security::Settings { cluster_token: token.map(str::to_owned), ..Default::default() };
+    HttpTransport::new(TransportSettings { security: Security::load(files).unwrap(), ..settings() }).unwrap()
 }
 
 const TIME_LIMIT: Duration = Duration::from_secs(5);
@@ -391,4 +391,42 @@ async fn connections_leave_an_address_that_has_passed_to_another_node() {
         _ = futures::future::join(respond_as(2, old), respond_as(3, new)) => unreachable!(),
         moved = tokio::time::timeout(TIME_LIMIT * 6, moved) => moved.unwrap(),
     }
+}
+
+#[tokio::test]
+async fn a_name_that_is_gone_keeps_the_connection_to_its_node_and_gives_a_stranger_nothing_more() {
+    let peer = Played::listen().await;
+    let is_listed = Arc::new(std::sync::atomic::AtomicBool::new(true));
+    let dns = is_listed.clone();
+    let resolver = Resolver::new(move |_| match dns.load(Ordering::Relaxed) {
+        true => Ok(vec![[127, 0, 0, 1].into()]),
+        false => Err(std::io::ErrorKind::NotFound.into()),
+    });
+    let transport =
+        HttpTransport::new(TransportSettings { resolver: resolver.clone(), ..settings() }).unwrap();
+    let url = PeerUrl::parse(&peer.url.as_str().replace("127.0.0.1", "peer.test")).unwrap();
+    let beat = || transport.post(&url, PeerPath::Heartbeat, Bytes::from_static(b"x").into(), TIME_LIMIT);
+    let played = async {
+        let mut connection = peer.accept().await;
+        for headers in ["quorate-peer: 7/c\r\n", "quorate-peer: 7/c\r\n", "server: stranger\r\n"] {
+            hear(&mut connection, "\r\n\r\nx").await;
+            say_with(&mut connection, "200 OK", headers, "{}").await;
+        }
+        assert_eq!(connection.read(&mut [0]).await.unwrap(), 0);
+        let mut connection = peer.accept().await;
+        assert!(is_listed.load(Ordering::Relaxed), "a connection to a name that is gone");
+        hear(&mut connection, "\r\n\r\nx").await;
+        say(&mut connection, "200 OK", "{}").await;
+    };
+    let posted = async {
+        beat().await.unwrap();
+        is_listed.store(false, Ordering::Relaxed);
+        while resolver.resolve("peer.test").await.is_ok() {}
+        beat().await.unwrap();
+        beat().await.unwrap_err();
+        assert!(matches!(beat().await, Err(CallError::NotSent(_))));
+        is_listed.store(true, Ordering::Relaxed);
+        beat().await.unwrap();
+    };
+    tokio::time::timeout(TIME_LIMIT * 6, futures::future::join(played, posted)).await.unwrap();
 }

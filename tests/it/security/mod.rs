@@ -1,9 +1,11 @@
 //! TLS and access control, with the real binary.
 
 mod certificates;
+mod issuing;
 mod prefixes;
 mod rotation;
 mod routes;
+mod upkeep;
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};

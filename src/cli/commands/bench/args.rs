@@ -31,7 +31,7 @@ const DEFAULT_DELAY: Uniform = Uniform { min: Duration::from_micros(100), max: D
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct BenchArgs {
     /// The cluster's mode: quorum (injected delays) or raft (on disk, no delays)
-    #[arg(long, value_name = "MODE", value_enum, default_value_t = Mode::Quorum)]
+    #[arg(long, value_name = "MODE", value_enum, ignore_case = true, default_value_t = Mode::Quorum)]
     pub mode: Mode,
     /// Quorum mode: the durability of the writes, or both in turn. Gives the followers of its own cluster disks, in TMPDIR
     /// [default: the cluster's; its own has no disks]
@@ -56,7 +56,7 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = count(1, 1_000_000_000))]
     pub keys: u64,
     /// Bytes of a value
-    #[arg(long, value_name = "N", default_value_t = 64, value_parser = count(0, 16 << 20))]
+    #[arg(long, value_name = "N", default_value_t = 64, value_parser = value_size)]
     pub value_bytes: u64,
     /// Quorums to measure, in this order [default: from 1 to the number of followers; raft mode: the followers
     /// that a majority needs; fewer make no difference]
@@ -117,6 +117,11 @@ pub(crate) enum Durabilities {
 
 fn count(min: u64, max: u64) -> RangedU64ValueParser<u64> {
     RangedU64ValueParser::new().range(min..=max)
+}
+
+fn value_size(text: &str) -> Result<u64, String> {
+    let bytes = Some(crate::config::parse_size(text)? as u64).filter(|bytes| *bytes <= 16 << 20);
+    bytes.ok_or_else(|| "it must be at most 16MiB".into())
 }
 
 fn positive_duration(text: &str) -> Result<Duration, String> {

@@ -125,9 +125,10 @@ async fn measure_all(
 ) -> Result<(), CliError> {
     let credentials = match cluster {
         Some(cluster) => cluster.credentials.clone(),
-        None => args
-            .identity
-            .credentials(args.leader.iter().chain(&args.followers).any(|(_, is_https)| *is_https))?,
+        None => {
+            let is_https = args.leader.iter().chain(&args.followers).any(|(_, is_https)| *is_https);
+            args.identity.credentials(is_https || args.identity.expects_tls())?
+        }
     };
     let client = HttpClient::with(QUESTION_TIMEOUT, credentials).map_err(CliError::Failed)?;
     let nodes = find(&client, args.mode, plan, cluster).await.map_err(CliError::Failed)?;

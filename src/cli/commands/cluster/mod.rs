@@ -29,7 +29,7 @@ pub(crate) use secrets::Secrets;
 #[derive(Args)]
 pub(crate) struct ClusterArgs {
     /// The cluster's mode: quorum (a fixed leader) or raft (an elected one)
-    #[arg(long, value_enum, default_value_t = Mode::Quorum)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t = Mode::Quorum)]
     mode: Mode,
     /// Followers beside the leader (quorum mode) [default: 5]
     #[arg(long, value_name = "N")]
@@ -242,7 +242,9 @@ fn announcement(cluster: &LocalCluster, options: &ClusterOptions) -> String {
     let (leader, follower) =
         (url(&cluster.leader), url(cluster.followers.first().unwrap_or(&cluster.leader)));
     let (mut exports, mut curl) = (String::new(), "curl");
-    if let (Some(secrets), Some(token)) = (&options.secrets, &cluster.credentials.token) {
+    if let (Some(secrets), Some(token)) =
+        (&options.secrets, cluster.credentials.token.as_ref().map(crate::wire::Token::current))
+    {
         let [ca, tokens] = [secrets.ca(), secrets.tokens()].map(|path| shell_word(&path.to_string_lossy()));
         text.push_str(&format!("\nMore tokens: quorate token new --file {tokens} --name NAME --role read\n"));
         exports = format!("export QUORATE_URL={leader} QUORATE_CA={ca} QUORATE_TOKEN={token}\n  ");

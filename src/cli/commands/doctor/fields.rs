@@ -28,6 +28,8 @@ pub(super) struct Health {
     pub access: Option<Access>,
     pub timing: Option<Timing>,
     pub shared_settings: Option<BTreeMap<String, String>>,
+    #[serde(default)]
+    pub ignored_settings: Vec<String>,
 }
 
 impl Health {
@@ -85,6 +87,8 @@ pub(super) struct Backup {
 pub(super) struct Security {
     pub expires_in_days: BTreeMap<String, i64>,
     pub problems: Vec<String>,
+    #[serde(default)]
+    pub digests: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Deserialize)]

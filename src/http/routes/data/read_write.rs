@@ -279,13 +279,14 @@ pub(crate) fn time_left(api: &Api, key: &str, found: &Found) -> Option<u64> {
 
 /// The guarantees that a query asks for.
 pub(crate) fn parse_read_options(api: &Api, query: &Query<'_>) -> Result<Guarantees, ApiError> {
+    let consistency = query.text("consistency").map(str::to_ascii_lowercase);
     let options = ReadOptions {
         quorum: query.quorum("quorum")?,
         min_acks: query.quorum("min_acks")?,
         min_version: query.number("min_version", 0)?,
-        is_linearizable: matches!(query.text("consistency"), Some("linearizable" | "lease")),
+        is_linearizable: matches!(consistency.as_deref(), Some("linearizable" | "lease")),
     };
-    match query.text("consistency") {
+    match consistency.as_deref() {
         None | Some("local") => {}
         Some("linearizable" | "lease") if matches!(api.replication, Replication::Raft(_)) => {}
         Some(asked @ ("linearizable" | "lease")) => {
@@ -300,7 +301,7 @@ pub(crate) fn parse_read_options(api: &Api, query: &Query<'_>) -> Result<Guarant
             )));
         }
     }
-    Ok(Guarantees { options, trusts_lease: query.text("consistency") == Some("lease") })
+    Ok(Guarantees { options, trusts_lease: consistency.as_deref() == Some("lease") })
 }
 
 /// A write, a delete or a read.

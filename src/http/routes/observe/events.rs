@@ -13,8 +13,7 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::{Request, State};
-use axum::http::header::AUTHORIZATION;
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::HeaderMap;
 use axum::response::Response;
 use futures::stream::{self, StreamExt};
 use serde::Serialize;
@@ -87,7 +86,7 @@ fn open(api: &Arc<Api>, query: Option<&str>, headers: &HeaderMap) -> Result<Resp
             stream::iter([status_event(api, &status)]).chain(own_events(api.clone(), permit)).boxed()
         }
         _ if headers.contains_key(RELAYED) => return Err(predict::no_leader("this node does not lead")),
-        _ => relayed_events(api.clone(), permit, headers.get(AUTHORIZATION).cloned()).boxed(),
+        _ => relayed_events(api.clone(), permit, headers.clone()).boxed(),
     };
     // Otherwise a page that is open would hold up the end of the node.
     Ok(event_source::response(retry.chain(events).take_until(api.tasks.stopping())))
@@ -134,11 +133,11 @@ struct Lagged {
 fn relayed_events(
     api: Arc<Api>,
     permit: OwnedSemaphorePermit,
-    token: Option<HeaderValue>,
+    asked: HeaderMap,
 ) -> impl stream::Stream<Item = Bytes> {
     let known = Observed::now(&api);
     // The leader gets the reader's token, and leaves out what that may not see.
-    stream::unfold((api, (permit, token), known, None), |(api, reader, mut known, mut download)| async {
+    stream::unfold((api, (permit, asked), known, None), |(api, reader, mut known, mut download)| async {
         loop {
             // A leader that was cut off still sends events, and they say that writes have stopped.
             let leader = api.replication.status().leader;
@@ -161,8 +160,8 @@ fn relayed_events(
             }
             download = None;
             if let Some(leader) = &now.status.leader {
-                let opening = api.relay.get((leader, "/api/events"), reader.1.as_ref(), LEADER_EVENT_TIMEOUT);
-                let opening = timeout(LEADER_OPEN_TIMEOUT, opening);
+                let opening = api.relay.get((leader, "/api/events"), &reader.1, LEADER_EVENT_TIMEOUT);
+                let opening = timeout(LEADER_OPEN_TIMEOUT + api.relay.handshake_time(), opening);
                 if let Ok(Ok(Downloaded::Begun(begun))) = opening.await {
                     download = Some((begun, Vec::new()));
                 }

@@ -73,6 +73,9 @@ pub(crate) struct HealthResponse {
     /// The values in force of the settings that should be equal on all nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     shared_settings: Option<SharedSettings>,
+    /// Settings whose values were wrong, so that their defaults apply.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    ignored_settings: Vec<String>,
     #[serde(flatten)]
     detail: DetailResponse,
     /// The version of this node.
@@ -326,6 +329,7 @@ impl HealthResponse {
             access: None,
             timing: None,
             shared_settings: None,
+            ignored_settings: Vec::new(),
             build: None,
             detail: DetailResponse::new(status),
         }
@@ -479,6 +483,7 @@ pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
     answer.access = Some(AccessResponse::new(&api));
     answer.timing = Some(api.replication.timing().into());
     answer.shared_settings = Some(SharedSettings(shared_settings(&api)));
+    answer.ignored_settings.clone_from(&api.ignored_settings);
     answer.build = Some(BuildResponse::new(api.replication.versions().own()));
     serialized(&answer, 1024)
 }
@@ -517,7 +522,8 @@ async fn check_ready(api: &Api, uri: &Uri) -> Result<(), ApiError> {
     let is_meant = |pair: &&str| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         // `7d` is rather hexadecimal than a wait.
-        name == "sync" || (!value.ends_with('d') && parse_duration(value).is_ok_and(|wait| !wait.is_zero()))
+        name == "sync"
+            || (!value.ends_with(['d', 'D']) && parse_duration(value).is_ok_and(|wait| !wait.is_zero()))
     };
     let meant = Vec::from_iter(uri.query().unwrap_or_default().split('&').filter(is_meant)).join("&");
     let query = Query::parse(Some(&meant), &["sync"])?;

@@ -380,7 +380,7 @@ fn security(status: SecurityStatus) -> [Family; 3] {
     let days = status.expiries.iter();
     let days = days
         .map(|expiry| (vec![("setting", expiry.setting.to_owned())], MetricValue::Gauge(expiry.days_left())));
-    let (problems, plain_peers) = (status.problems.len() as f64, status.plain_peers.len() as f64);
+    let (problems, plain_peers) = (status.rejected.len() as f64, status.plain_peers.len() as f64);
     [
         Family::new(
             "quorate_certificate_expiry_days",

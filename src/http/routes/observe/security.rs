@@ -50,7 +50,9 @@ pub(super) struct SecurityResponse {
     expires_in_days: BTreeMap<&'static str, i64>,
     /// Whether clients need a token.
     tokens: bool,
-    /// Why files that have changed are not in force.
+    /// Of the tokens and CAs in force, by their settings. They should be equal on all nodes.
+    digests: BTreeMap<&'static str, String>,
+    /// Why certificates in force do not work, and why files that have changed are not in force.
     problems: Vec<String>,
     /// Under `PEER_TLS=prefer`: the peers to which this node sends without TLS.
     plain_peers: Vec<String>,
@@ -58,9 +60,15 @@ pub(super) struct SecurityResponse {
 
 impl From<SecurityStatus> for SecurityResponse {
     fn from(
-        SecurityStatus { expiries, has_tokens, problems, plain_peers }: SecurityStatus,
+        SecurityStatus { expiries, digests, has_tokens, rejected, defects, plain_peers }: SecurityStatus,
     ) -> SecurityResponse {
         let days = expiries.iter().map(|expiry| (expiry.setting, expiry.days_left().floor() as i64));
-        SecurityResponse { expires_in_days: days.collect(), tokens: has_tokens, problems, plain_peers }
+        SecurityResponse {
+            expires_in_days: days.collect(),
+            tokens: has_tokens,
+            digests,
+            problems: [defects, rejected].concat(),
+            plain_peers,
+        }
     }
 }

@@ -47,8 +47,9 @@ async fn serve(
     mut message: Bytes,
 ) -> io::Result<()> {
     let route = api.traffic.route(Some(path.as_str()));
-    let mut stopping = pin!(api.tasks.stopping());
-    loop {
+    let (mut stopping, generation) = (pin!(api.tasks.stopping()), api.security.peer_generation());
+    // Its sender has to show the token again once the tokens have changed.
+    while api.security.peer_generation() == generation {
         let received_at = Instant::now();
         let (status, body) = match reply(api, path, message).await {
             Ok(body) => (StatusCode::OK, body),
@@ -67,6 +68,7 @@ async fn serve(
             message = receive(&mut stream) => message?,
         };
     }
+    Ok(())
 }
 
 /// Waits as long as for an idle connection, plus the time that the slowest link needs for what has arrived.

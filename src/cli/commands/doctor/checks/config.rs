@@ -44,6 +44,13 @@ pub(super) fn config(survey: &Survey) -> Check {
         }));
     }
 
+    for (node, own) in survey.responses() {
+        let ignored = own.health.ignored_settings.iter();
+        findings.extend(
+            ignored.map(|why| Finding::new(Level::Warn, why, "Correct it, and restart.").at(node.name())),
+        );
+    }
+
     let limits = survey
         .responses()
         .filter_map(|(node, own)| Some((own.health.store.as_ref()?.max_bytes, node.name())));
@@ -63,7 +70,7 @@ pub(super) fn config(survey: &Survey) -> Check {
 }
 
 /// Which nodes have which value, unless all have the same.
-fn difference<'a>(what: &str, values: impl Iterator<Item = (&'a str, &'a str)>) -> Option<String> {
+pub(super) fn difference<'a>(what: &str, values: impl Iterator<Item = (&'a str, &'a str)>) -> Option<String> {
     let groups = grouped(values.map(|(value, node)| (value, Some(node))));
     let parts =
         Vec::from_iter(groups.iter().map(|(value, nodes)| format!("{value} on {}", nodes.join(", "))));

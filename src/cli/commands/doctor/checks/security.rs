@@ -1,5 +1,6 @@
 //! Certificates that expire, and access that is left open.
 
+use super::config::difference;
 use super::{gather, too_old};
 use crate::cli::commands::doctor::report::{Check, Finding, Level};
 use crate::cli::commands::doctor::survey::Survey;
@@ -21,7 +22,7 @@ pub(super) fn certificates(survey: &Survey) -> Check {
             let advice = "Replace the files, which needs no restart: docs/security.md#rotate.";
             findings.push(Finding::new(level, expiry(setting, *days), advice).at(node.name()));
         }
-        let advice = "Repair the file: until then the old one applies.";
+        let advice = "Repair the file: docs/security.md#rotate.";
         findings.extend(
             security
                 .problems
@@ -29,6 +30,9 @@ pub(super) fn certificates(survey: &Survey) -> Check {
                 .map(|problem| Finding::new(Level::Warn, problem, advice).at(node.name())),
         );
     }
+    findings.extend(
+        ["PEER_TLS_CA", "TLS_CLIENT_CA"].iter().filter_map(|setting| differing(survey, setting, Level::Warn)),
+    );
     let all = files
         .iter()
         .flat_map(|(node, security)| security.expires_in_days.iter().map(move |file| (node, file)));
@@ -39,6 +43,19 @@ pub(super) fn certificates(survey: &Survey) -> Check {
         None => "no node has a certificate".to_owned(),
     };
     Check::new("certificates", Some(summary), findings)
+}
+
+/// A finding if the nodes have different contents of this setting's file in force.
+fn differing(survey: &Survey, setting: &str, level: Level) -> Option<Finding> {
+    let digests = survey.responses().filter_map(|(node, own)| {
+        Some((own.health.security.as_ref()?.digests.get(setting)?.as_str(), node.name()))
+    });
+    let detail = difference(&format!("the digest of {setting}"), digests)?;
+    Some(Finding::new(
+        level,
+        detail,
+        "Copy the newest file to all nodes, and mount its directory, not the file.",
+    ))
 }
 
 fn expiry(setting: &str, days: i64) -> String {
@@ -77,6 +94,8 @@ pub(super) fn access(survey: &Survey) -> Check {
         let advice = format!("Set {}: docs/security.md.", settings.join(", "));
         findings.push(Finding::new(level, risks.join(", "), advice).at(node.name()));
     }
+    // A token that was revoked may still work somewhere.
+    findings.extend(differing(survey, "AUTH_FILE", Level::Bad));
     let summary =
         (!nodes.is_empty()).then(|| "clients need credentials and TLS, and nodes mutual TLS".to_owned());
     Check::new("access", summary, findings)

@@ -1,0 +1,155 @@
+//! Applies changed files, and finds certificates that have stopped working. What cannot work is not put in force; at a start, where there
+//! is nothing to fall back on, it is reported.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::pem::Expiry;
+use super::reload::Reloaded;
+use super::server::{check_separate, check_successor};
+use super::{PLAIN_TIME, Parts, Security};
+
+/// The time between two readings of the files. A change applies once two in a row agree.
+const READ_INTERVAL: Duration = Duration::from_millis(250);
+/// Hosts that are remembered. A wildcard certificate has any number.
+const HOSTS_MAX: usize = 64;
+
+/// The hosts at which a node is reached.
+#[derive(Clone, Default)]
+pub(super) struct Hosts {
+    for_clients: Option<String>,
+    /// The one that it tells other nodes. A follower of quorum mode tells none.
+    advertised: Option<String>,
+    /// Those at which other nodes have connected.
+    called: BTreeSet<String>,
+}
+
+/// The state of the files, for `/health` and `/metrics`.
+pub(crate) struct SecurityStatus {
+    /// One for each file with certificates.
+    pub expiries: Vec<Expiry>,
+    /// Of the tokens and CAs in force, by their settings.
+    pub digests: BTreeMap<&'static str, String>,
+    /// There is an `AUTH_FILE`.
+    pub has_tokens: bool,
+    /// Why changed files are not in force.
+    pub rejected: Vec<String>,
+    /// Why certificates in force do not work.
+    pub defects: Vec<String>,
+    /// The peers to which this node has lately sent without TLS.
+    pub plain_peers: Vec<String>,
+}
+
+impl Security {
+    /// Tells the hosts for which the certificates must stay valid.
+    pub(crate) fn serve_at(&self, for_clients: &str, advertised: Option<&str>) {
+        *self.0.hosts.lock() = Hosts {
+            for_clients: Some(for_clients.into()),
+            advertised: advertised.map(Into::into),
+            called: BTreeSet::new(),
+        };
+        self.0.find_defects();
+    }
+
+    /// Records that another node has connected at this host.
+    pub(super) fn called_at(&self, host: String) {
+        let called = &mut self.0.hosts.lock().called;
+        if called.len() < HOSTS_MAX {
+            called.insert(host);
+        }
+    }
+
+    fn has_files(&self) -> bool {
+        self.has_tls() || self.has_tokens() || !self.0.settings.cluster_token_file.is_empty()
+    }
+
+    /// Applies changes of the files, for ever. Ends at once if there are none.
+    pub(crate) async fn follow_files(self) {
+        while self.has_files() {
+            sleep(READ_INTERVAL).await;
+            let parts = self.0.clone();
+            // It fails only if the runtime ends.
+            drop(tokio::task::spawn_blocking(move || parts.refresh()).await);
+        }
+    }
+
+    /// `None` if this node has no such files.
+    pub(crate) fn status(&self) -> Option<SecurityStatus> {
+        if !self.has_files() {
+            return None;
+        }
+        let Parts { clients, peers, tokens, cluster_tokens, defects, plain_peers, .. } = &*self.0;
+        let rejected = (clients.iter().flat_map(Reloaded::problem))
+            .chain(peers.iter().flat_map(Reloaded::problem))
+            .chain(tokens.iter().flat_map(Reloaded::problem))
+            .chain(cluster_tokens.iter().flat_map(Reloaded::problem));
+        let (clients, peers) = (clients.as_ref().map(Reloaded::get), peers.as_ref().map(Reloaded::get));
+        let identities =
+            clients.iter().map(|files| &files.identity).chain(peers.iter().map(|files| &files.identity));
+        let roots =
+            clients.iter().flat_map(|files| &files.roots).chain(peers.iter().map(|files| &files.roots));
+        let digests = roots.clone().map(|roots| (roots.expiry.setting, roots.digest.clone()));
+        let plain_peers = plain_peers.lock();
+        let lately = plain_peers.iter().filter(|(_, at)| at.elapsed() < PLAIN_TIME * 2);
+        Some(SecurityStatus {
+            expiries: identities
+                .map(|own| &own.expiry)
+                .chain(roots.map(|roots| &roots.expiry))
+                .cloned()
+                .collect(),
+            digests: digests
+                .chain(tokens.iter().map(|file| ("AUTH_FILE", file.get().digest.clone())))
+                .collect(),
+            has_tokens: self.has_tokens(),
+            rejected: rejected.collect(),
+            defects: defects.lock().clone(),
+            plain_peers: lately.map(|(peer, _)| peer.clone()).collect(),
+        })
+    }
+}
+
+impl Parts {
+    /// Blocks.
+    fn refresh(&self) {
+        let Parts { clients, peers, tokens, cluster_tokens, .. } = self;
+        let Hosts { for_clients, advertised, called } = self.hosts.lock().clone();
+        if let Some(files) = clients {
+            files.refresh(|new| {
+                check_successor(&new.identity, &files.get().identity, for_clients.as_slice())?;
+                peers.iter().try_for_each(|peers| check_separate(new, &peers.get()))
+            });
+        }
+        if let Some(files) = peers {
+            files.refresh(|new| {
+                let old = files.get();
+                check_successor(
+                    &new.identity,
+                    &old.identity,
+                    &Vec::from_iter(called.into_iter().chain(advertised)),
+                )?;
+                if old.check_chain().is_ok() {
+                    new.check_chain()?;
+                }
+                clients.iter().try_for_each(|clients| check_separate(&clients.get(), new))
+            });
+        }
+        tokens.iter().for_each(|file| file.refresh(|_| Ok(())));
+        cluster_tokens.iter().for_each(|file| file.refresh(|_| Ok(())));
+        self.find_defects();
+    }
+
+    fn find_defects(&self) {
+        let advertised = self.hosts.lock().advertised.clone();
+        let for_clients = self.clients.iter().map(|files| files.get().identity.check_serving([].iter()));
+        let for_peers = self.peers.iter().map(Reloaded::get);
+        let for_peers =
+            for_peers.map(|files| files.identity.check_serving(advertised.iter()).and(files.check_chain()));
+        let found = Vec::from_iter(for_clients.chain(for_peers).filter_map(Result::err));
+        let known = std::mem::replace(&mut *self.defects.lock(), found.clone());
+        for defect in found.iter().filter(|defect| !known.contains(defect)) {
+            tracing::error!("{defect}; new connections fail until it is replaced");
+        }
+    }
+}
