@@ -110,11 +110,11 @@ impl Security {
         let secured = Secured { stream, channel, security: self.clone(), generation };
         if is_peer {
             secured.verify()?;
-            let (socket, session) = secured.stream.get_ref();
-            // An address is not sent as a server name.
-            let address = socket.local_addr()?.ip().to_canonical();
-            self.called_at(session.server_name().map_or_else(|| address.to_string(), str::to_owned));
         }
+        let (socket, session) = secured.stream.get_ref();
+        // An address is not sent as a server name.
+        let address = socket.local_addr()?.ip().to_canonical();
+        self.called_at(channel, session.server_name().map_or_else(|| address.to_string(), str::to_owned));
         Ok(Box::new(secured))
     }
 

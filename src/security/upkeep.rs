@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use super::pem::Expiry;
 use super::reload::Reloaded;
 use super::server::{check_separate, check_successor};
-use super::{PLAIN_TIME, Parts, Security};
+use super::{Channel, PLAIN_TIME, Parts, Security};
 
 /// The time between two readings of the files. A change applies once two in a row agree.
 const READ_INTERVAL: Duration = Duration::from_millis(250);
@@ -22,8 +22,8 @@ pub(super) struct Hosts {
     for_clients: Option<String>,
     /// The one that it tells other nodes. A follower of quorum mode tells none.
     advertised: Option<String>,
-    /// Those at which other nodes have connected.
-    called: BTreeSet<String>,
+    /// Those at which other nodes have connected, and those at which clients have.
+    called: [BTreeSet<String>; 2],
 }
 
 /// The state of the files, for `/health` and `/metrics`.
@@ -48,15 +48,20 @@ impl Security {
         *self.0.hosts.lock() = Hosts {
             for_clients: Some(for_clients.into()),
             advertised: advertised.map(Into::into),
-            called: BTreeSet::new(),
+            called: Default::default(),
         };
         self.0.find_defects();
     }
 
-    /// Records that another node has connected at this host.
-    pub(super) fn called_at(&self, host: String) {
-        let called = &mut self.0.hosts.lock().called;
-        if called.len() < HOSTS_MAX {
+    /// Records the host of a connection, if the certificate that it was shown is valid for that.
+    pub(super) fn called_at(&self, channel: Channel, host: String) {
+        let Parts { clients, peers, hosts, .. } = &*self.0;
+        let called = &mut hosts.lock().called[usize::from(channel == Channel::Client)];
+        let is_valid = || match channel {
+            Channel::Client => clients.iter().any(|files| files.get().identity.is_valid_for(&host)),
+            _ => peers.iter().any(|files| files.get().identity.is_valid_for(&host)),
+        };
+        if called.len() < HOSTS_MAX && !called.contains(&host) && is_valid() {
             called.insert(host);
         }
     }
@@ -114,10 +119,11 @@ impl Parts {
     /// Blocks.
     fn refresh(&self) {
         let Parts { clients, peers, tokens, cluster_tokens, .. } = self;
-        let Hosts { for_clients, advertised, called } = self.hosts.lock().clone();
+        let Hosts { for_clients, advertised, called: [by_peers, by_clients] } = self.hosts.lock().clone();
         if let Some(files) = clients {
             files.refresh(|new| {
-                check_successor(&new.identity, &files.get().identity, for_clients.as_slice())?;
+                let hosts = Vec::from_iter(by_clients.into_iter().chain(for_clients));
+                check_successor(&new.identity, &files.get().identity, &hosts)?;
                 peers.iter().try_for_each(|peers| check_separate(new, &peers.get()))
             });
         }
@@ -127,7 +133,7 @@ impl Parts {
                 check_successor(
                     &new.identity,
                     &old.identity,
-                    &Vec::from_iter(called.into_iter().chain(advertised)),
+                    &Vec::from_iter(by_peers.into_iter().chain(advertised)),
                 )?;
                 if old.check_chain().is_ok() {
                     new.check_chain()?;
