@@ -5,7 +5,7 @@
 #   scripts/release_check.sh upgrade fuzz    only these
 #
 # SIM_SEEDS (5000), SIM_FIRST_SEED (random) and FUZZ_SECONDS (60 per target) size the searches.
-# The parts prometheus, openapi, measure, package and cluster_soak test QUORATE_BIN if it is set, and a release build otherwise.
+# The parts prometheus, openapi, measure, instructions, package and cluster_soak test QUORATE_BIN if it is set, and a release build otherwise.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/lib/parts.sh
@@ -67,6 +67,12 @@ part_measure() {
   "${measure[@]}" page --peers quorate,bare,plain,raft --keys 10000
 }
 
+part_instructions() {
+  need valgrind
+  need_program
+  scripts/instructions.py "$QUORATE_BIN"
+}
+
 # The image with the optimised build that users get.
 part_image() {
   need_docker
@@ -95,4 +101,4 @@ part_fuzz() {
 
 part_mutants() { passes 1 scripts/mutants.sh; }
 
-run_parts "upgrade simulation torture soak prometheus openapi measure image package cluster_soak fuzz mutants" "$@"
+run_parts "upgrade simulation torture soak prometheus openapi measure instructions image package cluster_soak fuzz mutants" "$@"

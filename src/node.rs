@@ -84,12 +84,11 @@ impl Node {
             RoleConfig::Member(member) => {
                 let joining =
                     raft::Joining { is_replica: settings.is_replica, lookup: Some(context.lookup()) };
-                let raft = start_raft(config, member, joining, &context, restore, &replication_tasks);
+                let raft = start_raft(&settings, member, joining, &context, restore, &replication_tasks);
                 Replication::Raft(raft.await?)
             }
             _ => Replication::Quorum(start_quorum(&settings, &context, restore, &replication_tasks).await?),
         };
-        replication.limit_memory(memory);
         connections.spawn_until_stopped("security files", security.clone().follow_files());
         connections.spawn_until_stopped("store warnings", replication.clone().log_store_warnings(memory));
         replication.start_probes(config.observe.probe_reads, config.observe.probe_writes);
@@ -264,7 +263,7 @@ pub(crate) fn host_name() -> Option<String> {
 
 /// Starts a member in raft mode; its tasks go into `tasks`.
 async fn start_raft(
-    config: &Config,
+    NodeConfig { base: config, memory, .. }: &NodeConfig,
     member: &MemberConfig,
     joining: raft::Joining,
     context: &NodeContext,
@@ -285,7 +284,7 @@ async fn start_raft(
         limits: config.limits.clone(),
         restore,
     };
-    Ok(Raft::start_with(settings, joining, env).await?)
+    Ok(Raft::start_with(settings, joining, *memory, env).await?)
 }
 
 /// Starts this node's part in quorum mode; its tasks go into `tasks`.
@@ -309,9 +308,10 @@ async fn start_quorum(
     };
     let limits = config.limits.clone();
     match (&config.role, settings.follower_dir.clone()) {
-        (RoleConfig::Leader(leader), _) => Ok(Quorum::leader_with(
+        (RoleConfig::Leader(leader), _) => Ok(Quorum::start_leader(
             LeaderSettings { leader: leader.clone(), limits, restore },
             settings.durability,
+            settings.memory,
             env,
         )),
         (_, None) => Ok(Quorum::follower(limits, env)),

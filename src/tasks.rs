@@ -3,8 +3,12 @@
 //! A node's tasks stop in two steps: [`Tasks::cancel`] notifies all of them, [`Tasks::join`] waits until they have ended,
 //! and aborts those that have not by the deadline. A task that panics stops its node: half a node is worse than none.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Poll, Waker};
 use std::thread;
 use std::time::Duration;
 
@@ -29,8 +33,42 @@ pub(crate) fn spawn_background_thread(name: &str, work: impl FnOnce() + Send + '
 #[derive(Clone, Default)]
 pub struct Tasks {
     tracker: TaskTracker,
-    stop: CancellationToken,
-    abort: CancellationToken,
+    stop: Arc<Signal>,
+    abort: Arc<Signal>,
+}
+
+/// A cancellation that a busy task can poll at each wake-up. The token alone would take two locks every time.
+#[derive(Default)]
+struct Signal {
+    is_set: AtomicBool,
+    token: CancellationToken,
+}
+
+impl Signal {
+    fn set(&self) {
+        self.is_set.store(true, Ordering::SeqCst);
+        self.token.cancel();
+    }
+
+    async fn wait(self: Arc<Self>) {
+        let (mut cancelled, mut registered) = (pin!(self.token.cancelled()), None::<Waker>);
+        poll_fn(|context| {
+            if self.is_set.load(Ordering::SeqCst) {
+                return Poll::Ready(());
+            }
+            if registered.as_ref().is_some_and(|waker| waker.will_wake(context.waker())) {
+                return Poll::Pending;
+            }
+            registered = Some(context.waker().clone());
+            cancelled.as_mut().poll(context)
+        })
+        .await;
+    }
+}
+
+/// Runs `work` until it ends or the signal is set.
+async fn until(signal: Arc<Signal>, work: impl Future<Output = ()>) {
+    futures::future::select(pin!(signal.wait()), pin!(work)).await;
 }
 
 impl Tasks {
@@ -44,7 +82,7 @@ impl Tasks {
         let (stop, abort) = (self.stop.clone(), self.abort.clone());
         self.tracker.spawn(async move {
             let fuse = PanicFuse { name, stop };
-            abort.run_until_cancelled(task).await;
+            until(abort, task).await;
             drop(fuse);
         });
     }
@@ -55,36 +93,29 @@ impl Tasks {
         name: &'static str,
         work: impl Future<Output = ()> + Send + 'static,
     ) {
-        let stopping = self.stopping();
-        self.spawn(name, async move {
-            tokio::select! {
-                biased;
-                () = stopping => {}
-                () = work => {}
-            }
-        });
+        self.spawn(name, until(self.stop.clone(), work));
     }
 
     /// Returns true if the group has been told to stop.
     pub fn is_stopping(&self) -> bool {
-        self.stop.is_cancelled()
+        self.stop.is_set.load(Ordering::SeqCst)
     }
 
     /// Completes when the group is told to stop.
     pub fn stopping(&self) -> impl Future<Output = ()> + Send + 'static {
-        self.stop.clone().cancelled_owned()
+        self.stop.clone().wait()
     }
 
     /// Asks all tasks to stop.
     pub fn cancel(&self) {
-        self.stop.cancel();
+        self.stop.set();
     }
 
     /// Waits until all tasks have ended, at most `deadline`; aborts the rest. Returns whether none had to be.
     pub async fn join(&self, deadline: Duration) -> bool {
         self.tracker.close();
         let in_time = tokio::time::timeout(deadline, self.tracker.wait()).await.is_ok();
-        self.abort.cancel();
+        self.abort.set();
         self.tracker.wait().await;
         in_time
     }
@@ -93,7 +124,7 @@ impl Tasks {
 /// Dropped by a panic's unwinding only.
 struct PanicFuse {
     name: &'static str,
-    stop: CancellationToken,
+    stop: Arc<Signal>,
 }
 
 impl Drop for PanicFuse {
@@ -101,7 +132,7 @@ impl Drop for PanicFuse {
         // A runtime that shuts down drops its tasks as well: that is no panic.
         if thread::panicking() {
             tracing::error!(task = self.name, "a task panicked: the node stops");
-            self.stop.cancel();
+            self.stop.set();
         }
     }
 }

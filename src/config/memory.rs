@@ -36,6 +36,10 @@ pub(crate) struct MemoryConfig {
 }
 
 impl MemoryConfig {
+    /// For a part of a node that a program starts by itself.
+    pub(crate) const UNLIMITED: MemoryConfig =
+        MemoryConfig { memory_bytes: BYTES_MAX, store_bytes: BYTES_MAX, idempotency_bytes: BYTES_MAX };
+
     /// The size of one buffer. A store that was given more than its share leaves no more for buffers.
     fn buffer_bytes(&self) -> usize {
         let store_bytes = self.store_bytes.min(default_store_bytes(self.memory_bytes));

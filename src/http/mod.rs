@@ -6,8 +6,9 @@
 //!
 //! ```text
 //! server/       accepts connections, limits their number and time, and gives each to hyper
-//! router.rs     the table of routes; every request passes it, and then
-//! middleware/   is counted, and denied unless its route is open or its token allows it
+//! middleware/   the gate: every request is counted, and denied unless its route is open or its token allows it
+//! router.rs     the table of routes
+//! extract.rs    what handlers take of a request
 //! routes/       the handlers
 //!   data/         /write /delete /read /api/command (read_write.rs), /kv, /txn, /lease, /data, /watch
 //!   admin/        /cluster, /config, /faults, /backup
@@ -20,6 +21,7 @@
 //! ```
 
 mod codec;
+mod extract;
 #[cfg(feature = "internals")]
 pub(crate) mod internals;
 mod middleware;

@@ -1,20 +1,18 @@
-//! Every route there is, and the middleware around them.
+//! Every route there is.
 
 use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::middleware::from_fn_with_state;
-use axum::response::Response;
+use axum::http::Method;
 use axum::routing::{get, post};
 use utoipa::openapi::OpenApi;
 use utoipa::openapi::path::PathItem;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::codec::error::{ApiError, Code};
 use super::codec::response::json;
-use super::middleware::{admission, auth, cors, hosts};
+use super::middleware::gate::Gate;
 use super::openapi;
 use super::routes::admin::{backup, config, faults, members};
 use super::routes::data::{delete_prefix, kv, lease, list, read_write, transaction, watch};
@@ -23,23 +21,32 @@ use super::routes::{dashboard, nodes, peer};
 use super::state::{Api, ApiSetup};
 use crate::wire::PeerPath;
 
-/// The router of a node. A request passes `admission`, `cors` and `auth`, in that order.
-pub(crate) fn router(setup: ApiSetup) -> Router {
+/// The service of a node.
+pub(crate) fn router(setup: ApiSetup) -> Gate {
     let (routes, openapi) = described_routes();
-    let paths: Arc<[String]> =
-        openapi.paths.paths.keys().cloned().chain(["/openapi.json".to_owned()]).collect();
-    let api = Arc::new(Api::new(setup, &paths));
+    let described = openapi.paths.paths.iter().map(|(path, item)| {
+        let PathItem { get, post, put, delete, .. } = item;
+        let methods = [
+            (Method::GET, get),
+            (Method::HEAD, get),
+            (Method::POST, post),
+            (Method::PUT, put),
+            (Method::DELETE, delete),
+        ];
+        (
+            path.clone(),
+            methods
+                .into_iter()
+                .filter_map(|(method, operation)| operation.as_ref().map(|_| method))
+                .collect(),
+        )
+    });
+    let described =
+        Vec::from_iter(described.chain([("/openapi.json".to_owned(), vec![Method::GET, Method::HEAD])]));
+    let api = Arc::new(Api::new(setup, &Vec::from_iter(described.iter().map(|(path, _)| path.clone()))));
     let document = openapi::text(&openapi);
-    let mut router = routes
-        .route("/openapi.json", get(move || async move { json(document.clone().into()) }))
-        .fallback(move |api, request| not_found(api, request, paths))
-        .layer(from_fn_with_state(api.clone(), auth::authorize))
-        // After that layer: a wrong method reaches no handler, and is told so without a token.
-        .method_not_allowed_fallback(method_not_allowed);
-    if let Some(policy) = cors::policy(&api.cors_origins) {
-        router = router.layer(policy);
-    }
-    router.layer(from_fn_with_state(api.clone(), admission::admit)).with_state(api)
+    let router = routes.route("/openapi.json", get(move || async move { json(document.clone().into()) }));
+    Gate::new(api.clone(), router.with_state(api), described)
 }
 
 /// All routes with their description, and the description alone.
@@ -96,47 +103,10 @@ fn described_routes() -> (Router<Arc<Api>>, OpenApi) {
     (routes, openapi)
 }
 
-async fn not_found(State(api): State<Arc<Api>>, request: Request, paths: Arc<[String]>) -> Response {
-    let path = request.uri().path();
-    let advice = match nearest(path, &paths) {
-        Some(right) => format!("the path is {right}"),
-        None => "GET /openapi.json lists them all".to_owned(),
-    };
-    let failure = ApiError::new(Code::NotFound, format!("there is no route {path}; {advice}"));
-    api.refuse(request, failure).await
-}
-
-/// The path of `paths` that `path` is but for slashes and case.
-fn nearest(path: &str, paths: &[String]) -> Option<String> {
-    let is_written = |part: &&str| !part.is_empty();
-    let parts: Vec<&str> = path.split('/').filter(is_written).collect();
-    paths.iter().find_map(|right| {
-        let right: Vec<&str> = right.split('/').filter(is_written).collect();
-        let is_same =
-            |(part, right): (&&str, &&str)| right.starts_with('{') || part.eq_ignore_ascii_case(right);
-        if parts.is_empty() || parts.len() != right.len() || !parts.iter().zip(&right).all(is_same) {
-            return None;
-        }
-        let spelt =
-            parts.iter().zip(&right).map(|(part, right)| if right.starts_with('{') { part } else { right });
-        Some(spelt.fold(String::new(), |path, part| path + "/" + part))
-    })
-}
-
-/// The `Allow` header is axum's work: it knows what else the route takes.
-async fn method_not_allowed(State(api): State<Arc<Api>>, request: Request) -> Response {
-    let (method, path) = (request.method(), request.uri().path());
-    let message = format!("{path} does not take {method}; the header `allow` says what it takes");
-    let foreign = hosts::rejection(&api.allowed_hosts, request.headers());
-    let failure = foreign.unwrap_or_else(|| ApiError::new(Code::MethodNotAllowed, message));
-    api.refuse(request, failure).await
-}
-
 #[cfg(test)]
 mod tests {
-    use axum::http::Method;
-
     use super::*;
+    use crate::http::middleware::auth;
 
     /// Shows G1.
     #[test]

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::outcome::Unavailable;
-use super::status::ClusterStatus;
+use super::status::ClusterView;
 use crate::mode::Mode;
 use crate::replication::reason::Reason;
 use crate::store::backup::{self, BackupContents, BackupError, BackupHead, Stream, StreamError, Summary};
@@ -183,9 +183,9 @@ impl Backups {
     }
 
     /// Adds the warnings about such backups, and about one that has failed, to the status of this node.
-    pub(crate) fn with_warning(&self, status: ClusterStatus) -> ClusterStatus {
+    pub(crate) fn with_warning(&self, status: ClusterView) -> ClusterView {
         let folder = self.folder.lock();
-        folder.warning().into_iter().chain(folder.problem.clone()).fold(status, ClusterStatus::degraded)
+        folder.warning().into_iter().chain(folder.problem.clone()).fold(status, ClusterView::degraded)
     }
 
     /// Records that everything is saved.

@@ -8,8 +8,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::Replication;
-use super::outcome::Unavailable;
-use super::status::{ClusterStatus, Condition};
+use super::outcome::WriteFailure;
 use crate::config::MemoryConfig;
 use crate::store::Footprint;
 use crate::units::format_size;
@@ -31,11 +30,11 @@ pub(crate) struct MemoryUse {
 }
 
 /// Rejects a write that would grow a store of `used` bytes beyond its limit.
-pub(super) fn check_growth(used: usize, growth: isize, memory: &MemoryConfig) -> Result<(), Unavailable> {
+pub(super) fn check_growth(used: usize, growth: isize, memory: &MemoryConfig) -> Result<(), WriteFailure> {
     if growth <= 0 || used.saturating_add_signed(growth) <= memory.store_bytes {
         return Ok(());
     }
-    Err(Unavailable::store_full(&format!(
+    Err(WriteFailure::StoreFull(format!(
         "it holds {used} bytes, this write would add {growth}, and the leader's MAX_STORE_BYTES is {}; nothing was stored: \
          delete keys, or raise the limit on all nodes",
         format_size(memory.store_bytes)
@@ -43,14 +42,6 @@ pub(super) fn check_growth(used: usize, growth: isize, memory: &MemoryConfig) ->
 }
 
 impl Replication {
-    /// Sets the limits that this node enforces while it leads. To be called once, before any write; until then there are none.
-    pub(crate) fn limit_memory(&self, memory: MemoryConfig) {
-        match self {
-            Replication::Quorum(quorum) => quorum.limit_memory(memory),
-            Replication::Raft(raft) => raft.limit_memory(memory),
-        }
-    }
-
     /// What fills this node's memory.
     pub(crate) fn memory_use(&self) -> MemoryUse {
         match self {
@@ -66,7 +57,7 @@ impl Replication {
     }
 
     /// A warning if this node's store is nearly full.
-    fn store_warning(&self, memory: &MemoryConfig) -> Option<String> {
+    pub(crate) fn store_warning(&self, memory: &MemoryConfig) -> Option<String> {
         let percent = self.memory_use().store.data * 100 / memory.store_bytes;
         (percent >= WARNING_PERCENT).then(|| {
             format!(
@@ -75,20 +66,6 @@ impl Replication {
                 format_size(memory.store_bytes)
             )
         })
-    }
-
-    /// The same status, which is `degraded` if the store is nearly full.
-    pub(crate) fn with_store_warning(
-        &self,
-        mut status: ClusterStatus,
-        memory: &MemoryConfig,
-    ) -> ClusterStatus {
-        let Some(warning) = self.store_warning(memory) else { return status };
-        if status.condition == Condition::Healthy {
-            status.condition = Condition::Degraded;
-        }
-        status.message = Some(status.message.map_or_else(String::new, |other| other + "; ") + &warning);
-        status
     }
 
     /// Logs when the store becomes nearly full, and when that is over. Never ends.

@@ -6,31 +6,23 @@
 //! *Raft mode* ([`raft`]): an elected leader and a log on disk. A write is answered once a majority has it on disk. It
 //! survives the loss of any minority, and a power cut of all members.
 //!
-//! The two share [`outcome`], [`status`], [`history`], `diagnosis`, [`backup`], [`storage`], the store and the wire, and never import each
+//! The two share [`outcome`], [`status`], [`history`], [`backup`], [`storage`], the store and the wire, and never import each
 //! other.
 
 pub mod backup;
 pub(crate) mod capacity;
-mod coalesce;
-mod diagnosis;
 mod expiry;
+pub(crate) mod flow;
 pub(crate) mod hash_check;
 pub mod history;
-pub(crate) mod load;
+pub(crate) mod measure;
 pub mod outcome;
-mod prober;
 pub mod quorum;
 pub mod raft;
 pub mod reason;
-pub(crate) mod replicas;
-pub(crate) mod rows;
 pub mod status;
 pub(crate) mod storage;
-pub(crate) mod timing;
-mod verdict;
-mod waiting;
 pub mod watch;
-mod window;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,21 +32,20 @@ use tokio::time::Instant;
 
 use crate::mode::Durability;
 use crate::observe::Acknowledgement;
-use crate::store::{Key, PointInTimeView, RetryKey, Store, Version};
+use crate::store::{Key, PointInTimeView, Store, Version};
 use crate::wire::{Epoch, PeerMark, PeerPath, Refusal, Versions};
 use backup::Viewed;
 use hash_check::HashCheck;
 use history::{LogError, LogPage, LogRange};
+use measure::rows::{NotLeading, RecordedRows};
 use outcome::{
-    Found, Guarantees, MemberError, MemberInfo, ReadError, ReadOptions, TransactionRequest, Unavailable,
-    Write, WriteError, Written,
+    Found, Guarantees, MemberError, MemberView, ReadError, ReadOptions, Terms, TransactionRequest,
+    Unavailable, Write, WriteFailure, Written,
 };
 use reason::Reason;
-use rows::{NotLeading, RecordedRows};
-use status::{ClusterStatus, Condition, Role};
+pub(crate) use status::verdict::{Evidence, LeaderReport, RestartAdvice, Writes, WritesState};
+use status::{ClusterView, Condition, Role, Timing};
 use storage::StorageStatus;
-use timing::Timing;
-pub(crate) use verdict::{Evidence, LeaderReport, RestartAdvice, Writes, WritesState};
 use watch::WatchPlace;
 
 /// A node's part in replication, whatever the mode. Cheap to clone.
@@ -67,14 +58,6 @@ pub(crate) enum Replication {
 }
 
 impl Replication {
-    /// A handle whose writes ask for this durability, or for the default. Raft mode always waits for the disk.
-    pub(crate) fn with_durability(&self, durability: Option<Durability>) -> Replication {
-        match self {
-            Replication::Quorum(quorum) => Replication::Quorum(quorum.with_durability(durability)),
-            Replication::Raft(_) => self.clone(),
-        }
-    }
-
     /// The followers' disks, in quorum mode.
     pub(crate) fn durability(&self) -> Option<quorum::DurabilityStatus> {
         match self {
@@ -90,31 +73,27 @@ impl Replication {
         }
     }
 
-    /// Stores a write and waits for its quorum.
-    pub(crate) async fn write(&self, write: Write) -> Result<Written, WriteError> {
-        match self {
-            Replication::Quorum(quorum) => quorum.write(write).await,
-            Replication::Raft(raft) => raft.write(write).await,
-        }
-    }
-
-    /// Stores a value for a request that may be sent again. Gives the write back if it takes a transaction, which is always so in raft mode.
-    pub(crate) async fn write_once(
+    /// Stores a write and waits for its quorum, with this durability or the default. Raft mode always waits for the disk.
+    pub(crate) async fn write(
         &self,
         write: Write,
-        retry: &RetryKey,
-    ) -> Result<Result<Written, WriteError>, Write> {
+        durability: Option<Durability>,
+    ) -> Result<Written, WriteFailure> {
         match self {
-            Replication::Quorum(quorum) => quorum.write_once(write, retry).await,
-            Replication::Raft(_) => Err(write),
+            Replication::Quorum(quorum) => quorum.commit_write(write, durability).await,
+            Replication::Raft(raft) => Box::pin(raft.commit_write(write)).await,
         }
     }
 
     /// Carries out a transaction and waits for its quorum.
-    pub(crate) async fn transact(&self, request: TransactionRequest) -> Result<Written, WriteError> {
+    pub(crate) async fn transact(
+        &self,
+        request: TransactionRequest,
+        terms: Terms,
+    ) -> Result<Written, WriteFailure> {
         match self {
-            Replication::Quorum(quorum) => quorum.transact(request).await,
-            Replication::Raft(raft) => raft.transact(request).await,
+            Replication::Quorum(quorum) => quorum.commit_transaction(request, terms).await,
+            Replication::Raft(raft) => raft.commit_transaction(request).await,
         }
     }
 
@@ -209,10 +188,10 @@ impl Replication {
     }
 
     /// The cluster as this node sees it.
-    pub(crate) fn status(&self) -> ClusterStatus {
+    pub(crate) fn status(&self) -> ClusterView {
         let mut status = match self {
-            Replication::Quorum(quorum) => quorum.status(),
-            Replication::Raft(raft) => raft.status(),
+            Replication::Quorum(quorum) => quorum.cluster_view(),
+            Replication::Raft(raft) => raft.cluster_view(),
         };
         if let Some(conflict) = self.versions().conflict() {
             if status.condition == Condition::Healthy {
@@ -305,7 +284,7 @@ impl Replication {
         }
     }
 
-    /// The role alone: see [`ClusterStatus::role`].
+    /// The role alone: see [`ClusterView::role`].
     pub(crate) fn role(&self) -> Role {
         match self {
             Replication::Quorum(quorum) => quorum.role(),
@@ -313,7 +292,7 @@ impl Replication {
         }
     }
 
-    /// The version alone: see [`ClusterStatus::version`].
+    /// The version alone: see [`ClusterView::version`].
     pub(crate) fn version(&self) -> Version {
         match self {
             Replication::Quorum(quorum) => quorum.version(),
@@ -383,18 +362,10 @@ impl Replication {
     }
 
     /// All members of a raft cluster.
-    pub(crate) fn members(&self) -> Result<Vec<MemberInfo>, Unavailable> {
+    pub(crate) fn members(&self) -> Result<Vec<MemberView>, Unavailable> {
         match self {
             Replication::Quorum(_) => Err(fixed()),
-            Replication::Raft(raft) => Ok(raft.members()),
-        }
-    }
-
-    /// The read replicas of a raft cluster.
-    pub(crate) fn replicas(&self) -> replicas::Replicas {
-        match self {
-            Replication::Quorum(_) => replicas::Replicas::default(),
-            Replication::Raft(raft) => raft.replicas(),
+            Replication::Raft(raft) => Ok(raft.member_views()),
         }
     }
 
@@ -404,7 +375,7 @@ impl Replication {
     }
 
     /// Adds the node at `url` to a raft cluster. It is a voter or a read replica when this returns.
-    pub(crate) async fn add_member(&self, url: &str) -> Result<MemberInfo, MemberError> {
+    pub(crate) async fn add_member(&self, url: &str) -> Result<MemberView, MemberError> {
         match self {
             Replication::Quorum(_) => Err(MemberError::Unavailable(fixed())),
             Replication::Raft(raft) => raft.add_member(url).await,

@@ -1,13 +1,18 @@
 //! Requests and their outcomes, in both modes. "Certainly not stored" and "possibly stored" are different types.
 
+mod released;
+
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::reason::Reason;
 use crate::input::QuorumSize;
+use crate::mode::Durability;
 use crate::store::{
     Change, Entry, Key, Transaction, TransactionError, TransactionOutcome, Value, Version, Versioned,
 };
+pub use released::{MemberInfo, WriteError};
 
 /// A write or delete, as a client asked for it.
 #[derive(Clone, Debug)]
@@ -55,81 +60,84 @@ pub struct TransactionRequest {
     pub quorum: Option<u64>,
 }
 
+/// How a client wants a transaction carried out, besides its quorum.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Terms {
+    /// `None` is the leader's default. Raft mode always waits for the disk.
+    pub durability: Option<Durability>,
+    /// See [`Write::is_traced`].
+    pub is_traced: bool,
+}
+
+impl Terms {
+    pub(crate) fn of(durability: Option<Durability>) -> Terms {
+        Terms { durability, is_traced: false }
+    }
+}
+
 impl TransactionRequest {
     /// Why it was refused before anybody looked up whether it had been carried out already. An earlier attempt of a request that may be
-    /// sent again may be stored, so nobody can say that it is not. A leader finds the store full only after it has looked.
-    pub(crate) fn refused_unseen(&self, unavailable: Unavailable) -> WriteError {
+    /// sent again may be stored, so nobody can say that it is not.
+    pub(crate) fn refused_unseen(&self, unavailable: Unavailable) -> WriteFailure {
         match self.transaction.retry {
-            Some(_) if !unavailable.is_store_full() => WriteError::Undecided { message: unavailable.message },
-            _ => WriteError::Refused(unavailable),
+            Some(_) => WriteFailure::Undecided { message: unavailable.message },
+            None => WriteFailure::Refused(unavailable),
         }
     }
 }
 
-impl From<TransactionError> for WriteError {
-    fn from(error: TransactionError) -> WriteError {
+impl From<TransactionError> for WriteFailure {
+    fn from(error: TransactionError) -> WriteFailure {
         match error {
-            TransactionError::ReadTooLarge => WriteError::Invalid(error.to_string()),
-            TransactionError::RetryKeyReused => WriteError::RetryKeyReused,
+            TransactionError::ReadTooLarge => WriteFailure::Invalid(error.to_string()),
+            TransactionError::RetryKeyReused => WriteFailure::RetryKeyReused,
         }
     }
 }
 
-/// Why a write was not answered with success. Only [`WriteError::Unknown`], [`WriteError::TooFew`] and
-/// [`WriteError::Undecided`] may have been stored.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum WriteError {
-    /// The request cannot be fulfilled by this cluster as it is configured. Not stored.
-    #[error("{0}")]
+/// Why a write was not answered with success. The variants are those of [`WriteError`], unless they say otherwise.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum WriteFailure {
     Invalid(String),
-    /// This node does not take writes. Not stored.
-    #[error("this node is a follower; writes go to the leader")]
     NotLeader {
-        /// The leader's URL, if this node has heard from one.
         leader: Option<String>,
     },
-    /// `if_version` does not hold: the key is at `version` (0: it does not exist). Not stored.
-    #[error("the key is at version {version}")]
     VersionMismatch {
-        /// The key's version.
         version: Version,
     },
-    /// A delete of a key that does not exist. Not stored.
-    #[error("there is no such key")]
     KeyNotFound,
-    /// Another request had the same `Idempotency-Key`. Not stored.
-    #[error("{}", TransactionError::RetryKeyReused)]
     RetryKeyReused,
-    /// Refused before anything was stored anywhere.
-    #[error("{0}")]
     Refused(Unavailable),
-    /// Stored on the leader, and on `acks` followers in time: whether it stays is not known.
-    #[error("stored on the leader and {acks} of {quorum} followers in time")]
+    /// It would grow the store beyond `MAX_STORE_BYTES`. Not stored, nor was any earlier attempt of it.
+    StoreFull(String),
     Unknown {
-        /// The version it was given.
         version: Version,
-        /// Followers that have it.
         acks: usize,
-        /// The number of followers that was required.
         quorum: usize,
     },
-    /// Raft mode: committed, and so it stays; but in time only `acks` followers were known to have it on disk, and a quorum
-    /// above the majority was asked for.
-    #[error("committed, and on the disks of {acks} of {quorum} followers in time")]
     TooFew {
-        /// The version it was given.
         version: Version,
-        /// Followers that have it.
         acks: usize,
-        /// The number of followers that was required.
         quorum: usize,
     },
-    /// It is not known here whether it, or an earlier attempt of the same request, was or will be committed.
-    #[error("it is not known whether the write was committed: {message}")]
     Undecided {
-        /// The cause.
         message: String,
     },
+}
+
+impl fmt::Display for WriteFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            WriteFailure::StoreFull(details) => write!(f, "the store is full: {details}"),
+            other => other.clone().released().fmt(f),
+        }
+    }
+}
+
+impl From<Unavailable> for WriteFailure {
+    fn from(unavailable: Unavailable) -> WriteFailure {
+        WriteFailure::Refused(unavailable)
+    }
 }
 
 /// Checks `quorum=R` of a read against the nodes there are.
@@ -218,21 +226,7 @@ pub struct Unavailable {
     pub message: String,
 }
 
-/// Begins the message of a write that is rejected because the store is full, and is what identifies it, also between nodes. [`Reason`]
-/// and [`WriteError`] are exhaustive in the released library, and a member of 2e27b1b passes this form on as 503 `overloaded`.
-const STORE_FULL: &str = "the store is full: ";
-
 impl Unavailable {
-    /// A write would grow the store beyond `MAX_STORE_BYTES`.
-    pub(crate) fn store_full(details: &str) -> Unavailable {
-        Unavailable::new(Reason::Overloaded, [STORE_FULL, details].concat())
-    }
-
-    /// Returns true if it was made by [`Unavailable::store_full`], here or at the leader.
-    pub(crate) fn is_store_full(&self) -> bool {
-        self.reason == Reason::Overloaded && self.message.starts_with(STORE_FULL)
-    }
-
     /// A reason and its explanation.
     pub(crate) fn new(reason: Reason, message: impl Into<String>) -> Unavailable {
         Unavailable { reason, message: message.into() }
@@ -266,19 +260,15 @@ pub struct Page {
     pub entries: Vec<Entry>,
 }
 
-/// A member of a raft cluster, as a node knows it.
+/// A member of a raft cluster, as a node knows it: a [`MemberInfo`], and whether it is a read replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MemberInfo {
-    /// Names its folder of data.
+pub(crate) struct MemberView {
     pub storage_id: u64,
-    /// Its name.
     pub node_id: String,
-    /// Its address.
     pub url: String,
-    /// It votes; else it is a learner.
     pub is_voter: bool,
-    /// It leads.
     pub is_leader: bool,
+    pub is_replica: bool,
 }
 
 /// Why the membership was not changed.

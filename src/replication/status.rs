@@ -1,38 +1,34 @@
 //! The state of a node and of its cluster, in both modes. `/health` and `/api/status` show parts of it: a new field
 //! is filled in where a mode makes its status, and written where the route does.
 
+pub(crate) mod diagnosis;
+mod released;
+pub(crate) mod verdict;
+
 use std::fmt;
+use std::time::Duration;
 
 use crate::store::Version;
 use crate::wire::Epoch;
+pub use released::{ClusterStatus, NodeStatus};
 
-/// A cluster as one of its nodes sees it.
+/// A cluster as one of its nodes sees it. [`ClusterStatus`] explains the fields.
 #[derive(Clone, Debug)]
-pub struct ClusterStatus {
-    /// The condition of this node.
+pub(crate) struct ClusterView {
     pub condition: Condition,
-    /// What is wrong, in a sentence. `None` if nothing is.
     pub message: Option<String>,
-    /// The role of this node.
     pub role: Role,
-    /// Leader: the last version assigned. Follower: every version up to this one is held.
     pub version: Version,
-    /// The leader's URL, if one is known.
     pub leader: Option<String>,
-    /// Milliseconds since the leader was heard from, on a node that does not lead.
     pub last_contact_ms: Option<u64>,
-    /// Followers that must hold a write before it is acknowledged. `None` if this node does not know, or if there are not
-    /// that many.
     pub write_quorum: Option<usize>,
-    /// Every node that this one knows of, itself included.
-    pub nodes: Vec<NodeStatus>,
-    /// The part that only this mode has.
+    pub nodes: Vec<NodeView>,
     pub mode: ModeStatus,
 }
 
-impl ClusterStatus {
+impl ClusterView {
     /// The same with one more reason why the node is not healthy.
-    pub(crate) fn degraded(mut self, warning: String) -> ClusterStatus {
+    pub(crate) fn degraded(mut self, warning: String) -> ClusterView {
         if self.condition == Condition::Healthy {
             self.condition = Condition::Degraded;
         }
@@ -40,8 +36,16 @@ impl ClusterStatus {
         self
     }
 
+    /// The same without the read replicas: no write depends on one.
+    pub(crate) fn without_replicas(&self) -> ClusterView {
+        ClusterView {
+            nodes: self.nodes.iter().filter(|node| !node.is_replica).cloned().collect(),
+            ..self.clone()
+        }
+    }
+
     /// The nodes that this one leads; none if it does not lead.
-    pub fn followers(&self) -> impl Iterator<Item = &NodeStatus> {
+    pub(crate) fn followers(&self) -> impl Iterator<Item = &NodeView> {
         let leads = self.role == Role::Leader;
         self.nodes.iter().filter(move |node| leads && node.role != Role::Leader)
     }
@@ -111,31 +115,23 @@ pub struct MemberStatus {
     pub commit_p99_us: Option<f64>,
 }
 
-/// A node as the one that was asked sees it. What that one cannot know is `None`.
+/// A node as the one that was asked sees it. [`NodeStatus`] explains the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeStatus {
-    /// Its name, once it has answered.
+pub(crate) struct NodeView {
     pub node_id: Option<String>,
-    /// Its address.
     pub url: String,
-    /// Its role.
     pub role: Role,
-    /// Its state.
     pub state: NodeState,
-    /// Quorum mode: it holds every version up to this one. Raft mode: its log is known to agree with the leader's, on its
-    /// disk, up to this index.
     pub position: Option<u64>,
-    /// The distance to the leader, in versions or in entries of the log. A leader knows it of every node.
     pub lag: Option<u64>,
-    /// Heartbeats missed in a row; `None` if it has not answered this leader yet.
     pub missed_heartbeats: Option<u32>,
-    /// Milliseconds since it was heard from.
     pub last_contact_ms: Option<u64>,
-    /// Why it is not used, if so.
     pub problem: Option<String>,
+    /// It runs with `VOTER=0`.
+    pub is_replica: bool,
 }
 
-impl NodeStatus {
+impl NodeView {
     /// Its name, or where it is while nobody knows that.
     pub(crate) fn name(&self) -> &str {
         self.node_id.as_deref().unwrap_or(&self.url)
@@ -224,6 +220,21 @@ pub struct DelayStatus {
     pub injected_p99_us: f64,
 }
 
+/// Times as one node knows them, in either mode.
+#[derive(Debug, Default)]
+pub(crate) struct Timing {
+    /// At a leader, by the follower's URL: the shortest of its last heartbeats, which included no other waiting.
+    pub round_trips: Vec<(String, Duration)>,
+    /// At a leader: the round trip from which its timeouts are too short.
+    pub round_trip_max: Option<Duration>,
+    /// At a raft leader: the timeouts to use instead, if they are too short for a majority.
+    pub advice: Option<String>,
+    /// The median of the last commits to this node's disk.
+    pub sync: Option<Duration>,
+    /// Why the disk does not commit. A sync that hangs is in no median.
+    pub disk_problem: Option<String>,
+}
+
 /// The reason why a leader that starts does not serve yet.
 #[derive(Clone, Debug)]
 pub struct RecoveryStatus {
@@ -239,8 +250,8 @@ pub struct RecoveryStatus {
 
 /// A leader with these followers, as it sees itself.
 #[cfg(test)]
-pub(crate) fn led(write_quorum: usize, followers: &[NodeState]) -> ClusterStatus {
-    let node = |number: usize, role, state| NodeStatus {
+pub(crate) fn led(write_quorum: usize, followers: &[NodeState]) -> ClusterView {
+    let node = |number: usize, role, state| NodeView {
         node_id: None,
         url: format!("http://node{number}:1"),
         role,
@@ -250,9 +261,10 @@ pub(crate) fn led(write_quorum: usize, followers: &[NodeState]) -> ClusterStatus
         missed_heartbeats: None,
         last_contact_ms: None,
         problem: None,
+        is_replica: false,
     };
     let followers = (1..).zip(followers).map(|(number, state)| node(number, Role::Follower, *state));
-    ClusterStatus {
+    ClusterView {
         condition: Condition::Healthy,
         message: None,
         role: Role::Leader,

@@ -27,24 +27,14 @@
 
 mod client;
 mod client_urls;
-mod compact;
+mod compatibility;
 mod data_page;
 mod download;
-mod faults;
-mod identity;
-mod mark;
-mod message;
-mod pace;
-mod parts;
-mod payload;
+mod messages;
 mod peers;
-mod protocol;
-mod refusal;
 mod relay;
-mod stream;
 mod token;
-mod trace;
-mod versions;
+mod transport;
 
 use std::time::Duration;
 
@@ -59,26 +49,26 @@ pub(crate) use crate::security::{ClientTls, Source};
 pub(crate) use client::Credentials;
 pub use client::{HttpClient, HttpResponse, HttpResponse as Answer, RequestError};
 pub(crate) use client_urls::{ADDRESS_HEADER, ClientUrls};
-pub(crate) use compact::CompactWriter;
+pub(crate) use compatibility::protocol::{BUILD_HEADER, Build, Feature};
+pub(crate) use compatibility::versions::Versions;
 pub(crate) use data_page::{DataItem, DataPage};
 pub(crate) use download::{Download, Downloaded};
-pub(crate) use faults::FaultyTransport;
-pub use faults::{Cut, Fault, Faults};
-pub(crate) use identity::{Epoch, Incarnation};
-pub use mark::{Addressee, MARK_HEADER, PeerMark, PeerResponse};
-pub(crate) use message::*;
-pub(crate) use pace::{Pace, transfer_time, transfer_time_max};
-pub(crate) use parts::{PART_HEADER, Part, Reassembly};
-pub use payload::Payload;
+pub(crate) use messages::compact::CompactWriter;
+pub(crate) use messages::identity::{Epoch, Incarnation};
+pub use messages::mark::{Addressee, MARK_HEADER, PeerMark, PeerResponse};
+pub use messages::payload::Payload;
+pub(crate) use messages::quorum::*;
+pub use messages::refusal::{Refusal, RefusalReason};
+pub(crate) use messages::trace::TRACEPARENT;
+pub use messages::trace::TraceContext;
 pub(crate) use peers::{HttpTransport, TransportSettings};
-pub(crate) use protocol::{BUILD_HEADER, Build, Feature};
-pub use refusal::{Refusal, RefusalReason};
 pub(crate) use relay::{CHECK_HEADER, NODE_HEADER, RELAYED, Relay, SENDER_HEADER};
-pub(crate) use stream::{PeerStream, STREAM_PROTOCOL};
 pub(crate) use token::Token;
-pub(crate) use trace::TRACEPARENT;
-pub use trace::TraceContext;
-pub(crate) use versions::Versions;
+pub(crate) use transport::faults::FaultyTransport;
+pub use transport::faults::{Cut, Fault, Faults};
+pub(crate) use transport::pace::{Pace, transfer_time, transfer_time_max};
+pub(crate) use transport::parts::{PART_HEADER, Part, Reassembly};
+pub(crate) use transport::stream::{PeerStream, STREAM_PROTOCOL};
 
 /// The routes between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

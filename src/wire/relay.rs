@@ -11,7 +11,7 @@ use reqwest::{Method, Response, StatusCode};
 
 use super::client::{CONNECT_TIMEOUT, Credentials, RequestError};
 use super::download::{self, Download, Downloaded};
-use super::trace::{TRACEPARENT, TraceContext};
+use super::messages::trace::{TRACEPARENT, TraceContext};
 use crate::security::Security;
 
 /// In requests that a node passes on. The node that gets one must not pass it on again: a leader that gives others a loopback

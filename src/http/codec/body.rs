@@ -119,12 +119,15 @@ pub(crate) async fn refuse(
 
 /// Reads and discards a body. Returns whether it has ended.
 pub(crate) async fn discard(headers: &HeaderMap, body: Body, time_limit: Duration) -> bool {
+    if body.is_end_stream() {
+        return true;
+    }
     if headers.contains_key(EXPECT) {
         // The client waits for `100 Continue`, and receives the answer instead.
         return false;
     }
     // In time or not, the answer is the same.
-    tokio::time::timeout(time_limit, drain(body.into_data_stream())).await.unwrap_or(false)
+    Box::pin(tokio::time::timeout(time_limit, drain(body.into_data_stream()))).await.unwrap_or(false)
 }
 
 async fn drain<E>(stream: impl Stream<Item = Result<Bytes, E>>) -> bool {
@@ -183,7 +186,7 @@ mod tests {
         let headers =
             headers.iter().map(|(name, value)| (name.clone(), HeaderValue::from_static(value))).collect();
         let read = read(&headers, body, 8, Duration::from_secs(1)).await;
-        read.map_err(|failure| failure.into_response("n").status().as_u16())
+        read.map_err(|failure| failure.render("n").status().as_u16())
     }
 
     fn chunks(chunks: &'static [&'static str]) -> Body {

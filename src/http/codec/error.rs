@@ -3,17 +3,17 @@
 //! Owns the table of error codes, and all status codes other than 200. The types in `replication::outcome` decide what
 //! a code promises about a write; here each one gets its status and its words.
 
-use axum::http::header::{CONNECTION, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::Extension;
+use axum::http::header::{CONNECTION, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::{Map, Value};
-use tracing::Level;
 
-use super::response::mark_replayed;
+use super::response::{mark_replayed, serialized};
 use crate::http::server::head::{InvalidHead, Kind};
 use crate::replication::history::LogError;
-use crate::replication::outcome::{MemberError, ReadError, Unavailable, WriteError};
+use crate::replication::outcome::{MemberError, ReadError, Unavailable, WriteFailure};
 use crate::replication::reason::{Reason, WriteStored};
 use crate::store::{LeaseId, Purged};
 use crate::wire::{ClientUrls, Refusal, RefusalReason};
@@ -116,14 +116,6 @@ struct Failure {
     is_replayed: bool,
 }
 
-/// The parts of an error for the log. The middleware finds them in the response.
-#[derive(Clone)]
-pub(crate) struct LoggedError {
-    pub error: &'static str,
-    pub reason: Option<&'static str>,
-    pub message: String,
-}
-
 #[derive(Serialize)]
 struct Shape<'a> {
     status: &'static str,
@@ -208,14 +200,14 @@ impl ApiError {
     }
 
     /// The error of a write. `is_repeatable`: it has an idempotency key.
-    pub(crate) fn from_write(error: WriteError, is_repeatable: bool) -> ApiError {
+    pub(crate) fn from_write(error: WriteFailure, is_repeatable: bool) -> ApiError {
         const SEND_AGAIN: &str = "Send it again with the same idempotency-key: it is done once";
         match error {
-            WriteError::Invalid(message) => ApiError::invalid(message),
-            WriteError::NotLeader { leader } => {
+            WriteFailure::Invalid(message) => ApiError::invalid(message),
+            WriteFailure::NotLeader { leader } => {
                 ApiError::not_leader("this node is a follower and takes no writes; nothing was stored", leader)
             }
-            WriteError::VersionMismatch { version } => ApiError::new(
+            WriteFailure::VersionMismatch { version } => ApiError::new(
                 Code::VersionMismatch,
                 format!(
                     "if_version does not hold, nothing was stored: the key {}; read it and decide again",
@@ -223,13 +215,13 @@ impl ApiError {
                 ),
             )
             .with("version", version),
-            WriteError::KeyNotFound => {
+            WriteFailure::KeyNotFound => {
                 ApiError::new(Code::KeyNotFound, "there is no such key; nothing was stored")
             }
-            WriteError::RetryKeyReused => ApiError::new(Code::IdempotencyKeyReused, error.to_string()),
-            WriteError::Refused(full) if full.is_store_full() => ApiError::new(Code::StoreFull, full.message),
-            WriteError::Refused(unavailable) => unavailable.into(),
-            WriteError::Unknown { version, acks, quorum } => ApiError::new(
+            WriteFailure::RetryKeyReused => ApiError::new(Code::IdempotencyKeyReused, error.to_string()),
+            WriteFailure::StoreFull(_) => ApiError::new(Code::StoreFull, error.to_string()),
+            WriteFailure::Refused(unavailable) => unavailable.into(),
+            WriteFailure::Unknown { version, acks, quorum } => ApiError::new(
                 Code::QuorumTimeout,
                 format!(
                     "the write is stored on the leader and on {acks} followers, {quorum} were asked for within \
@@ -244,7 +236,7 @@ impl ApiError {
             .with("version", version)
             .with("acks", acks)
             .with("quorum", quorum),
-            WriteError::TooFew { version, acks, quorum } => ApiError::new(
+            WriteFailure::TooFew { version, acks, quorum } => ApiError::new(
                 Code::QuorumTimeout,
                 format!(
                     "the write is committed and stays, but only {acks} followers were known to have it on disk within \
@@ -254,7 +246,7 @@ impl ApiError {
             .with("version", version)
             .with("acks", acks)
             .with("quorum", quorum),
-            WriteError::Undecided { message } => ApiError::new(
+            WriteFailure::Undecided { message } => ApiError::new(
                 Code::QuorumTimeout,
                 format!(
                     "it is not known whether the write was committed, now or later: {}. {}",
@@ -285,27 +277,31 @@ impl ApiError {
         self.with("leader", client_url).with("leader_peer", url)
     }
 
-    /// The answer.
-    pub(crate) fn into_response(self, node_id: &str) -> Response {
-        let (status, error) = self.0.code.facts();
-        let shape =
-            Shape { status: "error", error, message: &self.0.message, node_id, details: &self.0.details };
-        // Strings and numbers always serialize.
-        let body = serde_json::to_vec(&shape).unwrap_or_default();
-        let mut response = (status, body).into_response();
-        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        if let Some((name, value)) = self.0.header {
-            response.headers_mut().insert(name, value);
-        }
-        if self.0.closes {
+    /// The word for programs.
+    pub(crate) fn code(&self) -> &'static str {
+        self.0.code.facts().1
+    }
+
+    /// The response of the node of this name.
+    pub(crate) fn render(self, node_id: &str) -> Response {
+        let Failure { code, message, details, header, closes, is_replayed, .. } = *self.0;
+        let (status, error) = code.facts();
+        let mut response =
+            serialized(&Shape { status: "error", error, message: &message, node_id, details: &details }, 0);
+        *response.status_mut() = status;
+        response.headers_mut().extend(header);
+        if closes {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        mark_replayed(&mut response, self.0.is_replayed);
-        if tracing::enabled!(Level::DEBUG) {
-            let reason = self.0.reason.map(Reason::code);
-            response.extensions_mut().insert(LoggedError { error, reason, message: self.0.message });
-        }
+        mark_replayed(&mut response, is_replayed);
         response
+    }
+}
+
+/// The error travels in the extensions to the gate, which logs it and writes the body with the node's name.
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        (self.0.code.facts().0, Extension(self)).into_response()
     }
 }
 
@@ -335,8 +331,8 @@ impl From<Unavailable> for ApiError {
     }
 }
 
-impl From<WriteError> for ApiError {
-    fn from(error: WriteError) -> ApiError {
+impl From<WriteFailure> for ApiError {
+    fn from(error: WriteFailure) -> ApiError {
         ApiError::from_write(error, false)
     }
 }
@@ -470,7 +466,7 @@ mod tests {
     use crate::wire::{Epoch, Incarnation};
 
     async fn answer(failure: ApiError) -> (u16, Value) {
-        let response = failure.into_response("n\"1");
+        let response = failure.render("n\"1");
         let status = response.status().as_u16();
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
         (status, serde_json::from_slice(&body).unwrap())
@@ -479,16 +475,16 @@ mod tests {
     /// Shows Q7.
     #[tokio::test]
     async fn what_may_be_stored_is_never_said_to_be_refused() {
-        let (status, body) = answer(WriteError::Unknown { version: 9, acks: 1, quorum: 3 }.into()).await;
+        let (status, body) = answer(WriteFailure::Unknown { version: 9, acks: 1, quorum: 3 }.into()).await;
         assert_eq!((status, &body["error"]), (504, &"quorum_timeout".into()));
         assert_eq!((&body["version"], &body["acks"], &body["quorum"]), (&9.into(), &1.into(), &3.into()));
         assert_eq!((&body["status"], &body["node_id"]), (&"error".into(), &"n\"1".into()));
         for (error, status) in [
-            (WriteError::Invalid("x".into()), 400),
-            (WriteError::NotLeader { leader: Some("http://a:1".into()) }, 421),
-            (WriteError::VersionMismatch { version: 3 }, 412),
-            (WriteError::KeyNotFound, 404),
-            (WriteError::Refused(Unavailable::new(Reason::FollowersDown, "…")), 503),
+            (WriteFailure::Invalid("x".into()), 400),
+            (WriteFailure::NotLeader { leader: Some("http://a:1".into()) }, 421),
+            (WriteFailure::VersionMismatch { version: 3 }, 412),
+            (WriteFailure::KeyNotFound, 404),
+            (WriteFailure::Refused(Unavailable::new(Reason::FollowersDown, "…")), 503),
         ] {
             let (got, body) = answer(error.clone().into()).await;
             assert_eq!(got, status, "{error:?}");
@@ -540,7 +536,7 @@ mod tests {
     #[tokio::test]
     async fn unavailable_says_why_and_when_to_come_back() {
         let failure = ApiError::from(Unavailable::new(Reason::Recovering, "waits for http://a:1"));
-        let response = failure.into_response("n");
+        let response = failure.render("n");
         assert_eq!(response.headers()[RETRY_AFTER], "1");
         let (_, body) = answer(Unavailable::new(Reason::Recovering, "waits").into()).await;
         assert_eq!((&body["reason"], &body["message"]), (&"recovering".into(), &"waits".into()));

@@ -6,11 +6,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::body::{Body, HttpBody};
-use axum::extract::{MatchedPath, Request, State};
+use axum::extract::Request;
 use axum::http::header::AUTHORIZATION;
-use axum::http::{HeaderMap, Method, StatusCode};
-use axum::middleware::Next;
-use axum::response::Response;
+use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
+use axum::response::{IntoResponse, Response};
 use futures::{StreamExt, stream};
 
 use super::caller::{CURRENT, Caller};
@@ -18,10 +17,12 @@ use super::hosts;
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::routes::peer;
-use crate::http::server::connection::{Arrival, Origin};
+use crate::http::server::connection::Origin;
 use crate::observe::{AUDIT, REPEATED};
 use crate::security::{Channel, Grant, Role};
 use crate::wire::{CHECK_HEADER, NODE_HEADER, PeerPath, SENDER_HEADER};
+
+const SENDER: HeaderName = HeaderName::from_static(SENDER_HEADER);
 
 /// The sender of a request, by its rights.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,37 +84,46 @@ pub(crate) fn required(method: &Method, route: &str) -> Principal {
     }
 }
 
-fn route_of(request: &Request) -> Option<&str> {
-    request.extensions().get::<MatchedPath>().map(MatchedPath::as_str)
-}
-
-/// Without a route, a request only gets to the 404.
-fn required_of(request: &Request) -> Principal {
-    route_of(request).map_or(Principal::Anybody, |route| required(request.method(), route))
-}
-
-fn origin_of(request: &Request) -> Origin {
-    request.extensions().get::<Arrival>().map_or(Origin::UNKNOWN, |arrival| arrival.origin)
+/// What a request asks for, and where it comes from.
+#[derive(Clone, Copy)]
+pub(super) struct Access<'a> {
+    pub required: Principal,
+    /// The pattern of its route: never the path, which may hold a key.
+    pub route: Option<&'a str>,
+    pub origin: Origin,
 }
 
 /// The rights that a request has shown.
-pub(super) fn principal(api: &Api, request: &Request) -> Principal {
-    let required = required_of(request);
-    judge(api, required, request).map_or(Principal::Anybody, |_| required)
+pub(super) fn principal(api: &Api, access: Access<'_>, request: &Request) -> Principal {
+    judge(api, access, request.headers()).map_or(Principal::Anybody, |_| access.required)
 }
 
-/// The middleware.
-pub(crate) async fn authorize(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
-    let required = required_of(&request);
-    let judged = judge(&api, required, &request);
-    if api.security.has_tokens() {
-        // In a box, or the future of every request would hold room for it.
-        return Box::pin(run_audited(&api, required, judged, request, next)).await;
+/// Returns true if [`authorize`] would only pass the request on.
+pub(super) fn passes_unaudited(api: &Api, access: Access<'_>, request: &Request) -> bool {
+    !api.security.has_tokens() && judge(api, access, request.headers()).is_ok()
+}
+
+/// Passes a request to `next` if it may, and with `AUTH_FILE` audits it.
+pub(super) async fn authorize<Next: Future<Output = Response>>(
+    api: &Api,
+    access: Access<'_>,
+    mut request: Request,
+    next: impl FnOnce(Request) -> Next,
+) -> Response {
+    let judged = judge(api, access, request.headers());
+    let mut line = api.security.has_tokens().then(|| AuditLine::begin(api, access, &judged, &mut request));
+    let response = match judged {
+        Ok(caller) => {
+            let grant = caller.grant().filter(|_| request.method().is_safe()).cloned();
+            CURRENT.scope(caller, async { until_revoked(grant, next(request)).await }).await
+        }
+        Err(failure) => deny(api, access.required, request, failure).await,
+    };
+    if let Some(line) = &mut line {
+        line.status = Some(response.status().as_u16());
+        line.is_denied |= matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
     }
-    match judged {
-        Ok(_) => next.run(request).await,
-        Err(failure) => Box::pin(deny(&api, required, request, failure)).await,
-    }
+    response
 }
 
 async fn deny(api: &Api, required: Principal, request: Request, failure: ApiError) -> Response {
@@ -129,11 +139,10 @@ async fn deny(api: &Api, required: Principal, request: Request, failure: ApiErro
 }
 
 /// Writes one line for a request that is denied or administrative, also if its client leaves before the response.
-struct AuditLine {
+struct AuditLine<'a> {
     token: Option<Arc<Grant>>,
     method: Method,
-    /// Never the path, which may hold a key.
-    route: Option<MatchedPath>,
+    route: Option<&'a str>,
     from: SocketAddr,
     /// The node that has relayed it.
     via: Option<SocketAddr>,
@@ -142,12 +151,9 @@ struct AuditLine {
     is_denied: bool,
 }
 
-impl Drop for AuditLine {
+impl Drop for AuditLine<'_> {
     fn drop(&mut self) {
-        let (token, route) = (
-            self.token.as_ref().map(|grant| &*grant.record.name),
-            self.route.as_ref().map(MatchedPath::as_str),
-        );
+        let (token, route) = (self.token.as_ref().map(|grant| &*grant.record.name), self.route);
         let (method, from, status, via) =
             (&self.method, self.from, self.status, self.via.map(tracing::field::display));
         if self.is_denied {
@@ -158,51 +164,42 @@ impl Drop for AuditLine {
     }
 }
 
-async fn run_audited(
-    api: &Api,
-    required: Principal,
-    judged: Result<Caller, ApiError>,
-    mut request: Request,
-    next: Next,
-) -> Response {
-    let address = origin_of(&request).address;
-    // Only a node is believed about whom it asks for.
-    let named = request.headers().get(SENDER_HEADER).filter(|_| is_from_node(api, &request));
-    let sender: Option<SocketAddr> = named.and_then(|sender| sender.to_str().ok()?.parse().ok());
-    if let Ok(from) = sender.unwrap_or(address).to_string().try_into() {
-        request.headers_mut().insert(SENDER_HEADER, from);
+impl<'a> AuditLine<'a> {
+    /// Also names the sender in the request, for a node that it may be relayed to.
+    fn begin(
+        api: &Api,
+        access: Access<'a>,
+        judged: &Result<Caller, ApiError>,
+        request: &mut Request,
+    ) -> AuditLine<'a> {
+        let Origin { address, channel } = access.origin;
+        // Only a node is believed about whom it asks for.
+        let named = request.headers().get(SENDER).filter(|_| is_from_node(api, channel, request.headers()));
+        let sender: Option<SocketAddr> = named.and_then(|sender| sender.to_str().ok()?.parse().ok());
+        if let Ok(from) = sender.unwrap_or(address).to_string().try_into() {
+            request.headers_mut().insert(SENDER, from);
+        }
+        let caller = judged.clone().or_else(|_| identify(api, request.headers()));
+        AuditLine {
+            token: caller.ok().and_then(|caller| caller.grant().cloned()),
+            method: request.method().clone(),
+            route: access.route,
+            from: sender.unwrap_or(address),
+            via: sender.map(|_| address),
+            is_administrative: access.required == Principal::Operator,
+            status: None,
+            is_denied: judged.is_err(),
+        }
     }
-    let mut line = AuditLine {
-        token: judged
-            .as_ref()
-            .map_or_else(|_| identify(api, request.headers()).ok(), |caller| Some(caller.clone()))
-            .and_then(|caller| caller.grant().cloned()),
-        method: request.method().clone(),
-        route: request.extensions().get().cloned(),
-        from: sender.unwrap_or(address),
-        via: sender.map(|_| address),
-        is_administrative: required == Principal::Operator,
-        status: None,
-        is_denied: judged.is_err(),
-    };
-    let response = match judged {
-        Ok(caller) => CURRENT.scope(caller.clone(), until_revoked(api, &caller, request, next)).await,
-        Err(failure) => deny(api, required, request, failure).await,
-    };
-    line.status = Some(response.status().as_u16());
-    line.is_denied |= matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
-    response
 }
 
-/// Runs the handler. A read that waits, and a response that is streamed, end when their token is revoked. A change runs to its end.
-async fn until_revoked(api: &Api, caller: &Caller, request: Request, next: Next) -> Response {
-    let Some(grant) = caller.grant().filter(|_| request.method().is_safe()).cloned() else {
-        return next.run(request).await;
-    };
+/// A read that waits, and a response that is streamed, end when their token is revoked. A change has no `grant` here, and runs to its end.
+async fn until_revoked(grant: Option<Arc<Grant>>, handler: impl Future<Output = Response>) -> Response {
+    let Some(grant) = grant else { return handler.await };
     let response = tokio::select! {
         biased;
-        () = grant.revoked() => return api.answer(Err(ApiError::invalid_token("the token was revoked or changed"))),
-        response = next.run(request) => response,
+        () = grant.revoked() => return ApiError::invalid_token("the token was revoked or changed").into_response(),
+        response = handler => response,
     };
     if response.body().size_hint().exact().is_some() {
         return response;
@@ -221,17 +218,22 @@ async fn until_revoked(api: &Api, caller: &Caller, request: Request, next: Next)
 }
 
 /// The caller of a request that may pass.
-fn judge(api: &Api, required: Principal, request: &Request) -> Result<Caller, ApiError> {
-    let (headers, security) = (request.headers(), &api.security);
-    let channel = || origin_of(request).channel;
-    let is_from_node = || is_from_node(api, request);
+fn judge(
+    api: &Api,
+    Access { required, route, origin }: Access<'_>,
+    headers: &HeaderMap,
+) -> Result<Caller, ApiError> {
+    let (security, channel) = (&api.security, origin.channel);
+    let is_from_node = || is_from_node(api, channel, headers);
     let caller = match required {
-        Principal::Peer => check_node(api, channel(), bearer(headers)).map(|()| Caller::Nobody)?,
-        _ if security.serves_https() && channel() == Channel::Plain && !is_from_node() => {
+        Principal::Peer => check_node(api, channel, bearer(headers)).map(|()| Caller::Nobody)?,
+        _ if security.serves_https() && channel == Channel::Plain && !is_from_node() => {
             let message = "this node serves clients only over TLS: use https:// in its URL; nothing was done";
             return Err(ApiError::new(Code::TlsRequired, message).closing());
         }
-        _ if !security.has_tokens() && headers.contains_key(CHECK_HEADER) => {
+        _ if !security.has_tokens()
+            && headers.contains_key(const { HeaderName::from_static(CHECK_HEADER) }) =>
+        {
             let message = "this node has no AUTH_FILE to check a relayed token with: give all nodes the same one; nothing was done";
             return Err(ApiError::new(Code::Forbidden, message));
         }
@@ -241,10 +243,7 @@ fn judge(api: &Api, required: Principal, request: &Request) -> Result<Caller, Ap
         _ if !security.has_tokens() => Caller::Anybody,
         Principal::Anybody => identify(api, headers)?,
         // A follower asks for its leader's verdict in its own name.
-        _ if !headers.contains_key(AUTHORIZATION)
-            && route_of(request) == Some("/api/status")
-            && is_from_node() =>
-        {
+        _ if !headers.contains_key(AUTHORIZATION) && route == Some("/api/status") && is_from_node() => {
             Caller::Nobody
         }
         Principal::Client(role) => {
@@ -265,9 +264,8 @@ fn identify(api: &Api, headers: &HeaderMap) -> Result<Caller, ApiError> {
 }
 
 /// Returns true if another node has sent this request to a route of the clients.
-fn is_from_node(api: &Api, request: &Request) -> bool {
-    let proof = request.headers().get(NODE_HEADER);
-    proof.is_some_and(|proof| check_node(api, origin_of(request).channel, Some(proof.as_bytes())).is_ok())
+fn is_from_node(api: &Api, channel: Channel, headers: &HeaderMap) -> bool {
+    headers.get(NODE_HEADER).is_some_and(|proof| check_node(api, channel, Some(proof.as_bytes())).is_ok())
 }
 
 /// Succeeds if a request shows every credential that this node asks of other nodes.

@@ -149,7 +149,7 @@ mod tests {
 
     use super::*;
     use crate::http::codec::error::ApiError;
-    use crate::replication::outcome::{ReadError, Unavailable, WriteError};
+    use crate::replication::outcome::{ReadError, Unavailable, WriteFailure};
     use crate::store::Purged;
     use crate::wire::{Epoch, Incarnation, Refusal, RefusalReason};
 
@@ -170,9 +170,9 @@ mod tests {
         let client_urls = crate::wire::ClientUrls::new(&leader, crate::address::ClientUrl::parse("b:1").ok());
         let errors: [ApiError; 7] = [
             Unavailable::new(Reason::Recovering, "").into(),
-            ApiError::from(WriteError::NotLeader { leader: Some(leader.to_string()) })
+            ApiError::from(WriteFailure::NotLeader { leader: Some(leader.to_string()) })
                 .for_clients(&client_urls),
-            WriteError::Unknown { version: 9, acks: 1, quorum: 3 }.into(),
+            WriteFailure::Unknown { version: 9, acks: 1, quorum: 3 }.into(),
             ReadError::NotEnoughAcks { version: 9, acks: 1, min_acks: 3 }.into(),
             ReadError::NotCaughtUp { version: 9, min_version: 10 }.into(),
             Purged { first: 9 }.into(),
@@ -180,7 +180,7 @@ mod tests {
         ];
         let mut sent = BTreeSet::new();
         for error in errors {
-            let body = axum::body::to_bytes(error.into_response("n").into_body(), usize::MAX).await.unwrap();
+            let body = axum::body::to_bytes(error.render("n").into_body(), usize::MAX).await.unwrap();
             sent.extend(members(&serde_json::from_slice(&body).unwrap()));
         }
         let schema = serde_json::to_value(ErrorResponse::schema()).unwrap();

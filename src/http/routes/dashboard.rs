@@ -6,8 +6,7 @@
 use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::HeaderValue;
 use axum::http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderName, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
@@ -18,8 +17,9 @@ use maud::{Markup, html};
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::response::typed;
+use crate::http::extract::Path;
 use crate::replication::Writes;
-use crate::replication::status::ClusterStatus;
+use crate::replication::status::ClusterView;
 
 /// The page, with the places that the server fills in.
 const PAGE: &str = include_str!("../../../ui/index.html");
@@ -118,7 +118,7 @@ pub(crate) async fn page(State(api): State<Arc<Api>>) -> Response {
 }
 
 /// The nodes as the page shows them before its script runs.
-fn nodes(status: &ClusterStatus) -> Markup {
+fn nodes(status: &ClusterView) -> Markup {
     html! {
         tbody #nodes {
             @for node in &status.nodes {
@@ -144,11 +144,8 @@ fn nodes(status: &ClusterStatus) -> Markup {
         (status = 200, description = "A script, a style sheet or a licence", content_type = "text/javascript", body = String),
         (status = 404, description = "`not_found`"),
     ))]
-pub(crate) async fn asset(
-    State(api): State<Arc<Api>>,
-    name: Result<Path<String>, PathRejection>,
-) -> Response {
-    api.answer(find(name.ok().map(|Path(name)| name)))
+pub(crate) async fn asset(name: Result<Path<String>, ApiError>) -> Result<Response, ApiError> {
+    find(name.ok().map(|Path(name)| name))
 }
 
 /// A file in a directory of the dashboard.
@@ -161,11 +158,8 @@ pub(crate) async fn asset(
         (status = 200, description = "A script or a style sheet", content_type = "text/javascript", body = String),
         (status = 404, description = "`not_found`"),
     ))]
-pub(crate) async fn module(
-    State(api): State<Arc<Api>>,
-    path: Result<Path<(String, String)>, PathRejection>,
-) -> Response {
-    api.answer(find(path.ok().map(|Path((directory, name))| format!("{directory}/{name}"))))
+pub(crate) async fn module(path: Result<Path<(String, String)>, ApiError>) -> Result<Response, ApiError> {
+    find(path.ok().map(|Path((directory, name))| format!("{directory}/{name}")))
 }
 
 fn find(path: Option<String>) -> Result<Response, ApiError> {

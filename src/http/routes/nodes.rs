@@ -7,8 +7,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, Request, State};
+use axum::extract::State;
 use axum::http::header::{
     ACCEPT, ALLOW, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH, RETRY_AFTER,
     VARY, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
@@ -23,10 +22,11 @@ use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::relay::streamed;
 use crate::http::codec::response::REPLAYED;
+use crate::http::extract::{AnyBody, Path};
 use crate::http::openapi::errors::WriteErrors;
 use crate::http::state::RELAYS_MAX;
 use crate::replication::reason::Reason;
-use crate::replication::status::{ClusterStatus, Role};
+use crate::replication::status::{ClusterView, Role};
 use crate::wire::{RequestError, SENDER_HEADER};
 
 /// The route.
@@ -73,38 +73,13 @@ const TIMEOUT_MARGIN: Duration = Duration::from_secs(2);
     ))]
 pub(crate) async fn pass_on(
     State(api): State<Arc<Api>>,
-    names: Result<Path<(String, String)>, PathRejection>,
-    request: Request,
-) -> Response {
-    api.answer(relay(&api, names, request).await)
-}
-
-/// The description of [`pass_on`], for each method under a name of its own.
-pub(crate) fn description() -> PathItem {
-    let operation = |method: &str| {
-        let mut operation = <__path_pass_on as utoipa::Path>::operation();
-        operation.operation_id = Some(format!("relay_{method}"));
-        operation.tags = Some(vec!["cluster".to_owned()]);
-        operation.request_body.take_if(|_| matches!(method, "get" | "delete"));
-        Some(operation)
-    };
-    let mut item = PathItem::default();
-    [item.get, item.post, item.put, item.delete] = ["get", "post", "put", "delete"].map(operation);
-    item
-}
-
-async fn relay(
-    api: &Api,
-    names: Result<Path<(String, String)>, PathRejection>,
-    request: Request,
+    Path((name, decoded)): Path<(String, String)>,
+    AnyBody(head, body): AnyBody,
 ) -> Result<Response, ApiError> {
-    let (head, body) = request.into_parts();
-    let body = api.read_text(&head.headers, body).await?;
-    let Path((name, decoded)) = names.map_err(|error| ApiError::invalid(error.body_text()))?;
     // As it came: in `kv/…` the encoding is a part of the key.
     let path = head.uri.path().splitn(5, '/').nth(4).unwrap_or_default();
     check_path(path, &decoded)?;
-    let base = base_url(api, &name).await?;
+    let base = base_url(&api, &name).await?;
     let permit = api.relays.clone().try_acquire_owned().map_err(|_| {
         let message = format!("{RELAYS_MAX} requests are being relayed already: nothing was sent, try again");
         ApiError::unavailable(Reason::Overloaded, message)
@@ -130,6 +105,20 @@ async fn relay(
     let mut response = Response::new(streamed(download, permit));
     (*response.status_mut(), *response.headers_mut()) = (status, only(&headers, &RESPONSE_HEADERS));
     Ok(response)
+}
+
+/// The description of [`pass_on`], for each method under a name of its own.
+pub(crate) fn description() -> PathItem {
+    let operation = |method: &str| {
+        let mut operation = <__path_pass_on as utoipa::Path>::operation();
+        operation.operation_id = Some(format!("relay_{method}"));
+        operation.tags = Some(vec!["cluster".to_owned()]);
+        operation.request_body.take_if(|_| matches!(method, "get" | "delete"));
+        Some(operation)
+    };
+    let mut item = PathItem::default();
+    [item.get, item.post, item.put, item.delete] = ["get", "post", "put", "delete"].map(operation);
+    item
 }
 
 /// Checks the path after the node's name, as it came and percent-decoded.
@@ -170,7 +159,7 @@ fn is_relayed(path: &str) -> bool {
 
 /// Where this node reaches the node of this name.
 async fn base_url(api: &Api, name: &str) -> Result<String, ApiError> {
-    let ClusterStatus { role, leader, .. } = api.replication.status();
+    let ClusterView { role, leader, .. } = api.replication.status();
     match name {
         "leader" if role == Role::Leader => Ok(own_url(api)),
         "leader" => leader.ok_or_else(|| {

@@ -1,14 +1,13 @@
-//! One connection: `hyper` reads its requests through a [`Guard`] and gives them to the router, within the limits of [`super::timeouts`].
+//! One connection: `hyper` reads its requests through a [`Guard`] and gives them to the gate, within the limits of [`super::timeouts`].
 
 use std::convert::Infallible;
 use std::future::poll_fn;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::{self, Bytes};
 use axum::extract::Request;
 use axum::http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE};
@@ -22,7 +21,6 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until};
-use tower::Service;
 
 use super::guard::{Guard, GuardState};
 use super::head::{HEAD_BYTES_MAX, InvalidHead};
@@ -51,14 +49,21 @@ pub(crate) struct Origin {
     pub channel: Channel,
 }
 
+#[cfg(any(test, feature = "internals"))]
 impl Origin {
     /// Of bytes that came over no socket.
-    pub(crate) const UNKNOWN: Origin =
-        Origin { address: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0), channel: Channel::Plain };
+    pub(crate) const UNKNOWN: Origin = Origin {
+        address: SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED), 0),
+        channel: Channel::Plain,
+    };
 }
 
-/// What the connection knows of a request. The middleware finds it in the extensions.
-#[derive(Clone)]
+/// What serves the requests of connections.
+pub(crate) trait Respond: Send + Sync + 'static {
+    fn respond(&self, request: Request, arrival: Arrival) -> impl Future<Output = Response> + Send;
+}
+
+/// What the connection knows of a request.
 pub(crate) struct Arrival {
     /// When its headers were complete.
     pub at: Instant,
@@ -97,7 +102,7 @@ impl Connection {
         self: Arc<Self>,
         (stream, address): (TcpStream, SocketAddr),
         security: Security,
-        router: Router,
+        gate: Arc<impl Respond>,
         stopping: impl Future<Output = ()>,
     ) {
         let (watch, mut stopping) = (&self.guard.watch, pin!(stopping));
@@ -113,7 +118,7 @@ impl Connection {
             () = &mut stopping => return,
         };
         match accepted {
-            Ok((stream, channel)) => self.serve(stream, Origin { address, channel }, router, stopping).await,
+            Ok((stream, channel)) => self.serve(stream, Origin { address, channel }, &*gate, stopping).await,
             Err(error) => tracing::debug!(%error, from = %address, "a TLS handshake has failed"),
         }
     }
@@ -123,10 +128,10 @@ impl Connection {
         self: Arc<Self>,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         origin: Origin,
-        router: Router,
+        gate: &impl Respond,
         stopping: impl Future<Output = ()>,
     ) {
-        let service = service_fn(|request| self.respond(&router, origin, request));
+        let service = service_fn(|request| self.respond(gate, origin, request));
         let mut connection = http1::Builder::new()
             .header_read_timeout(None)
             // A connection keeps the buffer that a large body has grown, by default 400 kB. It only has to hold the largest head.
@@ -171,24 +176,23 @@ impl Connection {
         .await;
     }
 
-    fn respond(
-        self: &Arc<Self>,
-        router: &Router,
+    fn respond<'a, Gate: Respond>(
+        self: &'a Arc<Self>,
+        gate: &'a Gate,
         origin: Origin,
         request: Request<Incoming>,
-    ) -> impl Future<Output = Result<Response, Infallible>> + use<'_> {
+    ) -> impl Future<Output = Result<Response, Infallible>> + use<'a, Gate> {
         let watch = &self.guard.watch;
         let (previous_at, at) = watch.work(!request.body().is_end_stream());
-        let mut request = request.map(|body| match body.is_end_stream() {
+        let request = request.map(|body| match body.is_end_stream() {
             // Nothing to wait for, so nothing to allocate.
             true => body::Body::empty(),
             false => body::Body::new(RequestBody { body, watch: watch.clone() }),
         });
         let (fault, first_of) = (self.guard.fault_of_next(), previous_at.is_none().then(|| self.clone()));
         let cycle = previous_at.map(|previous_at| at - previous_at);
-        request.extensions_mut().insert(Arrival { at, cycle, fault, first_of, origin });
         let version = request.version();
-        router.clone().call(request).map(move |Ok(response)| {
+        gate.respond(request, Arrival { at, cycle, fault, first_of, origin }).map(move |response| {
             watch.rest();
             Ok(self.frame(response, version))
         })

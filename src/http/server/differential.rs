@@ -5,7 +5,6 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::http::header::CONNECTION;
@@ -17,7 +16,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 
-use super::connection::{Arrival, Connection};
+use super::connection::{Arrival, Connection, Respond};
 use super::head;
 use super::idle::Crowd;
 use super::slots::Places;
@@ -29,19 +28,17 @@ type Served = Arc<Mutex<Vec<String>>>;
 /// pieces of `piece_bytes`. Returns the number of requests that were served.
 pub(crate) async fn compare(bytes: &[u8], piece_bytes: usize) -> usize {
     let (guarded, plain) = (Served::default(), Served::default());
-    let served = guarded.clone();
-    let router = Router::new().fallback(move |request| record(served, request));
     let Some(slot) = Places::new(1, Crowd::default()).take() else { unreachable!("one is free") };
     let connection = Connection::new(slot, &Crowd::default(), Duration::from_secs(60));
     let responses = exchange(bytes, piece_bytes, |stream| {
-        connection.serve(stream, super::connection::Origin::UNKNOWN, router, pending())
+        connection.serve(stream, super::connection::Origin::UNKNOWN, &guarded, pending())
     })
     .await;
     let mut statuses = responses.lines().filter(|line| line.starts_with("HTTP/1."));
     assert!(statuses.all(|line| ["100", "422"].contains(&&line[9..12])), "a bare status: {responses}");
 
     let service = service_fn(|request: Request<Incoming>| {
-        let response = record(plain.clone(), request.map(Body::new));
+        let response = record(plain.clone(), request.map(Body::new), None);
         async { Ok::<_, Infallible>(response.await) }
     });
     let alone = |stream| async {
@@ -53,9 +50,14 @@ pub(crate) async fn compare(bytes: &[u8], piece_bytes: usize) -> usize {
     guarded.len()
 }
 
-async fn record(served: Served, request: Request) -> Response {
-    let (mut head, body) = request.into_parts();
-    let fault = head.extensions.remove::<Arrival>().and_then(|arrival| arrival.fault);
+impl Respond for Served {
+    async fn respond(&self, request: Request, arrival: Arrival) -> Response {
+        record(self.clone(), request, arrival.fault).await
+    }
+}
+
+async fn record(served: Served, request: Request, fault: Option<Box<head::InvalidHead>>) -> Response {
+    let (head, body) = request.into_parts();
     assert_ne!(fault.as_deref(), Some(&head::unchecked()));
     // A status that `hyper` never makes.
     let status = axum::http::StatusCode::UNPROCESSABLE_ENTITY;

@@ -166,6 +166,13 @@ fn check_target(target: &str, is_connect: bool) -> Result<(), InvalidHead> {
     if target.len() > TARGET_BYTES_MAX {
         return Err(target_too_long());
     }
+    // Nearly all are of this kind, which `Uri` would copy to find nothing.
+    let is_plain = |byte: u8| {
+        byte.is_ascii_alphanumeric() || matches!(byte, b'/' | b'?' | b'=' | b'&' | b'%' | b'-' | b'.' | b'_')
+    };
+    if target.starts_with('/') && target.bytes().all(is_plain) {
+        return Ok(());
+    }
     // `Uri` would drop what follows, and another key would be read than the one that was asked for.
     if target.contains('#') {
         return Err(InvalidHead::malformed("the request's target has a raw #; percent-encode it as %23"));

@@ -18,14 +18,13 @@ pub(crate) mod timeouts;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use tokio::time::Instant;
 
 use crate::config::Limits;
 use crate::net::Listener;
 use crate::security::Security;
 use crate::tasks::Tasks;
-use connection::Connection;
+use connection::{Connection, Respond};
 use idle::{Crowd, IDLE_MIN};
 use slots::{Place, Places};
 
@@ -40,16 +39,16 @@ const LEAVING_MAX: Duration = Duration::from_millis(100);
 /// The time for which the same line is counted before it is logged again.
 const REPEAT_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Serves `router` on `listener` until `tasks` are told to stop: no more connections then, open requests are
+/// Serves `gate` on `listener` until `tasks` are told to stop: no more connections then, open requests are
 /// answered, and whoever joins the tasks decides how long that may take.
 pub(crate) async fn serve(
     listener: Listener,
-    router: Router,
+    gate: impl Respond,
     limits: Limits,
     security: Security,
     tasks: Tasks,
 ) {
-    let (crowd, mut pause) = (Crowd::default(), PAUSE_MIN);
+    let (gate, crowd, mut pause) = (Arc::new(gate), Crowd::default(), PAUSE_MIN);
     let places = Places::new(limits.max_connections, crowd.clone());
     let (mut full, mut failed) = (Repeated::default(), Repeated::default());
     let accept = async {
@@ -61,7 +60,7 @@ pub(crate) async fn serve(
                     let connection = Connection::new(place, &crowd, limits.header_timeout);
                     tasks.spawn(
                         "connection",
-                        connection.accept(accepted, security.clone(), router.clone(), tasks.stopping()),
+                        connection.accept(accepted, security.clone(), gate.clone(), tasks.stopping()),
                     );
                 }
                 Err(error) => {

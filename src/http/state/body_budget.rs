@@ -16,7 +16,7 @@ use crate::config::Limits;
 use crate::http::codec::body;
 use crate::http::codec::error::ApiError;
 use crate::http::routes::data::idempotency::IDEMPOTENCY_KEY;
-use crate::replication::outcome::WriteError;
+use crate::replication::outcome::WriteFailure;
 use crate::replication::reason::Reason;
 
 /// A body whose announced length is up to this takes no share: a delete or a keep-alive never waits behind uploads.
@@ -101,7 +101,7 @@ impl BodyBudget {
         if headers.contains_key(IDEMPOTENCY_KEY) {
             // Nobody has looked for an earlier attempt.
             let message = format!("{cause}, so this attempt was rejected");
-            return ApiError::from_write(WriteError::Undecided { message }, true);
+            return ApiError::from_write(WriteFailure::Undecided { message }, true);
         }
         ApiError::unavailable(Reason::Overloaded, format!("{cause}: nothing was stored, try again"))
     }

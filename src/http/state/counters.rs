@@ -77,11 +77,13 @@ impl Traffic {
         }
     }
 
-    /// The counts of the route with this pattern.
-    pub(crate) fn route(&self, path: Option<&str>) -> &RouteTraffic {
-        let nth =
-            path.and_then(|path| self.routes.binary_search_by(|route| route.path.as_str().cmp(path)).ok());
-        nth.map_or(&self.other, |nth| &self.routes[nth])
+    /// The number of the route with this pattern.
+    pub(crate) fn find(&self, path: &str) -> Option<usize> {
+        self.routes.binary_search_by(|route| route.path.as_str().cmp(path)).ok()
+    }
+
+    pub(crate) fn route(&self, number: Option<usize>) -> &RouteTraffic {
+        number.map_or(&self.other, |number| &self.routes[number])
     }
 
     /// Counts a response, which began so long after the headers of its request had come.
@@ -164,7 +166,12 @@ mod tests {
             Traffic::new(&["/write", "/read", "/delete", "/kv/{*key}", "/raft/append"].map(str::to_owned));
         let count = |method: Method, path: Option<&str>, status: u16| {
             let status = StatusCode::from_u16(status).unwrap();
-            traffic.count(traffic.route(path), &method, status, Duration::from_millis(1));
+            traffic.count(
+                traffic.route(path.and_then(|path| traffic.find(path))),
+                &method,
+                status,
+                Duration::from_millis(1),
+            );
         };
         count(Method::POST, Some("/write"), 200);
         count(Method::POST, Some("/write"), 504);

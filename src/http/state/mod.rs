@@ -10,23 +10,19 @@ use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use axum::body::{Body, Bytes};
 use axum::extract::Request;
-use axum::http::HeaderMap;
-use axum::response::Response;
-use futures::FutureExt;
+use axum::response::{IntoResponse, Response};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::codec::error::ApiError;
 use super::codec::{body, json};
 use crate::config::{Limits, MemoryConfig};
-use crate::input::Content;
 use crate::observe::Observer;
 use crate::replication::backup::Backups;
-use crate::replication::load::Load;
+use crate::replication::measure::load::Load;
 use crate::replication::quorum::DurabilityStatus;
-use crate::replication::status::{ClusterStatus, Role};
+use crate::replication::status::{ClusterView, Role};
 use crate::replication::{Evidence, Replication, Writes, WritesState};
 use crate::security::Security;
 use crate::tasks::Tasks;
@@ -122,52 +118,20 @@ impl Api {
         }
     }
 
-    /// Reads the body of a client's request.
-    pub(super) fn read_body(
-        &self,
-        headers: &HeaderMap,
-        body: Body,
-    ) -> impl Future<Output = Result<Bytes, ApiError>> {
-        self.bodies.read(headers, body, |body| {
-            body::read(headers, body, self.limits.max_body_bytes, self.limits.header_timeout)
-                .map(|read| body::decode(headers, read?, Content::Json, self.limits.max_body_bytes))
-        })
-    }
-
-    /// The same for a value, whose type the caller has checked.
-    pub(super) fn read_value(
-        &self,
-        headers: &HeaderMap,
-        body: Body,
-        content: Content,
-    ) -> impl Future<Output = Result<Bytes, ApiError>> {
-        self.bodies.read(headers, body, move |body| {
-            body::read_text(headers, body, self.limits.max_body_bytes, self.limits.header_timeout)
-                .map(move |read| body::decode(headers, read?, content, self.limits.max_body_bytes))
-        })
-    }
-
-    /// The same for a body of any type, which is returned as it came.
-    pub(super) fn read_text(
-        &self,
-        headers: &HeaderMap,
-        body: Body,
-    ) -> impl Future<Output = Result<Bytes, ApiError>> {
-        self.bodies.read(headers, body, |body| {
-            body::read_text(headers, body, self.limits.max_body_bytes, self.limits.header_timeout)
-        })
-    }
-
     /// The status of the replication, with what else makes this node `degraded`.
-    pub(super) fn status(&self) -> ClusterStatus {
-        let status = self.replication.with_store_warning(self.replication.status(), &self.memory);
+    pub(super) fn status(&self) -> ClusterView {
+        let status = self
+            .replication
+            .store_warning(&self.memory)
+            .into_iter()
+            .fold(self.replication.status(), ClusterView::degraded);
         let problems =
             self.security.status().into_iter().flat_map(|files| [files.defects, files.rejected].concat());
-        problems.fold(self.backups.with_warning(status), ClusterStatus::degraded)
+        problems.fold(self.backups.with_warning(status), ClusterView::degraded)
     }
 
     /// The same, after a follower has asked its leader for what [`Api::writes`] and [`Api::client_url`] need.
-    pub(super) async fn informed_status(&self) -> ClusterStatus {
+    pub(super) async fn informed_status(&self) -> ClusterView {
         let status = self.status();
         let Some(leader) = status.leader.as_ref().filter(|_| status.role != Role::Leader) else {
             return status;
@@ -177,8 +141,8 @@ impl Api {
     }
 
     /// Whether writes work.
-    pub(super) fn writes(&self, status: &ClusterStatus) -> Writes {
-        let mut writes = self.replication.replicas().left_out_of(status).writes(Evidence {
+    pub(super) fn writes(&self, status: &ClusterView) -> Writes {
+        let mut writes = status.without_replicas().writes(Evidence {
             rejection: self.replication.takes_writes().err(),
             store_free_bytes: self.replication.scarce_store_bytes(&self.memory),
             write_bytes_max: self.limits.max_body_bytes,
@@ -212,19 +176,17 @@ impl Api {
         json::Bounds { depth_max: max_json_depth, number_chars_max: max_number_chars }
     }
 
-    /// Answers a request that no handler gets. Its body is read first, so that the client sees the answer.
+    /// Rejects a request that no handler gets. Its body is read first, so that the client sees the response.
     pub(super) async fn refuse(&self, request: Request, failure: ApiError) -> Response {
         let (head, body) = request.into_parts();
-        self.answer(Err(body::refuse(&head.headers, body, self.limits.header_timeout, failure).await))
+        body::refuse(&head.headers, body, self.limits.header_timeout, failure).await.into_response()
     }
 
-    /// Adds the name of this node to an error.
-    pub(super) fn answer(&self, result: Result<Response, ApiError>) -> Response {
-        result.unwrap_or_else(|failure| {
-            if let Some(reason) = failure.reason() {
-                self.traffic.refused(reason);
-            }
-            failure.for_clients(&self.client_urls).into_response(&self.node_id)
-        })
+    /// Counts an error, and writes it in this node's name.
+    pub(super) fn render(&self, failure: ApiError) -> Response {
+        if let Some(reason) = failure.reason() {
+            self.traffic.refused(reason);
+        }
+        failure.for_clients(&self.client_urls).render(&self.node_id)
     }
 }

@@ -93,12 +93,18 @@ mod tests {
         let context =
             NodeContext::new(&config.clone().completed().unwrap(), address, &Default::default()).unwrap();
         let joining = Joining { is_replica: false, lookup: None };
-        let node =
-            Replication::Raft(start_raft(&config, member, joining, &context, None, &tasks).await.unwrap());
+        let node = Replication::Raft(
+            start_raft(&config.clone().completed().unwrap(), member, joining, &context, None, &tasks)
+                .await
+                .unwrap(),
+        );
         let value = Value::from_json_text(&format!("\"{}\"", "x".repeat(VALUE_BYTES as usize)));
         let write = || {
             let change = Some(value.clone()).into();
-            node.write(Write { key: "k".into(), change, quorum: None, if_version: None, is_traced: false })
+            node.write(
+                Write { key: "k".into(), change, quorum: None, if_version: None, is_traced: false },
+                None,
+            )
         };
         // Before the first backup, so that all have one size.
         while write().await.is_err() {

@@ -40,7 +40,7 @@ use tokio::time::{Instant, sleep};
 
 use super::outcome::Unavailable;
 use super::reason::Reason;
-use super::status::{ClusterStatus, Condition, Role};
+use super::status::{ClusterView, Condition, Role};
 use super::storage::Directory;
 use super::storage::disk::Disk;
 use crate::mode::Mode;
@@ -201,7 +201,7 @@ impl HashCheck {
     }
 
     /// Adds mismatches to the status of the leader and of the nodes that differ.
-    pub(crate) fn with_warning(&self, mut status: ClusterStatus) -> ClusterStatus {
+    pub(crate) fn with_warning(&self, mut status: ClusterView) -> ClusterView {
         let findings = self.findings.lock();
         if findings.mismatches.is_empty() || !(status.role == Role::Leader || findings.differs) {
             return status;

@@ -4,6 +4,7 @@
 //! well; the follower's side of it is in [`follower`](super::follower).
 
 mod hash_check;
+mod released;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,20 +21,20 @@ use crate::mode::{Durability, Mode};
 use crate::observe::Acknowledgement;
 use crate::replication::backup::{Lineage, Viewed};
 use crate::replication::capacity::MemoryUse;
-use crate::replication::diagnosis::wrong_mode;
 use crate::replication::expiry::Leadership;
 use crate::replication::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
 use crate::replication::history::{LogError, LogPage, LogRange};
+use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::outcome::{
-    Found, Page, ReadError, ReadOptions, TransactionRequest, Unavailable, Write, WriteError, Written,
+    Found, Page, ReadError, ReadOptions, Terms, TransactionRequest, Unavailable, Write, WriteFailure, Written,
 };
 use crate::replication::reason::Reason;
-use crate::replication::rows::{NotLeading, RecordedRows};
-use crate::replication::status::{ClusterStatus, Role};
+use crate::replication::status::Timing;
+use crate::replication::status::diagnosis::wrong_mode;
+use crate::replication::status::{ClusterView, Role};
 use crate::replication::storage::StorageStatus;
-use crate::replication::timing::Timing;
 use crate::replication::watch::WatchPlace;
-use crate::store::{Key, RetryKey, Store, Version};
+use crate::store::{Key, Store, Version};
 use crate::tasks::Tasks;
 use crate::wire::{
     Epoch, Feature, PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message,
@@ -41,11 +42,7 @@ use crate::wire::{
 
 /// A node of quorum mode. Cheap to clone.
 #[derive(Clone)]
-pub struct Quorum(
-    Arc<Side>,
-    /// The durability of the writes through this handle; `None` for the leader's default.
-    Option<Durability>,
-);
+pub struct Quorum(Arc<Side>, released::HandleDurability);
 
 enum Side {
     Leader(Arc<Shared>),
@@ -54,13 +51,13 @@ enum Side {
 
 impl Quorum {
     /// A leader. It starts to recover at once.
-    pub fn leader(settings: LeaderSettings, env: Environment) -> Quorum {
-        Quorum::leader_with(settings, Durability::Memory, env)
-    }
-
-    /// The same with this `DURABILITY`.
-    pub fn leader_with(settings: LeaderSettings, durability: Durability, env: Environment) -> Quorum {
-        let shared = Arc::new(Shared::new(settings, durability, env));
+    pub(crate) fn start_leader(
+        settings: LeaderSettings,
+        durability: Durability,
+        memory: MemoryConfig,
+        env: Environment,
+    ) -> Quorum {
+        let shared = Arc::new(Shared::new(settings, durability, memory, env));
         shared.env.tasks.spawn_until_stopped("recovery", recovery::recover(shared.clone()));
         shared.env.tasks.spawn_until_stopped("watches", shared.watches.clone().dispatch());
         let (expiring, deletes) = (shared.expirations.clone(), shared.clone());
@@ -82,13 +79,6 @@ impl Quorum {
             }
         });
         quorum
-    }
-
-    /// Sets the limits on memory, if this node leads.
-    pub(crate) fn limit_memory(&self, memory: MemoryConfig) {
-        if let Side::Leader(shared) = &*self.0 {
-            shared.limit_memory(memory);
-        }
     }
 
     /// What fills this node's memory.
@@ -179,11 +169,6 @@ impl Quorum {
         }
     }
 
-    /// A handle of the same node whose writes ask for this durability, or for the leader's default.
-    pub fn with_durability(&self, durability: Option<Durability>) -> Quorum {
-        Quorum(self.0.clone(), durability)
-    }
-
     /// The `memory` writes that the start of this leader may have missed.
     pub fn possible_loss(&self) -> Option<PossibleLoss> {
         match &*self.0 {
@@ -224,44 +209,33 @@ impl Quorum {
         }
     }
 
-    /// Stores a write and waits for its quorum.
-    pub async fn write(&self, write: Write) -> Result<Written, WriteError> {
-        match &*self.0 {
-            Side::Leader(shared) => {
-                shared.enable(Feature::of_change(&write.key, &write.change)).map_err(WriteError::Refused)?;
-                shared.write(write, shared.durability_of(self.1).await).await
-            }
-            Side::Follower(node) => Err(WriteError::NotLeader { leader: node.leader_url() }),
-        }
-    }
-
-    /// Stores a value for a request that may be sent again. Gives the write back if it takes a transaction.
-    pub async fn write_once(
+    /// Stores a write and waits for its quorum, with this durability or the leader's default.
+    pub(crate) async fn commit_write(
         &self,
         write: Write,
-        retry: &RetryKey,
-    ) -> Result<Result<Written, WriteError>, Write> {
+        durability: Option<Durability>,
+    ) -> Result<Written, WriteFailure> {
         match &*self.0 {
             Side::Leader(shared) => {
-                let needed = [&[Feature::Idempotency], Feature::of_change(&write.key, &write.change)];
-                // As a transaction, it gets the error.
-                if needed.iter().any(|features| shared.enable(features).is_err()) {
-                    return Err(write);
-                }
-                shared.write_once(write, retry, shared.durability_of(self.1).await).await
+                shared.enable(Feature::of_change(&write.key, &write.change))?;
+                shared.write(write, shared.durability_of(durability).await).await
             }
-            Side::Follower(_) => Err(write),
+            Side::Follower(node) => Err(WriteFailure::NotLeader { leader: node.leader_url() }),
         }
     }
 
     /// Carries out a transaction and waits for its quorum.
-    pub async fn transact(&self, request: TransactionRequest) -> Result<Written, WriteError> {
+    pub(crate) async fn commit_transaction(
+        &self,
+        request: TransactionRequest,
+        terms: Terms,
+    ) -> Result<Written, WriteFailure> {
         match &*self.0 {
             Side::Leader(shared) => {
                 shared.enable_for(&request)?;
-                shared.transact(request, shared.durability_of(self.1).await).await
+                shared.transact(request, shared.durability_of(terms.durability).await, terms.is_traced).await
             }
-            Side::Follower(node) => Err(WriteError::NotLeader { leader: node.leader_url() }),
+            Side::Follower(node) => Err(WriteFailure::NotLeader { leader: node.leader_url() }),
         }
     }
 
@@ -361,7 +335,7 @@ impl Quorum {
     }
 
     /// The cluster as this node sees it.
-    pub fn status(&self) -> ClusterStatus {
+    pub(crate) fn cluster_view(&self) -> ClusterView {
         match &*self.0 {
             Side::Leader(shared) => shared.status(),
             Side::Follower(node) => node.status(),

@@ -30,8 +30,8 @@ use reqwest::{Client, RequestBuilder, StatusCode};
 use tokio::time::{Instant, timeout_at};
 
 use super::client::{Addresses, CONNECT_TIMEOUT, Credentials, builder};
-use super::stream::FRAME_BYTES_MAX;
 use super::token::Token;
+use super::transport::stream::FRAME_BYTES_MAX;
 use super::{
     ADDRESS_HEADER, BUILD_HEADER, Build, CallError, ClientUrls, MARK_HEADER, PART_HEADER, Part, Payload,
     PeerPath, PeerResponse, PeerUrl, STREAM_PROTOCOL, Transport, Versions, transfer_time,

@@ -9,7 +9,7 @@ use reqwest::{Response, Upgraded};
 use tokio::time::Instant;
 
 use super::{Broken, IDLE_CONNECTIONS_MAX, IDLE_TIME_MAX, RawResponse, post};
-use crate::wire::stream::FRAME_BYTES_MAX;
+use crate::wire::transport::stream::FRAME_BYTES_MAX;
 use crate::wire::{Build, Payload, PeerPath, PeerStream};
 
 /// The pause after an offer that has not led to a stream, which doubles with each further one. Most proxies just drop an offer, but

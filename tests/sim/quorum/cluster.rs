@@ -24,15 +24,11 @@ use quorate::config::{LeaderConfig, Limits};
 use quorate::mode::Durability;
 use quorate::observe::Observer;
 use quorate::replication::backup::Restore;
-use quorate::replication::outcome::{
-    Found, ReadError, ReadOptions, TransactionRequest, Write, WriteError, Written,
-};
+use quorate::replication::outcome::{Found, ReadError, ReadOptions, TransactionRequest, Write, WriteError};
 use quorate::replication::quorum::{Environment, LeaderSettings, Quorum};
 use quorate::replication::reason::Reason;
 use quorate::replication::status::{ClusterStatus, Condition, ModeStatus};
-use quorate::store::{
-    Change, Transaction, TransactionOp, TransactionOutcome, TransactionResult, Value, Version,
-};
+use quorate::store::{Change, Transaction, TransactionOp, Value, Version};
 use quorate::tasks::Tasks;
 use quorate::timer::TokioTimers;
 use quorate::wire::{Faults, PeerMark, PeerPath, Refusal};
@@ -181,7 +177,7 @@ impl LeaderHandle {
                 let (key, change, quorum) = (key.clone(), change.clone(), request.quorum);
                 let write = Write { key, change, quorum, if_version: None, is_traced: false };
                 if let Ok(result) = self.quorum.write_once(write, retry).await {
-                    return result.map(with_outcome);
+                    return result;
                 }
             }
             self.quorum.transact(request.clone()).await
@@ -1261,14 +1257,6 @@ fn is_whole(status: &ClusterStatus) -> bool {
 
 fn is_deposed(status: &ClusterStatus) -> bool {
     status.message.as_ref().is_some_and(|message| message.contains("another leader has taken over"))
-}
-
-/// The same with its outcome, as if a transaction had done it.
-fn with_outcome(written: Written) -> Written {
-    let version = written.version;
-    let results = vec![TransactionResult { version, value: None }];
-    let outcome = TransactionOutcome { succeeded: true, version, results, is_replayed: false };
-    Written { transaction: Some(Arc::new(outcome)), ..written }
 }
 
 /// The write that a value names. Its text must be the very one that was written.

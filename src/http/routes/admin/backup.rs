@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
-use axum::extract::{Request, State};
+use axum::extract::State;
 use axum::http::HeaderValue;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::Response;
@@ -15,9 +15,9 @@ use futures::stream;
 use tokio::sync::mpsc;
 
 use crate::http::Api;
-use crate::http::codec::body;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::query::Query;
+use crate::http::extract::NoBody;
 use crate::http::openapi::errors::TokenErrors;
 use crate::replication::Replication;
 use crate::replication::backup::Backup;
@@ -36,13 +36,7 @@ use crate::tasks::spawn_background_thread;
         TokenErrors,
         (status = 503, description = "`unavailable`, with `reason`: `overloaded` (BACKUPS_MAX), `incomplete`, `recovering`, `not_caught_up` (also if `fresh` is not confirmed)"),
     ))]
-pub(crate) async fn backup(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(begin(&api, request).await)
-}
-
-async fn begin(api: &Api, request: Request) -> Result<Response, ApiError> {
-    let (head, body) = request.into_parts();
-    body::discard(&head.headers, body, api.limits.header_timeout).await;
+pub(crate) async fn backup(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Result<Response, ApiError> {
     let query = Query::parse(head.uri.query(), &["fresh", "gaps"])?;
     let (is_fresh, allows_gaps) = (query.flag("fresh")?, query.flag("gaps")?);
     if is_fresh && allows_gaps {

@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Request, State};
+use axum::extract::State;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::config::format_duration;
 use crate::http::Api;
-use crate::http::codec::body;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::json::{object, optional_duration};
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{SuccessStatus, serialized};
+use crate::http::extract::{JsonBody, NoBody};
 use crate::http::openapi::errors::{BodyErrors, TokenErrors};
 use crate::http::routes::data::conditions;
 use crate::input::QuorumSize;
@@ -66,20 +66,15 @@ impl Api {
         (status = 400, description = "`invalid_request`: raft mode has no such settings"),
         (status = 503, description = "`unavailable`: only a leader has them"),
     ))]
-pub(crate) async fn config(State(api): State<Arc<Api>>, request: Request) -> Response {
-    let (head, body) = request.into_parts();
-    body::discard(&head.headers, body, api.limits.header_timeout).await;
-    let shown = || {
-        Query::parse(head.uri.query(), &[])?;
-        show(&api)
-    };
-    api.answer(shown())
+pub(crate) async fn config(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Result<Response, ApiError> {
+    Query::parse(head.uri.query(), &[])?;
+    show(&api)
 }
 
 fn show(api: &Api) -> Result<Response, ApiError> {
     let quorum = api.changeable()?;
     let (min, max) = quorum.delays()?;
-    let write_quorum = quorum.status().write_quorum.unwrap_or(0);
+    let write_quorum = quorum.cluster_view().write_quorum.unwrap_or(0);
     let (min_delay, max_delay) = (format_duration(min), format_duration(max));
     let (status, node_id) = (SuccessStatus::Success, &*api.node_id);
     Ok(serialized(&ConfigResponse { status, node_id, write_quorum, min_delay, max_delay }, 0))
@@ -93,15 +88,11 @@ fn show(api: &Api) -> Result<Response, ApiError> {
         TokenErrors, BodyErrors,
         (status = 503, description = "`unavailable`: only a leader has them, or too few followers are up to change the quorum"),
     ))]
-pub(crate) async fn change(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(apply(&api, request).await)
-}
-
-async fn apply(api: &Api, request: Request) -> Result<Response, ApiError> {
-    let (head, body) = request.into_parts();
-    let body = api.read_body(&head.headers, body).await?;
-    Query::parse(head.uri.query(), &[])?;
-    conditions::check_absent(&head.headers)?;
+pub(crate) async fn change(
+    State(api): State<Arc<Api>>,
+    JsonBody(head, body): JsonBody,
+) -> Result<Response, ApiError> {
+    conditions::check_none(&head)?;
     let quorum = api.changeable()?;
     let ConfigRequest { write_quorum, min_delay, max_delay } = object(&body, api.bounds())?;
     let min_delay = optional_duration("min_delay", min_delay)?;
@@ -119,7 +110,7 @@ async fn apply(api: &Api, request: Request) -> Result<Response, ApiError> {
             format_duration(api.limits.write_timeout)
         )));
     }
-    let followers = quorum.status().followers().count();
+    let followers = quorum.cluster_view().followers().count();
     let write_quorum = write_quorum.map(|wanted| {
         let text = wanted.as_str().map_or_else(|| wanted.to_string(), str::to_owned);
         let size = QuorumSize::parse(&text, 0).map(|size| size.of(followers));
@@ -142,5 +133,5 @@ async fn apply(api: &Api, request: Request) -> Result<Response, ApiError> {
         let (min, max) = delays()?;
         quorum.set_delays(min, max.max(min))?;
     }
-    show(api)
+    show(&api)
 }

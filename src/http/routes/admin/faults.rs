@@ -4,22 +4,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, Request, State};
+use axum::extract::State;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::address::PeerUrl;
 use crate::http::Api;
-use crate::http::codec::body;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::{object, optional_duration};
-use crate::http::codec::query::Query;
 use crate::http::codec::response::{DoneResponse, done, serialized};
+use crate::http::extract::{JsonBody, NoBody, Path};
 use crate::http::openapi::errors::{BodyErrors, TokenErrors};
 use crate::http::routes::data::conditions;
-use crate::replication::status::{ClusterStatus, ModeStatus};
+use crate::replication::status::{ClusterView, ModeStatus};
 use crate::wire::{Cut, Fault, Faults};
 
 /// The faults in force.
@@ -101,7 +99,7 @@ impl Api {
     }
 
     /// The nodes of `status` other than this one.
-    fn others_in(&self, status: &ClusterStatus) -> Vec<(String, PeerUrl)> {
+    fn others_in(&self, status: &ClusterView) -> Vec<(String, PeerUrl)> {
         let others = status.nodes.iter().filter(|node| node.node_id.as_deref() != Some(&*self.node_id));
         others.filter_map(|node| Some((node.name().to_owned(), PeerUrl::parse(&node.url).ok()?))).collect()
     }
@@ -112,7 +110,7 @@ impl Api {
     }
 
     /// The faults that are in force for nodes of `status`, by their names.
-    pub(crate) fn faults_of(&self, status: &ClusterStatus) -> Vec<(String, Fault)> {
+    pub(crate) fn faults_of(&self, status: &ClusterView) -> Vec<(String, Fault)> {
         let Some(faults) = self.faults.as_ref().filter(|faults| faults.has_any()) else {
             return Vec::new();
         };
@@ -150,11 +148,7 @@ impl Api {
         (status = 200, description = "The faults in force", body = FaultsResponse),
         (status = 404, description = "`not_found`: ALLOW_FAULTS is not set"),
     ))]
-pub(crate) async fn faults(State(api): State<Arc<Api>>) -> Response {
-    api.answer(list(&api))
-}
-
-fn list(api: &Api) -> Result<Response, ApiError> {
+pub(crate) async fn faults(State(api): State<Arc<Api>>) -> Result<Response, ApiError> {
     let faults = api.faults()?;
     let ms = |duration: Duration| duration.as_nanos() as f64 / 1e6;
     let faults = api.other_nodes().into_iter().map(|(node_id, url)| {
@@ -185,23 +179,11 @@ fn list(api: &Api) -> Result<Response, ApiError> {
     ))]
 pub(crate) async fn set(
     State(api): State<Arc<Api>>,
-    node_id: Result<Path<String>, PathRejection>,
-    request: Request,
-) -> Response {
-    api.answer(set_fault(&api, node_id, request).await)
-}
-
-async fn set_fault(
-    api: &Api,
-    node_id: Result<Path<String>, PathRejection>,
-    request: Request,
+    Path(node_id): Path<String>,
+    JsonBody(head, body): JsonBody,
 ) -> Result<Response, ApiError> {
-    let (head, body) = request.into_parts();
-    let body = api.read_body(&head.headers, body).await?;
-    Query::parse(head.uri.query(), &[])?;
-    conditions::check_absent(&head.headers)?;
+    conditions::check_none(&head)?;
     let faults = api.faults()?;
-    let Path(node_id) = node_id.map_err(|error| ApiError::invalid(error.body_text()))?;
     let url = api.other_node(&node_id)?;
     // A longer delay would make every write time out, and a message is given up by then.
     let fault = object::<FaultRequest>(&body, api.bounds())?.check(api.limits.write_timeout)?;
@@ -221,21 +203,13 @@ async fn set_fault(
     ))]
 pub(crate) async fn remove(
     State(api): State<Arc<Api>>,
-    node_id: Result<Path<String>, PathRejection>,
-    request: Request,
-) -> Response {
-    let (head, body) = request.into_parts();
-    body::discard(&head.headers, body, api.limits.header_timeout).await;
-    let removed = || {
-        Query::parse(head.uri.query(), &[])?;
-        conditions::check_absent(&head.headers)?;
-        let faults = api.faults()?;
-        let Path(node_id) = node_id.map_err(|error| ApiError::invalid(error.body_text()))?;
-        faults.set(&api.other_node(&node_id)?, None);
-        tracing::info!(node_id, "the fault that was set by hand is removed");
-        Ok(done(&api.node_id))
-    };
-    api.answer(removed())
+    Path(node_id): Path<String>,
+    NoBody(head): NoBody,
+) -> Result<Response, ApiError> {
+    conditions::check_none(&head)?;
+    api.faults()?.set(&api.other_node(&node_id)?, None);
+    tracing::info!(node_id, "the fault that was set by hand is removed");
+    Ok(done(&api.node_id))
 }
 
 /// Remove all faults.
@@ -246,15 +220,9 @@ pub(crate) async fn remove(
         TokenErrors,
         (status = 404, description = "`not_found`: ALLOW_FAULTS is not set"),
     ))]
-pub(crate) async fn clear(State(api): State<Arc<Api>>, request: Request) -> Response {
-    let (head, body) = request.into_parts();
-    body::discard(&head.headers, body, api.limits.header_timeout).await;
-    let cleared = || {
-        Query::parse(head.uri.query(), &[])?;
-        conditions::check_absent(&head.headers)?;
-        api.faults()?.clear();
-        tracing::info!("all faults that were set by hand are removed");
-        Ok(done(&api.node_id))
-    };
-    api.answer(cleared())
+pub(crate) async fn clear(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Result<Response, ApiError> {
+    conditions::check_none(&head)?;
+    api.faults()?.clear();
+    tracing::info!("all faults that were set by hand are removed");
+    Ok(done(&api.node_id))
 }

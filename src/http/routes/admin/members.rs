@@ -2,22 +2,20 @@
 
 use std::sync::Arc;
 
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, Request, State};
+use axum::extract::State;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::http::Api;
-use crate::http::codec::body;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::json::parse_strings;
-use crate::http::codec::query::Query;
 use crate::http::codec::response::{DoneResponse, done, serialized};
+use crate::http::extract::{JsonBody, NoBody, Path};
 use crate::http::openapi::errors::{BodyErrors, LeaderErrors, MemberErrors, TokenErrors};
 use crate::http::routes::data::conditions;
 use crate::http::routes::observe::health::is_false;
-use crate::replication::outcome::MemberInfo;
+use crate::replication::outcome::MemberView;
 
 /// The members of a raft cluster.
 #[derive(Serialize, ToSchema)]
@@ -46,10 +44,9 @@ struct MemberResponse {
 }
 
 impl MemberResponse {
-    fn new(member: MemberInfo, api: &Api) -> MemberResponse {
-        let MemberInfo { storage_id, node_id, url, is_voter, is_leader } = member;
+    fn new(member: MemberView, api: &Api) -> MemberResponse {
+        let MemberView { storage_id, node_id, url, is_voter, is_leader, is_replica: replica } = member;
         let kind = if is_voter { "voter" } else { "learner" };
-        let replica = api.replication.replicas().has_member(storage_id);
         MemberResponse {
             node_id,
             client_url: api.client_url(&url),
@@ -68,13 +65,11 @@ impl MemberResponse {
         (status = 200, description = "The members", body = MembersResponse),
         (status = 503, description = "`unavailable`: this node runs in quorum mode"),
     ))]
-pub(crate) async fn members(State(api): State<Arc<Api>>) -> Response {
+pub(crate) async fn members(State(api): State<Arc<Api>>) -> Result<Response, ApiError> {
     api.informed_status().await;
-    let members = api.replication.members().map_err(ApiError::from);
-    api.answer(members.map(|members| {
-        let members = members.into_iter().map(|member| MemberResponse::new(member, &api)).collect();
-        serialized(&MembersResponse { status: "success", node_id: &api.node_id, members }, 1024)
-    }))
+    let members =
+        api.replication.members()?.into_iter().map(|member| MemberResponse::new(member, &api)).collect();
+    Ok(serialized(&MembersResponse { status: "success", node_id: &api.node_id, members }, 1024))
 }
 
 /// The node that is to be a member.
@@ -106,17 +101,13 @@ pub(crate) struct AddedResponse<'a> {
         (status = 503, description = "`unavailable`: it cannot be reached, or this node runs in quorum mode"),
         (status = 504, description = "`quorum_timeout`: it does not vote yet; joining continues"),
     ))]
-pub(crate) async fn add(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(add_member(&api, request).await)
-}
-
-async fn add_member(api: &Api, request: Request) -> Result<Response, ApiError> {
-    let (head, body) = request.into_parts();
-    let body = api.read_body(&head.headers, body).await?;
-    Query::parse(head.uri.query(), &[])?;
-    conditions::check_absent(&head.headers)?;
+pub(crate) async fn add(
+    State(api): State<Arc<Api>>,
+    JsonBody(head, body): JsonBody,
+) -> Result<Response, ApiError> {
+    conditions::check_none(&head)?;
     let MemberRequest { url } = parse_strings(&body, api.bounds())?;
-    let member = MemberResponse::new(api.replication.add_member(&url).await?, api);
+    let member = MemberResponse::new(api.replication.add_member(&url).await?, &api);
     Ok(serialized(&AddedResponse { status: "success", node_id: &api.node_id, member }, 128))
 }
 
@@ -131,21 +122,11 @@ async fn add_member(api: &Api, request: Request) -> Result<Response, ApiError> {
     ))]
 pub(crate) async fn remove(
     State(api): State<Arc<Api>>,
-    node_id: Result<Path<String>, PathRejection>,
-    request: Request,
-) -> Response {
-    api.answer(match node_id {
-        Ok(Path(node_id)) => remove_member(&api, &node_id, request).await,
-        Err(rejection) => Err(ApiError::invalid(rejection.body_text())),
-    })
-}
-
-async fn remove_member(api: &Api, node_id: &str, request: Request) -> Result<Response, ApiError> {
-    let (head, body) = request.into_parts();
-    body::discard(&head.headers, body, api.limits.header_timeout).await;
-    Query::parse(head.uri.query(), &[])?;
-    conditions::check_absent(&head.headers)?;
-    api.replication.remove_member(node_id).await?;
+    Path(node_id): Path<String>,
+    NoBody(head): NoBody,
+) -> Result<Response, ApiError> {
+    conditions::check_none(&head)?;
+    api.replication.remove_member(&node_id).await?;
     Ok(done(&api.node_id))
 }
 
@@ -164,15 +145,11 @@ struct LeaderRequest {
         (status = 200, description = "The transfer is under way", body = DoneResponse),
         TokenErrors, BodyErrors, MemberErrors,
     ))]
-pub(crate) async fn transfer(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(transfer_lead(&api, request).await)
-}
-
-async fn transfer_lead(api: &Api, request: Request) -> Result<Response, ApiError> {
-    let (head, body) = request.into_parts();
-    let body = api.read_body(&head.headers, body).await?;
-    Query::parse(head.uri.query(), &[])?;
-    conditions::check_absent(&head.headers)?;
+pub(crate) async fn transfer(
+    State(api): State<Arc<Api>>,
+    JsonBody(head, body): JsonBody,
+) -> Result<Response, ApiError> {
+    conditions::check_none(&head)?;
     let LeaderRequest { to } = parse_strings(&body, api.bounds())?;
     api.replication.transfer_lead(&to).await?;
     Ok(done(&api.node_id))

@@ -1,9 +1,11 @@
 //! `if-match` and `if-none-match` (RFC 9110, section 13.1). A condition of a write is honoured or rejected, never dropped.
 
 use axum::http::header::{IF_MATCH, IF_NONE_MATCH};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::http::codec::error::ApiError;
+use crate::http::codec::query::Query;
 use crate::store::{Expected, Version};
 
 /// The end of the tag of a bare text, after the version.
@@ -49,6 +51,12 @@ pub(crate) fn check_absent(headers: &HeaderMap) -> Result<(), ApiError> {
         ))),
         None => Ok(()),
     }
+}
+
+/// Rejects parameters and conditions on a route that takes neither.
+pub(crate) fn check_none(head: &Parts) -> Result<(), ApiError> {
+    Query::parse(head.uri.query(), &[])?;
+    check_absent(&head.headers)
 }
 
 /// Rejects conditions that a change cannot be checked against: keys have no dates, and `if-version` is no header.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Request, State};
+use axum::extract::State;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -14,9 +14,10 @@ use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json;
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{DoneBy, SuccessStatus, mark_replayed, serialized};
+use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{CommitErrors, LeaderErrors};
 use crate::http::openapi::parameters::{IdempotencyKey, WithDurability, WriteQuorum};
-use crate::replication::outcome::TransactionRequest;
+use crate::replication::outcome::{Terms, TransactionRequest};
 use crate::security::Role;
 use crate::store::Transaction;
 
@@ -57,22 +58,18 @@ struct DeletePrefixResponse<'a> {
         CommitErrors, LeaderErrors,
         (status = 504, description = "`quorum_timeout`: all of the keys may be deleted, or none"),
     ))]
-pub(crate) async fn delete_prefix(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(delete(&api, request).await)
-}
-
-async fn delete(api: &Api, request: Request) -> Result<Response, ApiError> {
-    let (head, body) = request.into_parts();
-    let body = api.read_body(&head.headers, body).await?;
+pub(crate) async fn delete_prefix(
+    State(api): State<Arc<Api>>,
+    JsonBody(head, body): JsonBody,
+) -> Result<Response, ApiError> {
     let query = Query::parse(head.uri.query(), &["quorum", "durability"])?;
-    let (quorum, replication) =
-        (query.quorum("quorum")?, api.replication.with_durability(query.durability()?));
+    let (quorum, terms) = (query.quorum("quorum")?, Terms::of(query.durability()?));
     conditions::check_absent(&head.headers)?;
     let prefix = checked_prefix(json::object(&body, api.bounds())?, api.limits.max_key_bytes)?;
     api.caller().check(Role::Write, &prefix)?;
-    let retry = retry_key(api, (&head.method, &head.uri, &head.headers), &body)?.map(|retry| *retry);
+    let retry = retry_key(&api, &head, &body)?.map(|retry| *retry);
     let transaction = Transaction { retry, ..Transaction::delete_prefix(prefix.clone()) }.into();
-    let written = transact_once(&replication, TransactionRequest { transaction, quorum }).await?;
+    let written = transact_once(&api, TransactionRequest { transaction, quorum }, terms).await?;
     let Some(outcome) = written.transaction.as_deref().filter(|outcome| outcome.succeeded) else {
         return Err(ApiError::new(Code::Internal, "the leader has not reported the outcome of the delete"));
     };

@@ -1,14 +1,14 @@
 //! `Idempotency-Key`: requests that a client may send again, and that are done once.
 
+use axum::http::HeaderName;
 use axum::http::header::{IF_MATCH, IF_NONE_MATCH};
-use axum::http::{HeaderMap, HeaderName, Method, Uri};
+use axum::http::request::Parts;
 
 use super::reserved::check_retry;
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::media_type::is_released_text;
-use crate::replication::Replication;
-use crate::replication::outcome::{TransactionRequest, Written};
+use crate::replication::outcome::{Terms, TransactionRequest, Written};
 use crate::store::{RetryKey, Ttl};
 
 /// The header with a client's name for its request.
@@ -17,18 +17,14 @@ pub(crate) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempote
 const NAME_CHARS_MAX: usize = 128;
 
 /// The name of a request, if it has one, and what another request of that name must agree with.
-pub(crate) fn retry_key(
-    api: &Api,
-    head: (&Method, &Uri, &HeaderMap),
-    body: &[u8],
-) -> Result<Option<Box<RetryKey>>, ApiError> {
-    retry_key_of(api, head, body, || is_released_text(head.2))
+pub(crate) fn retry_key(api: &Api, head: &Parts, body: &[u8]) -> Result<Option<Box<RetryKey>>, ApiError> {
+    retry_key_of(api, head, body, || is_released_text(&head.headers))
 }
 
 /// The same where `is_text` tells whether the body is stored as text.
 pub(crate) fn retry_key_of(
     api: &Api,
-    (method, uri, headers): (&Method, &Uri, &HeaderMap),
+    Parts { method, uri, headers, .. }: &Parts,
     body: &[u8],
     is_text: impl FnOnce() -> bool,
 ) -> Result<Option<Box<RetryKey>>, ApiError> {
@@ -67,11 +63,12 @@ pub(crate) fn retry_key_of(
 
 /// Carries out a transaction. Of one with an idempotency key, an error advises to send it again.
 pub(crate) async fn transact_once(
-    replication: &Replication,
+    api: &Api,
     request: TransactionRequest,
+    terms: Terms,
 ) -> Result<Written, ApiError> {
     let is_repeatable = request.transaction.retry.is_some();
-    let result = replication.transact(request).await;
+    let result = api.replication.transact(request, terms).await;
     result.map_err(|error| ApiError::from_write(error, is_repeatable))
 }
 

@@ -4,31 +4,29 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::{Request, State};
+use axum::extract::State;
 use axum::http::header::{ACCEPT, ETAG, HeaderName, IF_MATCH, IF_NONE_MATCH, VARY};
-use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
+use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::response::Response;
 
 use super::conditions::{self, TEXT_SUFFIX, Tag};
 use super::idempotency::{retry_key, retry_key_of};
 use super::read_write::{
-    DeleteResponse, WriteParameters, WriteResponse, parse_read_options, store, time_left,
+    DeleteResponse, KeyChange, WriteParameters, WriteResponse, parse_read_options, store, time_left,
 };
 use super::reserved::check_read;
 use crate::http::Api;
-use crate::http::codec::body;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::{check_ignored, check_key, is_meant_as_json, parse_value, utf8};
-use crate::http::codec::media_type::{self, MediaType};
+use crate::http::codec::media_type::MediaType;
 use crate::http::codec::query::{Query, decode_path};
 use crate::http::codec::response::{json, typed};
+use crate::http::extract::{AnyBody, NoBody, ValueBody};
 use crate::http::openapi::errors::{DeleteErrors, ReadErrors, WriteErrors};
 use crate::http::openapi::parameters::{
     Consistency, IdempotencyKey, IfMatch, IfNoneMatch, IfVersion, MinAcks, MinVersion, ReadQuorum, Trace,
     WithDurability, WithLease, WithTtl, WriteQuorum,
 };
-use crate::input::Content;
 use crate::store::Value;
 
 /// The part of a path before the key.
@@ -52,17 +50,12 @@ pub(crate) const EXPIRES_IN: HeaderName = HeaderName::from_static("expires-in-ms
         ReadErrors,
         (status = 412, description = "`version_mismatch`, with `version`"),
     ))]
-pub(crate) async fn get(State(api): State<Arc<Api>>, request: Request) -> Response {
-    let (head, body) = request.into_parts();
-    body::discard(&head.headers, body, api.limits.header_timeout).await;
-    api.answer(read(&api, &head.uri, &head.headers).await)
-}
-
-async fn read(api: &Api, uri: &Uri, headers: &HeaderMap) -> Result<Response, ApiError> {
-    let key = key_of(api, uri)?;
-    check_read(api, &key)?;
+pub(crate) async fn get(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Result<Response, ApiError> {
+    let (uri, headers) = (&head.uri, &head.headers);
+    let key = key_of(&api, uri)?;
+    check_read(&api, &key)?;
     let query = Query::parse(uri.query(), &["quorum", "min_acks", "min_version", "consistency"])?;
-    let options = parse_read_options(api, &query)?;
+    let options = parse_read_options(&api, &query)?;
     let (required, known) =
         (conditions::of_read(headers, IF_MATCH)?, conditions::of_read(headers, IF_NONE_MATCH)?);
     let found = api.replication.read(&key, options).await?;
@@ -93,7 +86,7 @@ async fn read(api: &Api, uri: &Uri, headers: &HeaderMap) -> Result<Response, Api
     if let Ok(tag) = HeaderValue::try_from(format!("\"{}{suffix}\"", found.version)) {
         headers.insert(ETAG, tag);
     }
-    if let Some(left) = time_left(api, &key, &found) {
+    if let Some(left) = time_left(&api, &key, &found) {
         headers.insert(EXPIRES_IN, HeaderValue::from(left));
     }
     headers.insert(VARY, HeaderValue::from_static("accept"));
@@ -108,22 +101,12 @@ async fn read(api: &Api, uri: &Uri, headers: &HeaderMap) -> Result<Response, Api
         WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability,
     ),
     responses((status = 200, description = "On the leader and on the quorum", body = WriteResponse), WriteErrors))]
-pub(crate) async fn put(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(write(&api, request).await)
-}
-
-async fn write(api: &Api, request: Request) -> Result<Response, ApiError> {
-    let (head, body) = request.into_parts();
-    let kind = match media_type::of_value(&head.headers) {
-        Ok(kind) => kind,
-        Err(failure) => {
-            return Err(Box::pin(body::refuse(&head.headers, body, api.limits.header_timeout, failure)).await);
-        }
-    };
-    let content = if kind == MediaType::Text { Content::Text } else { Content::Json };
-    let body = api.read_value(&head.headers, body, content).await?;
+pub(crate) async fn put(
+    State(api): State<Arc<Api>>,
+    ValueBody(head, body, kind): ValueBody,
+) -> Result<Response, ApiError> {
     let is_text = kind == MediaType::Text || (kind == MediaType::Unspecified && !is_meant_as_json(&body));
-    let retry = retry_key_of(api, (&head.method, &head.uri, &head.headers), &body, || is_text)?;
+    let retry = retry_key_of(&api, &head, &body, || is_text)?;
     let explain = |problem: String| match kind {
         MediaType::Unspecified => format!("{problem}; to store it as text, send `content-type: text/plain`"),
         _ => problem,
@@ -132,8 +115,12 @@ async fn write(api: &Api, request: Request) -> Result<Response, ApiError> {
         true => text_value(&body, api.limits.max_body_bytes)?,
         false => Value::from_json_text(parse_value(&body, api.bounds()).map_err(explain)?.get()),
     };
-    let key = key_of(api, &head.uri)?;
-    store(api, key.into(), Some(value), WriteParameters::parse(head.uri.query(), &head.headers)?, retry).await
+    let key = key_of(&api, &head.uri)?;
+    store(
+        &api,
+        KeyChange { key: key.into(), value: Some(value), options: WriteParameters::parse(&head)?, retry },
+    )
+    .await
 }
 
 /// A text as a JSON string, which may be longer: escapes take up to six times what they stand for.
@@ -156,17 +143,16 @@ fn text_value(body: &[u8], bytes_max: usize) -> Result<Value, ApiError> {
         WriteQuorum, IfVersion, Trace, IfMatch, IdempotencyKey, WithDurability,
     ),
     responses((status = 200, description = "On the leader and on the quorum", body = DeleteResponse), DeleteErrors))]
-pub(crate) async fn delete(State(api): State<Arc<Api>>, request: Request) -> Response {
-    let (head, body) = request.into_parts();
-    api.answer(remove(&api, &head, body).await)
-}
-
-async fn remove(api: &Api, head: &Parts, body: Body) -> Result<Response, ApiError> {
+pub(crate) async fn delete(
+    State(api): State<Arc<Api>>,
+    AnyBody(head, body): AnyBody,
+) -> Result<Response, ApiError> {
     // A body means nothing here, but may hold a condition.
-    check_ignored(&api.read_text(&head.headers, body).await?)?;
-    let key = key_of(api, &head.uri)?;
-    let retry = retry_key(api, (&head.method, &head.uri, &head.headers), &[])?;
-    store(api, key.into(), None, WriteParameters::parse(head.uri.query(), &head.headers)?, retry).await
+    check_ignored(&body)?;
+    let key = key_of(&api, &head.uri)?;
+    let retry = retry_key(&api, &head, &[])?;
+    store(&api, KeyChange { key: key.into(), value: None, options: WriteParameters::parse(&head)?, retry })
+        .await
 }
 
 fn key_of(api: &Api, uri: &Uri) -> Result<String, ApiError> {

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Request, State};
+use axum::extract::State;
+use axum::http::Uri;
 use axum::response::Response;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -16,10 +17,11 @@ use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::parse_strings;
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{DoneBy, SuccessStatus, mark_replayed, serialized};
+use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaseErrors, ServiceErrors};
 use crate::http::openapi::parameters::{IdempotencyKey, WithDurability};
 use crate::replication::Replication;
-use crate::replication::outcome::{TransactionRequest, Unavailable, Written};
+use crate::replication::outcome::{Terms, TransactionRequest, Unavailable, Written};
 use crate::replication::reason::Reason;
 use crate::store::{Key, LeaseId, RetryKey, Transaction, Ttl};
 
@@ -78,8 +80,20 @@ impl LeaseResponse<'_> {
         (status = 501, description = "`not_supported`: quorum mode has no leases"),
         (status = 504, description = "`quorum_timeout`: it may have begun, and then ends by itself"),
     ))]
-pub(crate) async fn grant(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(grant_lease(&api, request).await)
+pub(crate) async fn grant(State(api): State<Arc<Api>>, request: JsonBody) -> Result<Response, ApiError> {
+    let (NewLeaseRequest { ttl }, retry, terms) = parse_request(&api, request)?;
+    let lease = LeaseId::new(Ttl::parse(&ttl)?, api.caller().lease_number(fastrand::u64(..)));
+    let has_room = check_room(&api, retry.as_ref());
+    let request = transaction_request(lease.grant(), retry);
+    if let Err(unavailable) = has_room {
+        let is_repeatable = request.transaction.retry.is_some();
+        return Err(ApiError::from_write(request.refused_unseen(unavailable), is_repeatable));
+    }
+    let written = transact_once(&api, request, terms).await?;
+    let granted = written.transaction.as_deref().and_then(LeaseId::granted).ok_or_else(|| {
+        ApiError::new(Code::Internal, "another lease has the same name: try again; nothing was stored")
+    })?;
+    Ok(answer(&api, granted, &written))
 }
 
 /// Let the whole time of a lease begin again.
@@ -90,8 +104,17 @@ pub(crate) async fn grant(State(api): State<Arc<Api>>, request: Request) -> Resp
         CommitErrors, LeaseErrors,
         (status = 504, description = "`quorum_timeout`: its time may have begun again"),
     ))]
-pub(crate) async fn keep_alive(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(renew(&api, request).await)
+pub(crate) async fn keep_alive(State(api): State<Arc<Api>>, request: JsonBody) -> Result<Response, ApiError> {
+    let (LeaseRequest { lease }, retry, terms) = parse_request(&api, request)?;
+    let lease = parse_lease(&lease)?;
+    check_lease(&api, lease)?;
+    let written = transact_once(&api, transaction_request(lease.renewal(true), retry), terms).await?;
+    match &written.transaction {
+        Some(outcome) if !outcome.succeeded => {
+            Err(ApiError::no_such_lease(lease).replayed(outcome.is_replayed))
+        }
+        _ => Ok(answer(&api, lease, &written)),
+    }
 }
 
 /// End a lease now, with all its keys.
@@ -102,16 +125,46 @@ pub(crate) async fn keep_alive(State(api): State<Arc<Api>>, request: Request) ->
         CommitErrors, LeaseErrors,
         (status = 504, description = "`quorum_timeout`: it may have ended"),
     ))]
-pub(crate) async fn revoke(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(end(&api, request).await)
+pub(crate) async fn revoke(State(api): State<Arc<Api>>, request: JsonBody) -> Result<Response, ApiError> {
+    let (LeaseRequest { lease }, retry, terms) = parse_request(&api, request)?;
+    let lease = parse_lease(&lease)?;
+    check_lease(&api, lease)?;
+    let written = transact_once(&api, transaction_request(lease.revocation(), retry), terms).await?;
+    match &written.transaction {
+        Some(outcome) if outcome.results.iter().all(|result| result.version == 0) => {
+            Err(ApiError::no_such_lease(lease).replayed(outcome.is_replayed))
+        }
+        _ => Ok(answer(&api, lease, &written)),
+    }
 }
 
 /// The state of a lease, as this node knows it: the time that is left, and its keys.
 #[utoipa::path(get, path = "/lease", operation_id = "get_lease", tag = "store",
     params(("lease" = String, Query, description = "The lease")),
     responses((status = 200, description = "It is there", body = LeaseResponse), ServiceErrors, LeaseErrors))]
-pub(crate) async fn get(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(describe(&api, request.uri().query()).await)
+pub(crate) async fn get(State(api): State<Arc<Api>>, uri: Uri) -> Result<Response, ApiError> {
+    let query = Query::parse(uri.query(), &["lease"])?;
+    let lease = query.text("lease").ok_or_else(|| ApiError::invalid("the parameter `lease` is missing"))?;
+    check_mode(&api)?;
+    let lease = parse_lease(lease)?;
+    let caller = api.caller();
+    caller.check_lease(lease)?;
+    let store = api.replication.own_store()?;
+    let Some(left) = api.replication.time_left(&lease.key()) else {
+        return Err(ApiError::no_such_lease(lease));
+    };
+    let mut keys: Vec<Key> = Vec::new();
+    for page in store.tied_to(lease, KEYS_AT_ONCE, usize::MAX) {
+        keys.extend(page.keys.into_iter().map(|(key, _)| key).filter(|key| caller.sees(key)));
+        tokio::task::yield_now().await;
+    }
+    // It may have ended meanwhile, and then some of its keys are missing.
+    if store.get(&lease.key()).is_none_or(|held| held.change.is_delete()) {
+        return Err(ApiError::no_such_lease(lease));
+    }
+    let lease = LeaseResponse::new(lease, DoneBy::new(&api.node_id, None));
+    let expires_in_ms = Some(left.as_millis() as u64);
+    Ok(serialized(&LeaseResponse { expires_in_ms, keys: Some(keys), ..lease }, 0))
 }
 
 /// Refuses leases in quorum mode.
@@ -133,22 +186,6 @@ pub(crate) fn parse_lease(text: &str) -> Result<LeaseId, ApiError> {
     })
 }
 
-async fn grant_lease(api: &Api, request: Request) -> Result<Response, ApiError> {
-    let (NewLeaseRequest { ttl }, retry) = read_request(api, request).await?;
-    let lease = LeaseId::new(Ttl::parse(&ttl)?, api.caller().lease_number(fastrand::u64(..)));
-    let has_room = check_room(api, retry.as_ref());
-    let request = transaction_request(lease.grant(), retry);
-    if let Err(unavailable) = has_room {
-        let is_repeatable = request.transaction.retry.is_some();
-        return Err(ApiError::from_write(request.refused_unseen(unavailable), is_repeatable));
-    }
-    let written = transact_once(&api.replication, request).await?;
-    let granted = written.transaction.as_deref().and_then(LeaseId::granted).ok_or_else(|| {
-        ApiError::new(Code::Internal, "another lease has the same name: try again; nothing was stored")
-    })?;
-    Ok(answer(api, granted, &written))
-}
-
 /// Checks that one more lease may begin. A request that is remembered begins none.
 fn check_room(api: &Api, retry: Option<&RetryKey>) -> Result<(), Unavailable> {
     let (store, leases_max) = (api.replication.own_store()?, api.limits.leases_max);
@@ -161,49 +198,21 @@ fn check_room(api: &Api, retry: Option<&RetryKey>) -> Result<(), Unavailable> {
     Err(Unavailable::new(Reason::Overloaded, message))
 }
 
-async fn renew(api: &Api, request: Request) -> Result<Response, ApiError> {
-    let (LeaseRequest { lease }, retry) = read_request(api, request).await?;
-    let lease = parse_lease(&lease)?;
-    check_lease(api, lease)?;
-    let written = transact_once(&api.replication, transaction_request(lease.renewal(true), retry)).await?;
-    match &written.transaction {
-        Some(outcome) if !outcome.succeeded => {
-            Err(ApiError::no_such_lease(lease).replayed(outcome.is_replayed))
-        }
-        _ => Ok(answer(api, lease, &written)),
-    }
-}
-
-async fn end(api: &Api, request: Request) -> Result<Response, ApiError> {
-    let (LeaseRequest { lease }, retry) = read_request(api, request).await?;
-    let lease = parse_lease(&lease)?;
-    check_lease(api, lease)?;
-    let written = transact_once(&api.replication, transaction_request(lease.revocation(), retry)).await?;
-    match &written.transaction {
-        Some(outcome) if outcome.results.iter().all(|result| result.version == 0) => {
-            Err(ApiError::no_such_lease(lease).replayed(outcome.is_replayed))
-        }
-        _ => Ok(answer(api, lease, &written)),
-    }
-}
-
 fn transaction_request(transaction: Transaction, retry: Option<RetryKey>) -> TransactionRequest {
     TransactionRequest { transaction: Transaction { retry, ..transaction }.into(), quorum: None }
 }
 
-/// Reads a request's body, and what makes the request safe to send again.
-async fn read_request<T: DeserializeOwned>(
+/// A request's body, what makes it safe to send again, and its durability.
+fn parse_request<T: DeserializeOwned>(
     api: &Api,
-    request: Request,
-) -> Result<(T, Option<RetryKey>), ApiError> {
-    let (head, body) = request.into_parts();
-    let body = api.read_body(&head.headers, body).await?;
-    Query::parse(head.uri.query(), &["durability"])?.durability()?;
+    JsonBody(head, body): JsonBody,
+) -> Result<(T, Option<RetryKey>, Terms), ApiError> {
+    let durability = Query::parse(head.uri.query(), &["durability"])?.durability()?;
     check_mode(api)?;
     conditions::check_absent(&head.headers)?;
     let parsed = parse_strings(&body, api.bounds())?;
-    let retry = retry_key(api, (&head.method, &head.uri, &head.headers), &body)?;
-    Ok((parsed, retry.map(|retry| *retry)))
+    let retry = retry_key(api, &head, &body)?;
+    Ok((parsed, retry.map(|retry| *retry), Terms::of(durability)))
 }
 
 fn answer(api: &Api, lease: LeaseId, written: &Written) -> Response {
@@ -211,29 +220,4 @@ fn answer(api: &Api, lease: LeaseId, written: &Written) -> Response {
     let mut response = serialized(&LeaseResponse::new(lease, done_by), 0);
     mark_replayed(&mut response, written.transaction.as_ref().is_some_and(|outcome| outcome.is_replayed));
     response
-}
-
-async fn describe(api: &Api, query: Option<&str>) -> Result<Response, ApiError> {
-    let query = Query::parse(query, &["lease"])?;
-    let lease = query.text("lease").ok_or_else(|| ApiError::invalid("the parameter `lease` is missing"))?;
-    check_mode(api)?;
-    let lease = parse_lease(lease)?;
-    let caller = api.caller();
-    caller.check_lease(lease)?;
-    let store = api.replication.own_store()?;
-    let Some(left) = api.replication.time_left(&lease.key()) else {
-        return Err(ApiError::no_such_lease(lease));
-    };
-    let mut keys: Vec<Key> = Vec::new();
-    for page in store.tied_to(lease, KEYS_AT_ONCE, usize::MAX) {
-        keys.extend(page.keys.into_iter().map(|(key, _)| key).filter(|key| caller.sees(key)));
-        tokio::task::yield_now().await;
-    }
-    // It may have ended meanwhile, and then some of its keys are missing.
-    if store.get(&lease.key()).is_none_or(|held| held.change.is_delete()) {
-        return Err(ApiError::no_such_lease(lease));
-    }
-    let lease = LeaseResponse::new(lease, DoneBy::new(&api.node_id, None));
-    let expires_in_ms = Some(left.as_millis() as u64);
-    Ok(serialized(&LeaseResponse { expires_in_ms, keys: Some(keys), ..lease }, 0))
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::vec;
 
 use axum::body::{Body, Bytes};
-use axum::extract::{Request, State};
+use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
 use futures::stream;
@@ -95,22 +95,18 @@ struct DataEntry<'a> {
         (status = 503, description = "`unavailable`, with `reason`: for example, this node was never complete since its start"),
         (status = 504, description = "`not_enough_acks` or `not_caught_up`"),
     ))]
-pub(crate) async fn data(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(list(&api, request.uri()).await)
-}
-
-async fn list(api: &Api, uri: &Uri) -> Result<Response, ApiError> {
+pub(crate) async fn data(State(api): State<Arc<Api>>, uri: Uri) -> Result<Response, ApiError> {
     let query = Query::parse(uri.query(), PARAMETERS)?;
-    let options = listing_options(api, &query)?;
+    let options = listing_options(&api, &query)?;
     let (has_values, is_count) = (!query.flag("keys_only")?, query.flag("count_only")?);
     if is_count {
-        return count(api, &query, options).await;
+        return count(&api, &query, options).await;
     }
     let limit = query.number("limit", 1)?.unwrap_or(u64::MAX);
     let prefix = api.caller().narrow(query.text("prefix").unwrap_or_default())?;
     let after: Option<Key> = query.text("after").map(Key::from);
     // Opened before the answer begins, because its HTTP status cannot change afterwards.
-    let scan = api.replication.list_with(options, Scan::open(api, prefix, after.as_deref(), limit)).await?;
+    let scan = api.replication.list_with(options, Scan::open(&api, prefix, after.as_deref(), limit)).await?;
     let (role, version) = (api.replication.role(), scan.version);
 
     let mut buffer = Vec::with_capacity(1024);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, Uri};
+use axum::http::request::Parts;
 use axum::response::Response;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -15,7 +15,7 @@ use super::conditions;
 use super::idempotency::retry_key;
 use super::lease::{check_mode, parse_lease};
 use super::reserved::{check_change, check_lease, check_read};
-use super::transaction::write_with_more;
+use super::transaction::write_in_transaction;
 use crate::http::Api;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::json;
@@ -24,6 +24,7 @@ use crate::http::codec::query::Query;
 use crate::http::codec::response::{
     DoneBy, DoneResponse, Raw, SuccessStatus, done, mark_replayed, serialized,
 };
+use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{BodyErrors, DeleteErrors, ReadErrors, TokenErrors, WriteErrors};
 use crate::http::openapi::parameters::{
     Consistency, IdempotencyKey, IfMatch, IfNoneMatch, IfVersion, MinAcks, MinVersion, ReadQuorum, Trace,
@@ -88,8 +89,11 @@ struct AckResponse {
 #[utoipa::path(post, path = "/write", tag = "store", request_body = WriteBody,
     params(WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability),
     responses((status = 200, description = "On the leader and on the quorum", body = WriteResponse), WriteErrors))]
-pub(crate) async fn write(State(api): State<Arc<Api>>, mut request: Request) -> Response {
-    api.answer(change(&api, &mut request, true).await)
+pub(crate) async fn write(
+    State(api): State<Arc<Api>>,
+    JsonBody(head, body): JsonBody,
+) -> Result<Response, ApiError> {
+    store(&api, KeyChange::of_body(&api, &head, &body, CommandOp::Write)?).await
 }
 
 /// A delete.
@@ -105,15 +109,11 @@ struct DeleteRequest {
 #[utoipa::path(post, path = "/delete", tag = "store", request_body = DeleteRequest,
     params(WriteQuorum, IfVersion, Trace, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability),
     responses((status = 200, description = "On the leader and on the quorum", body = DeleteResponse), DeleteErrors))]
-pub(crate) async fn delete(State(api): State<Arc<Api>>, mut request: Request) -> Response {
-    api.answer(change(&api, &mut request, false).await)
-}
-
-async fn change(api: &Api, request: &mut Request, is_write: bool) -> Result<Response, ApiError> {
-    let body = std::mem::take(request.body_mut());
-    let body = api.read_body(request.headers(), body).await?;
-    let retry = retry_key(api, (request.method(), request.uri(), request.headers()), &body)?;
-    store_body(api, request.uri().query(), request.headers(), &body, is_write, retry).await
+pub(crate) async fn delete(
+    State(api): State<Arc<Api>>,
+    JsonBody(head, body): JsonBody,
+) -> Result<Response, ApiError> {
+    store(&api, KeyChange::of_body(&api, &head, &body, CommandOp::Delete)?).await
 }
 
 /// The parameters of a write beside key and value.
@@ -129,8 +129,9 @@ pub(crate) struct WriteParameters {
 }
 
 impl WriteParameters {
-    pub(crate) fn parse(query: Option<&str>, headers: &HeaderMap) -> Result<WriteParameters, ApiError> {
-        let query = Query::parse(query, &["quorum", "if_version", "trace", "ttl", "lease", "durability"])?;
+    pub(crate) fn parse(Parts { uri, headers, .. }: &Parts) -> Result<WriteParameters, ApiError> {
+        let query =
+            Query::parse(uri.query(), &["quorum", "if_version", "trace", "ttl", "lease", "durability"])?;
         if query.text("ttl").is_some() && query.text("lease").is_some() {
             return Err(ApiError::invalid("ttl and lease exclude each other: a lease has a time of its own"));
         }
@@ -147,36 +148,34 @@ impl WriteParameters {
     }
 }
 
-/// Stores what a body says, or deletes its key.
-async fn store_body(
-    api: &Api,
-    query: Option<&str>,
-    headers: &HeaderMap,
-    body: &[u8],
-    is_write: bool,
-    retry: Option<Box<RetryKey>>,
-) -> Result<Response, ApiError> {
-    let options = WriteParameters::parse(query, headers)?;
-    let parsed = WriteBody::parse(body, api.limits.max_key_bytes, api.bounds())?;
-    let value = match parsed.value {
-        Some(value) if is_write => Some(Value::from_json_text(value.get())),
-        None if is_write => {
-            return Err(ApiError::invalid(
-                "missing field `value`: send {\"key\":…,\"value\":<any JSON>}; null is a value too",
-            ));
-        }
-        _ => None,
-    };
-    store(api, parsed.key.into(), value, options, retry).await
+/// A write, or without a value a delete, as any route has read it.
+pub(crate) struct KeyChange {
+    pub key: Key,
+    pub value: Option<Value>,
+    pub options: WriteParameters,
+    pub retry: Option<Box<RetryKey>>,
 }
 
-/// Stores a value, or deletes the key if there is none.
+impl KeyChange {
+    fn of_body(api: &Api, head: &Parts, body: &[u8], op: CommandOp) -> Result<KeyChange, ApiError> {
+        let (retry, options) = (retry_key(api, head, body)?, WriteParameters::parse(head)?);
+        let parsed = WriteBody::parse(body, api.limits.max_key_bytes, api.bounds())?;
+        let value = match parsed.value {
+            _ if op == CommandOp::Delete => None,
+            Some(value) => Some(Value::from_json_text(value.get())),
+            None => {
+                return Err(ApiError::invalid(
+                    "missing field `value`: send {\"key\":…,\"value\":<any JSON>}; null is a value too",
+                ));
+            }
+        };
+        Ok(KeyChange { key: parsed.key.into(), value, options, retry })
+    }
+}
+
 pub(crate) async fn store(
     api: &Api,
-    key: Key,
-    value: Option<Value>,
-    options: WriteParameters,
-    retry: Option<Box<RetryKey>>,
+    KeyChange { key, value, options, retry }: KeyChange,
 ) -> Result<Response, ApiError> {
     let WriteParameters { quorum, durability, if_version, must_exist, is_traced, ttl, lease } = options;
     if lease.is_some() {
@@ -196,10 +195,9 @@ pub(crate) async fn store(
     check_change(api, &key, &change, retry.as_deref())?;
     let write = Write { key: key.clone(), change, quorum, if_version, is_traced };
     let traced_since = is_traced.then(Instant::now);
-    let replication = api.replication.with_durability(durability);
     let written = match (&retry, lease) {
-        (None, None) if !must_exist => replication.write(write).await?,
-        _ => Box::pin(write_with_more(&replication, write, retry, lease, must_exist)).await?,
+        (None, None) if !must_exist => api.replication.write(write, durability).await?,
+        _ => Box::pin(write_in_transaction(api, write, durability, retry, lease, must_exist)).await?,
     };
     let ms = |duration: Duration| duration.as_micros() as f64 / 1e3;
     let ack =
@@ -244,16 +242,12 @@ struct ReadResponse<'a> {
 #[utoipa::path(get, path = "/read", tag = "store",
     params(("key" = String, Query, description = "The key"), ReadQuorum, MinAcks, MinVersion, Consistency),
     responses((status = 200, description = "The value", body = ReadResponse), ReadErrors))]
-pub(crate) async fn read(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(find(&api, request.uri()).await)
-}
-
-async fn find(api: &Api, uri: &Uri) -> Result<Response, ApiError> {
+pub(crate) async fn read(State(api): State<Arc<Api>>, request: Request) -> Result<Response, ApiError> {
     let known = &["key", "quorum", "min_acks", "min_version", "consistency"];
-    let query = Query::parse(uri.query(), known)?;
+    let query = Query::parse(request.uri().query(), known)?;
     let key = query.text("key").ok_or_else(|| ApiError::invalid("missing query parameter: /read?key=…"))?;
     json::check_key(key, api.limits.max_key_bytes)?;
-    look_up(api, key, &query).await
+    look_up(&api, key, &query).await
 }
 
 /// Reads a key, with the guarantees that the query asks for.
@@ -349,27 +343,24 @@ struct CommandResponse {
         (status = 404, description = "`key_not_found`: nothing was stored"),
         (status = 504, description = "As /write, /delete or /read answer"),
     ))]
-pub(crate) async fn command(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(carry_out(&api, request).await)
-}
-
-async fn carry_out(api: &Api, request: Request) -> Result<Response, ApiError> {
-    let (head, body) = request.into_parts();
-    let body = api.read_body(&head.headers, body).await?;
-    let query = head.uri.query();
-    let retry = retry_key(api, (&head.method, &head.uri, &head.headers), &body)?;
+pub(crate) async fn command(
+    State(api): State<Arc<Api>>,
+    JsonBody(head, body): JsonBody,
+) -> Result<Response, ApiError> {
     match json::parse_op(&body, api.bounds())? {
         op @ (CommandOp::Write | CommandOp::Delete) => {
-            let stored = store_body(api, query, &head.headers, &body, op == CommandOp::Write, retry).await;
+            let stored = store(&api, KeyChange::of_body(&api, &head, &body, op)?).await;
             if stored.as_ref().is_err_and(|error| error.reason().is_some()) {
                 api.traffic.count_unavailable_command();
             }
             stored
         }
         CommandOp::Read => {
-            let query = Query::parse(query, &["quorum", "min_acks", "min_version", "consistency"])?;
+            retry_key(&api, &head, &body)?;
+            let query =
+                Query::parse(head.uri.query(), &["quorum", "min_acks", "min_version", "consistency"])?;
             let parsed = WriteBody::parse(&body, api.limits.max_key_bytes, api.bounds())?;
-            look_up(api, &parsed.key, &query).await
+            look_up(&api, &parsed.key, &query).await
         }
     }
 }
@@ -382,13 +373,10 @@ async fn carry_out(api: &Api, request: Request) -> Result<Response, ApiError> {
         TokenErrors, BodyErrors,
         (status = 503, description = "`unavailable`, with `reason`: not a leader that waits for this epoch"),
     ))]
-pub(crate) async fn recover(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(accept_loss(&api, request).await)
-}
-
-async fn accept_loss(api: &Api, request: Request) -> Result<Response, ApiError> {
-    let (head, body) = request.into_parts();
-    let body = api.read_body(&head.headers, body).await?;
+pub(crate) async fn recover(
+    State(api): State<Arc<Api>>,
+    JsonBody(head, body): JsonBody,
+) -> Result<Response, ApiError> {
     Query::parse(head.uri.query(), &[])?;
     let epoch = json::parse_recover(&body, api.bounds())?;
     api.replication.accept_loss(epoch)?;

@@ -5,7 +5,7 @@
 
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
-use crate::replication::outcome::WriteError;
+use crate::replication::outcome::WriteFailure;
 use crate::security::Role;
 use crate::store::{Change, LeaseId, RETRY_FLOOR, RetryKey, Store, Transaction, TransactionOp, is_reserved};
 
@@ -37,7 +37,7 @@ pub(crate) fn check_change(
     }
     check_legacy(api, key, retry, |store| match store.get(key) {
         Some(held) if !held.change.is_delete() => rejection(key),
-        _ => WriteError::KeyNotFound.into(),
+        _ => WriteFailure::KeyNotFound.into(),
     })
 }
 
@@ -67,7 +67,7 @@ fn check_legacy(
     otherwise: impl FnOnce(&Store) -> ApiError,
 ) -> Result<(), ApiError> {
     let store = api.replication.own_store().map_err(|unavailable| match retry {
-        Some(_) => ApiError::from_write(WriteError::Undecided { message: unavailable.message }, true),
+        Some(_) => ApiError::from_write(WriteFailure::Undecided { message: unavailable.message }, true),
         None => unavailable.into(),
     })?;
     // The first attempt of an idempotent retry may have deleted the key.

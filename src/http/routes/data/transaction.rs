@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Request, State};
+use axum::extract::State;
 use axum::response::Response;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -16,10 +16,11 @@ use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::parse_transaction;
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{DoneBy, Raw, SuccessStatus, mark_replayed, serialized};
+use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaderErrors, LeaseErrors};
 use crate::http::openapi::parameters::{IdempotencyKey, WithDurability, WriteQuorum};
-use crate::replication::Replication;
-use crate::replication::outcome::{TransactionRequest, Write, WriteError, Written};
+use crate::mode::Durability;
+use crate::replication::outcome::{Terms, TransactionRequest, Write, WriteFailure, Written};
 use crate::store::{Comparison, Expected, LeaseId, RetryKey, Transaction, TransactionOp, TransactionResult};
 
 /// Compare, write, delete and read several keys in one step: all of it happens, or nothing. `then` is carried out if every comparison
@@ -31,25 +32,22 @@ use crate::store::{Comparison, Expected, LeaseId, RetryKey, Transaction, Transac
         CommitErrors, LeaderErrors, GrowthErrors, LeaseErrors,
         (status = 504, description = "`quorum_timeout`: all of it may be stored, or nothing"),
     ))]
-pub(crate) async fn transact(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(carry_out(&api, request).await)
-}
-
-async fn carry_out(api: &Api, request: Request) -> Result<Response, ApiError> {
-    let (head, body) = request.into_parts();
-    let body = api.read_body(&head.headers, body).await?;
+pub(crate) async fn transact(
+    State(api): State<Arc<Api>>,
+    JsonBody(head, body): JsonBody,
+) -> Result<Response, ApiError> {
     let query = Query::parse(head.uri.query(), &["quorum", "durability"])?;
     conditions::check_absent(&head.headers)?;
     let limits = &api.limits;
     let (mut transaction, leases) =
         parse_transaction(&body, limits.max_key_bytes, limits.txn_ops_max, api.bounds())?;
-    transaction.retry = retry_key(api, (&head.method, &head.uri, &head.headers), &body)?.map(|retry| *retry);
+    transaction.retry = retry_key(&api, &head, &body)?.map(|retry| *retry);
     transaction.reads_versions = false;
-    check_transaction(api, &transaction)?;
+    check_transaction(&api, &transaction)?;
     let leases = leases.parse(|name| {
-        check_mode(api)?;
+        check_mode(&api)?;
         let lease = parse_lease(name)?;
-        check_lease(api, lease).map(|()| lease)
+        check_lease(&api, lease).map(|()| lease)
     })?;
     let transaction = Arc::new(transaction);
     let stored = leases.attach(&transaction).map_or_else(|| transaction.clone(), Arc::new);
@@ -64,7 +62,7 @@ async fn carry_out(api: &Api, request: Request) -> Result<Response, ApiError> {
         ));
     }
     let request = TransactionRequest { transaction: stored, quorum: query.quorum("quorum")? };
-    let written = transact_once(&api.replication.with_durability(query.durability()?), request).await?;
+    let written = transact_once(&api, request, Terms::of(query.durability()?)).await?;
     let Some(outcome) = &written.transaction else {
         return Err(ApiError::new(
             Code::Internal,
@@ -89,32 +87,14 @@ async fn carry_out(api: &Api, request: Request) -> Result<Response, ApiError> {
 }
 
 /// Stores a write that belongs to a lease, that may be sent again, or whose key must exist. What goes with it is stored in the same step.
-pub(crate) async fn write_with_more(
-    replication: &Replication,
-    write: Write,
+pub(crate) async fn write_in_transaction(
+    api: &Api,
+    Write { key, change, quorum, if_version, is_traced }: Write,
+    durability: Option<Durability>,
     retry: Option<Box<RetryKey>>,
     lease: Option<LeaseId>,
     must_exist: bool,
 ) -> Result<Written, ApiError> {
-    let write = match &retry {
-        Some(retry) if lease.is_none() && !must_exist => match replication.write_once(write, retry).await {
-            Ok(result) => return result.map_err(|error| ApiError::from_write(error, true)),
-            Err(write) => write,
-        },
-        _ => write,
-    };
-    // In a box of its own: nearly all writes with a key are done by now.
-    Box::pin(write_in_transaction(replication, write, retry, lease, must_exist)).await
-}
-
-async fn write_in_transaction(
-    replication: &Replication,
-    write: Write,
-    retry: Option<Box<RetryKey>>,
-    lease: Option<LeaseId>,
-    must_exist: bool,
-) -> Result<Written, ApiError> {
-    let Write { key, change, quorum, if_version, .. } = write;
     let retry = retry.map(|retry| *retry);
     let mut transaction = Transaction { retry, ..Transaction::default() };
     if let Some(version) = if_version {
@@ -137,16 +117,16 @@ async fn write_in_transaction(
         None => transaction.then.push(TransactionOp::Change { key, change }),
     }
     let request = TransactionRequest { transaction: transaction.into(), quorum };
-    let written = transact_once(replication, request).await?;
+    let written = transact_once(api, request, Terms { durability, is_traced }).await?;
     let Some(outcome) = written.transaction.as_deref().filter(|outcome| !outcome.succeeded) else {
         return Ok(written);
     };
     let read = |place: usize| outcome.results.get(place).map_or(0, |result| result.version);
     let error = match (lease, if_version) {
         (Some(lease), _) if read(1) == 0 => ApiError::no_such_lease(lease),
-        (_, Some(wanted)) if wanted != read(0) => WriteError::VersionMismatch { version: read(0) }.into(),
-        _ if !is_delete => WriteError::VersionMismatch { version: 0 }.into(),
-        _ => WriteError::KeyNotFound.into(),
+        (_, Some(wanted)) if wanted != read(0) => WriteFailure::VersionMismatch { version: read(0) }.into(),
+        _ if !is_delete => WriteFailure::VersionMismatch { version: 0 }.into(),
+        _ => WriteFailure::KeyNotFound.into(),
     };
     Err(error.replayed(outcome.is_replayed))
 }

@@ -17,7 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use axum::extract::{Request, State};
+use axum::extract::State;
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName};
 use axum::response::Response;
 use futures::future::{Either, pending};
@@ -130,10 +131,46 @@ impl WatchEvent<'_> {
         ServiceErrors,
         (status = 410, description = "`purged`, with `first`: the changes after that version are not kept any more, or it is of another history"),
     ))]
-pub(crate) async fn watch(State(api): State<Arc<Api>>, request: Request) -> Response {
-    let (head, _) = request.into_parts();
-    let opened = open(&api, head.uri.query(), &head.headers).await;
-    event_source::keep_retrying(&head.headers, api.answer(opened)).await
+pub(crate) async fn watch(State(api): State<Arc<Api>>, head: Parts) -> Result<Response, ApiError> {
+    let WatchRequest { filter, after, is_initial, wait } =
+        WatchRequest::parse(head.uri.query(), &head.headers, api.limits.max_key_bytes)?;
+    let (filter, caller) = visible::narrow(filter, api.caller())?;
+    let place = api.replication.enter_watch()?;
+    let ends = wait.map(|wait| Instant::now() + wait);
+    let listing = match is_initial {
+        true => {
+            let turn = api.listings.wait(&api.tasks).await?;
+            let deadline = Instant::now() + api.limits.read_timeout;
+            let viewed = api.replication.view(filter.prefix(), turn.preserved_bytes_max()).await?;
+            let listing = turn.read(viewed.view);
+            // What is not final yet may still vanish.
+            if !place.wait_until_final(listing.at(), deadline).await {
+                return Err(not_final(listing.at()));
+            }
+            Some(listing)
+        }
+        false => None,
+    };
+    let mut watch =
+        Watch::new(place.open(filter.clone(), listing.as_ref().map(Listing::at).or(after))?, caller);
+    let mut doubt = None;
+    if let Some(after) = after {
+        match is_of_another_history(&api.replication, after).await {
+            Some(true) => return Err(another_history(&api, &watch, after)),
+            Some(false) => {}
+            None => doubt = Some(Box::pin(turns_out_foreign(api.replication.clone(), after))),
+        }
+    }
+    if let Some(ends) = ends {
+        return poll(&api, watch, ends).await;
+    }
+    let preamble = event_source::preamble(listing.is_none().then(|| watch.position()));
+    let events = events(watch, listing.map(|listing| (listing, filter)));
+    // Its client resumes from the same position, and gets the 410.
+    let events = events.take_until(doubt.map_or_else(|| Either::Left(pending()), Either::Right));
+    Ok(event_source::response(
+        stream::iter([Bytes::from(preamble)]).chain(events).take_until(api.tasks.stopping()),
+    ))
 }
 
 /// The changes that a request asks for.
@@ -188,48 +225,6 @@ fn last_event_id(headers: &HeaderMap) -> Result<Option<Version>, ApiError> {
     let Some(id) = headers.get(LAST_EVENT_ID).filter(|id| !id.is_empty()) else { return Ok(None) };
     let id = id.to_str().ok().and_then(|id| id.parse().ok());
     id.map(Some).ok_or_else(|| ApiError::invalid("last-event-id must be the id of an event: a version"))
-}
-
-async fn open(api: &Arc<Api>, query: Option<&str>, headers: &HeaderMap) -> Result<Response, ApiError> {
-    let WatchRequest { filter, after, is_initial, wait } =
-        WatchRequest::parse(query, headers, api.limits.max_key_bytes)?;
-    let (filter, caller) = visible::narrow(filter, api.caller())?;
-    let place = api.replication.enter_watch()?;
-    let ends = wait.map(|wait| Instant::now() + wait);
-    let listing = match is_initial {
-        true => {
-            let turn = api.listings.wait(&api.tasks).await?;
-            let deadline = Instant::now() + api.limits.read_timeout;
-            let viewed = api.replication.view(filter.prefix(), turn.preserved_bytes_max()).await?;
-            let listing = turn.read(viewed.view);
-            // What is not final yet may still vanish.
-            if !place.wait_until_final(listing.at(), deadline).await {
-                return Err(not_final(listing.at()));
-            }
-            Some(listing)
-        }
-        false => None,
-    };
-    let mut watch =
-        Watch::new(place.open(filter.clone(), listing.as_ref().map(Listing::at).or(after))?, caller);
-    let mut doubt = None;
-    if let Some(after) = after {
-        match is_of_another_history(&api.replication, after).await {
-            Some(true) => return Err(another_history(api, &watch, after)),
-            Some(false) => {}
-            None => doubt = Some(Box::pin(turns_out_foreign(api.replication.clone(), after))),
-        }
-    }
-    if let Some(ends) = ends {
-        return poll(api, watch, ends).await;
-    }
-    let preamble = event_source::preamble(listing.is_none().then(|| watch.position()));
-    let events = events(watch, listing.map(|listing| (listing, filter)));
-    // Its client resumes from the same position, and gets the 410.
-    let events = events.take_until(doubt.map_or_else(|| Either::Left(pending()), Either::Right));
-    Ok(event_source::response(
-        stream::iter([Bytes::from(preamble)]).chain(events).take_until(api.tasks.stopping()),
-    ))
 }
 
 /// Returns true if the cluster has not reached a position, so that a watch would skip the changes up to it. `None` if this node may merely

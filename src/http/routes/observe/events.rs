@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Bytes;
-use axum::extract::{Request, State};
-use axum::http::HeaderMap;
+use axum::extract::State;
+use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use futures::stream::{self, StreamExt};
 use serde::Serialize;
@@ -34,7 +34,7 @@ use crate::http::state::{Published, Restriction, STREAMS_MAX};
 use crate::observe::rows::Row;
 use crate::replication::history::LogRange;
 use crate::replication::reason::Reason;
-use crate::replication::status::{ClusterStatus, Role};
+use crate::replication::status::{ClusterView, Role};
 use crate::wire::{Download, Downloaded, RELAYED};
 
 /// The interval at which the state of the node is polled.
@@ -66,14 +66,12 @@ const RELAY_RETRY: Duration = Duration::from_millis(250);
         InputErrors,
         (status = 503, description = "`unavailable`: 32 streams are open already"),
     ))]
-pub(crate) async fn events(State(api): State<Arc<Api>>, request: Request) -> Response {
-    let (head, _) = request.into_parts();
-    let opened = open(&api, head.uri.query(), &head.headers);
-    event_source::keep_retrying(&head.headers, api.answer(opened)).await
-}
-
-fn open(api: &Arc<Api>, query: Option<&str>, headers: &HeaderMap) -> Result<Response, ApiError> {
-    Query::parse(query, &[])?;
+pub(crate) async fn events(
+    State(api): State<Arc<Api>>,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    Query::parse(uri.query(), &[])?;
     let permit = api.live.permits.clone().try_acquire_owned();
     let permit = permit.map_err(|_| {
         let message =
@@ -83,10 +81,10 @@ fn open(api: &Arc<Api>, query: Option<&str>, headers: &HeaderMap) -> Result<Resp
     let retry = stream::iter([Bytes::from(event_source::preamble(None))]);
     let events = match api.status() {
         status if status.role == Role::Leader => {
-            stream::iter([status_event(api, &status)]).chain(own_events(api.clone(), permit)).boxed()
+            stream::iter([status_event(&api, &status)]).chain(own_events(api.clone(), permit)).boxed()
         }
         _ if headers.contains_key(RELAYED) => return Err(predict::no_leader("this node does not lead")),
-        _ => relayed_events(api.clone(), permit, headers.clone()).boxed(),
+        _ => relayed_events(api.clone(), permit, headers).boxed(),
     };
     // Otherwise a page that is open would hold up the end of the node.
     Ok(event_source::response(retry.chain(events).take_until(api.tasks.stopping())))
@@ -190,7 +188,7 @@ fn event<T: Serialize>(id: u64, name: &str, data: &T) -> Bytes {
     text.into()
 }
 
-fn status_event(api: &Api, status: &ClusterStatus) -> Bytes {
+fn status_event(api: &Api, status: &ClusterView) -> Bytes {
     event(0, "status", &status::StatusResponse::new(status.clone(), api))
 }
 

@@ -26,7 +26,7 @@ use crate::replication::backup::FolderState;
 use crate::replication::outcome::millis;
 use crate::replication::quorum::DurabilityStatus;
 use crate::replication::status::{
-    ClusterStatus, Condition, DelayStatus, MemberStatus, ModeStatus, NodeStatus, RecoveryStatus, Role,
+    ClusterView, Condition, DelayStatus, MemberStatus, ModeStatus, NodeView, RecoveryStatus, Role,
 };
 
 /// The state of a node and, if it leads, of its followers.
@@ -308,7 +308,7 @@ struct RecoveryResponse {
 }
 
 impl HealthResponse {
-    fn new(status: ClusterStatus, node_id: &str) -> HealthResponse {
+    fn new(status: ClusterView, node_id: &str) -> HealthResponse {
         let epoch = match &status.mode {
             ModeStatus::Leader { epoch, .. } | ModeStatus::Follower { epoch, .. } => Some(epoch.to_string()),
             ModeStatus::Member(_) => None,
@@ -337,10 +337,10 @@ impl HealthResponse {
 }
 
 impl DetailResponse {
-    fn new(status: ClusterStatus) -> DetailResponse {
+    fn new(status: ClusterView) -> DetailResponse {
         let is_raft = matches!(status.mode, ModeStatus::Member(_));
         let followers = status.followers().map(|node| FollowerResponse::new(node, is_raft)).collect();
-        let ClusterStatus { role, leader, last_contact_ms, write_quorum, mode, .. } = status;
+        let ClusterView { role, leader, last_contact_ms, write_quorum, mode, .. } = status;
         match mode {
             ModeStatus::Leader { delays, snapshots, recovery, .. } => DetailResponse::Leader {
                 mode: QuorumMode::Quorum,
@@ -408,12 +408,12 @@ impl DetailResponse {
 }
 
 impl FollowerResponse {
-    fn new(node: &NodeStatus, is_raft: bool) -> FollowerResponse {
+    fn new(node: &NodeView, is_raft: bool) -> FollowerResponse {
         FollowerResponse {
             node_id: node.node_id.clone(),
             url: node.url.clone(),
             client_url: None,
-            replica: false,
+            replica: node.is_replica,
             state: node.state.as_str(),
             acked_version: node.position.filter(|_| !is_raft),
             synced_version: None,
@@ -458,16 +458,13 @@ pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
     let status = api.informed_status().await;
     let (writes, leader_client_url) =
         (api.writes(&status), status.leader.as_deref().map(|url| api.client_url(url)));
-    let replicas = api.replication.replicas();
-    let are_replicas: Vec<bool> = status.followers().map(|node| replicas.has_node(node)).collect();
     let mut answer = HealthResponse::new(status, &api.node_id);
     answer.replica = api.replication.is_replica();
     (answer.writes, answer.leader_client_url) = (Some(writes.into()), leader_client_url);
     if let DetailResponse::Leader { followers, .. } | DetailResponse::Member { followers, .. } =
         &mut answer.detail
     {
-        for (follower, is_replica) in followers.iter_mut().zip(are_replicas) {
-            follower.replica = is_replica;
+        for follower in followers {
             follower.client_url = Some(api.client_url(&follower.url));
         }
     }
@@ -508,13 +505,12 @@ struct ReadyResponse<'a> {
     params(("sync" = Option<String>, Query, description =
         "Wait that long, such as 5s (1m at most), until this node has everything that its leader had when it was asked")),
     responses((status = 200, description = "It can", body = ReadyResponse), ServiceErrors))]
-pub(crate) async fn ready(State(api): State<Arc<Api>>, uri: Uri) -> Response {
-    let response = ReadyResponse { status: ReadyStatus::Ready, node_id: &api.node_id };
-    let checked = check_ready(&api, &uri).await.map_err(|failure| match failure.reason() {
+pub(crate) async fn ready(State(api): State<Arc<Api>>, uri: Uri) -> Result<Response, ApiError> {
+    check_ready(&api, &uri).await.map_err(|failure| match failure.reason() {
         Some(reason) if api.caller().is_nobody() => ApiError::unavailable(reason, "this node is not ready"),
         _ => failure,
-    });
-    api.answer(checked.map(|()| serialized(&response, 0)))
+    })?;
+    Ok(serialized(&ReadyResponse { status: ReadyStatus::Ready, node_id: &api.node_id }, 0))
 }
 
 async fn check_ready(api: &Api, uri: &Uri) -> Result<(), ApiError> {
@@ -546,8 +542,9 @@ mod tests {
     use crate::replication::status::NodeState;
     use crate::wire::{Epoch, Incarnation};
 
-    fn follower(position: u64) -> NodeStatus {
-        NodeStatus {
+    fn follower(position: u64) -> NodeView {
+        NodeView {
+            is_replica: false,
             node_id: None,
             url: "http://a:1".into(),
             role: Role::Follower,
@@ -563,7 +560,7 @@ mod tests {
     /// Keeps out an index that is called a version, and 4294967295 for a member nobody has heard from.
     #[test]
     fn a_member_of_raft_mode_has_an_index_and_no_made_up_numbers() {
-        let follower = NodeStatus {
+        let follower = NodeView {
             node_id: Some("n2".into()),
             state: NodeState::Down,
             missed_heartbeats: None,
@@ -583,8 +580,8 @@ mod tests {
     #[test]
     fn health_has_the_names_of_the_contract() {
         let epoch = |number| Epoch { number, leader: Incarnation(0) };
-        let own = NodeStatus { url: "http://l:1".into(), role: Role::Leader, ..follower(7) };
-        let leader = ClusterStatus {
+        let own = NodeView { url: "http://l:1".into(), role: Role::Leader, ..follower(7) };
+        let leader = ClusterView {
             condition: Condition::Recovering,
             role: Role::Leader,
             version: 7,

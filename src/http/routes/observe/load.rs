@@ -3,25 +3,25 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Request, State};
+use axum::extract::State;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use crate::http::Api;
-use crate::http::codec::body;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::json::object;
 use crate::http::codec::query::Query;
 use crate::http::codec::relay::relay;
 use crate::http::codec::response::{SuccessStatus, serialized};
+use crate::http::extract::{JsonBody, NoBody};
 use crate::http::openapi::errors::{BodyErrors, LeaderErrors, ServiceErrors, TokenErrors};
 use crate::http::routes::data::conditions;
-use crate::replication::load::WRITES_PER_S;
+use crate::replication::measure::load::WRITES_PER_S;
 use crate::replication::outcome::{MemberError, millis};
 use crate::replication::reason::Reason;
-use crate::replication::status::{ClusterStatus, Role};
+use crate::replication::status::{ClusterView, Role};
 use crate::wire::RELAYED;
 
 /// The time that the leader has to respond to a follower.
@@ -54,17 +54,11 @@ struct LoadRequest {
 /// Whether the leader makes a load of its own.
 #[utoipa::path(get, path = "/api/load", tag = "cluster",
     responses((status = 200, description = "The leader's load", body = LoadResponse), ServiceErrors))]
-pub(crate) async fn load(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(ask(&api, request).await)
-}
-
-async fn ask(api: &Api, request: Request) -> Result<Response, ApiError> {
-    let (head, body) = request.into_parts();
-    body::discard(&head.headers, body, api.limits.header_timeout).await;
+pub(crate) async fn load(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Result<Response, ApiError> {
     Query::parse(head.uri.query(), &[])?;
-    let ClusterStatus { role, leader, .. } = api.replication.status();
+    let ClusterView { role, leader, .. } = api.replication.status();
     if role == Role::Leader {
-        return Ok(show(api));
+        return Ok(show(&api));
     }
     let no_leader = |why: String| {
         ApiError::unavailable(Reason::NoLeader, format!("only the leader makes a load, and {why}"))
@@ -94,21 +88,17 @@ fn show(api: &Api) -> Response {
 #[utoipa::path(put, path = "/api/load", operation_id = "switch_load", tag = "cluster", request_body = LoadRequest,
     security((), ("cluster_token" = [])),
     responses((status = 200, description = "The load from now on", body = LoadResponse), TokenErrors, BodyErrors, LeaderErrors))]
-pub(crate) async fn switch(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(apply(&api, request).await)
-}
-
-async fn apply(api: &Api, request: Request) -> Result<Response, ApiError> {
-    let (head, body) = request.into_parts();
-    let body = api.read_body(&head.headers, body).await?;
-    Query::parse(head.uri.query(), &[])?;
-    conditions::check_absent(&head.headers)?;
+pub(crate) async fn switch(
+    State(api): State<Arc<Api>>,
+    JsonBody(head, body): JsonBody,
+) -> Result<Response, ApiError> {
+    conditions::check_none(&head)?;
     let LoadRequest { running } = object(&body, api.bounds())?;
-    let ClusterStatus { role, leader, .. } = api.replication.status();
+    let ClusterView { role, leader, .. } = api.replication.status();
     match (role, running) {
         (Role::Leader, true) => api.load.start(&api.replication, &api.tasks),
         (Role::Leader, false) => api.load.stop(),
         _ => return Err(MemberError::NotLeader { leader }.into()),
     }
-    Ok(show(api))
+    Ok(show(&api))
 }

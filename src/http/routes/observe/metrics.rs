@@ -30,7 +30,7 @@ use crate::http::state::counters::Traffic;
 use crate::observe::predict::Outlook;
 use crate::observe::{BucketCounts, DurationBuckets, Observer};
 use crate::replication::hash_check::Findings;
-use crate::replication::status::{ClusterStatus, MemberStatus, ModeStatus, NodeState, NodeStatus, Role};
+use crate::replication::status::{ClusterView, MemberStatus, ModeStatus, NodeState, NodeView, Role};
 use crate::replication::storage::StorageStatus;
 use crate::security::SecurityStatus;
 
@@ -75,12 +75,12 @@ struct Families(Vec<Family>);
             content((String = "text/plain"), (String = "application/openmetrics-text"))),
         (status = 500, description = "`internal`: they cannot be written"),
     ))]
-pub(crate) async fn metrics(State(api): State<Arc<Api>>, headers: HeaderMap) -> Response {
+pub(crate) async fn metrics(State(api): State<Arc<Api>>, headers: HeaderMap) -> Result<Response, ApiError> {
     // A leader adds what it predicts. That takes milliseconds, and not on this thread.
     let prediction = predict::for_page(&api).await;
     let storage = read_storage(&api).await;
     let text = render(&api, prediction.map(PredictionResponse::into_content), storage);
-    api.answer(text.map(|text| format::negotiate(&headers, text)))
+    Ok(format::negotiate(&headers, text?))
 }
 
 /// Asks the system about the data folder. A disk may hang: then its metrics are left out, and one thread at most waits for it.
@@ -107,11 +107,9 @@ fn render(
 ) -> Result<String, ApiError> {
     let status = api.replication.status();
     let mut families = requests(&api.traffic);
-    let replicas = api.replication.replicas();
     // Alerts count the followers that are up against the write quorum.
-    families.extend(cluster(&replicas.left_out_of(&status), &api.observer));
-    families
-        .extend(read_replicas(&Vec::from_iter(status.followers().filter(|node| replicas.has_node(node)))));
+    families.extend(cluster(&status.without_replicas(), &api.observer));
+    families.extend(read_replicas(&Vec::from_iter(status.followers().filter(|node| node.is_replica))));
     families.extend(memory::families(api));
     families.extend(state_hashes(&api.replication.hash_check().findings()));
     families.extend(api.security.status().into_iter().flat_map(security));
@@ -237,15 +235,15 @@ fn requests(traffic: &Traffic) -> Vec<Family> {
     ]
 }
 
-fn read_replicas(nodes: &[&NodeStatus]) -> Vec<Family> {
+fn read_replicas(nodes: &[&NodeView]) -> Vec<Family> {
     if nodes.is_empty() {
         return Vec::new();
     }
     // A wiped replica and its successor share a name for a moment, and Prometheus keeps one of several series with equal labels.
-    let by_name: BTreeMap<&str, &NodeStatus> = nodes.iter().map(|node| (node.name(), *node)).collect();
-    let series = |value: fn(&NodeStatus) -> f64| {
+    let by_name: BTreeMap<&str, &NodeView> = nodes.iter().map(|node| (node.name(), *node)).collect();
+    let series = |value: fn(&NodeView) -> f64| {
         let of =
-            |node: &&NodeStatus| (vec![("replica", node.name().to_owned())], MetricValue::Gauge(value(node)));
+            |node: &&NodeView| (vec![("replica", node.name().to_owned())], MetricValue::Gauge(value(node)));
         by_name.values().map(of).collect::<Vec<_>>()
     };
     vec![
@@ -262,7 +260,7 @@ fn read_replicas(nodes: &[&NodeStatus]) -> Vec<Family> {
     ]
 }
 
-fn cluster(status: &ClusterStatus, observer: &Observer) -> Vec<Family> {
+fn cluster(status: &ClusterView, observer: &Observer) -> Vec<Family> {
     let (mut up, mut lag) = (Vec::new(), Vec::new());
     for node in status.followers() {
         // Default names differ only by the port, and Prometheus keeps one of several series with equal labels.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use axum::extract::{Request, State};
+use axum::extract::State;
 use axum::http::request::Parts;
 use axum::response::Response;
 use futures::stream;
@@ -16,17 +16,17 @@ use utoipa::ToSchema;
 
 use super::durability::DiskLatencyResponse;
 use crate::http::Api;
-use crate::http::codec::body;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::query::Query;
 use crate::http::codec::relay::relay;
 use crate::http::codec::response::{SuccessStatus, serialized, typed};
+use crate::http::extract::NoBody;
 use crate::http::openapi::errors::PredictErrors;
 use crate::observe::predict::{Outlook, Question, Recommendation, Slo, WhatIf, outlook, recommend as choose};
 use crate::observe::rows::encode_with_cycle;
 use crate::replication::Replication;
+use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::reason::Reason;
-use crate::replication::rows::{NotLeading, RecordedRows};
 use crate::security::Role;
 use crate::wire::RELAYED;
 
@@ -110,13 +110,7 @@ impl Source {
         (status = 200, description = "A prediction for each quorum; none, and a message, if there are too few rows", body = PredictionResponse),
         PredictErrors,
     ))]
-pub(crate) async fn predict(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(answer_prediction(&api, request).await)
-}
-
-async fn answer_prediction(api: &Arc<Api>, request: Request) -> Result<Response, ApiError> {
-    let (head, body) = request.into_parts();
-    body::discard(&head.headers, body, api.limits.header_timeout).await;
+pub(crate) async fn predict(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Result<Response, ApiError> {
     let known = &["r", "t_ms", "follower", "prefix", "if"];
     let query = Query::parse_repeating(head.uri.query(), known, Some("if"))?;
     let question = parse_question(&query)?;
@@ -124,13 +118,13 @@ async fn answer_prediction(api: &Arc<Api>, request: Request) -> Result<Response,
     question.prefix.iter().try_for_each(|prefix| api.caller().check(Role::Read, prefix))?;
     let recorded = match api.replication.rows() {
         Ok(recorded) => recorded,
-        Err(not_leading) => return forward_to_leader(api, not_leading, &head).await,
+        Err(not_leading) => return forward_to_leader(&api, not_leading, &head).await,
     };
     if question.r > recorded.followers.max(1) {
         let message = format!("r={}: there are {} followers to read", question.r, recorded.followers);
         return Err(ApiError::invalid(message));
     }
-    Ok(serialized(&prediction(api, recorded, question).await?, 4096))
+    Ok(serialized(&prediction(&api, recorded, question).await?, 4096))
 }
 
 /// The prediction that the dashboard shows. `None` if this node does not lead.
@@ -201,13 +195,10 @@ fn parse_ms(name: &str, text: &str) -> Result<f64, String> {
         (status = 200, description = "The quorum and the reason; null if none meets both limits", body = RecommendResponse),
         PredictErrors,
     ))]
-pub(crate) async fn recommend(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(answer_recommendation(&api, request).await)
-}
-
-async fn answer_recommendation(api: &Api, request: Request) -> Result<Response, ApiError> {
-    let (head, body) = request.into_parts();
-    body::discard(&head.headers, body, api.limits.header_timeout).await;
+pub(crate) async fn recommend(
+    State(api): State<Arc<Api>>,
+    NoBody(head): NoBody,
+) -> Result<Response, ApiError> {
     let query = Query::parse(head.uri.query(), &["max_stale", "t_ms", "p99_ms", "r", "below"])?;
     let needed = |name| query.text(name).ok_or_else(|| format!("missing query parameter {name}"));
     let max_stale = needed("max_stale")?.parse::<f64>().ok().filter(|share| (0.0..=1.0).contains(share));
@@ -221,11 +212,11 @@ async fn answer_recommendation(api: &Api, request: Request) -> Result<Response, 
     let below = query.flag("below")?;
     let recorded = match api.replication.rows() {
         Ok(recorded) => recorded,
-        Err(not_leading) => return forward_to_leader(api, not_leading, &head).await,
+        Err(not_leading) => return forward_to_leader(&api, not_leading, &head).await,
     };
     let choose = move || (choose(&recorded.rows, &slo, recorded.write_quorum, below), recorded);
     let (content, recorded) = aside(choose).await?;
-    Ok(serialized(&RecommendResponse { source: Source::new(api, &recorded), content }, 4096))
+    Ok(serialized(&RecommendResponse { source: Source::new(&api, &recorded), content }, 4096))
 }
 
 /// The rows that predictions are made from, for whoever wants to check them.
@@ -234,17 +225,11 @@ async fn answer_recommendation(api: &Api, request: Request) -> Result<Response, 
         (status = 200, description = "A row a line, oldest first: see docs/predict.md", content_type = "application/x-ndjson", body = String),
         PredictErrors,
     ))]
-pub(crate) async fn rows(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(send_rows(&api, request).await)
-}
-
-async fn send_rows(api: &Api, request: Request) -> Result<Response, ApiError> {
-    let (head, body) = request.into_parts();
-    body::discard(&head.headers, body, api.limits.header_timeout).await;
+pub(crate) async fn rows(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Result<Response, ApiError> {
     Query::parse(head.uri.query(), &[])?;
     let mut rows: Vec<_> = match api.replication.rows() {
         Ok(recorded) => recorded.rows.into_iter().zip(recorded.cycles_us).collect(),
-        Err(not_leading) => return forward_to_leader(api, not_leading, &head).await,
+        Err(not_leading) => return forward_to_leader(&api, not_leading, &head).await,
     };
     let caller = api.caller();
     rows.retain(|(row, _)| caller.sees(&row.key));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Request, State};
+use axum::extract::State;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -13,9 +13,10 @@ use crate::http::codec::error::ApiError;
 use crate::http::codec::json::{object, optional_duration};
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{SuccessStatus, serialized};
+use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{BodyErrors, GrowthErrors, LeaderErrors};
 use crate::observe::predict::expected_of_probe;
-use crate::replication::outcome::WriteError;
+use crate::replication::outcome::WriteFailure;
 use crate::replication::status::Role;
 
 /// A write, and a read after it.
@@ -65,13 +66,10 @@ struct ProbeResponse<'a> {
         (status = 503, description = "`unavailable`, with `reason`: nothing was written"),
         (status = 504, description = "`quorum_timeout`: the write did not reach its quorum in time"),
     ))]
-pub(crate) async fn probe(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(answer_probe(&api, request).await)
-}
-
-async fn answer_probe(api: &Api, request: Request) -> Result<Response, ApiError> {
-    let (head, body) = request.into_parts();
-    let body = api.read_body(&head.headers, body).await?;
+pub(crate) async fn probe(
+    State(api): State<Arc<Api>>,
+    JsonBody(head, body): JsonBody,
+) -> Result<Response, ApiError> {
     Query::parse(head.uri.query(), &[])?;
     let ProbeRequest { follower, after, quorum } = object(&body, api.bounds())?;
     let (after, after_max) =
@@ -82,7 +80,7 @@ async fn answer_probe(api: &Api, request: Request) -> Result<Response, ApiError>
     let status = api.replication.status();
     // In raft mode other members pass writes on, and do not know when the leader has answered.
     if status.role != Role::Leader {
-        return Err(WriteError::NotLeader { leader: status.leader }.into());
+        return Err(WriteFailure::NotLeader { leader: status.leader }.into());
     }
     api.other_node(&follower)?;
     let probed = api.replication.probe(&api.observer, quorum, follower.clone().into(), after).await;

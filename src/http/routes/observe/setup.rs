@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 use crate::config::{format_duration, format_size};
 use crate::http::Api;
 use crate::replication::Replication;
-use crate::replication::timing::Timing;
+use crate::replication::status::Timing;
 
 /// Measured times, and what the timeouts allow.
 #[derive(Serialize, ToSchema)]

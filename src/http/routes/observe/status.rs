@@ -5,8 +5,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, Request, State};
+use axum::extract::State;
 use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use serde::Serialize;
@@ -21,12 +20,13 @@ use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
 use crate::http::codec::relay::relay;
 use crate::http::codec::response::{serialized, write_json};
+use crate::http::extract::Path;
 use crate::http::middleware::caller::Caller;
 use crate::http::openapi::errors::InputErrors;
 use crate::replication::RestartAdvice;
 use crate::replication::history::{LogLine, LogOp, LogPage, LogRange, OpOutcome, TermOrEpoch};
 use crate::replication::reason::Reason;
-use crate::replication::status::{ClusterStatus, ModeStatus, NodeStatus};
+use crate::replication::status::{ClusterView, ModeStatus, NodeView};
 use crate::store::{Group, Key, Value};
 
 /// Lines of the log that are answered unless another number is asked for.
@@ -162,18 +162,16 @@ enum PositionResponse {
 }
 
 impl StatusResponse<'_> {
-    pub(crate) fn new(status: ClusterStatus, api: &Api) -> StatusResponse<'_> {
+    pub(crate) fn new(status: ClusterView, api: &Api) -> StatusResponse<'_> {
         let (node_id, versions) = (api.node_id.as_str(), api.replication.versions());
-        let build_of = |node: &NodeStatus| {
+        let build_of = |node: &NodeView| {
             let of_peer = PeerUrl::parse(&node.url).ok().and_then(|url| versions.of(&url));
             let own = (node.node_id.as_deref() == Some(node_id)).then(|| versions.own().clone());
             of_peer.or(own).as_deref().map(BuildResponse::new)
         };
         let writes = api.writes(&status);
         let restarts: Vec<_> = status.nodes.iter().map(|node| status.restart_advice(node)).collect();
-        let ClusterStatus { condition, message, role, version, leader, write_quorum, nodes, mode, .. } =
-            status;
-        let (nodes, replicas) = (nodes.into_iter().zip(restarts), api.replication.replicas());
+        let ClusterView { condition, message, role, version, leader, write_quorum, nodes, mode, .. } = status;
         let is_raft = matches!(mode, ModeStatus::Member(_));
         StatusResponse {
             status: condition_name(condition),
@@ -188,13 +186,9 @@ impl StatusResponse<'_> {
             message,
             verdict: writes.verdict(),
             writes: writes.into(),
-            nodes: nodes
+            nodes: (nodes.into_iter().zip(restarts))
                 .map(|(node, restart)| {
-                    let (client_url, replica) = (api.client_url(&node.url), replicas.has_node(&node));
-                    NodeResponse {
-                        replica,
-                        ..NodeResponse::new(build_of(&node), client_url, node, restart, is_raft)
-                    }
+                    NodeResponse::new(build_of(&node), api.client_url(&node.url), node, restart, is_raft)
                 })
                 .collect(),
             build: BuildResponse::new(versions.own()),
@@ -231,11 +225,11 @@ impl NodeResponse {
     fn new(
         build: Option<BuildResponse>,
         client_url: String,
-        node: NodeStatus,
+        node: NodeView,
         restart: Option<RestartAdvice>,
         is_raft: bool,
     ) -> NodeResponse {
-        let NodeStatus {
+        let NodeView {
             node_id,
             url,
             role,
@@ -245,6 +239,7 @@ impl NodeResponse {
             missed_heartbeats,
             last_contact_ms,
             problem,
+            is_replica,
         } = node;
         let position = match is_raft {
             true => PositionResponse::Raft { match_index: position },
@@ -255,7 +250,7 @@ impl NodeResponse {
             url,
             client_url,
             role: role.as_str(),
-            replica: false,
+            replica: is_replica,
             state: state.as_str(),
             position,
             lag,
@@ -285,20 +280,15 @@ pub(crate) async fn status(State(api): State<Arc<Api>>) -> Response {
     ))]
 pub(crate) async fn status_of(
     State(api): State<Arc<Api>>,
-    name: Result<Path<String>, PathRejection>,
+    Path(name): Path<String>,
     headers: HeaderMap,
-) -> Response {
-    match name {
-        Ok(Path(name)) if name != api.node_id => api.answer(ask_status(&api, &name, &headers).await),
-        Ok(_) => status(State(api)).await,
-        Err(error) => api.answer(Err(ApiError::invalid(error.body_text()))),
+) -> Result<Response, ApiError> {
+    if name == api.node_id {
+        return Ok(status(State(api)).await);
     }
-}
-
-async fn ask_status(api: &Api, name: &str, headers: &HeaderMap) -> Result<Response, ApiError> {
-    let url = api.node_named(name).await?;
+    let url = api.node_named(&name).await?;
     let answered =
-        relay(&api.relay, (url.as_str(), "/api/status"), headers, "application/json", STATUS_TIMEOUT).await;
+        relay(&api.relay, (url.as_str(), "/api/status"), &headers, "application/json", STATUS_TIMEOUT).await;
     answered.map_err(|error| {
         let message = format!("{name} at {url} does not answer: {error}");
         ApiError::unavailable(Reason::Unreachable, message)
@@ -452,11 +442,7 @@ impl From<LogLine> for LineResponse {
         (status = 421, description = "`not_leader`, with `leader`: in quorum mode only the leader keeps a log"),
         (status = 500, description = "`internal`: the log cannot be read"),
     ))]
-pub(crate) async fn logs(State(api): State<Arc<Api>>, request: Request) -> Response {
-    api.answer(list(&api, request.uri()).await)
-}
-
-async fn list(api: &Api, uri: &Uri) -> Result<Response, ApiError> {
+pub(crate) async fn logs(State(api): State<Arc<Api>>, uri: Uri) -> Result<Response, ApiError> {
     let query = Query::parse(uri.query(), &["from", "limit"])?;
     let lines_max = match query.number("limit", 1)?.map(usize::try_from) {
         None => LOG_LINES_DEFAULT,

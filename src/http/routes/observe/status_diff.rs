@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::http::Api;
 use crate::replication::outcome::Unavailable;
-use crate::replication::status::{ClusterStatus, NodeState, NodeStatus, Role};
+use crate::replication::status::{ClusterView, NodeState, NodeView, Role};
 use crate::wire::Fault;
 
 /// Something that has happened.
@@ -21,7 +21,7 @@ pub(crate) struct Happening {
 /// The state of the cluster as a node knows it at one moment.
 pub(crate) struct Observed {
     /// Its cluster.
-    pub status: ClusterStatus,
+    pub status: ClusterView,
     /// The faults of a leader's messages that were set by hand, by the name of the other node.
     faults: Vec<(String, Fault)>,
     /// Why it would refuse a write.
@@ -62,7 +62,7 @@ impl Observed {
 /// Takes the kind of an event, the node that it is about, and the message.
 type Add<'a> = dyn FnMut(&'static str, Option<String>, String) + 'a;
 
-fn compare_clusters(before: &ClusterStatus, now: &ClusterStatus, add: &mut Add<'_>) {
+fn compare_clusters(before: &ClusterView, now: &ClusterView, add: &mut Add<'_>) {
     if before.leader != now.leader || before.role != now.role {
         let message = match &now.leader {
             Some(leader) => format!("{leader} leads"),
@@ -75,7 +75,7 @@ fn compare_clusters(before: &ClusterStatus, now: &ClusterStatus, add: &mut Add<'
         add("config", None, format!("the write quorum is {quorum} now"));
     }
     for node in &now.nodes {
-        let name = |node: &NodeStatus| node.name().to_owned();
+        let name = |node: &NodeView| node.name().to_owned();
         let Some(old) = before.nodes.iter().find(|old| old.url == node.url) else {
             add("up", Some(name(node)), format!("{} is a member now", name(node)));
             continue;

@@ -48,7 +48,7 @@ pub(crate) async fn handle(api: Arc<Api>, path: PeerPath, mut request: Request) 
         (Ok(None), _) => Ok(StatusCode::ACCEPTED.into_response()),
         (Err(failure), _) => Err(failure),
     };
-    sign(&api, api.answer(response))
+    sign(&api, response.into_response())
 }
 
 /// Handles a message, however it came.

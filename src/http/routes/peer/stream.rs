@@ -46,7 +46,7 @@ async fn serve(
     mut stream: PeerStream<impl AsyncRead + AsyncWrite + Unpin>,
     mut message: Bytes,
 ) -> io::Result<()> {
-    let route = api.traffic.route(Some(path.as_str()));
+    let route = api.traffic.route(api.traffic.find(path.as_str()));
     let (mut stopping, generation) = (pin!(api.tasks.stopping()), api.security.peer_generation());
     // Its sender has to show the token again once the tokens have changed.
     while api.security.peer_generation() == generation {
@@ -55,7 +55,7 @@ async fn serve(
             Ok(body) => (StatusCode::OK, body),
             Err(failure) => {
                 tracing::debug!(route = route.path, ?failure, "a message on a stream was rejected");
-                let (head, body) = api.answer(Err(failure)).into_parts();
+                let (head, body) = api.render(failure).into_parts();
                 (head.status, to_bytes(body, usize::MAX).await.map_err(io::Error::other)?)
             }
         };

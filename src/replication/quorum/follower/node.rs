@@ -23,16 +23,16 @@ use crate::input::QuorumSize;
 use crate::mode::Mode;
 use crate::replication::capacity::MemoryUse;
 use crate::replication::expiry::Expirations;
+use crate::replication::flow::waiting::WaitingReads;
 use crate::replication::hash_check::{HashCheck, Held};
 use crate::replication::outcome::{Found, ReadError, ReadOptions, Unavailable, check_read_quorum, millis};
 use crate::replication::quorum::DurabilityStatus;
 use crate::replication::quorum::Environment;
 use crate::replication::quorum::read_quorum::{KnownNodes, read_quorum};
 use crate::replication::reason::Reason;
-use crate::replication::status::{ClusterStatus, Condition, ModeStatus, NodeState, NodeStatus, Role};
+use crate::replication::status::Timing;
+use crate::replication::status::{ClusterView, Condition, ModeStatus, NodeState, NodeView, Role};
 use crate::replication::storage::StorageStatus;
-use crate::replication::timing::Timing;
-use crate::replication::waiting::WaitingReads;
 use crate::replication::watch::{WatchPlace, Watches};
 use crate::store::{PointInTimeView, Store, Version};
 use crate::wire::{Addressee, Epoch, Incarnation, PeekReply, PeekRequest, PeerPath, Versions, call};
@@ -347,7 +347,7 @@ impl FollowerNode {
         DurabilityStatus::Follower { synced_version, terms: self.core.lock().follower.known_terms() }
     }
 
-    pub(crate) fn status(&self) -> ClusterStatus {
+    pub(crate) fn status(&self) -> ClusterView {
         let core = self.core.lock();
         let since_contact = core.last_contact.map(|at| at.elapsed());
         let time_limit = self.limits.down_after();
@@ -388,7 +388,8 @@ impl FollowerNode {
 
         let last_contact_ms = since_contact.map(millis);
         let missed = last_contact_ms.map(|since_contact_ms| self.missed(since_contact_ms));
-        let leading = leader.clone().map(|url| NodeStatus {
+        let leading = leader.clone().map(|url| NodeView {
+            is_replica: false,
             node_id: None,
             url,
             role: Role::Leader,
@@ -402,7 +403,8 @@ impl FollowerNode {
             last_contact_ms,
             problem: None,
         });
-        let own = NodeStatus {
+        let own = NodeView {
+            is_replica: false,
             node_id: Some(self.node_id().to_owned()),
             url: self.url(),
             role: Role::Follower,
@@ -413,7 +415,7 @@ impl FollowerNode {
             last_contact_ms: Some(0),
             problem: None,
         };
-        ClusterStatus {
+        ClusterView {
             condition,
             message,
             role: Role::Follower,

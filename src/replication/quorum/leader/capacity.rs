@@ -1,17 +1,11 @@
 //! The leader's limits on memory. It stores a write under the lock under which it checks them, so writes in flight count.
 
 use super::Shared;
-use crate::config::MemoryConfig;
 use crate::replication::capacity::{MemoryUse, check_growth};
-use crate::replication::outcome::Unavailable;
+use crate::replication::outcome::WriteFailure;
 use crate::store::{Entry, Version, data_bytes, growth};
 
 impl Shared {
-    /// Sets the limits.
-    pub(crate) fn limit_memory(&self, memory: MemoryConfig) {
-        self.memory.get_or_init(|| memory);
-    }
-
     /// What fills the leader's memory.
     pub(crate) fn memory_use(&self) -> MemoryUse {
         let log = self.core.lock().backlog.bytes();
@@ -20,21 +14,19 @@ impl Shared {
     }
 
     /// Rejects entries that would grow the store beyond `MAX_STORE_BYTES`.
-    pub(super) fn check_capacity(&self, entries: &[Entry]) -> Result<(), Unavailable> {
-        let Some(memory) = self.memory.get() else { return Ok(()) };
+    pub(super) fn check_capacity(&self, entries: &[Entry]) -> Result<(), WriteFailure> {
         let used = self.store.footprint().data;
         let added: usize = entries.iter().map(|entry| data_bytes(&entry.key, &entry.change)).sum();
         // Far from the limit, no key is looked up.
-        if used + added <= memory.store_bytes {
+        if used + added <= self.memory.store_bytes {
             return Ok(());
         }
-        check_growth(used, growth(entries, |key| self.store.get(key)), memory)
+        check_growth(used, growth(entries, |key| self.store.get(key)), &self.memory)
     }
 
     /// The version up to which idempotency records must be forgotten, so that they are `max` at most and within `IDEMPOTENCY_MAX_BYTES`.
     pub(super) fn surplus_requests(&self, max: usize) -> Option<Version> {
-        let fitting =
-            self.memory.get().and_then(|memory| self.store.requests_within(memory.idempotency_bytes));
+        let fitting = self.store.requests_within(self.memory.idempotency_bytes);
         self.store.surplus_requests(fitting.map_or(max, |fitting| fitting.min(max)))
     }
 }

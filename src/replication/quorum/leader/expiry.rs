@@ -55,6 +55,7 @@ impl Shared {
                 .transact(
                     TransactionRequest { transaction: transaction.into(), quorum: None },
                     Durability::Memory,
+                    false,
                 )
                 .await;
             if !written.is_ok_and(|written| written.transaction.is_some_and(|outcome| outcome.succeeded)) {

@@ -1,7 +1,7 @@
 //! Keeps the leader from using a feature that a follower would misread.
 
 use super::Shared;
-use crate::replication::outcome::{TransactionRequest, Unavailable, WriteError};
+use crate::replication::outcome::{TransactionRequest, Unavailable, WriteFailure};
 use crate::replication::reason::Reason;
 use crate::wire::Feature;
 
@@ -18,12 +18,12 @@ impl Shared {
     }
 
     /// The same for a transaction, of which an earlier leader may have stored an attempt.
-    pub(crate) fn enable_for(&self, request: &TransactionRequest) -> Result<(), WriteError> {
+    pub(crate) fn enable_for(&self, request: &TransactionRequest) -> Result<(), WriteFailure> {
         let transaction = &request.transaction;
         self.enable(&Feature::of_transaction(transaction)).map_err(|unavailable| {
             let is_repeat = transaction.retry.as_ref().is_some_and(|retry| self.store.remembers(retry));
             match unavailable.reason {
-                Reason::FollowersDown if !is_repeat => WriteError::Refused(unavailable),
+                Reason::FollowersDown if !is_repeat => WriteFailure::Refused(unavailable),
                 _ => request.refused_unseen(unavailable),
             }
         })

@@ -39,10 +39,10 @@ use crate::config::{FOLLOWERS_MAX, MemoryConfig};
 use crate::mode::{Durability, Mode};
 use crate::observe::Sampler;
 use crate::replication::expiry::Expirations;
+use crate::replication::flow::waiting::WaitingReads;
 use crate::replication::hash_check::HashCheck;
 use crate::replication::outcome::Unavailable;
 use crate::replication::reason::Reason;
-use crate::replication::waiting::WaitingReads;
 use crate::replication::watch::Watches;
 use crate::store::{Store, Version};
 use crate::wire::{DiskTerms, Epoch, Incarnation, Membership, Versions};
@@ -143,8 +143,7 @@ pub(super) struct Shared {
     pub(super) incarnation: Incarnation,
     pub(super) core: Mutex<Core>,
     pub(super) store: Arc<Store>,
-    /// The limits on memory, once they are set.
-    memory: OnceLock<MemoryConfig>,
+    memory: MemoryConfig,
     /// The current followers, and the W that this leader began with.
     pub(super) membership: Membership,
     /// True while the phase is `Serving`, for reads, which then take no lock. It changes together with the phase.
@@ -196,7 +195,12 @@ impl Core {
 
 impl Shared {
     /// A leader that recovers and has no store yet.
-    pub(super) fn new(settings: LeaderSettings, durability: Durability, env: Environment) -> Shared {
+    pub(super) fn new(
+        settings: LeaderSettings,
+        durability: Durability,
+        memory: MemoryConfig,
+        env: Environment,
+    ) -> Shared {
         let mut rng = fastrand::Rng::with_seed(env.seed);
         let incarnation = Incarnation(rng.u64(1..));
         let membership = Membership {
@@ -252,7 +256,7 @@ impl Shared {
             incarnation,
             core: Mutex::new(core),
             store: Arc::new(Store::new()),
-            memory: OnceLock::new(),
+            memory,
             is_serving: AtomicBool::new(false),
             write_quorum: AtomicUsize::new(membership.write_quorum),
             allows_memory: AtomicBool::new(durability == Durability::Memory),

@@ -1,12 +1,12 @@
 //! The check of a write's precondition, and the versions that a refusal depends on. PURE.
 
-use crate::replication::outcome::{Write, WriteError};
+use crate::replication::outcome::{Write, WriteFailure};
 use crate::replication::quorum::dependency::Dependency;
 use crate::store::{Version, Versioned};
 
 /// A write that its precondition forbids.
 pub(crate) struct FailedPrecondition {
-    pub(crate) error: WriteError,
+    pub(crate) error: WriteFailure,
     pub(crate) dependency: Dependency,
 }
 
@@ -20,10 +20,10 @@ pub(crate) fn precondition(
     let version = held.filter(|held| !held.change.is_delete()).map_or(0, |held| held.version);
     match write.if_version {
         Some(wanted) if wanted != version => {
-            Err(FailedPrecondition { error: WriteError::VersionMismatch { version }, dependency })
+            Err(FailedPrecondition { error: WriteFailure::VersionMismatch { version }, dependency })
         }
         _ if write.change.is_delete() && version == 0 => {
-            Err(FailedPrecondition { error: WriteError::KeyNotFound, dependency })
+            Err(FailedPrecondition { error: WriteFailure::KeyNotFound, dependency })
         }
         // No dependency: once its own quorum holds the new version, the state that the write was checked against is
         // superseded.
@@ -48,12 +48,12 @@ mod tests {
         };
         let tombstone = Some(Versioned { version: 9, change: Change::DELETE });
         let failed = precondition(&write(None, None), tombstone.clone(), 12).err().unwrap();
-        assert_eq!((failed.error, failed.dependency), (WriteError::KeyNotFound, Dependency::Version(9)));
+        assert_eq!((failed.error, failed.dependency), (WriteFailure::KeyNotFound, Dependency::Version(9)));
         let failed = precondition(&write(Some("1"), Some(9)), tombstone.clone(), 12).err().unwrap();
-        let expected = (WriteError::VersionMismatch { version: 0 }, Dependency::Version(9));
+        let expected = (WriteFailure::VersionMismatch { version: 0 }, Dependency::Version(9));
         assert_eq!((failed.error, failed.dependency), expected);
         assert!(precondition(&write(Some("1"), Some(0)), tombstone, 12).is_ok());
         let failed = precondition(&write(None, Some(0)), None, 12).err().unwrap();
-        assert_eq!((failed.error, failed.dependency), (WriteError::KeyNotFound, Dependency::Absence(12)));
+        assert_eq!((failed.error, failed.dependency), (WriteFailure::KeyNotFound, Dependency::Absence(12)));
     }
 }

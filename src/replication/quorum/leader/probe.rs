@@ -7,8 +7,8 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::Shared;
 use crate::mode::Durability;
+use crate::replication::measure::prober::probe;
 use crate::replication::outcome::Write;
-use crate::replication::prober::probe;
 use crate::store::{Change, Key, PROBE_PREFIX, Value, Version};
 use crate::wire::{Addressee, PeekReply, PeekRequest, PeerPath, call};
 

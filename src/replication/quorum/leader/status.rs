@@ -10,22 +10,23 @@ use crate::mode::Mode;
 use crate::replication::history::{
     LOG_LINE_BYTES, LOG_PAGE_BYTES, LogError, LogLine, LogOp, LogPage, LogRange, OpOutcome, TermOrEpoch,
 };
+use crate::replication::measure::rows::RecordedRows;
 use crate::replication::outcome::{Unavailable, millis};
 use crate::replication::quorum::backlog::BacklogEntry;
 use crate::replication::quorum::progress::Progress;
-use crate::replication::rows::RecordedRows;
+use crate::replication::status::Timing;
 use crate::replication::status::{
-    ClusterStatus, Condition, ModeStatus, NodeState, NodeStatus, RecoveryStatus, Role,
+    ClusterView, Condition, ModeStatus, NodeState, NodeView, RecoveryStatus, Role,
 };
-use crate::replication::timing::Timing;
 use crate::store::{Entry, Group, Version};
 use crate::wire::WireEntry;
 
 impl Shared {
-    pub(crate) fn status(&self) -> ClusterStatus {
+    pub(crate) fn status(&self) -> ClusterView {
         let core = self.core.lock();
         let (condition, message) = self.condition(&core);
-        let own = NodeStatus {
+        let own = NodeView {
+            is_replica: false,
             node_id: Some(self.env.node_id.clone()),
             url: self.env.advertise.to_string(),
             role: Role::Leader,
@@ -39,7 +40,8 @@ impl Shared {
         let members = self.members(&core);
         let followers = self.membership.followers.iter().zip(members).map(|(url, progress)| {
             let acked_version = progress.held().through();
-            NodeStatus {
+            NodeView {
+                is_replica: false,
                 node_id: progress.node_id().map(|name| name.to_string()),
                 url: url.to_string(),
                 role: Role::Follower,
@@ -51,7 +53,7 @@ impl Shared {
                 problem: progress.problem().map(str::to_owned),
             }
         });
-        ClusterStatus {
+        ClusterView {
             condition,
             message,
             role: Role::Leader,

@@ -16,7 +16,7 @@ use super::write::{GroupOptions, NotStored};
 use super::*;
 use crate::config::{LeaderConfig, Limits};
 use crate::observe::Observer;
-use crate::replication::outcome::{Found, ReadError, ReadOptions, Write, WriteError};
+use crate::replication::outcome::{Found, ReadError, ReadOptions, Write, WriteFailure};
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::reason::Reason;
 use crate::replication::watch::{Filter, Watched};
@@ -87,7 +87,7 @@ pub(crate) fn recovering(followers: usize, write_quorum: usize, max_tail: u64) -
         observer: Observer::default(),
         faults: Faults::default(),
     };
-    Arc::new(Shared::new(settings, Durability::Memory, env))
+    Arc::new(Shared::new(settings, Durability::Memory, MemoryConfig::UNLIMITED, env))
 }
 
 /// A leader that serves, its followers complete and up, and one link more, to a follower of an earlier list.
@@ -135,7 +135,8 @@ fn try_store(
     let write = Write { quorum: Some(quorum as u64), ..write };
     match shared.store_write(write, Durability::Memory, Instant::now()) {
         Ok(stored) => Ok((stored.version, stored.answer)),
-        Err(NotStored::Refused(unavailable)) => Err(unavailable.reason.code()),
+        Err(NotStored::Refused(WriteFailure::Refused(unavailable))) => Err(unavailable.reason.code()),
+        Err(NotStored::Refused(other)) => panic!("{other}"),
         Err(NotStored::Forbidden(..)) => Err("forbidden"),
     }
 }
@@ -318,7 +319,7 @@ async fn a_quorum_that_is_not_reached_leaves_the_write_unknown() {
         sleep(Duration::from_millis(100)).await;
         ack(&shared, 0, 1);
     });
-    assert_eq!(result, Err(WriteError::Unknown { version: 1, acks: 1, quorum: 2 }));
+    assert_eq!(result, Err(WriteFailure::Unknown { version: 1, acks: 1, quorum: 2 }));
     assert_eq!(shared.store.get("a").map(|held| held.version), Some(1), "it stays");
     let core = shared.core.lock();
     assert!(core.backlog.get(1).is_some(), "and replication goes on");
@@ -333,14 +334,14 @@ async fn a_refusal_waits_for_w_copies_and_w_confirmations() {
     let attempt = async |links: &[usize]| {
         tokio::join!(shared.write(forbidden(), Durability::Memory), confirm(&shared, links)).0.unwrap_err()
     };
-    let is_unsettled = |error| matches!(error, WriteError::Refused(u) if u.reason == Reason::Unsettled);
+    let is_unsettled = |error| matches!(error, WriteFailure::Refused(u) if u.reason == Reason::Unsettled);
     ack(&shared, 0, version);
     assert!(is_unsettled(attempt(&[0, 1, 2]).await), "one follower holds it");
     ack(&shared, 1, version);
     assert!(is_unsettled(attempt(&[0]).await), "one follower confirms");
     // The answer of a round before does not count for this one.
     assert!(is_unsettled(attempt(&[]).await));
-    assert_eq!(attempt(&[0, 2]).await, WriteError::VersionMismatch { version });
+    assert_eq!(attempt(&[0, 2]).await, WriteFailure::VersionMismatch { version });
     assert_eq!(stored(&shared).0, version, "nothing was stored");
 }
 
@@ -383,7 +384,7 @@ async fn a_missing_key_depends_on_all_forgotten_deletes() {
         tokio::join!(shared.write(put("a", None), Durability::Memory), confirm(&shared, &[0, 1, 2])).0
     };
     let is_unsettled =
-        |answer| matches!(answer, Err(WriteError::Refused(refusal)) if refusal.reason == Reason::Unsettled);
+        |answer| matches!(answer, Err(WriteFailure::Refused(refusal)) if refusal.reason == Reason::Unsettled);
     let too_few = |acks, min_acks| Err(ReadError::NotEnoughAcks { version: 0, acks, min_acks });
     assert_eq!(read("a", 3).await, Err(ReadError::KeyNotFound), "nothing was ever deleted");
 
@@ -400,14 +401,14 @@ async fn a_missing_key_depends_on_all_forgotten_deletes() {
     assert_eq!((shared.store.get("a"), shared.store.forgotten_through()), (None, deleted));
     assert_eq!(read("a", 2).await, Err(ReadError::KeyNotFound));
     assert_eq!(read("a", 3).await, too_few(2, 3), "one has not heard of the delete");
-    assert_eq!(delete().await, Err(WriteError::KeyNotFound));
+    assert_eq!(delete().await, Err(WriteFailure::KeyNotFound));
 
     shared.forget(&mut shared.core.lock(), 0);
     assert_eq!(read("a", 2).await, too_few(1, 2), "and one of the two that had has restarted");
     assert!(is_unsettled(delete().await));
     ack(&shared, 2, deleted);
     assert_eq!(read("a", 2).await, Err(ReadError::KeyNotFound));
-    assert_eq!(delete().await, Err(WriteError::KeyNotFound));
+    assert_eq!(delete().await, Err(WriteFailure::KeyNotFound));
 }
 
 /// Keeps out: a follower had a write that was built on a transaction by way of another write, and not the transaction.
@@ -453,7 +454,13 @@ async fn plain_writes_wait_for_an_idempotent_one_and_not_for_each_other() {
     let shared = serving(3, 2, 100);
     shared.core.lock().backlog = Backlog::new(1, 1 << 20);
     let retry = RetryKey::new("first", &[], Ttl::parse("10m").unwrap(), 10);
-    assert!(shared.write_once(put("a", Some("1")), &retry, Durability::Memory).await.is_ok());
+    let transaction =
+        crate::store::Transaction::write_once("a".into(), put("a", Some("1")).change, retry).into();
+    let request = crate::replication::outcome::TransactionRequest { transaction, quorum: None };
+    assert!(matches!(
+        shared.transact(request, Durability::Memory, false).await,
+        Err(WriteFailure::Unknown { .. })
+    ));
     let overwrite = |key| {
         store(&shared, put(key, Some("2")));
         newest_dependencies(&shared)

@@ -11,7 +11,7 @@ use super::Shared;
 use super::wait::Waited;
 use super::write::{GroupOptions, Stored, json_bytes};
 use crate::mode::Durability;
-use crate::replication::outcome::{TransactionRequest, Unavailable, WriteError, Written};
+use crate::replication::outcome::{TransactionRequest, Unavailable, WriteFailure, Written};
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::reason::Reason;
 use crate::store::{Companion, Decided, Entry, GroupLimits, Transaction, TransactionOutcome};
@@ -33,7 +33,7 @@ enum CarriedOutKind {
     /// It has written nothing. Its answer depends on these, and on followers that confirm this leader in `round`.
     ReadOnly { depends_on: Vec<Dependency>, round: u64 },
     /// It is idempotent and does not fit. If followers do not confirm this leader in `round`, another one may have stored it.
-    Full { full: Unavailable, round: u64 },
+    Full { full: WriteFailure, round: u64 },
 }
 
 impl Shared {
@@ -42,11 +42,13 @@ impl Shared {
         &self,
         request: TransactionRequest,
         durability: Durability,
-    ) -> Result<Written, WriteError> {
+        is_traced: bool,
+    ) -> Result<Written, WriteFailure> {
         let started = Instant::now();
         let deadline = started + self.settings.limits.write_timeout;
         self.check_quorum(request.quorum)?;
-        let CarriedOut { outcome, quorum, kind } = self.carry_out(&request, durability, started)?;
+        let CarriedOut { outcome, quorum, kind } =
+            self.carry_out(&request, durability, is_traced, started)?;
         let written = match kind {
             // The followers that hold what it has written hold what it depends on as well.
             CarriedOutKind::Stored(stored) => self.replicated(stored, deadline).await?,
@@ -54,9 +56,9 @@ impl Shared {
                 // Not a refusal, whatever happens: what it has written may be stored.
                 let version = outcome.version;
                 let unknown = |waited| match waited {
-                    Waited::Deadline { acks } => WriteError::Unknown { version, acks, quorum },
+                    Waited::Deadline { acks } => WriteFailure::Unknown { version, acks, quorum },
                     Waited::Overloaded(_) | Waited::NotServing(_) => {
-                        WriteError::Unknown { version, acks: 0, quorum }
+                        WriteFailure::Unknown { version, acks: 0, quorum }
                     }
                 };
                 self.wait_settled(&depends_on, 0, (quorum, durability), deadline).await.map_err(unknown)?;
@@ -70,8 +72,8 @@ impl Shared {
             }
             CarriedOutKind::Full { full, round } => {
                 return Err(match self.wait_held(&[], round, self.write_quorum(), deadline).await {
-                    Ok(()) => WriteError::Refused(full),
-                    Err(_) => WriteError::Undecided {
+                    Ok(()) => full,
+                    Err(_) => WriteFailure::Undecided {
                         message: "the store is full, and too few followers have confirmed this leader".into(),
                     },
                 });
@@ -85,8 +87,9 @@ impl Shared {
         &self,
         request: &TransactionRequest,
         durability: Durability,
+        is_traced: bool,
         now: Instant,
-    ) -> Result<CarriedOut, WriteError> {
+    ) -> Result<CarriedOut, WriteFailure> {
         let mut core = self.core.lock();
         self.check_serving(&core).map_err(|refused| request.refused_unseen(refused))?;
         let quorum = self.quorum_of(request.quorum);
@@ -110,14 +113,14 @@ impl Shared {
         }
         let count = bookkeeping.len() + entries.len();
         if count == 0 {
-            self.check_disks(&core, quorum, durability).map_err(WriteError::Refused)?;
+            self.check_disks(&core, quorum, durability).map_err(WriteFailure::Refused)?;
             let round = self.ask_confirmation(&mut core);
             let kind = CarriedOutKind::ReadOnly { depends_on, round };
             return Ok(CarriedOut { outcome, quorum, kind });
         }
         let max_tail = self.settings.limits.max_tail;
         if count as u64 > max_tail {
-            return Err(WriteError::Invalid(format!(
+            return Err(WriteFailure::Invalid(format!(
                 "the transaction writes {} keys, more than the versions that MAX_TAIL ({max_tail}) allows: nothing was stored",
                 count
             )));
@@ -125,24 +128,24 @@ impl Shared {
         let entries: Vec<Entry> = bookkeeping.into_iter().chain(entries).collect();
         let bytes =
             entries.iter().map(json_bytes).chain(companion.iter().map(Companion::json_bytes_max)).sum();
-        self.check_admission(&core, (count, bytes), quorum, durability).map_err(WriteError::Refused)?;
+        self.check_admission(&core, (count, bytes), quorum, durability).map_err(WriteFailure::Refused)?;
         if let Err(full) = self.check_capacity(&entries) {
             if request.transaction.retry.is_none() {
-                return Err(WriteError::Refused(full));
+                return Err(full);
             }
             let round = self.ask_confirmation(&mut core);
             return Ok(CarriedOut { outcome, quorum, kind: CarriedOutKind::Full { full, round } });
         }
         depends_on.extend(entries.iter().filter_map(|entry| self.overwritten_record(&core, &entry.key)));
         let depends_on = self.missing_somewhere(&core, &depends_on);
-        let options = GroupOptions { quorum, durability, depends_on, companion, is_traced: false };
+        let options = GroupOptions { quorum, durability, depends_on, companion, is_traced };
         let stored = self.append(&mut core, entries, options, now);
         assert_eq!(stored.version, outcome.version, "Q9: a transaction has other versions than were decided");
         Ok(CarriedOut { outcome, quorum, kind: CarriedOutKind::Stored(stored) })
     }
 
     /// The deletes that a prefix delete consists of; `None` for any other transaction. To be called under the lock.
-    fn resolve(&self, transaction: &Transaction) -> Result<Option<Transaction>, WriteError> {
+    fn resolve(&self, transaction: &Transaction) -> Result<Option<Transaction>, WriteFailure> {
         if !transaction.is_unresolved() {
             return Ok(None);
         }
@@ -150,17 +153,17 @@ impl Shared {
         // An idempotency record takes a version, and so may the floor that makes room for it.
         let keys = (limits.max_tail as usize).saturating_sub(if transaction.retry.is_some() { 2 } else { 0 });
         let resolved = transaction.resolve(&self.store, GroupLimits { bytes: limits.max_body_bytes, keys });
-        let resolved = resolved.map_err(WriteError::Invalid)?;
+        let resolved = resolved.map_err(WriteFailure::Invalid)?;
         // There may be legacy keys among them.
         let enabled = self.versions.enable(&Feature::of_transaction(&resolved), &self.membership.followers);
-        enabled.map_err(|message| WriteError::Refused(Unavailable::new(Reason::FollowersDown, message)))?;
+        enabled.map_err(|message| WriteFailure::Refused(Unavailable::new(Reason::FollowersDown, message)))?;
         Ok(Some(resolved))
     }
 }
 
 /// Why a transaction that has written nothing gets no answer.
-fn not_settled(waited: Waited) -> WriteError {
-    WriteError::Refused(match waited {
+fn not_settled(waited: Waited) -> WriteFailure {
+    WriteFailure::Refused(match waited {
         Waited::Overloaded(unavailable) | Waited::NotServing(unavailable) => unavailable,
         Waited::Deadline { acks } => Unavailable::new(
             Reason::Unsettled,

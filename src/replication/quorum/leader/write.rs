@@ -11,23 +11,23 @@ use crate::address::PeerUrl;
 use crate::input::QuorumSize;
 use crate::mode::{Durability, Mode};
 use crate::observe::NewRow;
-use crate::replication::outcome::{Unavailable, Write, WriteError, Written};
+use crate::replication::outcome::{Unavailable, Write, WriteFailure, Written};
 use crate::replication::quorum::backlog::BacklogEntry;
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::reason::Reason;
-use crate::store::{Companion, Entry, Group, Key, RetryKey, Version};
+use crate::store::{Companion, Entry, Group, Key, Version};
 use crate::wire::WireEntry;
 
 impl Shared {
     /// Stores a write and waits for its quorum.
-    pub(crate) async fn write(&self, write: Write, durability: Durability) -> Result<Written, WriteError> {
+    pub(crate) async fn write(&self, write: Write, durability: Durability) -> Result<Written, WriteFailure> {
         let started = Instant::now();
         let deadline = started + self.settings.limits.write_timeout;
         self.check_quorum(write.quorum)?;
         match self.store_write(write, durability, started) {
             Ok(stored) => self.replicated(stored, deadline).await,
-            Err(NotStored::Refused(unavailable)) => Err(WriteError::Refused(unavailable)),
+            Err(NotStored::Refused(failure)) => Err(failure),
             Err(NotStored::Forbidden(failed, round)) => {
                 Err(Box::pin(self.settle(failed, round, durability, deadline)).await)
             }
@@ -35,7 +35,11 @@ impl Shared {
     }
 
     /// Sends what was stored to all followers, and waits until its quorum holds it.
-    pub(super) async fn replicated(&self, stored: Stored, deadline: Instant) -> Result<Written, WriteError> {
+    pub(super) async fn replicated(
+        &self,
+        stored: Stored,
+        deadline: Instant,
+    ) -> Result<Written, WriteFailure> {
         let Stored { version, quorum, durability, .. } = stored;
         let held = self.held_by_quorum(stored, deadline).await;
         if durability == Durability::Memory {
@@ -43,11 +47,11 @@ impl Shared {
         }
         match Box::pin(self.wait_synced(version, quorum, deadline)).await {
             Ok(acks) => Ok(Written::here(version, acks, quorum)),
-            Err(acks) => Err(WriteError::Unknown { version, acks, quorum }),
+            Err(acks) => Err(WriteFailure::Unknown { version, acks, quorum }),
         }
     }
 
-    async fn held_by_quorum(&self, stored: Stored, deadline: Instant) -> Result<Written, WriteError> {
+    async fn held_by_quorum(&self, stored: Stored, deadline: Instant) -> Result<Written, WriteFailure> {
         let Stored { version, quorum, mut answer, .. } = stored;
         // Only now that the lock is released: each link takes it as soon as it wakes.
         self.wake_streams();
@@ -70,7 +74,7 @@ impl Shared {
                     return Ok(Written::here(version, acks, quorum));
                 }
                 let acks = core.tally.expire(version);
-                Err(WriteError::Unknown { version, acks, quorum })
+                Err(WriteFailure::Unknown { version, acks, quorum })
             }
         }
     }
@@ -99,7 +103,7 @@ impl Shared {
         }
         let entry = Entry { key: write.key, version: core.version + 1, change: write.change };
         self.check_admission(&core, (1, json_bytes(&entry)), quorum, durability)?;
-        self.check_capacity(slice::from_ref(&entry))?;
+        self.check_capacity(slice::from_ref(&entry)).map_err(NotStored::Refused)?;
         // The write replaces what it was checked against. It can do without it, unless that was a part of a transaction, has an
         // idempotency record, or has dependencies itself. Nobody knows any more about an entry that has left the backlog.
         let is_entangled = |version| {
@@ -114,55 +118,6 @@ impl Shared {
         let options =
             GroupOptions { quorum, durability, depends_on, companion: None, is_traced: write.is_traced };
         Ok(self.append(&mut core, [entry], options, now))
-    }
-
-    /// Stores a value for a request that may be sent again, and waits for its quorum. Gives the write back, and has done nothing, if that
-    /// is not all there is to do: the request is known already, others must be forgotten for it, or it has to be refused.
-    pub(crate) async fn write_once(
-        &self,
-        write: Write,
-        retry: &RetryKey,
-        durability: Durability,
-    ) -> Result<Result<Written, WriteError>, Write> {
-        let started = Instant::now();
-        match self.store_once(&write, retry, durability, started) {
-            Some(stored) => Ok(self.replicated(stored, started + self.settings.limits.write_timeout).await),
-            None => Err(write),
-        }
-    }
-
-    fn store_once(
-        &self,
-        write: &Write,
-        retry: &RetryKey,
-        durability: Durability,
-        now: Instant,
-    ) -> Option<Stored> {
-        if write.if_version.is_some() || write.change.is_delete() {
-            return None;
-        }
-        self.check_quorum(write.quorum).ok()?;
-        let companion = retry.companion();
-        let mut core = self.core.lock();
-        self.check_serving(&core).ok()?;
-        let is_new = self.store.get(companion.key()).is_none();
-        if !is_new || self.surplus_requests(retry.remembered_max()).is_some() {
-            return None;
-        }
-        let quorum = self.quorum_of(write.quorum);
-        let version = core.version + 1;
-        let entry = Entry { key: write.key.clone(), version, change: write.change.clone() };
-        self.check_admission(&core, (1, json_bytes(&entry) + companion.json_bytes_max()), quorum, durability)
-            .ok()?;
-        self.check_capacity(slice::from_ref(&entry)).ok()?;
-        let options = GroupOptions {
-            quorum,
-            durability,
-            depends_on: self.overwritten_record(&core, &write.key).into_iter().collect(),
-            companion: Some(companion),
-            is_traced: write.is_traced,
-        };
-        Some(self.append(&mut core, [entry], options, now))
     }
 
     /// The dependency that keeps an unconditional write of `key` from overtaking an idempotent one that can still be lost. If only the
@@ -308,10 +263,10 @@ impl Shared {
     }
 
     /// Refuses a write that asks for a quorum that this cluster does not have.
-    pub(super) fn check_quorum(&self, quorum: Option<u64>) -> Result<(), WriteError> {
+    pub(super) fn check_quorum(&self, quorum: Option<u64>) -> Result<(), WriteFailure> {
         let count = self.follower_count();
         match quorum {
-            Some(asked) if !(1..=count).contains(&QuorumSize(asked).of(count)) => Err(WriteError::Invalid(
+            Some(asked) if !(1..=count).contains(&QuorumSize(asked).of(count)) => Err(WriteFailure::Invalid(
                 format!("quorum={asked}: it counts followers, so it must be from 1 to {count}"),
             )),
             _ => Ok(()),
@@ -360,14 +315,14 @@ impl Shared {
         round: u64,
         durability: Durability,
         deadline: Instant,
-    ) -> WriteError {
+    ) -> WriteFailure {
         let needed = self.write_quorum();
         match self.wait_settled(&[failed.dependency], round, (needed, durability), deadline).await {
             Ok(()) => failed.error,
             Err(Waited::Overloaded(unavailable) | Waited::NotServing(unavailable)) => {
-                WriteError::Refused(unavailable)
+                WriteFailure::Refused(unavailable)
             }
-            Err(Waited::Deadline { acks }) => WriteError::Refused(Unavailable::new(
+            Err(Waited::Deadline { acks }) => WriteFailure::Refused(Unavailable::new(
                 Reason::Unsettled,
                 format!(
                     "the condition does not hold for the newest version of the key at the leader ({}), but only {acks} of \
@@ -416,13 +371,13 @@ pub(super) struct Stored {
 
 /// Why a write was not stored.
 pub(super) enum NotStored {
-    Refused(Unavailable),
+    Refused(WriteFailure),
     /// Its precondition does not hold. A round of confirmation has been started.
     Forbidden(FailedPrecondition, u64),
 }
 
 impl From<Unavailable> for NotStored {
     fn from(unavailable: Unavailable) -> NotStored {
-        NotStored::Refused(unavailable)
+        NotStored::Refused(unavailable.into())
     }
 }

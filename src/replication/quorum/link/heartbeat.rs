@@ -8,11 +8,11 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Link;
-use crate::replication::diagnosis::{diagnose, diagnose_refusal};
+use crate::replication::flow::window::{RoundTrips, Window};
 use crate::replication::quorum::leader::{Core, Phase};
 use crate::replication::quorum::progress::Brought;
 use crate::replication::quorum::recovery::is_skipped;
-use crate::replication::window::{RoundTrips, Window};
+use crate::replication::status::diagnosis::{diagnose, diagnose_refusal};
 use crate::wire::{
     Addressee, CallError, Epoch, Header, HeartbeatReply, HeartbeatRequest, Incarnation, PeerPath,
     PromiseReply, PromiseRequest,

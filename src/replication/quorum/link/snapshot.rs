@@ -11,10 +11,10 @@ use tokio::time::Instant;
 
 use super::{Link, RETRY_WAIT_MAX};
 use crate::observe::REPEATED;
-use crate::replication::diagnosis::{diagnose, diagnose_refusal};
 use crate::replication::quorum::leader::Core;
 use crate::replication::quorum::progress::{Brought, LinkState};
 use crate::replication::quorum::recovery::Addition;
+use crate::replication::status::diagnosis::{diagnose, diagnose_refusal};
 use crate::store::{Checksum, Entry, Key, Store, Version};
 use crate::wire::{
     Addressee, CallError, CompactWriter, Header, HeldState, Membership, Pace, Payload, PeerPath,

@@ -13,11 +13,11 @@ use tokio::time::{Instant, sleep_until};
 use super::outbox::{Batch, Next, Outbox};
 use super::{Link, RETRY_WAIT_MAX};
 use crate::observe::{Ack, Delivery};
-use crate::replication::coalesce::coalesce;
-use crate::replication::diagnosis::diagnose;
+use crate::replication::flow::coalesce::coalesce;
+use crate::replication::flow::window::{RoundTrips, Window, overlapping_timeout};
 use crate::replication::quorum::delay::DelayRange;
 use crate::replication::quorum::leader::Core;
-use crate::replication::window::{RoundTrips, Window, overlapping_timeout};
+use crate::replication::status::diagnosis::diagnose;
 use crate::timer::Timer;
 use crate::wire::{
     Addressee, CallError, CompactWriter, Header, Incarnation, Payload, PeerPath, ReplicateReply, decode,

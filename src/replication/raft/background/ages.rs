@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 use crate::observe::REPEATED;
 use crate::replication::expiry::Expirations;
 use crate::replication::hash_check::PeekOrHash;
-use crate::replication::outcome::MemberInfo;
+use crate::replication::outcome::MemberView;
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::machine::Reader;
 use crate::replication::storage::Directory;
@@ -89,7 +89,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, reader: Reader, expirations: Expi
 
 async fn ask_all(cluster: &Cluster, reader: &Reader, expirations: &Expirations) {
     let peers = &cluster.peers;
-    let ask = async |to: MemberInfo| {
+    let ask = async |to: MemberView| {
         let request = PeekOrHash { key: String::new(), state_hash: None, wants_ages: true };
         let reply = peers.send(to.storage_id, &to.url, PeerPath::RaftPeek, request, peers.rpc_timeout).await;
         // One that does not respond is asked again next time.

@@ -12,9 +12,9 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::observe::REPEATED;
-use crate::replication::diagnosis::NOT_JOINED;
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::status::NodeState;
+use crate::replication::status::diagnosis::NOT_JOINED;
 
 /// Logs until openraft ends.
 pub(crate) async fn run(cluster: Arc<Cluster>) {

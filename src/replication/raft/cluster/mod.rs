@@ -26,10 +26,9 @@ use super::types::settings::Settings;
 use super::types::{Member, StorageId, Types};
 use crate::address::PeerUrl;
 use crate::input::QuorumSize;
-use crate::replication::outcome::{MemberInfo, Unavailable, WriteError, millis};
+use crate::replication::outcome::{MemberView, Unavailable, WriteFailure, millis};
 use crate::replication::reason::Reason;
-use crate::replication::replicas::Replicas;
-use crate::replication::status::{NodeState, NodeStatus, Role};
+use crate::replication::status::{NodeState, NodeView, Role};
 use crate::replication::storage::Database;
 use timing::advice;
 use voters::{RequiredAcks, acks_of, count_voters, has_vote, is_replica};
@@ -206,7 +205,7 @@ impl Cluster {
     }
 
     /// The quorum of a write that asks for `asked` followers: at least those that a majority needs.
-    pub(super) fn quorum(&self, asked: Option<u64>) -> Result<RequiredAcks, WriteError> {
+    pub(super) fn quorum(&self, asked: Option<u64>) -> Result<RequiredAcks, WriteFailure> {
         let metrics = self.core.metrics();
         let metrics = metrics.borrow_watched();
         let voters = count_voters(&metrics);
@@ -223,8 +222,8 @@ impl Cluster {
             );
             return Err(match name {
                 // That is not the client's doing.
-                "WRITE_QUORUM" => WriteError::Refused(Unavailable::new(Reason::FollowersDown, message)),
-                _ => WriteError::Invalid(message),
+                "WRITE_QUORUM" => WriteFailure::Refused(Unavailable::new(Reason::FollowersDown, message)),
+                _ => WriteFailure::Invalid(message),
             });
         }
         // A write is answered only after its entry is committed, so a quorum below the majority would make nothing faster.
@@ -235,7 +234,11 @@ impl Cluster {
 
     /// The quorum of a write that this leader is about to append. Refuses if too few followers are up;
     /// [`Cluster::check_quorum`] checks separately that a majority is. `up` caches the number of followers that are up.
-    pub(super) fn admit(&self, asked: Option<u64>, up: &OnceCell<usize>) -> Result<RequiredAcks, WriteError> {
+    pub(super) fn admit(
+        &self,
+        asked: Option<u64>,
+        up: &OnceCell<usize>,
+    ) -> Result<RequiredAcks, WriteFailure> {
         let quorum = self.quorum(asked)?;
         if !quorum.is_majority() {
             let up = *up.get_or_init(|| self.followers_up());
@@ -245,7 +248,7 @@ impl Cluster {
                      quorum=",
                     quorum.followers
                 );
-                return Err(WriteError::Refused(Unavailable::new(Reason::FollowersDown, message)));
+                return Err(WriteFailure::Refused(Unavailable::new(Reason::FollowersDown, message)));
             }
         }
         Ok(quorum)
@@ -260,7 +263,7 @@ impl Cluster {
             *leads = Some((term, since));
             since.elapsed() < self.settings.limits.down_after()
         };
-        let is_up = |follower: &&NodeStatus| {
+        let is_up = |follower: &&NodeView| {
             let is_unknown_yet = is_new && follower.missed_heartbeats.is_none() && follower.problem.is_none();
             follower.state == NodeState::Up || is_unknown_yet
         };
@@ -315,11 +318,6 @@ impl Cluster {
         is_replica(&self.core.metrics().borrow_watched().membership_config, storage_id)
     }
 
-    /// The members that are read replicas.
-    pub(super) fn replicas(&self) -> Replicas {
-        Replicas(self.members().into_iter().filter(|member| self.is_replica(member.storage_id)).collect())
-    }
-
     /// Returns true if this is a voter or a learner, according to the newest membership.
     pub(super) fn is_member(&self, storage_id: StorageId) -> bool {
         let metrics = self.core.metrics();
@@ -337,24 +335,25 @@ impl Cluster {
     pub(super) fn urls_of_voters_and_joiners(&self) -> Vec<PeerUrl> {
         let counts = |id: StorageId| id != self.peers.storage_id && !self.is_replica(id);
         let others = self.members().into_iter().filter(|member| counts(member.storage_id));
-        let url = |member: MemberInfo| {
+        let url = |member: MemberView| {
             self.peers.addresses.find(member.storage_id).or_else(|| PeerUrl::parse(&member.url).ok())
         };
         others.filter_map(url).collect()
     }
 
     /// All members, by name.
-    pub(super) fn members(&self) -> Vec<MemberInfo> {
+    pub(super) fn members(&self) -> Vec<MemberView> {
         let metrics = self.core.metrics();
         let metrics = metrics.borrow_watched();
-        let members = metrics.membership_config.nodes().map(|(id, member)| MemberInfo {
+        let members = metrics.membership_config.nodes().map(|(id, member)| MemberView {
+            is_replica: member.replica,
             storage_id: *id,
             node_id: member.node_id.clone(),
             url: member.url.clone(),
             is_voter: has_vote(&metrics.committed_membership_config, *id),
             is_leader: metrics.current_leader == Some(*id),
         });
-        let mut members: Vec<MemberInfo> = members.collect();
+        let mut members: Vec<MemberView> = members.collect();
         members.sort_by(|one, other| (&one.node_id, one.storage_id).cmp(&(&other.node_id, other.storage_id)));
         members
     }
@@ -372,7 +371,7 @@ impl Cluster {
     }
 
     /// The other members as this node, which leads, sees them; none if it does not lead.
-    pub(super) fn followers(&self) -> Vec<NodeStatus> {
+    pub(super) fn followers(&self) -> Vec<NodeView> {
         let metrics = self.core.metrics();
         let metrics = metrics.borrow_watched();
         let Some(replication) = &metrics.replication else { return Vec::new() };
@@ -396,7 +395,8 @@ impl Cluster {
             // It may answer heartbeats, but acknowledges no write in time, so no quorum may count on it.
             let accepts_no_entries =
                 self.peers.problems.accepts_no_entries(*id, self.settings.limits.write_timeout);
-            NodeStatus {
+            NodeView {
+                is_replica: member.replica,
                 node_id: Some(member.node_id.clone()),
                 url: member.url.clone(),
                 role: if is_voter { Role::Follower } else { Role::Learner },
@@ -428,7 +428,7 @@ impl Cluster {
         let others = self.members().into_iter().filter(|member| member.storage_id != own);
         others
             .filter(|member| !self.is_replica(member.storage_id))
-            .filter_map(|MemberInfo { storage_id, node_id, url, .. }| {
+            .filter_map(|MemberView { storage_id, node_id, url, .. }| {
                 let problem = self.problem_of(storage_id)?;
                 Some(format!("{node_id} at {url} {problem}"))
             })

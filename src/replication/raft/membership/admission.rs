@@ -16,10 +16,10 @@ use super::upkeep::{Upkeep, remove_replaced};
 use super::{changes, replicas};
 use crate::address::PeerUrl;
 use crate::observe::REPEATED;
-use crate::replication::diagnosis::{NAME_TAKEN, NO_CLUSTER};
-use crate::replication::outcome::MemberInfo;
+use crate::replication::outcome::MemberView;
 use crate::replication::raft::network::addresses::Sender;
 use crate::replication::raft::network::message::{InviteReply, InviteRequest, JoinReply, JoinRequest};
+use crate::replication::status::diagnosis::{NAME_TAKEN, NO_CLUSTER};
 use crate::tasks::Tasks;
 use crate::wire::{Build, Refusal, RefusalReason};
 
@@ -271,11 +271,11 @@ pub(super) fn check_name(
     url: &str,
 ) -> Result<(), String> {
     let members = cluster.members();
-    let is_known = |member: &MemberInfo| member.storage_id == storage_id && member.node_id == node_id;
+    let is_known = |member: &MemberView| member.storage_id == storage_id && member.node_id == node_id;
     if members.iter().any(is_known) {
         return Ok(());
     }
-    let is_twin = |member: &&MemberInfo| {
+    let is_twin = |member: &&MemberView| {
         member.node_id == node_id && member.storage_id != storage_id && member.url != url
     };
     match members.iter().find(is_twin) {

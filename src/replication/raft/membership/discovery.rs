@@ -16,9 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::join_all;
 
 use super::named;
-use crate::replication::diagnosis::diagnose;
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::types::StorageId;
+use crate::replication::status::diagnosis::diagnose;
 
 /// Why a member is missing although a node answers at its address: the member lost its data, or has moved.
 const ANOTHER_ANSWERS: &str = "another node answers there: its DATA_DIR was emptied, or it has moved";

@@ -19,10 +19,10 @@ use super::named;
 use super::replicas::{ABOUT_VOTER, check_kind};
 use super::status::removed;
 use crate::observe::REPEATED;
-use crate::replication::diagnosis::diagnose;
 use crate::replication::raft::cluster::voters::has_joined;
 use crate::replication::raft::network::message::{JoinReply, JoinRequest};
 use crate::replication::raft::network::peers::StopReason;
+use crate::replication::status::diagnosis::diagnose;
 use crate::replication::storage::Database;
 use crate::wire::{CallError, PeerPath, RefusalReason};
 

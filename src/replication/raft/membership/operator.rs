@@ -9,7 +9,7 @@ use super::super::cluster::Cluster;
 use super::admission::check_name;
 use super::{changes, replicas};
 use crate::address::PeerUrl;
-use crate::replication::outcome::{MemberError, MemberInfo, Unavailable};
+use crate::replication::outcome::{MemberError, MemberView, Unavailable};
 use crate::replication::raft::cluster::voters::has_joined;
 use crate::replication::raft::network::message::{InviteReply, InviteRequest};
 use crate::replication::reason::Reason;
@@ -22,7 +22,7 @@ const INVITE_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Invites the node at `url`, and waits until it has a vote, or is a read replica.
 /// It joins as one with `PEERS` does, through the same checks, so an unreachable or foreign node changes nothing.
-pub(in super::super) async fn add_member(cluster: &Cluster, url: &str) -> Result<MemberInfo, MemberError> {
+pub(in super::super) async fn add_member(cluster: &Cluster, url: &str) -> Result<MemberView, MemberError> {
     let url = PeerUrl::parse(url).map_err(MemberError::Invalid)?.to_string();
     let Some(leader) = cluster.leader().filter(|leader| leader.is_self) else {
         return Err(MemberError::NotLeader { leader: cluster.leader().map(|leader| leader.url) });
@@ -118,12 +118,12 @@ pub(in super::super) async fn remove_member(cluster: &Cluster, node_id: &str) ->
 pub(in super::super) fn member_to_change(
     cluster: &Cluster,
     node_id: &str,
-) -> Result<MemberInfo, MemberError> {
+) -> Result<MemberView, MemberError> {
     if !cluster.is_leader() {
         return Err(MemberError::NotLeader { leader: cluster.leader().map(|leader| leader.url) });
     }
     let members = cluster.members();
-    let named = |member: &&MemberInfo| member.node_id == node_id;
+    let named = |member: &&MemberView| member.node_id == node_id;
     let mut found = members.iter().filter(named).chain(
         // A member that was wiped and its successor share a name until the successor has a vote.
         members.iter().filter(|member| !named(member) && member.storage_id.to_string() == node_id),

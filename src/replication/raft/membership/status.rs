@@ -1,9 +1,9 @@
 //! The check that a node belongs to its cluster, before it serves anything.
 
-use crate::replication::diagnosis::NO_CLUSTER;
 use crate::replication::outcome::Unavailable;
 use crate::replication::raft::network::peers::{MembershipStatus, Peers};
 use crate::replication::reason::Reason;
+use crate::replication::status::diagnosis::NO_CLUSTER;
 
 /// Refuses on a node that does not belong to a cluster, or was removed from it.
 pub(in super::super) fn check_status(peers: &Peers) -> Result<(), Unavailable> {

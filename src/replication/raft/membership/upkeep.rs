@@ -13,7 +13,7 @@ use super::super::types::{LogId, StorageId};
 use super::changes;
 use crate::address::PeerUrl;
 use crate::observe::REPEATED;
-use crate::replication::outcome::MemberInfo;
+use crate::replication::outcome::MemberView;
 use crate::wire::Feature;
 
 /// The time for which a learner may be silent before it is removed. It may ask to join again.
@@ -56,7 +56,7 @@ impl Upkeep {
             self.silent_since.clear();
             return Ok(());
         }
-        let is_lost_learner = |member: &MemberInfo| {
+        let is_lost_learner = |member: &MemberView| {
             !cluster.is_voter(member.storage_id)
                 && !cluster.is_replica(member.storage_id)
                 && is_out_of_contact(cluster.time_since_answer(member.storage_id), cluster)
@@ -98,7 +98,7 @@ pub(super) async fn remove_replaced(cluster: &Cluster) -> Result<(), String> {
         .collect();
     let is_out_of_contact = |id: StorageId| is_out_of_contact(answers[&id], cluster);
     for old in members.iter().filter(|old| is_out_of_contact(old.storage_id)) {
-        let replaces_it = |new: &MemberInfo| {
+        let replaces_it = |new: &MemberView| {
             let is_successor = new.node_id == old.node_id && new.storage_id != old.storage_id;
             let has_joined = new.is_voter || cluster.is_replica(new.storage_id);
             is_successor && has_joined && !is_out_of_contact(new.storage_id)

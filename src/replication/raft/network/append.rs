@@ -17,11 +17,11 @@ use super::peers::Peers;
 use super::problems::MessageKind;
 use super::samples::AppendAck;
 use super::{MemberLink, check_addressee, rpc_error};
+use crate::replication::flow::window::{is_distant, overlapping_timeout};
 use crate::replication::outcome::millis;
 use crate::replication::raft::format::rpc::{AppendEntriesRequest, AppendEntriesResponse};
 use crate::replication::raft::storage::log::limited;
 use crate::replication::raft::types::{LogId, StorageId, Types, Vote};
-use crate::replication::window::{is_distant, overlapping_timeout};
 use crate::wire::{CallError, PeerPath};
 
 /// An append that has ended.

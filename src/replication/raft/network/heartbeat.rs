@@ -17,8 +17,8 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
+use crate::replication::flow::window::WINDOW_MESSAGES_MAX;
 use crate::replication::raft::format::rpc::AppendEntriesResponse;
-use crate::replication::window::WINDOW_MESSAGES_MAX;
 use crate::wire::CallError;
 
 /// Heartbeats to one member that are under way at a time; each has a connection of its own.

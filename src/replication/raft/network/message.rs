@@ -9,13 +9,16 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::addresses::{KnownAddress, Sender, Start};
-use crate::replication::outcome::{Unavailable, WriteError, Written};
+use crate::replication::outcome::{Unavailable, WriteFailure, Written};
 use crate::replication::raft::format::values;
 use crate::replication::raft::types::proposal::Proposal;
 use crate::replication::raft::types::{LogId, Member, StorageId, Vote};
 use crate::replication::reason::Reason;
 use crate::store::{TransactionOutcome, Value, Version};
 use crate::wire::TraceContext;
+
+/// How the protocol marks a full store among the rejections. A member of 2e27b1b passes it on as 503 `overloaded`.
+const STORE_FULL: &str = "the store is full: ";
 
 /// Sender and addressee.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -144,24 +147,24 @@ pub(crate) enum WriteResult {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         transaction: Option<Arc<TransactionOutcome>>,
     },
-    /// See [`WriteError::Invalid`].
+    /// See [`WriteFailure::Invalid`].
     Invalid(String),
     /// The receiver does not lead, and did nothing.
     NotLeader,
-    /// See [`WriteError::VersionMismatch`].
+    /// See [`WriteFailure::VersionMismatch`].
     VersionMismatch(Version),
-    /// See [`WriteError::KeyNotFound`].
+    /// See [`WriteFailure::KeyNotFound`].
     KeyNotFound,
-    /// See [`WriteError::RetryKeyReused`].
+    /// See [`WriteFailure::RetryKeyReused`].
     RetryKeyReused,
-    /// See [`WriteError::Refused`].
+    /// See [`WriteFailure::Refused`].
     Refused {
         /// For programs.
         reason: String,
         /// For people.
         message: String,
     },
-    /// See [`WriteError::TooFew`].
+    /// See [`WriteFailure::TooFew`].
     #[serde(alias = "unknown")]
     TooFew {
         /// The version it was given.
@@ -171,30 +174,35 @@ pub(crate) enum WriteResult {
         /// The number of followers that was required.
         quorum: usize,
     },
-    /// See [`WriteError::Undecided`]. Sending it again will settle its outcome.
+    /// See [`WriteFailure::Undecided`]. Sending it again will settle its outcome.
     Undecided(String),
     /// The same, but sending it again would not help: it is a repeat whose outcome is forgotten.
     Forgotten(String),
 }
 
-impl From<Result<Written, WriteError>> for WriteResult {
-    fn from(result: Result<Written, WriteError>) -> WriteResult {
+impl From<Result<Written, WriteFailure>> for WriteResult {
+    fn from(result: Result<Written, WriteFailure>) -> WriteResult {
         match result {
             Ok(Written { version, acks, quorum, transaction, .. }) => {
                 WriteResult::Written { version, acks, quorum, transaction }
             }
-            Err(WriteError::Invalid(message)) => WriteResult::Invalid(message),
-            Err(WriteError::NotLeader { .. }) => WriteResult::NotLeader,
-            Err(WriteError::VersionMismatch { version }) => WriteResult::VersionMismatch(version),
-            Err(WriteError::KeyNotFound) => WriteResult::KeyNotFound,
-            Err(WriteError::RetryKeyReused) => WriteResult::RetryKeyReused,
-            Err(WriteError::Refused(Unavailable { reason, message })) => {
+            Err(WriteFailure::Invalid(message)) => WriteResult::Invalid(message),
+            Err(WriteFailure::NotLeader { .. }) => WriteResult::NotLeader,
+            Err(WriteFailure::VersionMismatch { version }) => WriteResult::VersionMismatch(version),
+            Err(WriteFailure::KeyNotFound) => WriteResult::KeyNotFound,
+            Err(WriteFailure::RetryKeyReused) => WriteResult::RetryKeyReused,
+            Err(WriteFailure::StoreFull(details)) => WriteResult::Refused {
+                reason: Reason::Overloaded.code().to_owned(),
+                message: [STORE_FULL, &details].concat(),
+            },
+            Err(WriteFailure::Refused(Unavailable { reason, message })) => {
                 WriteResult::Refused { reason: reason.code().to_owned(), message }
             }
             Err(
-                WriteError::Unknown { version, acks, quorum } | WriteError::TooFew { version, acks, quorum },
+                WriteFailure::Unknown { version, acks, quorum }
+                | WriteFailure::TooFew { version, acks, quorum },
             ) => WriteResult::TooFew { version, acks, quorum },
-            Err(WriteError::Undecided { message }) => WriteResult::Undecided(message),
+            Err(WriteFailure::Undecided { message }) => WriteResult::Undecided(message),
         }
     }
 }
@@ -218,24 +226,27 @@ impl WriteResult {
     }
 
     /// The result as the node `leader` gave it.
-    pub(crate) fn into_result(self, leader: &str) -> Result<Written, WriteError> {
+    pub(crate) fn into_result(self, leader: &str) -> Result<Written, WriteFailure> {
         Err(match self {
             WriteResult::Written { version, acks, quorum, transaction } => {
                 return Ok(Written { version, acks, quorum, done_by: Some(leader.to_owned()), transaction });
             }
-            WriteResult::Invalid(message) => WriteError::Invalid(message),
-            WriteResult::NotLeader => WriteError::NotLeader { leader: None },
-            WriteResult::VersionMismatch(version) => WriteError::VersionMismatch { version },
-            WriteResult::KeyNotFound => WriteError::KeyNotFound,
-            WriteResult::RetryKeyReused => WriteError::RetryKeyReused,
-            WriteResult::Refused { reason, message } => WriteError::Refused(Unavailable::new(
+            WriteResult::Invalid(message) => WriteFailure::Invalid(message),
+            WriteResult::NotLeader => WriteFailure::NotLeader { leader: None },
+            WriteResult::VersionMismatch(version) => WriteFailure::VersionMismatch { version },
+            WriteResult::KeyNotFound => WriteFailure::KeyNotFound,
+            WriteResult::RetryKeyReused => WriteFailure::RetryKeyReused,
+            WriteResult::Refused { message, .. } if message.starts_with(STORE_FULL) => {
+                WriteFailure::StoreFull(message[STORE_FULL.len()..].to_owned())
+            }
+            WriteResult::Refused { reason, message } => WriteFailure::Refused(Unavailable::new(
                 // A leader of another version may send a reason that this one does not know.
                 Reason::of_code(&reason).unwrap_or(Reason::NoQuorum),
                 message,
             )),
-            WriteResult::TooFew { version, acks, quorum } => WriteError::TooFew { version, acks, quorum },
+            WriteResult::TooFew { version, acks, quorum } => WriteFailure::TooFew { version, acks, quorum },
             WriteResult::Undecided(message) | WriteResult::Forgotten(message) => {
-                WriteError::Undecided { message }
+                WriteFailure::Undecided { message }
             }
         })
     }
@@ -397,14 +408,15 @@ mod tests {
     #[test]
     fn results_of_forwarded_writes_come_back_as_what_they_were() {
         let errors = [
-            WriteError::Invalid("x".into()),
-            WriteError::NotLeader { leader: None },
-            WriteError::VersionMismatch { version: 3 },
-            WriteError::KeyNotFound,
-            WriteError::RetryKeyReused,
-            WriteError::Refused(Unavailable::new(Reason::NoLeader, "m")),
-            WriteError::TooFew { version: 7, acks: 1, quorum: 3 },
-            WriteError::Undecided { message: "m".into() },
+            WriteFailure::Invalid("x".into()),
+            WriteFailure::NotLeader { leader: None },
+            WriteFailure::VersionMismatch { version: 3 },
+            WriteFailure::KeyNotFound,
+            WriteFailure::RetryKeyReused,
+            WriteFailure::Refused(Unavailable::new(Reason::NoLeader, "m")),
+            WriteFailure::StoreFull("m".into()),
+            WriteFailure::TooFew { version: 7, acks: 1, quorum: 3 },
+            WriteFailure::Undecided { message: "m".into() },
         ];
         let written =
             Written { version: 9, acks: 2, quorum: 1, done_by: Some("n1".into()), transaction: None };

@@ -22,9 +22,9 @@ use openraft::raft::{self, StreamAppendResult};
 use super::append::Exchange;
 use super::piggyback::Piggyback;
 use super::{MemberLink, MetricsSlot};
+use crate::replication::flow::window::{Window, is_distant};
 use crate::replication::raft::storage::log::size_of_entry;
 use crate::replication::raft::types::{LogId, Types};
-use crate::replication::window::{Window, is_distant};
 
 type Append = raft::AppendEntriesRequest<Types>;
 type AppendResult = Result<StreamAppendResult<Types>, RPCError<Types>>;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::replication::diagnosis::diagnose;
 use crate::replication::raft::types::StorageId;
+use crate::replication::status::diagnosis::diagnose;
 use crate::wire::CallError;
 
 /// The kind of a message, by the members that can answer it.

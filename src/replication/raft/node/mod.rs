@@ -4,6 +4,7 @@
 //! provide `/api/status` and `/api/logs`.
 
 pub(crate) mod log_page;
+mod released;
 pub(crate) mod shared;
 pub(crate) mod start;
 pub(crate) mod status;
@@ -26,27 +27,25 @@ use super::read::barrier::check_current;
 use super::read::{Proof, newest_of, peek};
 use super::types::proposal::{Operation, Proposal};
 use super::types::settings::{Joining, Settings};
-use super::write::capacity::Capacity;
 use super::write::sampling::{peek_at, probe_reads, recorded_rows};
 use crate::config::MemoryConfig;
 use crate::mode::Mode;
 use crate::observe::Acknowledgement;
 use crate::replication::backup::Viewed;
 use crate::replication::capacity::MemoryUse;
-use crate::replication::diagnosis::wrong_mode;
 use crate::replication::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
+use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::outcome::{
-    Found, MemberError, MemberInfo, Page, ReadError, ReadOptions, TransactionRequest, Unavailable, Write,
-    WriteError, Written,
+    Found, MemberError, MemberView, Page, ReadError, ReadOptions, TransactionRequest, Unavailable, Write,
+    WriteFailure, Written,
 };
 use crate::replication::reason::Reason;
-use crate::replication::replicas::Replicas;
-use crate::replication::rows::{NotLeading, RecordedRows};
-use crate::replication::status::{ClusterStatus, Role};
+use crate::replication::status::Timing;
+use crate::replication::status::diagnosis::wrong_mode;
+use crate::replication::status::{ClusterView, Role};
 use crate::replication::storage::CommitStats;
 use crate::replication::storage::StorageStatus;
 use crate::replication::storage::disk::{disk_space, folder_bytes, needed_bytes};
-use crate::replication::timing::Timing;
 use crate::replication::watch::WatchPlace;
 use crate::store::{Key, Store, Version};
 use crate::wire::{PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message};
@@ -59,18 +58,14 @@ use status::role_in;
 pub struct Raft(pub(super) Arc<MemberShared>);
 
 impl Raft {
-    /// Opens the folder of data and starts. A node that belongs to no cluster yet then forms one, or joins one.
-    pub async fn start(settings: Settings, env: Environment) -> Result<Raft, StartError> {
-        Raft::start_with(settings, Joining::default(), env).await
-    }
-
-    /// The same with the settings that [`Settings`] has no fields for.
+    /// Opens the data directory and starts. A node that belongs to no cluster yet then forms one, or joins one.
     pub(crate) async fn start_with(
         settings: Settings,
         joining: Joining,
+        memory: MemoryConfig,
         env: Environment,
     ) -> Result<Raft, StartError> {
-        let shared = Arc::new(start(settings, joining, env).await?);
+        let shared = Arc::new(start(settings, joining, memory, env).await?);
         shared.tasks.spawn_until_stopped("hash check", compare_states(shared.clone()));
         Ok(Raft(shared))
     }
@@ -78,13 +73,6 @@ impl Raft {
     /// This member's part in the comparison of state hashes.
     pub(crate) fn hash_check(&self) -> &HashCheck {
         self.0.hash_check()
-    }
-
-    /// Sets the limits that this member enforces while it leads.
-    pub(crate) fn limit_memory(&self, memory: MemoryConfig) {
-        let shared = &*self.0;
-        let (reader, reads, log) = (shared.reader.clone(), shared.reads.clone(), shared.log.clone());
-        shared.writes.limit(Capacity { memory, reader, reads, log });
     }
 
     /// What fills this member's memory.
@@ -95,11 +83,11 @@ impl Raft {
     }
 
     /// Carries out a write, here or at the leader.
-    pub async fn write(&self, write: Write) -> Result<Written, WriteError> {
+    pub(crate) async fn commit_write(&self, write: Write) -> Result<Written, WriteFailure> {
         let shared = &*self.0;
         // A learner that is removed may come back under the same id, and what it has sent before would count as new.
-        check_complete(&shared.cluster.peers).map_err(WriteError::Refused)?;
-        shared.cluster.check_directory().map_err(WriteError::Refused)?;
+        check_complete(&shared.cluster.peers).map_err(WriteFailure::Refused)?;
+        shared.cluster.check_directory().map_err(WriteFailure::Refused)?;
         let Write { key, change, quorum, if_version, is_traced } = write;
         let deadline = Instant::now() + shared.cluster.settings.limits.write_timeout;
         let operation = Operation { key, change, if_version };
@@ -113,7 +101,10 @@ impl Raft {
     }
 
     /// Carries out a transaction, here or at the leader.
-    pub async fn transact(&self, request: TransactionRequest) -> Result<Written, WriteError> {
+    pub(crate) async fn commit_transaction(
+        &self,
+        request: TransactionRequest,
+    ) -> Result<Written, WriteFailure> {
         let shared = &*self.0;
         check_complete(&shared.cluster.peers).map_err(|refused| request.refused_unseen(refused))?;
         shared.cluster.check_directory().map_err(|refused| request.refused_unseen(refused))?;
@@ -122,7 +113,7 @@ impl Raft {
         let result = shared.writes.write(proposal, request.quorum, deadline, false).await;
         result.map_err(|error| match error {
             // What was done before is looked up when the log is applied.
-            WriteError::Refused(unavailable) => request.refused_unseen(unavailable),
+            WriteFailure::Refused(unavailable) => request.refused_unseen(unavailable),
             error => error,
         })
     }
@@ -260,13 +251,13 @@ impl Raft {
         check_complete(&cluster.peers)?;
         self.has_leader()?;
         match cluster.is_leader().then(|| cluster.admit(None, &OnceCell::new())) {
-            Some(Err(WriteError::Refused(unavailable))) => Err(unavailable),
+            Some(Err(WriteFailure::Refused(unavailable))) => Err(unavailable),
             _ => Ok(()),
         }
     }
 
     /// The cluster as this member sees it.
-    pub fn status(&self) -> ClusterStatus {
+    pub(crate) fn cluster_view(&self) -> ClusterView {
         self.0.status()
     }
 
@@ -329,13 +320,8 @@ impl Raft {
     }
 
     /// All members, as this node knows them.
-    pub fn members(&self) -> Vec<MemberInfo> {
+    pub(crate) fn member_views(&self) -> Vec<MemberView> {
         self.0.cluster.members()
-    }
-
-    /// Those of them that are read replicas.
-    pub(crate) fn replicas(&self) -> Replicas {
-        self.0.cluster.replicas()
     }
 
     /// Returns true under `VOTER=0`.
@@ -344,7 +330,7 @@ impl Raft {
     }
 
     /// Asks a running node to join, and waits until it has.
-    pub(crate) async fn add_member(&self, url: &str) -> Result<MemberInfo, MemberError> {
+    pub(crate) async fn add_member(&self, url: &str) -> Result<MemberView, MemberError> {
         add_member(&self.0.cluster, url).await
     }
 

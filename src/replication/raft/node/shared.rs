@@ -5,6 +5,7 @@ mod hash_check;
 use std::sync::Arc;
 
 use crate::replication::expiry::Expirations;
+use crate::replication::flow::waiting::WaitingReads;
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::machine::Reader;
 use crate::replication::raft::membership::Admission;
@@ -14,7 +15,6 @@ use crate::replication::raft::snapshot::SnapshotStore;
 use crate::replication::raft::storage::log::Log;
 use crate::replication::raft::write::Writes;
 use crate::replication::storage::Database;
-use crate::replication::waiting::WaitingReads;
 use crate::replication::watch::Watches;
 use crate::tasks::Tasks;
 

@@ -18,9 +18,11 @@ use openraft::{Config, SnapshotPolicy};
 use tokio::time::{Instant, interval, sleep};
 
 use super::shared::MemberShared;
+use crate::config::MemoryConfig;
 use crate::config::Synchronous;
 use crate::replication::backup::Restore;
 use crate::replication::expiry::{DELETES_MAX, Leadership};
+use crate::replication::flow::waiting::WaitingReads;
 use crate::replication::outcome::millis;
 use crate::replication::raft::background::compaction;
 use crate::replication::raft::background::disk_watch::watch_disk;
@@ -51,9 +53,9 @@ use crate::replication::raft::types::proposal::Operation;
 use crate::replication::raft::types::settings::{Joining, Settings};
 use crate::replication::raft::types::{Member, STORAGE_ID_MAX, StorageId};
 use crate::replication::raft::write::Writes;
+use crate::replication::raft::write::capacity::Capacity;
 use crate::replication::raft::{Consensus, Environment};
 use crate::replication::storage::{Database, Facts, Identity, OpenError, Opened};
-use crate::replication::waiting::WaitingReads;
 use crate::replication::watch::Watches;
 use crate::store::DueChange;
 use crate::tasks::Tasks;
@@ -81,6 +83,7 @@ pub enum StartError {
 pub(crate) async fn start(
     settings: Settings,
     joining: Joining,
+    memory: MemoryConfig,
     env: Environment,
 ) -> Result<MemberShared, StartError> {
     let folder = settings.member.data_dir.clone();
@@ -173,10 +176,11 @@ pub(crate) async fn start(
     find_cluster(&cluster, &database).await.map_err(failed)?;
     check_sole_voter(&cluster).await.map_err(failed)?;
 
+    let reads = Reads::start(cluster.clone(), &env.tasks);
     let shared = MemberShared {
         writes: Writes::start(
             cluster.clone(),
-            reader.clone(),
+            Capacity { memory, reader: reader.clone(), reads: reads.clone(), log: log.clone() },
             write_start,
             facts.vote.map_or(0, |vote| vote.term),
             cluster.settings.limits.batch_max_bytes,
@@ -185,7 +189,7 @@ pub(crate) async fn start(
         waiting_reads: WaitingReads::new(cluster.settings.limits.max_waiting_reads),
         watches,
         expirations,
-        reads: Reads::start(cluster.clone(), &env.tasks),
+        reads,
         admission: Admission::start(cluster.clone(), &env.tasks),
         receiver: Receiver::new(
             core,

@@ -17,10 +17,10 @@ use crate::replication::raft::membership::check_status;
 use crate::replication::raft::network::peers::MembershipStatus;
 use crate::replication::raft::types::{StorageId, Types};
 use crate::replication::reason::Reason;
+use crate::replication::status::Timing;
 use crate::replication::status::{
-    ClusterStatus, Condition, MemberStatus, ModeStatus, NodeState, NodeStatus, Role,
+    ClusterView, Condition, MemberStatus, ModeStatus, NodeState, NodeView, Role,
 };
-use crate::replication::timing::Timing;
 
 /// The role of a member in this state of consensus.
 pub(crate) fn role_in(state: ServerState) -> Role {
@@ -33,7 +33,7 @@ pub(crate) fn role_in(state: ServerState) -> Role {
 }
 
 impl MemberShared {
-    pub(crate) fn status(&self) -> ClusterStatus {
+    pub(crate) fn status(&self) -> ClusterView {
         // Each of these calls borrows the metrics itself. Two borrows at a time could deadlock.
         let leader = self.cluster.leader();
         let followers = self.cluster.followers();
@@ -41,15 +41,13 @@ impl MemberShared {
         let write_quorum = self.cluster.quorum(None).ok().map(|quorum| quorum.followers);
         let commit = self.database.stats().commit.summary();
         let timing = self.cluster.timing_advice(sync_time(&self.database.stats()));
-        let replicas = self.cluster.replicas();
-        let (read_only, counted): (Vec<_>, Vec<_>) =
-            followers.iter().partition(|node| replicas.has_node(node));
+        let (read_only, counted): (Vec<_>, Vec<_>) = followers.iter().partition(|node| node.is_replica);
         let problem = self.disk_failure().or_else(|| self.problem(leader.is_some(), &counted));
         let remark = timing.or_else(|| replicas_down(&read_only));
         let foreign = self.cluster.peers.foreign_cluster();
         let problem = problem.or_else(|| self.snapshots.problem());
         let applied = self.reader.applied();
-        let is_replica = replicas.has_member(storage_id) && self.cluster.peers.was_member();
+        let is_replica = self.cluster.is_replica(storage_id) && self.cluster.peers.was_member();
         let is_joined = cluster_id.is_some() && (self.cluster.is_voter(storage_id) || is_replica);
         let is_removed = self.cluster.peers.status().is_removed;
         let metrics = self.cluster.core.metrics();
@@ -60,7 +58,7 @@ impl MemberShared {
             _ => self.cluster.peers.time_since_contact().map(millis),
         };
         let (leader, leader_id) = leader.map(|leader| (leader.url, leader.node_id)).unzip();
-        ClusterStatus {
+        ClusterView {
             condition: match (is_joined || is_removed, &problem) {
                 (false, _) => Condition::Recovering,
                 (true, Some(_)) => Condition::Degraded,
@@ -114,7 +112,7 @@ impl MemberShared {
     }
 
     /// The most important problem, as a sentence.
-    fn problem(&self, has_leader: bool, followers: &[&NodeStatus]) -> Option<String> {
+    fn problem(&self, has_leader: bool, followers: &[&NodeView]) -> Option<String> {
         if let Err(unavailable) = check_status(&self.cluster.peers) {
             return Some(unavailable.message);
         }
@@ -160,7 +158,7 @@ impl MemberShared {
 }
 
 /// Names the read replicas that are down. They leave the cluster healthy, because no write depends on one.
-fn replicas_down(replicas: &[&NodeStatus]) -> Option<String> {
+fn replicas_down(replicas: &[&NodeView]) -> Option<String> {
     let down = replicas.iter().filter(|replica| replica.state == NodeState::Down);
     let down: Vec<String> = down
         .map(|replica| format!("the read replica {} at {} is down", replica.name(), replica.url))
@@ -173,10 +171,10 @@ fn nodes(
     cluster: &Cluster,
     metrics: &RaftMetrics<Types>,
     own_role: Role,
-    followers: Vec<NodeStatus>,
+    followers: Vec<NodeView>,
     has_leader: bool,
     last_contact_ms: Option<u64>,
-) -> Vec<NodeStatus> {
+) -> Vec<NodeView> {
     let voters: BTreeSet<StorageId> = metrics.membership_config.voter_ids().collect();
     let leads = own_role == Role::Leader;
     // If this node leads, `followers` has the other members already, with the progress that only a leader knows.
@@ -187,7 +185,8 @@ fn nodes(
             (false, true) => Role::Follower,
             (false, false) => Role::Learner,
         };
-        let unknown = NodeStatus {
+        let unknown = NodeView {
+            is_replica: member.replica,
             node_id: Some(member.node_id.clone()),
             url: member.url.clone(),
             role,
@@ -200,7 +199,7 @@ fn nodes(
         };
         if *id == metrics.id {
             let has_joined = voters.contains(id) || (member.replica && cluster.peers.was_member());
-            return NodeStatus {
+            return NodeView {
                 role: own_role,
                 state: if has_joined { NodeState::Up } else { NodeState::CatchingUp },
                 position: Some(metrics.last_log_index.unwrap_or(0)),
@@ -211,7 +210,7 @@ fn nodes(
             };
         }
         if role == Role::Leader {
-            return NodeStatus {
+            return NodeView {
                 state: if has_leader { NodeState::Up } else { NodeState::Down },
                 missed_heartbeats: last_contact_ms
                     .map(|since_contact_ms| cluster.missed_heartbeats(since_contact_ms)),
@@ -221,7 +220,7 @@ fn nodes(
         }
         unknown
     });
-    let mut nodes: Vec<NodeStatus> = members.chain(followers.into_iter().filter(|_| leads)).collect();
+    let mut nodes: Vec<NodeView> = members.chain(followers.into_iter().filter(|_| leads)).collect();
     // Sorted by name for people: storage ids are random.
     nodes.sort_by(|one, other| (&one.node_id, &one.url).cmp(&(&other.node_id, &other.url)));
     nodes

@@ -24,7 +24,7 @@ pub struct Settings {
     pub restore: Option<Restore>,
 }
 
-/// How a node joins its cluster. These are not in [`Settings`], which programs construct field by field.
+/// How a node joins its cluster.
 #[derive(Default)]
 pub(crate) struct Joining {
     /// `VOTER=0`

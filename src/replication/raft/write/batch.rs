@@ -3,7 +3,7 @@
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::replication::outcome::{Unavailable, WriteError, Written};
+use crate::replication::outcome::{Unavailable, WriteFailure, Written};
 use crate::replication::raft::cluster::LEADER_POLL_INTERVAL;
 use crate::replication::raft::cluster::voters::RequiredAcks;
 use crate::replication::raft::network::message::WriteResult;
@@ -46,13 +46,13 @@ pub(crate) enum Delivered {
 
 /// Why a write was not done, or is not known to be.
 pub(crate) struct Failed {
-    pub error: WriteError,
+    pub error: WriteFailure,
     /// Sending it again would not help: see [`WriteResult::Forgotten`].
     pub is_forgotten: bool,
 }
 
-impl From<WriteError> for Failed {
-    fn from(error: WriteError) -> Failed {
+impl From<WriteFailure> for Failed {
+    fn from(error: WriteFailure) -> Failed {
         Failed { error, is_forgotten: false }
     }
 }
@@ -72,7 +72,7 @@ impl InFlight {
         let _ = self.pending.reply.send(sent);
     }
 
-    pub(crate) fn fail(self, error: WriteError) {
+    pub(crate) fn fail(self, error: WriteFailure) {
         self.reply(Err(error.into()));
     }
 
@@ -107,7 +107,7 @@ impl Attempted {
 }
 
 /// Refuses a write that this attempt did not append. Returns it instead if an earlier attempt may have appended it.
-pub(crate) fn refuse(write: InFlight, error: WriteError) -> Option<InFlight> {
+pub(crate) fn refuse(write: InFlight, error: WriteFailure) -> Option<InFlight> {
     // The earlier attempt may have stored the write, so "nothing was stored" could be false. Sending it again settles that,
     // because the state machine answers a repeat with the first outcome.
     if write.is_unsure {
@@ -127,7 +127,7 @@ pub(crate) fn expire(batch: Vec<InFlight>, why: &str) -> Vec<InFlight> {
     for write in over {
         let error = match write.is_unsure {
             true => undecided(&format!("it was retried until WRITE_TIMEOUT; the last attempt failed: {why}")),
-            false => WriteError::Refused(Unavailable::new(
+            false => WriteFailure::Refused(Unavailable::new(
                 Reason::NoLeader,
                 "no leader was found in time: nothing was stored; a majority of the members must be up and in reach",
             )),
@@ -138,6 +138,6 @@ pub(crate) fn expire(batch: Vec<InFlight>, why: &str) -> Vec<InFlight> {
 }
 
 /// It is not known whether a write was done.
-pub(crate) fn undecided(why: &str) -> WriteError {
-    WriteError::Undecided { message: why.to_owned() }
+pub(crate) fn undecided(why: &str) -> WriteFailure {
+    WriteFailure::Undecided { message: why.to_owned() }
 }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use super::batch::{InFlight, refuse};
 use crate::config::MemoryConfig;
 use crate::replication::capacity::check_growth;
-use crate::replication::outcome::{Unavailable, WriteError};
+use crate::replication::outcome::WriteFailure;
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::machine::Reader;
 use crate::replication::raft::read::Reads;
@@ -44,7 +44,7 @@ impl Capacity {
             for write in std::mem::take(&mut batch) {
                 match rehearsal.add(&write.pending.proposal) {
                     Ok(()) => batch.push(write),
-                    Err(full) => held.extend(refuse(write, WriteError::Refused(full))),
+                    Err(full) => held.extend(refuse(write, full)),
                 }
             }
         }
@@ -132,7 +132,7 @@ struct Rehearsal<'a> {
 
 impl Rehearsal<'_> {
     /// Adds a proposal, unless it would grow the store beyond its limit.
-    fn add(&mut self, proposal: &Proposal) -> Result<(), Unavailable> {
+    fn add(&mut self, proposal: &Proposal) -> Result<(), WriteFailure> {
         let (entries, request) = match proposal {
             Proposal::Write(operation) => (Vec::from_iter(self.entry_of(operation)), None),
             Proposal::Transaction(transaction) => {

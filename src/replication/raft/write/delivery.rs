@@ -13,7 +13,7 @@
 //! never reported as refused: if its outcome is not learnt in time, it is unknown.
 
 use std::cell::OnceCell;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -28,7 +28,7 @@ use super::forwarding::{Calls, forward};
 use super::origin::Origin;
 use super::resolution::{Resolver, append};
 use super::sampling::record_rows;
-use crate::replication::outcome::{Unavailable, WriteError};
+use crate::replication::outcome::{Unavailable, WriteFailure};
 use crate::replication::raft::cluster::{Cluster, LEADER_POLL_INTERVAL, Leader, poll_until};
 use crate::replication::raft::types::{Command, Identified, LogId, WriteId};
 use crate::replication::reason::Reason;
@@ -40,7 +40,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 pub(crate) async fn deliver(
     cluster: Arc<Cluster>,
     origin: Arc<Origin>,
-    capacity: Arc<OnceLock<Capacity>>,
+    capacity: Arc<Capacity>,
     resolver: Arc<Resolver>,
     batch: Vec<Pending>,
 ) {
@@ -80,7 +80,7 @@ pub(crate) async fn deliver(
                 batch.into_iter().partition::<Vec<_>, _>(|write| write.pending.forwarded.is_some());
             // `NotLeader` promises that nothing was done. That is true here, because `abandon` has answered every forwarded write
             // that may have been appended.
-            forwarded.into_iter().for_each(|write| write.fail(WriteError::NotLeader { leader: None }));
+            forwarded.into_iter().for_each(|write| write.fail(WriteFailure::NotLeader { leader: None }));
             batch = own;
         }
         if batch.is_empty() {
@@ -90,11 +90,10 @@ pub(crate) async fn deliver(
         let attempted = match leader {
             Some(leader) if leader.is_self => {
                 if batch.iter().any(|write| write.pending.proposal.is_unresolved()) {
-                    Box::pin(propose_resolved(&cluster, &origin, capacity.get(), &resolver, &leader, batch))
-                        .await
+                    Box::pin(propose_resolved(&cluster, &origin, &capacity, &resolver, &leader, batch)).await
                 } else {
                     let _turn = resolver.shared_turn().await;
-                    propose(&cluster, &origin, capacity.get(), &leader, None, batch).await
+                    propose(&cluster, &origin, &capacity, &leader, None, batch).await
                 }
             }
             Some(leader) => {
@@ -143,7 +142,7 @@ pub(crate) async fn deliver(
 async fn propose_resolved(
     cluster: &Cluster,
     origin: &Origin,
-    capacity: Option<&Capacity>,
+    capacity: &Capacity,
     resolver: &Resolver,
     leader: &Leader,
     batch: Vec<InFlight>,
@@ -187,7 +186,7 @@ async fn propose_resolved(
 }
 
 fn refuse_all(batch: Vec<InFlight>, refusal: &Unavailable) -> Attempted {
-    let refused = |write| refuse(write, WriteError::Refused(refusal.clone()));
+    let refused = |write| refuse(write, WriteFailure::Refused(refusal.clone()));
     Attempted::nothing(batch.into_iter().filter_map(refused).collect())
 }
 
@@ -195,7 +194,7 @@ fn refuse_all(batch: Vec<InFlight>, refusal: &Unavailable) -> Attempted {
 async fn propose(
     cluster: &Cluster,
     origin: &Origin,
-    capacity: Option<&Capacity>,
+    capacity: &Capacity,
     leader: &Leader,
     barrier: Option<LogId>,
     batch: Vec<InFlight>,
@@ -203,10 +202,7 @@ async fn propose(
     if let Err(refusal) = cluster.check_quorum() {
         return refuse_all(batch, &refusal);
     }
-    let (batch, mut left) = match capacity {
-        Some(capacity) => capacity.admit(cluster, batch).await,
-        None => (batch, Vec::new()),
-    };
+    let (batch, mut left) = capacity.admit(cluster, batch).await;
     // A quorum that cannot be reached is refused before anything is stored.
     let mut admitted = Vec::with_capacity(batch.len());
     let (mut quorums, up) = (Vec::with_capacity(batch.len()), OnceCell::new());
@@ -215,7 +211,7 @@ async fn propose(
         match enabled.and_then(|()| cluster.admit(write.pending.quorum, &up)) {
             // The state machine would drop it.
             Ok(_) if !cluster.is_member(write.id.origin) => {
-                left.extend(refuse(write, WriteError::Refused(no_member())));
+                left.extend(refuse(write, WriteFailure::Refused(no_member())));
             }
             Ok(quorum) => {
                 admitted.push(write);

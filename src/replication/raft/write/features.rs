@@ -2,7 +2,7 @@
 
 use super::batch::{InFlight, refuse};
 use crate::address::PeerUrl;
-use crate::replication::outcome::{Unavailable, WriteError};
+use crate::replication::outcome::{Unavailable, WriteFailure};
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::types::proposal::Proposal;
 use crate::replication::reason::Reason;
@@ -45,13 +45,13 @@ pub(crate) async fn fit_for_leader(
             "this request needs the feature `{}` on {nodes}, but {url} runs {build}: nothing was stored; upgrade that node and try again",
             feature.name()
         );
-        held.extend(refuse(write, WriteError::Refused(Unavailable::new(Reason::FollowersDown, message))));
+        held.extend(refuse(write, WriteFailure::Refused(Unavailable::new(Reason::FollowersDown, message))));
     }
     (fit, held)
 }
 
 /// Brings the features of a proposal into use. Fails if a voter or a learner lacks one.
-pub(crate) fn enable_for(cluster: &Cluster, proposal: &Proposal) -> Result<(), WriteError> {
+pub(crate) fn enable_for(cluster: &Cluster, proposal: &Proposal) -> Result<(), WriteFailure> {
     let features = &needed_by(proposal);
     let peers = &cluster.peers;
     if peers.versions.are_in_use(features) {
@@ -59,5 +59,5 @@ pub(crate) fn enable_for(cluster: &Cluster, proposal: &Proposal) -> Result<(), W
     }
     let urls = cluster.urls_of_voters_and_joiners();
     let enabled = peers.versions.enable(features, &urls);
-    enabled.map_err(|message| WriteError::Refused(Unavailable::new(Reason::FollowersDown, message)))
+    enabled.map_err(|message| WriteFailure::Refused(Unavailable::new(Reason::FollowersDown, message)))
 }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::batch::{Attempted, InFlight, Pending, refuse};
 use super::origin::Origin;
-use crate::replication::outcome::{Unavailable, WriteError, millis};
+use crate::replication::outcome::{Unavailable, WriteFailure, millis};
 use crate::replication::raft::cluster::{Cluster, Leader, poll_until};
 use crate::replication::raft::network::message::{ForwardedWrite, RaftWriteRequest, WriteReply, WriteResult};
 use crate::replication::reason::Reason;
@@ -151,7 +151,7 @@ fn take_answer(answered: Answered, batch: Vec<InFlight>, url: &str) -> Attempted
         Err(CallError::NotSent(_)) => Attempted::nothing(batch),
         Err(CallError::Refused(conflict)) if conflict.is_version_conflict() => {
             let message = format!("nothing was stored: {}", conflict.message);
-            let error = WriteError::Refused(Unavailable::new(Reason::NoLeader, message));
+            let error = WriteFailure::Refused(Unavailable::new(Reason::NoLeader, message));
             Attempted::nothing(batch.into_iter().filter_map(|write| refuse(write, error.clone())).collect())
         }
         // It has refused every copy of the message, for what is in it. For another reason it may have refused a copy alone, which a

@@ -22,7 +22,7 @@ pub(crate) mod origin;
 pub(crate) mod resolution;
 pub(crate) mod sampling;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
@@ -35,14 +35,13 @@ use tokio::time::{Instant, timeout_at};
 
 use super::cluster::Cluster;
 use super::cluster::voters::RequiredAcks;
-use super::machine::Reader;
 use super::network::message::{RaftWriteRequest, WriteReply, WriteResult};
 use super::types::proposal::Proposal;
 use super::types::{Outcome, WriteId};
-use crate::replication::coalesce::coalesce;
-use crate::replication::outcome::{Unavailable, WriteError, Written};
+use crate::replication::flow::coalesce::coalesce;
+use crate::replication::flow::window::{RoundTrips, Window};
+use crate::replication::outcome::{Unavailable, WriteFailure, Written};
 use crate::replication::reason::Reason;
-use crate::replication::window::{RoundTrips, Window};
 use crate::tasks::Tasks;
 use crate::wire::TraceContext;
 use batch::{BATCH_WRITES_MAX, Delivered, Failed, Pending, undecided};
@@ -67,7 +66,6 @@ pub(super) struct Writes {
     queue: mpsc::Sender<Pending>,
     /// The messages with writes that this node has received as the leader.
     attempts: Arc<Mutex<Attempts>>,
-    capacity: Arc<OnceLock<Capacity>>,
 }
 
 impl Writes {
@@ -75,7 +73,7 @@ impl Writes {
     /// node, and `last_term` the last term that it knew before.
     pub(super) fn start(
         cluster: Arc<Cluster>,
-        reader: Reader,
+        capacity: Capacity,
         start: u64,
         last_term: u64,
         batch_bytes_max: usize,
@@ -83,22 +81,16 @@ impl Writes {
     ) -> Writes {
         let (queue, waiting) = mpsc::channel(WRITE_QUEUE_MAX);
         let origin = Arc::new(Origin::new(cluster.peers.storage_id, start));
-        let capacity = Arc::new(OnceLock::new());
         let batches = Batches {
             cluster: cluster.clone(),
             origin,
-            capacity: capacity.clone(),
-            resolver: Arc::new(Resolver::new(reader)),
+            resolver: Arc::new(Resolver::new(capacity.reader.clone())),
+            capacity: Arc::new(capacity),
             waiting,
             bytes_max: batch_bytes_max,
         };
         tasks.spawn_until_stopped("write batches", batches.run());
-        Writes { cluster, queue, attempts: Arc::new(Mutex::new(Attempts::since(last_term))), capacity }
-    }
-
-    /// Sets the limits on memory. Until then there are none.
-    pub(super) fn limit(&self, capacity: Capacity) {
-        self.capacity.get_or_init(|| capacity);
+        Writes { cluster, queue, attempts: Arc::new(Mutex::new(Attempts::since(last_term))) }
     }
 
     /// Carries out a write or a transaction, here or at the leader, and waits for its quorum until `deadline`.
@@ -108,7 +100,7 @@ impl Writes {
         quorum: Option<u64>,
         deadline: Instant,
         is_traced: bool,
-    ) -> Result<Written, WriteError> {
+    ) -> Result<Written, WriteFailure> {
         self.enqueue(proposal, quorum, deadline, None, is_traced).await.map_err(|failed| failed.error)
     }
 
@@ -154,9 +146,9 @@ impl Writes {
         let (version, transaction) = match outcome {
             Outcome::Done(version) => (version, None),
             Outcome::Transaction(outcome) => (outcome.version, Some(outcome)),
-            Outcome::Refused(error) => return Err(WriteError::from(error).into()),
-            Outcome::Mismatch(version) => return Err(WriteError::VersionMismatch { version }.into()),
-            Outcome::NotFound => return Err(WriteError::KeyNotFound.into()),
+            Outcome::Refused(error) => return Err(WriteFailure::from(error).into()),
+            Outcome::Mismatch(version) => return Err(WriteFailure::VersionMismatch { version }.into()),
+            Outcome::NotFound => return Err(WriteFailure::KeyNotFound.into()),
             Outcome::Dropped => {
                 let error = undecided("it counts as a repeat of a write whose outcome is forgotten");
                 return Err(Failed { error, is_forgotten: true });
@@ -166,7 +158,7 @@ impl Writes {
         let quorum = quorum.followers;
         // The write is committed by now, so this must not be reported as a refusal.
         if acks < quorum {
-            return Err(WriteError::TooFew { version, acks, quorum }.into());
+            return Err(WriteFailure::TooFew { version, acks, quorum }.into());
         }
         // A transaction has no row, and one that only reads has the version of another write.
         if transaction.is_none() {
@@ -202,7 +194,7 @@ impl Writes {
                     tracing::debug!(trace_id = trace.id(), from = %id.origin, %error, "forwarded write failed");
                 }
                 match result {
-                    Err(Failed { error: WriteError::Undecided { message }, is_forgotten: true }) => {
+                    Err(Failed { error: WriteFailure::Undecided { message }, is_forgotten: true }) => {
                         WriteResult::Forgotten(message)
                     }
                     result => result.map_err(|failed| failed.error).into(),
@@ -234,7 +226,7 @@ fn fit_into_a_reply(results: &mut [WriteResult], bytes_max: usize) {
 struct Batches {
     cluster: Arc<Cluster>,
     origin: Arc<Origin>,
-    capacity: Arc<OnceLock<Capacity>>,
+    capacity: Arc<Capacity>,
     resolver: Arc<Resolver>,
     waiting: mpsc::Receiver<Pending>,
     bytes_max: usize,
@@ -332,8 +324,7 @@ impl Batches {
         let bytes = batch.iter().map(|pending| pending.proposal.size_bytes()).sum();
         let growth = batch.iter().map(|pending| growth_max(&pending.proposal)).sum();
         // Near the limit, a batch is rehearsed on a store that must hold the batches before it.
-        let may_overflow =
-            |growth| self.capacity.get().is_some_and(|capacity| !capacity.has_room_for(growth));
+        let may_overflow = |growth| !self.capacity.has_room_for(growth);
         while !in_flight.deliveries.is_empty()
             && self.cluster.is_leader()
             && may_overflow(in_flight.growth + growth)
@@ -375,10 +366,10 @@ impl Batches {
 
 fn stopping() -> Failed {
     let message = "this node stops: nothing was stored, ask another one";
-    WriteError::Refused(Unavailable::new(Reason::NoLeader, message)).into()
+    WriteFailure::Refused(Unavailable::new(Reason::NoLeader, message)).into()
 }
 
 fn overloaded() -> Failed {
     let message = format!("{WRITE_QUEUE_MAX} writes wait already: nothing was stored, try again later");
-    WriteError::Refused(Unavailable::new(Reason::Overloaded, message)).into()
+    WriteFailure::Refused(Unavailable::new(Reason::Overloaded, message)).into()
 }

@@ -10,7 +10,7 @@ use openraft::raft::ClientWriteResponse;
 use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::time::{Instant, timeout_at};
 
-use crate::replication::outcome::WriteError;
+use crate::replication::outcome::WriteFailure;
 use crate::replication::raft::cluster::{Cluster, Leader, poll_until};
 use crate::replication::raft::machine::Reader;
 use crate::replication::raft::types::proposal::Proposal;
@@ -64,10 +64,10 @@ impl Resolver {
 
 impl Barrier<'_> {
     /// What to append for a proposal. Everything appended since the barrier must have been applied.
-    pub(crate) fn resolve(&self, cluster: &Cluster, proposal: &Proposal) -> Result<Proposal, WriteError> {
+    pub(crate) fn resolve(&self, cluster: &Cluster, proposal: &Proposal) -> Result<Proposal, WriteFailure> {
         let Proposal::Transaction(transaction) = proposal else { return Ok(proposal.clone()) };
         let limits = GroupLimits { bytes: cluster.settings.limits.max_body_bytes, keys: usize::MAX };
-        let resolved = transaction.resolve(&self.reader.store(), limits).map_err(WriteError::Invalid)?;
+        let resolved = transaction.resolve(&self.reader.store(), limits).map_err(WriteFailure::Invalid)?;
         Ok(Proposal::Transaction(resolved.into()))
     }
 }

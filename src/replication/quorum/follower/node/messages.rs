@@ -7,8 +7,8 @@ use super::super::disk::{FollowerDisk, Message};
 use super::super::state::Follower;
 use super::FollowerNode;
 use crate::observe::REPEATED;
-use crate::replication::diagnosis::wrong_mode;
 use crate::replication::hash_check::PeekOrHash;
+use crate::replication::status::diagnosis::wrong_mode;
 use crate::store::Version;
 use crate::tasks::spawn_background_thread;
 use crate::wire::{

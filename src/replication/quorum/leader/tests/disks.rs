@@ -42,12 +42,12 @@ async fn a_disk_write_and_a_disk_rejection_wait_for_the_syncs() {
     };
     let write = |write| shared.write(write, Durability::Disk);
     let (unknown, ()) = tokio::join!(write(put("a", Some("1"))), held_and_synced_by(&[1]));
-    assert_eq!(unknown, Err(WriteError::Unknown { version: 1, acks: 1, quorum: 2 }));
+    assert_eq!(unknown, Err(WriteFailure::Unknown { version: 1, acks: 1, quorum: 2 }));
     let create = || write(Write { if_version: Some(0), ..put("a", Some("2")) });
     let (unsettled, ()) = tokio::join!(create(), held_and_synced_by(&[]));
-    assert!(matches!(unsettled, Err(WriteError::Refused(why)) if why.reason == Reason::Unsettled));
+    assert!(matches!(unsettled, Err(WriteFailure::Refused(why)) if why.reason == Reason::Unsettled));
     let (mismatch, ()) = tokio::join!(create(), held_and_synced_by(&[0]));
-    assert_eq!(mismatch, Err(WriteError::VersionMismatch { version: 1 }));
+    assert_eq!(mismatch, Err(WriteFailure::VersionMismatch { version: 1 }));
     let (written, ()) = tokio::join!(write(put("b", Some("1"))), held_and_synced_by(&[0, 2]));
     assert_eq!(written.map(|written| (written.version, written.acks)), Ok((2, 2)));
 }

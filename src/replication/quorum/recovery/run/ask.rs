@@ -7,8 +7,8 @@ use tokio::time::{Instant, sleep};
 use super::{Cluster, PromiseResponse, Recovery};
 use crate::address::PeerUrl;
 use crate::observe::REPEATED;
-use crate::replication::diagnosis::{diagnose, diagnose_refusal, needs_operator};
 use crate::replication::quorum::progress::Progress;
+use crate::replication::status::diagnosis::{diagnose, diagnose_refusal, needs_operator};
 use crate::store::Ages;
 use crate::wire::{Addressee, CallError, Epoch, PeerPath, PromiseReply, PromiseRequest, RefusalReason, call};
 

@@ -21,10 +21,10 @@ use super::problems::Problems;
 use super::samples::EntryRows;
 use crate::address::PeerUrl;
 use crate::mode::Mode;
+use crate::replication::flow::window::RoundTrips;
 use crate::replication::hash_check::HashCheck;
 use crate::replication::raft::types::settings::Lookup;
 use crate::replication::raft::types::{LogId, StorageId, Vote};
-use crate::replication::window::RoundTrips;
 use crate::wire::{Refusal, RefusalReason, Transport, Versions};
 
 /// Senders whose new addresses wait to be verified, at most. Further ones are verified with a later message.

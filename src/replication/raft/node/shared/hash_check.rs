@@ -5,7 +5,7 @@ use crate::address::PeerUrl;
 use crate::replication::hash_check::{
     HashCheck, HashReply, HashRequest, Held, Participant, PeekOrHash, Replica, understands,
 };
-use crate::replication::outcome::MemberInfo;
+use crate::replication::outcome::MemberView;
 use crate::replication::raft::membership::transfer::transfer_to;
 use crate::wire::PeerPath;
 
@@ -23,7 +23,7 @@ impl Replica for MemberShared {
     fn participants(&self) -> Option<Vec<Participant>> {
         let cluster = &self.cluster;
         let down_after = cluster.settings.limits.down_after();
-        let participant = |MemberInfo { storage_id, node_id, url, is_voter, .. }| Participant {
+        let participant = |MemberView { storage_id, node_id, url, is_voter, .. }| Participant {
             id: storage_id,
             node_id,
             url,

@@ -18,13 +18,13 @@ use futures::{FutureExt, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio_util::codec::{FramedRead, LengthDelimitedCodec};
 
-use super::{Payload, PeerMark};
+use crate::wire::{Payload, PeerMark};
 
 /// The value of the `upgrade` header.
 pub(crate) const STREAM_PROTOCOL: &str = "quorate-stream/1";
 
 /// A larger message goes by POST, whose overhead it does not notice. The receiver keeps a buffer of up to this size.
-pub(super) const FRAME_BYTES_MAX: usize = 2 << 20;
+pub(in crate::wire) const FRAME_BYTES_MAX: usize = 2 << 20;
 
 /// Either end of a stream.
 pub(crate) struct PeerStream<Io>(FramedRead<Io, LengthDelimitedCodec>);
@@ -38,7 +38,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> PeerStream<Io> {
     }
 
     /// Sends a message.
-    pub(super) async fn send(&mut self, message: &Payload) -> io::Result<()> {
+    pub(in crate::wire) async fn send(&mut self, message: &Payload) -> io::Result<()> {
         self.send_frame(&message.parts().collect::<Vec<_>>()).await
     }
 
@@ -71,7 +71,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> PeerStream<Io> {
     }
 
     /// The status, the mark and the body of the next reply.
-    pub(super) async fn receive_reply(&mut self) -> io::Result<(u16, String, Bytes)> {
+    pub(in crate::wire) async fn receive_reply(&mut self) -> io::Result<(u16, String, Bytes)> {
         let mut frame = self.receive().await?;
         let (status, length) = (frame.try_get_u16()?, usize::from(frame.try_get_u16()?));
         let mark = frame.get(..length).and_then(|mark| str::from_utf8(mark).ok());
@@ -80,7 +80,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> PeerStream<Io> {
     }
 
     /// Returns true if the peer has closed an idle stream, or has sent something unasked.
-    pub(super) fn is_over(&mut self) -> bool {
+    pub(in crate::wire) fn is_over(&mut self) -> bool {
         self.0.next().now_or_never().is_some()
     }
 }

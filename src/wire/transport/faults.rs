@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{CallError, Payload, PeerPath, PeerResponse, PeerUrl, Transport, Versions};
 use crate::units::format_duration;
+use crate::wire::{CallError, Payload, PeerPath, PeerResponse, PeerUrl, Transport, Versions};
 
 /// The direction that is cut off.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,9 +11,9 @@ use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-use super::Replication;
-use super::outcome::Write;
-use super::status::Role;
+use crate::replication::Replication;
+use crate::replication::outcome::Write;
+use crate::replication::status::Role;
 use crate::store::{Change, PROBE_PREFIX, Value};
 use crate::tasks::Tasks;
 
@@ -82,7 +82,7 @@ impl Load {
             let key = format!("{PROBE_PREFIX}load/{}", number % KEYS).into();
             let change = Change::put(Value::from_json_text(&number.to_string()));
             let write = Write { key, change, quorum: None, if_version: None, is_traced: false };
-            let is_acknowledged = replication.write(write).await.is_ok();
+            let is_acknowledged = replication.write(write, None).await.is_ok();
             let mut state = load.0.lock();
             if state.run == run {
                 state.acknowledged += u64::from(is_acknowledged);

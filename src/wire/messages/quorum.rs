@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Epoch, Incarnation};
 use crate::address::PeerUrl;
 use crate::mode::Durability;
 use crate::store::{
     AgeReport, Change, Checksum, Companion, DeleteReason, Entry, Group, Key, Ttl, Value, Version, json_len,
 };
+use crate::wire::{Epoch, Incarnation};
 
 /// The receiver, and the epoch of the sender. A lower epoch or another incarnation is refused and changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

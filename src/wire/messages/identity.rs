@@ -11,7 +11,7 @@ pub struct Incarnation(pub u64);
 
 impl Incarnation {
     /// `{:016x}` by hand: every message of the leader has two of them, and this takes a tenth of the time.
-    pub(super) fn digits(self) -> [u8; 16] {
+    pub(in crate::wire) fn digits(self) -> [u8; 16] {
         let mut digits = [0; 16];
         for (place, digit) in digits.iter_mut().rev().enumerate() {
             *digit = b"0123456789abcdef"[(self.0 >> (4 * place)) as usize & 0xf];

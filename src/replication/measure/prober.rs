@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::Replication;
-use super::outcome::{Write, WriteError, Written};
 use crate::observe::rows::Probe;
 use crate::observe::{Observer, PROBE_TIMES_MS, micros};
+use crate::replication::Replication;
+use crate::replication::outcome::{Write, WriteFailure, Written};
 use crate::store::{Change, Key, PROBE_PREFIX, Value, Version};
 use crate::timer::{ExactTimers, Timer, Timers};
 
 /// Asks followers until it is dropped, `reads_per_s` times a second on average. `peek` asks the follower of this name for the version
 /// of a key, or any higher one up to which it has everything; `None` if there is no answer.
-pub(super) async fn probe<Peek: Future<Output = Option<Version>>>(
+pub(in crate::replication) async fn probe<Peek: Future<Output = Option<Version>>>(
     observer: Observer,
     mut timer: Box<dyn Timer>,
     reads_per_s: u32,
@@ -89,11 +89,11 @@ impl Replication {
         quorum: Option<u64>,
         follower: Arc<str>,
         after: Duration,
-    ) -> Result<(Written, Option<ProbeRead>), WriteError> {
+    ) -> Result<(Written, Option<ProbeRead>), WriteFailure> {
         let (key, arrived_at): (Key, _) = (format!("{PROBE_PREFIX}{follower}").into(), Instant::now());
         let change = Change::put(Value::from_json_text("null"));
         let write = Write { key: key.clone(), change, quorum, if_version: None, is_traced: true };
-        let written = self.write(write).await?;
+        let written = self.write(write, None).await?;
         let answered_at = Instant::now();
         let write = AnsweredWrite { version: written.version, key, arrived_at, answered_at };
         let peek = |follower, key| self.peek_at(follower, key);

@@ -10,7 +10,7 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 
-use super::{CallError, Refusal, RefusalReason};
+use crate::wire::{CallError, Refusal, RefusalReason};
 
 /// The header of an answer that names its sender: `<node>/<cluster>`.
 pub const MARK_HEADER: &str = "quorate-peer";

@@ -60,7 +60,7 @@ impl TraceContext {
     }
 
     /// The value for the header of a forwarded request.
-    pub(super) fn as_str(&self) -> &str {
+    pub(in crate::wire) fn as_str(&self) -> &str {
         &self.0
     }
 }

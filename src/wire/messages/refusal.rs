@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Epoch, Incarnation};
+use crate::wire::{Epoch, Incarnation};
 
 /// A peer's refusal. It changed nothing there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

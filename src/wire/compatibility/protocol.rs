@@ -145,7 +145,7 @@ impl Build {
     }
 
     /// Returns true if each of the two accepts the protocol of the other.
-    pub(super) fn works_with(&self, other: &Build) -> bool {
+    pub(in crate::wire) fn works_with(&self, other: &Build) -> bool {
         other.protocol >= self.protocol_min && self.protocol >= other.protocol_min
     }
 

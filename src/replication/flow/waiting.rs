@@ -3,28 +3,28 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::outcome::Unavailable;
+use crate::replication::outcome::Unavailable;
 use crate::replication::reason::Reason;
 
 /// The places.
 #[derive(Debug)]
-pub(super) struct WaitingReads {
+pub(in crate::replication) struct WaitingReads {
     taken: AtomicUsize,
     max: usize,
 }
 
 /// A place, given back when it is dropped.
 #[derive(Debug)]
-pub(super) struct ReadPermit<'a>(&'a WaitingReads);
+pub(in crate::replication) struct ReadPermit<'a>(&'a WaitingReads);
 
 impl WaitingReads {
     /// Allows this number of readers at a time.
-    pub(super) fn new(max: usize) -> WaitingReads {
+    pub(in crate::replication) fn new(max: usize) -> WaitingReads {
         WaitingReads { taken: AtomicUsize::new(0), max }
     }
 
     /// Takes a place.
-    pub(super) fn enter(&self) -> Result<ReadPermit<'_>, Unavailable> {
+    pub(in crate::replication) fn enter(&self) -> Result<ReadPermit<'_>, Unavailable> {
         let place = ReadPermit(self);
         if self.taken.fetch_add(1, Ordering::Relaxed) >= self.max {
             let message = format!("MAX_WAITING_READS ({}) requests wait already: try again", self.max);
@@ -34,13 +34,13 @@ impl WaitingReads {
     }
 
     /// Takes a place whatever the limit: for a task of the node itself.
-    pub(super) fn enter_anyway(&self) -> ReadPermit<'_> {
+    pub(in crate::replication) fn enter_anyway(&self) -> ReadPermit<'_> {
         self.taken.fetch_add(1, Ordering::Relaxed);
         ReadPermit(self)
     }
 
     /// Returns true if nobody waits.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(in crate::replication) fn is_empty(&self) -> bool {
         self.taken.load(Ordering::Relaxed) == 0
     }
 }

@@ -5,9 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::outcome::Unavailable;
-use super::reason::Reason;
-use super::status::{ClusterStatus, Condition, ModeStatus, NodeState, NodeStatus, Role};
+use crate::replication::outcome::Unavailable;
+use crate::replication::reason::Reason;
+use crate::replication::status::{ClusterView, Condition, ModeStatus, NodeState, NodeView, Role};
 
 /// The lag from which a node that is up counts as behind. Less is usual under load.
 const LAG_BEHIND: u64 = 10_000;
@@ -112,7 +112,7 @@ struct Census {
 
 impl Census {
     /// `None` unless this node leads: nobody else knows the state of all.
-    fn of(status: &ClusterStatus) -> Option<Census> {
+    fn of(status: &ClusterView) -> Option<Census> {
         if status.role != Role::Leader {
             return None;
         }
@@ -174,7 +174,7 @@ fn sentence(message: &str) -> String {
 }
 
 /// Returns true if a write may depend on a node.
-fn counts(node: &NodeStatus, is_raft: bool) -> bool {
+fn counts(node: &NodeView, is_raft: bool) -> bool {
     match node.role {
         Role::Leader => is_raft,
         Role::Follower | Role::Candidate => true,
@@ -182,7 +182,7 @@ fn counts(node: &NodeStatus, is_raft: bool) -> bool {
     }
 }
 
-impl ClusterStatus {
+impl ClusterView {
     /// Whether writes work, as far as this node can tell.
     pub(crate) fn writes(&self, evidence: Evidence) -> Writes {
         match Census::of(self) {
@@ -292,11 +292,11 @@ impl ClusterStatus {
         }
     }
 
-    fn down(&self) -> impl Iterator<Item = &NodeStatus> {
+    fn down(&self) -> impl Iterator<Item = &NodeView> {
         self.followers().filter(|node| node.state == NodeState::Down)
     }
 
-    fn behind(&self) -> impl Iterator<Item = &NodeStatus> {
+    fn behind(&self) -> impl Iterator<Item = &NodeView> {
         self.followers().filter(|node| match node.state {
             NodeState::CatchingUp => true,
             NodeState::Up => node.lag >= Some(LAG_BEHIND),
@@ -314,8 +314,8 @@ impl ClusterStatus {
         // Starting or reconnecting a node that responds would not help.
         let (failing, silent): (Vec<_>, Vec<_>) =
             self.down().partition(|node| node.missed_heartbeats == Some(0) && node.problem.is_some());
-        let down: Vec<&str> = silent.into_iter().map(NodeStatus::name).collect();
-        let behind: Vec<&str> = self.behind().map(NodeStatus::name).collect();
+        let down: Vec<&str> = silent.into_iter().map(NodeView::name).collect();
+        let behind: Vec<&str> = self.behind().map(NodeView::name).collect();
         let steps: Vec<String> = [
             evidence.has_faults.then(|| REMOVE_FAULTS.to_owned()),
             (!down.is_empty()).then(|| format!("Start or reconnect {}.", down.join(", "))),
@@ -339,7 +339,7 @@ impl ClusterStatus {
     }
 
     /// The advice on restarting a node now. `None` if this status cannot tell, because another node leads.
-    pub(crate) fn restart_advice(&self, node: &NodeStatus) -> Option<RestartAdvice> {
+    pub(crate) fn restart_advice(&self, node: &NodeView) -> Option<RestartAdvice> {
         let Census { members, up, needed, is_raft } = Census::of(self)?;
         let advice = |is_safe, why: String| Some(RestartAdvice { is_safe, why });
         if node.state == NodeState::Down {
@@ -443,7 +443,7 @@ mod tests {
     fn a_restart_is_safe_while_enough_others_are_up() {
         use NodeState::{CatchingUp, Down, Up};
         let advice =
-            |status: &ClusterStatus, nth: usize| status.restart_advice(&status.nodes[nth]).unwrap().is_safe;
+            |status: &ClusterView, nth: usize| status.restart_advice(&status.nodes[nth]).unwrap().is_safe;
         let whole = led(3, &[Up; 5]);
         assert!(advice(&whole, 1) && !advice(&whole, 0), "the leader of quorum mode is not replaced");
         let short = led(3, &[Up, Up, Up, Down, Down]);

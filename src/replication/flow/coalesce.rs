@@ -7,7 +7,7 @@
 const COALESCE_ROUNDS_MAX: usize = 3;
 
 /// Lets other tasks run for as long as each round changes the count of `writes`. On an idle node this costs one poll of the sockets.
-pub(super) async fn coalesce<Count: PartialEq>(writes: impl Fn() -> Count) {
+pub(in crate::replication) async fn coalesce<Count: PartialEq>(writes: impl Fn() -> Count) {
     for _ in 0..COALESCE_ROUNDS_MAX {
         let before = writes();
         tokio::task::yield_now().await;

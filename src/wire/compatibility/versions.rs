@@ -13,8 +13,8 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use tokio::time::Instant;
 
-use super::{Build, Feature, PeerUrl, Refusal, RefusalReason, encode};
 use crate::mode::Mode;
+use crate::wire::{Build, Feature, PeerUrl, Refusal, RefusalReason, encode};
 
 /// The beginning of every message about an incompatible node.
 const INCOMPATIBLE: &str = "incompatible versions: ";
@@ -63,7 +63,7 @@ impl Versions {
     }
 
     /// The mode of this node.
-    pub(super) fn mode(&self) -> Mode {
+    pub(in crate::wire) fn mode(&self) -> Mode {
         self.0.mode
     }
 
@@ -72,7 +72,7 @@ impl Versions {
         &self.0.own
     }
 
-    /// The same, as the value of [`BUILD_HEADER`](super::BUILD_HEADER).
+    /// The same, as the value of [`BUILD_HEADER`](crate::wire::BUILD_HEADER).
     pub(crate) fn header(&self) -> Bytes {
         self.0.header.clone()
     }
@@ -83,7 +83,7 @@ impl Versions {
     }
 
     /// Records the build that has responded at this address.
-    pub(super) fn record(&self, url: &PeerUrl, build: &Arc<Build>) {
+    pub(in crate::wire) fn record(&self, url: &PeerUrl, build: &Arc<Build>) {
         // Nearly always the same allocation: a stream keeps the build of its upgrade.
         if self.0.state.read().peers.get(url) == Some(build) {
             return;
@@ -98,7 +98,7 @@ impl Versions {
     }
 
     /// Fails if the build that responded last at this address must get no writes.
-    pub(super) fn check_peer(&self, url: &PeerUrl) -> Result<(), Refusal> {
+    pub(in crate::wire) fn check_peer(&self, url: &PeerUrl) -> Result<(), Refusal> {
         let state = self.0.state.read();
         let Some(build) = state.peers.get(url) else { return Ok(()) };
         let remedy = match build.lacks(&state.in_use) {

@@ -6,10 +6,10 @@
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::identity::Incarnation;
-use super::message::{Header, PullReply, ReplicateReply, WireEntry};
-use super::payload::{Payload, SHARED_BYTES_MIN};
 use crate::store::{Group, Value, Version};
+use crate::wire::messages::identity::Incarnation;
+use crate::wire::messages::payload::{Payload, SHARED_BYTES_MIN};
+use crate::wire::messages::quorum::{Header, PullReply, ReplicateReply, WireEntry};
 
 /// A message that is being written, entry by entry.
 pub(crate) struct CompactWriter {
@@ -28,7 +28,7 @@ impl CompactWriter {
         CompactWriter { parts: Vec::new(), text: Vec::with_capacity(320), separator: "", end }
     }
 
-    /// Begins a [`ReplicateRequest`](super::ReplicateRequest).
+    /// Begins a [`ReplicateRequest`](crate::wire::ReplicateRequest).
     pub(crate) fn replicate(
         header: Header,
         floor: Version,
@@ -44,7 +44,7 @@ impl CompactWriter {
         writer
     }
 
-    /// Begins a [`SnapshotRequest`](super::SnapshotRequest) with the page of this number.
+    /// Begins a [`SnapshotRequest`](crate::wire::SnapshotRequest) with the page of this number.
     pub(crate) fn snapshot_page(header: Header, snapshot: u64, page: u64) -> CompactWriter {
         let mut writer = CompactWriter::new("]}}}");
         writer.header(header).text(r#","snapshot":"#).number(snapshot);

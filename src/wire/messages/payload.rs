@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 /// Fewer bytes than this are copied: that costs less than another part.
-pub(super) const SHARED_BYTES_MIN: usize = 2 << 10;
+pub(in crate::wire) const SHARED_BYTES_MIN: usize = 2 << 10;
 
 /// The bytes of a message. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -14,12 +14,12 @@ pub struct Payload {
 }
 
 impl Payload {
-    pub(super) fn new(earlier: Vec<Bytes>, last: Bytes) -> Payload {
+    pub(in crate::wire) fn new(earlier: Vec<Bytes>, last: Bytes) -> Payload {
         Payload { earlier, last }
     }
 
     /// The parts, in order.
-    pub(super) fn parts(&self) -> impl Iterator<Item = &[u8]> {
+    pub(in crate::wire) fn parts(&self) -> impl Iterator<Item = &[u8]> {
         self.earlier.iter().chain([&self.last]).map(|part| &**part)
     }
 

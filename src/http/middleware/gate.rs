@@ -1,0 +1,273 @@
+//! What every request passes on its way to the router, and back. The gate rejects one that is not valid HTTP or has no slot, applies
+//! [`cors`] and [`auth`], writes the body of an error, and traces, counts and logs.
+//!
+//! It wraps the router, where layers inside it would box and clone for each request. It knows the routes from `/openapi.json`, and
+//! answers any other path or method itself, so an operation without a description cannot be reached.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::Request;
+use axum::http::header::{ALLOW, CACHE_CONTROL, CONTENT_LENGTH, EXPECT, HOST};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
+use axum::response::{IntoResponse, Response};
+use futures::FutureExt;
+use futures::future::Either;
+use tower::{Layer, Service, service_fn};
+use tower_http::cors::CorsLayer;
+use tracing::Level;
+
+use super::auth::{self, Access, Principal};
+use super::{cors, hosts};
+use crate::http::Api;
+use crate::http::codec::body;
+use crate::http::codec::error::{ApiError, Code};
+use crate::http::routes::data::watch::event_source;
+use crate::http::server::connection::{Arrival, Respond};
+use crate::http::state::counters::is_write;
+use crate::replication::reason::Reason;
+use crate::wire::{TRACEPARENT, TraceContext};
+
+/// The time for which the body of a client that gets no slot is read. A node waits for that slot.
+const CROWDED_DISCARD_MAX: Duration = Duration::from_millis(100);
+
+/// A node's HTTP service.
+pub(crate) struct Gate {
+    api: Arc<Api>,
+    router: Router,
+    routes: matchit::Router<Route>,
+    patterns: Vec<String>,
+    cors: Option<CorsLayer>,
+}
+
+struct Route {
+    pattern: String,
+    /// Its number in the counters.
+    traffic: Option<usize>,
+    operations: Vec<(Method, Principal)>,
+    has_events: bool,
+}
+
+impl Gate {
+    /// `described` are the patterns of `router`, each with its methods.
+    pub(in crate::http) fn new(api: Arc<Api>, router: Router, described: Vec<(String, Vec<Method>)>) -> Gate {
+        let (mut routes, mut patterns) = (matchit::Router::new(), Vec::new());
+        for (pattern, methods) in described {
+            let route = Route {
+                traffic: api.traffic.find(&pattern),
+                operations: methods
+                    .into_iter()
+                    .map(|method| (method.clone(), auth::required(&method, &pattern)))
+                    .collect(),
+                has_events: event_source::STREAM_PATHS.contains(&&*pattern),
+                pattern: pattern.clone(),
+            };
+            // The router has accepted the same patterns.
+            patterns.extend(routes.insert(&pattern, route).is_ok().then_some(pattern));
+        }
+        Gate { cors: cors::policy(&api.cors_origins), api, router, routes, patterns }
+    }
+
+    /// The part that `cors` wraps. In the usual case it adds no state to the router's.
+    fn dispatch<'a>(
+        &'a self,
+        route: Option<&'a Route>,
+        access: Access<'a>,
+        request: Request,
+    ) -> impl Future<Output = Response> {
+        let api = &*self.api;
+        let call = |request: Request| self.router.clone().call(request).map(|Ok(response)| response);
+        match route {
+            None => Either::Right(
+                auth::authorize(api, access, request, |request| self.not_found(request)).boxed(),
+            ),
+            Some(route) if !route.operations.iter().any(|(method, _)| method == request.method()) => {
+                Either::Right(self.method_not_allowed(route, request).boxed())
+            }
+            Some(_) if auth::passes_unaudited(api, access, &request) => Either::Left(call(request)),
+            Some(_) => Either::Right(auth::authorize(api, access, request, call).boxed()),
+        }
+    }
+
+    async fn not_found(&self, request: Request) -> Response {
+        let path = request.uri().path();
+        let advice = match nearest(path, &self.patterns) {
+            Some(right) => format!("the path is {right}"),
+            None => "GET /openapi.json lists them all".to_owned(),
+        };
+        let failure = ApiError::new(Code::NotFound, format!("there is no route {path}; {advice}"));
+        self.api.refuse(request, failure).await
+    }
+
+    /// It needs no token.
+    async fn method_not_allowed(&self, route: &Route, request: Request) -> Response {
+        let (method, path) = (request.method(), request.uri().path());
+        let message = format!("{path} does not take {method}; the header `allow` says what it takes");
+        let foreign = hosts::rejection(&self.api.allowed_hosts, request.headers());
+        let failure = foreign.unwrap_or_else(|| ApiError::new(Code::MethodNotAllowed, message));
+        let allowed = Vec::from_iter(route.operations.iter().map(|(method, _)| method.as_str())).join(",");
+        ([(ALLOW, allowed)], self.api.refuse(request, failure).await).into_response()
+    }
+
+    /// Dispatches a request that has a trace or may be a page's.
+    async fn dispatch_wrapped(
+        &self,
+        route: Option<&Route>,
+        access: Access<'_>,
+        request: Request,
+        trace: Option<TraceContext>,
+    ) -> Response {
+        let mut inner = service_fn(|request| self.dispatch(route, access, request).map(Ok::<_, Infallible>));
+        let called = match &self.cors {
+            Some(cors) => Either::Left(cors.layer(inner).call(request)),
+            None => Either::Right(inner.call(request)),
+        };
+        let Ok(response) = match trace {
+            Some(trace) => trace.scope(called).await,
+            None => called.await,
+        };
+        response
+    }
+
+    /// Gives an error its body, and logs it if `from` is known.
+    fn write_error(
+        &self,
+        mut response: Response,
+        (method, route): (&Method, &str),
+        from: Option<Principal>,
+        trace: Option<&TraceContext>,
+    ) -> Response {
+        let Some(failure) = response.extensions_mut().remove::<ApiError>() else { return response };
+        if let Some(from) = from {
+            let (error, reason) = (failure.code(), failure.reason().map(Reason::code));
+            // That of a malformed request may quote its body.
+            let message = if error == "invalid_request" && from != Principal::Peer {
+                "see the response"
+            } else {
+                failure.message()
+            };
+            let (status, trace_id) = (response.status().as_u16(), trace.map(TraceContext::id));
+            tracing::debug!(%method, route, status, error, reason, ?from, trace_id, "request failed: {message}");
+        }
+        let mut written = self.api.render(failure);
+        response.headers_mut().remove(CONTENT_LENGTH);
+        written.headers_mut().extend(std::mem::take(response.headers_mut()));
+        written
+    }
+}
+
+impl Respond for Gate {
+    async fn respond(
+        &self,
+        request: Request,
+        Arrival { at, cycle, fault, first_of, origin }: Arrival,
+    ) -> Response {
+        let (api, method) = (&*self.api, request.method().clone());
+        // Headers that were rejected name no route that could be trusted.
+        let route =
+            self.routes.at(request.uri().path()).ok().map(|found| found.value).filter(|_| fault.is_none());
+        let traffic = api.traffic.route(route.and_then(|route| route.traffic));
+        let operation = route.and_then(|route| route.operations.iter().find(|(known, _)| *known == method));
+        let required = operation.map_or(Principal::Anybody, |(_, required)| *required);
+        let access = Access { required, route: route.map(|route| &*route.pattern), origin };
+        if is_write(&method, &traffic.path) == Some(true) {
+            api.observer.arrived(cycle);
+        }
+        let trace = trace_of(request.headers());
+        let logged_sender = tracing::enabled!(Level::DEBUG).then(|| auth::principal(api, access, &request));
+        let of_events = (route.is_some_and(|route| route.has_events) && method == Method::GET)
+            .then(|| Box::new(request.headers().clone()));
+        let checked = fault.map_or_else(|| check_headers(&request), |fault| Err((*fault).into()));
+        // The first request identifies a peer or a client.
+        let has_slot = match first_of.filter(|_| checked.is_ok()) {
+            Some(connection) => {
+                Box::pin(connection.identify(auth::principal(api, access, &request) == Principal::Peer)).await
+            }
+            None => true,
+        };
+        let mut response = match checked {
+            Err(failure) => failure.closing().into_response(),
+            Ok(()) if !has_slot => Box::pin(reject_crowded(api, request)).await.into_response(),
+            Ok(()) if trace.is_some() || self.cors.is_some() => {
+                self.dispatch_wrapped(route, access, request, trace.clone()).boxed().await
+            }
+            Ok(()) => self.dispatch(route, access, request).await,
+        };
+        if response.status() >= StatusCode::BAD_REQUEST {
+            response = self.write_error(response, (&method, &traffic.path), logged_sender, trace.as_ref());
+        }
+        if let Some(headers) = of_events {
+            response = Box::pin(event_source::keep_retrying(&headers, response)).await;
+        }
+        if method == Method::GET || method == Method::HEAD {
+            // Without it, a cache may serve a read for minutes, whatever guarantee it asked for.
+            response
+                .headers_mut()
+                .entry(CACHE_CONTROL)
+                .or_insert(const { HeaderValue::from_static("no-store") });
+        }
+        // A stream counts its messages itself, the first one too.
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            api.traffic.count(traffic, &method, response.status(), at.elapsed());
+        }
+        response
+    }
+}
+
+/// The rules of HTTP that `hyper` leaves to its user.
+fn check_headers(request: &Request) -> Result<(), ApiError> {
+    let is_host = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+;=:%[]".contains(byte);
+    let mut hosts = request.headers().get_all(HOST).iter();
+    let problem = match (hosts.next(), hosts.next()) {
+        (None, _) if request.version() == Version::HTTP_10 => None,
+        (None, _) => Some("the request has no host header; HTTP/1.1 requires one"),
+        (_, Some(_)) => Some("the request has two host headers; send one"),
+        (Some(host), _) if host.as_bytes().iter().all(is_host) => None,
+        _ => Some("the host header is malformed; send host or host:port"),
+    };
+    problem.map_or(Ok(()), |problem| Err(ApiError::invalid(problem)))?;
+    let mut expectations = request.headers().get_all(EXPECT).iter();
+    if expectations.any(|expectation| !expectation.as_bytes().eq_ignore_ascii_case(b"100-continue")) {
+        let message = "the expectation in the expect header is unknown; this node knows 100-continue";
+        return Err(ApiError::new(Code::ExpectationFailed, message));
+    }
+    Ok(())
+}
+
+/// The trace that a request with these headers belongs to. Two headers count as none, as the standard says.
+fn trace_of(headers: &HeaderMap) -> Option<TraceContext> {
+    let mut values = headers.get_all(const { HeaderName::from_static(TRACEPARENT) }).iter();
+    let value = values.next()?;
+    if values.next().is_some() { None } else { TraceContext::parse(value.as_bytes()) }
+}
+
+/// Rejects a client for whom there is no slot among the connections, and ends the connection.
+async fn reject_crowded(api: &Api, request: Request) -> ApiError {
+    let message = format!(
+        "clients use all connections that they may have of MAX_CONNECTIONS ({}), and the rest are kept for other nodes: nothing was \
+         done; try again, or ask another node",
+        api.limits.max_connections
+    );
+    let failure = ApiError::unavailable(Reason::Overloaded, message);
+    let (head, body) = request.into_parts();
+    body::refuse(&head.headers, body, CROWDED_DISCARD_MAX, failure).await.closing()
+}
+
+/// The path of `paths` that `path` is but for slashes and case.
+fn nearest(path: &str, paths: &[String]) -> Option<String> {
+    let is_written = |part: &&str| !part.is_empty();
+    let parts: Vec<&str> = path.split('/').filter(is_written).collect();
+    paths.iter().find_map(|right| {
+        let right: Vec<&str> = right.split('/').filter(is_written).collect();
+        let is_same =
+            |(part, right): (&&str, &&str)| right.starts_with('{') || part.eq_ignore_ascii_case(right);
+        if parts.is_empty() || parts.len() != right.len() || !parts.iter().zip(&right).all(is_same) {
+            return None;
+        }
+        let spelt =
+            parts.iter().zip(&right).map(|(part, right)| if right.starts_with('{') { part } else { right });
+        Some(spelt.fold(String::new(), |path, part| path + "/" + part))
+    })
+}
