@@ -59,7 +59,7 @@ impl PeerUrl {
 
     /// `host:port`: where to connect to.
     pub fn authority(&self) -> &str {
-        self.0.trim_start_matches("http://")
+        self.0.strip_prefix("http://").unwrap_or(&self.0)
     }
 
     /// The host, without the brackets of an IPv6 address.

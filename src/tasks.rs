@@ -66,11 +66,6 @@ impl Signal {
     }
 }
 
-/// Runs `work` until it ends or the signal is set.
-async fn until(signal: Arc<Signal>, work: impl Future<Output = ()>) {
-    futures::future::select(pin!(signal.wait()), pin!(work)).await;
-}
-
 impl Tasks {
     /// A group without tasks.
     pub fn new() -> Tasks {
@@ -79,10 +74,19 @@ impl Tasks {
 
     /// Starts a task. It should end soon after [`Tasks::stopping`]; if it panics, the whole group is told to stop.
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        let (stop, abort) = (self.stop.clone(), self.abort.clone());
+        self.spawn_until(self.abort.clone(), name, task);
+    }
+
+    fn spawn_until(
+        &self,
+        end: Arc<Signal>,
+        name: &'static str,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let stop = self.stop.clone();
         self.tracker.spawn(async move {
             let fuse = PanicFuse { name, stop };
-            until(abort, task).await;
+            futures::future::select(pin!(end.wait()), pin!(work)).await;
             drop(fuse);
         });
     }
@@ -93,7 +97,7 @@ impl Tasks {
         name: &'static str,
         work: impl Future<Output = ()> + Send + 'static,
     ) {
-        self.spawn(name, until(self.stop.clone(), work));
+        self.spawn_until(self.stop.clone(), name, work);
     }
 
     /// Returns true if the group has been told to stop.
@@ -115,6 +119,7 @@ impl Tasks {
     pub async fn join(&self, deadline: Duration) -> bool {
         self.tracker.close();
         let in_time = tokio::time::timeout(deadline, self.tracker.wait()).await.is_ok();
+        self.stop.set();
         self.abort.set();
         self.tracker.wait().await;
         in_time

@@ -33,7 +33,7 @@ type Lookup = dyn Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync;
 /// The names that were asked for, with their last results.
 pub(crate) struct Resolver {
     lookup: Arc<Lookup>,
-    names: DashMap<String, watch::Sender<Name>>,
+    names: DashMap<String, watch::Sender<Name>, ahash::RandomState>,
 }
 
 #[derive(Default)]
@@ -71,7 +71,7 @@ impl Resolver {
     pub(crate) fn new(
         lookup: impl Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync + 'static,
     ) -> Arc<Resolver> {
-        Arc::new(Resolver { lookup: Arc::new(lookup), names: DashMap::new() })
+        Arc::new(Resolver { lookup: Arc::new(lookup), names: DashMap::default() })
     }
 
     /// At least one address of `host`. Until a first lookup has succeeded, this takes as long as the lookup does.

@@ -8,6 +8,8 @@ use axum::http::header::CONTENT_TYPE;
 
 use super::error::{ApiError, Code};
 
+/// Nearly every request has exactly this type, which needs no parsing.
+const PLAIN_JSON: &str = "application/json";
 const SEND_JSON: &str = "send the header `content-type: application/json` (curl: --json instead of -d)";
 const SEND_VALUE: &str =
     "send the header `content-type: application/json` (curl: --json) or `content-type: text/plain`";
@@ -35,10 +37,11 @@ pub(crate) fn of_value(headers: &HeaderMap) -> Result<MediaType, ApiError> {
 
 fn check(headers: &HeaderMap, accepted: &[MediaType], hint: &str) -> Result<MediaType, ApiError> {
     let mut values = headers.get_all(CONTENT_TYPE).iter();
-    let value = values.next().map(|value| String::from_utf8_lossy(value.as_bytes()));
-    if values.next().is_some() {
-        return Err(ApiError::invalid("the request has two content-type headers; send one"));
-    }
+    let value = match (values.next(), values.next()) {
+        (_, Some(_)) => return Err(ApiError::invalid("the request has two content-type headers; send one")),
+        (Some(value), None) if value == PLAIN_JSON => return Ok(MediaType::Json),
+        (value, None) => value.map(|value| String::from_utf8_lossy(value.as_bytes())),
+    };
     let (essence, charset) = split(value.as_deref().unwrap_or_default());
     let known = [
         ("application/json", MediaType::Json),
@@ -62,8 +65,8 @@ fn check(headers: &HeaderMap, accepted: &[MediaType], hint: &str) -> Result<Medi
 
 /// Checks that a body without a byte order mark is not said to be UTF-16, which would pass for UTF-8 with NULs.
 pub(crate) fn check_unmarked(headers: &HeaderMap) -> Result<(), ApiError> {
-    let value = headers.get(CONTENT_TYPE).map(|value| String::from_utf8_lossy(value.as_bytes()));
-    match split(value.as_deref().unwrap_or_default()) {
+    let Some(value) = headers.get(CONTENT_TYPE).filter(|value| *value != PLAIN_JSON) else { return Ok(()) };
+    match split(&String::from_utf8_lossy(value.as_bytes())) {
         (_, Some(charset)) if is_utf16(charset) => Err(ApiError::new(
             Code::UnsupportedMediaType,
             format!(

@@ -41,6 +41,11 @@ impl RoundTrips {
         self.0.iter().min().copied()
     }
 
+    /// The same if the peer is distant. For a near one, the newest round trip usually tells.
+    pub(crate) fn if_distant(&self) -> Option<Duration> {
+        self.0.iter().all(|took| *took >= DISTANT_MIN).then(|| self.shortest()).flatten()
+    }
+
     /// The same, once there are enough: the shortest of a few may still include waiting.
     pub(crate) fn settled(&self) -> Option<Duration> {
         self.shortest().filter(|_| self.0.len() == ROUND_TRIPS_KEPT)

@@ -19,7 +19,7 @@ impl Payload {
     }
 
     /// The parts, in order.
-    pub(in crate::wire) fn parts(&self) -> impl Iterator<Item = &[u8]> {
+    pub(in crate::wire) fn parts(&self) -> impl Iterator<Item = &[u8]> + Clone {
         self.earlier.iter().chain([&self.last]).map(|part| &**part)
     }
 

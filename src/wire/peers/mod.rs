@@ -81,6 +81,8 @@ pub(crate) struct TransportSettings {
 /// What runs at one address, with the connections to it.
 struct Peer {
     url: PeerUrl,
+    /// Its host, unless that is an address.
+    name: Option<String>,
     settings: Arc<TransportSettings>,
     /// One for each peer, because reqwest closes pooled connections only with their client. Made by the first POST that needs it: the
     /// first for `http`, the second for `https`.
@@ -140,13 +142,15 @@ impl HttpTransport {
         // A peer that has moved leaves connections that will not be used again.
         self.peers
             .retain(|_, peer| Arc::strong_count(peer) > 1 || peer.used_at.lock().elapsed() < IDLE_TIME_MAX);
+        let name = Some(url.host()).filter(|host| host.parse::<std::net::IpAddr>().is_err());
         let new = || Peer {
+            name: name.map(str::to_owned),
             url: url.clone(),
             settings: self.settings.clone(),
             clients: Mutex::default(),
             first_address: Arc::default(),
             responses: AtomicU64::new(0),
-            moves: AtomicU64::new(self.settings.changes(url)),
+            moves: AtomicU64::new(self.settings.changes(name)),
             streams: Streams::default(),
             part_bytes: AtomicUsize::new(usize::MAX),
             backoff: Backoff::default(),
@@ -159,9 +163,9 @@ impl HttpTransport {
 }
 
 impl TransportSettings {
-    /// Grows when kept connections to `url` are out of date: its name has moved, or the credentials have changed.
-    fn changes(&self, url: &PeerUrl) -> u64 {
-        self.resolver.moves(url.host()) + self.security.peer_generation()
+    /// Grows when kept connections to a peer are out of date: its name has moved, or the credentials have changed.
+    fn changes(&self, name: Option<&str>) -> u64 {
+        name.map_or(0, |name| self.resolver.moves(name)) + self.security.peer_generation()
     }
 
     fn client(&self, first_address: Arc<AtomicUsize>) -> Result<Client, String> {
@@ -239,7 +243,7 @@ impl Peer {
 
     /// Another node may have the address that the name has lost, and would keep a connection alive by responding.
     fn follow_name(&self) {
-        let moves = self.settings.changes(&self.url);
+        let moves = self.settings.changes(self.name.as_deref());
         if self.moves.swap(moves, Ordering::Relaxed) != moves {
             self.close_connections();
             self.streams.reset_offers();
@@ -376,9 +380,9 @@ impl Peer {
                 self.settings.client_urls.record_response(&self.url, address);
             }
             if is_offer && response.status() == StatusCode::SWITCHING_PROTOCOLS {
-                return self.streams.open(path, response, generation).await;
+                return self.streams.open(path, response, generation, &self.settings.versions).await;
             }
-            post::read(response, self.settings.reply_bytes_max, progress).await?
+            post::read(response, &self.settings, progress).await?
         };
         match (response.status, &response.mark) {
             (413, None) if sent_bytes > PART_BYTES_MIN => {
@@ -416,7 +420,7 @@ impl Peer {
             let part = body.slice(offset..total.min(offset + part_bytes));
             // Not JSON, so that a node which does not know parts rejects it unread.
             let response = post::send(request, "application/octet-stream", part, progress).await?;
-            let response = post::read(response, self.settings.reply_bytes_max, progress).await?;
+            let response = post::read(response, &self.settings, progress).await?;
             if response.status != StatusCode::ACCEPTED {
                 return Ok(response);
             }

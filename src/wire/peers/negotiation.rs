@@ -76,7 +76,7 @@ impl Negotiation {
         };
         let checked = build.map(|build| {
             self.versions.record(&self.url, build);
-            self.versions.check_peer(&self.url)
+            if build == self.versions.own() { Ok(()) } else { self.versions.check_peer(&self.url) }
         });
         self.is_confirmed.store(matches!(checked, Some(Ok(()))), Ordering::Relaxed);
         match checked {

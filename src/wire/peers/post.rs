@@ -9,9 +9,9 @@ use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use reqwest::{Body, RequestBuilder, Response};
 use tokio::time::Instant;
 
-use super::{Broken, RawResponse};
+use super::{Broken, RawResponse, TransportSettings};
 use crate::wire::client::{is_unsent, root_cause};
-use crate::wire::{BUILD_HEADER, Build, MARK_HEADER};
+use crate::wire::{BUILD_HEADER, Build, MARK_HEADER, Versions};
 
 /// The states of a message.
 const WAITING: u8 = 0;
@@ -57,12 +57,13 @@ pub(super) async fn send(
     Ok(request.body(Body::wrap_stream(body)).send().await?)
 }
 
-/// Reads a response whose body has at most `bytes_max`.
+/// Reads a response whose body has at most `reply_bytes_max`.
 pub(super) async fn read(
     mut response: Response,
-    bytes_max: usize,
+    settings: &TransportSettings,
     progress: &Progress,
 ) -> Result<RawResponse, Broken> {
+    let bytes_max = settings.reply_bytes_max;
     let announced = response.content_length().and_then(|bytes| usize::try_from(bytes).ok());
     let mut body = BytesMut::with_capacity(announced.unwrap_or(0).min(bytes_max));
     while let Some(chunk) = response.chunk().await? {
@@ -76,15 +77,18 @@ pub(super) async fn read(
     Ok(RawResponse {
         status: response.status().as_u16(),
         mark,
-        build: build_of(&response)?,
+        build: build_of(&response, &settings.versions)?,
         body: body.freeze(),
     })
 }
 
-/// The build that a response names.
-pub(super) fn build_of(response: &Response) -> Result<Option<Arc<Build>>, Broken> {
-    let build = response.headers().get(BUILD_HEADER).map(|build| Build::from_header(build.as_bytes()));
-    Ok(build.transpose().map_err(Broken::Invalid)?.map(Arc::new))
+/// The build that a response names. Nearly always it is this node's own, which is then shared, and compared by its address.
+pub(super) fn build_of(response: &Response, versions: &Versions) -> Result<Option<Arc<Build>>, Broken> {
+    let parse = |header: &[u8]| match versions.header() == header {
+        true => Ok(versions.own().clone()),
+        false => Build::from_header(header).map(Arc::new).map_err(Broken::Invalid),
+    };
+    response.headers().get(BUILD_HEADER).map(|header| parse(header.as_bytes())).transpose()
 }
 
 impl From<reqwest::Error> for Broken {

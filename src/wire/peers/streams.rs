@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{Broken, IDLE_CONNECTIONS_MAX, IDLE_TIME_MAX, RawResponse, post};
 use crate::wire::transport::stream::FRAME_BYTES_MAX;
-use crate::wire::{Build, Payload, PeerPath, PeerStream};
+use crate::wire::{Build, Payload, PeerPath, PeerStream, Versions};
 
 /// The pause after an offer that has not led to a stream, which doubles with each further one. Most proxies just drop an offer, but
 /// some reject its message, or pass the 101 on and nothing after it.
@@ -76,8 +76,9 @@ impl Streams {
         path: PeerPath,
         response: Response,
         generation: u64,
+        versions: &Versions,
     ) -> Result<RawResponse, Broken> {
-        let build = post::build_of(&response)?;
+        let build = post::build_of(&response, versions)?;
         let frames = PeerStream::new(response.upgrade().await?, FRAME_BYTES_MAX);
         let reply =
             self.reply(Box::new(Stream { path, frames, build, used_at: Instant::now(), generation })).await?;

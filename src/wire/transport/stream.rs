@@ -39,15 +39,15 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> PeerStream<Io> {
 
     /// Sends a message.
     pub(in crate::wire) async fn send(&mut self, message: &Payload) -> io::Result<()> {
-        self.send_frame(&message.parts().collect::<Vec<_>>()).await
+        self.send_frame(message.parts()).await
     }
 
     /// The codec's encoder would copy the pieces a second time, and keep a buffer as large as the largest frame.
-    async fn send_frame(&mut self, pieces: &[&[u8]]) -> io::Result<()> {
-        let length: usize = pieces.iter().map(|piece| piece.len()).sum();
+    async fn send_frame(&mut self, pieces: impl Iterator<Item = &[u8]> + Clone) -> io::Result<()> {
+        let length: usize = pieces.clone().map(|piece| piece.len()).sum();
         let mut frame = Vec::with_capacity(size_of::<u32>() + length);
         frame.extend(u32::try_from(length).map_err(io::Error::other)?.to_be_bytes());
-        pieces.iter().for_each(|piece| frame.extend_from_slice(piece));
+        pieces.for_each(|piece| frame.extend_from_slice(piece));
         self.0.get_mut().write_all(&frame).await?;
         self.0.get_mut().flush().await
     }
@@ -67,7 +67,8 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> PeerStream<Io> {
     pub(crate) async fn send_reply(&mut self, status: u16, mark: &PeerMark, body: &[u8]) -> io::Result<()> {
         let mark = mark.to_string();
         let length = u16::try_from(mark.len()).map_err(io::Error::other)?;
-        self.send_frame(&[&status.to_be_bytes(), &length.to_be_bytes(), mark.as_bytes(), body]).await
+        self.send_frame([&status.to_be_bytes(), &length.to_be_bytes(), mark.as_bytes(), body].into_iter())
+            .await
     }
 
     /// The status, the mark and the body of the next reply.

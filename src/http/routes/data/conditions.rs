@@ -16,8 +16,11 @@ pub(crate) fn of_write(
     headers: &HeaderMap,
     if_version: Option<Version>,
 ) -> Result<Option<Expected>, ApiError> {
-    check_supported(headers)?;
     let mut condition = if_version.map(Expected::Version);
+    if !headers.keys().any(|name| name.as_str().starts_with("if")) {
+        return Ok(condition);
+    }
+    check_supported(headers)?;
     for name in [IF_MATCH, IF_NONE_MATCH] {
         let Some(value) = single(headers, name.clone())? else { continue };
         let added = match (name == IF_MATCH, parse_tags(value).as_deref()) {

@@ -25,11 +25,12 @@ use crate::wire::{
 
 /// A batch whose request has ended.
 struct Exchange {
-    batch: Batch,
+    batch: Box<Batch>,
     size: usize,
     timeout: Duration,
     sent_at: Instant,
-    reply: Result<ReplicateReply, CallError>,
+    /// An error is large and rare, and an exchange is moved several times.
+    reply: Result<ReplicateReply, Box<CallError>>,
 }
 
 impl Link {
@@ -45,7 +46,7 @@ impl Link {
                     sleep_until(at).await;
                 }
                 // After a failure, one request at a time finds out whether the follower is back.
-                window.slot(1, || round_trips.shortest().filter(|_| retry_at.is_none())).await;
+                window.slot(1, || round_trips.if_distant().filter(|_| retry_at.is_none())).await;
                 self.next_batch(&mut outbox, &mut *timer).await
             };
             let exchange: Exchange = tokio::select! {
@@ -77,7 +78,7 @@ impl Link {
     }
 
     /// Waits until entries are due. Returns `None` once the link is over. Cancel safe.
-    async fn next_batch(&self, outbox: &mut Outbox, timer: &mut dyn Timer) -> Option<Batch> {
+    async fn next_batch(&self, outbox: &mut Outbox, timer: &mut dyn Timer) -> Option<Box<Batch>> {
         loop {
             match self.next(outbox)? {
                 Next::Again => tokio::task::yield_now().await,
@@ -85,7 +86,7 @@ impl Link {
                 Next::WaitUntil(at) => self.wait_until(at, timer).await,
                 Next::Coalesce => coalesce(|| self.shared.core.lock().version).await,
                 Next::NeedsSnapshot => self.wake().snapshot.notify_one(),
-                Next::Send(batch) => return Some(batch),
+                Next::Send(batch) => return Some(Box::new(batch)),
             }
         }
     }
@@ -137,7 +138,7 @@ impl Link {
         }
     }
 
-    async fn send(&self, mut batch: Batch, timeout: Duration) -> Exchange {
+    async fn send(&self, mut batch: Box<Batch>, timeout: Duration) -> Exchange {
         self.shared.env.observer.counted().batches.record(batch.versions.len());
         let body = std::mem::take(&mut batch.body);
         let (url, size, sent_at) = (&self.wake().url, body.len(), Instant::now());
@@ -145,14 +146,14 @@ impl Link {
         let reply = answer
             .and_then(|answer| answer.of(Addressee::Node(batch.to.0)))
             .and_then(|body| decode::<ReplicateReply>(&body).map_err(CallError::Garbled));
-        Exchange { batch, size, timeout, sent_at, reply }
+        Exchange { batch, size, timeout, sent_at, reply: reply.map_err(Box::new) }
     }
 
     /// Reports the answer to a batch. If it was not acknowledged, its entries are in the outbox again.
     fn report(&self, exchange: Exchange, outbox: &mut Outbox) {
         let Exchange { batch, size, timeout, sent_at, reply } = exchange;
         let parts = batch.parts();
-        let Batch { to, session, versions, sampled, number, .. } = batch;
+        let Batch { to, session, versions, sampled, number, .. } = *batch;
         let error = match reply {
             Ok(reply) => {
                 let acked_at = Instant::now();
@@ -167,7 +168,7 @@ impl Link {
                 self.shared.synced(self.index, to, reply.synced_through);
                 return;
             }
-            Err(error) => error,
+            Err(error) => *error,
         };
         tracing::debug!(link = self.index, %error, "a batch was not acknowledged");
         // Only a time-out says something about the speed of the link. Other errors come at once. A follower answers from
