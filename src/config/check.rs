@@ -8,7 +8,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::errors::ConfigErrors;
-use super::member::is_replica;
 use super::raw::RawConfig;
 use super::raw::names::*;
 use super::values::{Check, parse_peer};
@@ -116,7 +115,7 @@ impl Check<'_> {
             memory: self.memory(available),
             peer_stream: self.switch(&PEER_STREAM),
             advertise_client: self.advertise_client(),
-            is_replica: is_replica(self.raw),
+            is_replica: !self.switch(&VOTER),
             durability: self.read(
                 &DURABILITY,
                 |text| text.parse().map_err(|problem| format!("it {problem}")),

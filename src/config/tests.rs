@@ -210,7 +210,7 @@ fn every_default_and_every_example_is_valid() {
             }
             // These need each other.
             let is_needed = |_: &&Setting| security::SETTINGS.iter().any(|other| other.name == setting.name);
-            let others = security::SETTINGS.iter().chain([&raw::names::CLUSTER_TOKEN]).filter(is_needed);
+            let others = security::SETTINGS.iter().filter(is_needed);
             let given: Vec<_> =
                 others.map(|other| (other.name, other.example)).chain([(setting.name, value)]).collect();
             let result = check(base, &given);
@@ -260,7 +260,7 @@ fn wrong_settings_of_raft_mode_are_refused_by_name() {
         (&[("SNAPSHOT_EVERY", "1")], &["SNAPSHOT_EVERY"]),
         (&[("SNAPSHOT_EVERY_BYTES", "1KiB")], &["SNAPSHOT_EVERY_BYTES"]),
         (&[("WRITE_QUORUM", "0")], &["WRITE_QUORUM"]),
-        (&[("SYNCHRONOUS", "FULL")], &["SYNCHRONOUS"]),
+        (&[("SYNCHRONOUS", "extra")], &["SYNCHRONOUS"]),
         (&[("SYNCHRONOUS", "1")], &["SYNCHRONOUS"]),
         (&[("EXPECT_NODES", "x")], &["EXPECT_NODES"]),
         (&[("EXPECT_NODES", "0")], &["EXPECT_NODES"]),

@@ -44,6 +44,7 @@ fn a_wrong_value_of_a_later_setting_stops_the_start_only_where_its_default_is_un
         fatal(&[("ROLE", "follower")]),
         [
             "DURABILITY",
+            "CLUSTER_TOKEN_FILE",
             "TLS_CERT",
             "TLS_KEY",
             "TLS_CLIENT_CA",
@@ -65,6 +66,7 @@ fn a_wrong_value_of_a_later_setting_stops_the_start_only_where_its_default_is_un
             "VOTER",
             "BACKUP_EVERY",
             "BACKUP_KEEP",
+            "CLUSTER_TOKEN_FILE",
             "TLS_CERT",
             "TLS_KEY",
             "TLS_CLIENT_CA",

@@ -35,6 +35,7 @@ impl Secured {
     }
 }
 
+/// Shows G23.
 #[test]
 fn a_certificate_that_would_not_work_replaces_none_and_a_chain_with_a_spare_does() {
     for mode in MODES {
@@ -69,6 +70,7 @@ fn a_certificate_that_would_not_work_replaces_none_and_a_chain_with_a_spare_does
     }
 }
 
+/// Shows G23.
 #[test]
 fn a_certificate_that_expires_in_use_is_reported_until_it_is_renewed() {
     let mut secured = Secured::new("raft", &[]);
