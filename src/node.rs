@@ -69,7 +69,7 @@ impl Node {
         let (own_host, is_follower) = (context.advertise.host(), matches!(config.role, RoleConfig::Follower));
         security.serve_at(
             settings.advertise_client.as_ref().map_or(own_host, ClientUrl::host),
-            (!is_follower).then_some(own_host),
+            (!is_follower || config.advertise.is_some()).then_some(own_host),
         );
         if let Some(exposure) = security.exposure().filter(|_| !addr.ip().to_canonical().is_loopback()) {
             tracing::warn!("{exposure}");

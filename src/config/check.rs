@@ -233,9 +233,6 @@ impl Check<'_> {
         // No error repeats the value, which is a secret.
         if let Some(Err(problem)) = token.map(check_token) {
             self.errors.push(&CLUSTER_TOKEN, None, problem);
-        } else if token.is_some() && has_file {
-            let problem = "CLUSTER_TOKEN is set too: set one of them";
-            self.errors.push(&CLUSTER_TOKEN_FILE, None, problem);
         } else if token.is_none() && !has_file && !is_optional && !host.to_canonical().is_loopback() {
             let problem = format!(
                 "it is not set, and HOST={host} can be reached from elsewhere, where a forged message could shut \

@@ -114,7 +114,6 @@ mod tests {
             ("TLS_CLIENT_CA=a CLUSTER_TOKEN=t", "TLS_CERT: it is not set"),
             ("PEER_TLS=require", "PEER_TLS_CA: it is not set"),
             ("PEER_TLS=yes", "off, prefer or require"),
-            ("CLUSTER_TOKEN=t CLUSTER_TOKEN_FILE=f", "set one of them"),
             ("AUTH_FILE=f", "with AUTH_FILE nodes must prove"),
             (&format!("AUTH_FILE=f PEER_TLS=prefer {PEER}"), "with AUTH_FILE nodes must prove"),
             (&format!("HOST=0.0.0.0 {PEER}"), "CLUSTER_TOKEN: it is not set"),

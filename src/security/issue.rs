@@ -156,17 +156,19 @@ impl CertificateDirectory {
         Ok((Issuer::from_ca_cert_pem(own, key).map_err(|error| listed.wrong(error))?, format!("{own}\n")))
     }
 
+    fn check_ca(&self, ca: &str) -> Result<(), String> {
+        match !self.has(ca) && self.file(ca, "key").exists() {
+            true => Err(format!(
+                "{ca}.key is there, but not its certificate: put {ca}.pem back, or move the key away for a new CA"
+            )),
+            false => Ok(()),
+        }
+    }
+
     /// Makes a CA that signs from now on. One that is there stays trusted.
     fn add_ca(&mut self, ca: &str) -> Result<(), String> {
-        let older = match self.has(ca) {
-            true => self.read(ca, "pem")?.text,
-            false if self.file(ca, "key").exists() => {
-                return Err(format!(
-                    "{ca}.key is there, but not its certificate: put {ca}.pem back, or move the key away for a new CA"
-                ));
-            }
-            false => String::new(),
-        };
+        self.check_ca(ca)?;
+        let older = if self.has(ca) { self.read(ca, "pem")?.text } else { String::new() };
         let mut params = params(&format!("quorate {ca} {}", random_hex(4)?), Vec::new(), CA_DAYS)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -234,6 +236,7 @@ impl CertificateDirectory {
 
     /// Issues a certificate, unless the holder has a sound one for these hosts. A node keeps the hosts that it has.
     pub(crate) fn provide(&mut self, holder: &Holder, days: u64) -> Result<(), String> {
+        self.check_ca(holder.ca())?;
         if !self.has(&holder.name) {
             return self.issue(holder, days);
         }

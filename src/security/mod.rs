@@ -90,6 +90,19 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    /// Both settings may be given if they agree: an entrypoint may export the variable from the file.
+    fn cluster_tokens(&self) -> Result<Option<Reloaded<ClusterTokens>>, String> {
+        match (&self.cluster_token, Reloaded::open(&self.cluster_token_file, ClusterTokens::parse)?) {
+            (Some(token), None) => {
+                Ok(Some(Reloaded::new(ClusterTokens::new(token, None)?, Vec::new(), ClusterTokens::parse)))
+            }
+            (Some(token), Some(file)) if file.get().own != *token => {
+                Err("CLUSTER_TOKEN is not the first token in CLUSTER_TOKEN_FILE: set one of them".into())
+            }
+            (_, file) => Ok(file),
+        }
+    }
+
     /// Returns true under `PEER_TLS=require`.
     pub(crate) fn requires_peer_tls(&self) -> bool {
         !self.peers.is_empty() && !self.allows_plain_peers
@@ -131,12 +144,7 @@ impl Security {
             clients: Reloaded::open(&settings.clients, ForClients::parse)?,
             peers: Reloaded::open(&settings.peers, ForPeers::parse)?,
             tokens: Reloaded::open(&settings.tokens, Tokens::parse)?,
-            cluster_tokens: match &settings.cluster_token {
-                Some(token) => {
-                    Some(Reloaded::new(ClusterTokens::new(token, None)?, Vec::new(), ClusterTokens::parse))
-                }
-                None => Reloaded::open(&settings.cluster_token_file, ClusterTokens::parse)?,
-            },
+            cluster_tokens: settings.cluster_tokens()?,
             settings,
             ..Parts::default()
         };

@@ -186,6 +186,10 @@ impl Tokens {
         Ok(Tokens { listed: tokens, digest })
     }
 
+    pub(super) fn count(&self) -> usize {
+        self.listed.len()
+    }
+
     pub(super) fn find(&self, token: &[u8]) -> Option<Arc<Grant>> {
         self.listed.get(Sha256::digest(token).as_slice()).map(|listed| listed.0.clone())
     }

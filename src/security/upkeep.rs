@@ -20,7 +20,7 @@ const HOSTS_MAX: usize = 64;
 #[derive(Clone, Default)]
 pub(super) struct Hosts {
     for_clients: Option<String>,
-    /// The one that it tells other nodes. A follower of quorum mode tells none.
+    /// The one that it tells other nodes. A follower of quorum mode needs none.
     advertised: Option<String>,
     /// Those at which other nodes have connected, and those at which clients have.
     called: [BTreeSet<String>; 2],
@@ -32,6 +32,8 @@ pub(crate) struct SecurityStatus {
     pub expiries: Vec<Expiry>,
     /// Of the tokens and CAs in force, by their settings.
     pub digests: BTreeMap<&'static str, String>,
+    /// The cluster tokens that it accepts. They have no digest, because people choose them, and a weak one could be guessed from it.
+    pub cluster_tokens: usize,
     /// There is an `AUTH_FILE`.
     pub has_tokens: bool,
     /// Why changed files are not in force.
@@ -107,6 +109,7 @@ impl Security {
             digests: digests
                 .chain(tokens.iter().map(|file| ("AUTH_FILE", file.get().digest.clone())))
                 .collect(),
+            cluster_tokens: cluster_tokens.as_ref().map_or(0, |file| file.get().accepted.count()),
             has_tokens: self.has_tokens(),
             rejected: rejected.collect(),
             defects: defects.lock().clone(),

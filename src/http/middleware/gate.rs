@@ -84,7 +84,7 @@ impl Gate {
                 auth::authorize(api, access, request, |request| self.not_found(request)).boxed(),
             ),
             Some(route) if !route.operations.iter().any(|(method, _)| method == request.method()) => {
-                Either::Right(self.method_not_allowed(route, request).boxed())
+                Either::Right(self.method_not_allowed(request).boxed())
             }
             Some(_) if auth::passes_unaudited(api, access, &request) => Either::Left(call(request)),
             Some(_) => Either::Right(auth::authorize(api, access, request, call).boxed()),
@@ -102,13 +102,12 @@ impl Gate {
     }
 
     /// It needs no token.
-    async fn method_not_allowed(&self, route: &Route, request: Request) -> Response {
+    async fn method_not_allowed(&self, request: Request) -> Response {
         let (method, path) = (request.method(), request.uri().path());
         let message = format!("{path} does not take {method}; the header `allow` says what it takes");
         let foreign = hosts::rejection(&self.api.allowed_hosts, request.headers());
         let failure = foreign.unwrap_or_else(|| ApiError::new(Code::MethodNotAllowed, message));
-        let allowed = Vec::from_iter(route.operations.iter().map(|(method, _)| method.as_str())).join(",");
-        ([(ALLOW, allowed)], self.api.refuse(request, failure).await).into_response()
+        self.api.refuse(request, failure).await
     }
 
     /// Dispatches a request that has a trace or may be a page's.
@@ -197,6 +196,11 @@ impl Respond for Gate {
         };
         if response.status() >= StatusCode::BAD_REQUEST {
             response = self.write_error(response, (&method, &traffic.path), logged_sender, trace.as_ref());
+        }
+        if let (Some(route), None) = (route, operation) {
+            let allowed =
+                Vec::from_iter(route.operations.iter().map(|(method, _)| method.as_str())).join(",");
+            response.headers_mut().extend(HeaderValue::try_from(allowed).map(|allowed| (ALLOW, allowed)));
         }
         if let Some(headers) = of_events {
             response = Box::pin(event_source::keep_retrying(&headers, response)).await;

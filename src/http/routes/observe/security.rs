@@ -52,6 +52,8 @@ pub(super) struct SecurityResponse {
     tokens: bool,
     /// Of the tokens and CAs in force, by their settings. They should be equal on all nodes.
     digests: BTreeMap<&'static str, String>,
+    /// The number of cluster tokens that it accepts: more than one during a rotation.
+    cluster_tokens: usize,
     /// Why certificates in force do not work, and why files that have changed are not in force.
     problems: Vec<String>,
     /// Under `PEER_TLS=prefer`: the peers to which this node sends without TLS.
@@ -60,13 +62,14 @@ pub(super) struct SecurityResponse {
 
 impl From<SecurityStatus> for SecurityResponse {
     fn from(
-        SecurityStatus { expiries, digests, has_tokens, rejected, defects, plain_peers }: SecurityStatus,
+        SecurityStatus { expiries, digests, cluster_tokens, has_tokens, rejected, defects, plain_peers }: SecurityStatus,
     ) -> SecurityResponse {
         let days = expiries.iter().map(|expiry| (expiry.setting, expiry.days_left().floor() as i64));
         SecurityResponse {
             expires_in_days: days.collect(),
             tokens: has_tokens,
             digests,
+            cluster_tokens,
             problems: [defects, rejected].concat(),
             plain_peers,
         }

@@ -33,10 +33,12 @@ pub(crate) async fn handle(api: Arc<Api>, path: PeerPath, mut request: Request) 
     if let Some(address) = request.headers().get(ADDRESS) {
         api.client_urls.record_sender(address.as_bytes());
     }
+    // The gate has checked the token under these files, and the body may take long.
+    let generation = api.security.peer_generation();
     let is_named = request.headers().contains_key(BUILD);
     let offer = stream::offer(&api, path, &mut request);
     let response = match (read_message(&api, request).await, offer) {
-        (Ok(Some(message)), Some(offer)) => Ok(stream::accept(&api, path, offer, message)),
+        (Ok(Some(message)), Some(offer)) => Ok(stream::accept(&api, (path, generation), offer, message)),
         (Ok(Some(message)), None) => {
             let reply = match is_named {
                 true => reply(&api, path, message).await,

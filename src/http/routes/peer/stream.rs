@@ -27,13 +27,18 @@ pub(super) fn offer(api: &Api, path: PeerPath, request: &mut Request) -> Option<
 }
 
 /// The 101. Once it has left, a task replies to the `first` message and to all that follow.
-pub(super) fn accept(api: &Arc<Api>, path: PeerPath, offer: OnUpgrade, first: Bytes) -> Response {
+pub(super) fn accept(
+    api: &Arc<Api>,
+    (path, generation): (PeerPath, u64),
+    offer: OnUpgrade,
+    first: Bytes,
+) -> Response {
     let own = api.clone();
     api.tasks.spawn("peer stream", async move {
         let Ok(connection) = offer.await else { return };
         tracing::debug!(route = path.as_str(), "a stream of another node has begun");
         let stream = PeerStream::new(TokioIo::new(connection), own.limits.max_peer_body_bytes);
-        if let Err(error) = serve(&own, path, stream, first).await {
+        if let Err(error) = serve(&own, (path, generation), stream, first).await {
             tracing::debug!(%error, "a stream of another node has ended");
         }
     });
@@ -42,12 +47,12 @@ pub(super) fn accept(api: &Arc<Api>, path: PeerPath, offer: OnUpgrade, first: By
 
 async fn serve(
     api: &Api,
-    path: PeerPath,
+    (path, generation): (PeerPath, u64),
     mut stream: PeerStream<impl AsyncRead + AsyncWrite + Unpin>,
     mut message: Bytes,
 ) -> io::Result<()> {
     let route = api.traffic.route(api.traffic.find(path.as_str()));
-    let (mut stopping, generation) = (pin!(api.tasks.stopping()), api.security.peer_generation());
+    let mut stopping = pin!(api.tasks.stopping());
     // Its sender has to show the token again once the tokens have changed.
     while api.security.peer_generation() == generation {
         let received_at = Instant::now();
