@@ -121,7 +121,7 @@ settings! {
     idempotency_ttl IDEMPOTENCY_TTL = "10m", "10m", "how long the outcome of a request with an Idempotency-Key is remembered";
     idempotency_max IDEMPOTENCY_MAX = "65536", "65536", "such outcomes that are remembered; of more, the oldest are forgotten";
     idempotency_max_bytes IDEMPOTENCY_MAX_BYTES = "256MiB", "256MiB", "bytes of such outcomes; beyond it the oldest are forgotten";
-    leases_max LEASES_MAX = "65536", "65536", "raft mode: leases at a time";
+    leases_max LEASES_MAX = "65536", "65536", "leases at a time";
     shutdown_timeout SHUTDOWN_TIMEOUT = "5s", "5s", "time for open requests to finish when the node stops";
     predict_rows PREDICT_ROWS = "4096", "4096", "leader: sampled writes that predictions are made from; 0 records none";
     probe_reads PROBE_READS = "5", "5", "leader: reads of followers a second that measure how stale they are; 0: none";

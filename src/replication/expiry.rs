@@ -119,9 +119,11 @@ impl Expirations {
     }
 
     /// Makes the changes that are due with `write`, up to `deletes_max` at a time, while this node leads. Never ends.
+    /// When it begins to lead, leases are spared for at least `grace_min`.
     pub(crate) async fn run<Written: Future<Output = ()>>(
         self,
         leadership: impl Fn() -> Leadership,
+        grace_min: Duration,
         deletes_max: usize,
         write: impl Fn(DueChange) -> Written,
     ) {
@@ -146,7 +148,8 @@ impl Expirations {
                 Leadership::Vacant => false,
             };
             if has_ended_outage {
-                deadlines.lock().spare_leases(now, outage + GRACE_MARGIN);
+                let grace_min = if last == Leadership::Own { Duration::ZERO } else { grace_min };
+                deadlines.lock().spare_leases(now, grace_min.max(outage + GRACE_MARGIN));
             }
             last = leadership;
             saw_leader_at = match leadership {

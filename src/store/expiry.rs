@@ -206,8 +206,15 @@ impl Deadlines {
 
     /// Lets no lease end for this time, or for its TTL if that is shorter: its client could not keep it alive without a leader.
     pub(crate) fn spare_leases(&mut self, now: Instant, time: Duration) {
-        self.graces.retain(|(since, time)| *since + *time > now);
+        // One that ends no later than the new one spares no lease for longer.
+        self.graces.retain(|(since, earlier)| *since + *earlier > now + time);
         self.graces.push((now, time));
+    }
+
+    /// The time until which a key is spared, if it is a lease.
+    fn spared_until(&self, key: &str, ttl: Ttl) -> Option<Instant> {
+        let graces = self.graces.iter().filter(|_| key.starts_with(LEASE_PREFIX));
+        graces.map(|&(since, time)| since + time.min(ttl.duration())).max()
     }
 
     /// The time at which the next key expires, or the next requests are forgotten.
@@ -219,7 +226,8 @@ impl Deadlines {
 
     /// The time that a key has left, if it expires.
     pub(crate) fn left(&self, key: &str, now: Instant) -> Option<Duration> {
-        self.by_key.get(key).map(|deadline| deadline.at.saturating_duration_since(now))
+        let Deadline { at, ttl, .. } = *self.by_key.get(key)?;
+        Some(self.spared_until(key, ttl).map_or(at, |spared| spared.max(at)).saturating_duration_since(now))
     }
 
     /// Deletes up to `count` keys that have expired by `now`, leases first. They are not due again unless they are [put back](Self::put_back).
@@ -233,8 +241,7 @@ impl Deadlines {
             && let Some(key) = pop_due(&mut self.leases).or_else(|| pop_due(&mut self.keys))
         {
             let deadline = self.by_key[&key];
-            let graces = self.graces.iter().filter(|_| key.starts_with(LEASE_PREFIX));
-            match graces.map(|&(since, time)| since + time.min(deadline.ttl.duration())).max() {
+            match self.spared_until(&key, deadline.ttl) {
                 Some(at) if at > now => self.set(key, Deadline { at, ..deadline }),
                 _ => {
                     let change = Change::Delete { reason: DeleteReason::Expired };
@@ -338,6 +345,7 @@ mod tests {
         deadlines.spare_leases(at(7), Duration::from_secs(4));
         // A change of the leader right after it does not cut that short.
         deadlines.spare_leases(at(7), Duration::from_millis(500));
+        assert_eq!(deadlines.left(&renewal(5, 2).key, at(7)), Some(Duration::from_secs(4)));
         for (second, due) in
             [(7, &[4][..]), (8, &[]), (9, &[1]), (10, &[]), (11, &[2]), (19, &[]), (20, &[3])]
         {

@@ -4,8 +4,8 @@
 //! another one, written right before that key in the same group: so the key is still tied exactly if its version is the next one.
 //! Whoever deletes the lease deletes what is tied to it.
 //!
-//! A lease may have more keys than can be removed between two heartbeats. So its end hides them all at once ([`Store::hide_keys_of`]), and they
-//! are removed page by page afterwards, before the next write.
+//! A lease may have more keys than can be removed between two heartbeats. So in raft mode its end hides them all at once
+//! ([`Store::hide_keys_of`]), and they are removed page by page afterwards, before the next write.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -113,6 +113,12 @@ pub(crate) fn lease_of(key: &str) -> Option<LeaseId> {
     LeaseId::parse(key.strip_prefix(LEASE_PREFIX)?)
 }
 
+/// The key of a tie's lease, and the key that it ties.
+fn split_tie(tie: &str) -> Option<(&str, &str)> {
+    let (name, key) = tie.strip_prefix(LEASE_PREFIX)?.split_once('/')?;
+    Some((&tie[..LEASE_PREFIX.len() + name.len()], key))
+}
+
 /// The ties between keys and a lease, and the keys that still are tied.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tied {
@@ -172,8 +178,28 @@ impl Store {
         // Nobody else writes the store meanwhile.
         let tie = self.index.read().ties.get(&held.version.checked_sub(1)?)?.clone();
         // The version before that of a key may belong to another key.
-        let (_, tied) = tie.strip_prefix(LEASE_PREFIX)?.split_once('/')?;
-        (tied == key).then_some(tie)
+        (split_tie(&tie)?.1 == key).then_some(tie)
+    }
+
+    /// All ties, whether their keys and leases still exist or not.
+    pub(crate) fn ties(&self) -> Vec<Key> {
+        self.index.read().ties.values().cloned().collect()
+    }
+
+    /// Those of `ties` that have lost their key or their lease, and then the keys that they still tie to a lease that has ended.
+    pub(crate) fn left_over(&self, ties: &[Key]) -> Vec<Key> {
+        let (mut useless, mut keys) = (Vec::new(), Vec::new());
+        let exists = |key: &str| self.get(key).is_some_and(|held| !held.change.is_delete());
+        for tie in ties.iter().filter(|tie| exists(tie)) {
+            let Some((lease, key)) = split_tie(tie) else { continue };
+            let is_tied = self.tie_of(key).as_ref() == Some(tie);
+            if !is_tied || !exists(lease) {
+                useless.push(tie.clone());
+                keys.extend(is_tied.then(|| Key::from(key)));
+            }
+        }
+        useless.append(&mut keys);
+        useless
     }
 
     /// The number of leases.

@@ -76,7 +76,7 @@ function show() {
 async function read(name) {
   let held = await readCopy(atLeader("/read"), name);
   if (held.error) held = await readCopy("/read", name);
-  if (!held.version || latest.status.mode !== "raft") return { ...held, lease: "" };
+  if (!held.version) return { ...held, lease: "" };
   const isKnown = current?.version === held.version && current.lease !== undefined;
   // The serving node lists the leases, and may not have this version yet.
   const isListed = isKnown || (await readCopy("/read", name)).version === held.version;

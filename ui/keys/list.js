@@ -26,7 +26,7 @@ async function readDetails(keys) {
     if (copy?.version !== version) {
       copy = await readCopy("/read", name);
       copy.value = shortened(copy.value ?? "", 200);
-      leaseOf ??= latest.serving.mode === "raft" ? await findLeases() : () => "";
+      leaseOf ??= await findLeases();
       copy.lease = leaseOf(name, version);
     }
     found.set(name, copy);

@@ -62,7 +62,7 @@ pub(crate) struct PutArgs {
     /// Delete the key after that time, such as 30s, unless it is written again
     #[arg(long, value_name = "DURATION")]
     ttl: Option<String>,
-    /// Raft mode: delete the key when this lease ends, unless it is written again without it. `quorate lease grant` creates one
+    /// Delete the key when this lease ends, unless it is written again without it. `quorate lease grant` creates one
     #[arg(long, value_name = "LEASE", conflicts_with = "ttl")]
     lease: Option<String>,
     #[command(flatten)]

@@ -19,7 +19,7 @@ parameters! {
     IfVersion(Query, "if_version", u64);
     /// Delete the key after that time, such as 30s, unless it is written again: from 1s to 2592000s
     WithTtl(Query, "ttl", String);
-    /// Raft mode: delete the key when this lease ends, unless it is written again without it
+    /// Delete the key when this lease ends, unless it is written again without it
     WithLease(Query, "lease", String);
     /// `true` adds `latency_ms`, and `acknowledged_by`: the followers that had it by then, in the order of their acknowledgements
     Trace(Query, "trace", bool);

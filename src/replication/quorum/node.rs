@@ -21,7 +21,6 @@ use crate::mode::{Durability, Mode};
 use crate::observe::Acknowledgement;
 use crate::replication::backup::{Lineage, Viewed};
 use crate::replication::capacity::MemoryUse;
-use crate::replication::expiry::Leadership;
 use crate::replication::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
 use crate::replication::history::{LogError, LogPage, LogRange};
 use crate::replication::measure::rows::{NotLeading, RecordedRows};
@@ -60,10 +59,8 @@ impl Quorum {
         let shared = Arc::new(Shared::new(settings, durability, memory, env));
         shared.env.tasks.spawn_until_stopped("recovery", recovery::recover(shared.clone()));
         shared.env.tasks.spawn_until_stopped("watches", shared.watches.clone().dispatch());
-        let (expiring, deletes) = (shared.expirations.clone(), shared.clone());
-        let expire =
-            expiring.run(|| Leadership::Own, shared.deletes_max(), move |due| deletes.clone().write_due(due));
-        shared.env.tasks.spawn_until_stopped("expiry", expire);
+        shared.env.tasks.spawn_until_stopped("expiry", shared.clone().expire());
+        shared.env.tasks.spawn_until_stopped("sweep", shared.clone().sweep_leftovers());
         let tasks = shared.env.tasks.clone();
         Quorum::start(Side::Leader(shared), &tasks)
     }
@@ -390,12 +387,7 @@ impl Quorum {
     /// Checks that this node can do its job now.
     pub(crate) fn ready(&self) -> Result<(), Unavailable> {
         match &*self.0 {
-            Side::Leader(shared) => {
-                let core = shared.core.lock();
-                shared.check_serving(&core)?;
-                shared.check_followers(&core, shared.write_quorum())?;
-                shared.check_disks(&core, shared.write_quorum(), shared.default_durability())
-            }
+            Side::Leader(shared) => shared.ready(),
             Side::Follower(node) => node.ready(),
         }
     }

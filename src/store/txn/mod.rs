@@ -389,7 +389,7 @@ struct WireTransactionOp {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(example = "30s")]
     ttl: Option<String>,
-    /// Of a `write` in raft mode: the key is deleted when this lease ends, unless it is written again without it.
+    /// Of a `write`: the key is deleted when this lease ends, unless it is written again without it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lease: Option<String>,
 }

@@ -74,17 +74,16 @@ def the_list_follows_changes_and_shows_ttl_and_lease(page: Page, cluster: Cluste
     version = put(page, "live/a", DIGITS, "ttl=10m")
     wanted = [["a", DIGITS, str(version), "10\xa0min"]]
     until(lambda: page.values("#key-table") == wanted, what="the change is not shown")
-    if cluster.is_raft:
-        lease = page.post("/lease", {"ttl": "60s"})["lease"]
-        version = put(page, "live/a", "2", f"lease={lease}")
-        until(lambda: page.values("#key-table")[0][3] == lease, what="the lease is not shown")
-        page.click("#key-rows a")
-        await_version(page, version)
-        until(lambda: f"lease {lease}, which ends in" in page.text("#editor-state"), what="the lease is not named")
-        page.type("#editor [name=value]", "3")
-        page.click("#editor-save")
-        until(lambda: "Saved" in page.text("#editor-result"), what="it is not saved")
-        assert page.get(f"/lease?lease={lease}")["keys"] == ["live/a"], "an edit drops the lease"
+    lease = page.post("/lease", {"ttl": "60s"})["lease"]
+    version = put(page, "live/a", "2", f"lease={lease}")
+    until(lambda: page.values("#key-table")[0][3] == lease, what="the lease is not shown")
+    page.click("#key-rows a")
+    await_version(page, version)
+    until(lambda: f"lease {lease}, which ends in" in page.text("#editor-state"), what="the lease is not named")
+    page.type("#editor [name=value]", "3")
+    page.click("#editor-save")
+    until(lambda: "Saved" in page.text("#editor-result"), what="it is not saved")
+    assert page.get(f"/lease?lease={lease}")["keys"] == ["live/a"], "an edit drops the lease"
     page.post("/delete", {"key": "live/a"})
     await_names(page, [])
 

@@ -57,7 +57,6 @@ fn prefixes_are_listed_watched_and_deleted() {
                 .starts_with("deleted 1 key as version 6, ")
         );
     }
-    assert_fails(url, &["lease", "grant", "10s"], 1, "MODE=raft");
 }
 
 #[test]

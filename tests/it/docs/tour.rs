@@ -371,9 +371,9 @@ quorate() {
 }
 "#;
 
-/// Runs the recipes, but those of the `other` mode, on the cluster that the page starts in its line `nth_start`. Only the port of its
+/// Runs the recipes on the cluster that the page starts in its line `nth_start`. Only the port of its
 /// introduction is changed, and the shell gets no variable that the page does not set.
-fn check_recipes(nth_start: usize, other: &str) {
+fn check_recipes(nth_start: usize) {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/recipes.md")).unwrap();
     let (setup, page) = page.split_once("\n## ").unwrap();
     assert!(!page.contains("localhost") && !page.contains("127.0.0.1"), "a recipe has an address of its own");
@@ -396,31 +396,22 @@ fn check_recipes(nth_start: usize, other: &str) {
         ports: Vec::new(),
         printed: String::new(),
         prelude: format!("set -o pipefail; PATH={path}:$PATH; LOST={}\n{export}{LOSSY}", lost.display()),
-        counts_followers: other == "raft",
+        counts_followers: !options.contains("raft"),
     };
     tour.require_jq();
     std::fs::create_dir(&lost).unwrap();
-    let (mut checked, mut skipped) = (0, 0);
-    for section in page.replace("\n### ", "\n## ").split("\n## ") {
-        if section.starts_with(&format!("In {other} mode\n")) {
-            skipped += 1;
-            continue;
-        }
-        for Block { language, text } in blocks(section) {
-            match language.as_str() {
-                "sh" if text.contains("() {") => tour.prelude.push_str(&text),
-                "console" => {
-                    tour.check(&text);
-                    checked += text.matches("$ ").count();
-                }
-                _ => {}
+    let mut checked = 0;
+    for Block { language, text } in blocks(page) {
+        match language.as_str() {
+            "sh" if text.contains("() {") => tour.prelude.push_str(&text),
+            "console" => {
+                tour.check(&text);
+                checked += text.matches("$ ").count();
             }
+            _ => {}
         }
     }
-    assert!(
-        checked > 15 && skipped == 1,
-        "only {checked} commands were found, and {skipped} sections skipped"
-    );
+    assert!(checked > 15, "only {checked} commands were found");
     assert!(std::fs::read_dir(&lost).unwrap().count() >= 5, "no answer was lost");
     std::fs::remove_dir_all(&lost).unwrap();
 }
@@ -428,13 +419,13 @@ fn check_recipes(nth_start: usize, other: &str) {
 #[test]
 #[ignore = "needs jq: run scripts/test_full.sh"]
 fn the_recipes_are_true_in_quorum_mode() {
-    check_recipes(0, "raft");
+    check_recipes(0);
 }
 
 #[test]
 #[ignore = "needs jq: run scripts/test_full.sh"]
 fn the_recipes_are_true_in_raft_mode() {
-    check_recipes(1, "quorum");
+    check_recipes(1);
 }
 
 #[test]

@@ -125,6 +125,11 @@ fn without_enough_disks_a_disk_request_is_rejected_on_every_route_and_stores_not
         assert_eq!(leader.health()["version"], version);
         assert_eq!(leader.text(method, &format!("{path}?durability=memory"), body).0, 200, "{path}");
     }
+    let mut body = json!({"ttl": "1h"});
+    for path in ["/lease", "/lease/keep_alive", "/lease/revoke"] {
+        assert_eq!(leader.post(&format!("{path}?durability=disk"), &body).unwrap().status, 503, "{path}");
+        body = json!({"lease": leader.post(path, &body).unwrap().ok()["lease"]});
+    }
     assert_eq!(leader.text("POST", "/write", Some(r#"{"key":"a","value":1,"durability":"disk"}"#)).0, 400);
     assert_eq!(
         run_as_admin(&["put", "a", "1", "--durability", "disk", "--url", &leader.url()]).status.code(),

@@ -121,11 +121,32 @@ fn wait_equal(cluster: &Cluster) {
     });
 }
 
+fn check_full_store_with_lease(node: &Process, leader: &Process) {
+    let lease = node.post("/lease", &json!({"ttl": "1h"})).unwrap().body["lease"].clone();
+    let leased = format!("/kv/leased?lease={}", lease.as_str().unwrap());
+    assert_eq!(status(node, "PUT", &leased, "1"), 200);
+    check_full_store(node, leader);
+
+    until("the keys with a TTL are gone", || match leader.get("/data?prefix=t")?.body["count"].as_u64() {
+        Some(0) => Ok(()),
+        count => Err(format!("{count:?}")),
+    });
+    fill(node, "r", "");
+    let body = json!({"lease": lease}).to_string();
+    assert_eq!(status(node, "POST", "/lease", r#"{"ttl":"1h"}"#), 507);
+    assert_eq!(status(node, "PUT", &leased.replace("leased", "second"), "1"), 507);
+    assert_eq!(status(node, "PUT", &leased, "2"), 200);
+    assert_eq!(status(node, "POST", "/lease/keep_alive", &body), 200);
+    assert_eq!(status(node, "POST", "/lease/revoke", &body), 200);
+    fill(node, "s", "");
+    assert_eq!(status(node, "POST", "/lease/keep_alive", &body), 404);
+}
+
 /// Shows G19.
 #[test]
 fn a_full_store_rejects_only_growth_in_quorum_mode() {
     let mut cluster = Cluster::start(2, 1, SETTINGS);
-    check_full_store(&cluster.nodes[0], &cluster.nodes[0]);
+    check_full_store_with_lease(&cluster.nodes[0], &cluster.nodes[0]);
     wait_equal(&cluster);
 
     // A store that is already larger loads, at a follower and at the leader, and can shrink.
@@ -158,27 +179,7 @@ fn a_full_store_rejects_only_growth_in_raft_mode() {
         (members.nodes[leader].health()["status"] == "healthy").then_some(()).ok_or(String::new())
     });
     let node = &members.nodes[follower];
-    let lease = node.post("/lease", &json!({"ttl": "1h"})).unwrap().body["lease"].clone();
-    let leased = format!("/kv/leased?lease={}", lease.as_str().unwrap());
-    assert_eq!(status(node, "PUT", &leased, "1"), 200);
-    check_full_store(node, &members.nodes[leader]);
-
-    until(
-        "the keys with a TTL are gone",
-        || match members.nodes[leader].get("/data?prefix=t")?.body["count"].as_u64() {
-            Some(0) => Ok(()),
-            count => Err(format!("{count:?}")),
-        },
-    );
-    fill(node, "r", "");
-    let body = json!({"lease": lease}).to_string();
-    assert_eq!(status(node, "POST", "/lease", r#"{"ttl":"1h"}"#), 507);
-    assert_eq!(status(node, "PUT", &leased.replace("leased", "second"), "1"), 507);
-    assert_eq!(status(node, "PUT", &leased, "2"), 200);
-    assert_eq!(status(node, "POST", "/lease/keep_alive", &body), 200);
-    assert_eq!(status(node, "POST", "/lease/revoke", &body), 200);
-    fill(node, "s", "");
-    assert_eq!(status(node, "POST", "/lease/keep_alive", &body), 404);
+    check_full_store_with_lease(node, &members.nodes[leader]);
     wait_equal(&members);
 
     members.kill(&[follower]);

@@ -158,7 +158,7 @@ fn requests_are_understood_in_quorum_mode() {
     check_retries(url);
     assert_eq!(cluster.ask(0, &["get", "w", "--min-acks", "all"]).1, "1\n");
     for request in ["POST /write?lease=1", "PUT /kv/k?lease=1", "POST /api/command?lease=1"] {
-        assert_eq!(send(url, request, JSON, r#"{"op":"write","key":"k","value":1}"#).0, 501, "{request}");
+        assert_rejected(send(url, request, JSON, r#"{"op":"write","key":"k","value":1}"#), 400, "lease");
     }
     let headers = format!("{JSON}authorization: Bearer {}\r\n", cluster.token);
     assert_eq!(ok(send(url, "PUT /config", &headers, r#"{"write_quorum":"all"}"#))["write_quorum"], 3);

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use crate::support::durable::Durable;
 use crate::support::members::Members;
 use crate::support::processes::{Answer, Cluster, Process, until};
 use crate::support::raw::send_with_key;
@@ -18,11 +19,31 @@ fn grant(node: &Process, ttl: &str) -> String {
     answer.body["lease"].as_str().unwrap().to_owned()
 }
 
+/// Runs a check with three nodes, their leader, and a node that takes writes: in raft mode, one that forwards them.
+pub(crate) fn in_both_modes(settings: &[(&str, &str)], check: impl Fn(&Cluster, usize, usize)) {
+    println!("quorum mode");
+    check(&Cluster::start(2, 2, settings), 0, 0);
+    println!("raft mode");
+    let members = Members::started(3, settings);
+    let leader = members.leader();
+    check(&members, leader, (leader + 1) % 3);
+}
+
+/// Waits until the node has this many leases and ties. In quorum mode a tie goes a moment after its key.
+pub(crate) fn wait_for_records(node: &Process, count: u64) {
+    until("no tie is left over", || {
+        let left = node.get("/data?prefix=_quorate/lease/&keys_only=true")?.body;
+        if left["count"] == count { Ok(()) } else { Err(left.to_string()) }
+    });
+}
+
 #[test]
 fn keys_of_a_lease_end_with_it_in_one_step() {
-    let members = Members::started(3, &[]);
-    let leader = members.leader();
-    let (node, other) = (&members.nodes[leader], &members.nodes[(leader + 1) % 3]);
+    in_both_modes(&[], check_end);
+}
+
+fn check_end(members: &Cluster, leader: usize, other: usize) {
+    let (node, other) = (&members.nodes[leader], &members.nodes[other]);
     let lease = grant(other, "30s");
     let first = other.write(&format!("?lease={lease}"), "a", 1);
     for key in ["b", "c/d"] {
@@ -60,8 +81,7 @@ fn keys_of_a_lease_end_with_it_in_one_step() {
         node.write(&format!("?lease={jobs}"), key, 1);
         assert_eq!(post(node, "/delete", &json!({"key": key})).status, 200);
     }
-    let left = node.get("/data?prefix=_quorate/lease/&keys_only=true").unwrap().body;
-    assert_eq!(left["count"], 1, "{left}");
+    wait_for_records(node, 1);
 
     // What has ended, and what makes no sense.
     for (target, body, status) in [
@@ -110,25 +130,89 @@ fn a_lease_ends_after_its_time_whoever_leads() {
 }
 
 #[test]
-fn quorum_mode_says_what_to_use_instead() {
-    let cluster = Cluster::start(1, 1, &[]);
-    let answer = post(&cluster.nodes[0], "/lease", &json!({"ttl": "5s"}));
-    assert!(answer.status == 501 && answer.body["message"].as_str().unwrap().contains("ttl="), "{answer:?}");
-    let leased = json!({"then": [{"op": "write", "key": "a", "value": 1, "lease": "1"}]});
-    assert_eq!(post(&cluster.nodes[0], "/txn", &leased).status, 501);
+fn a_follower_names_its_leader_even_at_the_limit() {
+    let cluster = Cluster::start(1, 1, &[("LEASES_MAX", "1")]);
+    let lease = json!({"lease": grant(&cluster.nodes[0], "1h")});
+    let another = json!({"ttl": "1h"});
+    assert_eq!(post(&cluster.nodes[0], "/lease", &another).body["reason"], "overloaded");
+    for (target, body) in [("/lease", &another), ("/lease/keep_alive", &lease), ("/lease/revoke", &lease)] {
+        assert_eq!(post(&cluster.nodes[1], target, body).status, 421, "{target}");
+    }
+}
+
+/// Takes nodes away for longer than a lease lives. Afterwards it has its key and its whole life, and then expires.
+fn check_outage(cluster: &mut Cluster, lost: &[usize]) {
+    const TTL: Duration = Duration::from_secs(2);
+    let [long, lease] = ["1h", "2s"].map(|ttl| grant(&cluster.nodes[0], ttl));
+    cluster.nodes[0].write(&format!("?lease={lease}"), "a", 1);
+    cluster.kill(lost);
+    std::thread::sleep(TTL);
+    let returned = Instant::now();
+    cluster.restart(lost);
+    let leader = &cluster.nodes[0];
+    until("the key has expired", || match leader.get("/read?key=a")? {
+        answer if answer.status == 404 => Ok(()),
+        answer => Err(format!("{answer:?}")),
+    });
+    assert!(returned.elapsed() >= TTL, "it has ended after {:?}", returned.elapsed());
+    let left = leader.get(&format!("/lease?lease={long}")).unwrap().body["expires_in_ms"].as_u64().unwrap();
+    assert!(Duration::from_millis(left + 1) + returned.elapsed() >= Duration::from_secs(3_600), "{left} ms");
+    wait_for_records(leader, 1);
+}
+
+/// Keeps out a leader that counts its own downtime against the leases.
+#[test]
+fn a_restarted_leader_gives_every_lease_its_whole_life() {
+    check_outage(&mut Cluster::start(2, 2, &[]), &[0]);
+}
+
+#[test]
+fn a_leader_that_regains_its_quorum_gives_every_lease_its_whole_life() {
+    check_outage(&mut Cluster::start(2, 2, &[]), &[1]);
+}
+
+#[test]
+fn leases_on_disk_outlive_the_loss_of_all_nodes() {
+    check_outage(&mut Durable::started(2, 2, &[("DURABILITY", "disk")]).cluster, &[2, 1, 0]);
+}
+
+/// Keeps out a key that is attached while its lease ends, and stays for ever.
+#[test]
+fn no_key_that_races_with_a_revocation_outlives_it() {
+    in_both_modes(&[], |cluster, leader, other| {
+        let (leader, node) = (&cluster.nodes[leader], &cluster.nodes[other]);
+        let lease = grant(node, "1h");
+        let query = &format!("?lease={lease}");
+        let count = || leader.get("/data?count_only=true").unwrap().body["count"].as_u64().unwrap();
+        std::thread::scope(|threads| {
+            for client in 0..4 {
+                threads.spawn(move || {
+                    let mut statuses =
+                        (0..).map(|nth| node.try_write(query, &format!("{client}/{nth}"), 1).status);
+                    assert_eq!(statuses.find(|status| *status != 200), Some(404));
+                });
+            }
+            until("keys are attached", || (count() >= 20).then_some(()).ok_or(String::new()));
+            assert_eq!(post(node, "/lease/revoke", &json!({"lease": lease})).status, 200);
+            assert_eq!(count(), 0);
+        });
+        assert_eq!(count(), 0);
+    });
 }
 
 #[test]
 fn writes_of_a_transaction_take_leases_in_both_branches() {
-    let members = Members::started(3, &[("MAX_BODY_BYTES", "4KiB")]);
-    let leader = members.leader();
-    let (node, other) = (&members.nodes[(leader + 1) % 3], &members.nodes[leader]);
+    in_both_modes(&[("MAX_BODY_BYTES", "4KiB")], check_transactions);
+}
+
+fn check_transactions(members: &Cluster, leader: usize, other: usize) {
+    let (node, other) = (&members.nodes[other], &members.nodes[leader]);
     let [one, two] = ["1h", "2h"].map(|ttl| grant(node, ttl));
     let put = |key: &str, lease: Option<&str>| json!({"op": "write", "key": key, "value": 1, "lease": lease});
     let read = json!({"op": "read", "key": "a"});
     let transaction = |holds: bool, then: &[&Value], otherwise: &[&Value]| json!({"if": [{"key": "absent", "exists": !holds}], "then": then, "else": otherwise});
     let keys_of = |lease: &str| other.get(&format!("/lease?lease={lease}")).unwrap().body["keys"].clone();
-    let data = || other.get("/data?consistency=linearizable").unwrap().body["data"].clone();
+    let data = || other.get("/data").unwrap().body["data"].clone();
     let [a, b, c, d] = [put("a", Some(&one)), put("b", None), put("c", Some(&two)), put("d", Some(&one))];
 
     // The results are those of the client's operations, without ties and reads of leases.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::leases::wait_for_records;
 use crate::support::load::SetOnDrop;
 use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, TIME_LIMIT, until};
@@ -102,6 +103,7 @@ fn check_prefix_delete(cluster: &Cluster, first: usize, second: usize) {
 fn a_prefix_is_deleted_as_one_group_in_quorum_mode() {
     let cluster = Cluster::start(2, 1, &[]);
     check_prefix_delete(&cluster, 0, 0);
+    check_leased_keys(&cluster.nodes[0]);
     assert_eq!(cluster.nodes[1].post("/delete_prefix", &json!({"prefix": "a"})).unwrap().status, 421);
 }
 
@@ -111,14 +113,17 @@ fn a_prefix_is_deleted_as_one_group_in_raft_mode() {
     let members = Members::started(3, &[]);
     let leader = members.leader();
     check_prefix_delete(&members, (leader + 1) % 3, leader);
+    check_leased_keys(&members.nodes[leader]);
+}
 
-    let node = &members.nodes[leader];
+fn check_leased_keys(node: &Process) {
     let lease = ok(node, "/lease", &json!({"ttl": "1h"}))["lease"].as_str().unwrap().to_owned();
     for key in ["l/1", "l/2", "m"] {
         ok(node, &format!("/write?lease={lease}"), &json!({"key": key, "value": 1}));
     }
     assert_eq!(ok(node, "/delete_prefix", &json!({"prefix": "l/"}))["deleted"], 2);
-    assert_eq!(keys_at(node, "prefix=_quorate/lease/").len(), 2, "the lease, and the tie of m");
+    // The lease, and the tie of m.
+    wait_for_records(node, 2);
     assert_eq!(ok(node, "/delete_prefix", &json!({"all": true}))["deleted"], 1);
     assert_eq!(node.get(&format!("/lease?lease={lease}")).unwrap().body["keys"], json!([]));
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use super::leases::in_both_modes;
 use crate::support::command::run;
 use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
@@ -209,9 +210,13 @@ fn what_is_sent_twice_is_done_once_in_raft_mode() {
 /// Keeps out a client that holds two leases, or none, because the answer to its first request was lost.
 #[test]
 fn a_lease_is_begun_kept_and_ended_once() {
-    let members = Members::started(3, &[("LEASES_MAX", "2")]);
+    in_both_modes(&[("LEASES_MAX", "2")], check_lease_retries);
+}
+
+fn check_lease_retries(members: &Cluster, leader: usize, other: usize) {
+    let nodes = [leader, other, other].map(|node| &members.nodes[node]);
     let ask = |node: usize, route: &str, name: &str, body: &Value| {
-        send_with_key(&members.nodes[node], "POST", route, name, &body.to_string())
+        send_with_key(nodes[node], "POST", route, name, &body.to_string())
     };
     let facts =
         |answer: &Raw| (answer.status, answer.json()["lease"].clone(), answer.json()["error"].clone());
@@ -232,7 +237,7 @@ fn a_lease_is_begun_kept_and_ended_once() {
     // There is no room for a third one, but whoever has begun one still learns which.
     let other = ask(1, "/lease", "other", begin).json()["lease"].clone();
     until("the node knows of both", || {
-        match members.nodes[2].get(&format!("/lease?lease={}", other.as_str().unwrap()))? {
+        match nodes[2].get(&format!("/lease?lease={}", other.as_str().unwrap()))? {
             answer if answer.status == 200 => Ok(()),
             answer => Err(format!("{answer:?}")),
         }
@@ -243,7 +248,7 @@ fn a_lease_is_begun_kept_and_ended_once() {
 
     let key = json!({"key": "a", "value": 1});
     let target = format!("/write?lease={}", lease["lease"].as_str().unwrap());
-    assert_eq!(members.nodes[0].post(&target, &key).unwrap().status, 200);
+    assert_eq!(nodes[0].post(&target, &key).unwrap().status, 200);
     for (route, name, status) in [
         ("/lease/keep_alive", "keep", 200),
         ("/lease/revoke", "end", 200),

@@ -43,7 +43,7 @@ fn initial_keys(nodes: &Nodes, filter: &str) -> Vec<String> {
 }
 
 fn check_every_read(nodes: &Nodes, mode: &str, expected: &Expected) {
-    expected.check(nodes, mode);
+    expected.check(nodes);
     assert_eq!(nodes.get(1, "/data?count_only=true").json()["count"], expected.data.len());
     assert_eq!(initial_keys(nodes, ""), Vec::from_iter(expected.data.keys().cloned()));
     let linearizable = if mode == "raft" { "consistency=linearizable" } else { "min_acks=2" };
@@ -70,7 +70,7 @@ fn check_every_read(nodes: &Nodes, mode: &str, expected: &Expected) {
 }
 
 /// Deletes them by all routes in turn.
-fn delete_all(nodes: &Nodes, mode: &str, expected: &mut Expected) {
+fn delete_all(nodes: &Nodes, expected: &mut Expected) {
     for (nth, key) in legacy_keys(expected).into_iter().enumerate() {
         let delete = json!({"op": "delete", "key": key});
         assert_eq!(nodes.post("/write", &json!({"key": key, "value": 1})).status, 400);
@@ -89,7 +89,7 @@ fn delete_all(nodes: &Nodes, mode: &str, expected: &mut Expected) {
         expected.data.remove(&key);
         expected.deleted.push(key);
     }
-    expected.check(nodes, mode);
+    expected.check(nodes);
     // The name is free for a record, which no client can touch.
     assert_eq!(write_once(nodes, expected, "snapshot-job"), 200);
     nodes.wait_in_sync();
@@ -154,9 +154,9 @@ fn legacy_keys_survive_records_snapshots_and_restores_until_they_are_deleted() {
     std::fs::write(&backup, nodes.get(0, "/backup").text).unwrap();
 
     let mut left = expected.clone();
-    delete_all(&nodes, "raft", &mut left);
+    delete_all(&nodes, &mut left);
     nodes.kill_and_restart();
-    left.check(&nodes, "raft");
+    left.check(&nodes);
     drop(nodes);
 
     // Each mode restores the backup of the other.
@@ -164,6 +164,6 @@ fn legacy_keys_survive_records_snapshots_and_restores_until_they_are_deleted() {
         let nodes = Nodes::start(mode, Some(backup.path()));
         check_every_read(&nodes, mode, &expected);
         std::fs::write(&backup, nodes.get(1, "/backup").text).unwrap();
-        delete_all(&nodes, mode, &mut expected.clone());
+        delete_all(&nodes, &mut expected.clone());
     }
 }

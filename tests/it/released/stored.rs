@@ -60,25 +60,19 @@ impl Held {
 
 impl Expected {
     /// Checks every node. Stores nothing.
-    pub(super) fn check(&self, nodes: &Nodes, mode: &str) {
+    pub(super) fn check(&self, nodes: &Nodes) {
         // First, so that the listings show a retry that was applied again.
-        self.check_retries(nodes, mode);
+        self.check_retries(nodes);
         nodes.wait_in_sync();
         for node in 0..nodes.urls.len() {
             self.check_keys(nodes, node);
-            if mode == "raft" {
-                self.check_leases(nodes, node);
-            }
+            self.check_leases(nodes, node);
         }
     }
 
-    fn check_retries(&self, nodes: &Nodes, mode: &str) {
+    fn check_retries(&self, nodes: &Nodes) {
         for IdempotentRequest { target, body, headers, status, answer } in &self.requests {
             let response = nodes.send(0, "POST", target, headers, Some(body));
-            if mode == "quorum" && target.starts_with("/lease") {
-                assert_eq!(response.status, 501, "quorum mode has no leases: {response:?}");
-                continue;
-            }
             assert_eq!(response.status, *status, "{headers:?}: {response:?}");
             assert!(response.headers.contains_key("idempotency-replayed"), "{headers:?}: {response:?}");
             assert_eq!(differences(answer, &response.json(), &|_| false), Differences::new(), "{headers:?}");
@@ -153,15 +147,15 @@ pub(super) fn recorded<T: DeserializeOwned>(suffix: &str) -> Vec<(PathBuf, T)> {
 
 fn assert_opens_whole(archive: &Path, mut expected: Expected) {
     println!("{}", archive.display());
-    let (mut nodes, mode) = (Nodes::open(archive, &[]), mode_of(archive));
-    expected.check(&nodes, mode);
+    let mut nodes = Nodes::open(archive, &[]);
+    expected.check(&nodes);
     expected.write(&nodes, "written-later");
     // Opening may have rewritten files.
     nodes.kill_and_restart();
-    expected.check(&nodes, mode);
+    expected.check(&nodes);
     if !expected.leases.is_empty() {
         expected.revoke_leases(&nodes);
-        expected.check(&nodes, mode);
+        expected.check(&nodes);
     }
 }
 
@@ -215,12 +209,10 @@ fn backups_restore_whole_in_both_modes() {
         for mode in MODES {
             println!("{} in {mode} mode", backup.display());
             let (nodes, mut expected) = (Nodes::start(mode, Some(&backup)), expected.clone());
-            expected.check(&nodes, mode);
+            expected.check(&nodes);
             expected.write(&nodes, "written-later");
-            if mode == "raft" {
-                expected.revoke_leases(&nodes);
-            }
-            expected.check(&nodes, mode);
+            expected.revoke_leases(&nodes);
+            expected.check(&nodes);
         }
     }
 }

@@ -128,18 +128,14 @@ fn every_route_admits_exactly_the_callers_of_its_row() {
             Caller { tls: Some(tls(secured.folder.path(), Some("node"), true)), token: Some(TOKEN.into()) };
         let (at_leader, at_follower) = (secured.node(leader), secured.node((leader + 1) % 3));
         root.done(at_leader, "PUT /kv/other/there?quorum=all", r#""the-hidden-value""#);
-        let lease_of = |caller: &Caller| match mode {
-            "raft" => {
-                caller.done(at_leader, "POST /lease", r#"{"ttl":"1h"}"#)["lease"].as_str().unwrap().to_owned()
-            }
-            _ => String::new(),
+        let lease_of = |caller: &Caller| {
+            caller.done(at_leader, "POST /lease", r#"{"ttl":"1h"}"#)["lease"].as_str().unwrap().to_owned()
         };
         let (own_lease, foreign_lease) = (lease_of(&writer), lease_of(root));
         for (operation, target, body, needs) in table() {
             let has_lease = [target, body].concat().contains("LEASE");
             let names_any = has_lease || [target, body].concat().contains("KEY");
-            // Quorum mode has no leases.
-            for node in [at_leader, at_follower].into_iter().filter(|_| mode == "raft" || !has_lease) {
+            for node in [at_leader, at_follower] {
                 let ask = |caller: &Caller, key: &str, lease: &str| {
                     let fill = |text: &str| text.replace("KEY", key).replace("LEASE", lease);
                     let method = operation.split(' ').next().unwrap();

@@ -779,8 +779,9 @@ impl Sim {
                     leader.killed.run_until_cancelled(leader.quorum.transact(request)).await?.ok()?;
                 written.transaction.filter(|_| written.quorum >= leader.write_quorum.most())
             };
-            let what = match rng.u8(..3) {
+            let what = match rng.u8(..4) {
                 0 => crate::prefixes::try_delete(&mut rng, number, transact).await,
+                1 => expiry::try_lease(&mut rng, number, transact).await,
                 _ => expiry::try_one(&mut rng, number, write, read).await,
             };
             self.network.count(what);

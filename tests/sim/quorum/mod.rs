@@ -13,7 +13,7 @@ use quorate::mode::Durability;
 use crate::seeds::{self, Outcome};
 use crate::size::size;
 
-const MUST_HAPPEN: [&str; 43] = [
+const MUST_HAPPEN: [&str; 45] = [
     "state hashes agreed",
     "clusters that begin with a backup",
     "long way",
@@ -56,6 +56,8 @@ const MUST_HAPPEN: [&str; 43] = [
     "requests of two clients done once",
     "expiring keys seen",
     "expired keys seen",
+    "leases seen",
+    "ended leases seen",
     "deleted prefixes seen",
 ];
 

@@ -1,4 +1,4 @@
-//! `/lease`: keys that end together when their client is gone. Raft mode.
+//! `/lease`: keys that end together when their client is gone.
 
 use std::sync::Arc;
 
@@ -18,11 +18,12 @@ use crate::http::codec::json::parse_strings;
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{DoneBy, SuccessStatus, mark_replayed, serialized};
 use crate::http::extract::JsonBody;
-use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaseErrors, ServiceErrors};
+use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaderErrors, LeaseErrors, ServiceErrors};
 use crate::http::openapi::parameters::{IdempotencyKey, WithDurability};
 use crate::replication::Replication;
 use crate::replication::outcome::{Terms, TransactionRequest, Unavailable, Written};
 use crate::replication::reason::Reason;
+use crate::replication::status::Role;
 use crate::store::{Key, LeaseId, RetryKey, Transaction, Ttl};
 
 /// Keys of a lease that are collected before other requests get their turn.
@@ -76,8 +77,8 @@ impl LeaseResponse<'_> {
     params(IdempotencyKey, WithDurability),
     responses(
         (status = 200, description = "It has begun", body = LeaseResponse),
-        CommitErrors, GrowthErrors,
-        (status = 501, description = "`not_supported`: quorum mode has no leases"),
+        CommitErrors, LeaderErrors, GrowthErrors,
+        (status = 501, description = "`not_supported`: only from a quorum-mode node of a release before 0.3.0; nothing was stored"),
         (status = 504, description = "`quorum_timeout`: it may have begun, and then ends by itself"),
     ))]
 pub(crate) async fn grant(State(api): State<Arc<Api>>, request: JsonBody) -> Result<Response, ApiError> {
@@ -101,7 +102,7 @@ pub(crate) async fn grant(State(api): State<Arc<Api>>, request: JsonBody) -> Res
     params(IdempotencyKey, WithDurability),
     responses(
         (status = 200, description = "Its time begins again", body = LeaseResponse),
-        CommitErrors, LeaseErrors,
+        CommitErrors, LeaderErrors, LeaseErrors,
         (status = 504, description = "`quorum_timeout`: its time may have begun again"),
     ))]
 pub(crate) async fn keep_alive(State(api): State<Arc<Api>>, request: JsonBody) -> Result<Response, ApiError> {
@@ -122,7 +123,7 @@ pub(crate) async fn keep_alive(State(api): State<Arc<Api>>, request: JsonBody) -
     params(IdempotencyKey, WithDurability),
     responses(
         (status = 200, description = "It has ended, and its keys are deleted", body = LeaseResponse),
-        CommitErrors, LeaseErrors,
+        CommitErrors, LeaderErrors, LeaseErrors,
         (status = 504, description = "`quorum_timeout`: it may have ended"),
     ))]
 pub(crate) async fn revoke(State(api): State<Arc<Api>>, request: JsonBody) -> Result<Response, ApiError> {
@@ -145,7 +146,6 @@ pub(crate) async fn revoke(State(api): State<Arc<Api>>, request: JsonBody) -> Re
 pub(crate) async fn get(State(api): State<Arc<Api>>, uri: Uri) -> Result<Response, ApiError> {
     let query = Query::parse(uri.query(), &["lease"])?;
     let lease = query.text("lease").ok_or_else(|| ApiError::invalid("the parameter `lease` is missing"))?;
-    check_mode(&api)?;
     let lease = parse_lease(lease)?;
     let caller = api.caller();
     caller.check_lease(lease)?;
@@ -167,18 +167,6 @@ pub(crate) async fn get(State(api): State<Arc<Api>>, uri: Uri) -> Result<Respons
     Ok(serialized(&LeaseResponse { expires_in_ms, keys: Some(keys), ..lease }, 0))
 }
 
-/// Refuses leases in quorum mode.
-pub(crate) fn check_mode(api: &Api) -> Result<(), ApiError> {
-    match &api.replication {
-        Replication::Raft(_) => Ok(()),
-        Replication::Quorum(_) => Err(ApiError::new(
-            Code::NotSupported,
-            "leases need MODE=raft: a leader that is restarted could not tell who was gone; use ttl=30s on each key, and write it again in \
-             time; nothing was stored",
-        )),
-    }
-}
-
 /// Reads the name of a lease.
 pub(crate) fn parse_lease(text: &str) -> Result<LeaseId, ApiError> {
     LeaseId::parse(text).ok_or_else(|| {
@@ -188,6 +176,10 @@ pub(crate) fn parse_lease(text: &str) -> Result<LeaseId, ApiError> {
 
 /// Checks that one more lease may begin. A request that is remembered begins none.
 fn check_room(api: &Api, retry: Option<&RetryKey>) -> Result<(), Unavailable> {
+    // It has only the leader's address to offer.
+    if matches!(api.replication, Replication::Quorum(_)) && api.replication.role() != Role::Leader {
+        return Ok(());
+    }
     let (store, leases_max) = (api.replication.own_store()?, api.limits.leases_max);
     if store.count_leases() < leases_max || retry.is_some_and(|retry| store.remembers(retry)) {
         return Ok(());
@@ -208,7 +200,6 @@ fn parse_request<T: DeserializeOwned>(
     JsonBody(head, body): JsonBody,
 ) -> Result<(T, Option<RetryKey>, Terms), ApiError> {
     let durability = Query::parse(head.uri.query(), &["durability"])?.durability()?;
-    check_mode(api)?;
     conditions::check_absent(&head.headers)?;
     let parsed = parse_strings(&body, api.bounds())?;
     let retry = retry_key(api, &head, &body)?;

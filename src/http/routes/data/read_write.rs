@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 
 use super::conditions;
 use super::idempotency::retry_key;
-use super::lease::{check_mode, parse_lease};
+use super::lease::parse_lease;
 use super::reserved::{check_change, check_lease, check_read};
 use super::transaction::write_in_transaction;
 use crate::http::Api;
@@ -124,7 +124,6 @@ pub(crate) struct WriteParameters {
     must_exist: bool,
     is_traced: bool,
     ttl: Option<Ttl>,
-    /// Not parsed yet: a mode without leases rejects any.
     lease: Option<Box<str>>,
 }
 
@@ -178,9 +177,6 @@ pub(crate) async fn store(
     KeyChange { key, value, options, retry }: KeyChange,
 ) -> Result<Response, ApiError> {
     let WriteParameters { quorum, durability, if_version, must_exist, is_traced, ttl, lease } = options;
-    if lease.is_some() {
-        check_mode(api)?;
-    }
     let lease = lease.map(|text| parse_lease(&text)).transpose()?;
     if let Some(lease) = lease {
         check_lease(api, lease)?;

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 
 use super::conditions;
 use super::idempotency::{retry_key, transact_once};
-use super::lease::{check_mode, parse_lease};
+use super::lease::parse_lease;
 use super::reserved::{check_lease, check_transaction};
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
@@ -45,7 +45,6 @@ pub(crate) async fn transact(
     transaction.reads_versions = false;
     check_transaction(&api, &transaction)?;
     let leases = leases.parse(|name| {
-        check_mode(&api)?;
         let lease = parse_lease(name)?;
         check_lease(&api, lease).map(|()| lease)
     })?;

@@ -10,6 +10,7 @@ mod contact;
 mod durability;
 mod expiry;
 mod features;
+mod leases;
 mod loss;
 mod precondition;
 mod probe;
@@ -46,6 +47,7 @@ use crate::replication::reason::Reason;
 use crate::replication::watch::Watches;
 use crate::store::{Store, Version};
 use crate::wire::{DiskTerms, Epoch, Incarnation, Membership, Versions};
+use leases::Leftovers;
 pub(crate) use loss::Adopted;
 use quorum_change::RecordedQuorum;
 
@@ -110,6 +112,7 @@ pub(super) struct Core {
     pub(super) sampler: Sampler,
     /// The record of W that followers are told to keep.
     recorded: RecordedQuorum,
+    leftovers: Leftovers,
 }
 
 impl Core {
@@ -164,6 +167,8 @@ pub(super) struct Shared {
     pub(super) hash_check: HashCheck,
     /// An operator has accepted a loss.
     pub(super) accepted: Notify,
+    /// There are [`Leftovers`].
+    sweep_wanted: Notify,
 }
 
 impl LinkHandle {
@@ -244,6 +249,7 @@ impl Shared {
             ),
             sampler: env.observer.sampler(),
             recorded: RecordedQuorum::only(membership.write_quorum, 0),
+            leftovers: Leftovers::default(),
         };
         Shared {
             versions: env.transport.versions(),
@@ -265,6 +271,7 @@ impl Shared {
             links: OnceLock::new(),
             changed: Notify::new(),
             accepted: Notify::new(),
+            sweep_wanted: Notify::new(),
         }
     }
 

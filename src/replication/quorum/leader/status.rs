@@ -117,6 +117,14 @@ impl Shared {
         self.check_admission(&core, (1, 0), self.write_quorum(), self.default_durability())
     }
 
+    /// Checks that the leader serves, and has the followers and disks that a write needs by default.
+    pub(crate) fn ready(&self) -> Result<(), Unavailable> {
+        let core = self.core.lock();
+        self.check_serving(&core)?;
+        self.check_followers(&core, self.write_quorum())?;
+        self.check_disks(&core, self.write_quorum(), self.default_durability())
+    }
+
     /// Returns the leader's condition, and the reason if it is not healthy.
     fn condition(&self, core: &Core) -> (Condition, Option<String>) {
         let refusal = self.check_serving(core).err();

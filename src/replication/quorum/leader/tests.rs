@@ -1,6 +1,7 @@
 //! Tests of what a leader counts, admits and answers, with followers that are played by the test.
 
 mod disks;
+mod leases;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -470,20 +471,6 @@ async fn plain_writes_wait_for_an_idempotent_one_and_not_for_each_other() {
     }
     (0..2).for_each(|link| ack(&shared, link, 1));
     assert_eq!(overwrite("a"), [], "W followers hold the record");
-}
-
-/// Keeps out a key that outlives its lease, because the write that took it off the lease was lost.
-#[tokio::test(start_paused = true)]
-async fn the_expiry_of_a_lease_depends_on_writes_that_left_it() {
-    let shared = serving(3, 2, 100);
-    shared.core.lock().backlog = Backlog::new(1, 1 << 20);
-    let lease = LeaseId::new(Ttl::parse("10s").unwrap(), 7);
-    append(&shared, &[&lease.key(), &lease.tie("a"), "a"]);
-    (0..3).for_each(|link| (1..=3).for_each(|version| ack(&shared, link, version)));
-    store(&shared, put("a", Some("2")));
-    shared.clone().write_due(DueChange { key: lease.key(), change: Change::DELETE, if_version: 1 }).await;
-    assert_eq!(newest_dependencies(&shared), [Dependency::Version(4)]);
-    assert_eq!(shared.store.get("a").unwrap().version, 4);
 }
 
 /// Shows Q14.

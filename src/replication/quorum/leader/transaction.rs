@@ -103,13 +103,17 @@ impl Shared {
         let transaction = resolved.as_ref().unwrap_or(&request.transaction);
         let decided =
             transaction.decide(core.version, &self.store.skips, held, |max| self.surplus_requests(max));
-        let Decided { outcome, bookkeeping, entries, companion } = decided?;
+        let Decided { mut outcome, bookkeeping, mut entries, companion } = decided?;
         if outcome.is_replayed {
             return Ok(CarriedOut { outcome, quorum, kind: CarriedOutKind::Replayed { depends_on } });
         }
         if resolved.is_some() {
             // It depends on the absence of every other key with the prefix, which any earlier delete may have caused.
             depends_on = vec![Dependency::Absence(core.version)];
+        }
+        if let Some(dependency) = self.end_lease(&core, &mut entries) {
+            depends_on.push(dependency);
+            outcome.version = core.version + (bookkeeping.len() + entries.len()) as u64;
         }
         let count = bookkeeping.len() + entries.len();
         if count == 0 {

@@ -207,6 +207,7 @@ impl Shared {
                 depends_on,
             });
             core.tally.open(quorum, waiter.take_if(|_| is_last), now);
+            self.note_leftovers(core, &entry);
             let is_newest = self.store.apply(&entry);
             self.expirations.note(&entry, now);
             self.watches.feed().record(entry, group);

@@ -259,6 +259,7 @@ impl<'a> Recovery<'a> {
         sources.filter_map(|url| self.ages.get(url)).for_each(|known| ages.merge(known, version, now));
         shared.expirations.begin(&shared.store, ages, now);
         shared.inherit_features();
+        shared.inherit_leftovers(core);
         // A follower that answered counts as up until the link finds otherwise. Everything else is determined again.
         core.progress.resize(urls.len(), Progress::new(shared.settings.limits.max_missed_heartbeats));
         core.progress.iter_mut().for_each(Progress::restarted);

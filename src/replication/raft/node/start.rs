@@ -234,7 +234,7 @@ fn write_due(shared: &MemberShared) -> impl Future<Output = ()> + Send + 'static
         Some(_) if cluster.check_quorum().is_ok() => Leadership::Own,
         _ => Leadership::Vacant,
     };
-    shared.expirations.clone().run(leadership, DELETES_MAX, write)
+    shared.expirations.clone().run(leadership, Duration::ZERO, DELETES_MAX, write)
 }
 
 /// The contents of the folder.
