@@ -25,6 +25,8 @@ pub(crate) struct MemoryUse {
     pub store: Footprint,
     /// Changes kept for watches that resume.
     pub watch_history: usize,
+    /// The number of open watches, each with a buffer of up to `WATCH_BUFFER_BYTES`.
+    pub watches: usize,
     /// The backlog of a leader in quorum mode, or the cache of the log in raft mode.
     pub log: usize,
 }

@@ -98,6 +98,11 @@ impl Watches {
         self.0.open.load(Ordering::Relaxed) > 0
     }
 
+    /// The open watches, as `MAX_WATCHES` counts them.
+    pub(crate) fn count(&self) -> usize {
+        self.0.open.load(Ordering::Relaxed)
+    }
+
     /// Every change up to `stable` is final, and none is missing.
     pub(crate) fn advance(&self, stable: Version) {
         if self.feed().advance(stable) && self.is_watched() {

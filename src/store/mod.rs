@@ -388,6 +388,11 @@ impl Store {
         index.keys.len() - index.tombstones.len() + index.requests.len()
     }
 
+    /// The live keys of clients: those that `/data` lists.
+    pub(crate) fn count_listed(&self) -> usize {
+        self.index.read().keys.listed_len()
+    }
+
     /// Tombstones held.
     pub(crate) fn tombstones(&self) -> usize {
         self.tombstone_count.load(Ordering::Relaxed)

@@ -65,6 +65,12 @@ impl<V: Listed> OrderedMap<V> {
         self.len
     }
 
+    /// The number of values that are [`Listed`]. Looks at every leaf, and at no value.
+    pub(crate) fn listed_len(&self) -> usize {
+        let leaves = self.root.children().iter().flat_map(Branch::children);
+        leaves.map(|leaf| usize::from(leaf.listed)).sum()
+    }
+
     pub(crate) fn get(&self, key: &str) -> Option<&V> {
         let (branch, _) = self.root.find(key);
         let (leaf, _) = branch.find(key);
@@ -256,6 +262,7 @@ mod tests {
             }
             let is_listed = |(key, value): &(Key, usize)| value.is_listed(key);
             let listed = map.scan_from(Bound::Unbounded, true).filter(|slot| is_listed(slot)).cloned();
+            prop_assert_eq!(map.listed_len(), model.clone().into_iter().filter(is_listed).count());
             prop_assert!(listed.eq(model.clone().into_iter().filter(is_listed)));
             prop_assert!(map.iter_from(Bound::Unbounded).cloned().eq(model));
         }

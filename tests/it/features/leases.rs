@@ -1,5 +1,7 @@
 //! Leases over real sockets: keys that end together, and only then.
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -98,6 +100,31 @@ fn check_end(members: &Cluster, leader: usize, other: usize) {
         assert_eq!(post(node, target, &body).status, status, "{target} {body}");
     }
     assert_eq!(node.get("/read?key=a").unwrap().status, 404);
+}
+
+#[test]
+fn metrics_count_keys_leases_and_watches() {
+    in_both_modes(&[], |cluster, leader, other| {
+        let node = &cluster.nodes[leader];
+        let query = format!("?lease={}", grant(node, "1h"));
+        // Neither ties, idempotency records nor tombstones are keys.
+        node.write(&query, "leased", 1);
+        node.write("", "gone", 1);
+        assert_eq!(send_with_key(node, "DELETE", "/kv/gone", "once", "").status, 200);
+        node.write("?ttl=1h", "plain", 1);
+        let await_counts = |node: &Process, expected: [f64; 3]| {
+            until("the metrics count them", || {
+                let counts =
+                    ["quorate_keys", "quorate_leases", "quorate_watches"].map(|name| node.metric(name));
+                if counts == expected { Ok(()) } else { Err(format!("{counts:?}")) }
+            });
+        };
+        let mut watch = TcpStream::connect(cluster.nodes[other].addr()).unwrap();
+        watch.write_all(b"GET /watch HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
+        await_counts(&cluster.nodes[other], [2.0, 1.0, 1.0]);
+        drop(watch);
+        cluster.nodes.iter().for_each(|node| await_counts(node, [2.0, 1.0, 0.0]));
+    });
 }
 
 /// Keeps out a lease that ends early when its leader dies, or never.

@@ -202,7 +202,7 @@ impl FollowerNode {
     /// What fills this node's memory.
     pub(crate) fn memory_use(&self) -> MemoryUse {
         let store = self.complete_store().map(|(store, _)| store.footprint()).unwrap_or_default();
-        MemoryUse { store, watch_history: self.watches.feed().bytes(), log: 0 }
+        MemoryUse { store, watch_history: self.watches.feed().bytes(), watches: self.watches.count(), log: 0 }
     }
 
     /// Takes a place for a watch.

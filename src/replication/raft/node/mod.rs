@@ -79,7 +79,7 @@ impl Raft {
     pub(crate) fn memory_use(&self) -> MemoryUse {
         let store = self.0.reader.store().footprint();
         let watch_history = self.0.watches.feed().bytes();
-        MemoryUse { store, watch_history, log: self.0.log.cache_bytes() }
+        MemoryUse { store, watch_history, watches: self.0.watches.count(), log: self.0.log.cache_bytes() }
     }
 
     /// Carries out a write, here or at the leader.

@@ -4,8 +4,8 @@ use super::{Family, MetricValue};
 use crate::http::Api;
 use crate::replication::capacity::MemoryUse;
 
-pub(super) fn families(api: &Api) -> [Family; 5] {
-    let MemoryUse { store, watch_history, log } = api.replication.memory_use();
+pub(super) fn families(api: &Api) -> Vec<Family> {
+    let MemoryUse { store, watch_history, watches, log } = api.replication.memory_use();
     let parts = [
         ("data", store.data),
         ("tombstones", store.tombstones),
@@ -18,7 +18,8 @@ pub(super) fn families(api: &Api) -> [Family; 5] {
         |(part, bytes): (&str, usize)| (vec![("part", part.to_owned())], MetricValue::Gauge(bytes as f64));
     let responses = api.traffic.by_route().flat_map(|route| route.by_status());
     let rejected = responses.filter(|(status, _)| *status == 507).map(|(_, count)| count).sum();
-    [
+    let mut families = vec![
+        Family::gauge("quorate_watches", "Open watches and long polls at this node", watches as f64),
         Family::counter("quorate_writes_store_full", "Writes that got 507: nothing was stored", rejected),
         Family::gauge("quorate_store_bytes", "Estimated memory of the keys and values", store.data as f64),
         Family::gauge(
@@ -36,5 +37,13 @@ pub(super) fn families(api: &Api) -> [Family; 5] {
             "Estimated memory by what holds it; the watch history and the log share values with the data",
             parts.map(sample).into(),
         ),
-    ]
+    ];
+    // A node that recovers cannot say, and 0 would look like a loss.
+    if let Ok(store) = api.replication.own_store() {
+        families.extend([
+            Family::gauge("quorate_keys", "Keys of clients in this node's copy", store.count_listed() as f64),
+            Family::gauge("quorate_leases", "Leases in this node's copy", store.count_leases() as f64),
+        ]);
+    }
+    families
 }
