@@ -78,7 +78,7 @@ enum CliCommand {
     /// Print every change of some keys, as it becomes final: version, put or delete, key, value
     #[command(after_help = EXIT_CODES_SHORT)]
     Watch(commands::watch::WatchArgs),
-    /// Grant, keep alive, revoke and show leases, whose keys are deleted together when they end
+    /// Grant, keep alive, revoke, show and list leases, whose keys are deleted together when they end
     #[command(after_help = format!("{EXIT_CODES_SHORT}. A lease that has ended is 3 too."))]
     Lease(commands::lease::LeaseArgs),
     /// Run a command while it holds a lock, so that one at a time runs, on whatever machine

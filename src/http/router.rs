@@ -15,7 +15,7 @@ use super::codec::response::json;
 use super::middleware::gate::Gate;
 use super::openapi;
 use super::routes::admin::{backup, config, faults, members};
-use super::routes::data::{delete_prefix, kv, lease, list, read_write, transaction, watch};
+use super::routes::data::{delete_prefix, kv, lease, lease_list, list, read_write, transaction, watch};
 use super::routes::observe::{events, health, load, metrics, predict, probe, security, status};
 use super::routes::{dashboard, nodes, peer};
 use super::state::{Api, ApiSetup};
@@ -61,6 +61,7 @@ fn described_routes() -> (Router<Arc<Api>>, OpenApi) {
         .routes(routes!(lease::grant, lease::get))
         .routes(routes!(lease::keep_alive))
         .routes(routes!(lease::revoke))
+        .routes(routes!(lease_list::leases))
         .routes(routes!(list::data))
         .routes(routes!(watch::watch))
         .routes(routes!(health::health))

@@ -8,6 +8,7 @@
 //! ([`Store::hide_keys_of`]), and they are removed page by page afterwards, before the next write.
 
 use std::fmt;
+use std::ops::Bound;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -200,6 +201,15 @@ impl Store {
         }
         useless.append(&mut keys);
         useless
+    }
+
+    /// Up to `limit` leases whose names come after `after`, in the order of their names.
+    pub(crate) fn leases(&self, after: &str, limit: usize) -> Vec<LeaseId> {
+        let start = Key::from(format!("{LEASE_PREFIX}{after}"));
+        // Among the keys with a TTL, no ties lie between them.
+        let index = self.index.read();
+        let keys = index.expiring.range((Bound::Excluded(start), Bound::Unbounded));
+        keys.map_while(|(key, _)| lease_of(key)).take(limit).collect()
     }
 
     /// The number of leases.

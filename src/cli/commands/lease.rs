@@ -1,4 +1,4 @@
-//! `quorate lease`: grants, renews, revokes and shows leases.
+//! `quorate lease`: grants, renews, revokes, shows and lists leases.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -65,6 +65,8 @@ enum LeaseCommand {
         #[arg(value_parser = parse_lease)]
         lease: LeaseId,
     },
+    /// Print the id, the TTL and the remaining time of each lease, as the node knows them
+    List,
 }
 
 fn parse_lease(text: &str) -> Result<LeaseId, &'static str> {
@@ -79,6 +81,11 @@ struct LeaseFields {
     expires_in_ms: u64,
     #[serde(default)]
     keys: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Leases {
+    leases: Vec<LeaseFields>,
 }
 
 pub(crate) async fn lease(args: LeaseArgs) -> Result<(), CliError> {
@@ -102,6 +109,21 @@ pub(crate) async fn lease(args: LeaseArgs) -> Result<(), CliError> {
                 let keys: String =
                     shown.keys.iter().map(|key| format!("key\t{}\n", shown_key(key))).collect();
                 format!("ttl\t{}\nleft\t{}\n{keys}", time(shown.ttl_ms), time(shown.expires_in_ms))
+            })
+        }
+        LeaseCommand::List => {
+            let response = target.get("/leases", QueryParams::default()).await?;
+            let line = |listed: &LeaseFields| {
+                format!(
+                    "{}\t{}\t{}\n",
+                    shown_key(&listed.lease),
+                    time(listed.ttl_ms),
+                    time(listed.expires_in_ms)
+                )
+            };
+            target.finish(&response, Effect::Read, |response| {
+                serde_json::from_slice(&response.body)
+                    .map(|all: Leases| all.leases.iter().map(line).collect())
             })
         }
     }

@@ -56,6 +56,7 @@ pub(crate) fn required(method: &Method, route: &str) -> Principal {
         | "/data"
         | "/watch"
         | "/lease"
+        | "/leases"
         | "/metrics"
         | "/api/status"
         | "/api/status/{node_id}"

@@ -73,6 +73,8 @@ fn a_lease_is_kept_alive_through_a_failover_until_it_is_revoked() {
     printed(urls, &["put", "kept", "1", "--lease", lease]);
     let shown = printed(urls, &["lease", "show", lease]);
     assert!(shown.starts_with("ttl\t4s\nleft\t") && shown.ends_with("\nkey\tkept\n"), "{shown}");
+    let listed = printed(urls, &["lease", "list"]);
+    assert!(listed.starts_with(&format!("{lease}\t4s\t")) && listed.lines().count() == 1, "{listed}");
 
     let unkept = printed(urls, &["lease", "grant", "6s"]);
     printed(urls, &["put", "unkept", "1", "--lease", unkept.trim_end()]);

@@ -103,6 +103,29 @@ fn check_end(members: &Cluster, leader: usize, other: usize) {
 }
 
 #[test]
+fn leases_are_listed_in_pages() {
+    in_both_modes(&[], |cluster, leader, _| {
+        let node = &cluster.nodes[leader];
+        let list = |query: &str| node.get(&format!("/leases?{query}")).unwrap().ok();
+        assert_eq!(list("")["leases"], json!([]));
+        let leases = ["1h", "2h", "3h", "4h"].map(|ttl| grant(node, ttl));
+        node.write(&format!("?lease={}", leases[1]), "a", 1);
+        node.write("?ttl=1h", "b", 1);
+        post(node, "/lease/revoke", &json!({"lease": leases[3]})).ok();
+        let names = |page: &Value| -> Value {
+            page["leases"].as_array().unwrap().iter().map(|listed| listed["lease"].clone()).collect()
+        };
+        let first = list("limit=2");
+        assert_eq!((names(&first), &first["next"]), (json!([leases[2], leases[0]]), &json!(leases[0])));
+        let rest = list(&format!("limit=1&after={}", leases[0]));
+        assert_eq!((names(&rest), rest.get("next")), (json!([leases[1]]), None));
+        assert_eq!(rest["leases"][0]["ttl_ms"], 7_200_000);
+        assert!((7_000_000..=7_200_000).contains(&rest["leases"][0]["expires_in_ms"].as_u64().unwrap()));
+        assert_eq!(node.get("/leases?limit=0").unwrap().status, 400);
+    });
+}
+
+#[test]
 fn metrics_count_keys_leases_and_watches() {
     in_both_modes(&[], |cluster, leader, other| {
         let node = &cluster.nodes[leader];

@@ -256,6 +256,8 @@ fn check_any(document: &mut Document, node: &Process) {
         "/api/logs?limit=0",
         "/lease?lease=10000-00000000000000ff",
         "/lease",
+        "/leases",
+        "/leases?limit=0",
         "/cluster/members",
         "/backup",
         "/backup?none=1",
@@ -525,6 +527,7 @@ fn every_answer_in_raft_mode_is_as_the_document_says() {
         let (status, answer) = document.check(&members.nodes[0], "GET", &target, "");
         if status == 200 { Ok(()) } else { Err(answer.to_string()) }
     });
+    document.check(&members.nodes[0], "GET", "/leases?limit=1", "");
     document.check(&members.nodes[0], "POST", "/lease/revoke", &lease);
     for number in 0..60 {
         document.check(

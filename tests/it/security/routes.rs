@@ -37,6 +37,7 @@ const TABLE: &[(&str, &str, &str, Needs)] = &[
     ("GET /watch", "/watch?key=KEY&wait=1ms", "", Read),
     ("GET /watch", "/watch?prefix=KEY&wait=1ms", "", Read),
     ("GET /lease", "/lease?lease=LEASE", "", Read),
+    ("GET /leases", "/leases", "", Read),
     ("POST /api/command", "/api/command", r#"{"op":"read","key":"KEY"}"#, Read),
     ("POST /txn", "/txn", r#"{"then":[{"op":"read","key":"KEY"}]}"#, Read),
     ("POST /txn", "/txn", r#"{"else":[{"op":"read","key":"KEY"}]}"#, Read),
@@ -132,6 +133,11 @@ fn every_route_admits_exactly_the_callers_of_its_row() {
             caller.done(at_leader, "POST /lease", r#"{"ttl":"1h"}"#)["lease"].as_str().unwrap().to_owned()
         };
         let (own_lease, foreign_lease) = (lease_of(&writer), lease_of(root));
+        let listed = [&reader, &writer, root].map(|caller| {
+            let leases = caller.done(at_leader, "GET /leases", "").to_string();
+            [&own_lease, &foreign_lease].map(|lease| leases.contains(lease))
+        });
+        assert_eq!(listed, [[false, false], [true, false], [true, true]]);
         for (operation, target, body, needs) in table() {
             let has_lease = [target, body].concat().contains("LEASE");
             let names_any = has_lease || [target, body].concat().contains("KEY");

@@ -5,6 +5,7 @@ pub(crate) mod delete_prefix;
 pub(crate) mod idempotency;
 pub(crate) mod kv;
 pub(crate) mod lease;
+pub(crate) mod lease_list;
 pub(crate) mod list;
 pub(crate) mod read_write;
 pub(crate) mod reserved;
