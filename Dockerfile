@@ -9,13 +9,14 @@ WORKDIR /build
 COPY Cargo.toml Cargo.lock ./
 # Cargo reads the manifest of every workspace member, even of those that it does not build.
 COPY benches/Cargo.toml benches/
+COPY clients/rust/Cargo.toml clients/rust/
 COPY fuzz/Cargo.toml fuzz/
 COPY tests/judge/Cargo.toml tests/judge/
-RUN mkdir src \
-    && echo '//! Empty.' | tee src/lib.rs >src/main.rs \
+RUN mkdir src clients/rust/src \
+    && echo '//! Empty.' | tee src/lib.rs clients/rust/src/lib.rs >src/main.rs \
     && echo 'fn main() {}' >>src/main.rs \
     && cargo build --release --locked \
-    && cargo clean --release --package quorate
+    && cargo clean --release --package quorate --package quorate-client
 COPY . .
 RUN cargo build --release --locked --bin quorate && mkdir /build/empty && scripts/notices.sh >THIRD-PARTY-NOTICES
 

@@ -19,7 +19,7 @@ step cargo clippy --all-targets -- -D warnings
 step cargo clippy --all-targets --no-default-features -- -D warnings
 # The other members, and the library with the `internals` feature that they use. Their features make cargo compile the
 # C and C++ dependencies again; clippy links nothing, so those need no optimisation.
-step cargo clippy --workspace --exclude quorate --all-targets \
+step cargo clippy --workspace --exclude quorate --exclude quorate-client --all-targets \
   --config=profile.dev.package.{aws-lc-sys,libfuzzer-sys,libmimalloc-sys,libsqlite3-sys}.opt-level=0 -- -D warnings
 step cargo test
 RUSTDOCFLAGS="-D warnings" step cargo doc --no-deps --document-private-items

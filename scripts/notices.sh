@@ -33,9 +33,9 @@ standard_text() {
   esac
 }
 
-# The first line is quorate. Procedural macros and build scripts run in the compiler, and are not linked.
-crates=$(cargo tree --locked --edges normal,no-proc-macro --prefix none --format '{p} {l}' --color never |
-  sed '1d; s/ (\*)$//' | sort --unique)
+# Our own packages are left out. Procedural macros and build scripts run in the compiler, and are not linked.
+crates=$(cargo tree --locked --package quorate --edges normal,no-proc-macro --prefix none --format '{p} {l}' --color never |
+  sed '/^quorate\(-client\)\? /d; s/ (\*)$//' | sort --unique)
 
 echo "quorate contains the following works of others. Each is listed with its licence, and the notices that its source has."
 

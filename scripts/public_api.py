@@ -257,7 +257,7 @@ def document(package: Path, *features: str) -> Json:
         options = ["-Zunstable-options", "--output-format=json", "--document-hidden-items", "--cap-lints=allow"]
         # Cargo does not track the JSON file. An argument that differs each time makes it run rustdoc.
         options.append(f"-L{directory}")
-        command = ["cargo", "rustdoc", "--quiet", "--lib", *features, "--", *options]
+        command = ["cargo", "rustdoc", "--quiet", "--package=quorate", "--lib", *features, "--", *options]
         subprocess.run(command, cwd=package, env={**os.environ, "RUSTDOC": str(wrapper)}, check=True)
     crate: Json = json.loads(output.read_text())
     return crate

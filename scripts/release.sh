@@ -57,7 +57,7 @@ deb_version=${version/-/\~}-1
 printf 'quorate (%s) stable; urgency=medium\n\n  * Release %s: see changelog.gz.\n\n -- %s  %s\n' "$deb_version" "$version" \
   "$maintainer" "$(date --utc --rfc-email --date "@$SOURCE_DATE_EPOCH")" | gzip -9 --no-name >"$built/changelog.Debian.gz"
 
-CARGO_TARGET_DIR=$stage cargo-deb --locked --no-build --no-strip --deb-version "$deb_version" --maintainer "$maintainer" \
+CARGO_TARGET_DIR=$stage cargo-deb --package quorate --locked --no-build --no-strip --deb-version "$deb_version" --maintainer "$maintainer" \
   --output "$stage/dist/" >/dev/null
 
 name=quorate-$version-$(uname -m)-linux

@@ -65,7 +65,7 @@ fn only_the_product_has_a_binary() {
     assert_eq!(Vec::from_iter(binaries), ["quorate"]);
 
     // It also finds packages outside the workspace.
-    let nested = ["benches", "contrib", "examples", "fuzz", "scripts", "tests", "tools", "ui"];
+    let nested = ["benches", "clients", "contrib", "examples", "fuzz", "scripts", "tests", "tools", "ui"];
     let mut manifests =
         nested.iter().flat_map(|directory| files(directory, "")).filter(|path| path.ends_with("Cargo.toml"));
     let is_member = |path: &Path| {
@@ -77,7 +77,7 @@ fn only_the_product_has_a_binary() {
 /// Keeps out a crate that builds only in the checkout: `cargo package` leaves out the directories of other packages.
 #[test]
 fn the_crate_has_every_file_that_its_sources_include() {
-    let listed = cargo("package --offline --list --allow-dirty");
+    let listed = cargo("package --package quorate --offline --list --allow-dirty");
     let packaged: Vec<PathBuf> =
         listed.lines().filter_map(|path| root().join(path).canonicalize().ok()).collect();
     let mut needed =

@@ -180,6 +180,7 @@ impl Bench {
         cargo.args([
             "test",
             "--no-run",
+            "--package=quorate",
             "--lib",
             "--test",
             "sim",

@@ -1,0 +1,3 @@
+//! A client for quorate, a replicated key-value store.
+
+pub mod envelope;
