@@ -20,7 +20,7 @@ pub(crate) struct NoBody(pub Parts);
 /// A body that is said to be JSON, in UTF-8.
 pub(crate) struct JsonBody(pub Parts, pub Bytes);
 
-/// A value, as JSON or as text, in UTF-8.
+/// A value, as JSON or as text, in UTF-8. Bytes have become the JSON of their envelope.
 pub(crate) struct ValueBody(pub Parts, pub Bytes, pub MediaType);
 
 /// A body of any type, as it came.
@@ -64,10 +64,14 @@ impl FromRequest<Arc<Api>> for ValueBody {
             Ok(kind) => kind,
             Err(failure) => return Err(body::refuse(headers, body, api.limits.header_timeout, failure).await),
         };
-        let content = if kind == MediaType::Text { Content::Text } else { Content::Json };
-        let read = |body| {
-            read_any(api, &head, body).map(move |read| body::decode(headers, read?, content, bytes_max))
+        let decode = move |read: Result<Bytes, ApiError>| match kind {
+            MediaType::Bytes => body::wrap(&read?, bytes_max),
+            MediaType::Text => body::decode(headers, read?, Content::Text, bytes_max),
+            MediaType::Json | MediaType::Unspecified => {
+                body::decode(headers, read?, Content::Json, bytes_max)
+            }
         };
+        let read = |body| read_any(api, &head, body).map(decode);
         let body = api.bodies.read(headers, body, read).await?;
         Ok(ValueBody(head, body, kind))
     }

@@ -10,6 +10,7 @@ use axum::body::{Body, Bytes, HttpBody};
 use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, EXPECT};
 use futures::{Stream, StreamExt, TryStreamExt};
+use quorate_client::envelope;
 
 use super::error::{ApiError, Code};
 use super::media_type;
@@ -58,6 +59,19 @@ pub(crate) fn decode(
         Cow::Owned(converted) if converted.len() > bytes_max => Err(too_large(bytes_max)),
         Cow::Owned(converted) => Ok(converted.into()),
     }
+}
+
+/// Puts bytes into their JSON envelope, which is limited like any other value.
+pub(crate) fn wrap(body: &[u8], bytes_max: usize) -> Result<Bytes, ApiError> {
+    let json = envelope::wrap(body);
+    if json.len() > bytes_max {
+        let message = format!(
+            "in its JSON envelope the value has {} bytes, more than the {bytes_max} that MAX_BODY_BYTES allows; nothing was stored",
+            json.len()
+        );
+        return Err(ApiError::new(Code::TooLarge, message));
+    }
+    Ok(json.into())
 }
 
 async fn read_checked(

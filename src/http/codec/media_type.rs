@@ -11,8 +11,7 @@ use super::error::{ApiError, Code};
 /// Nearly every request has exactly this type, which needs no parsing.
 const PLAIN_JSON: &str = "application/json";
 const SEND_JSON: &str = "send the header `content-type: application/json` (curl: --json instead of -d)";
-const SEND_VALUE: &str =
-    "send the header `content-type: application/json` (curl: --json) or `content-type: text/plain`";
+const SEND_VALUE: &str = "send the header `content-type: application/json` (curl: --json) or `content-type: text/plain`, or `application/octet-stream` for bytes";
 
 /// The type of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +20,8 @@ pub(crate) enum MediaType {
     Json,
     /// `text/plain`
     Text,
+    /// `application/octet-stream`
+    Bytes,
     /// None, or that of a form, which `curl -d` sends for anything.
     Unspecified,
 }
@@ -32,7 +33,7 @@ pub(crate) fn check_json(headers: &HeaderMap) -> Result<(), ApiError> {
 
 /// The type of the body of `PUT /kv/{key}`.
 pub(crate) fn of_value(headers: &HeaderMap) -> Result<MediaType, ApiError> {
-    check(headers, &[MediaType::Json, MediaType::Text, MediaType::Unspecified], SEND_VALUE)
+    check(headers, &[MediaType::Json, MediaType::Text, MediaType::Bytes, MediaType::Unspecified], SEND_VALUE)
 }
 
 fn check(headers: &HeaderMap, accepted: &[MediaType], hint: &str) -> Result<MediaType, ApiError> {
@@ -46,6 +47,7 @@ fn check(headers: &HeaderMap, accepted: &[MediaType], hint: &str) -> Result<Medi
     let known = [
         ("application/json", MediaType::Json),
         ("text/plain", MediaType::Text),
+        ("application/octet-stream", MediaType::Bytes),
         ("application/x-www-form-urlencoded", MediaType::Unspecified),
         ("", MediaType::Unspecified),
     ];
@@ -55,6 +57,8 @@ fn check(headers: &HeaderMap, accepted: &[MediaType], hint: &str) -> Result<Medi
     let problem = match (found, charset) {
         (None, _) if value.is_none() => "the request has no content type".to_owned(),
         (None, _) => format!("content type {essence:?} is not supported"),
+        // `file --mime` says `charset=binary`.
+        (Some((_, MediaType::Bytes)), _) => return Ok(MediaType::Bytes),
         (_, Some(charset)) if !is_supported(charset) => {
             format!("charset {charset:?} is not supported, only UTF-8")
         }
@@ -123,6 +127,7 @@ mod tests {
             (Some("text/plain; charset=utf8"), Some(Text), false),
             (Some("text/plain; x=application/json"), Some(Text), true),
             (Some("application/x-www-form-urlencoded"), Some(Unspecified), false),
+            (Some("application/octet-stream; charset=binary"), Some(Bytes), false),
             (Some(""), Some(Unspecified), false),
             (None, Some(Unspecified), false),
             (Some("multipart/form-data; boundary=x"), None, false),

@@ -6,6 +6,7 @@ use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderName, HeaderValue};
 use axum::response::Response;
+use quorate_client::envelope;
 use serde::{Serialize, Serializer};
 use serde_json::ser::Formatter;
 use utoipa::ToSchema;
@@ -58,6 +59,11 @@ impl Serialize for Raw<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(self.0.as_ref())
     }
+}
+
+/// The field `binary` of a value that is read: `true` for an envelope of bytes, and else left out.
+pub(crate) fn binary(value: Option<&Value>) -> Option<bool> {
+    value.is_some_and(|value| envelope::is_envelope(value.as_str())).then_some(true)
 }
 
 /// Compact JSON in which bytes, for which JSON has no type, stand for text that is JSON already.

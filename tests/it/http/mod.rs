@@ -2,6 +2,7 @@
 
 pub(crate) mod api;
 pub(crate) mod browsers;
+mod bytes;
 pub(crate) mod contract;
 pub(crate) mod crowds;
 pub(crate) mod heads;

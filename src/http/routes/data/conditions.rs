@@ -8,8 +8,24 @@ use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
 use crate::store::{Expected, Version};
 
-/// The end of the tag of a bare text, after the version.
-pub(crate) const TEXT_SUFFIX: &str = "-text";
+/// The forms in which a value is sent. They have different bytes, and so different tags.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Form {
+    Json,
+    Text,
+    Bytes,
+}
+
+impl Form {
+    /// The end of its tag, after the version.
+    pub(crate) fn suffix(self) -> &'static str {
+        match self {
+            Form::Json => "",
+            Form::Text => "-text",
+            Form::Bytes => "-bytes",
+        }
+    }
+}
 
 /// What the key of a write must be, by the headers and the parameter `if_version` together.
 pub(crate) fn of_write(
@@ -109,8 +125,8 @@ fn single(headers: &HeaderMap, name: HeaderName) -> Result<Option<&str>, ApiErro
 pub(crate) enum Tag {
     /// `*`: whatever is there.
     Any,
-    /// `"7"`, or `"7-text"` for a bare text; also `W/"7"`, which some proxies make of it.
-    Version { version: Version, is_text: bool },
+    /// `"7"`, `"7-text"` or `"7-bytes"`; also `W/"7"`, which some proxies make of it.
+    Version { version: Version, form: Form },
     /// A tag that no version has.
     Foreign,
 }
@@ -123,11 +139,11 @@ fn parse_tags(text: &str) -> Option<Vec<Tag>> {
     let tag = |tag: &str| {
         let tag = tag.trim();
         let tag = tag.strip_prefix("W/").unwrap_or(tag).strip_prefix('"')?.strip_suffix('"')?;
-        let (version, is_text) =
-            tag.strip_suffix(TEXT_SUFFIX).map_or((tag, false), |version| (version, true));
+        let split = |form: Form| Some((tag.strip_suffix(form.suffix())?, form));
+        let (version, form) = [Form::Text, Form::Bytes, Form::Json].into_iter().find_map(split)?;
         let is_version = !version.is_empty() && version.bytes().all(|byte| byte.is_ascii_digit());
         let version = version.parse().ok().filter(|_| is_version);
-        Some(version.map_or(Tag::Foreign, |version| Tag::Version { version, is_text }))
+        Some(version.map_or(Tag::Foreign, |version| Tag::Version { version, form }))
     };
     text.split(',').map(tag).collect()
 }

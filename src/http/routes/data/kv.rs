@@ -8,8 +8,10 @@ use axum::extract::State;
 use axum::http::header::{ACCEPT, ETAG, HeaderName, IF_MATCH, IF_NONE_MATCH, VARY};
 use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::response::Response;
+use quorate_client::envelope;
+use utoipa::ToSchema;
 
-use super::conditions::{self, TEXT_SUFFIX, Tag};
+use super::conditions::{self, Form, Tag};
 use super::idempotency::{retry_key, retry_key_of};
 use super::read_write::{
     DeleteResponse, KeyChange, WriteParameters, WriteResponse, parse_read_options, store, time_left,
@@ -35,6 +37,12 @@ const PREFIX: &str = "/kv/";
 /// Milliseconds until the key is deleted.
 pub(crate) const EXPIRES_IN: HeaderName = HeaderName::from_static("expires-in-ms");
 
+/// Any bytes. They are stored in a JSON envelope, which must fit into `MAX_BODY_BYTES`.
+#[derive(ToSchema)]
+#[schema(value_type = String, format = Binary)]
+#[expect(dead_code, reason = "a body that is not parsed")]
+struct BinaryValue(Vec<u8>);
+
 /// The value of a key. `etag` is its version, in quotes.
 #[utoipa::path(get, path = "/kv/{*key}", operation_id = "get_key", tag = "store",
     params(
@@ -44,8 +52,10 @@ pub(crate) const EXPIRES_IN: HeaderName = HeaderName::from_static("expires-in-ms
         ("if-none-match" = Option<String>, Header, description = "304 if the key still is at this version"),
     ),
     responses(
-        (status = 200, description = "The value itself; with `accept: text/plain` a JSON string comes without its quotes",
-            content((serde_json::Value = "application/json"), (String = "text/plain"))),
+        (status = 200, description = "The value itself; with `accept: text/plain` a JSON string comes without its quotes, and with \
+            `accept: application/octet-stream` bytes come without their envelope too",
+            content((serde_json::Value = "application/json"), (String = "text/plain"),
+                (BinaryValue = "application/octet-stream"))),
         (status = 304, description = "The key still is at that version"),
         ReadErrors,
         (status = 412, description = "`version_mismatch`, with `version`"),
@@ -61,29 +71,26 @@ pub(crate) async fn get(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Re
     let found = api.replication.read(&key, options).await?;
     let accept: Vec<&str> =
         headers.get_all(ACCEPT).iter().filter_map(|ranges| ranges.to_str().ok()).collect();
-    let is_text = prefers_text(&accept.join(","));
-    // Only then: a large value is not read for nothing.
-    let text = is_text.then(|| serde_json::from_str::<String>(found.value.as_str()).ok()).flatten();
-    // The two forms have different bytes, and so different tags.
-    let tag = Tag::Version { version: found.version, is_text: text.is_some() };
+    let (form, content) = represent(found.value.as_str(), &accept.join(","));
+    let tag = Tag::Version { version: found.version, form };
     let matches = |tags: Vec<Tag>| tags.contains(&tag) || tags.contains(&Tag::Any);
     if !required.is_none_or(matches) {
         let message = format!("if-match does not hold: the key is at version {}", found.version);
         return Err(ApiError::new(Code::VersionMismatch, message).with("version", found.version));
     }
     let is_known = known.is_some_and(matches);
-    let mut response = match text {
+    let mut response = match form {
         _ if is_known => {
             let mut response = Response::new(Body::empty());
             *response.status_mut() = StatusCode::NOT_MODIFIED;
             response
         }
-        Some(text) => typed(Body::from(text), "text/plain; charset=utf-8"),
-        None => json(Body::from(found.value.as_str().to_owned())),
+        Form::Json => json(content.into()),
+        Form::Text => typed(content.into(), "text/plain; charset=utf-8"),
+        Form::Bytes => typed(content.into(), "application/octet-stream"),
     };
     let headers = response.headers_mut();
-    let suffix = if matches!(tag, Tag::Version { is_text: true, .. }) { TEXT_SUFFIX } else { "" };
-    if let Ok(tag) = HeaderValue::try_from(format!("\"{}{suffix}\"", found.version)) {
+    if let Ok(tag) = HeaderValue::try_from(format!("\"{}{}\"", found.version, form.suffix())) {
         headers.insert(ETAG, tag);
     }
     if let Some(left) = time_left(&api, &key, &found) {
@@ -95,7 +102,8 @@ pub(crate) async fn get(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Re
 
 /// Store a value; answered once the quorum of followers holds it.
 #[utoipa::path(put, path = "/kv/{*key}", operation_id = "put_key", tag = "store",
-    request_body(content((serde_json::Value = "application/json"), (String = "text/plain"))),
+    request_body(content((serde_json::Value = "application/json"), (String = "text/plain"),
+        (BinaryValue = "application/octet-stream"))),
     params(
         ("key" = String, Path, description = "The key, percent-encoded once; it may hold slashes"),
         WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability,
@@ -125,7 +133,9 @@ pub(crate) async fn put(
 
 /// A text as a JSON string, which may be longer: escapes take up to six times what they stand for.
 fn text_value(body: &[u8], bytes_max: usize) -> Result<Value, ApiError> {
-    let text = serde_json::to_string(utf8(body)?).unwrap_or_default();
+    let advise =
+        |problem| format!("{problem}; to store bytes, send `content-type: application/octet-stream`");
+    let text = serde_json::to_string(utf8(body).map_err(advise)?).unwrap_or_default();
     if text.len() > bytes_max {
         let message = format!(
             "as a JSON string the text has {} bytes, more than the {bytes_max} that are allowed; nothing was stored",
@@ -161,9 +171,21 @@ fn key_of(api: &Api, uri: &Uri) -> Result<String, ApiError> {
     Ok(key)
 }
 
-/// Returns true if a client would rather have text than JSON. Both are alike to one that does not say.
-fn prefers_text(accept: &str) -> bool {
-    quality(accept, "text", "plain") > quality(accept, "application", "json")
+/// A value in the form that a client prefers. All are alike to one that does not say, and it gets JSON. Only a string has a text form.
+fn represent(json: &str, accept: &str) -> (Form, Vec<u8>) {
+    let (as_json, as_text) = (quality(accept, "application", "json"), quality(accept, "text", "plain"));
+    let as_bytes = quality(accept, "application", "octet-stream");
+    let string = || serde_json::from_str::<String>(json).ok().map(String::into_bytes);
+    if as_text > as_json
+        && as_text >= as_bytes
+        && let Some(text) = string()
+    {
+        return (Form::Text, text);
+    }
+    if as_bytes > as_json {
+        return (Form::Bytes, envelope::unwrap(json).or_else(string).unwrap_or_else(|| json.into()));
+    }
+    (Form::Json, json.into())
 }
 
 /// The weight of a type for a client, from 0 to 1, as its most specific range has it.
@@ -192,17 +214,19 @@ mod tests {
         for text in
             ["text/plain", "text/*", "application/json;q=0.5, text/plain", "*/*;q=0.1, TEXT/Plain;q=0.2"]
         {
-            assert!(prefers_text(text), "{text}");
+            assert_eq!(represent("\"a\"", text), (Form::Text, b"a".into()), "{text}");
         }
         for json in [
             "",
             "*/*",
+            "application/*",
+            "application/octet-stream, application/json",
             "application/json",
             "text/plain;q=0.5, */*",
             "text/plain, application/json",
             "text/plain;q=0",
         ] {
-            assert!(!prefers_text(json), "{json}");
+            assert_eq!(represent("\"a\"", json).0, Form::Json, "{json}");
         }
     }
 }

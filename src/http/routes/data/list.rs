@@ -17,7 +17,7 @@ use super::read_write::parse_read_options;
 use crate::http::Api;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
-use crate::http::codec::response::{Raw, SuccessStatus, json, serialized, write_json};
+use crate::http::codec::response::{Raw, SuccessStatus, binary, json, serialized, write_json};
 use crate::http::middleware::caller::Caller;
 use crate::http::openapi::errors::InputErrors;
 use crate::http::openapi::parameters::{Consistency, MinAcks, MinVersion};
@@ -75,6 +75,9 @@ struct DataEntry<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<serde_json::Value>)]
     value: Option<Raw<'a>>,
+    /// `true` if `value` is an envelope of bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    binary: Option<bool>,
     version: u64,
 }
 
@@ -264,8 +267,11 @@ impl DataStream {
         }
         write_json(&mut self.buffer, &*entry.key);
         self.buffer.push(b':');
-        let value = self.has_values.then_some(Raw(value));
-        write_json(&mut self.buffer, &DataEntry { value, version: entry.version });
+        let value = self.has_values.then_some(value);
+        write_json(
+            &mut self.buffer,
+            &DataEntry { value: value.map(Raw), binary: binary(value), version: entry.version },
+        );
         self.count += 1;
         self.left -= 1;
         self.last = Some(entry.key);

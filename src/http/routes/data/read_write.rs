@@ -22,7 +22,7 @@ use crate::http::codec::json;
 use crate::http::codec::json::{CommandOp, RecoverRequest, WriteBody};
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{
-    DoneBy, DoneResponse, Raw, SuccessStatus, done, mark_replayed, serialized,
+    DoneBy, DoneResponse, Raw, SuccessStatus, binary, done, mark_replayed, serialized,
 };
 use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{BodyErrors, DeleteErrors, ReadErrors, TokenErrors, WriteErrors};
@@ -227,6 +227,9 @@ struct ReadResponse<'a> {
     /// As it was sent.
     #[schema(value_type = serde_json::Value)]
     value: Raw<'a>,
+    /// `true` if `value` is an envelope of bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    binary: Option<bool>,
     version: u64,
     /// Of a key that expires: how long it has left on this node.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -254,6 +257,7 @@ async fn look_up(api: &Api, key: &str, query: &Query<'_>) -> Result<Response, Ap
         status: SuccessStatus::Success,
         key,
         value: Raw(&found.value),
+        binary: binary(Some(&found.value)),
         version: found.version,
         expires_in_ms: time_left(api, key, &found),
         node_id: &api.node_id,
@@ -316,6 +320,8 @@ struct CommandResponse {
     key: String,
     /// Of a write or a read: as it was sent.
     value: Option<serde_json::Value>,
+    /// Of a read: `true` if `value` is an envelope of bytes.
+    binary: Option<bool>,
     version: u64,
     /// Of a write or a delete: followers that had it when this was answered.
     acks: Option<usize>,

@@ -15,7 +15,7 @@ use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::parse_transaction;
 use crate::http::codec::query::Query;
-use crate::http::codec::response::{DoneBy, Raw, SuccessStatus, mark_replayed, serialized};
+use crate::http::codec::response::{DoneBy, Raw, SuccessStatus, binary, mark_replayed, serialized};
 use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaderErrors, LeaseErrors};
 use crate::http::openapi::parameters::{IdempotencyKey, WithDurability, WriteQuorum};
@@ -159,6 +159,9 @@ struct OpResult<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<serde_json::Value>)]
     value: Option<Raw<'a>>,
+    /// `true` if `value` is an envelope of bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    binary: Option<bool>,
     /// The version that was given or read.
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u64>,
@@ -174,6 +177,7 @@ impl<'a> From<(&'a TransactionOp, &'a TransactionResult)> for OpResult<'a> {
             op: operation.name(),
             key: operation.key(),
             value: result.value.as_ref().map(Raw),
+            binary: binary(result.value.as_ref()),
             version,
             found: version.is_none().then_some(false),
         }

@@ -33,7 +33,7 @@ use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::check_key;
 use crate::http::codec::query::Query;
-use crate::http::codec::response::{Raw, SuccessStatus, json, write_json};
+use crate::http::codec::response::{Raw, SuccessStatus, binary, json, write_json};
 use crate::http::middleware::caller::Caller;
 use crate::http::openapi::errors::ServiceErrors;
 use crate::http::state::listing::{Listing, ListingCut};
@@ -87,6 +87,9 @@ struct EventData<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<serde_json::Value>)]
     value: Option<Raw<'a>>,
+    /// `true` if `value` is an envelope of bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    binary: Option<bool>,
     version: u64,
     /// The first and the last version of the transaction that it belongs to, if it belongs to one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -107,7 +110,14 @@ impl WatchEvent<'_> {
         let group = group.filter(|group| !group.is_single());
         WatchEvent {
             event,
-            data: EventData { key: &entry.key, value, version: entry.version, group, reason },
+            data: EventData {
+                key: &entry.key,
+                value,
+                binary: binary(entry.change.value()),
+                version: entry.version,
+                group,
+                reason,
+            },
         }
     }
 }
