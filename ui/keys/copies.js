@@ -35,7 +35,7 @@ const refresh = poll(
       const [state, words] = compare(copy, reference);
       set(item, { "data-state": state, title: copy.error });
       say(item.children[1], words, copy.version);
-      say(item.children[2], shortened(copy.value ?? "", 160));
+      say(item.children[2], shortened(copy, 160));
     });
   },
   () => (key && !$("copies").children.length ? 100 : 1000),

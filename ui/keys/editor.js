@@ -1,12 +1,12 @@
 // Creates, edits and deletes one key. Every change is a compare-and-swap on the version that the form was filled from.
 import { atLeader, call, get, outcomeOf } from "../core/api.js";
 import { isShown, latest, on } from "../core/bus.js";
-import { $, say, set } from "../core/dom.js";
-import { count, duration } from "../core/numbers.js";
+import { $, el, say, set } from "../core/dom.js";
+import { count, counted, duration } from "../core/numbers.js";
 import { poll } from "../core/poll.js";
 import { replaceParameters } from "../shell/views.js";
 import { refreshList } from "./list.js";
-import { findLeases, readCopy } from "./store.js";
+import { bytesOf, findLeases, readCopy } from "./store.js";
 
 /** @typedef {import("./store.js").Copy & {lease?: string}} Held */
 
@@ -55,7 +55,8 @@ function describe() {
   const leaseEnd = current.leaseEndsAt ? `, which ends in ${duration(current.leaseEndsAt - Date.now())}` : "";
   const lease =
     current.lease === undefined ? ", lease unknown" : current.lease && `, lease ${current.lease}${leaseEnd}`;
-  return `Version ${count(current.version)}${expiry}${lease}.`;
+  const size = current.size === undefined ? "" : `, ${counted(current.size, "byte")}`;
+  return `Version ${count(current.version)}${size}${expiry}${lease}.`;
 }
 
 /** @type {() => void} */
@@ -65,6 +66,7 @@ function show() {
   say($("editor-save"), base?.version ? `Save if at version ${count(base.version)}` : "Create").disabled = !base;
   $("editor-delete").disabled = !base?.version;
   $("editor-reload").disabled = !key || !isEdited;
+  $("editor-download").hidden = current?.size === undefined;
   $("editor-new").disabled = !key;
   form.key.readOnly = Boolean(key);
 }
@@ -146,6 +148,12 @@ form.oninput = () => {
   show();
 };
 $("editor-delete").onclick = () => confirm(`Delete ${key}?`) && change("delete", {}, JSON.stringify({ key }));
+$("editor-download").onclick = () => {
+  // Not a link to /kv, which could send neither the token nor `accept`.
+  const href = URL.createObjectURL(new Blob([bytesOf(current.value)], { type: "application/octet-stream" }));
+  el("a", { href, download: key.split("/").at(-1) || "value" }).click();
+  URL.revokeObjectURL(href);
+};
 $("editor-reload").onclick = () => {
   if (current && !current.error) fill(current);
   tell("");

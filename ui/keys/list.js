@@ -25,7 +25,7 @@ async function readDetails(keys) {
     let copy = details.get(name);
     if (copy?.version !== version) {
       copy = await readCopy("/read", name);
-      copy.value = shortened(copy.value ?? "", 200);
+      copy.value = shortened(copy, 200);
       leaseOf ??= await findLeases();
       copy.lease = leaseOf(name, version);
     }

@@ -1,11 +1,13 @@
 // Reads keys. Values stay JSON text, since parsing would round numbers and reorder fields.
 import { get } from "../core/api.js";
+import { counted } from "../core/numbers.js";
 
 /** @typedef {{key: string, version: number}} Listed */
 /** @typedef {{name: string, isPrefix: boolean, version?: number}} Item */
 /**
  * A node's copy of a key. `version` is 0 if there is no such key; `error` is set if the node could not be asked.
- * @typedef {{version?: number, value?: string, expiresAt?: number, error?: string}} Copy
+ * `size` is the number of bytes in a value that is an envelope.
+ * @typedef {{version?: number, value?: string, size?: number, expiresAt?: number, error?: string}} Copy
  */
 
 const PAGE_ITEMS = 20;
@@ -34,6 +36,13 @@ function rawFields(text) {
   return fields;
 }
 
+/** @type {(envelope: string) => Uint8Array} */
+export function bytesOf(envelope) {
+  const { $base64, $text } = JSON.parse(envelope);
+  if (envelope.startsWith('{"$text"')) return new TextEncoder().encode($text);
+  return Uint8Array.from(atob($base64), (char) => char.charCodeAt(0));
+}
+
 /**
  * `path` is that of `/read` at some node.
  * @type {(path: string, key: string) => Promise<Copy>}
@@ -43,7 +52,8 @@ export async function readCopy(path, key) {
   if (json.error === "key_not_found") return { version: 0 };
   if (status !== 200 || !json.version) return { error: json.message ?? `status ${status}` };
   const expiresAt = json.expires_in_ms === undefined ? undefined : Date.now() + json.expires_in_ms;
-  return { version: json.version, value: rawFields(text).get("value"), expiresAt };
+  const value = rawFields(text).get("value");
+  return { version: json.version, value, size: json.binary ? bytesOf(value).length : undefined, expiresAt };
 }
 
 /**
@@ -110,8 +120,10 @@ export async function findLeases() {
 }
 
 /**
- * The beginning of a long value.
- * @type {(value: string, length: number) => string}
+ * The beginning of a long value, or the size of bytes.
+ * @type {(copy: Copy, length: number) => string}
  */
-export const shortened = (value, length) =>
-  value.length > length ? `${value.slice(0, length).toWellFormed()}…` : value;
+export function shortened({ value = "", size }, length) {
+  if (size !== undefined) return counted(size, "byte");
+  return value.length > length ? `${value.slice(0, length).toWellFormed()}…` : value;
+}

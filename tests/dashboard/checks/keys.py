@@ -1,6 +1,8 @@
 """The view "Keys"."""
 
 import json
+import tempfile
+from pathlib import Path
 from urllib.parse import urlencode
 
 from cluster import Cluster
@@ -86,6 +88,26 @@ def the_list_follows_changes_and_shows_ttl_and_lease(page: Page, cluster: Cluste
     assert page.get(f"/lease?lease={lease}")["keys"] == ["live/a"], "an edit drops the lease"
     page.post("/delete", {"key": "live/a"})
     await_names(page, [])
+
+
+@check("keys", "quorum")
+def bytes_show_their_size_and_can_be_downloaded(page: Page, _cluster: Cluster) -> None:
+    similar = '{"$base64":"AP8K"}'
+    put(page, "bytes/cert.der", '{"$base64" :"AP8K"}')
+    put(page, "bytes/note", '{"$text" :"é"}')
+    version = put(page, "bytes/similar", similar)
+    browse(page, prefix="bytes/", key="bytes/similar")
+    wanted = ["3 bytes", "2 bytes", similar]
+    until(lambda: [row[1] for row in page.values("#key-table")] == wanted, what="the sizes are not shown")
+    await_version(page, version)
+    assert not page.find("#editor-download").is_displayed(), "JSON is taken for bytes"
+    browse(page, prefix="bytes/", key="bytes/cert.der")
+    until(lambda: "3 bytes" in page.text("#editor-state"), what="the editor shows no size")
+    with tempfile.TemporaryDirectory() as directory:
+        page.driver.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": directory})
+        page.click("#editor-download")
+        file = Path(directory, "cert.der")
+        until(lambda: file.exists() and file.read_bytes() == b"\x00\xff\n", what="the bytes are not downloaded")
 
 
 @check("keys", "quorum", "raft")
