@@ -70,7 +70,7 @@ pub use lease::LeaseId;
 pub(crate) use lease::{Tied, lease_of};
 use pages::Scanned;
 use reserved::{RecordKind, record_of, shows_records};
-pub(crate) use reserved::{is_legacy_name, is_reserved, is_shown};
+pub(crate) use reserved::{Ties, is_legacy_name, is_reserved, is_shown};
 pub(crate) use state_hash::HashProgress;
 use state_hash::Hashing;
 pub(crate) use txn::Decided;
@@ -310,6 +310,28 @@ impl Store {
         preserved_bytes_max: usize,
     ) -> Arc<PointInTimeView> {
         let _whole = self.between_groups();
+        self.add_listing(prefix, after, preserved_bytes_max)
+    }
+
+    /// The same with the ties of its keys: a lease may have ended by the time that its key is read.
+    pub(crate) fn open_listing_with_ties(
+        self: &Arc<Self>,
+        prefix: &str,
+        after: Option<&str>,
+        preserved_bytes_max: usize,
+    ) -> (Arc<PointInTimeView>, Ties) {
+        // Only a group adds a tie. One may be removed meanwhile, so they are copied first.
+        let _whole = self.between_groups();
+        let ties = Ties(self.index.read().ties.clone());
+        (self.add_listing(prefix, after, preserved_bytes_max), ties)
+    }
+
+    fn add_listing(
+        self: &Arc<Self>,
+        prefix: &str,
+        after: Option<&str>,
+        preserved_bytes_max: usize,
+    ) -> Arc<PointInTimeView> {
         let entries = if shows_records(prefix) { Scanned::Live } else { Scanned::Listed };
         // Every version is above 0, and so younger than the view.
         let view =

@@ -5,9 +5,11 @@
 //! and the ties have no TTL either, and are recognised by their exact names and values. The form is all that counts, so every node judges
 //! an entry alike, whether it comes from a log, a snapshot or a backup.
 
+use std::collections::BTreeMap;
+
 use super::idempotency::key::forgotten_by;
 use super::lease::LEASE_PREFIX;
-use super::{Change, Entry, LeaseId, PROBE_PREFIX, RETRY_PREFIX, Store, Versioned};
+use super::{Change, Entry, Key, LeaseId, PROBE_PREFIX, RETRY_PREFIX, Store, Version, Versioned};
 
 /// Returns true if clients cannot write the key: other keys may depend on what it holds.
 pub(crate) fn is_reserved(key: &str) -> bool {
@@ -70,6 +72,25 @@ pub(super) fn record_of(Entry { key, version, change }: &Entry) -> Option<Record
         None => (name, RecordKind::Lease, change.is_delete() || change.ttl().is_some()),
     };
     (has_its_form && LeaseId::parse(lease).is_some()).then_some(kind)
+}
+
+/// The ties of one state by their versions, which tell the keys of that state that have a lease.
+#[derive(Default)]
+pub(crate) struct Ties(pub(super) BTreeMap<Version, Key>);
+
+impl Ties {
+    /// Adds the entry if it is a tie.
+    pub(crate) fn note(&mut self, entry: &Entry) {
+        if record_of(entry) == Some(RecordKind::Tie) {
+            self.0.insert(entry.version, entry.key.clone());
+        }
+    }
+
+    pub(crate) fn holds(&self, entry: &Entry) -> bool {
+        let tie = entry.version.checked_sub(1).and_then(|version| self.0.get(&version));
+        let tied = tie.and_then(|tie| tie.strip_prefix(LEASE_PREFIX)?.split_once('/'));
+        tied.is_some_and(|(_, key)| key == entry.key)
+    }
 }
 
 impl Store {

@@ -22,9 +22,10 @@ use crate::http::middleware::caller::Caller;
 use crate::http::openapi::errors::InputErrors;
 use crate::http::openapi::parameters::{Consistency, MinAcks, MinVersion};
 use crate::http::state::listing::{Listing, ListingCut, PAGE_BYTES};
-use crate::replication::outcome::Guarantees;
+use crate::replication::Replication;
+use crate::replication::outcome::{Guarantees, millis};
 use crate::replication::reason::Reason;
-use crate::store::{Entry, Key, Version, is_shown};
+use crate::store::{Entry, Key, Store, Ties, Version, is_shown};
 
 /// Pages of a listing that are read in one go: their texts are shared with the store, not copied.
 const PAGES_AT_ONCE: usize = 16;
@@ -42,6 +43,7 @@ const PARAMETERS: &[&str] = &[
     "after",
     "keys_only",
     "count_only",
+    "expiry",
     "min_acks",
     "min_version",
     "consistency",
@@ -79,6 +81,12 @@ struct DataEntry<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     binary: Option<bool>,
     version: u64,
+    /// With `expiry`, of a key with a TTL: how long it has left on this node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_in_ms: Option<u64>,
+    /// With `expiry`, `true` for a key with a lease.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    leased: Option<bool>,
 }
 
 /// This node's own entries in key order, or a page of them.
@@ -89,6 +97,7 @@ struct DataEntry<'a> {
         ("after" = Option<String>, Query, description = "Only keys after this one: `next` of the page before"),
         ("keys_only" = Option<bool>, Query, description = "Without the values"),
         ("count_only" = Option<bool>, Query, description = "Only how many there are, without `data`"),
+        ("expiry" = Option<bool>, Query, description = "With `expires_in_ms` and `leased`, for the keys that have them"),
         MinAcks, MinVersion, Consistency,
     ),
     responses(
@@ -109,7 +118,8 @@ pub(crate) async fn data(State(api): State<Arc<Api>>, uri: Uri) -> Result<Respon
     let prefix = api.caller().narrow(query.text("prefix").unwrap_or_default())?;
     let after: Option<Key> = query.text("after").map(Key::from);
     // Opened before the answer begins, because its HTTP status cannot change afterwards.
-    let scan = api.replication.list_with(options, Scan::open(&api, prefix, after.as_deref(), limit)).await?;
+    let open = Scan::open(&api, prefix, after.as_deref(), limit, query.flag("expiry")?);
+    let scan = api.replication.list_with(options, open).await?;
     let (role, version) = (api.replication.role(), scan.version);
 
     let mut buffer = Vec::with_capacity(1024);
@@ -144,13 +154,15 @@ fn listing_options(api: &Api, query: &Query<'_>) -> Result<Guarantees, ApiError>
 
 /// Counts the keys with a prefix.
 async fn count(api: &Api, query: &Query<'_>, options: Guarantees) -> Result<Response, ApiError> {
-    if let Some(other) = ["limit", "after", "keys_only"].into_iter().find(|name| query.text(name).is_some()) {
+    if let Some(other) =
+        ["limit", "after", "keys_only", "expiry"].into_iter().find(|name| query.text(name).is_some())
+    {
         return Err(ApiError::invalid(format!(
             "count_only counts all keys with the prefix: leave {other} out"
         )));
     }
     let prefix = api.caller().narrow(query.text("prefix").unwrap_or_default())?;
-    let mut scan = api.replication.list_with(options, Scan::open(api, prefix, None, u64::MAX)).await?;
+    let mut scan = api.replication.list_with(options, Scan::open(api, prefix, None, u64::MAX, false)).await?;
     let mut count = 0_u64;
     while scan.next().map_err(cut_off)?.is_some() {
         count += 1;
@@ -181,14 +193,45 @@ struct Scan {
     page: vec::IntoIter<Entry>,
     /// The rest of the listing behind the page, if there is one.
     rest: Option<Listing>,
+    expiry: Option<Expiry>,
+}
+
+/// Tells when the keys of a listing end.
+struct Expiry {
+    ties: Ties,
+    store: Arc<Store>,
+    replication: Replication,
+}
+
+impl Expiry {
+    /// A version that was replaced since the listing began has no deadline any more, and shows its whole TTL.
+    fn time_left(&self, entry: &Entry) -> Option<u64> {
+        let (ttl, left) = (entry.change.ttl()?, self.replication.time_left(&entry.key));
+        let is_current = self.store.get(&entry.key).is_some_and(|held| held.version == entry.version);
+        Some(millis(left.filter(|_| is_current).unwrap_or(ttl.duration())))
+    }
 }
 
 impl Scan {
     /// Begins after the key `after`. Of more than `limit` entries, not all need to be there.
-    async fn open(api: &Api, prefix: String, after: Option<&str>, limit: u64) -> Result<Scan, ApiError> {
+    async fn open(
+        api: &Api,
+        prefix: String,
+        after: Option<&str>,
+        limit: u64,
+        has_expiry: bool,
+    ) -> Result<Scan, ApiError> {
+        let open_view = |preserved_bytes_max| -> Result<_, ApiError> {
+            if !has_expiry {
+                return Ok((api.replication.listing(&prefix, after, preserved_bytes_max)?, None));
+            }
+            let store = api.replication.own_store()?;
+            let (view, ties) = store.open_listing_with_ties(&prefix, after, preserved_bytes_max);
+            Ok((view, Some(Expiry { ties, store, replication: api.replication.clone() })))
+        };
         let version = api.replication.version();
         // Most listings are short: a few pages are all of them, or more than was asked for. Nothing can be preserved for long here.
-        let view = api.replication.listing(&prefix, after, PAGE_BYTES)?;
+        let (view, expiry) = open_view(PAGE_BYTES)?;
         let caller = api.caller();
         let is_listed = |entry: &&Entry| is_listed(entry, &prefix, &caller);
         let mut entries = Vec::new();
@@ -197,14 +240,21 @@ impl Scan {
             let is_last = page.is_empty();
             entries.extend(page);
             if is_last || entries.iter().filter(is_listed).count() as u64 > limit {
-                return Ok(Scan { version, prefix, caller, page: entries.into_iter(), rest: None });
+                return Ok(Scan { version, prefix, caller, page: entries.into_iter(), rest: None, expiry });
             }
         }
-        drop((view, entries));
+        drop((view, entries, expiry));
         let turn = api.listings.wait(&api.tasks).await?;
         let version = api.replication.version();
-        let view = api.replication.listing(&prefix, after, turn.preserved_bytes_max())?;
-        Ok(Scan { version, prefix, caller, page: Vec::new().into_iter(), rest: Some(turn.read(view)) })
+        let (view, expiry) = open_view(turn.preserved_bytes_max())?;
+        Ok(Scan {
+            version,
+            prefix,
+            caller,
+            page: Vec::new().into_iter(),
+            rest: Some(turn.read(view)),
+            expiry,
+        })
     }
 
     /// The next live entry in key order.
@@ -268,10 +318,11 @@ impl DataStream {
         write_json(&mut self.buffer, &*entry.key);
         self.buffer.push(b':');
         let value = self.has_values.then_some(value);
-        write_json(
-            &mut self.buffer,
-            &DataEntry { value: value.map(Raw), binary: binary(value), version: entry.version },
-        );
+        let (binary, version, expiry) = (binary(value), entry.version, self.scan.expiry.as_ref());
+        let expires_in_ms = expiry.and_then(|expiry| expiry.time_left(&entry));
+        let leased = expiry.is_some_and(|expiry| expiry.ties.holds(&entry)).then_some(true);
+        let listed = DataEntry { value: value.map(Raw), binary, version, expires_in_ms, leased };
+        write_json(&mut self.buffer, &listed);
         self.count += 1;
         self.left -= 1;
         self.last = Some(entry.key);
