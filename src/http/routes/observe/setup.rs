@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 use crate::config::{format_duration, format_size};
 use crate::http::Api;
 use crate::replication::Replication;
-use crate::replication::status::Timing;
+use crate::replication::status::{Role, Timing};
 
 /// Measured times, and what the timeouts allow.
 #[derive(Serialize, ToSchema)]
@@ -75,6 +75,17 @@ pub(super) fn shared_settings(api: &Api) -> BTreeMap<&'static str, String> {
         ("HEARTBEAT_INTERVAL", format_duration(limits.heartbeat_interval)),
         ("MAX_MISSED_HEARTBEATS", limits.max_missed_heartbeats.to_string()),
     ]);
+    // Only a node that takes writes checks these, so a follower in quorum mode may have others.
+    let is_raft = matches!(api.replication, Replication::Raft(_));
+    if is_raft || api.replication.role() == Role::Leader {
+        let bounds = api.bounds();
+        settings.extend([
+            ("TXN_OPS_MAX", limits.txn_ops_max.to_string()),
+            ("MAX_JSON_DEPTH", bounds.depth_max.to_string()),
+            ("MAX_NUMBER_CHARS", bounds.number_chars_max.to_string()),
+        ]);
+        settings.extend((!is_raft).then(|| ("MAX_TAIL", limits.max_tail.to_string())));
+    }
     // Any member may become the leader.
     if let Replication::Raft(raft) = &api.replication {
         let (min, max) = raft.election_timeouts();
