@@ -4,8 +4,10 @@
 //! nodes over HTTP as any client would. A command returns what went wrong as a [`CliError`]; `main` turns it into the
 //! exit code.
 
+mod bulk;
 mod commands;
 mod error;
+mod formats;
 mod logging;
 mod mode;
 mod output;
@@ -51,6 +53,15 @@ enum CliCommand {
     /// Print keys with their versions and values, in the order of the keys
     #[command(after_help = EXIT_CODES_SHORT)]
     Data(commands::kv::DataArgs),
+    /// Print keys as they are, one a line
+    #[command(after_help = EXIT_CODES_SHORT)]
+    Ls(commands::kv::ls::LsArgs),
+    /// Print the keys and values of one moment, as JSON Lines for `import`
+    #[command(after_help = EXIT_CODES_SHORT)]
+    Export(commands::export::ExportArgs),
+    /// Write the keys of an export, a backup, JSON, JSON Lines, a .env file, or a dump of Consul or etcd
+    #[command(after_help = EXIT_CODES_SHORT)]
+    Import(commands::import::ImportArgs),
     /// Print a table of all nodes: role, state, version, lag
     #[command(after_help = EXIT_CODES_SHORT)]
     Status(commands::status::StatusArgs),
@@ -139,6 +150,9 @@ fn run_command(command: CliCommand) -> Result<(), CliError> {
         CliCommand::Delete(args) => block_on(commands::kv::delete(args)),
         CliCommand::Txn(args) => block_on(commands::txn::txn(args)),
         CliCommand::Data(args) => block_on(commands::kv::data(args)),
+        CliCommand::Ls(args) => block_on(commands::kv::ls::ls(args)),
+        CliCommand::Export(args) => block_on(commands::export::export(args)),
+        CliCommand::Import(args) => block_on(commands::import::import(args)),
         CliCommand::Status(args) => block_on(commands::status::status(args)),
         CliCommand::Top(args) => block_on(commands::top::top(args)),
         CliCommand::Health(args) => block_on(commands::status::health(args)),

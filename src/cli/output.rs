@@ -16,8 +16,12 @@ pub(super) fn print(text: &str) -> Result<(), CliError> {
 
 /// Prints to stdout; [`ControlFlow::Break`] once nobody reads it any more.
 pub(super) fn emit(text: &str) -> Result<ControlFlow<()>, CliError> {
+    emit_bytes(text.as_bytes())
+}
+
+pub(super) fn emit_bytes(bytes: &[u8]) -> Result<ControlFlow<()>, CliError> {
     let mut out = io::stdout().lock();
-    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+    match out.write_all(bytes).and_then(|()| out.flush()) {
         Ok(()) => Ok(ControlFlow::Continue(())),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(ControlFlow::Break(())),
         Err(error) => Err(CliError::Failed(format!("cannot write the output: {error}"))),

@@ -1,9 +1,10 @@
-//! The value that `put` stores, from where its argument says: the argument itself, a file, or standard input; as JSON, or
-//! as text that becomes a JSON string. Bad input is a usage error and sends nothing.
+//! The value that `put` stores, from where its argument says: the argument itself, a file, or standard input; as JSON, as
+//! text that becomes a JSON string, or as bytes. Bad input is a usage error and sends nothing.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 
+use quorate_client::envelope;
 use serde_json::value::RawValue;
 
 use super::CliError;
@@ -15,37 +16,70 @@ use crate::input::{Content, to_utf8};
 /// an endless input from filling the memory here.
 const VALUE_BYTES_MAX: usize = 64 << 20;
 
-/// Reads the value that `argument` stands for.
-pub(super) fn read(argument: &str, is_text: bool) -> Result<Box<RawValue>, CliError> {
-    if is_text {
-        let text = resolve(argument, Content::Text)?;
-        return serde_json::value::to_raw_value(&text).map_err(|error| CliError::Failed(error.to_string()));
-    }
-    let text = resolve(argument, Content::Json)?;
-    serde_json::from_str(&text).map_err(|error| not_json(&text, &error))
+/// The value itself, `@FILE`, or `-` for standard input.
+#[derive(Clone, Copy)]
+pub(super) struct Argument<'a> {
+    pub text: &'a str,
+    /// It is the value itself, whatever it looks like.
+    pub is_literal: bool,
 }
 
-/// The text of the argument itself, of `@FILE`, or of standard input for `-`.
-pub(super) fn resolve(argument: &str, content: Content) -> Result<String, CliError> {
-    match argument.strip_prefix('@') {
-        _ if argument == "-" => {
-            if io::stdin().is_terminal() {
-                remark("reading the value from the terminal; Ctrl-D ends it");
+impl<'a> Argument<'a> {
+    pub(super) fn json(self, is_text: bool) -> Result<Box<RawValue>, CliError> {
+        if is_text {
+            let text = self.decoded(Content::Text)?;
+            return serde_json::value::to_raw_value(&text)
+                .map_err(|error| CliError::Failed(error.to_string()));
+        }
+        let text = self.decoded(Content::Json)?;
+        serde_json::from_str(&text).map_err(|error| not_json(&text, &error))
+    }
+
+    pub(super) fn envelope(self) -> Result<Box<RawValue>, CliError> {
+        let (bytes, _) = self.read()?;
+        RawValue::from_string(envelope::wrap(&bytes)).map_err(|error| CliError::Failed(error.to_string()))
+    }
+
+    /// Also for the argument itself: `"$(cat FILE)"` keeps a byte order mark.
+    fn decoded(self, content: Content) -> Result<String, CliError> {
+        let (bytes, name) = self.read()?;
+        decode(&bytes, name, content)
+    }
+
+    /// The bytes, and what to call their source.
+    fn read(self) -> Result<(Vec<u8>, &'a str), CliError> {
+        let (input, name): (Box<dyn Read>, _) = match self.text.strip_prefix('@').filter(|_| !self.is_literal)
+        {
+            None if self.text == "-" && !self.is_literal => {
+                if io::stdin().is_terminal() {
+                    remark("reading the value from the terminal; Ctrl-D ends it");
+                }
+                (Box::new(io::stdin()), "standard input")
             }
-            read_all(io::stdin().lock(), "standard input", content)
-        }
-        Some("") => Err(usage("the value @ names no file: write @FILE")),
-        Some(literal) if literal.starts_with('@') => Ok(literal.to_owned()),
-        Some(path) => {
-            let file = File::open(path).map_err(|error| usage(format!("cannot read {path}: {error}")))?;
-            read_all(file, path, content)
-        }
-        // `"$(cat FILE)"` keeps a byte order mark.
-        None => read_all(argument.as_bytes(), "the argument", content),
+            Some("") => return Err(usage("the value @ names no file: write @FILE")),
+            Some(escaped) if escaped.starts_with('@') => (Box::new(escaped.as_bytes()), "the argument"),
+            Some(path) => {
+                let file = File::open(path).map_err(|error| usage(format!("cannot read {path}: {error}")))?;
+                (Box::new(file), path)
+            }
+            None => (Box::new(self.text.as_bytes()), "the argument"),
+        };
+        Ok((read_all(input, name)?, name))
     }
 }
 
-fn read_all(input: impl Read, name: &str, content: Content) -> Result<String, CliError> {
+/// The text that an argument stands for.
+pub(super) fn resolve(text: &str, content: Content) -> Result<String, CliError> {
+    Argument { text, is_literal: false }.decoded(content)
+}
+
+/// A stored value as bytes: those of an envelope, the text of a string, or else the JSON itself.
+pub(super) fn bytes_of(json: &str) -> Vec<u8> {
+    envelope::unwrap(json)
+        .unwrap_or_else(|| serde_json::from_str(json).unwrap_or_else(|_| json.to_owned()).into_bytes())
+}
+
+fn read_all(input: impl Read, name: &str) -> Result<Vec<u8>, CliError> {
     let mut bytes = Vec::new();
     input
         .take(VALUE_BYTES_MAX as u64 + 1)
@@ -57,11 +91,16 @@ fn read_all(input: impl Read, name: &str, content: Content) -> Result<String, Cl
             format_size(VALUE_BYTES_MAX)
         )));
     }
-    let bytes =
-        to_utf8(&bytes, content).map_err(|problem| usage(format!("cannot read {name}: {problem}")))?;
+    Ok(bytes)
+}
+
+fn decode(bytes: &[u8], name: &str, content: Content) -> Result<String, CliError> {
+    let bytes = to_utf8(bytes, content).map_err(|problem| usage(format!("cannot read {name}: {problem}")))?;
     String::from_utf8(bytes.into_owned()).map_err(|error| {
         let at = error.utf8_error().valid_up_to();
-        usage(format!("{name} is not UTF-8 (byte {at}): save text as UTF-8, and encode other data, for example with base64"))
+        usage(format!(
+            "{name} is not UTF-8 (byte {at}): save text as UTF-8, and store other data with `put --binary`"
+        ))
     })
 }
 
@@ -81,6 +120,10 @@ fn usage(message: impl Into<String>) -> CliError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn read(text: &str, is_text: bool) -> Result<Box<RawValue>, CliError> {
+        Argument { text, is_literal: false }.json(is_text)
+    }
 
     #[test]
     fn json_stays_as_it_is_and_text_becomes_a_json_string() {
@@ -109,9 +152,9 @@ mod tests {
 
     #[test]
     fn input_is_bounded_and_must_be_utf8() {
-        let endless = read_all(io::repeat(b'1'), "input", Content::Json).unwrap_err();
+        let endless = read_all(io::repeat(b'1'), "input").unwrap_err();
         assert!(endless.message().contains("64MiB"), "{endless:?}");
-        let binary = read_all(&b"ab\xff"[..], "input", Content::Json).unwrap_err();
+        let binary = decode(b"ab\xff", "input", Content::Json).unwrap_err();
         assert!(binary.message().contains("not UTF-8 (byte 2)"), "{binary:?}");
     }
 }

@@ -31,6 +31,7 @@ mod routes;
 mod server;
 mod state;
 
+pub(crate) use codec::json::{Bounds, check_key, parse_value};
 pub(crate) use router::router;
 pub(crate) use server::serve;
 use state::Api;

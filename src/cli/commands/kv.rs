@@ -2,6 +2,9 @@
 //!
 //! Results go to stdout, everything else to stderr. A node's refusal is shown in its own words.
 
+mod delete_parts;
+pub(crate) mod ls;
+
 use std::collections::BTreeMap;
 
 use clap::Args;
@@ -9,7 +12,9 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::cli::output::{emit, remark, shell_word, shown_json, shown_key};
+use self::ls::raw_key;
+use crate::cli::bulk::parse;
+use crate::cli::output::{emit, emit_bytes, remark, shell_word, shown_json, shown_key};
 use crate::cli::target::{Effect, NodeRequest, QueryParams, Target, is_success, not_understood, refused};
 use crate::cli::{CliError, value};
 use crate::input::QuorumSize;
@@ -19,15 +24,28 @@ use crate::wire::{DataItem, DataPage, Epoch, HttpResponse};
 /// Entries that `data` asks for at a time.
 const PAGE_ENTRIES: u64 = 1_000;
 
-/// Options of a write.
+/// What a write waits for.
 #[derive(Args)]
-struct WriteOptions {
+pub(super) struct AckOptions {
     /// Wait for N followers, or all, to hold this write, instead of WRITE_QUORUM
     #[arg(long, value_name = "N")]
     quorum: Option<QuorumSize>,
     /// Wait until the quorum holds it in memory, or has synced it to disk, instead of the leader's DURABILITY
     #[arg(long, value_enum, ignore_case = true)]
     durability: Option<Durability>,
+}
+
+impl AckOptions {
+    pub(super) fn query(&self) -> QueryParams {
+        QueryParams::default().with("quorum", self.quorum).with("durability", self.durability)
+    }
+}
+
+/// Options of a write.
+#[derive(Args)]
+struct WriteOptions {
+    #[command(flatten)]
+    acks: AckOptions,
     /// Only if the key is at version V now (0: if it does not exist); otherwise the exit code is 4
     #[arg(long, value_name = "V")]
     if_version: Option<u64>,
@@ -38,10 +56,7 @@ struct WriteOptions {
 
 impl WriteOptions {
     fn query(&self) -> QueryParams {
-        QueryParams::default()
-            .with("quorum", self.quorum)
-            .with("durability", self.durability)
-            .with("if_version", self.if_version)
+        self.acks.query().with("if_version", self.if_version)
     }
 }
 
@@ -59,6 +74,12 @@ pub(crate) struct PutArgs {
     /// Take the value as text, and store it as a JSON string
     #[arg(long)]
     text: bool,
+    /// Take the value as bytes, such as those of @cert.der, and store exactly those
+    #[arg(long, conflicts_with = "text")]
+    binary: bool,
+    /// The argument is the value, even if it is - or begins with @. For scripts: put --text --literal -- "$key" "$value"
+    #[arg(long)]
+    literal: bool,
     /// Delete the key after that time, such as 30s, unless it is written again
     #[arg(long, value_name = "DURATION")]
     ttl: Option<String>,
@@ -77,7 +98,8 @@ pub(crate) async fn put(args: PutArgs) -> Result<(), CliError> {
         key: &'a str,
         value: &'a RawValue,
     }
-    let value = value::read(&args.value, args.text)?;
+    let argument = value::Argument { text: &args.value, is_literal: args.literal };
+    let value = if args.binary { argument.envelope()? } else { argument.json(args.text)? };
     let body = Body { key: &args.key, value: &value };
     let query = args.options.query().with("ttl", args.ttl.as_ref()).with("lease", args.lease.as_ref());
     let request = NodeRequest::post("/write", query, &body)?.named(args.options.retry_key);
@@ -97,6 +119,9 @@ pub(crate) struct DeleteArgs {
     /// Delete every key, atomically
     #[arg(long, conflicts_with_all = ["key", "prefix", "if_version"])]
     all: bool,
+    /// Delete any number of keys, in several transactions if they are too many for one. That is not atomic
+    #[arg(long, conflicts_with_all = ["key", "if_version", "retry_key"])]
+    in_parts: bool,
     #[command(flatten)]
     options: WriteOptions,
     #[command(flatten)]
@@ -121,15 +146,25 @@ async fn delete_prefix(args: DeleteArgs) -> Result<(), CliError> {
         Some(prefix) => serde_json::json!({"prefix": prefix}),
         None => serde_json::json!({"all": args.all}),
     };
+    if args.in_parts {
+        let prefix = args.prefix.unwrap_or_default();
+        return delete_parts::delete(&prefix, &body, &args.options.acks, &args.target).await;
+    }
     let request =
         NodeRequest::post("/delete_prefix", args.options.query(), &body)?.named(args.options.retry_key);
     let (_, response) = args.target.send(&request).await?;
-    args.target.finish(&response, Effect::Change, |response| {
+    let printed = args.target.finish(&response, Effect::Change, |response| {
         match serde_json::from_slice::<DeletedFields>(&response.body)?.deleted {
             0 => Ok("deleted 0 keys\n".into()),
             1 => written(response, "deleted 1 key"),
             count => written(response, &format!("deleted {count} keys, the last")),
         }
+    });
+    printed.map_err(|error| match error {
+        CliError::Usage(message) if !message.is_empty() => {
+            CliError::Usage(format!("{message}\nIf there are too many keys, add --in-parts"))
+        }
+        error => error,
     })
 }
 
@@ -192,6 +227,9 @@ pub(crate) struct GetArgs {
     /// Print a value that is a JSON string as text, with nothing added
     #[arg(long, conflicts_with = "json")]
     text: bool,
+    /// Print the exact bytes that were stored, with nothing added. A JSON string is printed as text, and other JSON as it is
+    #[arg(long, conflicts_with_all = ["json", "text"])]
+    binary: bool,
     /// Ask R nodes or all, this one included, and print the newest value
     #[arg(long, value_name = "R", conflicts_with_all = ["linearizable", "lease_read", "min_acks"])]
     quorum: Option<QuorumSize>,
@@ -203,15 +241,19 @@ pub(crate) struct GetArgs {
 
 pub(crate) async fn get(args: GetArgs) -> Result<(), CliError> {
     #[derive(Deserialize)]
-    struct FoundFields<'a> {
-        #[serde(borrow)]
-        value: &'a RawValue,
+    struct FoundFields {
+        value: Box<RawValue>,
     }
     let query = args.consistency.query().with("key", Some(&args.key)).with("quorum", args.quorum);
     let answer = args.target.get("/read", query).await?;
+    if args.binary {
+        let found: FoundFields =
+            parse(&answer, Effect::Read).map_err(|error| args.consistency.advise(error, "get KEY"))?;
+        return emit_bytes(&value::bytes_of(found.value.get())).map(|_| ());
+    }
     let mut is_no_text = false;
     let printed = args.target.finish(&answer, Effect::Read, |answer| {
-        let found: FoundFields<'_> = serde_json::from_slice(&answer.body)?;
+        let found: FoundFields = serde_json::from_slice(&answer.body)?;
         if !args.text {
             return Ok(format!("{}\n", found.value));
         }
@@ -221,7 +263,9 @@ pub(crate) async fn get(args: GetArgs) -> Result<(), CliError> {
         }))
     });
     if is_no_text {
-        return Err(CliError::Failed("the value is not a JSON string: print it without --text".into()));
+        return Err(CliError::Failed(
+            "the value is not a JSON string: print it without --text, or with --binary".into(),
+        ));
     }
     printed.map_err(|error| args.consistency.advise(error, "get KEY"))
 }
@@ -241,6 +285,9 @@ pub(crate) struct DataArgs {
     /// Print only the keys, one a line
     #[arg(long)]
     keys_only: bool,
+    /// Print the keys as they are, without quotes, as `quorate ls` does
+    #[arg(long, requires = "keys_only", conflicts_with = "json")]
+    raw: bool,
     #[command(flatten)]
     consistency: ConsistencyOptions,
     #[command(flatten)]
@@ -248,7 +295,7 @@ pub(crate) struct DataArgs {
 }
 
 pub(crate) async fn data(args: DataArgs) -> Result<(), CliError> {
-    let DataArgs { prefix, mut after, limit, keys_only, consistency, mut target } = args;
+    let DataArgs { prefix, mut after, limit, keys_only, raw, consistency, mut target } = args;
     let query = |limit, after: &Option<String>| {
         consistency
             .query()
@@ -272,8 +319,12 @@ pub(crate) async fn data(args: DataArgs) -> Result<(), CliError> {
         }
         // All pages come from one node: another one may be behind it.
         target.urls = vec![url];
-        let (rows, next) = rows_of(&answer.body, keys_only)
-            .map_err(|error| not_understood(&answer, &error, Effect::Read))?;
+        let (rows, next) = if raw {
+            let page: DataPage<IgnoredAny> = parse(&answer, Effect::Read)?;
+            (page.data.keys().map(|key| raw_key(key, false)).collect::<Result<_, _>>()?, page.next)
+        } else {
+            rows_of(&answer.body, keys_only).map_err(|error| not_understood(&answer, &error, Effect::Read))?
+        };
         if emit(&rows.concat())?.is_break() {
             return Ok(());
         }

@@ -5,6 +5,7 @@
     reason = "clippy lets only functions marked as tests unwrap, not their helpers"
 )]
 
+pub(crate) mod bulk;
 pub(crate) mod commands;
 pub(crate) mod doctor;
 pub(crate) mod etcd;

@@ -1,0 +1,103 @@
+//! The checked records of an import, in a temporary file, as batches that each fit into one request.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::FileExt;
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::cli::CliError;
+use crate::cli::formats::{Record, temporary_file, temporary_file_failed};
+use crate::store::{Change, Ttl, Value, data_bytes};
+
+#[derive(Clone, Copy)]
+pub(super) struct BatchLimits {
+    pub keys: usize,
+    pub bytes: usize,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Put {
+    pub key: String,
+    pub value: Box<RawValue>,
+    pub ttl: Option<Ttl>,
+}
+
+/// What a key adds to the size that `MAX_STORE_BYTES` limits.
+pub(super) fn store_bytes(key: &str, json: &str, ttl: Option<Ttl>) -> usize {
+    data_bytes(key, &Change::Put { value: Value::from_json_text(json), ttl })
+}
+
+pub(super) struct Spool {
+    file: File,
+    /// Where each batch begins, and where the last one ends.
+    offsets: Vec<u64>,
+    /// A key that is in several batches counts in each.
+    pub keys: u64,
+    pub store_bytes: usize,
+}
+
+impl Spool {
+    /// In the order of the input. No batch has a key twice.
+    pub(super) fn batches(&self) -> impl DoubleEndedIterator<Item = Result<Vec<Put>, CliError>> {
+        self.offsets.windows(2).map(|range| {
+            let mut bytes = vec![0; (range[1] - range[0]) as usize];
+            let read = self.file.read_exact_at(&mut bytes, range[0]);
+            read.and_then(|()| Ok(serde_json::from_slice(&bytes)?))
+                .map_err(|error| CliError::Failed(temporary_file_failed(&error)))
+        })
+    }
+}
+
+pub(super) struct SpoolWriter {
+    spool: Spool,
+    limits: BatchLimits,
+    batch: Vec<Put>,
+    batch_bytes: usize,
+    /// The index of each key in `batch`.
+    indexes: HashMap<String, usize>,
+}
+
+impl SpoolWriter {
+    pub(super) fn new(limits: BatchLimits) -> Result<SpoolWriter, String> {
+        let spool = Spool { file: temporary_file()?, offsets: vec![0], keys: 0, store_bytes: 0 };
+        Ok(SpoolWriter { spool, limits, batch: Vec::new(), batch_bytes: 0, indexes: HashMap::new() })
+    }
+
+    /// Adds a record that takes `bytes` of a request. It replaces one of the same key in its batch: a transaction writes a key once.
+    pub(super) fn push(&mut self, Record { key, value, ttl }: Record, bytes: usize) -> Result<(), String> {
+        if self.batch.len() >= self.limits.keys || self.batch_bytes + bytes > self.limits.bytes {
+            self.end_batch()?;
+        }
+        self.batch_bytes += bytes;
+        let index = *self.indexes.entry(key.clone()).or_insert(self.batch.len());
+        let put = Put { key, value, ttl };
+        match self.batch.get_mut(index) {
+            Some(earlier) => *earlier = put,
+            None => self.batch.push(put),
+        }
+        Ok(())
+    }
+
+    fn end_batch(&mut self) -> Result<(), String> {
+        if self.batch.is_empty() {
+            return Ok(());
+        }
+        let (spool, bytes) =
+            (&mut self.spool, serde_json::to_vec(&self.batch).map_err(|error| error.to_string())?);
+        spool.file.write_all(&bytes).map_err(|error| temporary_file_failed(&error))?;
+        spool.offsets.push(spool.offsets.last().unwrap_or(&0) + bytes.len() as u64);
+        spool.keys += self.batch.len() as u64;
+        spool.store_bytes +=
+            self.batch.drain(..).map(|put| store_bytes(&put.key, put.value.get(), put.ttl)).sum::<usize>();
+        self.indexes.clear();
+        self.batch_bytes = 0;
+        Ok(())
+    }
+
+    pub(super) fn finish(mut self) -> Result<Spool, String> {
+        self.end_batch().map(|()| self.spool)
+    }
+}

@@ -1,0 +1,77 @@
+//! The dumps of Consul and etcd, whose values are bytes in base64.
+//!
+//! Text becomes a JSON string, also if it reads like a number or like JSON, and anything else an envelope. Either way, a read as bytes
+//! returns what the other store held.
+
+use std::io::Read;
+
+use quorate_client::envelope;
+use serde::Deserializer;
+use serde::de::Error;
+use serde_json::value::RawValue;
+
+use super::stream::{Fields, Objects, Within, each_text};
+use super::{Record, Sink, json_value, string_value};
+
+/// Also reads the response of `/v1/kv/?recurse`, which has the same fields in capitals, and sessions.
+pub(super) fn read_consul(input: impl Read, sink: &mut Sink<'_>) -> Result<(), String> {
+    let mut take = |mut fields: Fields| {
+        let key: String = fields.take("key", "a string")?.ok_or("an object has no \"key\"")?;
+        if !fields.0.contains_key("value") {
+            return Err(format!("key {key:?}: it has no \"value\""));
+        }
+        let bytes = fields.take_base64("value").map_err(|problem| format!("key {key:?}: {problem}"))?;
+        if fields.take::<String>("session", "a string")?.is_some_and(|session| !session.is_empty()) {
+            sink.skip_leased(&key);
+            return Ok(());
+        }
+        if fields.0.get("flags").is_some_and(|flags| flags.get() != "0") {
+            sink.note("Consul's flags are dropped", &key);
+        }
+        sink.push(Record { key, value: value_of(&bytes.unwrap_or_default())?, ttl: None })
+    };
+    each_text(input, |parser| parser.deserialize_seq(Objects(&mut take)))
+}
+
+/// etcd leaves out an empty value, so the output of `--keys-only` would empty every key. Such a file needs `--format`.
+pub(super) fn read_etcd(input: impl Read, is_chosen: bool, sink: &mut Sink<'_>) -> Result<(), String> {
+    let (mut last, mut has_values, mut has_more) = (None, false, false);
+    let mut take = |mut fields: Fields| {
+        let key = fields.take_base64("key")?.ok_or("an object has no \"key\"")?;
+        let key = String::from_utf8(key)
+            .map_err(|error| format!("the key \"{}\" is not UTF-8", error.as_bytes().escape_ascii()))?;
+        let bytes = fields.take_base64("value").map_err(|problem| format!("key {key:?}: {problem}"))?;
+        has_values |= bytes.is_some();
+        last = Some(key.clone());
+        // The HTTP gateway quotes its numbers.
+        if fields.0.get("lease").is_some_and(|lease| lease.get().trim_matches('"') != "0") {
+            sink.skip_leased(&key);
+            return Ok(());
+        }
+        sink.push(Record { key, value: value_of(&bytes.unwrap_or_default())?, ttl: None })
+    };
+    each_text(input, |parser| {
+        let others = parser.deserialize_map(Within("kvs", Objects(&mut take)))?;
+        has_more = others.get("more").is_some_and(|more| more == true);
+        if others.contains_key("header") { Ok(()) } else { Err(Error::missing_field("header")) }
+    })?;
+    match last {
+        Some(_) if !has_values && !is_chosen => {
+            return Err(
+                "no key has a value, as after `etcdctl get --keys-only`. If they are all empty, add --format etcd".into(),
+            );
+        }
+        Some(last) if has_more => sink.note("the listing was limited, and ends there", &last),
+        _ => {}
+    }
+    Ok(())
+}
+
+fn value_of(bytes: &[u8]) -> Result<Box<RawValue>, String> {
+    // Protocol buffers and packed numbers are often valid UTF-8.
+    let is_binary = |c: char| c.is_ascii_control() && !c.is_ascii_whitespace();
+    match str::from_utf8(bytes) {
+        Ok(text) if !text.contains(is_binary) => string_value(text),
+        _ => json_value(envelope::wrap(bytes)),
+    }
+}
