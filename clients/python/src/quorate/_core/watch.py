@@ -1,0 +1,169 @@
+"""Watches that never end.
+
+A watch asks for one response at a time, each from the version of the last one, so any node can give the next. It begins
+with a listing, and keeps a digest of each key. When no node has the history any more, it lists again and compares.
+"""
+
+import logging
+import math
+from collections import deque
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from time import monotonic
+from typing import Generic, TypeVar
+
+from .._errors import Rejected, Unavailable
+from .._types import Duration, Event
+from .codec import decode_value, seconds
+from .session import Json, Request, Session, pauses
+from .steps import Sleep, Steps
+
+log = logging.getLogger("quorate.watch")
+
+T = TypeVar("T")
+
+# A node pads a longer wait.
+_WAIT_MAX_S = 15
+
+
+def long_poll(session: Session, keys: Json, position: int, end: float) -> Steps[tuple[list[Event], int]]:
+    """The next changes after `position`, and the new position. It returns none at `end`, or earlier."""
+    waits_until = min(end, monotonic() + min(session.patience, _WAIT_MAX_S))
+    deadline = min(waits_until + session.timeout, end + session.patience)
+    page = yield from session.send(Request("/watch", {**keys, "from": position}, waits_until=waits_until), deadline)
+    # Only ever forward: this node may be behind the last one.
+    return _events(page), max(position, page["version"])
+
+
+def _events(page: Json) -> list[Event]:
+    return [
+        Event(event["event"], event["key"], decode_value(event), event["version"], event.get("reason"))
+        for event in page["events"]
+    ]
+
+
+def _digest(event: Event) -> int:
+    """With the value, because a cluster that has started empty uses the same versions again."""
+    return hash((event.version, repr(event.value)))
+
+
+class Changes:
+    """The changes of some keys. Its state changes only after a response, so a cancelled step loses nothing."""
+
+    def __init__(self, session: Session, key: str | None, prefix: str | None, initial: bool, after: int | None) -> None:
+        if key is not None and prefix is not None:
+            raise ValueError("key and prefix exclude each other")
+        if initial and after is not None:
+            raise ValueError("initial and after exclude each other: initial begins with what is there")
+        self.is_initial = initial
+        self._session = session
+        self._keys = {"key": key, "prefix": prefix}
+        self._after = after
+        self._known: dict[str, int] = {}
+        # All changes up to this version are delivered.
+        self._position = 0
+        # `_known` holds from this version on. Only `after` puts the position before it.
+        self._listed_at = 0
+        self._is_waiting = False
+
+    def start(self) -> Steps[list[Event]]:
+        """Unlike later steps it fails if no node responds, which is more likely a mistake than an outage."""
+        events = yield from self._list(self._session.deadline())
+        if self._after is not None:
+            self._position = self._after
+        return events if self.is_initial else []
+
+    def next(self, end: float) -> Steps[list[Event]]:
+        """The next changes; none if there were none for a while."""
+        try:
+            events = yield from self._poll_or_list(end)
+        except Unavailable as error:
+            if not self._is_waiting:
+                log.warning("a watch waits for a node: %s", error)
+            self._is_waiting = True
+            yield Sleep(max(0, min(0.1, end - monotonic())))
+            return []
+        self._is_waiting = False
+        return events
+
+    def _poll_or_list(self, end: float) -> Steps[list[Event]]:
+        try:
+            events, self._position = yield from long_poll(self._session, self._keys, self._position, end)
+        except Rejected as error:
+            # Without the keys of that time, nobody can tell which of them were deleted.
+            if error.code != "purged" or self._position < self._listed_at:
+                raise
+            log.info("no node has the changes after version %d: listing again", self._position)
+            differences = yield from self._list(min(self._session.deadline(), end + self._session.patience))
+            return sorted(differences, key=lambda event: event.version)
+        for event in events:
+            if event.kind == "put":
+                self._known[event.key] = _digest(event)
+            else:
+                self._known.pop(event.key, None)
+        if events:
+            self._session.observe(events[-1].version)
+        return events
+
+    def _list(self, deadline: float) -> Steps[list[Event]]:
+        """Moves to the present, and returns how that differs from the known keys."""
+        session, backoff = self._session, pauses()
+        while True:
+            # `/watch` takes no `min_version`.
+            seen = session.version
+            query = {**self._keys, "initial": True}
+            listing = yield from session.send(Request("/watch", query, is_listing=True), deadline)
+            version = listing["version"]
+            if version >= seen:
+                break
+            if monotonic() >= deadline:
+                raise Unavailable(f"no node has caught up with version {seen} in time", code="not_caught_up")
+            session.skip_node()
+            with suppress(Rejected):
+                yield from session.catch_up(deadline, is_one_round=True)
+            yield Sleep(next(backoff))
+        puts = _events(listing)
+        before, self._known = self._known, {event.key: _digest(event) for event in puts}
+        self._position = self._listed_at = version
+        session.observe(version)
+        changed = [event for event in puts if before.get(event.key) != self._known[event.key]]
+        return changed + [Event("delete", key, None, version) for key in before if key not in self._known]
+
+
+class Feed(Generic[T]):
+    """What `select` makes of the changes, one at a time or in batches."""
+
+    def __init__(self, changes: Changes, select: Callable[[list[Event]], Iterable[T]]) -> None:
+        self._changes = changes
+        self._select = select
+        self._pending: deque[T] = deque()
+        self._is_started = False
+        self._owes_listing = changes.is_initial
+
+    @staticmethod
+    def of_events(changes: Changes) -> "Feed[Event]":
+        return Feed(changes, list)
+
+    def start(self) -> Steps[None]:
+        if not self._is_started:
+            self._pending.extend(self._select((yield from self._changes.start())))
+            self._is_started = True
+
+    def next(self) -> Steps[T]:
+        self._owes_listing = False
+        yield from self._fill(math.inf)
+        return self._pending.popleft()
+
+    def poll(self, timeout: Duration | None) -> Steps[list[T]]:
+        yield from self._fill(math.inf if timeout is None else monotonic() + seconds(timeout, "timeout"))
+        self._owes_listing = False
+        batch = list(self._pending)
+        self._pending.clear()
+        return batch
+
+    def _fill(self, end: float) -> Steps[None]:
+        yield from self.start()
+        while not (self._pending or self._owes_listing):
+            self._pending.extend(self._select((yield from self._changes.next(end))))
+            if monotonic() >= end:
+                return

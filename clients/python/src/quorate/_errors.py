@@ -1,0 +1,49 @@
+"""The errors, sorted by what a caller needs to know: whether anything was stored."""
+
+
+class QuorateError(Exception):
+    """A request has failed. It is either `Rejected` or `OutcomeUnknown`."""
+
+
+class Rejected(QuorateError):
+    """Nothing was stored, by any attempt of this call.
+
+    `code` is the node's `error`, such as `store_full`, `lease_not_found` or `forbidden`, and `status` the HTTP status.
+    They are empty and 0 without a response.
+    """
+
+    def __init__(self, message: str, *, code: str = "", status: int = 0) -> None:
+        super().__init__(message)
+        self.code = code
+        self.status = status
+
+
+class Conflict(Rejected):
+    """A compare-and-swap has failed: the key is at `version`, which is 0 if it does not exist."""
+
+    def __init__(self, message: str, *, version: int = 0) -> None:
+        super().__init__(message, code="version_mismatch", status=412)
+        self.version = version
+
+
+class Unavailable(Rejected):
+    """No node could serve the request in time. It is safe to send it again."""
+
+
+class LockHeld(Rejected):
+    """`holder` still had the lock at the end of `wait`."""
+
+    def __init__(self, message: str, *, holder: str = "") -> None:
+        super().__init__(message)
+        self.holder = holder
+
+
+class OutcomeUnknown(QuorateError):
+    """The change may have been made, or may still be made.
+
+    The same call with this `idempotency_key` finds out, and applies the change at most once.
+    """
+
+    def __init__(self, message: str, *, idempotency_key: str | None = None) -> None:
+        super().__init__(message)
+        self.idempotency_key = idempotency_key
