@@ -1,0 +1,41 @@
+"""The examples of docs/clients.md, as they are written. The `text` block after each is what it prints."""
+
+import os
+import re
+import subprocess
+import sys
+import tomllib
+
+import pytest
+from cluster import PATIENCE, ROOT, until
+
+PAGE = (ROOT / "docs/clients.md").read_text()
+EXAMPLES = re.findall(r"^```(python|js)\n(.*?)^```\n(?:\n```text\n(.*?)^```)?", PAGE, re.MULTILINE | re.DOTALL)
+INTERPRETERS = {"python": [sys.executable, "-W", "error"], "js": ["node", "--no-warnings", "--input-type=module"]}
+
+
+def test_the_page_has_examples_in_both_languages():
+    assert {language for language, _, _ in EXAMPLES} == set(INTERPRETERS)
+
+
+@pytest.mark.parametrize("nth", range(len(EXAMPLES)))
+def test_an_example_prints_what_the_page_shows(cluster, store_without_keys, nth):
+    language, source, output = EXAMPLES[nth]
+    variables = os.environ | {"QUORATE_URL": ",".join([cluster.leader().url, *cluster.urls])}
+    command = INTERPRETERS[language]
+    ran = subprocess.run(command, input=source, env=variables, capture_output=True, text=True, timeout=PATIENCE)
+    assert (ran.returncode, ran.stdout) == (0, output), ran.stderr
+
+
+@pytest.fixture
+def store_without_keys(cluster):
+    until(lambda: cluster.http.post(f"{cluster.leader().url}/delete_prefix", json={"all": True}).is_success)
+
+
+def test_the_package_has_the_version_of_the_server():
+    def manifest(path):
+        return tomllib.loads((ROOT / path).read_text())
+
+    assert (
+        manifest("clients/python/pyproject.toml")["project"]["version"] == manifest("Cargo.toml")["package"]["version"]
+    )

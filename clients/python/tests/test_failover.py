@@ -1,0 +1,124 @@
+"""Finding a node, retrying once only, and never going back in time."""
+
+from contextlib import contextmanager
+
+import pytest
+from cluster import Cluster, Gateway, free_port, http, one_mode, until
+
+from quorate import OutcomeUnknown, Rejected, Unavailable
+
+RESPONSE_LOST, DOWN = (True, None), (False, 502)
+
+
+def test_a_write_finds_the_leader_past_a_dead_node_and_a_follower(connect, cluster, key):
+    store = connect([f"127.0.0.1:{free_port()}", cluster.followers()[0].url])
+    store.put(key, 1)
+    assert cluster.data(key) == {key: 1}
+
+
+@one_mode
+def test_a_frozen_node_leaves_time_for_the_others(connect, cluster, key):
+    frozen = cluster.followers()[0]
+    store = connect([frozen.url, cluster.leader().url], timeout=6)
+    with frozen.frozen():
+        assert store.put(key, 1) == store.get(key).version
+
+
+@pytest.mark.parametrize("status", [None, 200, 503])
+def test_a_write_whose_response_is_lost_is_applied_once(connect, store, cluster, key, status):
+    with store.watch(key) as watch, Gateway(cluster.leader().url, (True, status)) as gateway:
+        version = connect([gateway.url]).put(key, "once", if_version=0)
+        assert len(gateway.requests) >= 2
+        store.put(key, "end")
+        assert (next(watch).version, next(watch).value) == (version, "end")
+
+
+def test_an_unknown_outcome_is_settled_by_its_idempotency_key(connect, store, cluster, key):
+    with Gateway(cluster.leader().url, RESPONSE_LOST) as gateway:
+        # That later attempts are certainly not forwarded says nothing about the first.
+        gateway.always = (False, 413)
+        with pytest.raises(OutcomeUnknown) as raised:
+            connect([gateway.url]).put(key, "first")
+    store.put(key, "second")
+    store.put(key, "first", idempotency_key=raised.value.idempotency_key)
+    assert store.get(key).value == "second"
+    assert store.put(key, 3, idempotency_key=f'a "b" {key}') == store.put(key, 3, idempotency_key=f'a "b" {key}')
+
+
+@one_mode
+def test_a_node_s_rejection_does_not_cover_an_earlier_attempt(connect, cluster, key):
+    with Gateway(cluster.leader().url, DOWN) as gateway:
+        gateway.always = (False, 404)
+        store = connect([gateway.url, cluster.leader().url], timeout=1)
+        with pytest.raises(OutcomeUnknown, match="may have been made"):
+            store.put(key, 1, quorum=99)
+
+
+def test_what_was_never_forwarded_is_rejected(connect):
+    url = f"http://127.0.0.1:{free_port()}"
+    with pytest.raises(Unavailable, match=f"nothing was stored .{url}"):
+        connect([url], timeout=0.3).put("key", 1)
+    with pytest.raises(Unavailable):
+        connect([url], timeout=0.3).lock("key").acquire()
+    for status in (301, 403, 404):
+        with Gateway(url, (False, status)) as gateway:
+            with pytest.raises(Rejected, match="not a quorate node's") as raised:
+                connect([gateway.url]).delete("key")
+            assert (type(raised.value), len(gateway.requests)) == (Rejected, 1)
+
+
+@contextmanager
+def lagging(cluster):
+    """Yields the leader, and a follower that gets each change late."""
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    delay = {"delay_min": "100ms", "delay_max": "100ms"}
+    http.put(f"{leader.url}/faults/{follower.name}", json=delay).raise_for_status()
+    try:
+        yield leader, follower
+    finally:
+        http.delete(f"{leader.url}/faults")
+
+
+def test_a_lagging_node_shows_nothing_older_than_the_client_has_seen(connect, cluster, key):
+    other = connect([cluster.leader().url])
+    with lagging(cluster) as (leader, follower), Gateway(leader.url) as gateway:
+
+        def after(first):
+            """A client that has done `first` at the leader, and can only reach the follower now."""
+            store, gateway.always = connect([gateway.url, follower.url]), None
+            first(store)
+            gateway.always = (False, 404)
+            return store
+
+        def delete_everywhere_but_at_the_follower():
+            other.put(key, 0, quorum="all")
+            other.delete(key)
+
+        assert after(lambda store: store.put(key, 1)).get(key).value == 1
+        assert after(lambda store: store.put(key, 2)).list(key)[0].value == 2
+        other.put(key, 3)
+        assert after(lambda store: store.get(key)).get(key).value == 3
+        other.put(key, 4)
+        assert connect([follower.url]).get(key, consistency="latest").value == 4
+        assert after(lambda store: store.put(key, 5)).watch(key, initial=True).poll()[0].value == 5
+        # A 404 has no version.
+        for sees_no_key in (lambda store: store.get(key), lambda store: store.delete(key)):
+            delete_everywhere_but_at_the_follower()
+            assert after(sees_no_key).get(key) is None
+
+
+def test_a_client_goes_on_after_the_cluster_has_started_empty(connect, tmp_path, caplog):
+    with Cluster("quorum", tmp_path, size=2, READ_TIMEOUT="200ms") as cluster:
+        store = connect(cluster.urls)
+        for value in range(5):
+            store.put(f"old{value}", value)
+        watch = store.watch(initial=True)
+        assert len(watch.poll()) == 5
+        cluster.kill()
+        cluster.heal()
+        # The same key at the same version.
+        assert store.put("old0", "new") == 1
+        assert store.get("old0").value == "new"
+        assert "started empty" in caplog.text
+        changes = {(event.kind, event.key) for event in until(lambda: watch.poll(1))}
+        assert changes == {("put", "old0")} | {("delete", f"old{value}") for value in range(1, 5)}

@@ -1,0 +1,153 @@
+"""Reads, writes, transactions and leases on a healthy cluster."""
+
+from datetime import timedelta
+
+import pytest
+from cluster import PATIENCE, http, one_mode, until
+
+from quorate import Conflict, Delete, Entry, Exists, Get, HasValue, HasVersion, Put, Rejected
+
+LOOKALIKES = [{"$base64": "AAEC"}, {"$text": "abc"}, '{"$text" :"abc"}']
+BYTES = [b"", b"text", b"\x00\x01\x02" * 9, bytes(range(256)), "\ufeffü\r\n\u2028".encode()]
+
+
+def test_keys_and_values_read_back_as_they_were_written(store, key):
+    names = ["a b+c", "%2F%", "../x", "ü?&=#", "line\nbreak", '"', "\u2028", "\x00", "z"]
+    values = [None, False, 0, 2**70, 1.5, "", "42", "ü\n\nevent: synced\n", {"a": [1, {"b": None}]}]
+    written = [
+        Entry(key + name, value, store.put(key + name, value)) for name, value in zip(names, values, strict=True)
+    ]
+    assert [store.get(entry.key) for entry in written] == written
+    written.sort(key=lambda entry: entry.key)
+    assert store.list(key) == written
+    assert store.list(key, after=written[1].key, limit=2) == written[2:4]
+    listed = store.watch(prefix=key, initial=True).poll()
+    assert [Entry(event.key, event.value, event.version) for event in listed] == written
+    assert store.get(key) is None
+
+
+def test_bytes_stay_bytes_and_lookalikes_stay_json(store, cluster, key):
+    values = BYTES + LOOKALIKES
+    keys = [f"{key}{nth}" for nth in range(len(values))]
+    with store.watch(prefix=key) as watch:
+        for name, value in zip(keys, values, strict=True):
+            store.put(name, value)
+        assert [next(watch).value for _ in keys] == values
+    assert [store.get(name).value for name in keys] == values
+    assert [entry.value for entry in store.list(key)] == values
+    assert [event.value for event in store.watch(prefix=key, initial=True).poll()] == values
+    assert [entry.value for entry in store.txn(then=map(Get, keys)).reads.values()] == values
+    assert store.update(keys[1], lambda value: value + b"\xff").value == b"text\xff"
+
+
+def test_bytes_are_those_of_the_kv_route(store, cluster, key):
+    """Both must choose the same form of the envelope, or a comparison of equal bytes fails."""
+    url, octets = f"{cluster.leader().url}/kv/{key}k", "application/octet-stream"
+    for value in BYTES + [b"\n" * length for length in range(1, 8)]:
+        http.put(url, content=value, headers={"content-type": octets}).raise_for_status()
+        assert store.txn(when=[HasValue(key + "k", value)], then=[Put(key + "k", value + b"!")])
+        assert http.get(url, headers={"accept": octets}).content == value + b"!"
+
+
+def test_compare_and_swap_names_the_version_that_it_found(store, key):
+    first = store.put(key, 1, if_version=0)
+    second = store.put(key, 2, if_version=first)
+    for attempt in (lambda: store.put(key, 3, if_version=0), lambda: store.delete(key, if_version=first)):
+        with pytest.raises(Conflict) as raised:
+            attempt()
+        assert raised.value.version == second
+    assert store.delete(key, if_version=second) is True
+    assert store.delete(key) is False
+
+
+def test_an_update_starts_again_after_a_concurrent_write(store, cluster, key):
+    seen = []
+
+    def add_one(value):
+        seen.append(value)
+        if len(seen) == 1:
+            http.post(f"{cluster.leader().url}/write", json={"key": key, "value": 10}).raise_for_status()
+        return (value or 0) + 1
+
+    assert store.update(key, add_one) == store.get(key)
+    assert seen == [None, 10]
+    with pytest.raises(ZeroDivisionError):
+        store.update(key, lambda value: value / 0)
+    assert store.get(key).value == 11
+
+
+def test_a_transaction_runs_one_branch(store, key):
+    a, b, c = key + "a", key + "b", key + "c"
+    version = store.put(a, None)
+    transfer = {
+        "when": [HasVersion(a, version), HasValue(a, None), Exists(b, False)],
+        "then": [Delete(a), Put(b, [1], ttl="1h30m"), Get(a), Get(b)],
+        "otherwise": [Get(c)],
+    }
+    done = store.txn(**transfer)
+    assert done and done.reads == {a: None, b: Entry(b, [1], done.version)}
+    again = store.txn(**transfer)
+    assert not again and again.reads == {c: None}
+    store.put(c, "x" * 100_000)
+    assert store.txn(then=[Get(c)]).reads[c].value == "x" * 100_000
+    assert store.delete_prefix(key) == 2
+    assert store.list(key) == []
+
+
+def test_a_wrong_request_is_rejected_and_stores_nothing(store, key):
+    for attempt, code in [
+        (lambda: store.put("", 1), "invalid_request"),
+        (lambda: store.put(key, 1, quorum=99), "invalid_request"),
+        (lambda: store.put(key, 1, ttl=0), "invalid_request"),
+        (lambda: store.delete_prefix(""), "invalid_request"),
+    ]:
+        with pytest.raises(Rejected) as raised:
+            attempt()
+        assert (type(raised.value), raised.value.code) == (Rejected, code)
+    for attempt in [
+        lambda: store.put(key, float("nan")),
+        lambda: store.put(key, {"nested": b"bytes"}),
+        lambda: store.put(b'"key"', 1),
+        lambda: store.get(b"key"),
+        lambda: store.put(key, 1, ttl="soon"),
+        lambda: store.get(key, consistency="strong"),
+        lambda: store.txn(then=[{"op": "delete"}]),
+        lambda: store.lock(key, ttl=0.5),
+    ]:
+        with pytest.raises((TypeError, ValueError)):
+            attempt()
+    assert store.list(key) == []
+
+
+def test_a_lease_outlives_its_ttl_and_ends_with_its_block(store, key):
+    with store.watch(key + "clock") as clock, store.lease(3) as lease:
+        store.put(key + "a", 1, lease=lease)
+        store.txn(then=[Put(key + "b", 2, lease=lease.id)])
+        store.put(key + "clock", 0, ttl=timedelta(seconds=3.2))
+        assert [next(clock).reason for _ in range(2)] == [None, "expired"]
+        assert [entry.value for entry in store.list(key)] == [1, 2]
+    assert store.list(key) == []
+    assert not lease.lost.is_set()
+
+
+def test_a_lease_that_has_ended_is_lost(store, key):
+    with store.lease(1) as lease:
+        store.revoke(lease)
+        assert lease.lost.wait(PATIENCE)
+    granted = store.grant("1m")
+    store.put(key, 1, lease=granted)
+    assert [store.keep_alive(granted), store.revoke(granted)] == [True, True]
+    assert [store.keep_alive(granted), store.revoke(granted), store.get(key)] == [False, False, None]
+    with pytest.raises(Rejected, match="lease_not_found"):
+        store.put(key, 1, lease=granted)
+
+
+@one_mode
+def test_a_closed_client_loses_its_lock_and_ends_its_watches(store, key):
+    watch = store.watch(key + "other")
+    with store.lock(key, ttl=1) as lock:
+        store.close()
+        until(lock.lost.is_set)
+    assert list(watch) == []
+    with pytest.raises(RuntimeError, match="closed"):
+        store.get(key)

@@ -1,0 +1,163 @@
+"""Locks and elections, also against `quorate lock` and `quorate elect`."""
+
+import asyncio
+import json
+import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+
+import pytest
+from cluster import PATIENCE, PROGRAM, Cluster, Gateway, one_mode, run, until
+
+from quorate import AsyncClient, LockHeld, Rejected
+
+
+def waiting(caplog):
+    return [message for message in caplog.messages if message.startswith("waiting for the lock")]
+
+
+@contextmanager
+def elected_by_the_cli(cluster, name, value):
+    """Yields the token."""
+    command = [PROGRAM, "elect", name, "--value", value, "--json", "--ttl", "1m", "--url", ",".join(cluster.urls)]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+        try:
+            yield json.loads(process.stdout.readline())["token"]
+        finally:
+            process.terminate()
+
+
+def test_the_library_and_the_cli_exclude_each_other(store, cluster, key, caplog):
+    with store.lock(key, ttl=60, holder="python") as first:
+        tried = run("lock", key, "--wait", "0", "--ttl", "1m", "--url", cluster.leader().url, "--", "true")
+        assert (tried.returncode, "held by python" in tried.stderr) == (4, True), tried.stderr
+    second = store.elect(key, "python", ttl=60)
+    with ThreadPoolExecutor(1) as pool:
+        with elected_by_the_cli(cluster, key, "cli") as token:
+            with pytest.raises(LockHeld) as raised:
+                store.lock(key, ttl=60, wait=0).acquire()
+            assert raised.value.holder == store.leader(key).value == "cli"
+            acquired = pool.submit(second.acquire)
+            until(lambda: waiting(caplog))
+            assert not acquired.done()
+        acquired.result()
+    second.release()
+    assert first.token < token < second.token
+    assert store.leader(key) is None
+    assert not first.lost.is_set() and not second.lost.is_set()
+
+
+def test_an_observer_hears_of_new_leaders_and_a_waiter_speaks_once(store, key, caplog):
+    def lead_second():
+        with store.elect(key, "b"):
+            pass
+
+    with ThreadPoolExecutor(1) as pool, store.observe(key) as leaders, store.watch(key) as writes:
+        with store.elect(key, "a", ttl=3):
+            second = pool.submit(lead_second)
+            until(lambda: waiting(caplog))
+            assert [next(writes).value["holder"] for _ in range(2)] == ["a", "a"], "it is renewed"
+            assert next(iter(store.observe(key))).value == "a"
+        second.result()
+        with store.elect(key, "b"):
+            assert [next(leaders).value for _ in range(3)] == ["a", "b", "b"]
+    assert [message for message in waiting(caplog) if "held" in message] == [
+        f"waiting for the lock {key}: {key} is held by a"
+    ]
+
+
+@one_mode
+def test_a_lock_that_another_one_has_taken_is_lost_and_left_alone(store, key):
+    with store.lock(key, ttl=2) as lock:
+        store.put(key, {"holder": "thief", "id": "1"})
+        assert lock.lost.wait(PATIENCE)
+    assert store.leader(key).value == "thief"
+    store.delete(key)
+    with lock:
+        assert not lock.lost.is_set()
+        with pytest.raises(RuntimeError, match="in use"):
+            lock.acquire()
+        store.delete(key)
+    assert lock.lost.is_set(), "the release has found it gone"
+
+
+def test_a_holder_that_is_cut_off_knows_before_the_next_one_begins(connect, store, cluster, key):
+    with Gateway(cluster.leader().url) as gateway, connect([gateway.url]).lock(key, ttl=1) as lock:
+        gateway.always = (False, 502)
+        with store.lock(key):
+            assert lock.lost.is_set()
+
+
+def test_a_lock_survives_lost_responses(connect, store, cluster, key):
+    with Gateway(cluster.leader().url, (True, None)) as gateway:
+        with connect([gateway.url]).lock(key, ttl=60) as lock:
+            assert store.get(key, consistency="latest").version == lock.token
+            gateway.script.append((True, None))
+        assert not lock.lost.is_set()
+    assert cluster.data(key) == {}
+
+
+def test_a_key_with_other_data_is_no_lock(store, key):
+    store.put(key, {"holder": "without an id"})
+    for attempt in (store.lock(key).acquire, lambda: store.leader(key)):
+        with pytest.raises(Rejected, match="is no lock"):
+            attempt()
+    assert store.get(key).value == {"holder": "without an id"}
+
+
+@pytest.mark.parametrize("mode", ["quorum", "raft"])
+def test_a_waiter_says_once_that_the_store_is_full(connect, mode, tmp_path, caplog):
+    with Cluster(mode, tmp_path, size=2, MAX_STORE_BYTES="1MiB") as cluster, Gateway(cluster.leader().url) as gateway:
+        store = connect(cluster.urls)
+        for size in (200_000, 20_000, 2000, 200, 0):
+            with pytest.raises(Rejected, match="store_full"):
+                for nth in range(1000):
+                    store.put(f"filler/{size}/{nth}", "x" * size)
+        with pytest.raises(Rejected, match="store_full"):
+            store.lock("job", wait=0).acquire()
+        lock = connect([gateway.url]).lock("job", wait=PATIENCE)
+        with ThreadPoolExecutor(1) as pool:
+            acquired = pool.submit(lock.acquire)
+            until(lambda: len(gateway.requests) >= 3)
+            store.delete_prefix("filler/")
+            acquired.result()
+        lock.release()
+    assert sum("store_full" in message for message in waiting(caplog)) == 1
+
+
+@one_mode
+def test_cancelled_tasks_leave_no_lock_and_lose_no_event(cluster, key):
+    async def main():
+        async with AsyncClient(cluster.urls, timeout=PATIENCE) as store, store.watch(key + "count") as watch:
+
+            async def hold():
+                async with store.lock(key, ttl=600):
+                    holds.set()
+                    await asyncio.Event().wait()
+
+            async def add_one(count):
+                await asyncio.sleep(0)
+                return (count or 0) + 1
+
+            holds = asyncio.Event()
+            tasks = [asyncio.create_task(hold())]
+            await holds.wait()
+            tasks.append(asyncio.create_task(hold()))
+            await asyncio.sleep(0.05)
+            for task in reversed(tasks):
+                task.cancel()
+                with pytest.raises(asyncio.CancelledError):
+                    await task
+            assert await store.leader(key, consistency="latest") is None
+
+            with suppress(TimeoutError):
+                await asyncio.wait_for(anext(watch), 0.05)
+            await asyncio.gather(*(store.update(key + "count", add_one) for _ in range(3)))
+            assert [(await anext(watch)).value for _ in range(3)] == [1, 2, 3]
+
+            async with store.lock(key, ttl=1) as lock:
+                time.sleep(0.7)
+                assert lock.lost.is_set(), "the loop was blocked, so nothing has renewed it"
+
+    asyncio.run(main())

@@ -1,0 +1,124 @@
+"""URLs, TLS and tokens, from arguments and from the variables of the CLI."""
+
+import ssl
+
+import pytest
+from cluster import Cluster, Gateway, free_port, run, until
+
+from quorate import Client, Rejected
+
+
+@pytest.fixture(scope="module")
+def secrets(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("secrets")
+    run("certs", "--dir", directory, "node", "--client", "app").check_returncode()
+    for name, prefix in (("app", "app/"), ("other", "other/")):
+        made = run(
+            "token", "new", "--file", directory / "tokens", "--name", name, "--role", "write", "--prefix", prefix
+        )
+        (directory / f"{name}.token").write_text(made.stdout)
+    return directory
+
+
+@pytest.fixture(scope="module", params=["quorum", "raft"])
+def secured(request, secrets, tmp_path_factory):
+    tls = ssl.create_default_context(cafile=secrets / "ca.pem")
+    tls.load_cert_chain(secrets / "app.pem", secrets / "app.key")
+    files = {"TLS_CERT": "node.pem", "TLS_KEY": "node.key", "TLS_CLIENT_CA": "client-ca.pem", "AUTH_FILE": "tokens"}
+    settings = {name: secrets / file for name, file in files.items()}
+    directory = tmp_path_factory.mktemp("secured")
+    with Cluster(request.param, directory, 2, tls, CLUSTER_TOKEN="between-the-nodes-only", **settings) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def identity(secrets):
+    files = {"ca": "ca.pem", "cert": "app.pem", "key": "app.key", "token_file": "app.token"}
+    return {name: secrets / file for name, file in files.items()}
+
+
+def test_the_variables_of_the_cli_lead_to_the_leader_over_tls(connect, secured, identity, monkeypatch):
+    for name, file in identity.items():
+        monkeypatch.setenv(f"QUORATE_{name.upper()}", str(file))
+    monkeypatch.setenv("QUORATE_URL", f'"{secured.nodes[1].address}"')
+    with Gateway(None) as proxy:
+        for name in ("HTTPS_PROXY", "https_proxy", "ALL_PROXY"):
+            monkeypatch.setenv(name, proxy.url)
+        monkeypatch.delenv("NO_PROXY", raising=False)
+        monkeypatch.delenv("no_proxy", raising=False)
+        store = connect(None)
+        with store.lock("app/lock"), store.watch(prefix="app/x") as watch:
+            assert store.put("app/x", 1) == next(watch).version
+        assert store.get("app/missing") is None
+    with pytest.raises(Rejected, match="forbidden"):
+        store.put("other/x", 1)
+
+
+def test_a_plain_url_of_a_tls_node_is_skipped(connect, secured, identity):
+    node = secured.nodes[0]
+    assert connect([f"http://{node.address}", node.url], **identity).put("app/y", 1)
+    with pytest.raises(Rejected) as raised:
+        connect([f"http://{node.address}"], **identity).put("app/y", 1)
+    assert (type(raised.value), raised.value.code) == (Rejected, "tls_required")
+
+
+def test_an_untrusted_node_is_rejected_with_advice(connect, secured, identity, secrets):
+    with pytest.raises(Rejected, match="QUORATE_CA") as raised:
+        connect(secured.urls, **identity | {"ca": secrets / "client-ca.pem"}).put("app/y", 1)
+    assert type(raised.value) is Rejected
+    with pytest.raises(Rejected):
+        connect(secured.urls, timeout=1, **identity | {"cert": None, "key": None}).get("app/y")
+
+
+def test_a_token_file_is_read_again(connect, secured, identity, secrets, tmp_path):
+    file = tmp_path / "token"
+    file.write_text("unknown")
+    store = connect(secured.urls, **identity | {"token_file": file})
+    with pytest.raises(Rejected, match="unauthorized"):
+        store.put("app/z", 1)
+    file.write_text((secrets / "app.token").read_text(), encoding="utf-16", newline="\r\n")
+    assert store.put("app/z", 1)
+    file.unlink()
+    assert store.put("app/z", 2), "a file that is being replaced counts as unchanged"
+    file.write_text("not-at-the-nodes-yet")
+    assert store.put("app/z", 3)
+    file.write_text((secrets / "other.token").read_text())
+    assert store.put("other/z", 1)
+
+
+def test_an_https_client_asks_a_leader_with_a_plain_address_over_tls(connect, secrets, identity, tmp_path):
+    settings = {"TLS_CERT": secrets / "node.pem", "TLS_KEY": secrets / "node.key"}
+    with Gateway(None) as plain:
+        cluster = Cluster("quorum", tmp_path, 2, ssl.create_default_context(cafile=identity["ca"]), **settings)
+        cluster.nodes[0].settings["ADVERTISE_CLIENT"] = plain.url
+        with cluster:
+
+            def named_leader():
+                return cluster.http.post(f"{cluster.urls[1]}/write", json={"key": "k", "value": 1}).json().get("leader")
+
+            until(lambda: named_leader() == plain.url)
+            assert connect([cluster.urls[1]], **identity).put("key", 1)
+        assert plain.requests == []
+
+
+def test_settings_are_taken_as_people_write_them(secrets, monkeypatch):
+    port = free_port()
+    monkeypatch.setenv("QUORATE_URL", f" localhost:{port}/, HTTP://[::1]:{port}/kv/ ,")
+    assert Client().urls == (f"http://localhost:{port}", f"http://[::1]:{port}/kv")
+    assert Client(ca=secrets / "ca.pem").urls == (f"https://localhost:{port}", f"http://[::1]:{port}/kv")
+    for wrong in [
+        {"urls": []},
+        {"urls": "ftp://localhost"},
+        {"urls": "localhost:port"},
+        {"urls": "http://user:secret@localhost"},
+        {"urls": "localhost/?x"},
+        {"timeout": 0},
+        {"token": "two\nsecret lines"},
+        {"token_file": secrets / "missing"},
+        {"ca": secrets / "tokens"},
+        {"key": secrets / "app.key"},
+        {"cert": secrets / "app.pem", "key": secrets / "node.key"},
+    ]:
+        with pytest.raises(ValueError) as raised:
+            Client(**wrong)
+        assert "secret@" not in str(raised.value) and "secret lines" not in str(raised.value)

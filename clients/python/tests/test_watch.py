@@ -1,0 +1,53 @@
+"""Where a watch begins, and what it does without the history."""
+
+import pytest
+from cluster import PATIENCE
+
+from quorate import Client, Delete, Event, Put, Rejected
+
+
+def test_a_watch_begins_now_or_after_a_version(store, key):
+    old = store.put(key + "a", "old")
+    with store.watch(prefix=key) as watch, store.watch(key + "b", initial=True) as of_one:
+        assert (watch.poll(0), of_one.poll()) == ([], [])
+        version = store.txn(then=[Delete(key + "a"), Put(key + "b", 1)]).version
+        changes = watch.poll()
+        assert [(each.kind, each.key, each.value, each.reason) for each in changes] == [
+            ("delete", key + "a", None, "deleted"),
+            ("put", key + "b", 1, None),
+        ]
+        assert old < changes[0].version < changes[1].version <= version
+        assert next(of_one) == changes[1]
+    assert list(watch) == []
+    assert store.watch(prefix=key, after=old).poll() == changes
+
+
+def test_without_the_history_a_watch_delivers_the_differences(connect, store, cluster, key):
+    first = store.put(key + "same", 0)
+    store.txn(then=[Put(key + "changed", 0), Put(key + "deleted", 0)])
+    node = cluster.leader()
+    watcher = connect([node.url])
+    with watcher.watch(prefix=key) as watch:
+        store.delete(key + "deleted")
+        store.put(key + "brief", 0)
+        store.delete(key + "brief")
+        changed = store.put(key + "changed", 1)
+        added = store.put(key + "added", 1)
+        forget_history(cluster, node)
+        *puts, delete = watch.poll()
+        assert puts == [Event("put", key + "changed", 1, changed), Event("put", key + "added", 1, added)]
+        assert (delete.kind, delete.key, delete.reason) == ("delete", key + "deleted", None)
+        later = store.put(key + "later", 2)
+        assert next(watch) == Event("put", key + "later", 2, later)
+    # It cannot know which keys there were at that version.
+    with pytest.raises(Rejected, match="purged"):
+        next(watcher.watch(prefix=key, after=first))
+
+
+def forget_history(cluster, node):
+    """Writes more than `WATCH_HISTORY_BYTES`, and restarts the node."""
+    with Client(cluster.urls, timeout=PATIENCE) as store:
+        for _ in range(8):
+            store.put("filler", "x" * 50_000)
+    node.kill()
+    cluster.heal()
