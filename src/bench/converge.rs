@@ -10,7 +10,7 @@ use futures::future::join_all;
 use serde::Serialize;
 
 use super::compare::{Cursor, StoreComparison};
-use super::health::NodeHealth;
+use super::health;
 use crate::wire::{DataPage, HttpClient, PeerUrl};
 
 /// Between two looks at the versions.
@@ -108,7 +108,7 @@ pub(super) async fn converge(
         }
         // Somebody else may be writing. Then the listings are of different moments, and prove nothing.
         let is_still =
-            NodeHealth::fetch(client, leader).await.is_ok_and(|health| health.version == Some(version));
+            health::fetch(client, leader).await.is_ok_and(|health| health.version == Some(version));
         if is_still {
             return Convergence::Different { keys, different, first: described };
         }
@@ -152,7 +152,7 @@ async fn reach(
 }
 
 async fn version(client: &HttpClient, node: &PeerUrl) -> Result<u64, String> {
-    NodeHealth::fetch(client, node).await?.version.ok_or_else(|| format!("{node}/health tells no version"))
+    health::fetch(client, node).await?.version.ok_or_else(|| format!("{node}/health tells no version"))
 }
 
 async fn compare(

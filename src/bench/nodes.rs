@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::health::NodeHealth;
+use super::health;
 use crate::mode::Mode;
 use crate::wire::{HttpClient, PeerUrl};
 
@@ -28,23 +28,21 @@ impl MeasuredNodes {
         leader: PeerUrl,
         mut followers: Vec<PeerUrl>,
     ) -> Result<MeasuredNodes, String> {
-        let health = NodeHealth::fetch(client, &leader).await?;
-        if let Some(other) = health.mode.as_deref().filter(|other| *other != mode.as_str()) {
-            return Err(format!("{leader} runs in {other} mode: say --mode {other}"));
+        let health = health::fetch(client, &leader).await?;
+        if !["", mode.as_str()].contains(&&*health.mode) {
+            return Err(format!("{leader} runs in {0} mode: say --mode {0}", health.mode));
         }
-        if let Some(role) = health.role.as_deref().filter(|role| *role != "leader") {
-            return Err(format!("{leader} is a {role}, and writes go to the leader"));
+        if !["", "leader"].contains(&&*health.role) {
+            return Err(format!("{leader} is a {}, and writes go to the leader", health.role));
         }
         if followers.is_empty() {
-            for url in health.followers()? {
-                followers.push(health.reachable(client, &url).await);
-            }
+            followers = health::followers(client, &health).await?;
         }
         if followers.is_empty() {
             return Err(format!("{leader} does not name its followers: name them with --followers"));
         }
         for follower in &followers {
-            NodeHealth::fetch(client, follower).await?;
+            health::fetch(client, follower).await?;
         }
         Ok(MeasuredNodes { leader, followers })
     }
@@ -53,10 +51,10 @@ impl MeasuredNodes {
     pub(crate) async fn elected(client: &HttpClient, members: Vec<PeerUrl>) -> Result<MeasuredNodes, String> {
         let deadline = Instant::now() + VOTERS_MAX;
         loop {
-            let first = NodeHealth::fetch(client, &members[0]).await?;
+            let first = health::fetch(client, &members[0]).await?;
             let leader = first.leader.as_deref().map(PeerUrl::parse).transpose()?;
             if let Some(leader) = leader
-                && NodeHealth::fetch(client, &leader).await?.has_all_up(members.len() - 1)
+                && health::has_all_up(&health::fetch(client, &leader).await?, members.len() - 1)
             {
                 let followers = members.into_iter().filter(|node| *node != leader).collect();
                 return Ok(MeasuredNodes { leader, followers });

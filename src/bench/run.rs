@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::converge::{Convergence, converge};
-use super::health::{self, NodeHealth};
+use super::health;
 use super::ideal::ideal;
 use super::load::{
     Load, LoadFigures, LoadOptions, LoadPhase, LoadWatch, RequestTemplate, RunLength, Workload,
@@ -127,7 +127,7 @@ impl BenchRun<'_> {
     async fn measure(&self, case: Case, repeat: u64) -> Result<Round, String> {
         let Settings { leader, followers, value_bytes, converge_timeout, .. } = self.settings;
         *self.progress.round.lock() = Some(RoundProgress { quorum: case.quorum, repeat, began: None });
-        let delays_before = NodeHealth::fetch(self.client, leader).await?.delays();
+        let delays_before = health::fetch(self.client, leader).await?.delays;
         let (warm, warmed) = oneshot::channel();
         let load = on_own_thread(self.progress.load.clone(), self.load(case, repeat, warm));
         let note_warm = async {
@@ -143,7 +143,7 @@ impl BenchRun<'_> {
         // After convergence: by then the slowest followers' delays have been counted too.
         let delays_after = match convergence {
             Convergence::NotReached { .. } => None,
-            _ => NodeHealth::fetch(self.client, leader).await?.delays(),
+            _ => health::fetch(self.client, leader).await?.delays,
         };
         Ok(Round { load, nodes_cpu, delay: health::injected(delays_before, delays_after), convergence })
     }

@@ -410,16 +410,6 @@ pub(super) fn is_success(answer: &HttpResponse) -> bool {
     (200..300).contains(&answer.status)
 }
 
-/// Fails for the `/health` that a node with `AUTH_FILE` gives to a request without a token.
-pub(super) fn check_details(health: &HttpResponse) -> Result<(), CliError> {
-    match serde_json::from_slice::<serde_json::Map<_, _>>(&health.body) {
-        Ok(fields) if fields.keys().eq(["status"]) => Err(CliError::Failed(
-            "the node tells only its status without a token: give --token, or set QUORATE_TOKEN".into(),
-        )),
-        _ => Ok(()),
-    }
-}
-
 /// The answer's body as a line.
 pub(super) fn as_line(answer: &HttpResponse) -> String {
     format!("{}\n", String::from_utf8_lossy(&answer.body).trim_end())

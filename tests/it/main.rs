@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails, its helpers included")]
 
 mod cli;
+mod client;
 mod docs;
 mod faults;
 mod features;

@@ -1,17 +1,18 @@
 //! `quorate promote`: becomes a leader in place of one that is gone. A leader has no data, so its settings are all that it needs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
 use futures::future::join_all;
-use serde::Deserialize;
+use quorate_client::api::{Health, LeaderSettings, Security};
 
+use super::status::first_health;
 use crate::cli::output::{printable, remark, shell_word};
 use crate::cli::process::child::own_program;
-use crate::cli::target::{Effect, QueryParams, Target, check_details, is_success, not_understood, refused};
+use crate::cli::target::Target;
 use crate::cli::{CliError, print};
 use crate::config::env_value;
 use crate::wire::{Epoch, HttpClient, PeerUrl};
@@ -43,40 +44,6 @@ pub(crate) struct PromoteArgs {
     target: Target,
 }
 
-/// The fields of `/health` that matter here.
-#[derive(Deserialize)]
-struct Health {
-    mode: String,
-    role: String,
-    epoch: Option<Epoch>,
-    data_epoch: Option<Epoch>,
-    leader: Option<String>,
-    leader_client_url: Option<String>,
-    last_contact_ms: Option<u64>,
-    leader_settings: Option<LeaderSettings>,
-    security: Option<Protection>,
-}
-
-#[derive(Deserialize)]
-struct Protection {
-    expires_in_days: BTreeMap<String, i64>,
-    tokens: bool,
-}
-
-#[derive(Deserialize)]
-struct LeaderSettings {
-    followers: Vec<String>,
-    #[serde(default)]
-    client_urls: Vec<String>,
-    write_quorum: usize,
-    max_tail: u64,
-    durability: String,
-    epoch: Option<Epoch>,
-    #[serde(default)]
-    revision: u64,
-    cluster: Option<String>,
-}
-
 /// The responses of the follower of `--url`, and of the nodes that it leads to, with their URLs.
 struct Survey {
     first: Health,
@@ -85,17 +52,11 @@ struct Survey {
 
 pub(crate) async fn promote(mut args: PromoteArgs) -> Result<(), CliError> {
     args.target = args.target.of_operator();
-    let response = args.target.get("/health", QueryParams::default()).await?;
-    if !is_success(&response) {
-        return Err(refused(&response, Effect::Read));
-    }
-    check_details(&response)?;
-    let health: Health = serde_json::from_slice(&response.body)
-        .map_err(|error| not_understood(&response, &error, Effect::Read))?;
+    let (_, _, health) = first_health(&args.target).await?;
     if health.mode != "quorum" {
         return Err(CliError::Usage("in raft mode the members elect a new leader themselves".into()));
     }
-    if health.role == "leader" {
+    if health.is_leader() {
         return Err(still_runs("--url is a leader, and it responds"));
     }
     let survey = Survey::begin_at(health, &args.target).await?;
@@ -125,7 +86,7 @@ pub(crate) async fn promote(mut args: PromoteArgs) -> Result<(), CliError> {
     if args.print {
         return print(&format!("{}\n", words.join("\n")));
     }
-    if let Some(Protection { expires_in_days, tokens }) = &health.security {
+    if let Some(Security { expires_in_days, tokens, .. }) = &health.security {
         let mut needed = expires_in_days.keys().map(String::as_str).chain(tokens.then_some("AUTH_FILE"));
         if let Some(missing) = needed.find(|name| env_value(name).is_none()) {
             let message = format!(
@@ -190,14 +151,15 @@ impl Survey {
     fn newest(&self) -> Option<(&Health, &LeaderSettings)> {
         // 0.2.0 does not name the epoch of its settings, and has no `data_epoch` after a restart.
         self.informed().map(|(_, health, known)| (health, known)).max_by_key(|(health, known)| {
-            (known.epoch.or(health.data_epoch).or(health.epoch), known.revision)
+            let epoch = known.epoch.as_ref().or(health.data_epoch.as_ref()).or(health.epoch.as_ref());
+            (epoch.and_then(|epoch| epoch.parse::<Epoch>().ok()), known.revision)
         })
     }
 
     /// Fails if the old leader responds, or if any follower hears from a leader.
     fn check_gone(&self) -> Result<(), CliError> {
         if let Some((url, _)) =
-            self.others.iter().find(|(_, health)| health.mode == "quorum" && health.role == "leader")
+            self.others.iter().find(|(_, health)| health.mode == "quorum" && health.is_leader())
         {
             return Err(still_runs(&format!("the leader at {} responds", printable(url))));
         }

@@ -1,19 +1,18 @@
 //! `quorate status` and `quorate health`: the state of nodes, as a table or as an exit code.
 //!
 //! The leader knows its followers and how far they lag. Each follower is asked as well, because a node that the leader
-//! reports as down may be running but cut off. It knows the fields of `/health`, but no types of the server.
+//! reports as down may be running but cut off.
 
 use std::collections::BTreeMap;
 
 use clap::Args;
 use futures::future::join_all;
-use serde::Deserialize;
+use quorate_client::api::{Health, Recovery, Writes};
 use serde::de::DeserializeOwned;
 
 use crate::cli::output::{printable, table};
 use crate::cli::target::{
-    BaseUrl, Effect, NodeRequest, QueryParams, Target, as_line, check_details, is_success, not_understood,
-    refused,
+    BaseUrl, Effect, NodeRequest, QueryParams, Target, as_line, is_success, not_understood, refused,
 };
 use crate::cli::{CliError, print};
 use crate::wire::{HttpClient, HttpResponse};
@@ -25,97 +24,17 @@ pub(crate) struct StatusArgs {
     target: Target,
 }
 
-/// The fields of `/health` that the table needs. All may be missing: an older or younger node is still shown.
-#[derive(Deserialize, Default)]
-#[serde(default)]
-struct HealthFields {
-    status: Option<String>,
-    node_id: Option<String>,
-    role: Option<String>,
-    version: Option<u64>,
-    epoch: Option<String>,
-    term: Option<u64>,
-    leader_id: Option<String>,
-    commit_index: Option<u64>,
-    last_applied: Option<u64>,
-    write_quorum: Option<u64>,
-    leader: Option<String>,
-    leader_client_url: Option<String>,
-    writes: Option<WritesFields>,
-    message: Option<String>,
-    followers: Vec<FollowerFields>,
-    recovery: Option<RecoveryFields>,
-    build: Option<BuildFields>,
-    state_hash: StateHashFields,
-    /// The address at which it has responded.
-    #[serde(skip)]
-    reached_at: Option<String>,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(default)]
-struct WritesFields {
-    headline: String,
-    detail: String,
-    advice: Option<String>,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(default)]
-struct StateHashFields {
-    mismatches: Vec<MismatchFields>,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(default)]
-struct MismatchFields {
-    node_id: String,
-    url: String,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(default)]
-struct BuildFields {
-    version: String,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(default)]
-struct FollowerFields {
-    node_id: Option<String>,
-    url: String,
-    client_url: Option<String>,
-    replica: bool,
-    state: Option<String>,
-    lag: Option<u64>,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(default)]
-struct RecoveryFields {
-    epoch: String,
-    /// Absent in older nodes, which always spoke of a loss.
-    overdue: Option<bool>,
-    message: String,
-}
-
 pub(crate) async fn status(args: StatusArgs) -> Result<(), CliError> {
     let client = args.target.client()?;
-    let (mut url, mut answer) = args.target.send(&NodeRequest::get("/health")).await?;
-    if !is_success(&answer) {
-        return Err(refused(&answer, Effect::Read));
-    }
-    check_details(&answer)?;
-    let mut health: HealthFields = parse(&answer)?;
+    let (mut url, mut answer, mut health) = first_health(&args.target).await?;
     // A follower knows where its leader is. If that one does not answer, the follower's own view is shown.
     if let Some(leader) = health.leader.clone() {
-        let is_leader = |found: &HealthFields| found.role.as_deref() == Some("leader");
-        match reach(&client, health.leader_client_url.as_deref(), &leader, is_leader).await {
+        match reach(&client, health.leader_client_url.as_deref(), &leader, Health::is_leader).await {
             Ok(led) => (url, answer, health) = led,
             Err(error) => {
                 let reason = error.message().lines().next().unwrap_or_default();
                 // What to do about a mismatch stays true without the leader.
-                let own = health.message.take().filter(|_| !health.state_hash.mismatches.is_empty());
+                let own = health.message.take().filter(|_| !health.mismatches().is_empty());
                 let own = own.map(|own| format!("; {own}")).unwrap_or_default();
                 health.message = Some(format!("its leader does not answer: {reason}{own}"));
             }
@@ -125,40 +44,57 @@ pub(crate) async fn status(args: StatusArgs) -> Result<(), CliError> {
         return print(&as_line(&answer));
     }
     let asked = health.followers.iter().map(async |follower| {
-        let is_it = |found: &HealthFields| found.node_id == follower.node_id;
-        let (url, _, own) = reach(&client, follower.client_url.as_deref(), &follower.url, is_it).await?;
-        Ok::<_, CliError>(HealthFields { reached_at: Some(url.to_string()), ..own })
+        let is_it = |found: &Health| Some(&found.node_id) == follower.node_id.as_ref();
+        reach(&client, follower.client_url.as_deref(), &follower.url, is_it)
+            .await
+            .ok()
+            .map(|(url, _, own)| (url, own))
     });
-    let own: Vec<Option<HealthFields>> = join_all(asked).await.into_iter().map(Result::ok).collect();
-    print(&(describe(&url, &health, &own) + &versions(std::iter::once(&health).chain(own.iter().flatten()))))
+    let own = join_all(asked).await;
+    let all = std::iter::once(&health).chain(own.iter().flatten().map(|(_, own)| own));
+    print(&(describe(&url, &health, &own) + &versions(all)))
 }
 
 /// A line for each version of the program, with the nodes that run it.
-fn versions<'a>(nodes: impl Iterator<Item = &'a HealthFields>) -> String {
-    let mut names: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+fn versions<'a>(nodes: impl Iterator<Item = &'a Health>) -> String {
+    let mut names: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for node in nodes {
-        // The only version that does not name itself.
-        let version = node.build.as_ref().map_or("0.1.0", |build| &build.version);
-        names.entry(version).or_default().push(node.node_id.as_deref().unwrap_or("-"));
+        names.entry(node.release()).or_default().push(or_dash(&node.node_id));
     }
     names.iter().fold("\n".to_owned(), |text, (version, names)| {
         format!("{text}quorate {version} runs on {}\n", names.join(", "))
     })
 }
 
+fn or_dash(text: &str) -> String {
+    if text.is_empty() { "-" } else { text }.to_owned()
+}
+
 /// The address at which a node has responded, its response, and the fields of that.
-type Reached<Fields> = (BaseUrl, HttpResponse, Fields);
+type Reached = (BaseUrl, HttpResponse, Health);
+
+/// The health of the first node that responds. Fails if it tells no details.
+pub(super) async fn first_health(target: &Target) -> Result<Reached, CliError> {
+    let (url, answer) = target.send(&NodeRequest::get("/health")).await?;
+    match parse::<Health>(&answer)? {
+        health if !health.node_id.is_empty() => Ok((url, answer, health)),
+        health if !health.status.is_empty() => Err(CliError::Failed(
+            "the node tells only its status without a token: give --token, or set QUORATE_TOKEN".into(),
+        )),
+        _ => Err(not_understood(&answer, &serde::de::Error::missing_field("status"), Effect::Read)),
+    }
+}
 
 /// Asks a node at its address for clients, and else at the one among the nodes. In a container the first may lead nowhere, or to another
 /// node, which `is_it` tells.
-pub(super) async fn reach<Fields: DeserializeOwned>(
+pub(super) async fn reach(
     client: &HttpClient,
     client_url: Option<&str>,
     url: &str,
-    is_it: impl Fn(&Fields) -> bool,
-) -> Result<Reached<Fields>, CliError> {
+    is_it: impl Fn(&Health) -> bool,
+) -> Result<Reached, CliError> {
     if let Some(client_url) = client_url.filter(|client_url| *client_url != url)
-        && let Ok(reached) = fetch::<Fields>(client, client_url).await
+        && let Ok(reached) = fetch(client, client_url).await
         && is_it(&reached.2)
     {
         return Ok(reached);
@@ -166,33 +102,28 @@ pub(super) async fn reach<Fields: DeserializeOwned>(
     fetch(client, url).await
 }
 
-async fn fetch<Fields: DeserializeOwned>(
-    client: &HttpClient,
-    url: &str,
-) -> Result<Reached<Fields>, CliError> {
+async fn fetch(client: &HttpClient, url: &str) -> Result<Reached, CliError> {
     let url = BaseUrl::parse(&client.credentials().url(url)).map_err(CliError::Failed)?;
     let answer = NodeRequest::get("/health").send(client, &url).await?;
-    if !is_success(&answer) {
-        return Err(refused(&answer, Effect::Read));
-    }
     let health = parse(&answer)?;
     Ok((url, answer, health))
 }
 
+/// The fields of a success, or the error that another response means.
 pub(super) fn parse<Fields: DeserializeOwned>(answer: &HttpResponse) -> Result<Fields, CliError> {
+    if !is_success(answer) {
+        return Err(refused(answer, Effect::Read));
+    }
     serde_json::from_slice(&answer.body).map_err(|error| not_understood(answer, &error, Effect::Read))
 }
 
-/// The table, and below it what a person should know. `own` is what each follower says, if it answers.
-fn describe(url: &BaseUrl, health: &HealthFields, own: &[Option<HealthFields>]) -> String {
-    let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".into());
+/// The table, and below it what a person should know. `own` is where each follower responds and what it says, if it does.
+fn describe(url: &BaseUrl, health: &Health, own: &[Option<(BaseUrl, Health)>]) -> String {
     let number = |number: Option<u64>| number.map_or_else(|| "-".into(), |number| number.to_string());
     // Names may repeat, and the asked node may be known under another address than the one that was used.
-    let mismatches = &health.state_hash.mismatches;
+    let mismatches = health.mismatches();
     let is_followers = |url: &String| health.followers.iter().any(|follower| follower.url == *url);
-    let differs = mismatches
-        .iter()
-        .any(|node| Some(&node.node_id) == health.node_id.as_ref() && !is_followers(&node.url));
+    let differs = mismatches.iter().any(|node| node.node_id == health.node_id && !is_followers(&node.url));
     let mut rows = vec![["NODE", "ROLE", "STATE", "VERSION", "LAG", "URL"].map(String::from)];
     rows.push([
         or_dash(&health.node_id),
@@ -204,37 +135,38 @@ fn describe(url: &BaseUrl, health: &HealthFields, own: &[Option<HealthFields>]) 
     ]);
     // A node that does not respond is shown with the kind of address that works here.
     let is_among_nodes = health.followers.iter().zip(own).any(|(follower, own)| {
-        let reached_at = own.as_ref().and_then(|own| own.reached_at.as_ref());
-        reached_at == Some(&follower.url) && reached_at != follower.client_url.as_ref()
+        let reached_at = own.as_ref().map(|(url, _)| url.as_str());
+        reached_at == Some(&follower.url) && reached_at != follower.client_url.as_deref()
     });
     for (follower, own) in health.followers.iter().zip(own) {
-        let reached_at = own.as_ref().and_then(|own| own.reached_at.clone());
+        let (reached_at, own) = own.as_ref().map(|(url, own)| (url.to_string(), own)).unzip();
         let address = reached_at.or_else(|| follower.client_url.clone().filter(|_| !is_among_nodes));
         let state = match own {
             _ if mismatches.iter().any(|node| node.url == follower.url) => {
                 format!("{}, differs", or_dash(&follower.state))
             }
-            Some(own) if own.status.as_deref().is_some_and(|status| status != "healthy") => {
+            Some(own) if !matches!(own.status.as_str(), "healthy" | "") => {
                 format!("{}, {}", or_dash(&follower.state), or_dash(&own.status))
             }
             Some(_) => or_dash(&follower.state),
             None => format!("{}, no answer", or_dash(&follower.state)),
         };
-        let own_id = own.as_ref().and_then(|own| own.node_id.clone());
+        // Without a token it tells only its status.
+        let own = own.filter(|own| !own.node_id.is_empty());
         rows.push([
-            or_dash(&own_id.or_else(|| follower.node_id.clone())),
+            or_dash(own.map(|own| &*own.node_id).or(follower.node_id.as_deref()).unwrap_or_default()),
             match follower.replica {
                 true => "replica".into(),
-                false => own.as_ref().and_then(|own| own.role.clone()).unwrap_or_else(|| "follower".into()),
+                false => own.map_or("follower", |own| &own.role).into(),
             },
             state,
-            number(own.as_ref().and_then(|own| own.version)),
+            number(own.and_then(|own| own.version)),
             number(follower.lag),
             address.unwrap_or_else(|| follower.url.clone()),
         ]);
     }
     let mut text = table(&rows);
-    if let Some(WritesFields { headline, detail, advice }) = &health.writes {
+    if let Some(Writes { headline, detail, advice, .. }) = &health.writes {
         text.push('\n');
         text.extend([headline, detail].into_iter().chain(advice).map(|line| printable(line) + "\n"));
     }
@@ -244,14 +176,14 @@ fn describe(url: &BaseUrl, health: &HealthFields, own: &[Option<HealthFields>]) 
         if health.term.is_none() || !health.followers.is_empty() {
             text.push_str(&format!(
                 "\na write is acknowledged by {quorum} of {} followers{epoch}\n",
-                health.followers.iter().filter(|follower| !follower.replica).count()
+                health.counted_followers().count()
             ));
         }
     }
     if let Some(term) = health.term {
         text.push_str(&format!(
             "\nterm {term}, leader {}; the log is committed up to index {}, applied up to {}\n",
-            or_dash(&health.leader_id),
+            health.leader_id.as_deref().unwrap_or("-"),
             number(health.commit_index),
             number(health.last_applied)
         ));
@@ -260,12 +192,12 @@ fn describe(url: &BaseUrl, health: &HealthFields, own: &[Option<HealthFields>]) 
         text.push_str(&format!("\n{}: {message}\n", or_dash(&health.node_id)));
     }
     // A leader that starts knows of no mismatch, and may wait for the very follower that does.
-    for own in
-        own.iter().flatten().filter(|own| mismatches.is_empty() && !own.state_hash.mismatches.is_empty())
+    for (_, own) in
+        own.iter().flatten().filter(|(_, own)| mismatches.is_empty() && !own.mismatches().is_empty())
     {
         text.extend(own.message.iter().map(|message| format!("\n{}: {message}\n", or_dash(&own.node_id))));
     }
-    if let Some(RecoveryFields { epoch, overdue, message }) = &health.recovery {
+    if let Some(Recovery { epoch, overdue, message }) = &health.recovery {
         // The node's own message says it too, with a few words before it.
         if !health.message.as_ref().is_some_and(|said| said.ends_with(message.as_str())) {
             text.push_str(&format!("\n{message}\n"));
@@ -293,8 +225,12 @@ pub(crate) async fn health(args: HealthArgs) -> Result<(), CliError> {
     let path = if args.ready { "/ready" } else { "/health" };
     let answer = args.target.get(path, QueryParams::default()).await?;
     args.target.finish(&answer, Effect::Read, |answer| {
-        let health: HealthFields = serde_json::from_slice(&answer.body)?;
-        let state = if args.ready { "ready" } else { health.status.as_deref().unwrap_or("healthy") };
+        let health: Health = serde_json::from_slice(&answer.body)?;
+        let state = if args.ready {
+            "ready"
+        } else {
+            Some(&*health.status).filter(|status| !status.is_empty()).unwrap_or("healthy")
+        };
         Ok(format!("{state}\n"))
     })
 }
@@ -303,9 +239,13 @@ pub(crate) async fn health(args: HealthArgs) -> Result<(), CliError> {
 mod tests {
     use super::*;
 
+    fn follower(url: &str, health: &str) -> Option<(BaseUrl, Health)> {
+        Some((BaseUrl::parse(url).unwrap(), serde_json::from_str(health).unwrap()))
+    }
+
     #[test]
     fn status_shows_all_nodes_and_what_a_leader_waits_for() {
-        let health: HealthFields = serde_json::from_str(
+        let health: Health = serde_json::from_str(
             r#"{"status":"recovering","role":"leader","node_id":"leader","version":7,"epoch":"9-0000000000000001",
                 "write_quorum":2,"message":"waits for http://b:2","followers":[
                 {"node_id":"f1","url":"http://a:1","state":"up","acked_version":7,"lag":0},
@@ -313,15 +253,8 @@ mod tests {
                 "recovery":{"epoch":"8-0000000000000001","missing":["http://b:2"],"message":"waits for http://b:2"}}"#,
         )
         .unwrap();
-        let own = [
-            Some(HealthFields {
-                node_id: Some("f1".into()),
-                version: Some(7),
-                status: Some("healthy".into()),
-                ..HealthFields::default()
-            }),
-            None,
-        ];
+        let own =
+            [follower("a:1", r#"{"status":"healthy","role":"follower","node_id":"f1","version":7}"#), None];
         let text = describe(&BaseUrl::parse("l:1").unwrap(), &health, &own);
         assert_eq!(
             text,
@@ -337,17 +270,13 @@ mod tests {
 
     #[test]
     fn in_raft_mode_the_table_is_followed_by_term_leader_and_index() {
-        let health: HealthFields = serde_json::from_str(
+        let health: Health = serde_json::from_str(
             r#"{"status":"healthy","role":"leader","node_id":"n0","version":7,"term":3,"leader":"http://a:1",
                 "leader_id":"n0","commit_index":12,"last_applied":11,"write_quorum":1,"followers":[
                 {"node_id":"n1","url":"http://b:2","state":"up","acked_version":9,"lag":3}]}"#,
         )
         .unwrap();
-        let own = [Some(HealthFields {
-            version: Some(6),
-            status: Some("healthy".into()),
-            ..HealthFields::default()
-        })];
+        let own = [follower("b:2", r#"{"status":"healthy","role":"follower","node_id":"n1","version":6}"#)];
         let text = describe(&BaseUrl::parse("a:1").unwrap(), &health, &own);
         assert_eq!(
             text,
@@ -357,7 +286,7 @@ mod tests {
              \na write is acknowledged by 1 of 1 followers\n\
              \nterm 3, leader n0; the log is committed up to index 12, applied up to 11\n"
         );
-        let alone = HealthFields { followers: Vec::new(), leader_id: None, ..health };
+        let alone = Health { followers: Vec::new(), leader_id: None, ..health };
         let text = describe(&BaseUrl::parse("a:1").unwrap(), &alone, &[]);
         assert!(!text.contains("acknowledged") && text.contains("term 3, leader -;"), "{text}");
     }

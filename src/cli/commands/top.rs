@@ -1,18 +1,18 @@
 //! `quorate top`: the verdict, the nodes and the rates of a cluster in a terminal, as they change. It shows what a node sends at
-//! `/api/events`, and knows no types of the server.
+//! `/api/events`.
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
+use quorate_client::api::{Happening, Member, Rates, Status, Writes};
 use ratatui::crossterm::event::{Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers, read};
 use ratatui::layout::{Constraint, Layout};
 use ratatui::style::{Color, Style, Stylize};
 use ratatui::text::Line;
 use ratatui::widgets::{Cell, Paragraph, Row, Table, Wrap};
 use ratatui::{DefaultTerminal, Frame};
-use serde::Deserialize;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
@@ -41,63 +41,13 @@ pub(crate) struct TopArgs {
 /// The contents of the screen.
 #[derive(Debug, Default)]
 struct Screen {
-    status: StatusFields,
+    status: Status,
     /// `None` while no leader sends any: the last ones would be stale.
-    rates: Option<RateFields>,
+    rates: Option<Rates>,
     /// The newest first.
     happenings: Vec<String>,
     /// Why nothing newer is shown.
     problem: Option<String>,
-}
-
-/// The fields of a `status` event that are shown. All may be missing: an older or younger node is still shown.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct StatusFields {
-    role: String,
-    /// All that an older node says about writes.
-    verdict: String,
-    writes: Option<WritesFields>,
-    version: u64,
-    nodes: Vec<NodeFields>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct WritesFields {
-    state: String,
-    headline: String,
-    detail: String,
-    advice: Option<String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct NodeFields {
-    node_id: Option<String>,
-    url: String,
-    client_url: Option<String>,
-    role: String,
-    state: String,
-    acked_version: Option<u64>,
-    match_index: Option<u64>,
-    lag: Option<u64>,
-    last_contact_ms: Option<u64>,
-    problem: Option<String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct RateFields {
-    writes_per_s: f64,
-    reads_per_s: f64,
-    refused_per_s: f64,
-    unknown_per_s: f64,
-}
-
-#[derive(Debug, Deserialize)]
-struct HappeningFields {
-    message: String,
 }
 
 /// Draws until a key ends it.
@@ -213,11 +163,11 @@ impl Screen {
         match field("event: ") {
             "status" => {
                 self.status = serde_json::from_str(data).unwrap_or(std::mem::take(&mut self.status));
-                self.rates.take_if(|_| self.status.role != "leader");
+                self.rates.take_if(|_| !self.status.is_leaders());
             }
             "rates" => self.rates = serde_json::from_str(data).ok().or(self.rates.take()),
             "event" => {
-                if let Ok(HappeningFields { message }) = serde_json::from_str(data) {
+                if let Ok(Happening { message }) = serde_json::from_str(data) {
                     self.happenings.insert(0, printable(&message));
                     self.happenings.truncate(HAPPENINGS_MAX);
                 }
@@ -238,12 +188,12 @@ impl Screen {
         .areas(frame.area());
         let text = match (&self.problem, &self.status.writes) {
             (Some(problem), _) => Paragraph::new(printable(problem)).red(),
-            (None, Some(writes)) => Paragraph::new(writes.lines()),
+            (None, Some(writes)) => Paragraph::new(verdict_lines(writes)),
             (None, None) => Paragraph::new(printable(&self.status.verdict)).bold(),
         };
         frame.render_widget(text.wrap(Wrap { trim: true }), verdict);
         let mut line = format!("version {}", self.status.version);
-        if let (Some(RateFields { writes_per_s, reads_per_s, refused_per_s, unknown_per_s }), None) =
+        if let (Some(Rates { writes_per_s, reads_per_s, refused_per_s, unknown_per_s }), None) =
             (&self.rates, &self.problem)
         {
             line += &format!(
@@ -253,7 +203,7 @@ impl Screen {
         frame.render_widget(Line::from(line), rates);
         let widths = [24, 10, 12, 14, 10, 12].map(Constraint::Min);
         let heads = ["NODE", "ROLE", "STATE", "VERSION", "LAG", "CONTACT"];
-        let rows = self.status.nodes.iter().map(NodeFields::row);
+        let rows = self.status.nodes.iter().map(row);
         frame.render_widget(Table::new(rows, widths).header(Row::new(heads).dim()), table);
         let lines: Vec<Line<'_>> = self.happenings.iter().map(|line| Line::from(line.as_str())).collect();
         frame.render_widget(Paragraph::new(lines), happenings);
@@ -261,39 +211,35 @@ impl Screen {
     }
 }
 
-impl WritesFields {
-    fn lines(&self) -> Vec<Line<'static>> {
-        let colour = match self.state.as_str() {
-            "working" => Color::Green,
-            "stopped" => Color::Red,
-            _ => Color::Yellow,
-        };
-        let rest = std::iter::once(&self.detail).chain(&self.advice).map(|text| Line::from(printable(text)));
-        std::iter::once(Line::from(printable(&self.headline)).bold().fg(colour)).chain(rest).collect()
-    }
+fn verdict_lines(writes: &Writes) -> Vec<Line<'static>> {
+    let colour = match writes.state.as_str() {
+        "working" => Color::Green,
+        "stopped" => Color::Red,
+        _ => Color::Yellow,
+    };
+    let rest = std::iter::once(&writes.detail).chain(&writes.advice).map(|text| Line::from(printable(text)));
+    std::iter::once(Line::from(printable(&writes.headline)).bold().fg(colour)).chain(rest).collect()
 }
 
-impl NodeFields {
-    fn row(&self) -> Row<'_> {
-        let number = |number: Option<u64>| number.map_or("-".to_owned(), |number| number.to_string());
-        let colour = match self.state.as_str() {
-            "up" => Color::Green,
-            "down" => Color::Red,
-            _ => Color::Yellow,
-        };
-        let state = match &self.problem {
-            Some(problem) => format!("{}: it {problem}", self.state),
-            None => self.state.clone(),
-        };
-        Row::new([
-            Cell::from(printable(self.node_id.as_ref().or(self.client_url.as_ref()).unwrap_or(&self.url))),
-            Cell::from(self.role.as_str()),
-            Cell::from(printable(&state)).style(Style::new().fg(colour)),
-            Cell::from(number(self.acked_version.or(self.match_index))),
-            Cell::from(number(self.lag)),
-            Cell::from(self.last_contact_ms.map_or("-".to_owned(), |ms| format!("{ms} ms ago"))),
-        ])
-    }
+fn row(node: &Member) -> Row<'_> {
+    let number = |number: Option<u64>| number.map_or("-".to_owned(), |number| number.to_string());
+    let colour = match node.state.as_str() {
+        "up" => Color::Green,
+        "down" => Color::Red,
+        _ => Color::Yellow,
+    };
+    let state = match &node.problem {
+        Some(problem) => format!("{}: it {problem}", node.state),
+        None => node.state.clone(),
+    };
+    Row::new([
+        Cell::from(printable(node.node_id.as_ref().or(node.client_url.as_ref()).unwrap_or(&node.url))),
+        Cell::from(node.role.as_str()),
+        Cell::from(printable(&state)).style(Style::new().fg(colour)),
+        Cell::from(number(node.acked_version.or(node.match_index))),
+        Cell::from(number(node.lag)),
+        Cell::from(node.last_contact_ms.map_or("-".to_owned(), |ms| format!("{ms} ms ago"))),
+    ])
 }
 
 #[cfg(test)]

@@ -1,10 +1,9 @@
 //! `quorate doctor`: checks a cluster for what may stop it, lose its data or expose it.
 //!
-//! `survey` asks every node for what it reports (`fields`), `checks` judges that, and `report` makes a line of each check. Only GET
+//! `survey` asks every node for what it reports, `checks` judges that, and `report` makes a line of each check. Only GET
 //! requests are sent. What could not be learned is a warning, never `ok`.
 
 mod checks;
-mod fields;
 mod report;
 mod survey;
 

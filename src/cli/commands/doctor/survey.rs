@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
+use quorate_client::api::{Health, Member, Status};
 
-use super::fields::{Health, Member, Metrics, Status};
 use crate::cli::CliError;
-use crate::cli::commands::status::{parse, reach};
-use crate::cli::target::{BaseUrl, Effect, NodeRequest, Target, check_details, is_success, refused};
+use crate::cli::commands::status::{first_health, parse, reach};
+use crate::cli::target::{BaseUrl, NodeRequest, Target, is_success};
 use crate::wire::{HttpClient, HttpResponse};
 
 /// A cluster, as far as it could be asked.
@@ -35,6 +35,17 @@ pub(super) struct Responses {
     pub health: Health,
     pub status: Option<Status>,
     pub metrics: Option<Metrics>,
+}
+
+/// The text of `/metrics`.
+#[derive(Clone)]
+pub(super) struct Metrics(String);
+
+impl Metrics {
+    /// The value of a metric without labels.
+    pub(super) fn gauge(&self, name: &str) -> Option<f64> {
+        self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+    }
 }
 
 impl Node {
@@ -66,11 +77,8 @@ impl Survey {
     /// Fails only if none of the given URLs leads to a node that tells its status.
     pub(super) async fn take(target: &Target) -> Result<Survey, CliError> {
         let client = target.client()?;
-        let (url, response) = target.send(&NodeRequest::get("/health")).await?;
-        let response = successful(response)?;
-        check_details(&response)?;
-        let health: Health = parse(&response)?;
-        let own: Status = parse(&successful(NodeRequest::get("/api/status").send(&client, &url).await?)?)?;
+        let (url, _, health) = first_health(target).await?;
+        let own: Status = parse(&NodeRequest::get("/api/status").send(&client, &url).await?)?;
         // Through this node, because the leader's own addresses may lead nowhere from here.
         let relayed = match own.is_leaders() {
             true => None,
@@ -140,7 +148,7 @@ impl Survey {
     /// What the leader has responded.
     pub(super) fn leader(&self) -> Option<&Responses> {
         let leads =
-            |(node, own): &(&Node, &Responses)| node.member.role == "leader" && own.health.role == "leader";
+            |(node, own): &(&Node, &Responses)| node.member.role == "leader" && own.health.is_leader();
         self.responses().find(leads).map(|(_, own)| own)
     }
 }
@@ -168,6 +176,7 @@ async fn ask(
 ) -> Result<Responses, String> {
     let is_it = |health: &Health| name.is_none_or(|name| name == health.node_id);
     match reach(client, client_url, url, is_it).await {
+        Ok((url, _, health)) if health.node_id.is_empty() => Err(format!("{url} tells no details")),
         Ok((url, _, health)) if is_it(&health) => Ok(Responses::complete(client, &url, health).await),
         Ok((url, _, health)) => Err(format!("{} responds at {url}", health.node_id)),
         Err(error) => Err(error.message().lines().next().unwrap_or_default().to_owned()),
@@ -176,8 +185,4 @@ async fn ask(
 
 async fn get(client: &HttpClient, url: &str) -> Option<HttpResponse> {
     client.get(url, &[]).await.ok().filter(is_success)
-}
-
-fn successful(response: HttpResponse) -> Result<HttpResponse, CliError> {
-    if is_success(&response) { Ok(response) } else { Err(refused(&response, Effect::Read)) }
 }

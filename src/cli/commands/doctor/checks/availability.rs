@@ -1,7 +1,8 @@
 //! Whether the nodes respond, and whether writes survive one more failure.
 
+use quorate_client::api::{Member, Writes};
+
 use super::{SEE_NODES, no_leader, too_old};
-use crate::cli::commands::doctor::fields::{Member, Writes};
 use crate::cli::commands::doctor::report::{Check, Finding, Level};
 use crate::cli::commands::doctor::survey::Survey;
 

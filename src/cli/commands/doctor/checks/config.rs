@@ -16,10 +16,7 @@ pub(super) fn config(survey: &Survey) -> Check {
     let (settings, mut findings) =
         gather(survey, |own| own.health.shared_settings.as_ref().map(Some).ok_or_else(too_old));
 
-    // The only version that does not name itself.
-    let versions = survey
-        .responses()
-        .map(|(node, own)| (own.health.build.as_ref().map_or("0.1.0", |build| &build.version), node.name()));
+    let versions = survey.responses().map(|(node, own)| (own.health.release(), node.name()));
     let versions: Vec<(&str, &str)> = versions.collect();
     findings.extend(
         difference("the version", versions.iter().copied())

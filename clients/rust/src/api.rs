@@ -1,0 +1,265 @@
+//! The reader's form of `/health`, `/api/status` and `/api/events`, for the `quorate` commands.
+//!
+//! Every field may be missing, so that a node of any release is understood. One that some release or role lacks is an `Option`: its
+//! absence must not pass for a good value.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use serde::Deserialize;
+
+/// `GET /health`. Without a token, a node with `AUTH_FILE` fills only `status`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Health {
+    /// `healthy`, `degraded` or `recovering`.
+    pub status: String,
+    pub node_id: String,
+    pub mode: String,
+    pub role: String,
+    /// Every write up to it is held.
+    pub version: Option<u64>,
+    pub message: Option<String>,
+    pub writes: Option<Writes>,
+    pub write_quorum: Option<usize>,
+    pub followers: Vec<Member>,
+    pub leader: Option<String>,
+    pub leader_client_url: Option<String>,
+    pub last_contact_ms: Option<u64>,
+
+    // Quorum mode.
+    pub epoch: Option<String>,
+    pub data_epoch: Option<String>,
+    /// Only on a follower that has a disk.
+    pub synced_version: Option<u64>,
+    pub leader_settings: Option<LeaderSettings>,
+    pub recovery: Option<Recovery>,
+    pub delays: Option<Delays>,
+
+    // Raft mode.
+    pub term: Option<u64>,
+    pub leader_id: Option<String>,
+    /// Absent until the node has joined.
+    pub cluster_id: Option<String>,
+    pub commit_index: Option<u64>,
+    pub last_applied: Option<u64>,
+
+    pub build: Option<Build>,
+    pub store: Option<Store>,
+    pub state_hash: Option<StateHash>,
+    pub backup: Option<Backup>,
+    /// Absent without certificates and tokens.
+    pub security: Option<Security>,
+    pub access: Option<Access>,
+    pub timing: Option<Timing>,
+    pub shared_settings: Option<BTreeMap<String, String>>,
+    pub ignored_settings: Vec<String>,
+}
+
+impl Health {
+    pub fn is_leader(&self) -> bool {
+        self.role == "leader"
+    }
+
+    pub fn has_disk(&self) -> bool {
+        self.term.is_some() || self.synced_version.is_some()
+    }
+
+    /// The version of the program. Only 0.1.0 does not name itself.
+    pub fn release(&self) -> &str {
+        self.build.as_ref().map_or("0.1.0", |build| &build.version)
+    }
+
+    pub fn mismatches(&self) -> &[Mismatch] {
+        self.state_hash.as_ref().map_or(&[], |hash| &hash.mismatches)
+    }
+
+    /// A leader's followers without read replicas, which no quorum counts.
+    pub fn counted_followers(&self) -> impl Iterator<Item = &Member> {
+        self.followers.iter().filter(|follower| !follower.replica)
+    }
+}
+
+/// `GET /api/status`, and the event `status`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    pub role: String,
+    pub version: u64,
+    /// Raft mode only.
+    pub term: Option<u64>,
+    pub write_quorum: Option<usize>,
+    pub synchronous: Option<String>,
+    /// All that a release without `writes` says about them.
+    pub verdict: String,
+    pub writes: Option<Writes>,
+    pub nodes: Vec<Member>,
+}
+
+impl Status {
+    pub fn is_leaders(&self) -> bool {
+        self.role == "leader"
+    }
+}
+
+/// A node as another one lists it, in [`Status::nodes`] or [`Health::followers`].
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Member {
+    pub node_id: Option<String>,
+    pub url: String,
+    pub client_url: Option<String>,
+    /// Empty in `/health`.
+    pub role: String,
+    pub state: String,
+    pub replica: bool,
+    pub acked_version: Option<u64>,
+    pub match_index: Option<u64>,
+    pub lag: Option<u64>,
+    pub last_contact_ms: Option<u64>,
+    pub problem: Option<String>,
+    pub restart: Option<Restart>,
+}
+
+impl Member {
+    /// Whether a write quorum may include it.
+    pub fn is_voter(&self) -> bool {
+        !self.replica && self.role != "learner"
+    }
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub struct Restart {
+    pub safe: bool,
+}
+
+/// Whether writes work, in words.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Writes {
+    pub state: String,
+    pub headline: String,
+    pub detail: String,
+    pub advice: Option<String>,
+}
+
+/// What a follower remembers of its last leader.
+#[derive(Clone, Debug, Deserialize)]
+pub struct LeaderSettings {
+    pub followers: Vec<String>,
+    #[serde(default)]
+    pub client_urls: Vec<String>,
+    pub write_quorum: usize,
+    pub max_tail: u64,
+    pub durability: String,
+    pub epoch: Option<String>,
+    #[serde(default)]
+    pub revision: u64,
+    pub cluster: Option<String>,
+}
+
+/// Why a starting leader does not serve yet.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Recovery {
+    pub epoch: String,
+    /// Absent in older nodes, which always spoke of a loss.
+    pub overdue: Option<bool>,
+    pub message: String,
+}
+
+/// The delays that a leader has injected since it started.
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub struct Delays {
+    pub count: u64,
+    pub asked_mean_us: Option<f64>,
+    pub injected_mean_us: Option<f64>,
+    pub injected_p50_us: Option<f64>,
+    pub injected_p99_us: Option<f64>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub struct Build {
+    pub version: String,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub struct Store {
+    pub bytes: f64,
+    pub max_bytes: f64,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct StateHash {
+    pub agreed: Option<Agreement>,
+    pub mismatches: Vec<Mismatch>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub struct Agreement {
+    pub version: u64,
+    pub age_ms: f64,
+    pub nodes: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Mismatch {
+    pub node_id: String,
+    pub url: String,
+    pub outvoted: bool,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Backup {
+    pub file: Option<String>,
+    pub problem: Option<String>,
+    pub lost_writes_in: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Security {
+    /// By the setting that names the file.
+    pub expires_in_days: BTreeMap<String, i64>,
+    pub digests: BTreeMap<String, String>,
+    /// The node has an `AUTH_FILE`.
+    pub tokens: bool,
+    pub problems: Vec<String>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub struct Access {
+    pub listens_on: SocketAddr,
+    pub authenticates_clients: bool,
+    pub client_tls: bool,
+    pub peer_tls: bool,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Timing {
+    pub round_trips_ms: BTreeMap<String, f64>,
+    pub round_trip_max_ms: Option<f64>,
+    pub advice: Option<String>,
+    pub sync_ms: Option<f64>,
+    pub disk_problem: Option<String>,
+}
+
+/// The event `rates`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Rates {
+    pub writes_per_s: f64,
+    pub reads_per_s: f64,
+    pub refused_per_s: f64,
+    pub unknown_per_s: f64,
+}
+
+/// The event `event`.
+#[derive(Clone, Debug, Deserialize)]
+pub struct Happening {
+    pub message: String,
+}

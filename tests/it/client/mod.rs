@@ -1,0 +1,3 @@
+//! The crate `quorate-client` against real clusters.
+
+mod responses;
