@@ -1,39 +1,27 @@
 //! The nodes that a command talks to, the time that it waits for them, and the meaning of their answers for its exit code.
 //!
-//! Several nodes are asked in turn, but only after a node that has certainly stored nothing: no connection, another
-//! leader, `unavailable`, or no answer to a request that changes nothing. No redirect is followed silently. This file
-//! knows the statuses and errors of the HTTP contract, but no types of the server.
-//! A request that is safe to repeat also moves on after an unknown outcome.
-//!
-//! A response that is not a node's own counts as none. A gateway that redirects or rejects (3xx, 4xx) has not forwarded the request;
-//! after any other response of its own, the outcome of a change is unknown.
+//! A command makes one round through the nodes, by the rules of `quorate_client::raw::Nodes`. No redirect is followed silently.
 
-mod base_url;
 mod identity;
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use serde::{Deserialize, Serialize};
+use quorate_client::raw::{Attempts, Failure, Nodes, Response};
+pub(super) use quorate_client::raw::{BaseUrl, Effect, NodeRequest, QueryParams};
+use quorate_client::{Cause, Error, Hint};
 
 use super::CliError;
 use super::output::{print, printable, remark};
 use crate::config::parse_duration;
 use crate::wire::{Credentials, HttpClient, HttpResponse, RequestError};
-pub(super) use base_url::BaseUrl;
 pub(super) use identity::Identity;
 
 /// `--timeout` if it is not given.
 pub(super) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
-/// Times that a request follows the word of a node that another one leads: the leadership may move meanwhile.
-const LEADER_HOPS_MAX: usize = 3;
 /// The longest `--timeout`.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// The advice after an unknown outcome.
-const MAY_BE_MADE: &str =
-    "The change may have been made, or may still be made: check before you send it again.";
 
 /// The node to talk to, and the form of its answers. Part of the arguments of every client command.
 #[derive(Clone)]
@@ -103,131 +91,32 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// The effect that a request may have: without an answer to a change, nobody knows if it was made.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Effect {
-    Read,
-    Change,
-}
-
-/// Query parameters, those that were given.
-#[derive(Default)]
-pub(super) struct QueryParams(Vec<(&'static str, String)>);
-
-impl QueryParams {
-    pub(super) fn with(mut self, name: &'static str, value: Option<impl ToString>) -> QueryParams {
-        self.0.extend(value.map(|value| (name, value.to_string())));
-        self
-    }
-
-    fn pairs(&self) -> Vec<(&str, &str)> {
-        self.0.iter().map(|(name, value)| (*name, value.as_str())).collect()
-    }
-}
-
-/// Whether a change may be sent again after an unknown outcome.
-pub(super) enum Retry {
-    Never,
-    /// It has this value as its `Idempotency-Key`.
-    Named(String),
-    /// A repeat does no harm, or it is a compare-and-swap, whose sender finds out by itself whether an earlier attempt was applied.
-    Conditional,
-}
-
-/// A request to any of the nodes.
-pub(super) enum NodeRequest<'a> {
-    Get {
-        path: &'a str,
-        query: QueryParams,
-    },
-    Post {
-        path: &'a str,
-        query: QueryParams,
-        body: Bytes,
-        retry: Retry,
-    },
-    /// The segments of the path are escaped when it is sent.
-    Delete {
-        path: &'a [&'a str],
-    },
-}
-
-impl<'a> NodeRequest<'a> {
-    pub(super) fn get(path: &'a str) -> NodeRequest<'a> {
-        NodeRequest::Get { path, query: QueryParams::default() }
-    }
-
-    pub(super) fn post(
-        path: &'a str,
-        query: QueryParams,
-        body: &impl Serialize,
-    ) -> Result<NodeRequest<'a>, CliError> {
-        let body = serde_json::to_vec(body).map_err(|error| CliError::Failed(error.to_string()))?;
-        Ok(NodeRequest::Post { path, query, body: body.into(), retry: Retry::Never })
-    }
-
-    /// The same request by this name.
-    pub(super) fn named(self, name: Option<String>) -> NodeRequest<'a> {
-        self.retried(name.map_or(Retry::Never, |name| Retry::Named(header_value(name))))
-    }
-
-    pub(super) fn retried(mut self, how: Retry) -> NodeRequest<'a> {
-        if let NodeRequest::Post { retry, .. } = &mut self {
-            *retry = how;
-        }
-        self
-    }
-
-    /// Returns true if it is done once, however often it is sent.
-    fn may_be_repeated(&self) -> bool {
-        matches!(self, NodeRequest::Post { retry: Retry::Named(_) | Retry::Conditional, .. })
-    }
-
-    fn retry_key(&self) -> Option<&str> {
-        match self {
-            NodeRequest::Post { retry: Retry::Named(name), .. } => Some(name),
-            _ => None,
-        }
-    }
-
-    pub(super) fn effect(&self) -> Effect {
-        match self {
-            NodeRequest::Get { .. } => Effect::Read,
-            NodeRequest::Post { .. } | NodeRequest::Delete { .. } => Effect::Change,
-        }
-    }
-
-    /// Sends it to one URL. Returns the node's own response, whatever that says.
-    pub(super) async fn send(&self, client: &HttpClient, url: &BaseUrl) -> Result<HttpResponse, CliError> {
-        let sent = match self {
-            NodeRequest::Get { path, query } => client.get(&format!("{url}{path}"), &query.pairs()).await,
-            NodeRequest::Post { path, query, body, .. } => {
-                let url = format!("{url}{path}");
-                client.post_named(&url, &query.pairs(), body.clone(), self.retry_key()).await
-            }
-            NodeRequest::Delete { path } => client.delete(url.as_str(), path).await,
-        };
-        let answer = sent.map_err(|error| not_answered(url, &error, self.effect()))?;
-        check_origin(url, answer, self.effect())
-    }
-}
-
-/// `--retry-key` as the value of the header. Only a name with a space inside needs quotes; any other one is sent as it is, because
-/// escapes would make it another key.
-fn header_value(name: String) -> String {
-    let text = name.trim();
-    let is_quoted = text.starts_with('"') && text.ends_with('"');
-    if is_quoted || !text.contains(' ') {
-        return name;
-    }
-    format!("\"{}\"", text.replace('\\', r"\\").replace('"', r#"\""#))
-}
-
 impl Target {
     /// A client with this command's time-out.
     pub(super) fn client(&self) -> Result<HttpClient, CliError> {
         HttpClient::with(self.timeout.unwrap_or(TIMEOUT_DEFAULT), self.credentials()?)
             .map_err(CliError::Usage)
+    }
+
+    /// The nodes, for as long as a command talks to them: certificates that are rotated meanwhile are read again.
+    pub(super) fn nodes(&self) -> Result<Nodes, CliError> {
+        let (target, credentials) = (self.clone(), self.credentials()?);
+        // Read once at the start, because a file may be a pipe.
+        let first = parking_lot::Mutex::new(Some(credentials.clone()));
+        let reload = move || {
+            first
+                .lock()
+                .take()
+                .map_or_else(|| target.credentials(), Ok)
+                .map_err(|error| error.message().to_owned())
+        };
+        let transport = credentials.transport(self.timeout.unwrap_or(TIMEOUT_DEFAULT), reload);
+        Ok(Nodes::new(
+            transport.map_err(CliError::Usage)?,
+            self.urls.clone(),
+            self.has_reached_node,
+            Arc::new(remark),
+        ))
     }
 
     /// Its token and certificates.
@@ -250,14 +139,10 @@ impl Target {
         }
     }
 
-    /// The same options, for this URL alone.
-    pub(super) fn only(&self, url: BaseUrl) -> Target {
-        Target { urls: vec![url], ..self.clone() }
-    }
-
     /// Sends a request to the first node that can do it, and returns that node with its answer, whatever that says.
     pub(super) async fn send(&self, request: &NodeRequest<'_>) -> Result<(BaseUrl, HttpResponse), CliError> {
-        self.send_in_turn(&self.client()?, request, &mut None).await
+        let (url, answer) = self.nodes()?.send(request).await?;
+        Ok((url, answer.into()))
     }
 
     /// Sends a request that only the leader can answer; goes on to the leader that another node names, and says so.
@@ -265,102 +150,8 @@ impl Target {
         &self,
         request: &NodeRequest<'_>,
     ) -> Result<(BaseUrl, HttpResponse), CliError> {
-        self.send_to_leader_noting(request, &mut None).await
-    }
-
-    /// The same, and notes in `unknown` the last attempt that may have been applied without a response.
-    pub(super) async fn send_to_leader_noting(
-        &self,
-        request: &NodeRequest<'_>,
-        unknown: &mut Option<CliError>,
-    ) -> Result<(BaseUrl, HttpResponse), CliError> {
-        let client = self.client()?;
-        let (mut url, mut answer) = self.send_in_turn(&client, request, unknown).await?;
-        for _ in 0..LEADER_HOPS_MAX {
-            let leaders: Vec<BaseUrl> =
-                leader_named_by(&answer, &client).filter(|leader| *leader != url).collect();
-            let Some(mut leader) = leaders.first() else { break };
-            remark(&format!("{url} is not the leader; asking {leader}"));
-            let mut sent = self.attempt(&client, leader, request, unknown).await;
-            // Among the nodes, as in a container, the address for clients may lead nowhere.
-            if let (Err(CliError::NoConnection(_)), Some(other)) = (&sent, leaders.get(1)) {
-                remark(&format!("{leader} cannot be reached; trying {other}"));
-                sent = self.attempt(&client, other, request, unknown).await;
-                leader = other;
-            }
-            (url, answer) = (leader.clone(), sent?);
-        }
-        Ok((url, answer))
-    }
-
-    async fn send_in_turn(
-        &self,
-        client: &HttpClient,
-        request: &NodeRequest<'_>,
-        unknown: &mut Option<CliError>,
-    ) -> Result<(BaseUrl, HttpResponse), CliError> {
-        // Of several nodes that could not do it, one that answered says more than one that was not there.
-        let mut answered = None;
-        let mut failures = Vec::new();
-        // If one of them may have done it, a refusal of the next one says only that it was not done there.
-        let is_open = |unknown: &Option<CliError>| unknown.is_some() && request.retry_key().is_some();
-        for (nth, url) in self.urls.iter().enumerate() {
-            let reason = match self.attempt(client, url, request, unknown).await {
-                Ok(answer) if is_open(unknown) && !covers_earlier_attempts(&answer) => {
-                    format!("{url} has responded with {} {}", answer.status, printable(&error_code(&answer)))
-                }
-                Ok(answer) if has_stored_nothing(&answer) && self.urls.len() > 1 => {
-                    let reason = refused(&answer, request.effect()).message().to_owned();
-                    answered = Some((url.clone(), answer));
-                    reason
-                }
-                Ok(answer) => return Ok((url.clone(), answer)),
-                Err(failure) => {
-                    if matches!(failure, CliError::UnknownOutcome(_)) {
-                        if !request.may_be_repeated() {
-                            return Err(failure);
-                        }
-                        answered.take_if(|_| is_open(unknown));
-                    }
-                    let reason = failure.message().lines().next().unwrap_or_default().to_owned();
-                    failures.push(failure);
-                    reason
-                }
-            };
-            if let Some(next) = self.urls.get(nth + 1) {
-                remark(&format!("{reason}; trying {next}"));
-            }
-        }
-        answered.ok_or_else(|| most_telling(failures))
-    }
-
-    async fn attempt(
-        &self,
-        client: &HttpClient,
-        url: &BaseUrl,
-        request: &NodeRequest<'_>,
-        unknown: &mut Option<CliError>,
-    ) -> Result<HttpResponse, CliError> {
-        request.send(client, url).await.and_then(|answer| self.check_scheme(answer)).map_err(|error| {
-            match error {
-                CliError::UnknownOutcome(_) => unknown.insert(error).clone(),
-                CliError::Failed(message) | CliError::Usage(message) if self.has_reached_node => {
-                    CliError::Unavailable(message)
-                }
-                error => error,
-            }
-        })
-    }
-
-    /// While a cluster moves to TLS, each node has two URLs, and the wrong one counts as not connected.
-    pub(super) fn check_scheme(&self, answer: HttpResponse) -> Result<HttpResponse, CliError> {
-        match answer.status == 400
-            && error_code(&answer) == "tls_required"
-            && self.urls.iter().any(BaseUrl::is_https)
-        {
-            true => Err(CliError::NoConnection(refused(&answer, Effect::Read).message().to_owned())),
-            false => Ok(answer),
-        }
+        let (url, answer) = self.nodes()?.send_to_leader(request, &mut Attempts::default()).await?;
+        Ok((url, answer.into()))
     }
 
     /// Reads from the first node that answers.
@@ -394,15 +185,17 @@ impl Target {
     }
 }
 
-/// The failure to report when no URL has led to a node: an unknown outcome before all else, then one that may pass.
-fn most_telling(failures: Vec<CliError>) -> CliError {
-    let rank = |failure: &CliError| match failure {
-        CliError::UnknownOutcome(_) => 3,
-        CliError::Unavailable(_) => 2,
-        CliError::NoConnection(_) => 0,
-        _ => 1,
-    };
-    failures.into_iter().max_by_key(rank).unwrap_or_else(|| CliError::Usage("--url names no node".into()))
+/// Sends a request to one URL. Returns the node's own response, whatever that says.
+pub(super) async fn ask(
+    client: &HttpClient,
+    url: &BaseUrl,
+    request: &NodeRequest<'_>,
+) -> Result<HttpResponse, CliError> {
+    Ok(request.send(&client.transport, url).await?.into())
+}
+
+fn raw(answer: &HttpResponse) -> Response {
+    Response { status: answer.status, body: answer.body.clone() }
 }
 
 /// Returns true if the answer has a status of success.
@@ -415,141 +208,69 @@ pub(super) fn as_line(answer: &HttpResponse) -> String {
     format!("{}\n", String::from_utf8_lossy(&answer.body).trim_end())
 }
 
-/// The error body of the contract.
-#[derive(Deserialize)]
-struct ErrorBody {
-    error: String,
-    message: String,
-    /// In every answer of a node; a gateway that answers by itself does not have it.
-    node_id: Option<String>,
-    leader: Option<String>,
-    leader_peer: Option<String>,
-}
-
-impl ErrorBody {
-    fn of(answer: &HttpResponse) -> Option<ErrorBody> {
-        serde_json::from_slice(&answer.body).ok()
-    }
-}
-
-/// Returns true if a node wrote the response: its errors name it, and its successes are JSON objects.
-fn is_from_node(answer: &HttpResponse) -> bool {
-    match is_success(answer) {
-        true => answer.body.trim_ascii_start().starts_with(b"{"),
-        false => ErrorBody::of(answer).is_some_and(|body| body.node_id.is_some()),
-    }
-}
-
 /// Passes on a node's own response, and makes an error of any other.
 pub(super) fn check_origin(
     url: &BaseUrl,
     answer: HttpResponse,
     effect: Effect,
 ) -> Result<HttpResponse, CliError> {
-    if is_from_node(&answer) {
-        return Ok(answer);
-    }
-    let error =
-        refused(&answer, effect).map(|text| format!("{url}: the response is not a quorate node's: {text}"));
-    Err(match error {
-        CliError::UnknownOutcome(text) => CliError::UnknownOutcome(format!("{text}\n{MAY_BE_MADE}")),
-        error => error,
-    })
-}
-
-/// Returns true if the answer promises that nothing was stored and another node may be able to do it.
-fn has_stored_nothing(answer: &HttpResponse) -> bool {
-    matches!(answer.status, 421 | 503) && is_from_node(answer)
-}
-
-/// Returns true if a node's response holds for earlier attempts with the same `Idempotency-Key` too.
-fn covers_earlier_attempts(answer: &HttpResponse) -> bool {
-    is_success(answer) || matches!(answer.status, 404 | 412 | 422 | 504)
-}
-
-/// The addresses of the leader to which a node that does not lead sends the request, the one for clients first.
-fn leader_named_by(answer: &HttpResponse, client: &HttpClient) -> impl Iterator<Item = BaseUrl> {
-    let body = ErrorBody::of(answer).filter(|_| answer.status == 421);
-    let urls = body.into_iter().flat_map(|body| [body.leader, body.leader_peer]);
-    urls.filter_map(|url| BaseUrl::parse(&client.credentials().url(&url?)).ok())
+    raw(&answer).check_origin(url, effect)?;
+    Ok(answer)
 }
 
 /// The code of the error in an answer; empty if it has none.
 pub(super) fn error_code(answer: &HttpResponse) -> String {
-    ErrorBody::of(answer).map(|body| body.error).unwrap_or_default()
+    raw(answer).code()
 }
 
 /// The error for an answer that is no success, in the node's own words.
 pub(super) fn refused(answer: &HttpResponse, effect: Effect) -> CliError {
-    let body = ErrorBody::of(answer);
-    let is_from_node = body.as_ref().is_some_and(|body| body.node_id.is_some());
-    let code = body.as_ref().map(|body| body.error.clone()).unwrap_or_default();
-    let text = match body {
-        Some(ErrorBody { error, message, leader: Some(leader), .. }) if !message.contains(&leader) => {
-            format!("{error}: {message} (the leader is {leader})")
-        }
-        Some(ErrorBody { error, message, .. }) => format!("{error}: {message}"),
-        None => format!("status {}: {}", answer.status, excerpt(answer)),
-    };
-    let text = printable(&text);
-    match answer.status {
-        400 => CliError::Usage(text),
-        401 => CliError::Failed(format!(
-            "{text}\nHere: give --token, or set QUORATE_TOKEN; for commands that change the cluster you may also set CLUSTER_TOKEN"
-        )),
-        404 if code == "key_not_found" => CliError::NoSuchKey(text),
-        412 if is_from_node => CliError::ConditionFailed(text),
-        421 => CliError::Unavailable(text),
-        501 if is_from_node => CliError::Failed(text),
-        503 | 507 if is_from_node => CliError::Unavailable(text),
-        502..=504 if effect == Effect::Read => CliError::Unavailable(text),
-        // Also of a gateway: what it has forwarded may have been carried out. 408 and 499 are time-outs of some.
-        ..300 | 408 | 499.. if effect == Effect::Change => CliError::UnknownOutcome(text),
-        _ => CliError::Failed(text),
-    }
+    raw(answer).error(effect).into()
 }
 
 /// The error for a node that has not answered.
 pub(super) fn not_answered(url: &BaseUrl, error: &RequestError, effect: Effect) -> CliError {
-    match (error, effect) {
-        (RequestError::NotSent(reason), _)
-            if reason.to_ascii_lowercase().contains("certificate") || reason.contains("UnknownCA") =>
-        {
-            CliError::NoConnection(format!(
-                "cannot connect to {url}: {reason}\n--ca names the CA of the node's certificate, and --cert and --key your own."
-            ))
-        }
-        (RequestError::NotSent(reason), _) if reason.contains("InvalidContentType") => {
-            CliError::NoConnection(format!(
-                "cannot connect to {url}: it does not speak TLS\nUse http://, or give the node a TLS_CERT."
-            ))
-        }
-        (RequestError::NotSent(reason), _) => CliError::NoConnection(format!(
-            "cannot connect to {url}: {reason}\nIs a node running there? `quorate cluster` starts a cluster on this \
-             machine; --url or QUORATE_URL names another node."
-        )),
-        (RequestError::NoResponse(reason), Effect::Read) => {
-            CliError::NoConnection(format!("{url}: {reason}"))
-        }
-        (RequestError::NoResponse(reason), Effect::Change) => {
-            CliError::UnknownOutcome(format!("{url}: {reason}\n{MAY_BE_MADE}"))
-        }
-    }
+    let failure = match error.clone() {
+        RequestError::NotSent(reason) => Failure::NotSent(reason),
+        RequestError::NoResponse(reason) => Failure::NoResponse(reason),
+    };
+    failure.error(url, effect).into()
 }
 
 /// A successful answer that is not one of the contract.
 pub(super) fn not_understood(answer: &HttpResponse, error: &serde_json::Error, effect: Effect) -> CliError {
-    let text = printable(&format!("the answer is not one of a quorate node ({error}): {}", excerpt(answer)));
-    match effect {
-        Effect::Read => CliError::Failed(text),
-        Effect::Change => CliError::UnknownOutcome(format!("{text}\n{MAY_BE_MADE}")),
-    }
+    raw(answer).not_understood(error, effect).into()
 }
 
-/// The start of a foreign body, such as a page of HTML, on one line.
-fn excerpt(answer: &HttpResponse) -> String {
-    let text = String::from_utf8_lossy(&answer.body);
-    Vec::from_iter(text.split_whitespace()).join(" ").chars().take(200).collect()
+#[doc(hidden)]
+impl From<Error> for CliError {
+    fn from(error: Error) -> CliError {
+        let Error::Rejected(rejection) = &error else {
+            return CliError::UnknownOutcome(printable(error.message()));
+        };
+        let advice = match rejection.hint {
+            None => "",
+            Some(Hint::Address) => {
+                "\nIs a node running there? `quorate cluster` starts a cluster on this machine; --url or QUORATE_URL names another node."
+            }
+            Some(Hint::Certificate) => {
+                "\n--ca names the CA of the node's certificate, and --cert and --key your own."
+            }
+            Some(Hint::Scheme) => "\nUse http://, or give the node a TLS_CERT.",
+            Some(Hint::Token) => {
+                "\nHere: give --token, or set QUORATE_TOKEN; for commands that change the cluster you may also set CLUSTER_TOKEN"
+            }
+        };
+        let message = printable(&rejection.message) + advice;
+        match rejection.cause {
+            Cause::Invalid => CliError::Usage(message),
+            Cause::KeyNotFound => CliError::NoSuchKey(message),
+            Cause::Conflict => CliError::ConditionFailed(message),
+            Cause::Unavailable | Cause::StoreFull => CliError::Unavailable(message),
+            Cause::NoConnection => CliError::NoConnection(message),
+            _ => CliError::Failed(message),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -557,7 +278,7 @@ mod tests {
     use super::*;
 
     fn answer(status: u16, body: &str) -> HttpResponse {
-        HttpResponse { status, body: Bytes::copy_from_slice(body.as_bytes()) }
+        HttpResponse { status, body: body.to_owned().into() }
     }
 
     #[test]
@@ -603,17 +324,7 @@ mod tests {
         ] {
             let error = refused(&answer(status, body), Effect::Change);
             assert!(matches!(error, CliError::UnknownOutcome(_)), "{status} {body}: {error:?}");
-            assert!(!has_stored_nothing(&answer(status, body)));
         }
-    }
-
-    #[test]
-    fn a_retry_key_is_quoted_only_if_it_has_a_space() {
-        for name in ["order-7", " order-7 ", r#"a"b\c"#, r#""a\"b""#, r#""order 7""#, "\""] {
-            assert_eq!(header_value(name.into()), name);
-        }
-        assert_eq!(header_value("order 7".into()), r#""order 7""#);
-        assert_eq!(header_value(r#"a "b" \"#.into()), r#""a \"b\" \\""#);
     }
 
     #[test]

@@ -5,4 +5,5 @@ mod encoding;
 mod words;
 
 pub(crate) use encoding::{Content, Decoder, is_utf16, reader, to_utf8};
-pub(crate) use words::{QuorumSize, parse_bool, unquote};
+pub(crate) use quorate_client::raw::unquote;
+pub(crate) use words::{QuorumSize, parse_bool};

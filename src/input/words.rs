@@ -12,14 +12,6 @@ pub(crate) fn parse_bool(text: &str) -> Result<bool, String> {
     }
 }
 
-/// The text inside one pair of quotes. `docker run --env-file` and compose's lists keep them, unlike a shell.
-pub(crate) fn unquote(text: &str) -> Option<&str> {
-    [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')].into_iter().find_map(|(open, close)| {
-        let inner = text.trim().strip_prefix(open)?.strip_suffix(close)?;
-        (!inner.contains([open, close])).then_some(inner)
-    })
-}
-
 /// A number of nodes, or `all`.
 ///
 /// `all` is resolved only by the node that counts, when it counts, because the members of a raft cluster change. Until then it is the
@@ -71,16 +63,6 @@ mod tests {
         }
         for wrong in ["", "2", "t", "truee", "null"] {
             assert!(parse_bool(wrong).is_err(), "{wrong}");
-        }
-    }
-
-    #[test]
-    fn only_one_whole_pair_of_quotes_is_removed() {
-        for quoted in ["\"a b\"", "'a b'", "“a b”", " \"a b\"\r"] {
-            assert_eq!(unquote(quoted), Some("a b"), "{quoted}");
-        }
-        for other in ["a", "\"", "\"a", "\"a'", "\"a\",\"b\"", "./\"a\""] {
-            assert_eq!(unquote(other), None, "{other}");
         }
     }
 

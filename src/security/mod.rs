@@ -38,7 +38,7 @@ use tokio::time::Instant;
 
 pub(crate) use accept::Channel;
 use accept::Handshakes;
-pub(crate) use client::{ClientTls, is_certificate_rejected};
+pub(crate) use client::ClientTls;
 pub(crate) use issue::{CertificateDirectory, DAYS_DEFAULT, Holder};
 use reload::Reloaded;
 use server::{ForClients, ForPeers, check_separate};

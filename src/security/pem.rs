@@ -49,10 +49,8 @@ pub(super) fn is_for_servers(certificate: &CertificateDer<'_>) -> bool {
     })
 }
 
-/// The text of a file with each section on a line of its own. `cat` joins files as they are: with a byte order mark, or without a last line
-/// end, and a reader would pass over the section after that.
 pub(super) fn sections(file: &File) -> String {
-    file.text.replace('\u{feff}', "").replace("----------BEGIN ", "-----\n-----BEGIN ")
+    quorate_client::raw::pem_sections(&file.text)
 }
 
 /// The certificates of a file: at least one.

@@ -1,4 +1,4 @@
-//! The HTTP client of the commands: a node's answer as anybody would get it.
+//! Credentials and name resolution for every HTTP client of this program, and the released [`HttpClient`] on top of `quorate_client`.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -7,15 +7,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+pub(super) use quorate_client::raw::CONNECT_TIMEOUT;
+use quorate_client::raw::{Failure, Response, Token, Transport, http_builder};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
+use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 
-use super::token::Token;
 use crate::net::Resolver;
-use crate::security::{ClientTls, is_certificate_rejected};
-
-/// The time in which a connection must be made.
-pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+use crate::security::ClientTls;
 
 /// How a client proves itself, and whom it trusts.
 #[derive(Clone, Default)]
@@ -43,17 +41,13 @@ impl Credentials {
         }
     }
 
-    /// Sends a request with the token as it is now. After a 401 nothing was done, so it is sent again if the token has two versions.
-    pub(super) async fn send(&self, request: reqwest::RequestBuilder) -> reqwest::Result<reqwest::Response> {
-        let Some((token, again)) = self.token.as_ref().zip(request.try_clone()) else {
-            return request.send().await;
-        };
-        let sent = token.current();
-        let response = request.bearer_auth(&sent).send().await?;
-        match (response.status() == 401).then(|| token.other_than(&sent)).flatten() {
-            Some(other) => again.bearer_auth(other).send().await,
-            None => Ok(response),
-        }
+    /// Connections with these credentials. They take their TLS from `reload`, now and whenever a certificate is rejected.
+    pub(crate) fn transport(
+        &self,
+        timeout: Duration,
+        reload: impl Fn() -> Result<Credentials, String> + Send + Sync + 'static,
+    ) -> Result<Transport, String> {
+        Transport::new(move || builder(&reload()?), self.token.clone(), self.is_https_only, timeout)
     }
 }
 
@@ -63,12 +57,7 @@ pub(super) fn builder(credentials: &Credentials) -> Result<reqwest::ClientBuilde
     if let Some(token) = &credentials.token {
         headers.insert(AUTHORIZATION, bearer(&token.current())?);
     }
-    // A proxy from the environment must not come between nodes; redirects are no part of the protocol.
-    Ok(reqwest::Client::builder()
-        .tls_backend_preconfigured(Arc::unwrap_or_clone(tls))
-        .no_proxy()
-        .redirect(reqwest::redirect::Policy::none())
-        .tcp_nodelay(true)
+    Ok(http_builder(Arc::unwrap_or_clone(tls))
         .dns_resolver(Addresses { resolver: Resolver::system(), first: Arc::default() })
         .default_headers(headers))
 }
@@ -109,6 +98,13 @@ pub struct HttpResponse {
     pub body: Bytes,
 }
 
+#[doc(hidden)]
+impl From<Response> for HttpResponse {
+    fn from(Response { status, body }: Response) -> HttpResponse {
+        HttpResponse { status, body }
+    }
+}
+
 /// Why a request has no answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
@@ -120,6 +116,16 @@ pub enum RequestError {
     NoResponse(String),
 }
 
+#[doc(hidden)]
+impl From<Failure> for RequestError {
+    fn from(failure: Failure) -> RequestError {
+        match failure {
+            Failure::NotSent(reason) => RequestError::NotSent(reason),
+            Failure::NoResponse(reason) => RequestError::NoResponse(reason),
+        }
+    }
+}
+
 impl From<RequestError> for String {
     fn from(error: RequestError) -> String {
         error.to_string()
@@ -129,8 +135,7 @@ impl From<RequestError> for String {
 /// The HTTP client of the commands, which talks to nodes as any client would.
 #[derive(Clone)]
 pub struct HttpClient {
-    client: reqwest::Client,
-    timeout: Duration,
+    pub(crate) transport: Transport,
     credentials: Credentials,
 }
 
@@ -142,14 +147,11 @@ impl HttpClient {
 
     /// The same with certificates.
     pub(crate) fn with(timeout: Duration, credentials: Credentials) -> Result<HttpClient, String> {
-        // A bit less than the whole, so that a node that cannot be connected to is known as that.
-        let connect_timeout = CONNECT_TIMEOUT.min(timeout.mul_f64(0.9));
-        let client = builder(&credentials)?
-            .connect_timeout(connect_timeout)
-            .timeout(timeout)
-            .build()
-            .map_err(|error| error.to_string())?;
-        Ok(HttpClient { client, timeout, credentials })
+        let unchanged = credentials.clone();
+        Ok(HttpClient {
+            transport: credentials.transport(timeout, move || Ok(unchanged.clone()))?,
+            credentials,
+        })
     }
 
     /// What it was made with.
@@ -159,7 +161,7 @@ impl HttpClient {
 
     /// `GET url`, with query parameters, which are escaped here.
     pub async fn get(&self, url: &str, query: &[(&str, &str)]) -> Result<HttpResponse, RequestError> {
-        self.send(self.client.get(with_query(&self.credentials.url(url), query)?)).await
+        Ok(self.transport.get(url, query).await?.into())
     }
 
     /// `POST url` with a JSON body.
@@ -169,76 +171,8 @@ impl HttpClient {
         query: &[(&str, &str)],
         body: Bytes,
     ) -> Result<HttpResponse, RequestError> {
-        self.post_named(url, query, body, None).await
+        Ok(self.transport.post(url, query, body, None).await?.into())
     }
-
-    /// The same with an `Idempotency-Key`.
-    pub(crate) async fn post_named(
-        &self,
-        url: &str,
-        query: &[(&str, &str)],
-        body: Bytes,
-        name: Option<&str>,
-    ) -> Result<HttpResponse, RequestError> {
-        let request = self.client.post(with_query(&self.credentials.url(url), query)?);
-        let request = request.header(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        let request = match name {
-            Some(name) => request.header("idempotency-key", name),
-            None => request,
-        };
-        self.send(request.body(body)).await
-    }
-
-    /// `DELETE url`; each segment of `path` is escaped here, slashes included.
-    pub(crate) async fn delete(&self, url: &str, path: &[&str]) -> Result<HttpResponse, RequestError> {
-        let mut url = with_query(&self.credentials.url(url), &[])?;
-        let Ok(mut segments) = url.path_segments_mut() else {
-            return Err(RequestError::NotSent(format!("{url} takes no path")));
-        };
-        segments.pop_if_empty().extend(path);
-        drop(segments);
-        self.send(self.client.delete(url)).await
-    }
-
-    async fn send(&self, request: reqwest::RequestBuilder) -> Result<HttpResponse, RequestError> {
-        let response = self.credentials.send(request).await.map_err(|error| self.classify(&error))?;
-        let status = response.status().as_u16();
-        let body = response.bytes().await.map_err(|error| self.classify(&error))?;
-        Ok(HttpResponse { status, body })
-    }
-
-    fn classify(&self, error: &reqwest::Error) -> RequestError {
-        if is_unsent(error) || error.is_builder() {
-            return RequestError::NotSent(root_cause(error).to_string());
-        }
-        RequestError::NoResponse(match error.is_timeout() {
-            true => format!("no answer within {:?}", self.timeout),
-            false => format!("the connection broke: {}", root_cause(error)),
-        })
-    }
-}
-
-/// Returns true if the server has certainly not read the request.
-pub(super) fn is_unsent(error: &reqwest::Error) -> bool {
-    error.is_connect() || is_certificate_rejected(root_cause(error))
-}
-
-/// The innermost cause: what is around it repeats the URL and names layers ("client error (Connect)").
-pub(super) fn root_cause(error: &reqwest::Error) -> &(dyn std::error::Error + 'static) {
-    let mut cause: &dyn std::error::Error = error;
-    while let Some(inner) = cause.source() {
-        cause = inner;
-    }
-    cause
-}
-
-pub(super) fn with_query(url: &str, query: &[(&str, &str)]) -> Result<reqwest::Url, RequestError> {
-    let mut url =
-        reqwest::Url::parse(url).map_err(|error| RequestError::NotSent(format!("{url}: {error}")))?;
-    if !query.is_empty() {
-        url.query_pairs_mut().extend_pairs(query);
-    }
-    Ok(url)
 }
 
 /// An error with its causes: reqwest's own text leaves out the one that helps ("connection refused").

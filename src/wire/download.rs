@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_client::raw::{Token, is_unsent, with_query};
 use reqwest::{Client, RequestBuilder, Response};
 
-use super::client::{
-    CONNECT_TIMEOUT, Credentials, HttpResponse, RequestError, builder, chain, is_unsent, with_query,
-};
+use super::client::{CONNECT_TIMEOUT, Credentials, HttpResponse, RequestError, builder, chain};
 
 /// An answer that is being read.
 pub(crate) struct Download(pub(super) Response);
@@ -67,7 +66,7 @@ pub(super) async fn send(
     credentials: &Credentials,
     request: RequestBuilder,
 ) -> Result<Response, RequestError> {
-    credentials.send(request).await.map_err(|error| match is_unsent(&error) {
+    Token::send(credentials.token.as_ref(), request).await.map_err(|error| match is_unsent(&error) {
         true => RequestError::NotSent(chain(&error)),
         false => RequestError::NoResponse(chain(&error)),
     })

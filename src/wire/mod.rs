@@ -33,7 +33,6 @@ mod download;
 mod messages;
 mod peers;
 mod relay;
-mod token;
 mod transport;
 
 use std::time::Duration;
@@ -62,8 +61,8 @@ pub use messages::refusal::{Refusal, RefusalReason};
 pub(crate) use messages::trace::TRACEPARENT;
 pub use messages::trace::TraceContext;
 pub(crate) use peers::{HttpTransport, TransportSettings};
+pub(crate) use quorate_client::raw::Token;
 pub(crate) use relay::{CHECK_HEADER, NODE_HEADER, RELAYED, Relay, SENDER_HEADER};
-pub(crate) use token::Token;
 pub(crate) use transport::faults::FaultyTransport;
 pub use transport::faults::{Cut, Fault, Faults};
 pub(crate) use transport::pace::{Pace, transfer_time, transfer_time_max};

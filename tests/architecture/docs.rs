@@ -112,7 +112,8 @@ fn check_constants(page: &str, known: &BTreeSet<String>) -> Vec<String> {
 }
 
 fn all_files() -> BTreeSet<String> {
-    let directories = ["src", "tests", "tools", "ui", "examples", "docs", "scripts", "contrib", ".ci"];
+    let directories =
+        ["src", "tests", "tools", "ui", "examples", "docs", "scripts", "contrib", "clients/rust", ".ci"];
     let nested = directories.iter().flat_map(|directory| files(directory, ""));
     let top = fs::read_dir(root()).unwrap().map(|entry| entry.unwrap().path());
     let top = top.filter(|path| path.is_file()).map(|path| path.strip_prefix(root()).unwrap().to_owned());

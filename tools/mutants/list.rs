@@ -29,7 +29,7 @@ pub(crate) struct Mutant {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Edit {
-    /// Text that occurs once in all of `src/`, whatever its indentation.
+    /// Text that occurs once in all [`DIRECTORIES`], whatever its indentation.
     pub find: String,
     /// What stands there instead.
     pub replace: String,
@@ -47,7 +47,10 @@ pub(crate) fn read(root: &Path) -> Result<Vec<Mutant>, String> {
     toml::from_str::<List>(&text).map(|list| list.mutant).map_err(|error| error.to_string())
 }
 
-/// A file of `src/`.
+/// The directories that mutants may change.
+pub(crate) const DIRECTORIES: [&str; 2] = ["src", "clients/rust/src"];
+
+/// A file of one of them.
 pub(crate) struct Source {
     /// Relative to the package.
     pub path: PathBuf,
@@ -72,13 +75,13 @@ impl Source {
     }
 }
 
-/// Reads all of `src/`.
+/// Reads all [`DIRECTORIES`].
 pub(crate) fn sources(root: &Path) -> Vec<Source> {
     let read = |path: PathBuf| {
         let text = fs::read_to_string(&path).unwrap();
         Source::new(path.strip_prefix(root).unwrap().to_owned(), text)
     };
-    files(&root.join("src")).into_iter().map(read).collect()
+    DIRECTORIES.iter().flat_map(|directory| files(&root.join(directory))).map(read).collect()
 }
 
 /// Returns the files in a folder and below.
@@ -100,7 +103,7 @@ pub(crate) fn place(sources: &[Source], find: &str) -> Result<(usize, Range<usiz
             let offsets = &sources[nth].offsets[at..at + wanted.len()];
             Ok((nth, offsets[0]..offsets[offsets.len() - 1] + 1))
         }
-        _ => Err(format!("occurs {} times in src/, not once: {find}", places.len())),
+        _ => Err(format!("occurs {} times in the sources, not once: {find}", places.len())),
     }
 }
 

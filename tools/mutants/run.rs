@@ -90,7 +90,7 @@ fn select(mutants: Vec<Mutant>, arguments: &str) -> Result<Vec<Mutant>, String> 
     Ok(mutants.into_iter().filter(|mutant| wanted.is_empty() || wanted.contains(&&*mutant.id)).collect())
 }
 
-/// Copies what git knows of, or would add, and removes what is gone. `src/` is written with the mutants in it.
+/// Copies what git knows of, or would add, and removes what is gone. The sources are written with the mutants in it.
 fn copy_tree(root: &Path, checkout: &Path) {
     let mut git = Command::new("git");
     git.current_dir(root).args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]);
@@ -103,7 +103,9 @@ fn copy_tree(root: &Path, checkout: &Path) {
             fs::remove_file(old).unwrap();
         }
     }
-    for file in files.iter().filter(|file| !file.starts_with("src")) {
+    for file in
+        files.iter().filter(|file| !list::DIRECTORIES.iter().any(|directory| file.starts_with(directory)))
+    {
         write_if_changed(&checkout.join(file), &fs::read(root.join(file)).unwrap());
     }
 }

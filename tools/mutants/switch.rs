@@ -13,14 +13,14 @@ use std::path::PathBuf;
 
 use crate::list::{self, Mutant, Source};
 
-/// The file, in the package's folder, that holds the id of the active mutant.
+/// The file, in the root package's folder, that holds the id of the active mutant.
 pub(crate) const ACTIVE: &str = "active-mutant";
 
 const SWITCH: &str = r#"
 /// Which of the mutants is active.
 pub mod mutants {
     static ACTIVE: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/active-mutant")).unwrap_or_default()
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/ROOT/active-mutant")).unwrap_or_default()
     });
 
     /// Whether it is this one.
@@ -84,7 +84,8 @@ pub(crate) fn switch(sources: &[Source], mutants: &[Mutant]) -> Result<Switched,
         }
         text.push_str(&source.text[copied..]);
         if source.path.ends_with("src/lib.rs") {
-            text.push_str(SWITCH);
+            // From the directory of this file's package.
+            text.push_str(&SWITCH.replace("ROOT/", &"../".repeat(source.path.components().count() - 2)));
         }
         switched.files.push((source.path.clone(), text));
     }

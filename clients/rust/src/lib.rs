@@ -1,5 +1,72 @@
-//! A client for quorate, a replicated key-value store.
+//! An async client for quorate, a replicated key-value store. It runs on tokio, and works with both modes of a cluster.
+//!
+//! ```no_run
+//! use quorate_client::Client;
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let store = Client::new(["http://a:8000", "http://b:8000"])?;
+//! let version = store.put("app/limit", 3).await?;
+//! let entry = store.get("app/limit").await?.ok_or("it was deleted")?;
+//! assert_eq!((entry.value.parse::<u32>()?, entry.version), (3, version));
+//!
+//! let lock = store.lock("job").await?;
+//! println!("the fencing token is {}", lock.token());
+//! lock.release().await?;
+//!
+//! let mut watch = store.watch_prefix("app/").initial().await?;
+//! loop {
+//!     let event = watch.next().await?;
+//!     println!("{:?} {}", event.kind, event.key);
+//! }
+//! # }
+//! ```
+//!
+//! - A call finds the leader and fails over, within [one deadline](Builder::timeout).
+//! - A change is retried with an idempotency key, so it is applied once. If it fails, [`Error`] says whether it may have been applied.
+//! - A client reads its own writes and never goes back in time, at any node, unless [told otherwise](Consistency).
+//! - A [`Watch`] outlasts any outage, and a [`Lock`] excludes `quorate lock` and the Python client too.
 
 #[doc(hidden)]
 pub mod api;
+mod builder;
+mod client;
 pub mod envelope;
+mod error;
+mod lease;
+mod lock;
+#[doc(hidden)]
+pub mod raw;
+mod read;
+mod txn;
+mod value;
+mod watch;
+mod write;
+
+use std::pin::Pin;
+use std::time::Duration;
+
+pub use builder::Builder;
+pub use client::Client;
+#[doc(hidden)]
+pub use error::Hint;
+pub use error::{Cause, Error, Rejection, Result};
+pub use lease::Lease;
+pub use lock::{Acquire, Leader, Lock, Lost, Observer};
+pub use read::{Consistency, Get, List};
+pub use txn::{Compare, Op, Txn, TxnResult};
+pub use value::{Entry, Value};
+pub use watch::{Event, EventKind, StartWatch, Watch};
+pub use write::{Durability, Write};
+
+/// Stands in for longer times, which would overflow an `Instant`.
+const TIME_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
+
+type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'a>>;
+
+/// For idempotency keys and lock holders. From the system, because a generator in the process would repeat itself in a fork, a cloned VM,
+/// or a program that seeds it.
+fn random_id() -> String {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes).expect("the system gives random numbers");
+    format!("{:032x}", u128::from_le_bytes(bytes))
+}

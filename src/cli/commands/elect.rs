@@ -9,7 +9,7 @@ use clap::Args;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::lock::Lock;
+use super::lock::{contender, reason};
 use crate::cli::CliError;
 use crate::cli::output::{print, shown_key};
 use crate::cli::process::signals::StopSignals;
@@ -49,19 +49,18 @@ pub(crate) async fn elect(args: ElectArgs) -> Result<(), CliError> {
     let (deadline, is_json) = (wait.map(|wait| Instant::now() + wait), target.json);
     // Caught first: a signal right after the election would leave the others without a leader until `ttl` is over.
     let mut signals = StopSignals::catch()?;
-    let mut lock = Lock::new(name.clone(), ttl, value, target);
+    let mut lock = contender(name.clone(), ttl, value, target)?;
     let elected = tokio::select! {
         biased;
-        elected = lock.acquire(deadline) => Some(elected),
+        elected = lock.acquire(deadline, Duration::ZERO) => Some(elected),
         _ = signals.next() => None,
     };
     let Some(elected) = elected else {
         // The last request may have been done without an answer.
-        lock.release().await;
+        let _ = lock.release(Duration::ZERO).await;
         return Err(CliError::ConditionFailed("stopped before it was elected".into()));
     };
-    elected?;
-    let elected = Elected { name: &name, value: lock.holder(), token: lock.token() };
+    let elected = Elected { name: &name, value: lock.holder(), token: elected? };
     print(&match is_json {
         // Texts and a number always serialize.
         true => serde_json::to_string(&elected).unwrap_or_default() + "\n",
@@ -76,10 +75,10 @@ pub(crate) async fn elect(args: ElectArgs) -> Result<(), CliError> {
     };
     match lost {
         Some(lost) => {
-            Err(CliError::Unavailable(format!("the leadership of {name} is lost: {}", lost.reason)))
+            Err(CliError::Unavailable(format!("the leadership of {name} is lost: {}", reason(&lost))))
         }
         None => {
-            lock.release().await;
+            let _ = lock.release(Duration::ZERO).await;
             Ok(())
         }
     }

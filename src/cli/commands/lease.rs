@@ -4,23 +4,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use quorate_client::Cause;
+use quorate_client::raw::{RENEWALS_PER_TTL, renew_until_ended, renewal};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep_until};
 
 use crate::cli::CliError;
-use crate::cli::output::{remark, shown_key};
+use crate::cli::output::shown_key;
 use crate::cli::process::signals::StopSignals;
-use crate::cli::target::{
-    Effect, NodeRequest, QueryParams, Retry, TIMEOUT_DEFAULT, Target, error_code, is_success, refused,
-};
+use crate::cli::target::{Effect, NodeRequest, QueryParams, TIMEOUT_DEFAULT, Target, error_code};
 use crate::store::LeaseId;
 use crate::units::format_duration;
 use crate::wire::HttpResponse;
-
-/// Renewals within a lease's TTL. One of them may wait for a silent node until the next is due.
-const RENEWALS_PER_TTL: u32 = 3;
-/// The pause after a renewal that has failed.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Arguments of `lease`.
 #[derive(Args)]
@@ -130,7 +125,7 @@ pub(crate) async fn lease(args: LeaseArgs) -> Result<(), CliError> {
 }
 
 fn post<'a>(path: &'a str, field: (&str, String)) -> Result<NodeRequest<'a>, CliError> {
-    NodeRequest::post(path, QueryParams::default(), &BTreeMap::from([field]))
+    Ok(NodeRequest::post(path, QueryParams::default(), &BTreeMap::from([field]))?)
 }
 
 fn finish(
@@ -155,8 +150,7 @@ fn classify(error: CliError, response: &HttpResponse) -> CliError {
 async fn keep_alive(mut target: Target, lease: LeaseId, is_once: bool) -> Result<(), CliError> {
     let (ttl, started) = (lease.ttl().duration(), Instant::now());
     let period = ttl / RENEWALS_PER_TTL;
-    // A second renewal does no harm, so the next node is asked after an unknown outcome too.
-    let request = post("/lease/keep_alive", ("lease", lease.to_string()))?.retried(Retry::Conditional);
+    let request = renewal(&lease.to_string())?;
     let show = |_| format!("renewed {lease} for {}\n", format_duration(ttl));
     if is_once {
         let (_, response) = target.send(&request).await?;
@@ -171,42 +165,13 @@ async fn keep_alive(mut target: Target, lease: LeaseId, is_once: bool) -> Result
         finish(&target, &response, Effect::Change, show)?;
         target.prefer(&url);
         sleep_until(started + period).await;
-        Err(renew_until_ended(&mut target, &request, period).await)
+        match renew_until_ended(&target.nodes()?, &request, period).await {
+            ended if ended.is(Cause::LeaseNotFound) => Err(CliError::NoSuchKey(ended.to_string())),
+            failure => Err(failure.into()),
+        }
     };
     tokio::select! {
         ended = renewing => ended,
         _ = signals.next() => Ok(()),
-    }
-}
-
-/// Outlasts any outage: a lease does not expire while there is no leader, so only the cluster can say that it has ended.
-async fn renew_until_ended(target: &mut Target, request: &NodeRequest<'_>, period: Duration) -> CliError {
-    let mut is_failing = false;
-    loop {
-        let sent_at = Instant::now();
-        let failure = match target.send(request).await {
-            Ok((url, response)) if is_success(&response) => {
-                target.prefer(&url);
-                if std::mem::take(&mut is_failing) {
-                    remark("the lease is renewed again");
-                }
-                sleep_until(sent_at + period).await;
-                continue;
-            }
-            Ok((_, response)) => classify(refused(&response, Effect::Change), &response),
-            Err(failure) => failure,
-        };
-        if !matches!(
-            failure,
-            CliError::Unavailable(_) | CliError::UnknownOutcome(_) | CliError::NoConnection(_)
-        ) {
-            return failure;
-        }
-        if !std::mem::replace(&mut is_failing, true) {
-            remark(&format!("{}; trying again", failure.message().lines().next().unwrap_or_default()));
-        }
-        // A 504 ends a round at the node that gave it, which may be the only one that is cut off.
-        target.urls.rotate_left(1);
-        sleep_until(Instant::now() + RETRY_PAUSE).await;
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::cli::output::{printable, remark, table};
 use crate::cli::target::{
-    Effect, NodeRequest, QueryParams, Target, error_code, is_success, not_understood, refused,
+    Effect, NodeRequest, QueryParams, Target, ask, error_code, is_success, not_understood, refused,
 };
 use crate::cli::{CliError, print};
 use crate::config::format_duration;
@@ -143,7 +143,7 @@ impl MemberChange {
         let client =
             HttpClient::with(self.timeout.min(POLL_TIMEOUT), self.target.credentials().ok()?).ok()?;
         for url in &self.target.urls {
-            if let Ok(answer) = NodeRequest::get("/cluster/members").send(&client, url).await
+            if let Ok(answer) = ask(&client, url, &NodeRequest::get("/cluster/members")).await
                 && let Ok(Members { members }) = serde_json::from_slice(&answer.body)
             {
                 return Some(members);

@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 
 use crate::cli::output::{printable, table};
 use crate::cli::target::{
-    BaseUrl, Effect, NodeRequest, QueryParams, Target, as_line, is_success, not_understood, refused,
+    BaseUrl, Effect, NodeRequest, QueryParams, Target, as_line, ask, is_success, not_understood, refused,
 };
 use crate::cli::{CliError, print};
 use crate::wire::{HttpClient, HttpResponse};
@@ -104,7 +104,7 @@ pub(super) async fn reach(
 
 async fn fetch(client: &HttpClient, url: &str) -> Result<Reached, CliError> {
     let url = BaseUrl::parse(&client.credentials().url(url)).map_err(CliError::Failed)?;
-    let answer = NodeRequest::get("/health").send(client, &url).await?;
+    let answer = ask(client, &url, &NodeRequest::get("/health")).await?;
     let health = parse(&answer)?;
     Ok((url, answer, health))
 }

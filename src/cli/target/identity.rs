@@ -96,7 +96,8 @@ impl Identity {
             match (token, file) {
                 (Some(token), _) => return Ok((!token.trim().is_empty()).then(|| Token::fixed(token))),
                 (None, Some(path)) => {
-                    let read = || Token::in_file(Source { name, path: path.into() });
+                    let file = Source { name, path: path.into() };
+                    let read = || Token::reading(move || file.read_token());
                     return self.file_token.get_or_init(read).clone().map(Some);
                 }
                 (None, None) => {}

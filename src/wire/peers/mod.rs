@@ -29,8 +29,8 @@ use reqwest::header::{CONNECTION, UPGRADE};
 use reqwest::{Client, RequestBuilder, StatusCode};
 use tokio::time::{Instant, timeout_at};
 
+use super::Token;
 use super::client::{Addresses, CONNECT_TIMEOUT, Credentials, builder};
-use super::token::Token;
 use super::transport::stream::FRAME_BYTES_MAX;
 use super::{
     ADDRESS_HEADER, BUILD_HEADER, Build, CallError, ClientUrls, MARK_HEADER, PART_HEADER, Part, Payload,

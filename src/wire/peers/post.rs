@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
+use quorate_client::raw::{is_unsent, root_cause};
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use reqwest::{Body, RequestBuilder, Response};
 use tokio::time::Instant;
 
 use super::{Broken, RawResponse, TransportSettings};
-use crate::wire::client::{is_unsent, root_cause};
 use crate::wire::{BUILD_HEADER, Build, MARK_HEADER, Versions};
 
 /// The states of a message.

@@ -166,6 +166,27 @@ fn watch_says_why_it_ends() {
     assert_eq!(code, 1, "{said}");
 }
 
+/// Keeps out a `watch --initial` that ended with the advice to run `watch --initial`.
+#[test]
+fn an_initial_watch_prints_the_differences_where_changes_are_gone() {
+    let mut cluster = Cluster::start(2, 1, &[]);
+    let [kept, changed, gone] = ["a", "b", "c"].map(|key| cluster.nodes[0].write("?quorum=2", key, 1));
+    let mut watcher = Watcher::quorate(&["--initial"], &cluster.nodes[1].url());
+    let listed = [(kept, "a"), (changed, "b"), (gone, "c")]
+        .map(|(version, key)| format!("{version}\tput\t{key}\t1\n"));
+    let mut lines = [(); 4].map(|()| watcher.line());
+    lines.sort();
+    assert_eq!(Vec::from_iter(lines.iter().filter(|line| !line.contains("synced"))), listed.each_ref());
+    cluster.kill(&[1]);
+    cluster.nodes[0].post("/delete", &json!({"key": "c"})).unwrap().ok();
+    let last = cluster.nodes[0].write("", "b", 2);
+    cluster.restart(&[1]);
+    let differences = ["put\tb\t2", "delete\tc\t-", "synced\t-\t-"].map(|line| format!("{last}\t{line}\n"));
+    assert_eq!([(); 3].map(|()| watcher.line()), differences);
+    let next = cluster.nodes[0].write("", "a", 3);
+    assert_eq!(watcher.line(), format!("{next}\tput\ta\t3\n"));
+}
+
 /// Writes and reads with the shell's client.
 fn check_shell_client(script: &str, leader: &Process) {
     let run = |command: &str| {

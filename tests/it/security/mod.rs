@@ -2,6 +2,7 @@
 
 mod certificates;
 mod issuing;
+mod library;
 mod prefixes;
 mod rotation;
 mod routes;

@@ -10,7 +10,7 @@ use quorate_client::api::{Health, Member, Status};
 
 use crate::cli::CliError;
 use crate::cli::commands::status::{first_health, parse, reach};
-use crate::cli::target::{BaseUrl, NodeRequest, Target, is_success};
+use crate::cli::target::{self, BaseUrl, NodeRequest, Target, is_success};
 use crate::wire::{HttpClient, HttpResponse};
 
 /// A cluster, as far as it could be asked.
@@ -78,7 +78,7 @@ impl Survey {
     pub(super) async fn take(target: &Target) -> Result<Survey, CliError> {
         let client = target.client()?;
         let (url, _, health) = first_health(target).await?;
-        let own: Status = parse(&NodeRequest::get("/api/status").send(&client, &url).await?)?;
+        let own: Status = parse(&target::ask(&client, &url, &NodeRequest::get("/api/status")).await?)?;
         // Through this node, because the leader's own addresses may lead nowhere from here.
         let relayed = match own.is_leaders() {
             true => None,

@@ -1,37 +1,27 @@
-//! The existing keys for `quorate watch --initial`, from a stream with `initial=true`. Unlike pages of `/data`, they show one version, and
-//! that version is final.
-
-use std::time::Duration;
+//! The existing keys of a watch, from a stream with `initial=true`. Unlike pages of `/data`, they show one version, and that version is
+//! final.
 
 use serde::Deserialize;
 
-use crate::cli::CliError;
-use crate::cli::target::{BaseUrl, Effect, check_origin, not_answered};
-use crate::wire::{Credentials, Download, Downloaded, HttpResponse};
+use super::{BaseUrl, Effect, Failure, QueryParams, Response, Transport};
+use crate::error::{Cause, Error, Result};
 
 /// Returns the listing and its `synced` as the response of a long poll, or the node's error. It is all or nothing, so that the next node
-/// can be asked without a key being printed twice.
-pub(super) async fn list(
-    url: &BaseUrl,
-    credentials: &Credentials,
-    key: Option<&str>,
-    prefix: Option<&str>,
-    idle_timeout: Duration,
-) -> Result<HttpResponse, CliError> {
-    let filters = [("key", key), ("prefix", prefix), ("initial", Some("true"))];
-    let query: Vec<_> = filters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-    let begun = Download::start(&format!("{url}/watch"), &query, credentials, idle_timeout).await;
-    let mut stream = match begun.map_err(|error| not_answered(url, &error, Effect::Read))? {
-        Downloaded::Begun(stream) => stream,
-        Downloaded::Refused(response) => return check_origin(url, response, Effect::Read),
-    };
+/// can be asked without a key being delivered twice.
+pub(super) async fn list(transport: &Transport, url: &BaseUrl, filter: QueryParams) -> Result<Response> {
+    let (query, failed) =
+        (filter.with("initial", Some(true)), |failure: Failure| failure.error(url, Effect::Read));
+    let mut stream = transport.open(&format!("{url}/watch"), &query.pairs()).await.map_err(failed)?;
+    if stream.status() != 200 {
+        return transport.step(Response::read(stream)).await.map_err(failed)?.check_origin(url, Effect::Read);
+    }
     let mut listing = InitialListing::default();
-    while let Ok(Some(chunk)) = stream.chunk().await {
+    while let Ok(Some(chunk)) = transport.step(stream.chunk()).await {
         if let Some(body) = listing.take(&chunk) {
-            return Ok(HttpResponse { status: 200, body: body.into() });
+            return Ok(Response { status: 200, body: body.into() });
         }
     }
-    Err(CliError::Unavailable(format!("{url}: the listing ended before it was complete")))
+    Err(Error::new(Cause::Unavailable, format!("{url}: the listing ended before it was complete")))
 }
 
 /// Collects server-sent events until `synced`.

@@ -1,0 +1,29 @@
+//! The layer below [`Client`](crate::Client), on which the `quorate` commands are built too. It is no stable API.
+//!
+//! A command differs from a program in its policy: it makes one round through the nodes, where a client retries until its deadline,
+//! and it prints responses as they came.
+
+mod base_url;
+mod changes;
+mod contender;
+mod keep_alive;
+mod listing;
+mod nodes;
+mod request;
+mod response;
+mod tls;
+mod token;
+mod transport;
+
+pub use base_url::{BaseUrl, unquote};
+pub use changes::{Change, Changes, Start};
+pub use contender::Contender;
+pub(crate) use contender::LockValue;
+pub use keep_alive::{RENEWALS_PER_TTL, renew_until_ended, renewal};
+pub use nodes::{Attempts, Nodes, Notify};
+pub(crate) use request::millis;
+pub use request::{Effect, NodeRequest, QueryParams, Retry};
+pub use response::Response;
+pub use tls::{Trust, pem_sections};
+pub use token::Token;
+pub use transport::{CONNECT_TIMEOUT, Failure, Transport, http_builder, is_unsent, root_cause, with_query};

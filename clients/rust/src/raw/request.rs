@@ -1,0 +1,155 @@
+//! A request to any of the nodes, and whether it may be repeated.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::Serialize;
+
+use super::{BaseUrl, Response, Transport};
+use crate::error::{Result, invalid};
+
+/// The effect that a request may have: without a response to a change, nobody knows if it was made.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Effect {
+    Read,
+    Change,
+}
+
+/// Query parameters, those that were given.
+#[derive(Clone, Debug, Default)]
+pub struct QueryParams(Vec<(&'static str, String)>);
+
+impl QueryParams {
+    /// A value replaces an earlier one of this name.
+    pub fn with(mut self, name: &'static str, value: Option<impl ToString>) -> QueryParams {
+        if let Some(value) = value {
+            self.0.retain(|(other, _)| *other != name);
+            self.0.push((name, value.to_string()));
+        }
+        self
+    }
+
+    pub fn pairs(&self) -> Vec<(&str, &str)> {
+        self.0.iter().map(|(name, value)| (*name, value.as_str())).collect()
+    }
+}
+
+/// A duration as nodes take it. Rounded up, because a TTL must not end early.
+pub(crate) fn millis(duration: Duration) -> String {
+    format!("{}ms", duration.as_nanos().div_ceil(1_000_000))
+}
+
+/// Whether a `POST` may be sent again after an unknown outcome.
+#[derive(Clone)]
+pub enum Retry {
+    Never,
+    /// It has this value as its `Idempotency-Key`.
+    Named(String),
+    /// A repeat does no harm, or it is a compare-and-swap, whose sender finds out by itself whether an earlier attempt was applied.
+    Conditional,
+    /// It changes nothing.
+    ReadOnly,
+}
+
+impl Retry {
+    pub(crate) fn named(name: String) -> Retry {
+        Retry::Named(header_value(name))
+    }
+}
+
+#[derive(Clone)]
+pub enum NodeRequest<'a> {
+    Get {
+        path: &'a str,
+        query: QueryParams,
+    },
+    Post {
+        path: &'a str,
+        query: QueryParams,
+        body: Bytes,
+        retry: Retry,
+    },
+    /// The segments of the path are escaped when it is sent.
+    Delete {
+        path: &'a [&'a str],
+    },
+}
+
+impl<'a> NodeRequest<'a> {
+    pub fn get(path: &'a str) -> NodeRequest<'a> {
+        NodeRequest::Get { path, query: QueryParams::default() }
+    }
+
+    pub fn post(path: &'a str, query: QueryParams, body: &impl Serialize) -> Result<NodeRequest<'a>> {
+        let body = serde_json::to_vec(body).map_err(invalid)?;
+        Ok(NodeRequest::Post { path, query, body: body.into(), retry: Retry::Never })
+    }
+
+    /// The same request with this idempotency key.
+    pub fn named(self, name: Option<String>) -> NodeRequest<'a> {
+        self.retried(name.map_or(Retry::Never, Retry::named))
+    }
+
+    pub fn retried(mut self, how: Retry) -> NodeRequest<'a> {
+        if let NodeRequest::Post { retry, .. } = &mut self {
+            *retry = how;
+        }
+        self
+    }
+
+    /// Whether it is done once, however often it is sent.
+    pub(super) fn may_be_repeated(&self) -> bool {
+        matches!(self, NodeRequest::Post { retry: Retry::Named(_) | Retry::Conditional, .. })
+    }
+
+    pub(crate) fn retry_key(&self) -> Option<&str> {
+        match self {
+            NodeRequest::Post { retry: Retry::Named(name), .. } => Some(name),
+            _ => None,
+        }
+    }
+
+    pub fn effect(&self) -> Effect {
+        match self {
+            NodeRequest::Get { .. } | NodeRequest::Post { retry: Retry::ReadOnly, .. } => Effect::Read,
+            NodeRequest::Post { .. } | NodeRequest::Delete { .. } => Effect::Change,
+        }
+    }
+
+    /// Sends it to one URL. Returns the node's own response, whatever that says.
+    pub async fn send(&self, transport: &Transport, url: &BaseUrl) -> Result<Response> {
+        let sent = match self {
+            NodeRequest::Get { path, query } => transport.get(&format!("{url}{path}"), &query.pairs()).await,
+            NodeRequest::Post { path, query, body, .. } => {
+                transport.post(&format!("{url}{path}"), &query.pairs(), body.clone(), self.retry_key()).await
+            }
+            NodeRequest::Delete { path } => transport.delete(url.as_str(), path).await,
+        };
+        sent.map_err(|failure| failure.error(url, self.effect()))?.check_origin(url, self.effect())
+    }
+}
+
+/// An idempotency key as the value of the header. Only a name with a space inside needs quotes; any other one is sent as it is, because
+/// escapes would make it another key.
+fn header_value(name: String) -> String {
+    let text = name.trim();
+    let is_quoted = text.starts_with('"') && text.ends_with('"');
+    if is_quoted || !text.contains(' ') {
+        return name;
+    }
+    format!("\"{}\"", text.replace('\\', r"\\").replace('"', r#"\""#))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retry_key_is_quoted_only_if_it_has_a_space() {
+        for name in ["order-7", " order-7 ", r#"a"b\c"#, r#""a\"b""#, r#""order 7""#, "\""] {
+            assert_eq!(header_value(name.into()), name);
+        }
+        assert_eq!(header_value("order 7".into()), r#""order 7""#);
+        assert_eq!(header_value(r#"a "b" \"#.into()), r#""a \"b\" \\""#);
+    }
+}

@@ -1,0 +1,68 @@
+//! A bearer token, given as it is or in a file that may change.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use reqwest::{RequestBuilder, Response};
+
+type Read = dyn Fn() -> Result<String, String> + Send + Sync;
+
+/// Clones share what they have read.
+#[derive(Clone)]
+pub struct Token {
+    read: Option<Arc<Read>>,
+    /// The last two, the newest first.
+    known: Arc<Mutex<[String; 2]>>,
+}
+
+impl fmt::Debug for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Token").finish_non_exhaustive()
+    }
+}
+
+impl Token {
+    /// Drops what editors and `echo` put around it.
+    pub fn fixed(token: impl AsRef<str>) -> Token {
+        let token = token.as_ref().trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
+        Token { read: None, known: Arc::new(Mutex::new([token.into(), token.into()])) }
+    }
+
+    /// Calls `read` now, and again for each request.
+    pub fn reading(
+        read: impl Fn() -> Result<String, String> + Send + Sync + 'static,
+    ) -> Result<Token, String> {
+        let first = Token::fixed(read()?);
+        Ok(Token { read: Some(Arc::new(read)), ..first })
+    }
+
+    /// The token to send.
+    pub fn current(&self) -> String {
+        let [newest, _] = self.refresh();
+        newest
+    }
+
+    /// A file that is being replaced may be empty or missing for a moment, and then counts as unchanged.
+    fn refresh(&self) -> [String; 2] {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(Ok(read)) = self.read.as_ref().map(|read| read())
+            && read != known[0]
+        {
+            known[1] = std::mem::replace(&mut known[0], read);
+        }
+        known.clone()
+    }
+
+    /// Sends a request with the token as it is now. A 401 has done nothing, so the token's other version is tried: the file may have
+    /// changed meanwhile, or sooner than the node's.
+    pub async fn send(token: Option<&Token>, request: RequestBuilder) -> reqwest::Result<Response> {
+        let Some(token) = token else { return request.send().await };
+        let (sent, again) = (token.current(), request.try_clone());
+        let response = request.bearer_auth(&sent).send().await?;
+        let other = || token.refresh().into_iter().find(|other| *other != sent);
+        match again.filter(|_| response.status() == 401).and_then(|again| Some(again.bearer_auth(other()?))) {
+            Some(again) => again.send().await,
+            None => Ok(response),
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! One HTTP request to one URL, and whether it may have arrived if it has no response.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use reqwest::header::CONTENT_TYPE;
+use reqwest::{ClientBuilder, RequestBuilder};
+use rustls::ClientConfig;
+use url::Url;
+
+use super::response::MAY_BE_MADE;
+use super::tls::is_certificate_rejected;
+use super::{BaseUrl, Effect, Response, Token};
+use crate::error::{Cause, Error, Hint};
+
+/// The time in which a connection must be made.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why a request has no response.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Failure {
+    NotSent(String),
+    /// The request may have been carried out.
+    NoResponse(String),
+}
+
+impl Failure {
+    pub fn error(&self, url: &BaseUrl, effect: Effect) -> Error {
+        let message = match (self, effect) {
+            (Failure::NotSent(_), _) if self.hint() == Some(Hint::Scheme) => {
+                format!("cannot connect to {url}: it does not speak TLS")
+            }
+            (Failure::NotSent(reason), _) => format!("cannot connect to {url}: {reason}"),
+            (Failure::NoResponse(reason), Effect::Read) => format!("{url}: {reason}"),
+            (Failure::NoResponse(reason), Effect::Change) => {
+                return Error::unknown(format!("{url}: {reason}\n{MAY_BE_MADE}"));
+            }
+        };
+        Error::new(Cause::NoConnection, message).with(|rejection| rejection.hint = self.hint())
+    }
+
+    /// By the text, because reqwest and hyper wrap the error of rustls in ways that differ from case to case.
+    fn hint(&self) -> Option<Hint> {
+        let Failure::NotSent(reason) = self else { return None };
+        Some(match reason {
+            _ if reason.to_ascii_lowercase().contains("certificate") || reason.contains("UnknownCA") => {
+                Hint::Certificate
+            }
+            _ if reason.contains("InvalidContentType") => Hint::Scheme,
+            _ => Hint::Address,
+        })
+    }
+}
+
+/// A proxy from the environment must not come between; redirects are no part of the protocol.
+pub fn http_builder(tls: ClientConfig) -> ClientBuilder {
+    reqwest::Client::builder()
+        .tls_backend_preconfigured(tls)
+        .no_proxy()
+        .redirect(reqwest::redirect::Policy::none())
+        .tcp_nodelay(true)
+}
+
+/// Clones share their connections.
+#[derive(Clone)]
+pub struct Transport {
+    http: Arc<Mutex<reqwest::Client>>,
+    build: Arc<dyn Fn() -> Result<reqwest::Client, String> + Send + Sync>,
+    token: Option<Token>,
+    /// Every request uses TLS, whatever its URL says. Nodes name each other by `http` URLs, which must not lead a token into clear text.
+    is_https_only: bool,
+    /// Of one request.
+    pub(crate) timeout: Duration,
+}
+
+impl Transport {
+    /// `configure` is called now, and again whenever a certificate is rejected: it may read files that have been rotated since.
+    pub fn new(
+        configure: impl Fn() -> Result<ClientBuilder, String> + Send + Sync + 'static,
+        token: Option<Token>,
+        is_https_only: bool,
+        timeout: Duration,
+    ) -> Result<Transport, String> {
+        // A bit less than the whole, so that a node that cannot be connected to is known as that.
+        let connect_timeout = CONNECT_TIMEOUT.min(timeout.mul_f64(0.9));
+        let build =
+            move || configure()?.connect_timeout(connect_timeout).build().map_err(|error| error.to_string());
+        Ok(Transport {
+            http: Arc::new(Mutex::new(build()?)),
+            build: Arc::new(build),
+            token,
+            is_https_only,
+            timeout,
+        })
+    }
+
+    /// The same connections, with a timeout that is at most this.
+    pub(crate) fn within(&self, timeout: Duration) -> Transport {
+        Transport { timeout: self.timeout.min(timeout), ..self.clone() }
+    }
+
+    /// The URL that is asked for this one.
+    pub fn url(&self, url: &str) -> String {
+        match url.strip_prefix("http://").filter(|_| self.is_https_only) {
+            Some(rest) => ["https://", rest].concat(),
+            None => url.to_owned(),
+        }
+    }
+
+    pub async fn get(&self, url: &str, query: &[(&str, &str)]) -> Result<Response, Failure> {
+        self.send(self.http().get(with_query(&self.url(url), query)?)).await
+    }
+
+    /// `body` is JSON.
+    pub async fn post(
+        &self,
+        url: &str,
+        query: &[(&str, &str)],
+        body: Bytes,
+        idempotency_key: Option<&str>,
+    ) -> Result<Response, Failure> {
+        let mut request =
+            self.http().post(with_query(&self.url(url), query)?).header(CONTENT_TYPE, "application/json");
+        if let Some(key) = idempotency_key {
+            request = request.header("idempotency-key", key);
+        }
+        self.send(request.body(body)).await
+    }
+
+    /// Each segment of `path` is escaped here, slashes included.
+    pub(super) async fn delete(&self, url: &str, path: &[&str]) -> Result<Response, Failure> {
+        let mut url = with_query(&self.url(url), &[])?;
+        if let Ok(mut segments) = url.path_segments_mut() {
+            segments.pop_if_empty().extend(path);
+        }
+        self.send(self.http().delete(url)).await
+    }
+
+    /// A `GET` whose response may take any time to read. The timeout covers only its headers.
+    pub(super) async fn open(&self, url: &str, query: &[(&str, &str)]) -> Result<reqwest::Response, Failure> {
+        let request = self.http().get(with_query(&self.url(url), query)?);
+        self.step(Token::send(self.token.as_ref(), request)).await
+    }
+
+    /// Runs a part of a request within the timeout.
+    pub(super) async fn step<T>(&self, part: impl Future<Output = reqwest::Result<T>>) -> Result<T, Failure> {
+        let failure = match tokio::time::timeout(self.timeout, part).await {
+            Ok(Ok(done)) => return Ok(done),
+            Ok(Err(error)) if is_unsent(&error) || error.is_builder() => {
+                Failure::NotSent(root_cause(&error).to_string())
+            }
+            Ok(Err(error)) => Failure::NoResponse(format!("the connection broke: {}", root_cause(&error))),
+            Err(_) => Failure::NoResponse(format!("no answer within {:?}", self.timeout)),
+        };
+        if failure.hint() == Some(Hint::Certificate)
+            && let Ok(http) = (self.build)()
+        {
+            *self.http.lock().unwrap_or_else(PoisonError::into_inner) = http;
+        }
+        Err(failure)
+    }
+
+    async fn send(&self, request: RequestBuilder) -> Result<Response, Failure> {
+        self.step(async { Response::read(Token::send(self.token.as_ref(), request).await?).await }).await
+    }
+
+    fn http(&self) -> reqwest::Client {
+        self.http.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+/// Whether the server has certainly not read the request.
+pub fn is_unsent(error: &reqwest::Error) -> bool {
+    error.is_connect() || is_certificate_rejected(root_cause(error))
+}
+
+/// The innermost cause: what is around it repeats the URL and names layers ("client error (Connect)").
+pub fn root_cause(error: &reqwest::Error) -> &(dyn std::error::Error + 'static) {
+    let mut cause: &dyn std::error::Error = error;
+    while let Some(inner) = cause.source() {
+        cause = inner;
+    }
+    cause
+}
+
+/// Escapes the parameters.
+pub fn with_query(url: &str, query: &[(&str, &str)]) -> Result<Url, Failure> {
+    let mut url = Url::parse(url).map_err(|error| Failure::NotSent(format!("{url}: {error}")))?;
+    if !query.is_empty() {
+        url.query_pairs_mut().extend_pairs(query);
+    }
+    Ok(url)
+}

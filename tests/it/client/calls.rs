@@ -1,0 +1,235 @@
+//! Each call of the client, in both modes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_client::{Cause, Client, Compare, Consistency, Error, EventKind, Op, Txn, Value};
+use serde_json::json;
+
+use super::{Store, builder, in_both_modes, run, urls, within};
+use crate::support::command::run as command;
+use crate::support::processes::{Cluster, until};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+in_both_modes!(keys_are_written_read_and_deleted, locks_are_shared_with_the_commands);
+
+fn keys_are_written_read_and_deleted(cluster: Store) {
+    // Through one follower, which may have to name the leader.
+    let follower = &cluster.nodes[(cluster.leader() + 1) % 3];
+    let store = builder([follower.url()]).build().unwrap();
+    run(async {
+        assert_eq!(store.get("a/ &?ü").await, Ok(None));
+        let version = store.put("a/ &?ü", json!({"n": [1, null]})).if_version(0).quorum_all().await.unwrap();
+        let entry = store.get("a/ &?ü").await.unwrap().unwrap();
+        assert_eq!(
+            (&*entry.key, entry.value.as_json(), entry.version),
+            ("a/ &?ü", r#"{"n":[1,null]}"#, version)
+        );
+        assert!(entry.value.parse::<u64>().unwrap_err().is(Cause::Invalid));
+        let Err(Error::Rejected(conflict)) = store.put("a/ &?ü", 1).if_version(0).await else {
+            panic!("stored")
+        };
+        assert_eq!((conflict.cause, conflict.version), (Cause::Conflict, Some(version)));
+        assert!(store.put("", 1).await.unwrap_err().is(Cause::Invalid));
+
+        store.put("a/bytes", Value::from_bytes([0, 255])).ttl(HOUR).await.unwrap();
+        store.put("a/null", ()).await.unwrap();
+        let listed = store.list("a/").after("a/ &?ü").consistency(Consistency::Latest).await.unwrap();
+        assert_eq!(Vec::from_iter(listed.iter().map(|entry| &*entry.key)), ["a/bytes", "a/null"]);
+        assert_eq!((listed[0].value.bytes(), listed[1].value.as_json()), (Some(vec![0, 255]), "null"));
+        assert_eq!(store.list("").limit(1).await.unwrap(), [entry]);
+
+        let once = || store.put("once", 1).idempotency_key("order 7");
+        assert_eq!(once().await.unwrap(), once().await.unwrap());
+        let add = |old: Option<u64>| old.unwrap_or(10) + 1;
+        assert_eq!(store.update("once", add).await.unwrap().value.as_json(), "2");
+        assert_eq!(store.update_with("new", add, |put| put.ttl(HOUR)).await.unwrap().value.as_json(), "11");
+
+        let txn = Txn::new()
+            .when([Compare::value("once", 2), Compare::exists("new", true), Compare::version("none", 0)])
+            .then([Op::put("once", Value::from_bytes("x")).ttl(HOUR), Op::delete("new"), Op::get("a/null")])
+            .otherwise([Op::get("once"), Op::get("new")]);
+        let done = store.txn(txn.clone()).await.unwrap();
+        assert_eq!((done.succeeded, done.reads["a/null"].as_ref()), (true, Some(&listed[1])));
+        let done = store.txn(txn).await.unwrap();
+        assert_eq!((done.succeeded, &done.reads["new"]), (false, &None));
+        assert_eq!(done.reads["once"].as_ref().unwrap().value.bytes(), Some(b"x".to_vec()));
+
+        assert!(store.delete("once").if_version(version).await.unwrap_err().is(Cause::Conflict));
+        assert_eq!([store.delete("once").await, store.delete("once").await], [Ok(true), Ok(false)]);
+        assert_eq!([store.delete_prefix("a/").await, store.delete_prefix("a/").await], [Ok(3), Ok(0)]);
+        assert_eq!(store.list("").await, Ok(Vec::new()));
+    });
+}
+
+/// Keeps out a lock of a program that the command takes for other data, and an observer that reports each renewal.
+fn locks_are_shared_with_the_commands(cluster: Store) {
+    let (store, notices) = noting(urls(&cluster));
+    let all = urls(&cluster).join(",");
+    let lock = |name| command(&["lock", name, "--wait", "0", "--url", &all, "--", "/bin/true"], &[]);
+    run(async {
+        let mut observer = store.observe("job").await.unwrap();
+        let first = store.elect("job", "a").ttl(HOUR).await.unwrap();
+        let leader = observer.next().await.unwrap();
+        assert_eq!((&*leader.value, store.leader("job").await.unwrap().as_ref()), ("a", Some(&leader)));
+        let (code, _, said) = lock("job");
+        assert!(code == 4 && said.contains("job is held by a"), "{code}: {said}");
+        assert!(store.lock("job").wait(Duration::ZERO).await.unwrap_err().is(Cause::Conflict));
+
+        // A renewal, as docs/recipes.md describes it.
+        store.put("job", json!({"id": leader.id, "holder": "a", "more": 1})).ttl(HOUR).await.unwrap();
+        assert_eq!(lock("job").0, 4);
+        let token = first.token();
+        let (second, released) = tokio::join!(store.elect("job", "b").ttl(HOUR).into_future(), async {
+            within(|| notices.lock().iter().any(|line| line == "job is held by a: waiting")).await;
+            first.release().await
+        });
+        let second = second.unwrap();
+        assert!(released.is_ok() && second.token() > token && !second.is_lost());
+        assert_eq!(observer.next().await.unwrap().value, "b");
+
+        let mut changes = store.watch("job").await.unwrap();
+        drop(second);
+        assert_eq!(changes.next().await.unwrap().kind, EventKind::Delete);
+        assert_eq!(lock("job").0, 0);
+
+        let third = store.lock("other").ttl(Duration::from_secs(3)).await.unwrap();
+        store.put("other", "data").await.unwrap();
+        third.lost().await;
+        assert!(third.is_lost() && third.release().await.is_err());
+        assert!(store.lock("other").await.unwrap_err().message().contains("is no lock"));
+    });
+}
+
+/// A client, and what it has said.
+fn noting(urls: Vec<String>) -> (Client, Arc<Mutex<Vec<String>>>) {
+    let notices = Arc::new(Mutex::new(Vec::new()));
+    let noted = notices.clone();
+    (builder(urls).on_notice(move |line| noted.lock().push(line.to_owned())).build().unwrap(), notices)
+}
+
+#[test]
+fn a_lease_is_kept_alive_and_takes_its_keys_along() {
+    let cluster = Store::raft();
+    let store = builder(urls(&cluster)).build().unwrap();
+    run(async {
+        let mut changes = store.watch_prefix("s/").await.unwrap();
+        let kept = store.lease(Duration::from_secs(3)).await.unwrap();
+        store.put("s/kept", 1).lease(&kept).await.unwrap();
+        // Granted later with the same TTL, so the first one outlives it only by its renewals.
+        let left = store.grant(Duration::from_secs(3)).await.unwrap();
+        store.txn(Txn::new().then([Op::put("s/left", 1).lease(&left)])).await.unwrap();
+        let mut next_delete = async || loop {
+            let event = changes.next().await.unwrap();
+            if event.kind == EventKind::Delete {
+                return (event.key, event.reason.unwrap());
+            }
+        };
+        assert_eq!(next_delete().await, ("s/left".into(), "expired".into()));
+        assert!(store.keep_alive(&left).await.unwrap_err().is(Cause::LeaseNotFound) && !kept.is_lost());
+        store.revoke(kept.id()).await.unwrap();
+        assert_eq!(next_delete().await, ("s/kept".into(), "deleted".into()));
+        assert!(kept.lost().await.is(Cause::LeaseNotFound));
+        assert_eq!(kept.revoke().await, Ok(()));
+
+        let dropped = store.lease(HOUR).await.unwrap();
+        store.put("s/dropped", 1).lease(&dropped).await.unwrap();
+        drop(dropped);
+        assert_eq!(next_delete().await.0, "s/dropped");
+    });
+}
+
+/// Keeps out a waiter that was silent for ever at a full store.
+#[test]
+fn a_waiter_says_once_that_the_store_is_full() {
+    let cluster = Cluster::start(1, 1, &[("MAX_STORE_BYTES", "1MiB")]);
+    let (store, notices) = noting(vec![cluster.nodes[0].url()]);
+    run(async {
+        let mut count = 0;
+        for size in [50_000, 2_000, 0] {
+            let full = loop {
+                count += 1;
+                if let Err(error) = store.put(format!("big/{count}"), "x".repeat(size)).await {
+                    break error;
+                }
+            };
+            assert!(full.is(Cause::StoreFull), "{full}");
+        }
+        let refused = store.lock("job").ttl(HOUR).wait(Duration::from_millis(2_500)).await.unwrap_err();
+        assert!(refused.is(Cause::StoreFull), "{refused}");
+        let said = std::mem::take(&mut *notices.lock());
+        assert!(matches!(&said[..], [line] if line.starts_with("waiting for job: store_full")), "{said:?}");
+        let (lock, _) = tokio::join!(store.lock("job").ttl(HOUR).into_future(), async {
+            within(|| !notices.lock().is_empty()).await;
+            store.delete_prefix("big/").await.unwrap()
+        });
+        assert_eq!(lock.unwrap().release().await, Ok(()));
+    });
+}
+
+/// Shows G8.
+#[test]
+fn a_rejected_write_and_an_unknown_outcome_differ() {
+    let mut cluster = Cluster::start(1, 1, &[]);
+    let impatient = builder([cluster.nodes[0].url()]).timeout(Duration::from_millis(900)).build().unwrap();
+    let store = builder([cluster.nodes[0].url()]).build().unwrap();
+    cluster.nodes[0].freeze();
+    let error = run(impatient.put("k", 1).into_future()).unwrap_err();
+    let Error::OutcomeUnknown { idempotency_key: Some(key), .. } = error else { panic!("{error:?}") };
+    cluster.nodes[0].thaw();
+    let again = || store.put("k", 1).idempotency_key(&key);
+    run(async {
+        let version = again().await.unwrap();
+        store.put("k", 2).await.unwrap();
+        assert_eq!(again().await, Ok(version));
+        assert_eq!(store.get("k").await.unwrap().unwrap().value.as_json(), "2");
+    });
+    cluster.kill(&[0]);
+    let fresh = builder([cluster.nodes[0].url()]).timeout(Duration::from_secs(2)).build().unwrap();
+    assert_eq!(run(fresh.put("k", 3).into_future()).unwrap_err().cause(), Some(Cause::NoConnection));
+}
+
+/// Keeps out a read at a lagging node that misses the client's own write, or shows a key again that it has seen deleted.
+#[test]
+fn a_client_never_goes_back_in_time() {
+    let mut cluster =
+        Cluster::start(2, 1, &[("ALLOW_FAULTS", "1"), ("CLUSTER_TOKEN", ""), ("READ_TIMEOUT", "200ms")]);
+    let version = cluster.nodes[0].write("?quorum=2", "gone", 1);
+    let cut = format!("/faults/{}", cluster.nodes[2].health()["node_id"].as_str().unwrap());
+    assert_eq!(cluster.nodes[0].text("PUT", &cut, Some(r#"{"cut":"both"}"#)).0, 200);
+    let all = urls(&cluster);
+    let client = |order: &[usize]| builder(order.iter().map(|node| &all[*node])).build().unwrap();
+    let (writer, reader) = (client(&[2, 1]), client(&[1, 2, 0]));
+    run(async {
+        writer.delete("gone").await.unwrap();
+        let stale = client(&[2]).get("gone").consistency(Consistency::Stale).await;
+        assert_eq!(stale.unwrap().unwrap().version, version);
+        assert_eq!(client(&[2]).get("gone").consistency(Consistency::Latest).await, Ok(None));
+        until("the follower has the delete", || {
+            let read = cluster.nodes[1].get("/read?key=gone")?;
+            if read.status == 404 { Ok(()) } else { Err(read.body.to_string()) }
+        });
+        assert_eq!(reader.get("gone").await, Ok(None));
+        cluster.nodes[1].kill();
+        assert_eq!(reader.get("gone").await, Ok(None));
+    });
+}
+
+/// Keeps out reads that wait for ever for a version of a cluster that has lost all data.
+#[test]
+fn a_client_outlasts_an_empty_start() {
+    let mut cluster = Cluster::start(1, 1, &[("READ_TIMEOUT", "200ms")]);
+    let store = builder(urls(&cluster)).build().unwrap();
+    run(async {
+        for value in 0..5 {
+            store.put("k", value).await.unwrap();
+        }
+        let mut watch = store.watch("k").await.unwrap();
+        cluster.kill(&[0, 1]);
+        cluster.restart(&[0, 1]);
+        assert_eq!(store.get("k").await, Ok(None));
+        assert_eq!(watch.next().await.unwrap().kind, EventKind::Delete);
+    });
+}

@@ -1,0 +1,42 @@
+//! `quorate-client` with TLS, a client certificate and tokens.
+
+use std::fs;
+
+use quorate_client::{Cause, Client, Consistency};
+
+use super::Secured;
+use crate::support::processes::TIME_LIMIT;
+
+/// Keeps out a client that must be restarted for a new token or CA, or that follows a 421 into clear text.
+#[test]
+fn the_library_takes_new_tokens_and_certificates_from_their_files() {
+    let mut secured = Secured::configured("quorum", &[]);
+    let [reader, writer] = ["read", "write"].map(|role| secured.caller(role, role, &["app/"]).token.unwrap());
+    secured.start();
+    secured.command(&["certs", "--dir", &secured.path("other"), "node"]);
+    let [token, ca] = ["app.token", "trusted.pem"].map(|name| secured.path(name));
+    fs::write(&token, format!("\u{feff}{reader}\r\n")).unwrap();
+    fs::copy(secured.path("other/ca.pem"), &ca).unwrap();
+    // A follower, without a scheme.
+    let builder = Client::builder().urls([secured.node(1).addr().to_string()]).timeout(TIME_LIMIT);
+    let builder = builder.cert(secured.path("client.pem")).key(secured.path("client.key"));
+    let store = builder.ca(&ca).token_file(&token).build().unwrap();
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        let get = || store.get("app/a").consistency(Consistency::Latest);
+        let untrusted = get().await.unwrap_err();
+        assert!(
+            untrusted.is(Cause::NoConnection) && untrusted.message().contains("certificate"),
+            "{untrusted}"
+        );
+        fs::copy(secured.path("ca.pem"), &ca).unwrap();
+        // The attempt that fails reads the file again.
+        assert!(get().await.is_err());
+        assert_eq!(get().await, Ok(None));
+
+        assert!(store.put("app/a", 1).await.unwrap_err().is(Cause::Denied));
+        fs::write(&token, writer).unwrap();
+        store.put("app/a", 1).await.unwrap();
+        let mut watch = store.watch_prefix("app/").initial().await.unwrap();
+        assert_eq!(watch.next().await.unwrap().key, "app/a");
+    });
+}
