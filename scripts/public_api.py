@@ -243,11 +243,11 @@ def has_default(trait_item: Json) -> bool:
     return bool(inner[{"function": "has_body", "assoc_const": "value", "assoc_type": "type"}[kind]])
 
 
-def document(package: Path, *features: str) -> Json:
+def document(package: Path, name: str, *features: str) -> Json:
     """Runs rustdoc on the library of a package."""
     metadata = subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"], cwd=package)
     target = Path(json.loads(metadata)["target_directory"])
-    output = target / "doc/quorate.json"
+    output = target / f"doc/{name.replace('-', '_')}.json"
     output.unlink(missing_ok=True)
     with tempfile.TemporaryDirectory() as directory:
         # JSON output needs RUSTC_BOOTSTRAP. If cargo saw the variable, it would rebuild the dependencies.
@@ -257,7 +257,7 @@ def document(package: Path, *features: str) -> Json:
         options = ["-Zunstable-options", "--output-format=json", "--document-hidden-items", "--cap-lints=allow"]
         # Cargo does not track the JSON file. An argument that differs each time makes it run rustdoc.
         options.append(f"-L{directory}")
-        command = ["cargo", "rustdoc", "--quiet", "--package=quorate", "--lib", *features, "--", *options]
+        command = ["cargo", "rustdoc", "--quiet", f"--package={name}", "--lib", *features, "--", *options]
         subprocess.run(command, cwd=package, env={**os.environ, "RUSTDOC": str(wrapper)}, check=True)
     crate: Json = json.loads(output.read_text())
     return crate
@@ -269,17 +269,12 @@ def facts_of(crates: tuple[Json, Json], released: set[str], *, with_hidden: bool
     return default, {fact + ALL_FEATURES for fact in full}
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--record", action="store_true", help="if the check passes, record today's facts")
-    parser.add_argument("--package", type=Path, default=ROOT, help="the directory of another checkout")
-    parser.add_argument("--snapshot", type=Path, default=ROOT / "tests/public_api/released.txt")
-    args = parser.parse_args()
-
-    released = set(args.snapshot.read_text().splitlines())
-    if not released and not args.record:
-        sys.exit(f"{args.snapshot} is empty")
-    crates = document(args.package), document(args.package, "--all-features")
+def check(package: Path, name: str, snapshot: Path, *, record: bool) -> bool:
+    """Prints the facts of the snapshot that no longer hold."""
+    released = set(snapshot.read_text().splitlines())
+    if not released and not record:
+        sys.exit(f"{snapshot} is empty")
+    crates = document(package, name), document(package, name, "--all-features")
     default, full = facts_of(crates, released, with_hidden=True)
     broken = released - default - full
     for fact in sorted(broken):
@@ -287,13 +282,29 @@ def main() -> int:
         for current in sorted(default - released):
             if current.split(": ")[0] == fact.split(": ")[0]:
                 print(f"           now: {current}")
-    print(f"public api: {len(released) - len(broken)} facts hold, {len(broken)} broken")
-    if args.record and not broken:
+    print(f"public api of {name}: {len(released) - len(broken)} facts hold, {len(broken)} broken")
+    if record and not broken:
         hidden = released.difference(*facts_of(crates, released, with_hidden=False))
         default, full = facts_of(crates, set(), with_hidden=False)
         facts = hidden | default | {fact for fact in full if fact.removesuffix(ALL_FEATURES) not in default}
-        args.snapshot.write_text("".join(f"{fact}\n" for fact in sorted(facts)))
-    return 1 if broken else 0
+        snapshot.write_text("".join(f"{fact}\n" for fact in sorted(facts)))
+    return not broken
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--record", action="store_true", help="if the check passes, record today's facts")
+    parser.add_argument("--package", type=Path, default=ROOT, help="the directory of another checkout")
+    parser.add_argument("--snapshot", type=Path, default=ROOT / "tests/public_api/released.txt")
+    args = parser.parse_args()
+
+    holds = check(args.package, "quorate", args.snapshot, record=args.record)
+    # The client has no snapshot before its first release.
+    client = args.snapshot.with_name("released-client.txt")
+    if (args.package / "clients/rust").is_dir() and (args.record or client.exists()):
+        client.touch()
+        holds &= check(args.package, "quorate-client", client, record=args.record)
+    return 0 if holds else 1
 
 
 if __name__ == "__main__":
