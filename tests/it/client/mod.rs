@@ -1,6 +1,7 @@
 //! The crate `quorate-client` against real clusters.
 
 mod calls;
+mod examples;
 mod failover;
 mod responses;
 
