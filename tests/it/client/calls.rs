@@ -13,7 +13,11 @@ use crate::support::processes::{Cluster, until};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-in_both_modes!(keys_are_written_read_and_deleted, locks_are_shared_with_the_commands);
+in_both_modes!(
+    keys_are_written_read_and_deleted,
+    locks_are_shared_with_the_commands,
+    a_lease_is_kept_alive_and_takes_its_keys_along
+);
 
 fn keys_are_written_read_and_deleted(cluster: Store) {
     // Through one follower, which may have to name the leader.
@@ -110,9 +114,7 @@ fn noting(urls: Vec<String>) -> (Client, Arc<Mutex<Vec<String>>>) {
     (builder(urls).on_notice(move |line| noted.lock().push(line.to_owned())).build().unwrap(), notices)
 }
 
-#[test]
-fn a_lease_is_kept_alive_and_takes_its_keys_along() {
-    let cluster = Store::raft();
+fn a_lease_is_kept_alive_and_takes_its_keys_along(cluster: Store) {
     let store = builder(urls(&cluster)).build().unwrap();
     run(async {
         let mut changes = store.watch_prefix("s/").await.unwrap();

@@ -1,6 +1,6 @@
 //! Runs the Rust examples of `docs/clients.md`. They stand here verbatim, so that they are compiled with the other tests.
 
-use super::{Store, builder, run, urls};
+use super::{Store, builder, in_both_modes, run, urls};
 
 mod page {
     use std::collections::BTreeMap;
@@ -84,8 +84,9 @@ mod page {
     }
 }
 
-#[test]
-fn the_examples_of_the_page_run() {
+in_both_modes!(the_examples_of_the_page_run);
+
+fn the_examples_of_the_page_run(cluster: Store) {
     let source = Vec::from_iter(include_str!("examples.rs").lines().map(str::trim)).join("\n");
     let blocks = Vec::from_iter(include_str!("../../../docs/clients.md").split("```rust\n").skip(1));
     assert_eq!(blocks.len(), 5);
@@ -93,6 +94,5 @@ fn the_examples_of_the_page_run() {
         let code = Vec::from_iter(block.lines().take_while(|line| *line != "```").map(str::trim)).join("\n");
         assert!(source.contains(&code), "this file lacks\n{code}");
     }
-    let cluster = Store::raft();
     run(page::all(&builder(urls(&cluster)).build().unwrap())).unwrap();
 }
