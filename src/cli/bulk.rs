@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use quorate_client::raw::Retry;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -11,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::CliError;
 use super::target::{
-    BaseUrl, Effect, NodeRequest, QueryParams, Retry, TIMEOUT_DEFAULT, Target, is_success, not_understood,
+    BaseUrl, Effect, NodeRequest, QueryParams, TIMEOUT_DEFAULT, Target, ask, is_success, not_understood,
     refused,
 };
 use crate::wire::{HttpClient, HttpResponse};
@@ -62,7 +63,7 @@ impl Session {
         let mut unknown = None;
         loop {
             let used = self.node().await;
-            let failure = match request.send(&self.client, &used.url).await {
+            let failure = match ask(&self.client, &used.url, request).await {
                 Ok(response) if !matches!(response.status, 408 | 421 | 500 | 503 | 504) => {
                     return Ok(response);
                 }

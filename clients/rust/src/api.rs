@@ -225,6 +225,8 @@ pub struct Security {
     /// By the setting that names the file.
     pub expires_in_days: BTreeMap<String, i64>,
     pub digests: BTreeMap<String, String>,
+    /// The number that it accepts.
+    pub cluster_tokens: usize,
     /// The node has an `AUTH_FILE`.
     pub tokens: bool,
     pub problems: Vec<String>,

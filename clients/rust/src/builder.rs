@@ -123,7 +123,7 @@ impl Builder {
         };
         let token = match token {
             (Some(token), _) => Some(checked_token(&token).map(Token::fixed)),
-            (None, Some(path)) => Some(Token::reading(move || read(&path, checked_token))),
+            (None, Some(path)) => Some(Token::reading(&path.clone(), move || read(&path, checked_token))),
             (None, None) => None,
         };
 

@@ -97,7 +97,7 @@ impl Identity {
                 (Some(token), _) => return Ok((!token.trim().is_empty()).then(|| Token::fixed(token))),
                 (None, Some(path)) => {
                     let file = Source { name, path: path.into() };
-                    let read = || Token::reading(move || file.read_token());
+                    let read = || Token::reading(&file.path.clone(), move || file.read_token());
                     return self.file_token.get_or_init(read).clone().map(Some);
                 }
                 (None, None) => {}

@@ -165,6 +165,8 @@ fn the_cluster_token_is_rotated_without_a_restart() {
                     other => Err(other.1),
                 });
             }
+            let report = run(&["doctor", "--url", &secured.node(0).url()], &[]).1;
+            assert_eq!(report.contains("it accepts 2 cluster tokens"), expected != 401, "{report}");
         }
         secured.node(secured.wait_whole(&secured.root)).write_eventually("k", 1);
     }

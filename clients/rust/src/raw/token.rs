@@ -1,6 +1,7 @@
 //! A bearer token, given as it is or in a file that may change.
 
 use std::fmt;
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use reqwest::{RequestBuilder, Response};
@@ -28,12 +29,13 @@ impl Token {
         Token { read: None, known: Arc::new(Mutex::new([token.into(), token.into()])) }
     }
 
-    /// Calls `read` now, and again for each request.
+    /// Calls `read` now, and again for each request if `path` is a regular file: a pipe would block.
     pub fn reading(
+        path: &Path,
         read: impl Fn() -> Result<String, String> + Send + Sync + 'static,
     ) -> Result<Token, String> {
         let first = Token::fixed(read()?);
-        Ok(Token { read: Some(Arc::new(read)), ..first })
+        Ok(if path.is_file() { Token { read: Some(Arc::new(read)), ..first } } else { first })
     }
 
     /// The token to send.
@@ -63,6 +65,24 @@ impl Token {
         match again.filter(|_| response.status() == 401).and_then(|again| Some(again.bearer_auth(other()?))) {
             Some(again) => again.send().await,
             None => Ok(response),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use super::*;
+
+    #[test]
+    fn only_a_regular_file_is_read_again() {
+        for (path, expected) in
+            [(concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml"), "1"), ("/dev/null", "0")]
+        {
+            let reads = AtomicU32::new(0);
+            let read = move || Ok(reads.fetch_add(1, Ordering::Relaxed).to_string());
+            assert_eq!(Token::reading(Path::new(path), read).unwrap().current(), expected);
         }
     }
 }

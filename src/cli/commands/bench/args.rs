@@ -76,11 +76,11 @@ pub(crate) struct BenchArgs {
     pub converge_timeout: Duration,
 
     /// Measure the cluster that has this leader, instead of one of its own
-    #[arg(long, value_name = "URL", value_parser = PeerUrl::parse_any)]
-    pub leader: Option<(PeerUrl, bool)>,
+    #[arg(long, value_name = "URL", value_parser = parse_node)]
+    pub leader: Option<(PeerUrl, Option<bool>)>,
     /// That cluster's followers, as they are reached from here [default: as the leader knows them]
-    #[arg(long, value_name = "URL,…", value_delimiter = ',', value_parser = PeerUrl::parse_any, requires = "leader")]
-    pub followers: Vec<(PeerUrl, bool)>,
+    #[arg(long, value_name = "URL,…", value_delimiter = ',', value_parser = parse_node, requires = "leader")]
+    pub followers: Vec<(PeerUrl, Option<bool>)>,
     /// Followers of its own cluster [default: 5]
     #[arg(long, value_name = "N", value_parser = count(1, MAX_FOLLOWERS), conflicts_with = "leader")]
     pub follower_count: Option<u64>,
@@ -266,6 +266,11 @@ impl BenchArgs {
             false => self.quorums.iter().map(|quorum| *quorum as usize).collect(),
         })
     }
+}
+
+/// A node, and whether its scheme is `https` if one was typed.
+fn parse_node(text: &str) -> Result<(PeerUrl, Option<bool>), String> {
+    PeerUrl::parse_any(text).map(|(url, is_https)| (url, text.contains("://").then_some(is_https)))
 }
 
 #[cfg(test)]

@@ -126,8 +126,8 @@ async fn measure_all(
     let credentials = match cluster {
         Some(cluster) => cluster.credentials.clone(),
         None => {
-            let is_https = args.leader.iter().chain(&args.followers).any(|(_, is_https)| *is_https);
-            args.identity.credentials(is_https || args.identity.expects_tls())?
+            let typed = args.leader.iter().chain(&args.followers).filter_map(|(_, is_https)| *is_https);
+            args.identity.credentials(typed.max().unwrap_or(args.identity.expects_tls()))?
         }
     };
     let client = HttpClient::with(QUESTION_TIMEOUT, credentials).map_err(CliError::Failed)?;

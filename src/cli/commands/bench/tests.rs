@@ -184,8 +184,8 @@ async fn writes_do_not_go_to_a_follower() {
         |_| AT_ONCE,
         async |fake| {
             let mut args = args(&fake, "");
-            args.leader = Some((fake.urls[1].clone(), false));
-            args.followers = vec![(fake.urls[0].clone(), false)];
+            args.leader = Some((fake.urls[1].clone(), Some(false)));
+            args.followers = vec![(fake.urls[0].clone(), Some(false))];
             let outcome = measure_all(&args, &args.check().unwrap(), None, &mut None).await;
             assert!(failure(outcome).contains("is a follower"));
         },

@@ -17,9 +17,10 @@ use super::spool::{Put, Spool, store_bytes};
 use crate::cli::CliError;
 use crate::cli::bulk::{Session, idempotent, keys, parse, progress, stopped_midway};
 use crate::cli::commands::kv::AckOptions;
-use crate::cli::target::{Effect, NodeRequest, QueryParams, Retry};
+use crate::cli::target::{Effect, NodeRequest, QueryParams};
 use crate::config::format_size;
 use crate::store::{Value, present};
+use quorate_client::raw::Retry;
 
 /// Enough to hide the round trips and the syncs.
 const IN_FLIGHT_MAX: usize = 8;

@@ -95,6 +95,13 @@ pub(super) fn access(survey: &Survey) -> Check {
         findings.push(Finding::new(level, risks.join(", "), advice).at(node.name()));
     }
     // A token that was revoked may still work somewhere.
+    for (node, own) in survey.responses() {
+        if let Some(count @ 2..) = own.health.security.as_ref().map(|security| security.cluster_tokens) {
+            let advice = "Finish the rotation, and remove the old one: docs/security.md#rotate.";
+            let detail = format!("it accepts {count} cluster tokens");
+            findings.push(Finding::new(Level::Warn, detail, advice).at(node.name()));
+        }
+    }
     findings.extend(differing(survey, "AUTH_FILE", Level::Bad));
     let summary =
         (!nodes.is_empty()).then(|| "clients need credentials and TLS, and nodes mutual TLS".to_owned());
