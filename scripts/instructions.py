@@ -105,7 +105,9 @@ def main() -> int:
         for follower in followers:
             serve([], ROLE="follower", PORT=str(follower))
         callgrind = ["valgrind", "--quiet", "--tool=callgrind", f"--callgrind-out-file={directory}/callgrind.out"]
-        leader = serve(callgrind, ROLE="leader", PORT=str(port), FOLLOWERS=",".join(f"127.0.0.1:{p}" for p in followers))
+        leader = serve(
+            callgrind, ROLE="leader", PORT=str(port), FOLLOWERS=",".join(f"127.0.0.1:{p}" for p in followers)
+        )
         wait_until_ready(port)
         asyncio.run(load(port, WORK[1], 2_000))
         for work in WORK:
