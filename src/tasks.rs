@@ -119,7 +119,10 @@ impl Tasks {
     pub async fn join(&self, deadline: Duration) -> bool {
         self.tracker.close();
         let in_time = tokio::time::timeout(deadline, self.tracker.wait()).await.is_ok();
-        self.stop.set();
+        if !in_time {
+            // Some tasks wait only for this one.
+            self.stop.set();
+        }
         self.abort.set();
         self.tracker.wait().await;
         in_time
