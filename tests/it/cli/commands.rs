@@ -11,6 +11,7 @@ use serde_json::Value;
 use crate::support::command::{exit_code, pid_of, quorate, run, text_of, wait_until};
 use crate::support::files::Folder;
 use crate::support::local::LocalCluster;
+use crate::support::processes::dead_url;
 
 /// Runs a command with this on its standard input.
 fn run_with_input(args: &[&str], url: &str, input: &[u8]) -> (i32, String, String) {
@@ -78,11 +79,6 @@ fn answer_one(mut stream: TcpStream, answer: FakeResponse) -> Option<TcpStream> 
         FakeResponse::Close => None,
         FakeResponse::Hang => Some(stream),
     }
-}
-
-/// A URL where nobody listens.
-fn dead_url() -> String {
-    format!("http://{}", TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap())
 }
 
 fn ok(answer: (i32, String, String)) -> String {

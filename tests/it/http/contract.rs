@@ -6,7 +6,7 @@ use quorate::wire::HttpClient;
 use serde_json::{Value, json};
 
 use crate::support::in_process::{InProcess, config, leader_role, wait_until};
-use crate::support::processes::TIME_LIMIT;
+use crate::support::processes::{TIME_LIMIT, dead_url};
 use crate::support::raw::{post_bytes, raw};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -336,9 +336,7 @@ async fn a_node_that_was_never_complete_says_so() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_without_followers_recovers_in_the_open() {
-    // Bound and closed again: nobody listens there.
-    let nobody = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-    let nobody = quorate::address::PeerUrl::parse(&nobody.to_string()).unwrap();
+    let nobody = quorate::address::PeerUrl::parse(&dead_url()).unwrap();
     let leader = quorate::node::Node::start(config("l", leader_role(&[nobody], 1))).await.unwrap();
     let client = HttpClient::new(TIME_LIMIT, None).unwrap();
     let health = client.get(&format!("http://{}/health", leader.addr()), &[]).await.unwrap();

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -74,6 +74,12 @@ impl Port {
         held.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).unwrap();
         Port { number: held.local_addr().unwrap().port(), _held: Arc::new(held) }
     }
+}
+
+/// A URL where nobody listens. Its port stays taken, or another server of the tests could get it.
+pub(crate) fn dead_url() -> String {
+    static PORT: LazyLock<Port> = LazyLock::new(Port::take);
+    format!("http://127.0.0.1:{}", PORT.number)
 }
 
 /// This build.
