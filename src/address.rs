@@ -9,12 +9,7 @@ use url::Url;
 /// Takes a URL, or `host:port` for short.
 fn parse_url(text: &str) -> Result<Url, String> {
     let (scheme, rest) = text.trim().split_once("://").unwrap_or(("http", text.trim()));
-    Url::parse(&format!("{scheme}://{rest}")).map_err(|error| match rest.split('/').next() {
-        Some(host) if !host.contains(['[', '@']) && host.matches(':').count() > 1 => {
-            "an IPv6 address is written in brackets: [::1]:8001".into()
-        }
-        _ => error.to_string(),
-    })
+    quorate_client::raw::parse_url(scheme, rest)
 }
 
 /// The base URL of a node, normalised (`http://host:port`, no trailing slash), so that equal addresses compare equal.

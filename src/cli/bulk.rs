@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use quorate_client::raw::Retry;
+use quorate_client::raw::random_id;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -12,8 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::CliError;
 use super::target::{
-    BaseUrl, Effect, NodeRequest, QueryParams, TIMEOUT_DEFAULT, Target, ask, is_success, not_understood,
-    refused,
+    BaseUrl, Effect, NodeRequest, QueryParams, Retry, TIMEOUT_DEFAULT, Target, ask, parse, refused,
 };
 use crate::wire::{HttpClient, HttpResponse};
 
@@ -109,17 +108,9 @@ async fn find_node(target: &Target) -> Result<Node, CliError> {
     Ok(Node { url, version, found_at: Instant::now() })
 }
 
-/// The body of a success, or the error that another response means.
-pub(super) fn parse<T: DeserializeOwned>(response: &HttpResponse, effect: Effect) -> Result<T, CliError> {
-    if !is_success(response) {
-        return Err(refused(response, effect));
-    }
-    serde_json::from_slice(&response.body).map_err(|error| not_understood(response, &error, effect))
-}
-
 /// A change with an `Idempotency-Key` of its own.
 pub(super) fn idempotent(request: NodeRequest<'_>) -> NodeRequest<'_> {
-    request.named(Some(format!("{:032x}", fastrand::u128(..))))
+    request.named(Some(random_id()))
 }
 
 /// The error of a command that has made some of its changes. Exit codes that promise that nothing was stored do not fit any more.

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use quorate_client::raw::{Attempts, Failure, Nodes, Response};
-pub(super) use quorate_client::raw::{BaseUrl, Effect, NodeRequest, QueryParams};
+pub(super) use quorate_client::raw::{BaseUrl, Effect, NodeRequest, QueryParams, Retry};
 use quorate_client::{Cause, Error, Hint};
+use serde::de::DeserializeOwned;
 
 use super::CliError;
 use super::output::{print, printable, remark};
@@ -216,6 +217,11 @@ pub(super) fn check_origin(
 ) -> Result<HttpResponse, CliError> {
     raw(&answer).check_origin(url, effect)?;
     Ok(answer)
+}
+
+/// The fields of a success, or the error that another response means.
+pub(super) fn parse<T: DeserializeOwned>(answer: &HttpResponse, effect: Effect) -> Result<T, CliError> {
+    Ok(raw(answer).parse(effect)?)
 }
 
 /// The code of the error in an answer; empty if it has none.

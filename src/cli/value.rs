@@ -73,12 +73,6 @@ pub(super) fn resolve(text: &str, content: Content) -> Result<String, CliError> 
     Argument { text, is_literal: false }.decoded(content)
 }
 
-/// A stored value as bytes: those of an envelope, the text of a string, or else the JSON itself.
-pub(super) fn bytes_of(json: &str) -> Vec<u8> {
-    envelope::unwrap(json)
-        .unwrap_or_else(|| serde_json::from_str(json).unwrap_or_else(|_| json.to_owned()).into_bytes())
-}
-
 fn read_all(input: impl Read, name: &str) -> Result<Vec<u8>, CliError> {
     let mut bytes = Vec::new();
     input

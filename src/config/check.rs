@@ -14,7 +14,7 @@ use super::values::{Check, parse_peer};
 use super::{BackupConfig, Config, LeaderConfig, Limits, LogFormat, NodeConfig, ObserveConfig, RoleConfig};
 use crate::address::PeerUrl;
 use crate::input::QuorumSize;
-use crate::security::{Settings, check_token, trim_token};
+use crate::security::{Settings, check_token};
 use crate::units::{format_duration, format_size};
 
 /// Followers of one leader, at most.
@@ -228,8 +228,10 @@ impl Check<'_> {
     }
 
     fn cluster_token(&mut self, host: IpAddr, is_optional: bool) -> Option<String> {
-        let (token, has_file) =
-            (self.given(&CLUSTER_TOKEN).map(trim_token), self.given(&CLUSTER_TOKEN_FILE).is_some());
+        let (token, has_file) = (
+            self.given(&CLUSTER_TOKEN).map(quorate_client::raw::trim_token),
+            self.given(&CLUSTER_TOKEN_FILE).is_some(),
+        );
         // No error repeats the value, which is a secret.
         if let Some(Err(problem)) = token.map(check_token) {
             self.errors.push(&CLUSTER_TOKEN, None, problem);

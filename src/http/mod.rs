@@ -32,6 +32,7 @@ mod server;
 mod state;
 
 pub(crate) use codec::json::{Bounds, check_key, parse_value};
+pub(crate) use codec::response::bytes_of;
 pub(crate) use router::router;
 pub(crate) use server::serve;
 use state::Api;

@@ -43,7 +43,7 @@ pub(crate) use issue::{CertificateDirectory, DAYS_DEFAULT, Holder};
 use reload::Reloaded;
 use server::{ForClients, ForPeers, check_separate};
 use tokens::{ClusterTokens, Tokens};
-pub(crate) use tokens::{Grant, Role, TokenFile, check_token, trim_token};
+pub(crate) use tokens::{Grant, Role, TokenFile, check_token};
 use upkeep::Hosts;
 pub(crate) use upkeep::SecurityStatus;
 

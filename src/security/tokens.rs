@@ -12,6 +12,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use quorate_client::raw::trim_token;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::sync::SetOnce;
@@ -220,11 +221,6 @@ impl ClusterTokens {
         }
         Ok(ClusterTokens { own: tokens.next().ok_or("it holds no token")?.to_owned(), accepted })
     }
-}
-
-/// A token without what editors and `echo` put around it.
-pub(crate) fn trim_token(text: &str) -> &str {
-    text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
 }
 
 /// Fails for a cluster token that cannot travel in the header of every message. The error does not quote it.

@@ -115,7 +115,7 @@ pub(crate) fn lease_of(key: &str) -> Option<LeaseId> {
 }
 
 /// The key of a tie's lease, and the key that it ties.
-fn split_tie(tie: &str) -> Option<(&str, &str)> {
+pub(super) fn split_tie(tie: &str) -> Option<(&str, &str)> {
     let (name, key) = tie.strip_prefix(LEASE_PREFIX)?.split_once('/')?;
     Some((&tie[..LEASE_PREFIX.len() + name.len()], key))
 }

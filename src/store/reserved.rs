@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::idempotency::key::forgotten_by;
-use super::lease::LEASE_PREFIX;
+use super::lease::{LEASE_PREFIX, split_tie};
 use super::{Change, Entry, Key, LeaseId, PROBE_PREFIX, RETRY_PREFIX, Store, Version, Versioned};
 
 /// Returns true if clients cannot write the key: other keys may depend on what it holds.
@@ -88,7 +88,7 @@ impl Ties {
 
     pub(crate) fn holds(&self, entry: &Entry) -> bool {
         let tie = entry.version.checked_sub(1).and_then(|version| self.0.get(&version));
-        let tied = tie.and_then(|tie| tie.strip_prefix(LEASE_PREFIX)?.split_once('/'));
+        let tied = tie.and_then(|tie| split_tie(tie));
         tied.is_some_and(|(_, key)| key == entry.key)
     }
 }

@@ -183,10 +183,10 @@ pub struct Build {
     pub version: String,
 }
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Copy, Debug, Deserialize)]
 pub struct Store {
-    pub bytes: f64,
-    pub max_bytes: f64,
+    pub bytes: usize,
+    pub max_bytes: usize,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

@@ -62,11 +62,3 @@ pub use write::{Durability, Write};
 const TIME_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
 
 type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'a>>;
-
-/// For idempotency keys and lock holders. From the system, because a generator in the process would repeat itself in a fork, a cloned VM,
-/// or a program that seeds it.
-fn random_id() -> String {
-    let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes).expect("the system gives random numbers");
-    format!("{:032x}", u128::from_le_bytes(bytes))
-}

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::client::{Backoff, existing};
-use crate::raw::{Effect, NodeRequest, QueryParams, Response, Retry, millis};
+use crate::raw::{Effect, NodeRequest, QueryParams, Response, Retry, millis, random_id};
 use crate::{BoxFuture, Cause, Client, Entry, Error, Result, Value};
 
 /// Where a quorum holds a write before it is acknowledged.
@@ -43,7 +43,7 @@ impl Client {
             path,
             body,
             query: QueryParams::default(),
-            retry: Retry::Named(crate::random_id()),
+            retry: Retry::Named(random_id()),
             finish,
         }
     }

@@ -13,9 +13,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use self::ls::raw_key;
-use crate::cli::bulk::parse;
 use crate::cli::output::{emit, emit_bytes, remark, shell_word, shown_json, shown_key};
-use crate::cli::target::{Effect, NodeRequest, QueryParams, Target, is_success, not_understood, refused};
+use crate::cli::target::{
+    Effect, NodeRequest, QueryParams, Target, is_success, not_understood, parse, refused,
+};
 use crate::cli::{CliError, value};
 use crate::input::QuorumSize;
 use crate::mode::Durability;
@@ -249,7 +250,7 @@ pub(crate) async fn get(args: GetArgs) -> Result<(), CliError> {
     if args.binary {
         let found: FoundFields =
             parse(&answer, Effect::Read).map_err(|error| args.consistency.advise(error, "get KEY"))?;
-        return emit_bytes(&value::bytes_of(found.value.get())).map(|_| ());
+        return emit_bytes(&crate::http::bytes_of(found.value.get())).map(|_| ());
     }
     let mut is_no_text = false;
     let printed = args.target.finish(&answer, Effect::Read, |answer| {

@@ -8,11 +8,10 @@ use std::collections::BTreeMap;
 use clap::Args;
 use futures::future::join_all;
 use quorate_client::api::{Health, Recovery, Writes};
-use serde::de::DeserializeOwned;
 
 use crate::cli::output::{printable, table};
 use crate::cli::target::{
-    BaseUrl, Effect, NodeRequest, QueryParams, Target, as_line, ask, is_success, not_understood, refused,
+    BaseUrl, Effect, NodeRequest, QueryParams, Target, as_line, ask, not_understood, parse,
 };
 use crate::cli::{CliError, print};
 use crate::wire::{HttpClient, HttpResponse};
@@ -76,7 +75,7 @@ type Reached = (BaseUrl, HttpResponse, Health);
 /// The health of the first node that responds. Fails if it tells no details.
 pub(super) async fn first_health(target: &Target) -> Result<Reached, CliError> {
     let (url, answer) = target.send(&NodeRequest::get("/health")).await?;
-    match parse::<Health>(&answer)? {
+    match parse::<Health>(&answer, Effect::Read)? {
         health if !health.node_id.is_empty() => Ok((url, answer, health)),
         health if !health.status.is_empty() => Err(CliError::Failed(
             "the node tells only its status without a token: give --token, or set QUORATE_TOKEN".into(),
@@ -105,16 +104,8 @@ pub(super) async fn reach(
 async fn fetch(client: &HttpClient, url: &str) -> Result<Reached, CliError> {
     let url = BaseUrl::parse(&client.credentials().url(url)).map_err(CliError::Failed)?;
     let answer = ask(client, &url, &NodeRequest::get("/health")).await?;
-    let health = parse(&answer)?;
+    let health = parse(&answer, Effect::Read)?;
     Ok((url, answer, health))
-}
-
-/// The fields of a success, or the error that another response means.
-pub(super) fn parse<Fields: DeserializeOwned>(answer: &HttpResponse) -> Result<Fields, CliError> {
-    if !is_success(answer) {
-        return Err(refused(answer, Effect::Read));
-    }
-    serde_json::from_slice(&answer.body).map_err(|error| not_understood(answer, &error, Effect::Read))
 }
 
 /// The table, and below it what a person should know. `own` is where each follower responds and what it says, if it does.

@@ -1,6 +1,6 @@
 //! The released forms of a status, which can take no further field.
 
-use super::{ClusterView, Condition, ModeStatus, NodeState, NodeView, Role};
+use super::{ClusterView, Condition, ModeStatus, NodeState, Role};
 use crate::store::Version;
 
 /// A cluster as one of its nodes sees it.
@@ -61,52 +61,27 @@ pub struct NodeStatus {
 
 impl ClusterView {
     pub(crate) fn released(self) -> ClusterStatus {
-        let ClusterView {
-            condition,
-            message,
-            role,
-            version,
-            leader,
-            last_contact_ms,
-            write_quorum,
-            nodes,
-            mode,
-        } = self;
-        let nodes = nodes.into_iter().map(|node| {
-            let NodeView {
-                node_id,
-                url,
-                role,
-                state,
-                position,
-                lag,
-                missed_heartbeats,
-                last_contact_ms,
-                problem,
-                ..
-            } = node;
-            NodeStatus {
-                node_id,
-                url,
-                role,
-                state,
-                position,
-                lag,
-                missed_heartbeats,
-                last_contact_ms,
-                problem,
-            }
+        let nodes = self.nodes.into_iter().map(|node| NodeStatus {
+            node_id: node.node_id,
+            url: node.url,
+            role: node.role,
+            state: node.state,
+            position: node.position,
+            lag: node.lag,
+            missed_heartbeats: node.missed_heartbeats,
+            last_contact_ms: node.last_contact_ms,
+            problem: node.problem,
         });
         ClusterStatus {
-            condition,
-            message,
-            role,
-            version,
-            leader,
-            last_contact_ms,
-            write_quorum,
+            condition: self.condition,
+            message: self.message,
+            role: self.role,
+            version: self.version,
+            leader: self.leader,
+            last_contact_ms: self.last_contact_ms,
+            write_quorum: self.write_quorum,
             nodes: nodes.collect(),
-            mode,
+            mode: self.mode,
         }
     }
 }

@@ -30,12 +30,7 @@ impl BaseUrl {
         if prefix.contains(|c: char| c.is_whitespace() || c.is_control()) {
             return Err("its path has a space or a control character: percent-encode it".into());
         }
-        let url = Url::parse(&format!("{scheme}://{authority}")).map_err(|error| {
-            match !authority.contains(['[', '@']) && authority.matches(':').count() > 1 {
-                true => "an IPv6 address is written in brackets: [::1]:8001".to_owned(),
-                false => error.to_string(),
-            }
-        })?;
+        let url = parse_url(scheme, authority)?;
         match (url.scheme(), url.host_str(), url.port_or_known_default()) {
             _ if !url.username().is_empty() || url.password().is_some() => {
                 Err("a user or password does not belong in it (set QUORATE_TOKEN or CLUSTER_TOKEN)".into())
@@ -60,6 +55,16 @@ impl fmt::Display for BaseUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
+}
+
+/// Parses `scheme://rest`. The error explains an IPv6 address without brackets.
+pub fn parse_url(scheme: &str, rest: &str) -> Result<Url, String> {
+    Url::parse(&format!("{scheme}://{rest}")).map_err(|error| match rest.split('/').next() {
+        Some(host) if !host.contains(['[', '@']) && host.matches(':').count() > 1 => {
+            "an IPv6 address is written in brackets: [::1]:8001".into()
+        }
+        _ => error.to_string(),
+    })
 }
 
 /// The text inside one pair of quotes. `docker run --env-file` and compose's lists keep them, unlike a shell.

@@ -1,4 +1,4 @@
-//! The lock protocol, which `docs/recipes.md` describes for other clients.
+//! The lock protocol, which `docs/clients.md` describes for other clients.
 //!
 //! The lock is a key with a TTL, which is written only if there is none. Its holder writes it again, each time for the whole TTL:
 //!
@@ -21,7 +21,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::{Attempts, BaseUrl, Changes, Effect, NodeRequest, Nodes, QueryParams, Retry, Start, millis};
+use super::{
+    Attempts, BaseUrl, Changes, Effect, NodeRequest, Nodes, QueryParams, Retry, Start, millis, random_id,
+};
 use crate::error::{Cause, Error, Result, invalid};
 use crate::{Entry, Lost};
 
@@ -78,7 +80,7 @@ impl Contender {
             let host = std::fs::read_to_string("/proc/sys/kernel/hostname");
             format!("{}:{}", host.as_deref().map_or("unknown host", str::trim), std::process::id())
         });
-        let own = LockValue { holder, id: crate::random_id() };
+        let own = LockValue { holder, id: random_id() };
         let nodes = nodes.within(Contender::timeout_max(ttl));
         Contender {
             nodes,

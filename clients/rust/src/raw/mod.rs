@@ -15,15 +15,15 @@ mod tls;
 mod token;
 mod transport;
 
-pub use base_url::{BaseUrl, unquote};
+pub use base_url::{BaseUrl, parse_url, unquote};
 pub use changes::{Change, Changes, Start};
 pub use contender::Contender;
 pub(crate) use contender::LockValue;
 pub use keep_alive::{RENEWALS_PER_TTL, renew_until_ended, renewal};
 pub use nodes::{Attempts, Nodes, Notify};
 pub(crate) use request::millis;
-pub use request::{Effect, NodeRequest, QueryParams, Retry};
+pub use request::{Effect, NodeRequest, QueryParams, Retry, random_id};
 pub use response::Response;
 pub use tls::{Trust, pem_sections};
-pub use token::Token;
+pub use token::{Token, trim_token};
 pub use transport::{CONNECT_TIMEOUT, Failure, Transport, http_builder, is_unsent, root_cause, with_query};

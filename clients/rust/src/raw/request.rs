@@ -39,6 +39,14 @@ pub(crate) fn millis(duration: Duration) -> String {
     format!("{}ms", duration.as_nanos().div_ceil(1_000_000))
 }
 
+/// For idempotency keys and lock holders. From the system, because a generator in the process would repeat itself in a fork, a cloned VM,
+/// or a program that seeds it.
+pub fn random_id() -> String {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes).expect("the system gives random numbers");
+    format!("{:032x}", u128::from_le_bytes(bytes))
+}
+
 /// Whether a `POST` may be sent again after an unknown outcome.
 #[derive(Clone)]
 pub enum Retry {

@@ -128,7 +128,7 @@ impl Response {
     }
 
     /// The fields of a success, or the error that another response means.
-    pub(crate) fn parse<'a, T: Deserialize<'a>>(&'a self, effect: Effect) -> Result<T> {
+    pub fn parse<'a, T: Deserialize<'a>>(&'a self, effect: Effect) -> Result<T> {
         match self.is_success() {
             true => serde_json::from_slice(&self.body).map_err(|error| self.not_understood(&error, effect)),
             false => Err(self.error(effect)),

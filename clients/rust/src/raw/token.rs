@@ -25,9 +25,8 @@ impl fmt::Debug for Token {
 }
 
 impl Token {
-    /// Drops what editors and `echo` put around it.
     pub fn fixed(token: impl AsRef<str>) -> Token {
-        let token = token.as_ref().trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
+        let token = trim_token(token.as_ref());
         Token { read: None, known: Arc::new(Mutex::new([token.into(), token.into()])) }
     }
 
@@ -69,6 +68,11 @@ impl Token {
             None => Ok(response),
         }
     }
+}
+
+/// A token without what editors and `echo` put around it.
+pub fn trim_token(text: &str) -> &str {
+    text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
 }
 
 #[cfg(test)]

@@ -9,8 +9,8 @@ use futures::future::join_all;
 use quorate_client::api::{Health, Member, Status};
 
 use crate::cli::CliError;
-use crate::cli::commands::status::{first_health, parse, reach};
-use crate::cli::target::{self, BaseUrl, NodeRequest, Target, is_success};
+use crate::cli::commands::status::{first_health, reach};
+use crate::cli::target::{self, BaseUrl, Effect, NodeRequest, Target, is_success, parse};
 use crate::wire::{HttpClient, HttpResponse};
 
 /// A cluster, as far as it could be asked.
@@ -61,7 +61,7 @@ impl Responses {
         let (status, metrics) = futures::join!(get(client, &status), get(client, &metrics));
         Responses {
             health,
-            status: status.and_then(|status| parse(&status).ok()),
+            status: status.and_then(|status| parse(&status, Effect::Read).ok()),
             metrics: metrics.map(|metrics| Metrics(String::from_utf8_lossy(&metrics.body).into_owned())),
         }
     }
@@ -78,14 +78,17 @@ impl Survey {
     pub(super) async fn take(target: &Target) -> Result<Survey, CliError> {
         let client = target.client()?;
         let (url, _, health) = first_health(target).await?;
-        let own: Status = parse(&target::ask(&client, &url, &NodeRequest::get("/api/status")).await?)?;
+        let own: Status =
+            parse(&target::ask(&client, &url, &NodeRequest::get("/api/status")).await?, Effect::Read)?;
         // Through this node, because the leader's own addresses may lead nowhere from here.
         let relayed = match own.is_leaders() {
             true => None,
             false => get(&client, &format!("{url}/api/nodes/leader/api/status")).await,
         };
-        let status =
-            relayed.and_then(|relayed| parse(&relayed).ok()).filter(Status::is_leaders).unwrap_or(own);
+        let status = relayed
+            .and_then(|relayed| parse(&relayed, Effect::Read).ok())
+            .filter(Status::is_leaders)
+            .unwrap_or(own);
 
         // The URLs before the one that responded have failed already.
         let later = target.urls.iter().skip_while(|given| **given != url).skip(1);

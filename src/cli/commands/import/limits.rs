@@ -1,14 +1,13 @@
 //! What the cluster and the token allow, so that a key which a node would reject is found before the first write.
 
-use std::collections::BTreeMap;
-
+use quorate_client::api::{Health, Store};
 use serde::Deserialize;
 
 use super::spool::BatchLimits;
 use crate::cli::CliError;
-use crate::cli::bulk::{Session, parse};
+use crate::cli::bulk::Session;
 use crate::cli::formats::Record;
-use crate::cli::target::{Effect, NodeRequest};
+use crate::cli::target::{Effect, NodeRequest, parse};
 use crate::config::{SETTINGS, format_size, parse_size};
 use crate::http::{Bounds, check_key, parse_value};
 use crate::store::{is_reserved, json_len};
@@ -31,7 +30,7 @@ const SHOWN_CHARS_MAX: usize = 80;
 pub(super) struct Limits {
     pub batch: BatchLimits,
     /// `None` if the node does not say.
-    pub store: Option<StoreSize>,
+    pub store: Option<Store>,
     key_bytes: usize,
     body_bytes: usize,
     json: Bounds,
@@ -40,26 +39,15 @@ pub(super) struct Limits {
     keeps_existing: bool,
 }
 
-#[derive(Clone, Copy, Deserialize)]
-pub(super) struct StoreSize {
-    pub bytes: usize,
-    pub max_bytes: usize,
-}
-
 impl Limits {
     pub(super) async fn of(session: &Session, keeps_existing: bool) -> Result<Limits, CliError> {
-        #[derive(Deserialize)]
-        struct Health {
-            #[serde(default)]
-            shared_settings: BTreeMap<String, String>,
-            store: Option<StoreSize>,
-        }
         #[derive(Default, Deserialize)]
         struct Token {
             role: Option<String>,
             prefixes: Vec<String>,
         }
-        let Health { shared_settings, store } = session.call(&NodeRequest::get("/health")).await?;
+        let Health { shared_settings, store, .. } = session.call(&NodeRequest::get("/health")).await?;
+        let shared_settings = shared_settings.unwrap_or_default();
         let token: Token = match session.send(&NodeRequest::get("/api/whoami")).await? {
             // A release without tokens.
             response if response.status == 404 => Token::default(),

@@ -7,20 +7,19 @@ use std::collections::HashSet;
 use ahash::RandomState;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt, stream};
+use quorate_client::api::Store;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::limits::StoreSize;
 use super::spool::{Put, Spool, store_bytes};
 use crate::cli::CliError;
-use crate::cli::bulk::{Session, idempotent, keys, parse, progress, stopped_midway};
+use crate::cli::bulk::{Session, idempotent, keys, progress, stopped_midway};
 use crate::cli::commands::kv::AckOptions;
-use crate::cli::target::{Effect, NodeRequest, QueryParams};
+use crate::cli::target::{Effect, NodeRequest, QueryParams, Retry, parse};
 use crate::config::format_size;
 use crate::store::{Value, present};
-use quorate_client::raw::Retry;
 
 /// Enough to hide the round trips and the syncs.
 const IN_FLIGHT_MAX: usize = 8;
@@ -196,8 +195,8 @@ impl Sender<'_> {
     }
 
     /// Fails if the keys would take the store beyond its limit.
-    pub(super) async fn check_room(&self, spool: &Spool, store: Option<StoreSize>) -> Result<(), CliError> {
-        let Some(StoreSize { bytes, max_bytes }) =
+    pub(super) async fn check_room(&self, spool: &Spool, store: Option<Store>) -> Result<(), CliError> {
+        let Some(Store { bytes, max_bytes }) =
             store.filter(|store| store.bytes + spool.store_bytes > store.max_bytes)
         else {
             return Ok(());

@@ -6,9 +6,9 @@ use serde_json::json;
 
 use super::AckOptions;
 use crate::cli::CliError;
-use crate::cli::bulk::{Session, idempotent, keys, parse, progress, stopped_midway};
+use crate::cli::bulk::{Session, idempotent, keys, progress, stopped_midway};
 use crate::cli::output::print;
-use crate::cli::target::{Effect, NodeRequest, QueryParams, Target};
+use crate::cli::target::{Effect, NodeRequest, QueryParams, Target, parse};
 use crate::store::{PROBE_PREFIX, is_reserved};
 use crate::wire::DataPage;
 

@@ -8,9 +8,8 @@ use serde::de::IgnoredAny;
 
 use super::ConsistencyOptions;
 use crate::cli::CliError;
-use crate::cli::bulk::parse;
 use crate::cli::output::{emit, shown_key};
-use crate::cli::target::{Effect, NodeRequest, Target};
+use crate::cli::target::{Effect, NodeRequest, Target, parse};
 use crate::wire::DataPage;
 
 /// Keys that are asked for at a time.

@@ -8,7 +8,6 @@ use axum::extract::State;
 use axum::http::header::{ACCEPT, ETAG, HeaderName, IF_MATCH, IF_NONE_MATCH, VARY};
 use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::response::Response;
-use quorate_client::envelope;
 use utoipa::ToSchema;
 
 use super::conditions::{self, Form, Tag};
@@ -22,7 +21,7 @@ use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::{check_ignored, check_key, is_meant_as_json, parse_value, utf8};
 use crate::http::codec::media_type::MediaType;
 use crate::http::codec::query::{Query, decode_path};
-use crate::http::codec::response::{json, typed};
+use crate::http::codec::response::{bytes_of, json, typed};
 use crate::http::extract::{AnyBody, NoBody, ValueBody};
 use crate::http::openapi::errors::{DeleteErrors, ReadErrors, WriteErrors};
 use crate::http::openapi::parameters::{
@@ -175,15 +174,14 @@ fn key_of(api: &Api, uri: &Uri) -> Result<String, ApiError> {
 fn represent(json: &str, accept: &str) -> (Form, Vec<u8>) {
     let (as_json, as_text) = (quality(accept, "application", "json"), quality(accept, "text", "plain"));
     let as_bytes = quality(accept, "application", "octet-stream");
-    let string = || serde_json::from_str::<String>(json).ok().map(String::into_bytes);
     if as_text > as_json
         && as_text >= as_bytes
-        && let Some(text) = string()
+        && let Ok(text) = serde_json::from_str::<String>(json)
     {
-        return (Form::Text, text);
+        return (Form::Text, text.into_bytes());
     }
     if as_bytes > as_json {
-        return (Form::Bytes, envelope::unwrap(json).or_else(string).unwrap_or_else(|| json.into()));
+        return (Form::Bytes, bytes_of(json));
     }
     (Form::Json, json.into())
 }

@@ -61,7 +61,7 @@ pub(super) fn disk(survey: &Survey) -> Check {
 pub(super) fn store(survey: &Survey) -> Check {
     let (usages, findings) = gather(survey, |own| {
         let store = own.health.store.as_ref().ok_or_else(too_old)?;
-        Ok(Some(Usage { used: store.bytes, needed: 0.0, total: store.max_bytes }))
+        Ok(Some(Usage { used: store.bytes as f64, needed: 0.0, total: store.max_bytes as f64 }))
     });
     judge("store", &usages, findings, "Delete keys, or raise MAX_STORE_BYTES on all nodes.")
 }

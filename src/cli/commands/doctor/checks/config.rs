@@ -50,7 +50,7 @@ pub(super) fn config(survey: &Survey) -> Check {
 
     let limits = survey
         .responses()
-        .filter_map(|(node, own)| Some((own.health.store.as_ref()?.max_bytes, node.name())));
+        .filter_map(|(node, own)| Some((own.health.store.as_ref()?.max_bytes as f64, node.name())));
     let limits: Vec<(f64, &str)> = limits.collect();
     if limits.iter().any(|(one, _)| limits.iter().any(|(other, _)| *one > other * STORE_LIMIT_RATIO_MAX)) {
         let sizes: Vec<(String, &str)> = limits.iter().map(|(limit, node)| (size(*limit), *node)).collect();

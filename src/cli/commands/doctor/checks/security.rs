@@ -94,7 +94,6 @@ pub(super) fn access(survey: &Survey) -> Check {
         let advice = format!("Set {}: docs/security.md.", settings.join(", "));
         findings.push(Finding::new(level, risks.join(", "), advice).at(node.name()));
     }
-    // A token that was revoked may still work somewhere.
     for (node, own) in survey.responses() {
         if let Some(count @ 2..) = own.health.security.as_ref().map(|security| security.cluster_tokens) {
             let advice = "Finish the rotation, and remove the old one: docs/security.md#rotate.";
@@ -102,6 +101,7 @@ pub(super) fn access(survey: &Survey) -> Check {
             findings.push(Finding::new(Level::Warn, detail, advice).at(node.name()));
         }
     }
+    // A token that was revoked may still work somewhere.
     findings.extend(differing(survey, "AUTH_FILE", Level::Bad));
     let summary =
         (!nodes.is_empty()).then(|| "clients need credentials and TLS, and nodes mutual TLS".to_owned());
