@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::support::load::{Load, Oracle};
 use crate::support::members::Members;
@@ -93,22 +93,13 @@ impl Told {
     /// The whole log of a member: each write that was acknowledged is there once as the version that its client was told, one
     /// that was refused is not, and no other is there twice. Returns how many repeats it holds.
     fn judge(&self, members: &Members, node: usize) -> usize {
-        let (mut applied, mut repeats, mut from) = (BTreeMap::<u64, u64>::new(), 0, 1);
-        loop {
-            let page = members.nodes[node].get(&format!("/api/logs?from={from}&limit=1000")).unwrap();
-            assert_eq!(page.status, 200, "{page:?}");
-            let lines = page.body["entries"].as_array().unwrap();
-            for line in lines.iter().filter(|line| line["op"] == "write") {
-                let value = line["value"][0].as_u64().unwrap();
-                repeats += usize::from(line["repeated"] == true);
-                let Some(version) = line["version"].as_u64() else { continue };
-                if let Some(first) = applied.insert(value, version) {
-                    panic!("the write of {value} was applied twice, as versions {first} and {version}");
-                }
-            }
-            from = page.body["next"].as_u64().unwrap();
-            if lines.is_empty() {
-                break;
+        let (mut applied, mut repeats) = (BTreeMap::<u64, u64>::new(), 0);
+        for line in log_of(members, node) {
+            let value = line["value"][0].as_u64().unwrap();
+            repeats += usize::from(line["repeated"] == true);
+            let Some(version) = line["version"].as_u64() else { continue };
+            if let Some(first) = applied.insert(value, version) {
+                panic!("the write of {value} was applied twice, as versions {first} and {version}");
             }
         }
         for (value, version) in &*self.done.lock() {
@@ -118,6 +109,20 @@ impl Told {
         let there: Vec<_> = refused.keys().filter(|value| applied.contains_key(value)).collect();
         assert!(there.is_empty(), "refused, and applied: {there:?}");
         repeats
+    }
+}
+
+/// The writes in a member's log, at least up to where it ended when it was asked.
+fn log_of(members: &Members, node: usize) -> Vec<Value> {
+    let (mut writes, mut from) = (Vec::new(), 1);
+    loop {
+        let page = members.nodes[node].get(&format!("/api/logs?from={from}&limit=1000")).unwrap().ok();
+        let lines = page["entries"].as_array().unwrap();
+        writes.extend(lines.iter().filter(|line| line["op"] == "write").cloned());
+        if lines.is_empty() {
+            return writes;
+        }
+        from = page["next"].as_u64().unwrap();
     }
 }
 
@@ -143,6 +148,12 @@ fn writes_behind_repeating_proxies_are_applied_once() {
             told.wait_for_more(part);
             left -= part;
         }
+        // The proxies act by chance, and only some of their faults make a member send a write again.
+        until("a write comes into the log twice", || {
+            let counts = proxies.counts.all();
+            let has_repeat = log_of(&members, 0).iter().any(|line| line["repeated"] == true);
+            (has_repeat && !counts.contains(&0)).then_some(()).ok_or_else(|| format!("{counts:?}"))
+        });
     });
     proxies.calm_down();
     members.converged(&members.all());
