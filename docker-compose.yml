@@ -31,6 +31,7 @@ x-follower: &follower
   DATA_DIR: /data
   CLUSTER_TOKEN: ${CLUSTER_TOKEN:-local-only}
   ALLOW_FAULTS: ${ALLOW_FAULTS:-0}
+  CONSUL_API: ${CONSUL_API:-0}
 
 services:
   leader:
@@ -45,6 +46,7 @@ services:
       FOLLOWERS: follower1:5000,follower2:5000,follower3:5000,follower4:5000,follower5:5000
       CLUSTER_TOKEN: ${CLUSTER_TOKEN:-local-only}
       ALLOW_FAULTS: ${ALLOW_FAULTS:-0}
+      CONSUL_API: ${CONSUL_API:-0}
       WRITE_QUORUM: ${WRITE_QUORUM:-3}
       DURABILITY: ${DURABILITY:-memory}
       MIN_DELAY: ${MIN_DELAY:-0.1ms}

@@ -48,7 +48,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Binds, builds, starts to serve. `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES`, `PEER_STREAM`,
+    /// Binds, builds, starts to serve. `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES`, `PEER_STREAM`, `CONSUL_API`,
     /// `ADVERTISE_CLIENT`, `VOTER`, `DURABILITY` and, with `ROLE=follower`, `DATA_DIR` come from the environment, as do the settings of TLS,
     /// `AUTH_FILE` and `CLUSTER_TOKEN_FILE`. If those or their files are wrong, the error is [`StartError::Client`].
     pub async fn start(config: Config) -> Result<Node, StartError> {
@@ -123,6 +123,7 @@ impl Node {
             limits: limits.clone(),
             memory,
             peer_stream: settings.peer_stream,
+            consul_api: settings.consul_api,
             replication,
             backups,
             allowed_hosts,

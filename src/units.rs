@@ -60,6 +60,28 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// Reads a duration as Go does, for Consul's clients: they send fractions finer than a nanosecond, and must be able to read what they get back.
+pub(crate) fn parse_go_duration(text: &str) -> Result<Duration, String> {
+    let (mut rest, mut total) =
+        (if text == "0" { "0s" } else { text.strip_prefix('+').unwrap_or(text) }, 0.0);
+    let is_of_number = |c: char| c.is_ascii_digit() || c == '.';
+    loop {
+        let (number, after) = rest.split_at(rest.find(|c| !is_of_number(c)).unwrap_or(rest.len()));
+        let (unit, next) = after.split_at(after.find(is_of_number).unwrap_or(after.len()));
+        let nanos = NANOS.iter().find(|(name, _)| *name == unit && !matches!(unit, "min" | "d"));
+        let Some((number, (_, nanos))) = number.parse::<f64>().ok().zip(nanos) else {
+            return Err(format!(
+                "{text:?} is not a duration: write numbers with units (ns, us, ms, s, m, h), as in 1h30m"
+            ));
+        };
+        total += number * *nanos as f64;
+        if next.is_empty() {
+            return Ok(Duration::from_nanos(total.round() as u64));
+        }
+        rest = next;
+    }
+}
+
 /// A decimal number of units, rounded down, and whether nothing was rounded.
 fn multiply(number: &str, unit: u64) -> Result<(u64, bool), String> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
@@ -136,6 +158,14 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn durations_of_go_are_read() {
+        let micros = |text| parse_go_duration(text).map(|duration| duration.as_micros()).ok();
+        let valid = ["0", "10.0s", "+.5ms", "30s1m", "9.987654321098765s"].map(micros);
+        assert_eq!(valid, [0, 10_000_000, 500, 90_000_000, 9_987_654].map(Some));
+        assert_eq!(["", "10", "1d", "1 s", "1S", "-5s", "1e3s", "1..s"].map(micros), [None; 8]);
+    }
 
     #[test]
     fn durations_are_read_exactly() {

@@ -114,6 +114,7 @@ impl Check<'_> {
             security,
             memory: self.memory(available),
             peer_stream: self.switch(&PEER_STREAM),
+            consul_api: self.switch(&CONSUL_API),
             advertise_client: self.advertise_client(),
             is_replica: !self.switch(&VOTER),
             durability: self.read(

@@ -13,7 +13,8 @@ use super::raw::{RawConfig, Setting};
 use super::{Loaded, RoleConfig, read};
 
 /// The settings whose default is always safe.
-const HARMLESS: [Setting; 20] = [
+const HARMLESS: [Setting; 21] = [
+    CONSUL_API,
     PEER_STREAM,
     ADVERTISE_CLIENT,
     MAX_MEMORY_BYTES,

@@ -48,6 +48,7 @@ pub(crate) struct NodeConfig {
     pub base: Config,
     pub memory: MemoryConfig,
     pub peer_stream: bool,
+    pub consul_api: bool,
     pub advertise_client: Option<ClientUrl>,
     /// `VOTER=0`.
     pub is_replica: bool,

@@ -95,6 +95,7 @@ settings! {
     peer_tls_key PEER_TLS_KEY = "", "certs/node1.key", "PEM file of its private key";
     peer_tls_ca PEER_TLS_CA = "", "certs/ca.pem", "PEM file of the CAs whose certificates make their holders nodes";
     auth_file AUTH_FILE = "", "./tokens", "file of the tokens that clients need, as `quorate token` writes it";
+    consul_api CONSUL_API = "0", "1", "1 serves Consul's KV and session API below /v1/";
     worker_threads WORKER_THREADS = "1", "1", "threads of the runtime";
     log LOG = "info", "info", "what is logged: error, warn, info, debug, trace, or target=level, separated by commas";
     log_format LOG_FORMAT = "text", "json", "how the log is written: text, or json: one JSON object a line";

@@ -18,7 +18,7 @@ impl Config {
     /// The same from names and values. Unknown names are ignored, and of a name given twice the last counts.
     ///
     /// A `Config` does not hold `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES`, `PEER_STREAM`, `ADVERTISE_CLIENT`,
-    /// `DURABILITY` and a follower's `DATA_DIR`: a node takes them from the environment of its process. Here they only scale the defaults of buffers, and give a warning.
+    /// `CONSUL_API`, `DURABILITY` and a follower's `DATA_DIR`: a node takes them from the environment of its process. Here they only scale the defaults of buffers, and give a warning.
     /// The same holds for `VOTER=0`, the settings of TLS, `AUTH_FILE` and `CLUSTER_TOKEN_FILE`, which are an error here unless the
     /// environment has them too.
     pub fn from_vars(vars: impl IntoIterator<Item = (String, String)>) -> Result<Config, Complaints> {
@@ -35,12 +35,18 @@ impl Config {
             errors.push(&VOTER, None, "0 is enforced only if it is set in the environment");
         }
         released(fallback::load(vars, errors, warnings, available_memory()).map(|mut loaded| {
-            let misplaced =
-                [MAX_MEMORY_BYTES, MAX_STORE_BYTES, IDEMPOTENCY_MAX_BYTES, PEER_STREAM, ADVERTISE_CLIENT]
-                    .into_iter()
-                    .chain((loaded.config.durability != Durability::Memory).then_some(DURABILITY))
-                    .chain(loaded.config.follower_dir.as_ref().map(|_| DATA_DIR))
-                    .filter(|setting| setting.given(&raw).is_some());
+            let misplaced = [
+                MAX_MEMORY_BYTES,
+                MAX_STORE_BYTES,
+                IDEMPOTENCY_MAX_BYTES,
+                PEER_STREAM,
+                ADVERTISE_CLIENT,
+                CONSUL_API,
+            ]
+            .into_iter()
+            .chain((loaded.config.durability != Durability::Memory).then_some(DURABILITY))
+            .chain(loaded.config.follower_dir.as_ref().map(|_| DATA_DIR))
+            .filter(|setting| setting.given(&raw).is_some());
             let warn = |name| format!("{name} is enforced only if it is set in the environment");
             loaded.warnings.extend(misplaced.map(|setting| warn(setting.name)));
             loaded

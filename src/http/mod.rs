@@ -11,6 +11,7 @@
 //! extract.rs    what handlers take of a request
 //! routes/       the handlers
 //!   data/         /write /delete /read /api/command (read_write.rs), /kv, /txn, /lease, /data, /watch
+//!   consul/       /v1: Consul's KV and session API
 //!   admin/        /cluster, /config, /faults, /backup
 //!   observe/      /health /ready, /api/status /api/logs, /api/events, /metrics, /predict
 //!   peer/         /replicate and the other messages of nodes, as POSTs or on a stream
@@ -32,7 +33,6 @@ mod server;
 mod state;
 
 pub(crate) use codec::json::{Bounds, check_key, parse_value};
-pub(crate) use codec::response::bytes_of;
 pub(crate) use router::router;
 pub(crate) use server::serve;
 use state::Api;

@@ -17,13 +17,13 @@ use super::openapi;
 use super::routes::admin::{backup, config, faults, members};
 use super::routes::data::{delete_prefix, kv, lease, lease_list, list, read_write, transaction, watch};
 use super::routes::observe::{events, health, load, metrics, predict, probe, security, status};
-use super::routes::{dashboard, nodes, peer};
+use super::routes::{consul, dashboard, nodes, peer};
 use super::state::{Api, ApiSetup};
 use crate::wire::PeerPath;
 
 /// The service of a node.
 pub(crate) fn router(setup: ApiSetup) -> Gate {
-    let (routes, openapi) = described_routes();
+    let (mut routes, openapi) = described_routes();
     let described = openapi.paths.paths.iter().map(|(path, item)| {
         let PathItem { get, post, put, delete, .. } = item;
         let methods = [
@@ -41,8 +41,14 @@ pub(crate) fn router(setup: ApiSetup) -> Gate {
                 .collect(),
         )
     });
-    let described =
+    let mut described =
         Vec::from_iter(described.chain([("/openapi.json".to_owned(), vec![Method::GET, Method::HEAD])]));
+    if setup.consul_api {
+        // Consul describes them.
+        let (more, patterns) = consul::routes();
+        routes = routes.merge(more);
+        described.extend(patterns);
+    }
     let api = Arc::new(Api::new(setup, &Vec::from_iter(described.iter().map(|(path, _)| path.clone()))));
     let document = openapi::text(&openapi);
     let router = routes.route("/openapi.json", get(move || async move { json(document.clone().into()) }));

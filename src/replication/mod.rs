@@ -20,6 +20,7 @@ pub mod outcome;
 pub mod quorum;
 pub mod raft;
 pub mod reason;
+pub(crate) mod sessions;
 pub mod status;
 pub(crate) mod storage;
 pub mod watch;
@@ -115,6 +116,16 @@ impl Replication {
             Replication::Quorum(quorum) => Box::pin(quorum.read(key, options)).await,
             Replication::Raft(raft) if trusts_lease => Box::pin(raft.read_on_lease(key, options)).await,
             Replication::Raft(raft) => Box::pin(raft.read(key, options)).await,
+        }
+    }
+
+    /// The options with which a read reflects every acknowledged write. In quorum mode only the leader serves them.
+    pub(crate) fn linearizable(&self) -> ReadOptions {
+        match self {
+            Replication::Quorum(quorum) => {
+                ReadOptions { min_acks: Some(quorum.acks_of_a_write()), ..ReadOptions::default() }
+            }
+            Replication::Raft(_) => ReadOptions { is_linearizable: true, ..ReadOptions::default() },
         }
     }
 

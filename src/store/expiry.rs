@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::consul::SESSION_PREFIX;
 use super::idempotency::key::{RETRY_FLOOR, floor, forgotten_by};
 use super::idempotency::record::RETRY_PREFIX;
 use super::lease::LEASE_PREFIX;
@@ -211,10 +212,11 @@ impl Deadlines {
         self.graces.push((now, time));
     }
 
-    /// The time until which a key is spared, if it is a lease.
+    /// The time until which a key is spared, if it is a lease. A session gets its whole life again, as in Consul.
     fn spared_until(&self, key: &str, ttl: Ttl) -> Option<Instant> {
         let graces = self.graces.iter().filter(|_| key.starts_with(LEASE_PREFIX));
-        graces.map(|&(since, time)| since + time.min(ttl.duration())).max()
+        let least = if key.starts_with(SESSION_PREFIX) { ttl.duration() } else { Duration::ZERO };
+        graces.map(|&(since, time)| since + time.clamp(least, ttl.duration())).max()
     }
 
     /// The time at which the next key expires, or the next requests are forgotten.

@@ -3,6 +3,7 @@
 //! `MAX_STORE_BYTES` limits the live keys alone. Tombstones are bounded by the backlog, and only further writes retire them: if they
 //! counted, a store that was emptied could stay full. Idempotency records have a limit of their own, so that a delete may have one.
 
+use super::consul::is_record_name;
 use super::lease::LEASE_PREFIX;
 use super::{Change, Entry, RETRY_PREFIX, Store, Versioned};
 
@@ -51,6 +52,8 @@ pub(crate) fn data_bytes(key: &str, change: &Change) -> usize {
     match change {
         // Among these is the floor, which must be written to forget idempotency records however full the store is.
         Change::Put { .. } if key.starts_with(RETRY_PREFIX) => 0,
+        // A full store must still renew and end sessions. `LEASES_MAX` limits them.
+        Change::Put { ttl: Some(_), .. } if is_record_name(key) => 0,
         Change::Put { value, ttl } => {
             let index = match ttl {
                 Some(_) => TTL_BYTES,

@@ -212,7 +212,7 @@ impl Store {
         keys.map_while(|(key, _)| lease_of(key)).take(limit).collect()
     }
 
-    /// The number of leases.
+    /// The number of leases, sessions and lock delays.
     pub(crate) fn count_leases(&self) -> usize {
         self.index.read().lease_count
     }

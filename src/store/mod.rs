@@ -29,6 +29,7 @@ mod ages;
 pub(crate) mod backup;
 mod checksum;
 mod collections;
+pub(crate) mod consul;
 mod entry;
 mod expiry;
 mod feed;
@@ -111,7 +112,7 @@ struct Index {
     ties: BTreeMap<Version, Key>,
     /// The hash of the state that is being computed. Its scan shares the index with readers.
     hashing: Mutex<Hashing>,
-    /// The leases among `expiring`.
+    /// The leases, sessions and lock delays among `expiring`.
     lease_count: usize,
     ended: Option<EndedLease>,
 }
@@ -231,7 +232,7 @@ impl Store {
                 None if did_expire => drop(index.expiring.remove(&entry.key)),
                 None => {}
             }
-            if record == Some(RecordKind::Lease) {
+            if matches!(record, Some(RecordKind::Lease | RecordKind::Consul)) {
                 index.lease_count = index.lease_count + usize::from(ttl.is_some()) - usize::from(did_expire);
             }
             if let Some(old) = replaced.filter(|_| was_tombstone) {

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use super::consul::is_record_name;
 use super::idempotency::key::forgotten_by;
 use super::lease::{LEASE_PREFIX, split_tie};
 use super::{Change, Entry, Key, LeaseId, PROBE_PREFIX, RETRY_PREFIX, Store, Version, Versioned};
@@ -54,6 +55,8 @@ pub(super) enum RecordKind {
     Lease,
     /// What ties a key to a lease, or its removal.
     Tie,
+    /// A session or a lock delay of Consul's API, or its end.
+    Consul,
 }
 
 /// `None` if the entry is a client's.
@@ -65,6 +68,9 @@ pub(super) fn record_of(Entry { key, version, change }: &Entry) -> Option<Record
         };
     }
     let name = key.strip_prefix(LEASE_PREFIX)?;
+    if is_record_name(key) {
+        return (change.is_delete() || change.ttl().is_some()).then_some(RecordKind::Consul);
+    }
     let (lease, kind, has_its_form) = match name.split_once('/') {
         Some((lease, _)) => {
             (lease, RecordKind::Tie, change.value().is_none_or(|value| value.as_str() == "null"))

@@ -250,7 +250,7 @@ pub(crate) async fn get(args: GetArgs) -> Result<(), CliError> {
     if args.binary {
         let found: FoundFields =
             parse(&answer, Effect::Read).map_err(|error| args.consistency.advise(error, "get KEY"))?;
-        return emit_bytes(&crate::http::bytes_of(found.value.get())).map(|_| ());
+        return emit_bytes(&crate::store::consul::bytes_of(found.value.get())).map(|_| ());
     }
     let mut is_no_text = false;
     let printed = args.target.finish(&answer, Effect::Read, |answer| {

@@ -1,7 +1,7 @@
 //! The dumps of Consul and etcd, whose values are bytes in base64.
 //!
-//! Text becomes a JSON string, also if it reads like a number or like JSON, and anything else an envelope. Either way, a read as bytes
-//! returns what the other store held.
+//! Text becomes a JSON string, also if it reads like a number or like JSON, and anything else an envelope, as does a value with
+//! Consul's flags. Either way, a read as bytes returns what the other store held.
 
 use std::io::Read;
 
@@ -12,6 +12,7 @@ use serde_json::value::RawValue;
 
 use super::stream::{Fields, Objects, Within, each_text};
 use super::{Record, Sink, json_value, string_value};
+use crate::store::consul::Item;
 
 /// Also reads the response of `/v1/kv/?recurse`, which has the same fields in capitals, and sessions.
 pub(super) fn read_consul(input: impl Read, sink: &mut Sink<'_>) -> Result<(), String> {
@@ -25,10 +26,15 @@ pub(super) fn read_consul(input: impl Read, sink: &mut Sink<'_>) -> Result<(), S
             sink.skip_leased(&key);
             return Ok(());
         }
-        if fields.0.get("flags").is_some_and(|flags| flags.get() != "0") {
-            sink.note("Consul's flags are dropped", &key);
-        }
-        sink.push(Record { key, value: value_of(&bytes.unwrap_or_default())?, ttl: None })
+        let flags =
+            fields.take("flags", "a whole number").map_err(|problem| format!("key {key:?}: {problem}"))?;
+        let item =
+            Item { bytes: bytes.unwrap_or_default(), flags: flags.unwrap_or_default(), ..Item::default() };
+        let value = match item.flags {
+            0 => value_of(&item.bytes)?,
+            _ => json_value(item.to_value().as_str().to_owned())?,
+        };
+        sink.push(Record { key, value, ttl: None })
     };
     each_text(input, |parser| parser.deserialize_seq(Objects(&mut take)))
 }

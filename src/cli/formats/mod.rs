@@ -23,6 +23,7 @@ use serde_json::value::RawValue;
 
 use super::output::remark;
 use crate::input;
+use crate::store::consul::Item;
 use crate::store::{PROBE_PREFIX, Ttl, is_reserved};
 pub(super) use lines::ExportWriter;
 
@@ -67,6 +68,11 @@ pub(super) struct Sink<'a> {
 
 impl Sink<'_> {
     fn push(&mut self, record: Record) -> Result<(), String> {
+        let json = record.value.get();
+        if json.contains("$session") && Item::parse(json, 0).session.is_some() {
+            self.skip_leased(&record.key);
+            return Ok(());
+        }
         (self.take)(record)
     }
 

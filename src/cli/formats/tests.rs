@@ -99,9 +99,9 @@ fn consul_and_etcd_give_strings_and_bytes() {
     let notes = check(
         CONSUL,
         Format::Consul,
-        &[der, r#"app/dir/="""#, empty, r#"app/flagged="x""#, json, name, port],
+        &[der, r#"app/dir/="""#, empty, r#"app/flagged={"$text" :"x","$flags":"42"}"#, json, name, port],
     );
-    assert_eq!(notes, ["1 app/flagged: Consul's flags are dropped"]);
+    assert_eq!(notes, [""; 0]);
     let notes = check(ETCD, Format::Etcd, &[der, empty, json, name, port]);
     assert_eq!(notes, ["1 app/leased: left out, because a lease cannot be copied"]);
     check(r#"[{"LockIndex":0,"Key":"a","Flags":0,"Value":null}]"#, Format::Consul, &[r#"a="""#]);

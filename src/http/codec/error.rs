@@ -4,13 +4,13 @@
 //! a code promises about a write; here each one gets its status and its words.
 
 use axum::Extension;
-use axum::http::header::{CONNECTION, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::header::{CONNECTION, RETRY_AFTER, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::response::{mark_replayed, serialized};
+use super::response::{mark_replayed, serialized, typed};
 use crate::http::server::head::{InvalidHead, Kind};
 use crate::replication::history::LogError;
 use crate::replication::outcome::{MemberError, ReadError, Unavailable, WriteFailure};
@@ -284,11 +284,22 @@ impl ApiError {
 
     /// The response of the node of this name.
     pub(crate) fn render(self, node_id: &str) -> Response {
-        let Failure { code, message, details, header, closes, is_replayed, .. } = *self.0;
-        let (status, error) = code.facts();
-        let mut response =
-            serialized(&Shape { status: "error", error, message: &message, node_id, details: &details }, 0);
-        *response.status_mut() = status;
+        let (error, message, details) = (self.code(), self.message(), &self.0.details);
+        let body = serialized(&Shape { status: "error", error, message, node_id, details }, 0);
+        self.with_head(body)
+    }
+
+    /// The response with the message alone, as Consul's clients expect it. OpenTofu splits its state when it reads "too large".
+    pub(crate) fn render_text(self) -> Response {
+        let start = if self.0.code == Code::TooLarge { "too large: " } else { "" };
+        let mut body = typed([start, self.message()].concat().into(), "text/plain; charset=utf-8");
+        body.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        self.with_head(body)
+    }
+
+    fn with_head(self, mut response: Response) -> Response {
+        let Failure { code, header, closes, is_replayed, .. } = *self.0;
+        *response.status_mut() = code.facts().0;
         response.headers_mut().extend(header);
         if closes {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));

@@ -66,12 +66,6 @@ pub(crate) fn binary(value: Option<&Value>) -> Option<bool> {
     value.is_some_and(|value| envelope::is_envelope(value.as_str())).then_some(true)
 }
 
-/// A stored value as bytes: those of an envelope, the text of a string, or else the JSON itself.
-pub(crate) fn bytes_of(json: &str) -> Vec<u8> {
-    envelope::unwrap(json)
-        .unwrap_or_else(|| serde_json::from_str(json).unwrap_or_else(|_| json.to_owned()).into_bytes())
-}
-
 /// Compact JSON in which bytes, for which JSON has no type, stand for text that is JSON already.
 struct BytesAreJson;
 

@@ -80,6 +80,9 @@ pub(crate) fn required(method: &Method, route: &str) -> Principal {
         "/txn" | "/api/command" => Principal::Client(Role::Read),
         // The node that gets the request checks the token again, for its own route.
         "/api/nodes/{node_id}/{*path}" => Principal::Client(Role::Read),
+        // The body of a transaction says whether it writes, and `{*other}` does nothing.
+        "/v1/txn" | "/v1/{*other}" => Principal::Client(Role::Read),
+        _ if route.starts_with("/v1/") => Principal::Client(if is_read { Role::Read } else { Role::Write }),
         _ if PeerPath::of(route).is_some() => Principal::Peer,
         _ => Principal::Operator,
     }

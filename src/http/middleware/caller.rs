@@ -117,11 +117,16 @@ impl Caller {
 
     /// A lease reaches its keys, so a token with prefixes may use only those that were granted to its name with the same prefixes.
     pub(crate) fn check_lease(&self, lease: LeaseId) -> Result<(), ApiError> {
-        let is_own = || self.grant().is_some() && self.lease_number(lease.number()) == lease.number();
+        self.check_owner(lease.number(), "leases")
+    }
+
+    /// The same for any `kind` of things that have a [number](Caller::lease_number).
+    pub(crate) fn check_owner(&self, number: u64, kind: &str) -> Result<(), ApiError> {
+        let is_own = || self.grant().is_some() && self.lease_number(number) == number;
         if !self.is_restricted() || is_own() {
             Ok(())
         } else {
-            Err(self.forbidden("may use only its own leases"))
+            Err(self.forbidden(&format!("may use only its own {kind}")))
         }
     }
 

@@ -24,6 +24,7 @@ use super::{cors, hosts};
 use crate::http::Api;
 use crate::http::codec::body;
 use crate::http::codec::error::{ApiError, Code};
+use crate::http::routes::consul;
 use crate::http::routes::data::watch::event_source;
 use crate::http::server::connection::{Arrival, Respond};
 use crate::http::state::counters::is_write;
@@ -48,6 +49,7 @@ struct Route {
     traffic: Option<usize>,
     operations: Vec<(Method, Principal)>,
     has_events: bool,
+    is_consul: bool,
 }
 
 impl Gate {
@@ -62,6 +64,7 @@ impl Gate {
                     .map(|method| (method.clone(), auth::required(&method, &pattern)))
                     .collect(),
                 has_events: event_source::STREAM_PATHS.contains(&&*pattern),
+                is_consul: pattern.starts_with("/v1/"),
                 pattern: pattern.clone(),
             };
             // The router has accepted the same patterns.
@@ -95,6 +98,7 @@ impl Gate {
         let path = request.uri().path();
         let advice = match nearest(path, &self.patterns) {
             Some(right) => format!("the path is {right}"),
+            None if path.starts_with("/v1/") => "Consul's KV and session API needs CONSUL_API=1".to_owned(),
             None => "GET /openapi.json lists them all".to_owned(),
         };
         let failure = ApiError::new(Code::NotFound, format!("there is no route {path}; {advice}"));
@@ -150,7 +154,7 @@ impl Gate {
             let (status, trace_id) = (response.status().as_u16(), trace.map(TraceContext::id));
             tracing::debug!(%method, route, status, error, reason, ?from, trace_id, "request failed: {message}");
         }
-        let mut written = self.api.render(failure);
+        let mut written = self.api.render(failure, route.starts_with("/v1/"));
         response.headers_mut().remove(CONTENT_LENGTH);
         written.headers_mut().extend(std::mem::take(response.headers_mut()));
         written
@@ -160,7 +164,7 @@ impl Gate {
 impl Respond for Gate {
     async fn respond(
         &self,
-        request: Request,
+        mut request: Request,
         Arrival { at, cycle, fault, first_of, origin }: Arrival,
     ) -> Response {
         let (api, method) = (&*self.api, request.method().clone());
@@ -173,6 +177,10 @@ impl Respond for Gate {
         let access = Access { required, route: route.map(|route| &*route.pattern), origin };
         if is_write(&method, &traffic.path) == Some(true) {
             api.observer.arrived(cycle);
+        }
+        let is_consul = route.is_some_and(|route| route.is_consul);
+        if is_consul {
+            consul::adopt_token(&mut request);
         }
         let trace = trace_of(request.headers());
         let logged_sender = tracing::enabled!(Level::DEBUG).then(|| auth::principal(api, access, &request));
@@ -215,6 +223,10 @@ impl Respond for Gate {
         // A stream counts its messages itself, the first one too.
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             api.traffic.count(traffic, &method, response.status(), at.elapsed());
+        }
+        if is_consul {
+            // After the count, which tells a rejection from an unknown outcome.
+            *response.status_mut() = consul::status_of(response.status());
         }
         response
     }

@@ -1,6 +1,7 @@
 //! The handlers.
 
 pub(crate) mod admin;
+pub(crate) mod consul;
 pub(crate) mod dashboard;
 pub(crate) mod data;
 pub(crate) mod nodes;

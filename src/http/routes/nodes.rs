@@ -12,7 +12,7 @@ use axum::http::header::{
     ACCEPT, ALLOW, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH, RETRY_AFTER,
     VARY, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
 };
-use axum::http::{HeaderMap, HeaderName};
+use axum::http::{HeaderMap, HeaderName, Method};
 use axum::response::Response;
 use utoipa::openapi::path::PathItem;
 
@@ -55,7 +55,7 @@ const RESPONSE_HEADERS: [HeaderName; 10] = [
 ];
 
 /// What the target gets beyond its own timeouts, so that its response comes first.
-const TIMEOUT_MARGIN: Duration = Duration::from_secs(2);
+pub(super) const TIMEOUT_MARGIN: Duration = Duration::from_secs(2);
 
 /// Pass a request to a node of the cluster, and return its response. That node asks for the token if its route needs it.
 #[utoipa::path(post, path = "/api/nodes/{node_id}/{*path}", tag = "cluster",
@@ -93,18 +93,25 @@ pub(crate) async fn pass_on(
         if is_read { api.limits.read_timeout } else { api.limits.write_timeout * 2 } + TIMEOUT_MARGIN;
     let sent = api
         .relay
-        .pass_on(head.method, (&base, &target), only(&head.headers, &REQUEST_HEADERS), body, timeout)
+        .pass_on(head.method.clone(), (&base, &target), only(&head.headers, &REQUEST_HEADERS), body, timeout)
         .await;
-    let (status, headers, download) = sent.map_err(|error| match error {
-        RequestError::NoResponse(cause) if !is_read => ApiError::new(
-            Code::QuorumTimeout,
-            format!("{name} has not responded, and may have carried the request out: check before you send it again ({cause})"),
-        ),
-        error => ApiError::unavailable(Reason::Unreachable, format!("{name} cannot be reached: {error}")),
-    })?;
+    let (status, headers, download) = sent.map_err(|error| unanswered(&name, &head.method, error))?;
     let mut response = Response::new(streamed(download, permit));
     (*response.status_mut(), *response.headers_mut()) = (status, only(&headers, &RESPONSE_HEADERS));
     Ok(response)
+}
+
+/// The error of a request that was relayed to the node `name`.
+pub(super) fn unanswered(name: &str, method: &Method, error: RequestError) -> ApiError {
+    match error {
+        RequestError::NoResponse(cause) if !method.is_safe() => ApiError::new(
+            Code::QuorumTimeout,
+            format!(
+                "{name} has not responded, and may have carried the request out: check before you send it again ({cause})"
+            ),
+        ),
+        error => ApiError::unavailable(Reason::Unreachable, format!("{name} cannot be reached: {error}")),
+    }
 }
 
 /// The description of [`pass_on`], for each method under a name of its own.
@@ -183,7 +190,7 @@ fn own_url(api: &Api) -> String {
 }
 
 /// The headers of these names, repeated ones included.
-fn only(headers: &HeaderMap, names: &[HeaderName]) -> HeaderMap {
+pub(super) fn only(headers: &HeaderMap, names: &[HeaderName]) -> HeaderMap {
     let kept = headers.iter().filter(|(name, _)| names.contains(name));
     kept.map(|(name, value)| (name.clone(), value.clone())).collect()
 }

@@ -77,6 +77,16 @@ pub(crate) struct Arrival {
     pub origin: Origin,
 }
 
+/// In the requests of Consul's API. A blocking query cannot send signs of life, so only this tells that its client has left.
+#[derive(Clone)]
+pub(crate) struct Departure(Arc<Connection>);
+
+impl Departure {
+    pub(crate) async fn wait(&self) {
+        self.0.guard.left().await;
+    }
+}
+
 impl AsRef<GuardState> for Connection {
     fn as_ref(&self) -> &GuardState {
         &self.guard
@@ -184,11 +194,14 @@ impl Connection {
     ) -> impl Future<Output = Result<Response, Infallible>> + use<'a, Gate> {
         let watch = &self.guard.watch;
         let (previous_at, at) = watch.work(!request.body().is_end_stream());
-        let request = request.map(|body| match body.is_end_stream() {
+        let mut request = request.map(|body| match body.is_end_stream() {
             // Nothing to wait for, so nothing to allocate.
             true => body::Body::empty(),
             false => body::Body::new(RequestBody { body, watch: watch.clone() }),
         });
+        if request.uri().path().starts_with("/v1/") {
+            request.extensions_mut().insert(Departure(self.clone()));
+        }
         let (fault, first_of) = (self.guard.fault_of_next(), previous_at.is_none().then(|| self.clone()));
         let cycle = previous_at.map(|previous_at| at - previous_at);
         let version = request.version();

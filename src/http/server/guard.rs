@@ -45,14 +45,16 @@ pub(super) struct GuardState {
     is_upgraded: AtomicBool,
     /// The response has no end, and the connection carries no further request.
     is_endless: AtomicBool,
-    /// Set when the client has stopped sending during such a response.
+    /// A handler waits, and wants to know if the client leaves.
+    is_waiting: AtomicBool,
+    /// Set when the client has stopped sending during such a response or wait.
     end: SetOnce<()>,
 }
 
 impl GuardState {
     pub(super) fn new(watch: Arc<ConnectionWatch>) -> GuardState {
-        let (accepted, rejected, is_upgraded, is_endless, end) = Default::default();
-        GuardState { watch, accepted, rejected, is_upgraded, is_endless, end }
+        let (accepted, rejected, is_upgraded, is_endless, is_waiting, end) = Default::default();
+        GuardState { watch, accepted, rejected, is_upgraded, is_endless, is_waiting, end }
     }
 
     /// Called for the next request. Returns its fault if it stands for the rejected one.
@@ -71,6 +73,19 @@ impl GuardState {
     /// Waits until the client stops sending. All that it sends from now on is discarded.
     pub(super) async fn ended(&self) {
         self.is_endless.store(true, Ordering::Relaxed);
+        self.end.wait().await;
+    }
+
+    /// Waits until the client stops sending, unless it begins its next request first.
+    pub(super) async fn left(&self) {
+        struct Waiting<'a>(&'a AtomicBool);
+        impl Drop for Waiting<'_> {
+            fn drop(&mut self) {
+                self.0.store(false, Ordering::Relaxed);
+            }
+        }
+        self.is_waiting.store(true, Ordering::Relaxed);
+        let _waiting = Waiting(&self.is_waiting);
         self.end.wait().await;
     }
 }
@@ -263,6 +278,19 @@ impl<S: AsyncRead + Unpin, Owner: AsRef<GuardState>> Guard<S, Owner> {
         Poll::Ready(())
     }
 
+    /// Returns true if the client has stopped sending after a request. Takes one byte of another at most, which cannot be a whole head.
+    fn has_left(&mut self, context: &mut Context<'_>) -> bool {
+        if !self.has_ended && self.kept.is_empty() && matches!(self.expected, StreamPart::Head) {
+            let mut byte = [0];
+            let mut buffer = ReadBuf::new(&mut byte);
+            if Pin::new(&mut self.stream).poll_read(context, &mut buffer).is_ready() {
+                self.has_ended = buffer.filled().is_empty();
+                self.kept.extend_from_slice(buffer.filled());
+            }
+        }
+        self.has_ended
+    }
+
     /// Discards what the client sends, until it stops.
     fn poll_end(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let mut bytes = [MaybeUninit::uninit(); LINGER_BUFFER_BYTES];
@@ -302,7 +330,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, Owner: AsRef<GuardState>> AsyncWrite for
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         // `hyper` does not read during a response, but it flushes whenever it is polled.
-        if self.state().is_endless.load(Ordering::Relaxed) && self.poll_end(context).is_ready() {
+        if self.state().is_endless.load(Ordering::Relaxed) && self.poll_end(context).is_ready()
+            || self.state().is_waiting.load(Ordering::Relaxed) && self.has_left(context)
+        {
             let _ = self.state().end.set(());
         }
         Pin::new(&mut self.stream).poll_flush(context)

@@ -5,6 +5,7 @@ pub(crate) mod counters;
 mod leader_view;
 pub(crate) mod listing;
 mod live;
+mod turns;
 
 use std::net::SocketAddr;
 use std::ops::Deref;
@@ -14,6 +15,7 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use super::codec::error::ApiError;
 use super::codec::{body, json};
@@ -33,6 +35,7 @@ use leader_view::LeaderView;
 use listing::Listings;
 use live::Live;
 pub(super) use live::{Published, Restriction, STREAMS_MAX};
+use turns::Turns;
 
 /// Requests that are relayed at a time. Each takes a second connection, which `MAX_CONNECTIONS` does not count.
 pub(super) const RELAYS_MAX: usize = 64;
@@ -59,6 +62,8 @@ pub(crate) struct ApiSetup {
     pub memory: MemoryConfig,
     /// `PEER_STREAM`.
     pub peer_stream: bool,
+    /// `CONSUL_API`.
+    pub consul_api: bool,
     /// The mode that carries out the requests.
     pub replication: Replication,
     /// The places of backups.
@@ -87,6 +92,10 @@ pub(crate) struct Api {
     /// The long listings that are read.
     pub(super) listings: Listings,
     pub(super) bodies: BodyBudget,
+    /// For the writes of Consul's API.
+    pub(super) turns: Turns,
+    /// Why that API does not work here, and until when that is shown.
+    pub(super) consul_problem: Mutex<Option<(Instant, String)>>,
     /// Messages of peers that arrive in parts.
     pub(super) parts: Mutex<Reassembly>,
     /// One: the thread that asks the system about the data folder.
@@ -112,6 +121,8 @@ impl Api {
             relays: Arc::new(Semaphore::new(RELAYS_MAX)),
             listings: Listings::new(&setup.limits),
             bodies: BodyBudget::new(setup.memory.bodies_bytes(), &setup.limits),
+            turns: Turns::new(setup.consul_api),
+            consul_problem: Mutex::default(),
             parts: Mutex::default(),
             storage_readings: Arc::new(Semaphore::new(1)),
             setup,
@@ -127,6 +138,8 @@ impl Api {
             .fold(self.replication.status(), ClusterView::degraded);
         let problems =
             self.security.status().into_iter().flat_map(|files| [files.defects, files.rejected].concat());
+        let of_consul = self.consul_problem.lock().clone().filter(|(until, _)| Instant::now() < *until);
+        let problems = problems.chain(of_consul.map(|(_, problem)| problem));
         problems.fold(self.backups.with_warning(status), ClusterView::degraded)
     }
 
@@ -182,11 +195,12 @@ impl Api {
         body::refuse(&head.headers, body, self.limits.header_timeout, failure).await.into_response()
     }
 
-    /// Counts an error, and writes it in this node's name.
-    pub(super) fn render(&self, failure: ApiError) -> Response {
+    /// Counts an error, and writes it in this node's name, or `as_text` for a client of Consul.
+    pub(super) fn render(&self, failure: ApiError, as_text: bool) -> Response {
         if let Some(reason) = failure.reason() {
             self.traffic.refused(reason);
         }
-        failure.for_clients(&self.client_urls).render(&self.node_id)
+        let failure = failure.for_clients(&self.client_urls);
+        if as_text { failure.render_text() } else { failure.render(&self.node_id) }
     }
 }

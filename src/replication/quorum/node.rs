@@ -257,6 +257,14 @@ impl Quorum {
         }
     }
 
+    /// The followers that a write waits for; all of them, as far as a follower can tell.
+    pub(crate) fn acks_of_a_write(&self) -> u64 {
+        match &*self.0 {
+            Side::Leader(shared) => shared.write_quorum() as u64,
+            Side::Follower(_) => u64::MAX,
+        }
+    }
+
     /// Waits until `min_acks` followers hold all that a listing shows which was opened before.
     pub(crate) async fn confirm_listing(&self, min_acks: u64) -> Result<(), ReadError> {
         match &*self.0 {

@@ -10,10 +10,11 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Comparison, Expected, Transaction, TransactionOp};
+use crate::store::consul::SessionEnd;
 use crate::store::{Change, Key, Store, Value, json_len};
 
 /// Keys of one prefix delete, at most. Every node applies them without a pause, which must not cost a leader its heartbeats.
-const PREFIX_KEYS_MAX: usize = 32_768;
+pub(in crate::store) const PREFIX_KEYS_MAX: usize = 32_768;
 
 /// Bytes that a deleted key adds to a message beside its name, at most: its entry, and its result in an idempotency record.
 const DELETE_OVERHEAD_BYTES: usize = 82;
@@ -26,6 +27,10 @@ pub(super) enum Intent {
     DeletePrefix(String),
     /// Change nothing unless the leases exist that this many operations at the end of `otherwise` read.
     RequireLeases(usize),
+    /// Fail unless each of these prefixes has that many keys.
+    CountKeys(Vec<(String, usize)>),
+    /// Take the next step of a session's end.
+    EndSession(SessionEnd),
 }
 
 impl From<Intent> for Comparison {
@@ -49,6 +54,19 @@ impl Transaction {
     /// Deletes the keys of clients that begin with `prefix`. Its outcome has one result for each.
     pub(crate) fn delete_prefix(prefix: String) -> Transaction {
         Transaction { comparisons: vec![Intent::DeletePrefix(prefix).into()], ..Transaction::default() }
+    }
+
+    /// The same, on the condition that each prefix has that many keys of clients.
+    pub(in crate::store) fn counting(mut self, prefixes: Vec<(String, usize)>) -> Transaction {
+        if !prefixes.is_empty() {
+            self.comparisons.insert(0, Intent::CountKeys(prefixes).into());
+        }
+        self
+    }
+
+    /// The next step of a session's end.
+    pub(crate) fn end_session(end: SessionEnd) -> Transaction {
+        Transaction { comparisons: vec![Intent::EndSession(end).into()], ..Transaction::default() }
     }
 
     fn intent(&self) -> Option<Intent> {
@@ -77,6 +95,16 @@ impl Transaction {
                 let delete = |key| TransactionOp::Change { key, change: Change::DELETE };
                 resolved.then = keys_to_delete(store, &prefix, limits)?.into_iter().map(delete).collect();
             }
+            Intent::CountKeys(prefixes) => {
+                if prefixes.iter().any(|(prefix, count)| store.listed_keys(prefix, count + 1).len() != *count)
+                {
+                    // No key is empty.
+                    resolved
+                        .comparisons
+                        .push(Comparison { key: "".into(), expected: Expected::Exists(true) });
+                }
+            }
+            Intent::EndSession(end) => resolved = end.step(store, limits.bytes, limits.keys),
             Intent::RequireLeases(count) => {
                 let mut leases = self.otherwise.iter().rev().take(count).map(TransactionOp::key);
                 let has_ended = |key: &&Key| store.get(key).is_none_or(|held| held.change.is_delete());

@@ -12,6 +12,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::mode::Mode;
+use crate::store::consul::SESSION_PREFIX;
 use crate::store::{Change, Transaction, TransactionOp, is_legacy_name};
 
 /// The header that names the sender's build.
@@ -39,6 +40,8 @@ pub(crate) enum Feature {
     Resolution,
     /// Without it, a member cannot read a membership with read replicas, and as the leader would promote or drop them.
     Replicas,
+    /// Without it, a leader would delete the record of an expired session, and keep its locks for ever.
+    Sessions,
 }
 
 impl Feature {
@@ -55,6 +58,7 @@ impl Feature {
         Feature::Removals,
         Feature::Resolution,
         Feature::Replicas,
+        Feature::Sessions,
     ];
 
     /// Returns true if a node of protocol 2 lacks it.
@@ -73,12 +77,16 @@ impl Feature {
             Feature::Removals => "removals",
             Feature::Resolution => "resolution",
             Feature::Replicas => "replicas",
+            Feature::Sessions => "sessions",
         }
     }
 
     /// The features that a write of one key needs.
     pub(crate) fn of_change(key: &str, change: &Change) -> &'static [Feature] {
         match change {
+            Change::Put { ttl: Some(_), .. } if key.starts_with(SESSION_PREFIX) => {
+                &[Feature::Ttl, Feature::Sessions]
+            }
             Change::Put { ttl: Some(_), .. } => &[Feature::Ttl],
             Change::Delete { .. } if is_legacy_name(key) => &[Feature::LegacyKeys],
             _ => &[],

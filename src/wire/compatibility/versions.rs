@@ -164,13 +164,15 @@ impl Versions {
     /// Brings features into use if all of `nodes` have them. The error is for the client.
     ///
     /// A node that has not responded yet counts as protocol 2: one that is down blocks every newer feature, but none that release
-    /// 2e27b1b offers in that situation.
+    /// 2e27b1b offers in that situation. It does not block sessions either, which matter most while a node is down.
     pub(crate) fn enable<'a>(
         &self,
         features: &[Feature],
         nodes: impl IntoIterator<Item = &'a PeerUrl>,
     ) -> Result<(), String> {
-        let assumed = Arc::new(Build::protocol_2());
+        let mut assumed = Build::protocol_2();
+        assumed.features.insert(Feature::Sessions.name().to_owned());
+        let assumed = Arc::new(assumed);
         let mut state = self.0.state.write();
         for url in nodes {
             let known = state.peers.get(url);

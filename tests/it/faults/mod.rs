@@ -4,6 +4,7 @@
 //! Nothing here sleeps for luck: conditions are awaited with a deadline. Where a time stands, it is the fault's own
 //! length. Each test ends with one line that says how much it has seen.
 
+mod consul;
 pub(crate) mod disks;
 pub(crate) mod distance;
 pub(crate) mod fencing;

@@ -1,6 +1,7 @@
 //! TLS and access control, with the real binary.
 
 mod certificates;
+mod consul;
 mod issuing;
 mod library;
 mod prefixes;

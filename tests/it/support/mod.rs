@@ -8,6 +8,7 @@
 //! | [`in_process::InProcess`] | tasks of the test's own process |
 
 pub(crate) mod command;
+pub(crate) mod consul;
 pub(crate) mod durable;
 pub(crate) mod files;
 pub(crate) mod forgetful_disk;

@@ -61,6 +61,9 @@ pub(crate) struct ClusterArgs {
     /// Secure it: TLS for clients and between nodes, and tokens. The CA and the tokens are kept in --data
     #[arg(long)]
     tls: bool,
+    /// Serve Consul's KV and session API too, as CONSUL_API=1
+    #[arg(long)]
+    consul: bool,
     /// The filter of the nodes' logs, as LOG of `serve`; info shows their starts and elections
     #[arg(long, value_name = "FILTER", default_value = "warn")]
     log: String,
@@ -138,6 +141,7 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
             ("DURABILITY".into(), args.durability.unwrap_or_default().to_string()),
         ],
     };
+    options.env.extend(args.consul.then(|| ("CONSUL_API".into(), "1".into())));
     check(&options).map_err(CliError::Usage)?;
     if let (Some(folder), Some(held)) = (&args.data, &held) {
         held.check(folder, args.mode, followers + 1, &options.ports).map_err(CliError::Usage)?;

@@ -21,7 +21,7 @@ use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::{check_ignored, check_key, is_meant_as_json, parse_value, utf8};
 use crate::http::codec::media_type::MediaType;
 use crate::http::codec::query::{Query, decode_path};
-use crate::http::codec::response::{bytes_of, json, typed};
+use crate::http::codec::response::{json, typed};
 use crate::http::extract::{AnyBody, NoBody, ValueBody};
 use crate::http::openapi::errors::{DeleteErrors, ReadErrors, WriteErrors};
 use crate::http::openapi::parameters::{
@@ -29,6 +29,7 @@ use crate::http::openapi::parameters::{
     WithDurability, WithLease, WithTtl, WriteQuorum,
 };
 use crate::store::Value;
+use crate::store::consul::bytes_of;
 
 /// The part of a path before the key.
 const PREFIX: &str = "/kv/";

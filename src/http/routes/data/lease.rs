@@ -175,7 +175,7 @@ pub(crate) fn parse_lease(text: &str) -> Result<LeaseId, ApiError> {
 }
 
 /// Checks that one more lease may begin. A request that is remembered begins none.
-fn check_room(api: &Api, retry: Option<&RetryKey>) -> Result<(), Unavailable> {
+pub(crate) fn check_room(api: &Api, retry: Option<&RetryKey>) -> Result<(), Unavailable> {
     // It has only the leader's address to offer.
     if matches!(api.replication, Replication::Quorum(_)) && api.replication.role() != Role::Leader {
         return Ok(());

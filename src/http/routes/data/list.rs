@@ -34,7 +34,7 @@ const PAGES_AT_ONCE: usize = 16;
 const COUNTED_AT_ONCE: u64 = 256;
 
 /// Bytes that are collected before they are sent (one more entry may be added).
-const CHUNK_BYTES: usize = 64 << 10;
+pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 
 /// `quorum` is known only to be rejected with advice.
 const PARAMETERS: &[&str] = &[
@@ -176,7 +176,7 @@ async fn count(api: &Api, query: &Query<'_>, options: Guarantees) -> Result<Resp
     Ok(serialized(&DataResponse { status, node_id, role, version, data: None, count, next: None }, 0))
 }
 
-fn cut_off(error: ListingCut) -> ApiError {
+pub(crate) fn cut_off(error: ListingCut) -> ApiError {
     ApiError::unavailable(Reason::Overloaded, format!("{error}: try again"))
 }
 
@@ -185,9 +185,9 @@ fn is_listed(entry: &Entry, prefix: &str, caller: &Caller) -> bool {
 }
 
 /// Reads entries as they were at one moment, so that no transaction is listed in part.
-struct Scan {
+pub(crate) struct Scan {
     /// The node's version just before that moment. Every change up to it is in the listing, so a watch resumes from it.
-    version: Version,
+    pub version: Version,
     prefix: String,
     caller: Caller,
     page: vec::IntoIter<Entry>,
@@ -214,7 +214,7 @@ impl Expiry {
 
 impl Scan {
     /// Begins after the key `after`. Of more than `limit` entries, not all need to be there.
-    async fn open(
+    pub(crate) async fn open(
         api: &Api,
         prefix: String,
         after: Option<&str>,
@@ -258,7 +258,7 @@ impl Scan {
     }
 
     /// The next live entry in key order.
-    fn next(&mut self) -> Result<Option<Entry>, ListingCut> {
+    pub(crate) fn next(&mut self) -> Result<Option<Entry>, ListingCut> {
         loop {
             for entry in self.page.by_ref() {
                 if is_listed(&entry, &self.prefix, &self.caller) {

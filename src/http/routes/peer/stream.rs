@@ -60,7 +60,7 @@ async fn serve(
             Ok(body) => (StatusCode::OK, body),
             Err(failure) => {
                 tracing::debug!(route = route.path, ?failure, "a message on a stream was rejected");
-                let (head, body) = api.render(failure).into_parts();
+                let (head, body) = api.render(failure, false).into_parts();
                 (head.status, to_bytes(body, usize::MAX).await.map_err(io::Error::other)?)
             }
         };

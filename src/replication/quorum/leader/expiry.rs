@@ -6,6 +6,8 @@ use super::Shared;
 use crate::mode::Durability;
 use crate::replication::expiry::{DELETES_MAX, Leadership};
 use crate::replication::outcome::{TransactionRequest, Write};
+use crate::replication::sessions::end_session;
+use crate::store::consul::{SessionEnd, SessionId};
 use crate::store::{Comparison, DueChange, Expected, Transaction, TransactionOp, Ttl, lease_of};
 
 impl Shared {
@@ -22,6 +24,12 @@ impl Shared {
     /// Applies an expiry, unless its key was written again. One that is rejected is due again, and one whose outcome is unknown is stored here.
     /// Nobody is told of it, so it waits for no disk.
     pub(super) async fn write_due(&self, DueChange { key, change, if_version }: DueChange) {
+        if let Some(id) = SessionId::of_key(&key) {
+            let (end, limits) = (SessionEnd { id, expired: Some(if_version) }, &self.settings.limits);
+            let transact = |request| self.transact(request, Durability::Memory, false);
+            let _ = Box::pin(end_session(end, &self.store, limits, transact)).await;
+            return;
+        }
         if lease_of(&key).is_none() {
             let write = Write { key, change, quorum: None, if_version: Some(if_version), is_traced: false };
             let _ = self.write(write, Durability::Memory).await;

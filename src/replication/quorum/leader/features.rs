@@ -3,6 +3,7 @@
 use super::Shared;
 use crate::replication::outcome::{TransactionRequest, Unavailable, WriteFailure};
 use crate::replication::reason::Reason;
+use crate::store::consul::SESSION_PREFIX;
 use crate::wire::Feature;
 
 impl Shared {
@@ -34,6 +35,9 @@ impl Shared {
         // Idempotency records have deadlines too, and no release has one of the two features without the other.
         if !self.expirations.is_empty() {
             self.versions.inherit(&[Feature::Ttl, Feature::Idempotency]);
+        }
+        if self.store.page(SESSION_PREFIX, None, 1).iter().any(|record| record.change.ttl().is_some()) {
+            self.versions.inherit(&[Feature::Sessions]);
         }
     }
 }

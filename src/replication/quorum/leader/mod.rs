@@ -281,7 +281,7 @@ impl Shared {
     }
 
     /// W: as many followers a write waits for unless it asks for another number.
-    pub(super) fn write_quorum(&self) -> usize {
+    pub(in crate::replication::quorum) fn write_quorum(&self) -> usize {
         // Relaxed: whoever must not miss a change holds the lock under which it is made.
         self.write_quorum.load(Ordering::Relaxed)
     }

@@ -1,0 +1,150 @@
+//! Reads: linearizable unless they are `stale`, and with `index` after a wait for a change.
+//!
+//! The index of an existing key is its version, and any other is the store's version before the read. A blocking query is a watch from
+//! its index at this node, and then a read.
+
+use std::time::Duration;
+
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::Response;
+use futures::future::pending;
+use tokio::time::{Instant, sleep};
+
+use super::call::{Call, Early};
+use super::relay::{INDEX, KNOWN_LEADER, LAST_CONTACT};
+use crate::http::codec::error::ApiError;
+use crate::http::server::connection::Departure;
+use crate::replication::outcome::{ReadOptions, Unavailable, Write};
+use crate::replication::reason::Reason;
+use crate::replication::watch::{Filter, Watched};
+use crate::store::{Change, Entry, PROBE_PREFIX, Value, Version};
+use crate::units::parse_go_duration;
+
+const WAIT_DEFAULT: Duration = Duration::from_mins(5);
+const WAIT_MAX: Duration = Duration::from_mins(10);
+/// The time that a blocking query takes at a node that cannot watch, so that its client does not spin.
+const UNWATCHED_PAUSE: Duration = Duration::from_secs(1);
+
+impl Call {
+    /// Responds with `open`, which reads this node's store and returns its index. A blocking query first waits for a change that `filter`
+    /// matches and that `is_relevant`.
+    pub(super) async fn read(
+        &self,
+        filter: Filter,
+        is_relevant: impl Fn(&Entry) -> bool,
+        open: impl Future<Output = Result<(Version, Response), ApiError>>,
+    ) -> Result<Response, Early> {
+        let is_stale = self.parameters.one_of(&["stale", "consistent"])? == Some("stale");
+        let wait = self.parameters.text("wait").map(parse_go_duration).transpose();
+        let wait = wait.map_err(|problem| format!("wait: {problem}"))?.filter(|wait| !wait.is_zero());
+        let index = self.parameters.text("index").map_or(Ok(None), |_| self.parameters.number("index"))?;
+        let is_of_key = matches!(filter, Filter::Key(_));
+        let mut unchanged = index.filter(|index| *index > 0);
+        if let Some(index) = unchanged {
+            tokio::select! {
+                biased;
+                changed = Box::pin(self.changed(filter, is_relevant, index)) => unchanged = changed.map(|()| None)?,
+                () = sleep(wait.unwrap_or(WAIT_DEFAULT).min(WAIT_MAX)) => {}
+                () = self.api.tasks.stopping() => {}
+                () = self.client_has_left() => {}
+            }
+        }
+        let mut response = self.read_now(is_stale, open).await?;
+        // Some programs reload at every new index. If a change has come since the wait, the next query returns at once.
+        let has_own_index = is_of_key && response.status() == StatusCode::OK;
+        if let Some((asked, header)) =
+            unchanged.filter(|_| !has_own_index).zip(response.headers_mut().get_mut(INDEX))
+        {
+            let current = header.to_str().ok().and_then(|index| index.parse().ok());
+            *header = asked.min(current.unwrap_or(asked)).into();
+        }
+        Ok(response)
+    }
+
+    async fn read_now(
+        &self,
+        is_stale: bool,
+        open: impl Future<Output = Result<(Version, Response), ApiError>>,
+    ) -> Result<Response, ApiError> {
+        let replication = &self.api.replication;
+        let is_empty = replication.version() == 0;
+        let is_local = is_stale && !is_empty;
+        if !is_local && self.needs_leader() {
+            return self.relay().await;
+        }
+        if is_empty {
+            // No index is 0, and 1 would hide the first write from a blocking query.
+            let (key, change) =
+                (format!("{PROBE_PREFIX}consul").into(), Change::put(Value::from_json_text("null")));
+            let write = Write { key, change, quorum: None, if_version: None, is_traced: false };
+            Box::pin(replication.write(write, None)).await?;
+        }
+        let options = if is_local { ReadOptions::default() } else { replication.linearizable() };
+        let (index, mut response) = replication.list_with(options.into(), open).await?;
+        let (has_leader, silent_ms) = match is_local {
+            true => (replication.ready().is_ok(), replication.status().last_contact_ms.unwrap_or_default()),
+            false => (true, 0),
+        };
+        response.headers_mut().insert(INDEX, index.into());
+        tell_contact(&mut response, has_leader, silent_ms);
+        Ok(response)
+    }
+
+    /// Completes when something has changed after `index`, or when this node cannot tell.
+    async fn changed(
+        &self,
+        filter: Filter,
+        is_relevant: impl Fn(&Entry) -> bool,
+        index: Version,
+    ) -> Result<(), ApiError> {
+        let replication = &self.api.replication;
+        let watchable = async {
+            let place = replication.enter_watch()?;
+            if index > replication.version() {
+                replication.catch_up(Instant::now() + self.api.limits.read_timeout).await?;
+            }
+            Ok::<_, Unavailable>((place, replication.version(), replication.own_store()?))
+        };
+        match watchable.await {
+            Ok((place, version, store)) => {
+                let held = if let Filter::Key(key) = &filter { store.get(key) } else { None };
+                drop(store);
+                let after = match held.filter(|held| !held.change.is_delete()) {
+                    // It is of another history.
+                    _ if index > version => return Ok(()),
+                    Some(held) if held.version > index => return Ok(()),
+                    // The history need not reach back to the key's last change.
+                    Some(_) => version,
+                    None => index,
+                };
+                let Ok(mut watch) = place.open(filter, Some(after)) else { return Ok(()) };
+                while let Watched::Changes(batch) = watch.next().await {
+                    if batch.changes.iter().any(|change| is_relevant(&change.entry)) {
+                        return Ok(());
+                    }
+                }
+                if watch.interruption().is_none() {
+                    return Ok(());
+                }
+            }
+            Err(unavailable) if unavailable.reason == Reason::Overloaded => return Err(unavailable.into()),
+            Err(_) => {}
+        }
+        sleep(UNWATCHED_PAUSE).await;
+        Ok(())
+    }
+
+    async fn client_has_left(&self) {
+        match self.head.extensions.get::<Departure>() {
+            Some(departure) => departure.wait().await,
+            None => pending().await,
+        }
+    }
+}
+
+/// Says whether the node that has read is in touch with a leader.
+pub(super) fn tell_contact(response: &mut Response, has_leader: bool, silent_ms: u64) {
+    let headers = response.headers_mut();
+    headers.insert(KNOWN_LEADER, HeaderValue::from_static(if has_leader { "true" } else { "false" }));
+    headers.insert(LAST_CONTACT, silent_ms.into());
+}

@@ -1,0 +1,264 @@
+//! The operations of Consul's transactions. A PUT or DELETE is a list of one. PURE.
+
+use std::collections::BTreeSet;
+
+use serde::Deserialize;
+
+use super::names::delay_key;
+use super::overlay::Overlay;
+use super::{Item, Session, SessionId};
+use crate::store::txn::resolution::PREFIX_KEYS_MAX;
+use crate::store::{
+    Change, Key, Store, Transaction, TransactionOp, TransactionOutcome, Version, is_reserved,
+};
+
+/// The values that a transaction returns may be this many times `MAX_BODY_BYTES`.
+const RETURNED_BODIES_MAX: usize = 16;
+/// The names of a session's keys may take one part in this many of `MAX_BODY_BYTES`, so that its record fits next to any value.
+const HELD_KEYS_SHARE: usize = 8;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Verb {
+    Set,
+    Cas,
+    Lock,
+    Unlock,
+    Get,
+    GetOrEmpty,
+    GetTree,
+    CheckIndex,
+    CheckSession,
+    CheckNotExists,
+    Delete,
+    DeleteCas,
+    DeleteTree,
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+impl Verb {
+    pub(crate) fn writes(self) -> bool {
+        use Verb::{Cas, Delete, DeleteCas, DeleteTree, Lock, Set, Unlock};
+        matches!(self, Set | Cas | Lock | Unlock | Delete | DeleteCas | DeleteTree)
+    }
+
+    /// Returns true if its key is a prefix.
+    pub(crate) fn is_of_tree(self) -> bool {
+        matches!(self, Verb::GetTree | Verb::DeleteTree)
+    }
+}
+
+/// An operation. Each verb takes some of the fields.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Op {
+    pub verb: Verb,
+    pub key: Key,
+    pub bytes: Vec<u8>,
+    pub flags: u64,
+    pub index: Version,
+    /// As it was sent; empty for none.
+    pub session: String,
+}
+
+/// Why an operation fails its transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum OpError {
+    /// Its condition does not hold: a PUT or DELETE returns `false`.
+    Unmet(String),
+    /// It makes no sense, or its session does not exist.
+    Invalid(String),
+    /// It fails the request as a whole.
+    TooLarge(String),
+}
+
+/// What operations do to a store, and what their client is told if the transaction's comparisons hold.
+#[derive(Debug)]
+pub(crate) struct Plan {
+    /// Without changes if there are errors.
+    pub transaction: Transaction,
+    pub results: Vec<(Key, Item)>,
+    /// Each with the position of its operation.
+    pub errors: Vec<(usize, OpError)>,
+}
+
+impl Plan {
+    /// Fails if the transaction exceeds `bytes_max`, or another limit that follows from it.
+    pub(crate) fn new(ops: &[Op], store: &Store, bytes_max: usize) -> Result<Plan, String> {
+        let overlay = Overlay::new(store);
+        let mut run = Run { overlay, bytes_max, trees: Vec::new(), results: Vec::new(), returned_bytes: 0 };
+        // As in Consul, these errors come before all others, and alone.
+        let mut errors = run.each(ops, Run::admit)?;
+        if errors.is_empty() {
+            errors = run.each(ops, Run::apply)?;
+        }
+        let Run { mut overlay, trees, results, .. } = run;
+        if !errors.is_empty() {
+            overlay.changes.clear();
+        }
+        let transaction = overlay.into_transaction().counting(trees);
+        match transaction.size_bytes() {
+            bytes if bytes > bytes_max => {
+                Err(format!("the transaction needs {bytes} bytes, more than MAX_BODY_BYTES ({bytes_max})"))
+            }
+            _ => Ok(Plan { transaction, results, errors }),
+        }
+    }
+
+    /// Gives the results the indexes that their keys have got.
+    pub(crate) fn settle(&mut self, outcome: &TransactionOutcome) {
+        for (key, item) in &mut self.results {
+            let Ok(at) = self.transaction.then.binary_search_by_key(&&*key, TransactionOp::key) else {
+                continue;
+            };
+            // A key that was created and deleted again got none.
+            let assigned =
+                outcome.results.get(at).map(|result| result.version).filter(|version| *version > 0);
+            for index in [&mut item.created, &mut item.modified].into_iter().filter(|index| **index == 0) {
+                *index = assigned.unwrap_or(outcome.version.max(1));
+            }
+        }
+    }
+}
+
+struct Run<'a> {
+    overlay: Overlay<'a>,
+    bytes_max: usize,
+    /// The prefixes that were listed, each with the number of its stored keys.
+    trees: Vec<(String, usize)>,
+    results: Vec<(Key, Item)>,
+    returned_bytes: usize,
+}
+
+impl Run<'_> {
+    fn each(
+        &mut self,
+        ops: &[Op],
+        step: fn(&mut Self, &Op) -> Result<(), OpError>,
+    ) -> Result<Vec<(usize, OpError)>, String> {
+        let mut errors = Vec::new();
+        for (at, op) in ops.iter().enumerate() {
+            match step(self, op) {
+                Err(OpError::TooLarge(problem)) => return Err(problem),
+                result => errors.extend(result.err().map(|error| (at, error))),
+            }
+        }
+        Ok(errors)
+    }
+
+    fn admit(&mut self, Op { verb, key, .. }: &Op) -> Result<(), OpError> {
+        if key.is_empty() && *verb != Verb::DeleteTree {
+            return Err(OpError::Invalid("the key is missing".into()));
+        }
+        // Without a TTL it is a legacy key.
+        let is_delayed = *verb == Verb::Lock
+            && self.overlay.get(&delay_key(key)).is_some_and(|held| held.change.ttl().is_some());
+        require(!is_delayed, key, "cannot be locked until its lock delay is over")
+    }
+
+    fn apply(&mut self, op: &Op) -> Result<(), OpError> {
+        let Op { verb, key, index, session, .. } = op;
+        // A delete reads nothing, so it cannot conflict.
+        let held = (!verb.is_of_tree() && *verb != Verb::Delete).then(|| self.overlay.item(key)).flatten();
+        let holder = held.as_ref().and_then(|held| held.session);
+        let is_holder = holder.map(String::from).unwrap_or_default().eq_ignore_ascii_case(session);
+        let has_index = *index > 0 && held.as_ref().is_some_and(|held| held.modified == *index);
+        let locks = held.as_ref().map_or(0, |held| held.locks);
+        match verb {
+            Verb::Set | Verb::Cas => {
+                let is_expected = has_index || (*index == 0 && held.is_none());
+                require(*verb == Verb::Set || is_expected, key, "has another index")?;
+                // Consul keeps the holder, and resets its count.
+                self.set(op, held, holder, 0);
+            }
+            Verb::Lock | Verb::Unlock if session.is_empty() => {
+                return Err(OpError::Invalid("missing session".into()));
+            }
+            Verb::Lock => {
+                let id = SessionId::parse(session).map_err(OpError::Invalid)?;
+                // Clients look for these words.
+                let record = self.overlay.get(&id.key()).as_ref().and_then(Session::of);
+                let record = record.ok_or_else(|| OpError::Invalid(format!("invalid session \"{id}\"")))?;
+                require(is_holder || holder.is_none(), key, "is locked by another session")?;
+                let names_max = self.bytes_max / HELD_KEYS_SHARE;
+                if !record.hold(id, key, &mut self.overlay, names_max) {
+                    let problem = format!("the names of a session's keys may have {names_max} bytes");
+                    return Err(OpError::TooLarge(problem));
+                }
+                self.set(op, held, Some(id), locks.saturating_add(u64::from(!is_holder)));
+            }
+            Verb::Unlock => {
+                require(is_holder, key, "is not locked by this session")?;
+                self.set(op, held, None, locks);
+            }
+            Verb::Get | Verb::GetOrEmpty => {
+                require(held.is_some() || *verb == Verb::GetOrEmpty, key, "does not exist")?;
+                self.give(key, held.unwrap_or_default())?;
+            }
+            Verb::CheckIndex | Verb::CheckSession => {
+                require(held.is_some(), key, "does not exist")?;
+                match verb {
+                    Verb::CheckIndex => require(has_index, key, "has another index")?,
+                    _ => require(is_holder, key, "is not locked by this session")?,
+                }
+                self.results.extend(held.map(|held| (key.clone(), Item { bytes: Vec::new(), ..held })));
+            }
+            Verb::CheckNotExists => require(held.is_none(), key, "exists")?,
+            Verb::Delete | Verb::DeleteCas => {
+                require(has_index || held.is_none(), key, "has another index")?;
+                self.overlay.changes.insert(key.clone(), Change::DELETE);
+            }
+            Verb::GetTree => {
+                for key in self.tree(key)? {
+                    if let Some(item) = self.overlay.item(&key) {
+                        self.give(&key, item)?;
+                    }
+                }
+            }
+            Verb::DeleteTree => {
+                let keys = self.tree(key)?;
+                self.overlay.changes.extend(keys.into_iter().map(|key| (key, Change::DELETE)));
+            }
+            Verb::Unknown => return Err(OpError::Invalid("the verb is unknown".into())),
+        }
+        Ok(())
+    }
+
+    /// A write that changes nothing keeps the key's index, and wakes nobody.
+    fn set(&mut self, op: &Op, held: Option<Item>, session: Option<SessionId>, locks: u64) {
+        let (created, modified) = held.as_ref().map_or((0, 0), |held| (held.created, held.modified));
+        let mut item = Item { bytes: op.bytes.clone(), flags: op.flags, session, locks, created, modified };
+        if held.as_ref() != Some(&item) {
+            self.overlay.changes.insert(op.key.clone(), Change::put(item.to_value()));
+            item.modified = 0;
+        }
+        self.results.push((op.key.clone(), Item { bytes: Vec::new(), ..item }));
+    }
+
+    fn give(&mut self, key: &Key, item: Item) -> Result<(), OpError> {
+        let bytes_max = self.bytes_max.saturating_mul(RETURNED_BODIES_MAX);
+        self.returned_bytes += key.len() + item.bytes.len() + size_of::<Item>();
+        if self.returned_bytes > bytes_max {
+            return Err(OpError::TooLarge(format!("the transaction reads more than {bytes_max} bytes")));
+        }
+        self.results.push((key.clone(), item));
+        Ok(())
+    }
+
+    /// The stored and planned keys with a prefix. If all stored ones are unchanged and their number is too, none was added.
+    fn tree(&mut self, prefix: &str) -> Result<BTreeSet<Key>, OpError> {
+        let mut keys = self.overlay.store.listed_keys(prefix, PREFIX_KEYS_MAX + 1);
+        if keys.len() > PREFIX_KEYS_MAX {
+            return Err(OpError::TooLarge(format!("{prefix:?} has more than {PREFIX_KEYS_MAX} keys")));
+        }
+        keys.retain(|key| self.overlay.stored(key).is_some());
+        self.trees.push((prefix.to_owned(), keys.len()));
+        let planned = self.overlay.changes.keys().filter(|key| key.starts_with(prefix) && !is_reserved(key));
+        Ok(keys.into_iter().chain(planned.cloned()).collect())
+    }
+}
+
+fn require(holds: bool, key: &str, otherwise: &str) -> Result<(), OpError> {
+    if holds { Ok(()) } else { Err(OpError::Unmet(format!("the key {key:?} {otherwise}"))) }
+}
