@@ -75,6 +75,9 @@ pub(crate) fn parse_go_duration(text: &str) -> Result<Duration, String> {
             ));
         };
         total += number * *nanos as f64;
+        if total >= i64::MAX as f64 {
+            return Err(TOO_LARGE.into());
+        }
         if next.is_empty() {
             return Ok(Duration::from_nanos(total.round() as u64));
         }
@@ -164,7 +167,7 @@ mod tests {
         let micros = |text| parse_go_duration(text).map(|duration| duration.as_micros()).ok();
         let valid = ["0", "10.0s", "+.5ms", "30s1m", "9.987654321098765s"].map(micros);
         assert_eq!(valid, [0, 10_000_000, 500, 90_000_000, 9_987_654].map(Some));
-        assert_eq!(["", "10", "1d", "1 s", "1S", "-5s", "1e3s", "1..s"].map(micros), [None; 8]);
+        assert_eq!(["", "10", "1d", "1 s", "1S", "-5s", "1e3s", "1..s", "9999999h"].map(micros), [None; 9]);
     }
 
     #[test]

@@ -109,12 +109,19 @@ impl Check<'_> {
         available: usize,
     ) -> NodeConfig {
         security.cluster_token.clone_from(&base.cluster_token);
+        let consul_api = self.switch(&CONSUL_API);
+        self.rule([&CONSUL_API, &MAX_TAIL], !consul_api || base.limits.max_tail >= 3, || {
+            (
+                "the end of a session writes three keys at once, so MAX_TAIL must be at least 3".into(),
+                "0".into(),
+            )
+        });
         NodeConfig {
             base,
             security,
             memory: self.memory(available),
             peer_stream: self.switch(&PEER_STREAM),
-            consul_api: self.switch(&CONSUL_API),
+            consul_api,
             advertise_client: self.advertise_client(),
             is_replica: !self.switch(&VOTER),
             durability: self.read(

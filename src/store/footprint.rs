@@ -3,7 +3,7 @@
 //! `MAX_STORE_BYTES` limits the live keys alone. Tombstones are bounded by the backlog, and only further writes retire them: if they
 //! counted, a store that was emptied could stay full. Idempotency records have a limit of their own, so that a delete may have one.
 
-use super::consul::is_record_name;
+use super::consul::{SESSION_BYTES_MAX, is_record_name};
 use super::lease::LEASE_PREFIX;
 use super::{Change, Entry, RETRY_PREFIX, Store, Versioned};
 
@@ -52,8 +52,10 @@ pub(crate) fn data_bytes(key: &str, change: &Change) -> usize {
     match change {
         // Among these is the floor, which must be written to forget idempotency records however full the store is.
         Change::Put { .. } if key.starts_with(RETRY_PREFIX) => 0,
-        // A full store must still renew and end sessions. `LEASES_MAX` limits them.
-        Change::Put { ttl: Some(_), .. } if is_record_name(key) => 0,
+        // A full store must still renew and end sessions. `LEASES_MAX` limits them, but not the lists of their keys.
+        Change::Put { value, ttl: Some(_) } if is_record_name(key) => {
+            value.as_str().len().saturating_sub(SESSION_BYTES_MAX)
+        }
         Change::Put { value, ttl } => {
             let index = match ttl {
                 Some(_) => TTL_BYTES,

@@ -13,6 +13,9 @@ pub(crate) const SESSION_PREFIX: &str = "_quorate/lease/session/";
 /// While a key cannot be locked, this and its name exist.
 const DELAY_PREFIX: &str = "_quorate/lease/delay/";
 
+/// The size of a new session's record, at most. `MAX_STORE_BYTES` counts only what a record has beyond it.
+pub(crate) const SESSION_BYTES_MAX: usize = 2 << 10;
+
 /// Names a session. Its text has the form of a UUID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]

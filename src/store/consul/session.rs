@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::item::held_ending;
 use super::names::delay_key;
 use super::overlay::Overlay;
-use super::{Item, SessionId};
+use super::{Item, SESSION_PREFIX, SessionId};
 use crate::store::{
     Change, Key, Store, Transaction, TransactionOp, TransactionOutcome, Ttl, Value, Version, Versioned,
     json_len,
@@ -105,6 +105,11 @@ impl Session {
         (overlay.into_transaction(), session)
     }
 
+    /// The number of keys that it lists.
+    pub(super) fn count_keys(&self) -> usize {
+        self.keys.len()
+    }
+
     /// Lists a key that it has locked, and drops those that it no longer holds. Returns false if their names exceed `bytes_max`.
     pub(super) fn hold(
         mut self,
@@ -143,6 +148,18 @@ impl Session {
             let ttl = Ttl::new(delay.clamp(Ttl::MIN, LOCK_DELAY_MAX));
             overlay.changes.insert(record, Change::Put { value: Value::from_json_text("true"), ttl });
         }
+    }
+}
+
+impl Store {
+    /// Returns true if there is the record of a session.
+    pub(crate) fn has_sessions(&self) -> bool {
+        let index = self.index.read();
+        index
+            .expiring
+            .range(Key::from(SESSION_PREFIX)..)
+            .next()
+            .is_some_and(|(key, _)| key.starts_with(SESSION_PREFIX))
     }
 }
 

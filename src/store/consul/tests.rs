@@ -146,6 +146,43 @@ fn the_list_of_held_keys_drops_released_ones_and_has_a_limit() {
 }
 
 #[test]
+fn a_copied_envelope_holds_no_lock_once_its_session_has_ended() {
+    let (store, other) =
+        (with_session("", Behavior::Release, Duration::ZERO), SessionId { random: 2, number: 2 });
+    commit(&store, &Session::default().create(other, &store).unwrap());
+    run(&store, &[op(Verb::Lock, "k")]);
+    store.apply(&Entry {
+        key: "copy".into(),
+        version: store.highest_version() + 1,
+        change: store.get("k").unwrap().change,
+    });
+    let lock = [Op { session: other.into(), ..op(Verb::Lock, "copy") }];
+    assert_eq!(run(&store, &lock).errors.len(), 1);
+    assert!(end(&store, None));
+    assert_eq!(run(&store, &lock).errors, []);
+}
+
+#[test]
+fn the_work_of_a_plan_and_the_size_of_a_record_are_accounted_for() {
+    let (store, bytes_max) = (with_session("", Behavior::Release, Duration::ZERO), 1 << 20);
+    for version in 2..1_002 {
+        let change = Change::put(Value::from_json_text("1"));
+        store.apply(&Entry { key: version.to_string().into(), version, change });
+    }
+    let trees = |count| Plan::new(&vec![op(Verb::DeleteTree, ""); count], &store, bytes_max);
+    assert!(trees(2).is_ok() && trees(128).is_err());
+    let large = Op { bytes: vec![b'x'; 200_000], ..op(Verb::Set, "large") };
+    assert!(
+        Plan::new(&[vec![large], vec![op(Verb::Get, "large"); 127]].concat(), &store, bytes_max).is_err()
+    );
+
+    let locks =
+        Plan::new(&[0, 1, 2, 3].map(|nth| op(Verb::Lock, &format!("{nth:01000}"))), &store, bytes_max);
+    let Some(TransactionOp::Change { key, change }) = locks.unwrap().transaction.then.pop() else { panic!() };
+    assert!(key == ONE.key() && crate::store::data_bytes(&key, &change) > 1_900);
+}
+
+#[test]
 fn only_a_session_with_a_ttl_that_was_not_renewed_expires() {
     let store = with_session("10s", Behavior::Release, Duration::ZERO);
     commit(&store, &Session::renew(ONE, &store).0);
@@ -177,8 +214,9 @@ fn a_stale_plan_that_succeeds_does_what_a_fresh_one_would() {
     use Verb::*;
     let verbs =
         [Set, Cas, Lock, Lock, Lock, Unlock, Get, GetTree, CheckSession, CheckNotExists, Delete, DeleteTree];
+    let seeds = crate::size::size(15_u64, 300);
     let (keys, mut stale_successes) = (["a", "a/1", "a/2", "b"], 0);
-    for seed in 0..100 {
+    for seed in 0..seeds {
         let (mut rng, store) = (fastrand::Rng::with_seed(seed), Store::new());
         let mut ids = [0, 1].map(|number| SessionId { random: 0, number });
         let mut waiting = Vec::new();
@@ -224,5 +262,5 @@ fn a_stale_plan_that_succeeds_does_what_a_fresh_one_would() {
             }
         }
     }
-    assert!(stale_successes > 1_000, "{stale_successes}");
+    assert!(stale_successes as u64 > 10 * seeds, "{stale_successes}");
 }

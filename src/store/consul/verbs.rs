@@ -12,8 +12,8 @@ use crate::store::{
     Change, Key, Store, Transaction, TransactionOp, TransactionOutcome, Version, is_reserved,
 };
 
-/// The values that a transaction returns may be this many times `MAX_BODY_BYTES`.
-const RETURNED_BODIES_MAX: usize = 16;
+/// The values that a transaction reads may be this many times `MAX_BODY_BYTES`.
+const READ_BODIES_MAX: usize = 16;
 /// The names of a session's keys may take one part in this many of `MAX_BODY_BYTES`, so that its record fits next to any value.
 const HELD_KEYS_SHARE: usize = 8;
 
@@ -87,7 +87,8 @@ impl Plan {
     /// Fails if the transaction exceeds `bytes_max`, or another limit that follows from it.
     pub(crate) fn new(ops: &[Op], store: &Store, bytes_max: usize) -> Result<Plan, String> {
         let overlay = Overlay::new(store);
-        let mut run = Run { overlay, bytes_max, trees: Vec::new(), results: Vec::new(), returned_bytes: 0 };
+        let (trees, results) = Default::default();
+        let mut run = Run { overlay, bytes_max, trees, results, read_bytes: 0, visited_keys: 0 };
         // As in Consul, these errors come before all others, and alone.
         let mut errors = run.each(ops, Run::admit)?;
         if errors.is_empty() {
@@ -128,7 +129,9 @@ struct Run<'a> {
     /// The prefixes that were listed, each with the number of its stored keys.
     trees: Vec<(String, usize)>,
     results: Vec<(Key, Item)>,
-    returned_bytes: usize,
+    /// These two bound the time of a plan, which must not cost a leader its heartbeats.
+    read_bytes: usize,
+    visited_keys: usize,
 }
 
 impl Run<'_> {
@@ -160,7 +163,7 @@ impl Run<'_> {
     fn apply(&mut self, op: &Op) -> Result<(), OpError> {
         let Op { verb, key, index, session, .. } = op;
         // A delete reads nothing, so it cannot conflict.
-        let held = (!verb.is_of_tree() && *verb != Verb::Delete).then(|| self.overlay.item(key)).flatten();
+        let held = if verb.is_of_tree() || *verb == Verb::Delete { None } else { self.item(key)? };
         let holder = held.as_ref().and_then(|held| held.session);
         let is_holder = holder.map(String::from).unwrap_or_default().eq_ignore_ascii_case(session);
         let has_index = *index > 0 && held.as_ref().is_some_and(|held| held.modified == *index);
@@ -180,7 +183,10 @@ impl Run<'_> {
                 // Clients look for these words.
                 let record = self.overlay.get(&id.key()).as_ref().and_then(Session::of);
                 let record = record.ok_or_else(|| OpError::Invalid(format!("invalid session \"{id}\"")))?;
-                require(is_holder || holder.is_none(), key, "is locked by another session")?;
+                self.visit(record.count_keys())?;
+                // A native write may have copied an envelope, and its session's end has not released that key.
+                let is_free = holder.is_none_or(|holder| self.overlay.get(&holder.key()).is_none());
+                require(is_holder || is_free, key, "is locked by another session")?;
                 let names_max = self.bytes_max / HELD_KEYS_SHARE;
                 if !record.hold(id, key, &mut self.overlay, names_max) {
                     let problem = format!("the names of a session's keys may have {names_max} bytes");
@@ -194,7 +200,7 @@ impl Run<'_> {
             }
             Verb::Get | Verb::GetOrEmpty => {
                 require(held.is_some() || *verb == Verb::GetOrEmpty, key, "does not exist")?;
-                self.give(key, held.unwrap_or_default())?;
+                self.results.push((key.clone(), held.unwrap_or_default()));
             }
             Verb::CheckIndex | Verb::CheckSession => {
                 require(held.is_some(), key, "does not exist")?;
@@ -211,9 +217,8 @@ impl Run<'_> {
             }
             Verb::GetTree => {
                 for key in self.tree(key)? {
-                    if let Some(item) = self.overlay.item(&key) {
-                        self.give(&key, item)?;
-                    }
+                    let item = self.item(&key)?;
+                    self.results.extend(item.map(|item| (key, item)));
                 }
             }
             Verb::DeleteTree => {
@@ -236,26 +241,35 @@ impl Run<'_> {
         self.results.push((op.key.clone(), Item { bytes: Vec::new(), ..item }));
     }
 
-    fn give(&mut self, key: &Key, item: Item) -> Result<(), OpError> {
-        let bytes_max = self.bytes_max.saturating_mul(RETURNED_BODIES_MAX);
-        self.returned_bytes += key.len() + item.bytes.len() + size_of::<Item>();
-        if self.returned_bytes > bytes_max {
+    fn item(&mut self, key: &Key) -> Result<Option<Item>, OpError> {
+        let (item, bytes_max) = (self.overlay.item(key), self.bytes_max.saturating_mul(READ_BODIES_MAX));
+        self.read_bytes += item.as_ref().map_or(0, |item| item.bytes.len());
+        if self.read_bytes > bytes_max {
             return Err(OpError::TooLarge(format!("the transaction reads more than {bytes_max} bytes")));
         }
-        self.results.push((key.clone(), item));
+        Ok(item)
+    }
+
+    fn visit(&mut self, keys: usize) -> Result<(), OpError> {
+        self.visited_keys += keys;
+        if self.visited_keys > PREFIX_KEYS_MAX {
+            let problem =
+                format!("the transaction's trees and sessions have more than {PREFIX_KEYS_MAX} keys");
+            return Err(OpError::TooLarge(problem));
+        }
         Ok(())
     }
 
     /// The stored and planned keys with a prefix. If all stored ones are unchanged and their number is too, none was added.
-    fn tree(&mut self, prefix: &str) -> Result<BTreeSet<Key>, OpError> {
+    fn tree(&mut self, prefix: &Key) -> Result<BTreeSet<Key>, OpError> {
         let mut keys = self.overlay.store.listed_keys(prefix, PREFIX_KEYS_MAX + 1);
-        if keys.len() > PREFIX_KEYS_MAX {
-            return Err(OpError::TooLarge(format!("{prefix:?} has more than {PREFIX_KEYS_MAX} keys")));
-        }
+        let planned = self.overlay.changes.range(prefix.clone()..).map(|(key, _)| key);
+        let planned = planned.take_while(|key| key.starts_with(&**prefix)).filter(|key| !is_reserved(key));
+        let planned = Vec::from_iter(planned.cloned());
+        self.visit(keys.len() + planned.len())?;
         keys.retain(|key| self.overlay.stored(key).is_some());
-        self.trees.push((prefix.to_owned(), keys.len()));
-        let planned = self.overlay.changes.keys().filter(|key| key.starts_with(prefix) && !is_reserved(key));
-        Ok(keys.into_iter().chain(planned.cloned()).collect())
+        self.trees.push((prefix.to_string(), keys.len()));
+        Ok(keys.into_iter().chain(planned).collect())
     }
 }
 

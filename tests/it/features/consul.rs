@@ -78,10 +78,7 @@ fn both_apis_share_one_key_space() {
         for line in ["GET /v1/catalog/nodes", "PUT /v1/agent/service/register", "GET /v1/kv/k?ns=other"] {
             assert_eq!(ask(node, line, "").status, 501, "{line}");
         }
-        assert_eq!(
-            node.metric(r#"quorate_http_requests_total{route="/v1/session/create",code="200"}"#),
-            1.0
-        );
+        assert_eq!(node.metric(r#"quorate_http_requests_total{route="/v1/session/create",code="200"}"#), 1.0);
     });
 }
 
@@ -93,6 +90,19 @@ fn a_long_listing_is_streamed_whole() {
         let entries = done(node, "GET /v1/kv/k?recurse", "");
         assert_eq!(Vec::from_iter(entries.as_array().unwrap().iter().map(text_of)), vec![value; 8]);
     });
+}
+
+#[test]
+fn a_transaction_that_only_reads_commits_nothing() {
+    let consul = Consul::start("raft", &[]);
+    let (leader, node) = (&consul.cluster.nodes[consul.leader()], consul.follower());
+    done(leader, "PUT /v1/kv/k/1", "v");
+    let read = done(node, "PUT /v1/txn", r#"[{"KV":{"Verb":"get-tree","Key":"k/"}}]"#);
+    assert_eq!(text_of(&read["Results"][0]["KV"]), "v");
+    let log = leader.get("/api/logs?from=1").unwrap().ok();
+    let transactions =
+        log["entries"].as_array().unwrap().iter().filter(|line| line.to_string().contains("k/1"));
+    assert_eq!(transactions.count(), 1, "{log}");
 }
 
 #[test]

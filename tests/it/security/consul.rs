@@ -39,6 +39,7 @@ fn a_token_reaches_only_its_prefixes_and_its_sessions_and_is_never_logged() {
             (&app, "PUT /v1/kv/b/hidden".to_owned(), String::new()),
             (&app, "DELETE /v1/kv/a?recurse".to_owned(), String::new()),
             (&app, format!("PUT /v1/kv/a/2?acquire={foreign}"), String::new()),
+            (&app, format!("PUT /v1/kv/a/2?release={foreign}"), String::new()),
             (&app, format!("PUT /v1/session/renew/{foreign}"), String::new()),
             (&app, format!("PUT /v1/session/destroy/{foreign}"), String::new()),
             (&app, format!("GET /v1/session/info/{foreign}"), String::new()),

@@ -15,7 +15,7 @@ use crate::http::routes::data::lease::check_room;
 use crate::replication::outcome::Terms;
 use crate::replication::sessions::end_session;
 use crate::replication::watch::Filter;
-use crate::store::consul::{Behavior, SESSION_PREFIX, Session, SessionEnd, SessionId};
+use crate::store::consul::{Behavior, SESSION_BYTES_MAX, SESSION_PREFIX, Session, SessionEnd, SessionId};
 use crate::store::{Entry, Store, Version, Versioned};
 use crate::units::parse_go_duration;
 
@@ -23,8 +23,6 @@ const TTLS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_h
 const LOCK_DELAY_DEFAULT: Duration = Duration::from_secs(15);
 /// The only check that a session may name. It never fails.
 const NODE_CHECK: &str = "serfHealth";
-/// Of a new record. `MAX_STORE_BYTES` does not limit records.
-const SESSION_BYTES_MAX: usize = 2 << 10;
 
 #[derive(Default, Deserialize)]
 struct SessionFields {
@@ -115,10 +113,14 @@ fn session_of(call: &Call, fields: SessionFields) -> Result<Session, ApiError> {
     let lock_delay = match lockdelay {
         Value::Null => Ok(LOCK_DELAY_DEFAULT),
         Value::String(text) => parse_go_duration(&text),
-        other => match other.as_f64().map(|number| number as u64) {
+        other => match other
+            .as_f64()
+            .filter(|number| (0.0..i64::MAX as f64).contains(number))
+            .map(|number| number as u64)
+        {
             Some(seconds @ ..1_000) => Ok(Duration::from_secs(seconds)),
             Some(nanos) => Ok(Duration::from_nanos(nanos)),
-            None => Err("it is neither a duration nor a number".into()),
+            None => Err("it is neither a duration nor a number that Go takes for one".into()),
         },
     };
     session.lock_delay_ns = lock_delay.map_err(|problem| format!("LockDelay: {problem}"))?.as_nanos() as u64;

@@ -39,18 +39,31 @@ impl Call {
                 verb.is_of_tree(),
             )?;
             written.extend(verb.writes().then(|| key.clone()));
-            if *verb == Verb::Lock
+            if matches!(verb, Verb::Lock | Verb::Unlock)
                 && let Ok(id) = SessionId::parse(session)
             {
                 self.api.caller().check_owner(id.number, "sessions")?;
-                written.push(id.key());
+                written.extend((*verb == Verb::Lock).then(|| id.key()));
             }
         }
         let plan = |store: &Store| {
             let plan = Plan::new(ops, store, self.api.limits.max_body_bytes)
                 .map_err(|problem| ApiError::new(Code::TooLarge, format!("{problem}; nothing was stored")))?;
-            Ok((plan.transaction.clone(), plan))
+            Ok::<_, ApiError>((plan.transaction.clone(), plan))
         };
+        if written.is_empty() {
+            self.or_at_leader().await?;
+            let replication = &self.api.replication;
+            // Reads need no commit, and so cannot conflict, unless another thread has applied a write during the plan.
+            let read = async {
+                let store = replication.own_store()?;
+                let (version, (_, plan)) = (store.highest_version(), plan(&store)?);
+                Ok::<_, ApiError>((store.highest_version() == version).then_some(plan))
+            };
+            if let Some(plan) = replication.list_with(replication.linearizable().into(), read).await? {
+                return Ok(plan);
+            }
+        }
         let (mut plan, outcome) = self.commit(written, plan).await?;
         plan.settle(&outcome);
         Ok(plan)

@@ -3,7 +3,6 @@
 use super::Shared;
 use crate::replication::outcome::{TransactionRequest, Unavailable, WriteFailure};
 use crate::replication::reason::Reason;
-use crate::store::consul::SESSION_PREFIX;
 use crate::wire::Feature;
 
 impl Shared {
@@ -36,7 +35,7 @@ impl Shared {
         if !self.expirations.is_empty() {
             self.versions.inherit(&[Feature::Ttl, Feature::Idempotency]);
         }
-        if self.store.page(SESSION_PREFIX, None, 1).iter().any(|record| record.change.ttl().is_some()) {
+        if self.store.has_sessions() {
             self.versions.inherit(&[Feature::Sessions]);
         }
     }

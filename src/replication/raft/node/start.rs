@@ -62,6 +62,7 @@ use crate::replication::watch::Watches;
 use crate::store::DueChange;
 use crate::store::consul::{SessionEnd, SessionId};
 use crate::tasks::Tasks;
+use crate::wire::Feature;
 
 /// Time between two checks that the settings leave enough room.
 const TIMING_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -240,11 +241,19 @@ fn write_due(shared: &MemberShared) -> impl Future<Output = ()> + Send + 'static
             let _ = writes.write(operation.into(), None, Instant::now() + write_timeout, false).await;
         }
     };
+    let reader = shared.reader.clone();
     let leadership = move || match cluster.leadership() {
         Some((_, leader)) if leader != cluster.peers.storage_id => {
             Leadership::Other(cluster.peers.time_since_contact().unwrap_or_default())
         }
-        Some(_) if cluster.check_quorum().is_ok() => Leadership::Own,
+        Some(_) if cluster.check_quorum().is_ok() => {
+            // Otherwise an older member would have their renewals rejected while their time runs.
+            let versions = &cluster.peers.versions;
+            if !versions.are_in_use(&[Feature::Sessions]) && reader.store().has_sessions() {
+                versions.inherit(&[Feature::Sessions]);
+            }
+            Leadership::Own
+        }
         _ => Leadership::Vacant,
     };
     shared.expirations.clone().run(leadership, Duration::ZERO, DELETES_MAX, write)
