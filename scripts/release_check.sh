@@ -5,7 +5,7 @@
 #   scripts/release_check.sh upgrade fuzz    only these
 #
 # SIM_SEEDS (5000), SIM_FIRST_SEED (random) and FUZZ_SECONDS (60 per target) size the searches.
-# The parts prometheus, openapi, measure, instructions, package and cluster_soak test QUORATE_BIN if it is set, and a release build otherwise.
+# The parts prometheus, openapi, consul, measure, instructions, package and cluster_soak test QUORATE_BIN if it is set, and a release build otherwise.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/lib/parts.sh
@@ -51,6 +51,11 @@ part_openapi() {
   need pip3 python3-pip
   need_program
   scripts/api_test.sh
+}
+
+part_consul() {
+  need_program
+  FULL_SIZE=1 CONSUL_SEED=${CONSUL_SEED:-$SRANDOM} scripts/consul_test.sh
 }
 
 # Shows that the measuring kit still works with the program. The runs are too short for their figures to count.
@@ -101,4 +106,4 @@ part_fuzz() {
 
 part_mutants() { passes 1 scripts/mutants.sh; }
 
-run_parts "upgrade simulation torture soak prometheus openapi measure instructions image package cluster_soak fuzz mutants" "$@"
+run_parts "upgrade simulation torture soak prometheus openapi consul measure instructions image package cluster_soak fuzz mutants" "$@"
