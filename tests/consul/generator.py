@@ -8,6 +8,7 @@ import random
 from dataclasses import dataclass, field
 
 NAMES = ["a", "a/", "a/b", "a/b/c", "a/c", "ab", "b"]
+# No name is another plus NUL: Consul would take the two for one prefix.
 ODD_NAMES = [
     "",
     "A",
@@ -20,7 +21,7 @@ ODD_NAMES = [
     "\uffff",
     'a"\\<b>',
     "a\n\t",
-    "a\0",
+    "z\0z",
     "a..b",
 ]
 VALUES = [b"", b"x", b"y", b"1", b"null", b'"x"', b'{"a": 1.0}', b'{"$text":"x"}', b'{"$base64":"AA=="}', b"a=b&c"]
@@ -236,11 +237,12 @@ class Generator:
                 Request("GET", "kv/", key, {"wait": pick(["soon", "5", "1d", ""])}),
                 Request("PUT", "kv/", key, conflict),
                 Request("PUT", "kv/", key, {pick(["flags", "cas"]): number}, is_malformed=True),
-                Request("PUT", "kv/", key, {pick(["acquire", "release"]): pick([session, ""])}, is_malformed=True),
+                Request("PUT", "kv/", f"{key}free", {"acquire": session}, is_malformed=True),
+                Request("PUT", "kv/", key, pick([{"acquire": ""}, {"release": ""}, {"release": session}])),
                 Request("PUT", "kv/", key, body=b"x" * (MAX_VALUE_BYTES + 1), headers={"connection": "close"}),
                 Request("DELETE", "kv/", key, {"cas": number}, is_malformed=True),
                 Request("DELETE", "kv/", key, {"cas": 0, "recurse": None}),
-                Request("PUT", "txn", body=pick([b"", b"[", b"{}", b"[1]", b"\xff", b"null"])),
+                Request("PUT", "txn", body=pick([b"", b"[", b"{}", b"[1]", b"[[]]", b'[{"KV":[]}]', b"\xff", b"null"])),
                 *(Request("PUT", "txn", body=[{"KV": set_key}, {"KV": set_key | bad_operation}]),) * 3,
                 Request("PUT", "txn", body=[{"KV": set_key}] * 129),
                 Request("PUT", "session/create", body=pick([b"{", b"[]", b"1"])),

@@ -77,6 +77,8 @@ def consul_servers(directory, size=1):
                 "disable_update_check": True,
                 "connect": {"enabled": False},
                 "log_level": "warn",
+                # We take any UTF-8 as a key, and Consul does with this option.
+                "disable_http_unprintable_char_filter": True,
                 "session_ttl_min": "1s",
                 "limits": {"http_max_conns_per_client": 10000},
             }

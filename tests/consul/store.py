@@ -22,14 +22,15 @@ def is_json(response):
     return response.headers.get("content-type") == "application/json" and response.content
 
 
-def lower(fields):
+def fields_of(operation):
+    (fields,) = operation.values()
     return {name.lower(): value for name, value in fields.items()}
 
 
 class Store:
     def __init__(self, urls):
         self.urls = urls
-        self.sessions, self.entries, self.previous_entries = [], {}, {}
+        self.sessions, self.entries = [], {}
         # For each key its ModifyIndexes, and for each session ID its CreateIndex.
         self.indexes = {}
 
@@ -65,7 +66,6 @@ class Store:
         responses = [self.send(read, node) for read in STATE[: 1 + with_sessions]]
         keys, *sessions = responses
         assert keys.status_code in (200, 404), keys.text
-        self.previous_entries = self.entries
         self.entries = {entry["Key"]: entry for entry in (keys.json() if keys.is_success else [])}
         for key, entry in self.entries.items():
             indexes = self.indexes.setdefault(key, [])
@@ -151,17 +151,15 @@ class Reference(Store):
 
     def send(self, request, node):
         if request.route == "txn" and isinstance(request.body, list):
-            self._origins, operations = [], []
-            for nth, operation in self._supported(request.body):
-                self._origins.append(nth)
-                operations.append(operation)
-            request = replace(request, body=operations)
+            self._before, self._sent = self.entries, list(self._supported(request.body))
+            request = replace(request, body=[operation for _, operation in self._sent])
         return super().send(request, node)
 
     def _supported(self, operations):
+        """Yields equivalent operations, each with the position of its original."""
         written = set()
         for nth, operation in enumerate(operations):
-            fields = lower(lower(operation)["kv"])
+            fields = fields_of(operation)
             # It corrupts its index, and panics later, if it deletes a tree that the transaction has changed.
             if fields["verb"] == "delete-tree" and written:
                 keys = sorted(key for key in written | set(self.entries) if key and key.startswith(fields["key"]))
@@ -176,21 +174,43 @@ class Reference(Store):
 
     def portable(self, request, response):
         portable = super().portable(request, response)
-        # A malformed number or ID is 400, not 500, nor `false` for a release.
-        if request.is_malformed:
-            assert response.status_code in (400, 500) or ("release" in request.query and response.json() is False)
-            portable |= {"status": 400, "body": "error: "}
+        # A malformed number or ID is 400, not 500.
+        if request.is_malformed and response.status_code == 500:
+            portable["status"] = 400
+        # We use the words that clients look for in every error of their kind.
+        if response.status_code == 413:
+            portable["body"] = "error: too large"
+        if response.status_code == 500 and response.text.startswith("Session TTL"):
+            portable["body"] = "error: Invalid Session TTL"
         # Our errors have no headers. Consul's have them only for reads of sessions.
         if portable["status"] in (400, 500):
             portable["headers"] = {}
         return portable
 
     def _txn(self, body):
-        latest = dict(self.previous_entries)
-        for entry in (result["KV"] for result in body["Results"] or []):
-            # It reports 0 for a write that changes nothing, instead of the index that the key keeps.
-            entry["ModifyIndex"] = entry["ModifyIndex"] or latest[entry["Key"]]["ModifyIndex"]
-            latest[entry["Key"]] = entry
         for error in body["Errors"] or []:
-            error["OpIndex"] = self._origins[error["OpIndex"]]
+            error["OpIndex"] = self._sent[error["OpIndex"]][0]
+        if body["Results"]:
+            self._keep_indexes(result["KV"] for result in body["Results"])
         return super()._txn(body)
+
+    def _keep_indexes(self, results):
+        """It reports a new index for a write that changes nothing, although the key keeps its own."""
+        entries = dict(self._before)
+        for _, operation in self._sent:
+            fields = fields_of(operation)
+            verb, key = fields["verb"], fields["key"]
+            tree = [name for name in entries if name.startswith(key)]
+            if verb.startswith("delete"):
+                for name in tree if verb == "delete-tree" else [key]:
+                    entries.pop(name, None)
+            elif verb in ("set", "cas", "lock", "unlock"):
+                result, old = next(results), entries.get(key, {})
+                new = result | {"Value": fields.get("value") or None}
+                if new | {"ModifyIndex": old.get("ModifyIndex")} == old:
+                    result["ModifyIndex"] = old["ModifyIndex"]
+                else:
+                    entries[key] = new
+            else:
+                for _ in range({"get-tree": len(tree), "check-not-exists": 0}.get(verb, 1)):
+                    next(results)

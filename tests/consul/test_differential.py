@@ -10,6 +10,7 @@ import random
 import time
 from collections import Counter
 
+import pytest
 from generator import SHORTEST_LOCK_DELAY, Generator
 from store import STATE, Reference, Store
 
@@ -26,8 +27,19 @@ def show(response):
     )
 
 
+def compare(path, expected, got):
+    if isinstance(expected, dict) and isinstance(got, dict) and expected.keys() == got.keys():
+        for name in expected:
+            yield from compare(f"{path}.{name}", expected[name], got[name])
+    elif isinstance(expected, list) and isinstance(got, list) and len(expected) == len(got):
+        for nth, pair in enumerate(zip(expected, got, strict=True)):
+            yield from compare(f"{path}[{nth}]", *pair)
+    elif repr(expected) != repr(got):
+        yield f"{path}: expected {expected!r}, got {got!r}"
+
+
 def episode(seed, consul, ours, statuses):
-    """Yields the differences."""
+    """Returns the first difference."""
     generator, nodes, started = Generator(seed, consul), random.Random(seed), time.monotonic()
     for step in range(EPISODE):
         request = next(generator)
@@ -46,30 +58,20 @@ def episode(seed, consul, ours, statuses):
             exchanges += zip(STATE, *states, strict=False)
         statuses[exchanges[0][1].status_code] += 1
         for asked, theirs, mine in exchanges:
-            expected, got = consul.portable(asked, theirs), ours.portable(asked, mine)
-            if expected == got:
-                continue
-            lines = [
-                f"seed {seed}, request {step}",
-                f"Consul: {show(exchanges[0][1])}",
-                f"ours:   {show(exchanges[0][2])}",
-            ]
-            for part in (part for part in expected if expected[part] != got[part]):
-                name = part if asked is request else f"{part} of {asked.route} afterwards"
-                lines += [f"{name}, Consul: {expected[part]}", f"{name}, ours:   {got[part]}"]
-            yield "\n  ".join(lines)
-            if asked is not request:
-                return
+            where = "response" if asked is request else f"{asked.route} afterwards"
+            if found := list(compare(where, consul.portable(asked, theirs), ours.portable(asked, mine))):
+                shown = [f"Consul: {show(exchanges[0][1])}", f"ours:   {show(exchanges[0][2])}"]
+                return "\n  ".join([f"seed {seed}, request {step}", *shown, *found])
 
 
 def test_random_requests_get_the_responses_of_consul(reference, cluster):
-    statuses, differences = Counter(), []
+    statuses = Counter()
     for seed in itertools.count(int(os.environ.get("CONSUL_SEED", 0))):
         consul, ours = Reference([reference.url]), Store(cluster.urls)
         consul.clear()
         ours.clear()
-        differences += episode(seed, consul, ours, statuses)
-        if differences or statuses.total() >= REQUESTS:
+        if difference := episode(seed, consul, ours, statuses):
+            pytest.fail(difference, pytrace=False)
+        if statuses.total() >= REQUESTS:
             break
-    assert not differences, "\n".join(differences)
     assert set(statuses) >= {200, 400, 404, 405, 409, 413, 500}

@@ -206,7 +206,7 @@ def test_opentofu_splits_a_state_above_512_kib(follower, tmp_path, compresses):
 def test_celery_keeps_results(follower):
     app = Celery(broker="memory://", backend=f"consul://{follower.address}/celery")
 
-    @app.task(name="add")
+    @app.task(shared=False)
     def add(a, b):
         return a + b
 
