@@ -6,9 +6,9 @@ import { count, counted, duration } from "../core/numbers.js";
 import { poll } from "../core/poll.js";
 import { replaceParameters } from "../shell/views.js";
 import { refreshList } from "./list.js";
-import { bytesOf, findLeases, readCopy } from "./store.js";
+import { bytesOf, findLeases, holderOf, readCopy, rewrap } from "./store.js";
 
-/** @typedef {import("./store.js").Copy & {lease?: string}} Held */
+/** @typedef {import("./store.js").Copy & {lease?: string, holder?: string}} Held */
 
 const form = $("editor");
 /** The open key, or "" for a new one. An <input> cannot hold every key: it drops line breaks. */
@@ -18,6 +18,8 @@ let base = null;
 /** @type {Held | null} What the store has now. */
 let current = null;
 let isEdited = false;
+/** @type {string | null} The envelope whose text is in the form. */
+let envelope = null;
 /** Counts the reader's actions: a read that began before one is out of date. */
 let actions = 0;
 
@@ -33,9 +35,10 @@ const ttlLeft = (held) => (held?.expiresAt ? `${Math.max(1, Math.ceil((held.expi
 function fill(held) {
   [base, isEdited] = [held, false];
   const json = held?.value ?? '""';
-  const text = json.startsWith('"') ? JSON.parse(json) : null;
+  const text = json.startsWith('"') ? JSON.parse(json) : (held.text ?? null);
   // A <textarea> would turn a carriage return into a line feed.
   const isText = text !== null && !text.includes("\r") && text.isWellFormed();
+  envelope = isText && held?.text !== undefined ? json : null;
   form.format.value = isText ? "text" : "json";
   form.value.value = isText ? text : json;
   // A write replaces the TTL and the lease, so they are sent again.
@@ -56,7 +59,9 @@ function describe() {
   const lease =
     current.lease === undefined ? ", lease unknown" : current.lease && `, lease ${current.lease}${leaseEnd}`;
   const size = current.size === undefined ? "" : `, ${counted(current.size, "byte")}`;
-  return `Version ${count(current.version)}${size}${expiry}${lease}.`;
+  const flags = current.flags ? `, flags ${current.flags}` : "";
+  const lock = current.holder ? `, locked by ${current.holder}` : "";
+  return `Version ${count(current.version)}${size}${flags}${lock}${expiry}${lease}.`;
 }
 
 /** @type {() => void} */
@@ -84,7 +89,8 @@ async function read(name) {
   const isListed = isKnown || (await readCopy("/read", name)).version === held.version;
   const lease = isKnown ? current.lease : isListed ? (await findLeases())(name, held.version) : undefined;
   const left = lease && (await get(`/lease?${new URLSearchParams({ lease })}`, 2000)).json.expires_in_ms;
-  return { ...held, lease, leaseEndsAt: left ? Date.now() + left : undefined };
+  const holder = held.session && (await holderOf(held.session));
+  return { ...held, lease, holder, leaseEndsAt: left ? Date.now() + left : undefined };
 }
 
 const refresh = poll(
@@ -126,7 +132,8 @@ async function change(op, options, body) {
 form.onsubmit = async (event) => {
   event.preventDefault();
   const name = key || form.key.value;
-  const value = form.format.value === "text" ? JSON.stringify(form.value.value) : form.value.value;
+  const encode = (text) => (envelope ? rewrap(envelope, text) : JSON.stringify(text));
+  const value = form.format.value === "text" ? encode(form.value.value) : form.value.value;
   try {
     JSON.parse(value);
   } catch (error) {

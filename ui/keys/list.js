@@ -6,7 +6,7 @@ import { $, el, keepRows, say, set } from "../core/dom.js";
 import { count, duration } from "../core/numbers.js";
 import { poll } from "../core/poll.js";
 import { linkWith, replaceParameters } from "../shell/views.js";
-import { findLeases, listPage, readCopy, shortened } from "./store.js";
+import { findLeases, holderOf, listPage, readCopy, shortened } from "./store.js";
 
 /** @typedef {import("./store.js").Item} Item */
 
@@ -14,7 +14,7 @@ const filter = $("key-filter");
 /** The reader's position: `cursors` has the `after` of each page up to the current one. */
 let query = { prefix: "", search: "", cursors: [""] };
 let next;
-/** @type {Map<string, import("./store.js").Copy & {lease?: string}>} The keys of the page. */
+/** @type {Map<string, import("./store.js").Copy & {lease?: string, holder?: string}>} The keys of the page. */
 let details = new Map();
 
 /** @type {(keys: Item[]) => Promise<typeof details>} */
@@ -24,8 +24,9 @@ async function readDetails(keys) {
   for (const { name, version } of keys) {
     let copy = details.get(name);
     if (copy?.version !== version) {
-      copy = await readCopy("/read", name);
-      copy.value = shortened(copy, 200);
+      const whole = await readCopy("/read", name);
+      const holder = whole.session && (await holderOf(whole.session));
+      copy = { version: whole.version, expiresAt: whole.expiresAt, value: shortened(whole, 200), holder };
       leaseOf ??= await findLeases();
       copy.lease = leaseOf(name, version);
     }
@@ -37,17 +38,18 @@ async function readDetails(keys) {
 /** @type {() => HTMLElement} */
 function makeRow() {
   const cells = [el("td", { class: "value" }), el("td", { class: "num" }), el("td", { class: "num" })];
-  return el("tr", {}, el("th", { scope: "row" }, el("a")), ...cells);
+  return el("tr", {}, el("th", { scope: "row" }, el("a"), el("small")), ...cells);
 }
 
 /** @type {(row: HTMLTableRowElement, item: Item) => void} */
 function fillRow(row, { name, isPrefix, version }) {
-  const [{ firstChild: link }, value, shownVersion, expiry] = row.children;
+  const [{ firstChild: link, lastChild: lock }, value, shownVersion, expiry] = row.children;
   const copy = (!isPrefix && details.get(name)) || {};
   const isOpen = !isPrefix && name === latest.view.parameters.key;
   set(row, { class: isPrefix ? "prefix" : null, "aria-current": isOpen && "true" });
   set(link, { href: linkWith(isPrefix ? { prefix: name } : { key: name }), title: name });
   say(link, name.slice(query.prefix.length) || name);
+  set(say(lock, copy.holder ? `locked by ${copy.holder}` : ""), { title: copy.holder });
   say(value, copy.value ?? "");
   say(shownVersion, isPrefix ? "" : count(copy.version || version), copy.version || version);
   const ttl = copy.expiresAt ? duration(copy.expiresAt - Date.now()) : "";

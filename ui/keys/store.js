@@ -6,14 +6,19 @@ import { counted } from "../core/numbers.js";
 /** @typedef {{name: string, isPrefix: boolean, version?: number}} Item */
 /**
  * A node's copy of a key. `version` is 0 if there is no such key; `error` is set if the node could not be asked.
- * `size` is the number of bytes in a value that is an envelope.
- * @typedef {{version?: number, value?: string, size?: number, expiresAt?: number, error?: string}} Copy
+ * An envelope has its number of bytes in `size`, and `text` if they are readable. Consul's KV API adds `flags`, and the
+ * `session` that holds the key's lock.
+ * @typedef {{version?: number, value?: string, size?: number, text?: string, flags?: string, session?: string,
+ *   expiresAt?: number, error?: string}} Copy
  */
 
 const PAGE_ITEMS = 20;
 /** A search, or a look for leases, ends after this many keys. */
 const SCANNED_MAX = 20_000;
 const LEASES = "_quorate/lease/";
+/** Records of Consul's sessions and lock delays. They are below LEASES, but are neither leases nor ties. */
+const SESSIONS = `${LEASES}session/`;
+const LOCK_DELAYS = `${LEASES}delay/`;
 /** Sorts after every other character in UTF-8, which is the order of keys. */
 const LAST = "\u{10FFFF}";
 
@@ -43,6 +48,43 @@ export function bytesOf(envelope) {
   return Uint8Array.from(atob($base64), (char) => char.charCodeAt(0));
 }
 
+/** @type {(bytes: Uint8Array) => string | undefined} */
+function readable(bytes) {
+  try {
+    const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes);
+    return /[^\P{Cc}\t\n\r]/u.test(text) ? undefined : text;
+  } catch {
+    return undefined;
+  }
+}
+
+/** @type {(envelope: string) => Copy} */
+function unwrap(envelope) {
+  const bytes = bytesOf(envelope);
+  const { $flags, $session } = JSON.parse(envelope);
+  const string = (field) => (typeof field === "string" ? field : undefined);
+  return { size: bytes.length, text: readable(bytes), flags: string($flags), session: string($session) };
+}
+
+/**
+ * An envelope with another text. Its other fields stay, so that an edit does not release a lock.
+ * @type {(envelope: string, text: string) => string}
+ */
+export function rewrap(envelope, text) {
+  const others = [...rawFields(envelope)].slice(1).map(([name, value]) => `,${JSON.stringify(name)}:${value}`);
+  return `{"$text" :${JSON.stringify(text.toWellFormed())}${others.join("")}}`;
+}
+
+/**
+ * A session's name and node. Only its id, if the record is gone or the token may not read it.
+ * @type {(session: string) => Promise<string>}
+ */
+export async function holderOf(session) {
+  const { json } = await get(`/read?${new URLSearchParams({ key: SESSIONS + session })}`, 2000);
+  const { name, node } = json.value ?? {};
+  return `${name || `session ${session}`}${node ? ` on ${node}` : ""}`;
+}
+
 /**
  * `path` is that of `/read` at some node.
  * @type {(path: string, key: string) => Promise<Copy>}
@@ -53,7 +95,7 @@ export async function readCopy(path, key) {
   if (status !== 200 || !json.version) return { error: json.message ?? `status ${status}` };
   const expiresAt = json.expires_in_ms === undefined ? undefined : Date.now() + json.expires_in_ms;
   const value = rawFields(text).get("value");
-  return { version: json.version, value, size: json.binary ? bytesOf(value).length : undefined, expiresAt };
+  return { version: json.version, value, expiresAt, ...(json.binary && unwrap(value)) };
 }
 
 /**
@@ -107,7 +149,9 @@ export async function findLeases() {
   try {
     while (cursor !== undefined && ties.size < SCANNED_MAX) {
       const { keys, next } = await list(LEASES, cursor, 5000);
-      for (const { key, version } of keys) ties.set(version + 1, key.slice(LEASES.length));
+      for (const { key, version } of keys) {
+        if (!key.startsWith(SESSIONS) && !key.startsWith(LOCK_DELAYS)) ties.set(version + 1, key.slice(LEASES.length));
+      }
       cursor = next;
     }
   } catch {
@@ -120,10 +164,11 @@ export async function findLeases() {
 }
 
 /**
- * The beginning of a long value, or the size of bytes.
+ * The beginning of a long value, or the size of bytes that are no text.
  * @type {(copy: Copy, length: number) => string}
  */
-export function shortened({ value = "", size }, length) {
-  if (size !== undefined) return counted(size, "byte");
-  return value.length > length ? `${value.slice(0, length).toWellFormed()}…` : value;
+export function shortened({ value = "", size, text }, length) {
+  if (size !== undefined && !text) return counted(size, "byte");
+  const whole = text ?? value;
+  return whole.length > length ? `${whole.slice(0, length).toWellFormed()}…` : whole;
 }

@@ -7,6 +7,7 @@ from urllib.parse import urlencode
 
 from cluster import Cluster
 from page import Page, until
+from stage import prepared
 from suite import MARKUP, check, follower_of, until_same
 
 DIGITS = '{"b":12345678901234567890.10,"1":"}\\",<b>x</b>"}'
@@ -97,7 +98,7 @@ def bytes_show_their_size_and_can_be_downloaded(page: Page, _cluster: Cluster) -
     put(page, "bytes/note", '{"$text" :"é"}')
     version = put(page, "bytes/similar", similar)
     browse(page, prefix="bytes/", key="bytes/similar")
-    wanted = ["3 bytes", "2 bytes", similar]
+    wanted = ["3 bytes", "é", similar]
     until(lambda: [row[1] for row in page.values("#key-table")] == wanted, what="the sizes are not shown")
     await_version(page, version)
     assert not page.find("#editor-download").is_displayed(), "JSON is taken for bytes"
@@ -108,6 +109,43 @@ def bytes_show_their_size_and_can_be_downloaded(page: Page, _cluster: Cluster) -
         page.click("#editor-download")
         file = Path(directory, "cert.der")
         until(lambda: file.exists() and file.read_bytes() == b"\x00\xff\n", what="the bytes are not downloaded")
+
+
+# Clients cannot write these records, so the page gets them in place of the node's.
+SESSION_RECORDS = """
+    const ask = window.fetch;
+    window.fetch = async (url, options) => {
+      const query = new URL(url, location.href).searchParams;
+      if (query.get("key") === "_quorate/lease/session/s1") {
+        return Response.json({ version: 1, value: { name: "<b>patroni</b>", node: "pg0" } });
+      }
+      if (query.get("prefix") === "_quorate/lease/") return Response.json({ data: RECORDS });
+      return ask(url, options);
+    };
+    """
+
+
+@check("keys", "quorum")
+def a_locked_key_shows_its_text_and_holder_and_no_lease(page: Page, _cluster: Cluster) -> None:
+    attributes = '"$flags":"42","$session":"s1","$locks":1,"$created":7'
+    leader = put(page, "lock/leader", f'{{"$text" :"pg0",{attributes}}}')
+    state = put(page, "lock/state", '{"$base64" :"eyJhIjoiYiJ9","$session":"gone"}')
+    records = {
+        "_quorate/lease/delay/lock/leader": {"version": leader - 1},
+        "_quorate/lease/session/lock/state": {"version": state - 1},
+    }
+    with prepared(page, SESSION_RECORDS.replace("RECORDS", json.dumps(records))):
+        browse(page, prefix="lock/", key="lock/leader")
+        await_names(page, ["leaderlocked by <b>patroni</b> on pg0", "statelocked by session gone"])
+        rows = [row[1:] for row in page.values("#key-table")]
+        assert rows == [["pg0", str(leader), ""], ['{"a":"b"}', str(state), ""]], rows
+        await_version(page, leader)
+        assert page.text("#editor-state") == f"Version {leader:,}, 3 bytes, flags 42, locked by <b>patroni</b> on pg0."
+        assert field(page, "value") == "pg0"
+        page.type("#editor [name=value]", "pg1")
+        page.click("#editor-save")
+        until(lambda: "Saved" in page.text("#editor-result"), what="it is not saved")
+        assert f'{{"$text" :"pg1",{attributes}}}' in stored(page, "lock/leader"), "an edit releases the lock"
 
 
 @check("keys", "quorum", "raft")
