@@ -125,7 +125,8 @@ def each_alert_fires_when_it_should(prometheus, clusters):
 
 @check
 def the_runbook_says_what_to_do_about_each_alert(prometheus, clusters):
-    rows = re.findall(r"^\| `(\w+)`", Path("docs/operations.md").read_text(), re.MULTILINE)
+    section = Path("docs/operations.md").read_text().split("\n## Alerts\n")[1]
+    rows = re.findall(r"^\| `(\w+)`", section, re.MULTILINE)
     assert rows and sorted(rows) == sorted(re.findall(r"alert: (\w+)", RULES.read_text())), rows
 
 
