@@ -89,7 +89,11 @@ fn check_routes(page: &str, routes: &BTreeSet<String>) -> Vec<String> {
         }
     }
     assert!(!named.is_empty(), "no route is named");
-    named.retain(|route| !routes.contains(route));
+    let fits = |path: &String, route: &String| match route.split_once('{') {
+        Some((fixed, _)) => path.starts_with(fixed),
+        None => path == route,
+    };
+    named.retain(|path| !routes.iter().any(|route| fits(path, route)));
     named.into_iter().map(|route| format!("{route} is no route")).collect()
 }
 
@@ -172,10 +176,11 @@ fn what_the_docs_name_is_there() {
     for page in ["[x](docs/tour.md#a)", "`src/http`", "`tally.rs`", "`tests/sim/`", "[w](https://a.b/c)"] {
         assert!(check_files(page, "", &all).is_empty(), "{page}");
     }
-    for page in ["`GET /nothing`", "curl localhost:8000/nothing?x"] {
+    for page in ["`GET /nothing`", "curl localhost:8000/nothing?x", "`GET /kv`", "`GET /read/k`"] {
         assert_eq!(check_routes(page, &routes).len(), 1, "{page}");
     }
     assert!(check_routes("POST /write localhost:8001/read?key=k GET /openapi.json", &routes).is_empty());
+    assert!(check_routes("localhost:8000/kv/a/b GET /kv/{key}", &routes).is_empty());
 }
 
 #[test]

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::Path;
 
 use serde_json::{Value, json};
 
@@ -35,9 +34,7 @@ impl Lesson {
             (self.cluster, self.ports) = (Some(cluster), (first, ports));
             return String::new();
         }
-        let programs = Path::new(env!("CARGO_BIN_EXE_quorate")).parent().unwrap();
-        let block = block.replace("$PWD/target/release", programs.to_str().unwrap());
-        let output = self.terminal.shell(&self.renumbered(&block)).output().unwrap();
+        let output = self.terminal.shell(&self.renumbered(block)).output().unwrap();
         let (shown, errors) =
             (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         assert!(output.status.success(), "{block}\n{shown}\n{errors}");
@@ -47,7 +44,7 @@ impl Lesson {
                 self.terminal.shell(&format!("{block}\necho $CLUSTER_TOKEN")).output().unwrap().stdout;
             let token = String::from_utf8(token).unwrap();
             let url = format!("http://localhost:{}", self.ports.1[0]);
-            let typed = self.terminal.translate(&block);
+            let typed = self.terminal.translate(block);
             self.terminal.prelude =
                 format!("{typed}\nexport CLUSTER_TOKEN={}\nexport QUORATE_URL={url}\n", token.trim());
         }

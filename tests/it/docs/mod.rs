@@ -1,5 +1,6 @@
 //! Pages of the manual, run as they are written.
 
+mod http_api;
 pub(crate) mod lesson;
 pub(crate) mod runbook;
 pub(crate) mod tour;

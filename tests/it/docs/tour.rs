@@ -2,21 +2,18 @@
 //! compared with the one that the page shows. Times, epochs and ports may differ, and an answer may have more members
 //! than the page shows of it; all else is the same, or this fails and names the line.
 
-use std::io::{BufRead, BufReader};
+use std::io::Write;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{Receiver, channel};
-use std::time::Instant;
 
 use rustix::process::{Signal, kill_process};
 use serde_json::Value;
 
-use crate::support::command::{DEADLINE, Guard, exit_code, pid_of, text_of, wait_until};
+use crate::support::command::{Guard, exit_code, pid_of, wait_until};
 use crate::support::local::LocalCluster;
 
 /// Where the tour keeps what `cluster` prints.
 pub(crate) const PRINTED: &str = "/tmp/quorate-cluster.txt";
-/// How the tour starts the program.
-const CARGO: &str = "cargo run --release --";
 
 /// A block of the page: its language and its text.
 pub(crate) struct Block {
@@ -54,16 +51,17 @@ pub(crate) struct Tour {
 }
 
 impl Tour {
+    /// A second terminal next to `cluster`.
+    pub(crate) fn on(cluster: &LocalCluster, prelude: &str) -> Tour {
+        let ports = cluster.nodes.iter().map(|node| node.1.rsplit(':').next().unwrap().to_owned()).collect();
+        Tour { ports, printed: String::new(), prelude: prelude.to_owned(), counts_followers: true }
+    }
+
     /// A command of the page as it must be for this run.
     pub(crate) fn translate(&self, command: &str) -> String {
-        let mut text = command
-            .replace("target/release/quorate", env!("CARGO_BIN_EXE_quorate"))
-            .replace(CARGO, env!("CARGO_BIN_EXE_quorate"))
-            .replace(PRINTED, &self.printed);
+        let mut text = command.replace(PRINTED, &self.printed);
         for (nth, port) in self.ports.iter().enumerate() {
-            for before in [":", "PORT="] {
-                text = text.replace(&format!("{before}{}", 8000 + nth), &format!("{before}{port}"));
-            }
+            text = text.replace(&format!(":{}", 8000 + nth), &format!(":{port}"));
         }
         text
     }
@@ -72,9 +70,7 @@ impl Tour {
     fn translate_back(&self, output: &str) -> String {
         let mut text = output.to_owned();
         for (nth, port) in self.ports.iter().enumerate() {
-            for before in [":", "leader-"] {
-                text = text.replace(&format!("{before}{port}"), &format!("{before}{}", 8000 + nth));
-            }
+            text = text.replace(&format!(":{port}"), &format!(":{}", 8000 + nth));
         }
         text
     }
@@ -84,7 +80,8 @@ impl Tour {
         let mut shell = Command::new("bash");
         let script = format!("{}{}", self.prelude, self.translate(command));
         shell.args(["-c", &script]).env_clear().stdin(Stdio::null());
-        shell.env("PATH", std::env::var("PATH").unwrap_or_default());
+        let installed = Path::new(env!("CARGO_BIN_EXE_quorate")).parent().unwrap().display();
+        shell.env("PATH", format!("{installed}:{}", std::env::var("PATH").unwrap_or_default()));
         if let Some(port) = self.ports.first() {
             shell.env("QUORATE_URL", format!("http://127.0.0.1:{port}"));
         }
@@ -97,39 +94,29 @@ impl Tour {
         assert!(found.status.success(), "jq is missing: install it, the papers use it");
     }
 
-    /// Starts a command that runs until it is stopped, and returns the lines of its log.
-    fn start(&self, command: &str) -> (Child, Receiver<String>) {
-        let mut child =
-            self.shell(command).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("bash starts");
-        let (send, lines) = channel();
-        let stderr = child.stderr.take().unwrap();
-        std::thread::spawn(move || {
-            for line in BufReader::new(stderr).lines().map_while(Result::ok) {
-                let _ = send.send(line);
-            }
-        });
-        (child, lines)
-    }
-
-    /// The commands of a block of the second terminal, with what each shows.
-    fn check(&self, block: &str) {
-        let mut commands: Vec<(&str, String)> = Vec::new();
+    /// Runs the commands of a block of the second terminal, and compares what each shows. Returns the output of the last.
+    pub(crate) fn check(&self, block: &str) -> String {
+        let mut commands: Vec<(String, String)> = Vec::new();
+        let is_unfinished = |command: &str| command.ends_with('\\') || command.matches('\'').count() % 2 == 1;
         for line in block.lines() {
             match (line.strip_prefix("$ "), commands.last_mut()) {
-                (Some(command), _) => commands.push((command, String::new())),
+                (Some(command), _) => commands.push((command.to_owned(), String::new())),
+                (None, Some((command, _))) if is_unfinished(command) => command.extend(["\n", line]),
                 (None, Some((_, output))) => output.push_str(&format!("{line}\n")),
                 (None, None) => panic!("a block of the tour begins with no command: {line}"),
             }
         }
+        let mut shown = String::new();
         for (command, output) in commands {
-            self.check_one(command, &output);
+            shown = self.check_one(&command, &output);
         }
+        shown
     }
 
-    fn check_one(&self, command: &str, expected: &str) {
+    fn check_one(&self, command: &str, expected: &str) -> String {
         if command.starts_with("sleep ") {
             // The reader's way to wait. The next command shows what is waited for, and is repeated until it does.
-            return;
+            return String::new();
         }
         let mut shown = String::new();
         let mut run = || {
@@ -143,6 +130,7 @@ impl Tour {
         // What changes nothing may be asked again.
         let changes = [
             "--json",
+            "-X ",
             "kill ",
             "quorate put",
             "quorate lock",
@@ -154,10 +142,11 @@ impl Tour {
         let changes = changes.iter().any(|part| command.contains(part));
         let is_right = if changes { run() } else { wait_until(run) };
         assert!(is_right, "the tour says of\n$ {command}\n{expected}and it answers\n{shown}");
+        shown
     }
 }
 
-/// A text without what differs from run to run: epochs, milliseconds, and how many followers were faster than asked for.
+/// A text without what differs from run to run: epochs, leases, milliseconds, and how many followers were faster than asked for.
 fn normalised(text: &str) -> String {
     let mut normal = String::new();
     let mut rest = text;
@@ -172,8 +161,9 @@ fn normalised(text: &str) -> String {
         let varies = normal.ends_with("_ms\":") || normal.ends_with("\"acks\":") || after.starts_with(" ms");
         rest = after;
         match incarnation {
-            Some(incarnation) if digits.len() == 13 => {
-                normal.push_str("EPOCH");
+            Some(incarnation) => {
+                // A lease has the form of an epoch, but begins with its TTL.
+                normal.push_str(if digits.len() == 13 { "EPOCH" } else { digits });
                 rest = &after[1 + incarnation.len()..];
             }
             _ if varies => normal.push('0'),
@@ -231,7 +221,7 @@ pub(crate) fn temporary_file(purpose: &str) -> String {
 pub(crate) fn start_cluster(tour: &Tour, command: &str) -> (Guard, Vec<String>) {
     let output = std::fs::File::create(&tour.printed).unwrap();
     let mut shell = tour.shell(&format!("exec {command} --base-port 0 --log warn"));
-    let cluster = Guard(shell.stdout(output).stderr(Stdio::null()).spawn().unwrap());
+    let cluster = Guard(shell.stdin(Stdio::piped()).stdout(output).stderr(Stdio::null()).spawn().unwrap());
     let printed = || std::fs::read_to_string(&tour.printed).unwrap();
     assert!(wait_until(|| printed().contains("Ctrl-C stops it.")), "the cluster is not ready");
     let port = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
@@ -249,51 +239,24 @@ fn the_tour_is_true() {
     let printed = temporary_file("tour");
     let mut tour =
         Tour { ports: Vec::new(), printed: printed.clone(), prelude: String::new(), counts_followers: true };
-    let (mut cluster, mut leader): (Option<Guard>, Option<Guard>) = (None, None);
+    let mut cluster: Option<Guard> = None;
     let mut checked = 0;
-    let blocks = blocks(section);
-    for (nth, Block { language, text }) in blocks.iter().enumerate() {
-        if language == "sh" {
-            // What one command of a terminal exports or defines, the next ones have.
-            let lines =
-                text.lines().filter(|line| ["export ", "pid() "].iter().any(|start| line.starts_with(start)));
-            let definitions: String = lines.map(|line| format!("{}\n", tour.translate(line))).collect();
-            tour.prelude.push_str(&definitions);
-        }
-        let is_serve = text.contains(&format!("{CARGO} serve"));
+    for Block { language, text } in &blocks(section) {
         match language.as_str() {
-            "sh" if text.contains(&format!("{CARGO} cluster")) => {
+            "sh" if text.starts_with("quorate cluster") => {
                 let command = text.trim().strip_suffix(&format!(" | tee {PRINTED}"));
                 let command = command.expect("what `cluster` prints is kept for later");
                 let (started, ports) = start_cluster(&tour, command);
                 assert_eq!(ports.len(), 6);
                 (cluster, tour.ports) = (Some(started), ports);
             }
-            "sh" if is_serve && blocks.get(nth + 1).is_some_and(|next| next.language == "text") => {
-                let mut child = tour.shell(text).stderr(Stdio::piped()).spawn().unwrap();
-                let code = exit_code(&mut child);
-                let said = tour.translate_back(&text_of(&mut child.stderr.take().unwrap()));
-                assert_eq!((code, said.as_str()), (2, &*blocks[nth + 1].text), "$ {text}");
+            "sh" => {
+                let definitions = tour.translate(text);
+                tour.prelude.push_str(&definitions);
             }
-            "sh" if is_serve => {
-                let start = Instant::now();
-                // The port is free, but for the moment that a connection of another test may hold it.
-                leader = loop {
-                    // The shell makes way for the program, so that a signal reaches it.
-                    let (child, lines) = tour.start(&format!("exec env {text}"));
-                    let mut child = Guard(child);
-                    let line = lines
-                        .iter()
-                        .find(|line| line.contains("listening on") || line.contains("is already in use"));
-                    match line {
-                        Some(line) if line.contains("listening on") => break Some(child),
-                        _ => assert!(
-                            start.elapsed() < DEADLINE,
-                            "it does not start: {}",
-                            exit_code(&mut child.0)
-                        ),
-                    }
-                };
+            "text" => {
+                let first_terminal = cluster.as_mut().unwrap().0.stdin.as_mut().unwrap();
+                first_terminal.write_all(text.as_bytes()).unwrap();
             }
             "console" => {
                 tour.check(text);
@@ -303,9 +266,7 @@ fn the_tour_is_true() {
         }
     }
     assert!(checked > 30, "only {checked} commands were found");
-    for (child, name) in [(&mut leader, "the leader"), (&mut cluster, "the cluster")] {
-        assert_eq!(interrupt(&mut child.as_mut().unwrap().0), 0, "{name}");
-    }
+    assert_eq!(interrupt(&mut cluster.unwrap().0), 0);
     std::fs::remove_file(&printed).unwrap();
 }
 
@@ -313,20 +274,14 @@ fn the_tour_is_true() {
 fn the_first_screen_of_the_readme_is_true() {
     let readme = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/README.md")).unwrap();
     let blocks = blocks(readme.split("\n## ").next().unwrap());
-    let commands = blocks
-        .iter()
-        .flat_map(|block| block.text.lines())
-        .map(|line| line.split(" #").next().unwrap().trim());
-    let commands = Vec::from_iter(commands);
-    for command in
-        ["cargo install --locked --path .", "quorate cluster", "docker compose up --build", "cargo test"]
-    {
-        assert!(commands.contains(&command), "{command}");
-    }
+    let texts = Vec::from_iter(blocks.iter().map(|block| block.text.as_str()));
+    // Each block can be pasted: a command that keeps the terminal ends it.
+    let ["cargo install --locked --path .\nquorate cluster\n", session, "cargo test\n"] = texts[..] else {
+        panic!("{texts:?}")
+    };
+    assert!(readme.contains("`docker compose up --build`"));
     let cluster = LocalCluster::start(&[]);
-    let ports = cluster.nodes.iter().map(|node| node.1.rsplit(':').next().unwrap().to_owned()).collect();
-    let tour = Tour { ports, printed: String::new(), prelude: String::new(), counts_followers: true };
-    tour.check(&blocks[1].text);
+    Tour::on(&cluster, "").check(session);
 }
 
 #[test]
@@ -336,13 +291,7 @@ fn the_commands_at_a_shell_do_what_the_tour_says() {
     let (_, section) = page.split_once("\n## At a shell\n").expect("there is such a section");
     let blocks = blocks(section.split("\n## ").next().unwrap());
     let cluster = LocalCluster::start(&["--followers", "3"]);
-    let port = |url: &String| url.rsplit(':').next().unwrap().to_owned();
-    let tour = Tour {
-        ports: cluster.nodes.iter().map(|node| port(&node.1)).collect(),
-        printed: String::new(),
-        prelude: format!("set -o pipefail; quorate() {{ {} \"$@\"; }}\n", env!("CARGO_BIN_EXE_quorate")),
-        counts_followers: true,
-    };
+    let tour = Tour::on(&cluster, "set -o pipefail\n");
     let name = format!("quorate-shell-{}-{:x}", std::process::id(), fastrand::u64(..));
     let folder = std::env::temp_dir().join(name);
     std::fs::create_dir(&folder).unwrap();
@@ -388,14 +337,12 @@ fn check_recipes(nth_start: usize) {
     let cluster = LocalCluster::start(&Vec::from_iter(options.split(' ')));
     let export = export.replace(&url, &cluster.nodes[0].1);
 
-    let binary = std::path::Path::new(env!("CARGO_BIN_EXE_quorate"));
     let lost =
         std::env::temp_dir().join(format!("quorate-lost-{}-{:x}", std::process::id(), fastrand::u64(..)));
-    let path = binary.parent().unwrap().display();
     let mut tour = Tour {
         ports: Vec::new(),
         printed: String::new(),
-        prelude: format!("set -o pipefail; PATH={path}:$PATH; LOST={}\n{export}{LOSSY}", lost.display()),
+        prelude: format!("set -o pipefail; LOST={}\n{export}{LOSSY}", lost.display()),
         counts_followers: !options.contains("raft"),
     };
     tour.require_jq();
