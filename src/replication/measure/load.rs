@@ -1,9 +1,11 @@
 //! A load that the leader makes itself, so that an idle cluster has something to show and to predict from.
 //!
 //! It is bounded in rate, keys and time, and its keys are hidden from listings like those of the probes. Writes leave on a schedule,
-//! not when the one before is done: writes that share a message count as one in a prediction.
+//! not when the one before is done: writes that share a message count as one in a prediction. They take turns among the
+//! quorums, so that each prediction has a measurement.
 
 use std::future::ready;
+use std::iter::repeat_with;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,8 +14,8 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use crate::replication::Replication;
-use crate::replication::outcome::Write;
-use crate::replication::status::Role;
+use crate::replication::outcome::{Write, WriteFailure};
+use crate::replication::status::{ClusterView, NodeState, Role};
 use crate::store::{Change, PROBE_PREFIX, Value};
 use crate::tasks::Tasks;
 
@@ -40,6 +42,20 @@ pub(crate) struct LoadState {
     pub acknowledged: u64,
     /// Writes that were rejected or timed out.
     pub failed: u64,
+    /// Writes of all runs that were stored nowhere. Rates are made from it, so it never decreases.
+    pub rejected_total: u64,
+    /// Writes of all runs whose outcome is unknown.
+    pub unknown_total: u64,
+}
+
+/// The quorums of the next writes: each that the followers can reach now. If they cannot reach the write quorum, the load is rejected
+/// like any client, and does not get through with a lower one.
+fn next_round(status: &ClusterView) -> Vec<Option<u64>> {
+    let up = status.followers().filter(|node| node.role == Role::Follower && node.state == NodeState::Up);
+    match up.count() {
+        up if up < status.write_quorum.unwrap_or(0).max(1) => vec![None],
+        up => (1..=up as u64).map(Some).collect(),
+    }
 }
 
 impl Load {
@@ -52,7 +68,7 @@ impl Load {
     pub(crate) fn start(&self, replication: &Replication, tasks: &Tasks) {
         let mut state = self.0.lock();
         if state.ends_at.is_none() {
-            *state = LoadState { run: state.run + 1, ..LoadState::default() };
+            *state = LoadState { run: state.run + 1, acknowledged: 0, failed: 0, ..*state };
             tasks.spawn_until_stopped("load", self.clone().run(state.run, replication.clone()));
         }
         state.ends_at = Some(Instant::now() + DURATION);
@@ -78,21 +94,31 @@ impl Load {
         let mut ticks = interval_at(Instant::now() + period, period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let (load, replication) = (&self, &replication);
-        let write = |number: u64| async move {
+        let write = |number: u64, quorum: Option<u64>| async move {
             let key = format!("{PROBE_PREFIX}load/{}", number % KEYS).into();
             let change = Change::put(Value::from_json_text(&number.to_string()));
-            let write = Write { key, change, quorum: None, if_version: None, is_traced: false };
-            let is_acknowledged = replication.write(write, None).await.is_ok();
+            let write = Write { key, change, quorum, if_version: None, is_traced: false };
+            let failure = replication.write(write, None).await.err();
             let mut state = load.0.lock();
+            match failure {
+                None => {}
+                Some(
+                    WriteFailure::Unknown { .. }
+                    | WriteFailure::TooFew { .. }
+                    | WriteFailure::Undecided { .. },
+                ) => state.unknown_total += 1,
+                Some(_) => state.rejected_total += 1,
+            }
             if state.run == run {
-                state.acknowledged += u64::from(is_acknowledged);
-                state.failed += u64::from(!is_acknowledged);
+                state.acknowledged += u64::from(failure.is_none());
+                state.failed += u64::from(failure.is_some());
             }
         };
+        let quorums = repeat_with(|| next_round(&replication.status())).flatten();
         stream::poll_fn(|context| ticks.poll_tick(context).map(Some))
             .take_while(|_| ready(load.continues(run, replication.role() == Role::Leader)))
-            .zip(stream::iter(0..))
-            .for_each_concurrent(IN_FLIGHT_MAX, |(_, number)| write(number))
+            .zip(stream::iter((0..).zip(quorums)))
+            .for_each_concurrent(IN_FLIGHT_MAX, |(_, (number, quorum))| write(number, quorum))
             .await;
     }
 }
@@ -100,6 +126,16 @@ impl Load {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replication::status::led;
+
+    #[test]
+    fn a_round_has_each_quorum_that_can_be_reached() {
+        use NodeState::{CatchingUp, Down, Up};
+        assert_eq!(next_round(&led(2, &[Up, Up, Up])), [Some(1), Some(2), Some(3)]);
+        assert_eq!(next_round(&led(2, &[Up, CatchingUp, Up])), [Some(1), Some(2)]);
+        assert_eq!(next_round(&led(2, &[Up, Down, Down])), [None]);
+        assert_eq!(next_round(&led(0, &[])), [None]);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_run_ends_with_its_time_or_the_leadership() {

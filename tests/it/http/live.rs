@@ -322,7 +322,7 @@ fn events_tell_of_faults_and_of_refused_writes() {
         let refusing = next_of_kind(&mut events, "refusing");
         let answer = leader.post("/write", &json!({"key": "k", "value": 1})).unwrap();
         assert_eq!((answer.status, &answer.body["reason"]), (503, &json!("followers_down")), "{answer:?}");
-        assert!(refusing.contains("writes are refused (followers_down)"), "{refusing}");
+        assert!(refusing.contains("writes are rejected (followers_down)"), "{refusing}");
         follower.thaw();
         next_of_kind(&mut events, "accepting");
         leader.try_write("", "k", 2).ok();

@@ -162,9 +162,10 @@ fn the_load_brings_a_prediction_and_leaves_no_visible_key() {
             started["running"] == true && started["ends_in_ms"].as_u64().unwrap() <= 300_000,
             "{started}"
         );
-        until("there is a prediction", || {
+        until("each quorum is predicted and measured", || {
             let (prediction, load) = (via.get("/predict")?.body, load());
-            let is_there = prediction["quorums"][0].is_object() && load["acknowledged"].as_u64() > Some(200);
+            let is_measured = |nth: usize| prediction["quorums"][nth]["measured"]["p50_ms"].is_object();
+            let is_there = is_measured(0) && is_measured(1) && load["acknowledged"].as_u64() > Some(200);
             if is_there { Ok(()) } else { Err(format!("{load} {prediction}")) }
         });
         assert_eq!(switch("/api/nodes/leader/api/load", r#"{"running":false}"#).json()["running"], false);

@@ -269,7 +269,11 @@ impl Publisher {
 
     fn report_rates(&mut self, version: u64) {
         // Other members pass writes on to a raft leader, so the versions count them, and not this node's requests.
-        let (now, totals) = (Instant::now(), Totals { writes: version, ..self.api.traffic.totals() });
+        let (now, mut totals) = (Instant::now(), Totals { writes: version, ..self.api.traffic.totals() });
+        // The leader's own load passes no route.
+        let load = self.api.load.state();
+        totals.refused += load.rejected_total;
+        totals.unknown += load.unknown_total;
         if let Some((at, before)) = self.totals.replace((now, totals)) {
             let seconds = (now - at).as_secs_f64();
             let rate = |now: u64, before: u64| ((now - before) as f64 / seconds * 10.0).round() / 10.0;

@@ -84,7 +84,7 @@ fn show(api: &Api) -> Response {
     serialized(&response, 0)
 }
 
-/// Start or stop writes to 64 hidden keys. They end after five minutes, or with the leadership.
+/// Start or stop writes to 64 hidden keys, with each quorum in turn. They end after five minutes, or with the leadership.
 #[utoipa::path(put, path = "/api/load", operation_id = "switch_load", tag = "cluster", request_body = LoadRequest,
     security((), ("cluster_token" = [])),
     responses((status = 200, description = "The load from now on", body = LoadResponse), TokenErrors, BodyErrors, LeaderErrors))]

@@ -50,7 +50,7 @@ impl Observed {
         if reason(before) != reason(self) {
             match &self.refusal {
                 Some(Unavailable { reason, message }) => {
-                    add("refusing", None, format!("writes are refused ({reason}): {message}"));
+                    add("refusing", None, format!("writes are rejected ({reason}): {message}"));
                 }
                 None => add("accepting", None, "writes are accepted again".to_owned()),
             }
