@@ -10,6 +10,7 @@ use utoipa::ToSchema;
 
 use super::bands::{LatencyBand, as_percent};
 use super::{Question, QuorumPrediction, StaleReads, predict};
+use crate::mode::Mode;
 use crate::observe::rows::Row;
 
 /// Limits that a quorum has to meet.
@@ -54,7 +55,8 @@ pub struct Candidate {
 }
 
 /// Finds the smallest quorum that meets `slo`. Quorums below `write_quorum` survive fewer losses than the cluster promises,
-/// so they are chosen only if `below` is set. The reason speaks of them in any case.
+/// so they are chosen only if `below` is set. The reason speaks of them in any case. In raft mode a quorum below the majority
+/// is never chosen: the write would wait for the majority all the same.
 pub fn recommend(rows: &[Arc<Row>], slo: &Slo, write_quorum: usize, below: bool) -> Recommendation {
     let question = Question { r: slo.r, times_ms: vec![slo.t_ms], ..Question::default() };
     let prediction = predict(rows, &question);
@@ -62,16 +64,17 @@ pub fn recommend(rows: &[Arc<Row>], slo: &Slo, write_quorum: usize, below: bool)
         return Recommendation { quorum: None, why, candidates: Vec::new() };
     }
     let smallest = if below { 1 } else { write_quorum };
-    let all: Vec<_> = prediction.quorums.iter().map(|prediction| Candidate::new(prediction, slo)).collect();
+    let is_raft = rows.last().is_some_and(|row| row.mode == Mode::Raft);
+    let majority = if is_raft { prediction.n.div_ceil(2) } else { 0 };
+    let possible = prediction.quorums.iter().filter(|prediction| prediction.quorum >= majority);
+    let all: Vec<_> = possible.map(|prediction| Candidate::new(prediction, slo)).collect();
     let (lower, candidates): (Vec<Candidate>, Vec<_>) = all.iter().partition(|one| one.quorum < smallest);
-    let Some(running) = candidates.first() else {
+    if candidates.is_empty() {
         let why = "The write quorum is larger than the number of followers.".to_owned();
         return Recommendation { quorum: None, why, candidates };
-    };
+    }
     let best = candidates.iter().find(|candidate| candidate.is_within_limits());
-    // In raft mode a quorum below the majority is the majority by another name.
-    let is_other = |lower: &Candidate| (lower.p99_ms, lower.stale) != (running.p99_ms, running.stale);
-    let passed_over = lower.iter().find(|lower| lower.is_within_limits() && is_other(lower));
+    let passed_over = lower.iter().find(|lower| lower.is_within_limits());
     let excuse = "it keeps fewer copies than the running quorum, so it is chosen only with below=true";
     let why = match (best, passed_over) {
         (Some(best), None) => best.reason("is the smallest quorum within both limits", slo),
@@ -121,18 +124,16 @@ impl Candidate {
     fn latency(&self, slo: &Slo) -> String {
         match self.p99_ms {
             Some(p99) => format!("99 % of writes take at most {} ms (limit {} ms)", p99.value, slo.p99_ms),
-            None => {
-                "the slowest writes are not answered in time, or too few were recorded to tell".to_owned()
-            }
+            None => "the slowest writes time out, or too few were recorded to tell".to_owned(),
         }
     }
 
     fn staleness(&self, slo: &Slo) -> String {
         let Some(stale) = self.stale else {
-            return "too few writes are answered to judge the reads".to_owned();
+            return "too few writes succeed to judge the reads".to_owned();
         };
         let (percent, limit) = (as_percent(stale.p), as_percent(slo.max_stale));
-        format!("{percent} % of reads are stale {} ms after the answer (limit {limit} %)", stale.t_ms)
+        format!("{percent} % of reads are stale {} ms after the response (limit {limit} %)", stale.t_ms)
     }
 }
 
@@ -211,6 +212,17 @@ mod tests {
         let slow = answer(0.2, 0.1, 2, false);
         assert!(slow.why.contains("None is fast enough: even with 1, "), "{}", slow.why);
         assert_eq!(answer(0.2, 1.0, 9, false).candidates, []);
+    }
+
+    #[test]
+    fn raft_is_advised_no_quorum_below_its_majority() {
+        let in_raft = |row: &Arc<Row>| {
+            Arc::new(Row { mode: Mode::Raft, commit_us: row.kth_ack_us(3), ..Row::clone(row) })
+        };
+        let rows: Vec<_> = rows(&SimulatedLoad::new(8), 4000, 1).iter().map(in_raft).collect();
+        let ask = |p99_ms| recommend(&rows, &Slo { max_stale: 1.0, t_ms: 0.0, r: 1, p99_ms }, 4, true);
+        assert_eq!((ask(9.0).quorum, ask(9.0).candidates[0].quorum), (Some(3), 3));
+        assert!(ask(0.1).why.contains("None is fast enough: even with 3, "), "{}", ask(0.1).why);
     }
 
     #[test]

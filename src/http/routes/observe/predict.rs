@@ -100,7 +100,7 @@ impl Source {
 #[utoipa::path(get, path = "/predict", tag = "predict",
     params(
         ("r" = Option<u64>, Query, minimum = 1, description = "Followers that a read asks; 1 if it is not given"),
-        ("t_ms" = Option<String>, Query, description = "Times after the answer, in milliseconds, separated by commas"),
+        ("t_ms" = Option<String>, Query, description = "Times after the response, in milliseconds, separated by commas"),
         ("follower" = Option<String>, Query, description = "Reads go to this one"),
         ("prefix" = Option<String>, Query, description = "Only writes of keys that begin with this"),
         ("if" = Option<String>, Query, description =
@@ -186,7 +186,7 @@ fn parse_ms(name: &str, text: &str) -> Result<f64, String> {
 #[utoipa::path(get, path = "/predict/recommend", operation_id = "recommend_quorum", tag = "predict",
     params(
         ("max_stale" = f64, Query, description = "The share of reads that may be stale, from 0 to 1"),
-        ("t_ms" = f64, Query, description = "How long after the answer they are made, in milliseconds"),
+        ("t_ms" = f64, Query, description = "How long after the response they are made, in milliseconds"),
         ("p99_ms" = f64, Query, description = "What 99 % of the writes must not exceed at the leader, in milliseconds"),
         ("r" = Option<u64>, Query, minimum = 1, description = "Followers that a read asks; 1 if it is not given"),
         ("below" = Option<bool>, Query, description = "Consider quorums below WRITE_QUORUM too, which survive fewer losses"),
@@ -221,18 +221,19 @@ pub(crate) async fn recommend(
 
 /// The rows that predictions are made from, for whoever wants to check them.
 #[utoipa::path(get, path = "/predict/rows", operation_id = "predict_rows", tag = "predict",
+    params(("version" = Option<u64>, Query, description = "Only the row of this write, once it is complete")),
     responses(
         (status = 200, description = "A row a line, oldest first: see docs/predict.md", content_type = "application/x-ndjson", body = String),
         PredictErrors,
     ))]
 pub(crate) async fn rows(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Result<Response, ApiError> {
-    Query::parse(head.uri.query(), &[])?;
+    let version = Query::parse(head.uri.query(), &["version"])?.number("version", 0)?;
     let mut rows: Vec<_> = match api.replication.rows() {
         Ok(recorded) => recorded.rows.into_iter().zip(recorded.cycles_us).collect(),
         Err(not_leading) => return forward_to_leader(&api, not_leading, &head).await,
     };
     let caller = api.caller();
-    rows.retain(|(row, _)| caller.sees(&row.key));
+    rows.retain(|(row, _)| version.is_none_or(|version| row.version == version) && caller.sees(&row.key));
     let chunks = stream::unfold(rows, |mut rows| async move {
         if rows.is_empty() {
             return None;
@@ -265,5 +266,5 @@ async fn forward_to_leader(
     let kind =
         if request.uri.path() == "/predict/rows" { "application/x-ndjson" } else { "application/json" };
     let answered = relay(&api.relay, (&leader, path), &request.headers, kind, LEADER_TIMEOUT).await;
-    answered.map_err(|error| no_leader(&format!("{leader} does not answer ({error})")))
+    answered.map_err(|error| no_leader(&format!("{leader} does not respond ({error})")))
 }
