@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the dashboard in a real Chromium, on clusters of its own with a little load: quorum mode, then raft mode. What is
-# checked is in tests/dashboard/checks. Takes about four minutes, and exits with 1 if a check fails.
+# checked is in tests/dashboard/checks. Takes about five minutes, and exits with 1 if a check fails.
 #
 #   scripts/dashboard_test.sh                                        what `cargo build` has built
 #   QUORATE_BIN=target/release/quorate scripts/dashboard_test.sh     another program

@@ -129,6 +129,14 @@ class Page:
         found = self.js("return window.answers.findLast(([path]) => path.startsWith(arguments[0])) ?? null", start)
         return found and (found[0], json.loads(found[1]))
 
+    def unfold(self) -> None:
+        """Opens all that is folded in the current view."""
+        self.js("for (const details of document.querySelectorAll('.view:not([hidden]) details')) details.open = true")
+
+    def events(self) -> list[str]:
+        """The events under "Cluster", oldest first."""
+        return self.js("return [...document.querySelectorAll('#events p')].map((p) => p.lastChild.data).reverse()")
+
     def find(self, css):
         return self.driver.find_element(By.CSS_SELECTOR, css)
 
@@ -219,6 +227,7 @@ class Page:
 
     def send(self):
         """Sends the form; answers the outcome that the page names, and the server's JSON."""
-        self.click("#send")
+        # In one call: a frozen follower counts as down soon.
+        self.js("document.querySelector('#send').click()")
         answer = until(lambda: self.text("#answer"), what="no answer")
         return self.attribute("#outcome [aria-current]", "data-outcome"), json.loads(answer)

@@ -40,12 +40,18 @@ def main(program):
     # In the short time that the pictures take, the usual reads would be too few to measure how stale they are.
     with Cluster(program, "quorum", PROBE_READS="150") as cluster, Page(cluster.nodes[0].url + "/") as page:
         page.open(motion="reduce")
+        # The cluster's own load leaves keys to show. The charts are those that a reader gets from the switch.
+        until(lambda: page.get("/read?key=user/10").get("version") and page.get("/data")["count"] > 90, 30, "no keys")
+        cluster.is_loaded.clear()
+        page.operate("#load", cluster.token)
         # With fewer writes the bands are wide, and nothing is known of the slowest ones.
         until(lambda: page.get("/predict")["n_eff"] > 1500, 90, "too few writes were recorded")
         page.open(motion="reduce")
         page.resize(1280, 900, scale=1.5)
         until(lambda: page.text("#plane figcaption > span"), what="there is no prediction")
         take(page, "quorums", "header", "#quorums")
+        page.js("document.querySelector('#evidence').open = true")
+        until(lambda: page.attribute("#advice", "data-value"), what="there is no advice")
         take(page, "choice", "#choice", "#choice")
         page.view("write")
         page.await_write()

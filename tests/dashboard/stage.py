@@ -23,7 +23,7 @@ STAGE = """
 # Keeps what each canvas shows since it was last cleared: circles with their style, lines with their gaps, texts.
 RECORDER = """
     const context = CanvasRenderingContext2D.prototype;
-    const empty = () => ({ circles: [], squares: 0, lines: [], texts: [], clipped: [] });
+    const empty = () => ({ circles: [], squares: 0, lines: [], texts: [], clipped: [], labels: [], outside: [] });
     const record = (name, keep) => {
       const draw = context[name];
       context[name] = function (...values) {
@@ -35,17 +35,21 @@ RECORDER = """
     record("beginPath", (drawn) => { drawn.path = { moves: "", isHollow: false }; });
     record("moveTo", (drawn) => { drawn.path.moves += "M"; });
     record("lineTo", (drawn) => { drawn.path.moves += "L"; });
-    record("arc", (drawn) => { drawn.circles.push(drawn.path); });
+    record("rect", (drawn, _, [, top, , height]) => { drawn.clip = [top, top + height]; });
+    // The marks are clipped 8 px beyond the axes.
+    const mark = (drawn, y) => y < drawn.clip[0] + 7 || y > drawn.clip[1] - 7 ? drawn.outside.push(y) : 0;
+    record("arc", (drawn, _, [, y]) => { drawn.circles.push(drawn.path); mark(drawn, y); });
     record("stroke", (drawn, _, [path]) => {
       if (path || !drawn.path) return;
       drawn.path.isHollow = true;
       if (drawn.path.moves) drawn.lines.push(drawn.path.moves);
     });
-    record("fillText", (drawn, pen, [text, x]) => {
+    record("fillText", (drawn, pen, [text, x, y]) => {
       drawn.texts.push(text);
+      if (pen.textAlign === "left") drawn.labels.push([text, y]);
       if (pen.textAlign === "right" && pen.measureText(text).width > x) drawn.clipped.push(text);
     });
-    record("strokeRect", (drawn) => { drawn.squares++; });
+    record("strokeRect", (drawn, _, [, y]) => { drawn.squares++; mark(drawn, y + 3.5); });
     """
 
 

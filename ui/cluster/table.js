@@ -1,8 +1,9 @@
 // The table of the nodes.
 import { on } from "../core/bus.js";
 import { $, say, set } from "../core/dom.js";
-import { keepNodes, positionOf, roleOf } from "../core/nodes.js";
+import { keepNodes, nodeName, positionOf, roleOf } from "../core/nodes.js";
 import { count } from "../core/numbers.js";
+import { views } from "../core/survey.js";
 
 /** @type {(row: HTMLTableRowElement, node: import("../core/nodes.js").ClusterNode) => void} */
 function fillNode(row, node) {
@@ -11,7 +12,9 @@ function fillNode(row, node) {
   const role = roleOf(node);
   set(row, { class: node.state });
   say(name.lastChild, ["follower", node.node_id].includes(role) ? "" : ` ${role}`);
-  set(say(state, node.state.replace("_", " "), node.state), { title: node.problem });
+  // It responds to the page, but not to the leader.
+  const isCutOff = node.state === "down" && views.get(nodeName(node))?.status;
+  set(say(state, isCutOff ? "no contact" : node.state.replace("_", " "), node.state), { title: node.problem });
   say(position, count(positionOf(node)), positionOf(node));
   say(lag, role === "leader" ? "–" : count(node.lag), node.lag);
   const heard = silence < 1000 ? "now" : `${count(silence / 1000)} s ago`;

@@ -68,7 +68,7 @@ export async function call(method, path, body, signal) {
     }
     return { status: response.status, json: parse(text), text };
   } catch (error) {
-    const message = `No response came${method === "GET" ? "" : ": the change may have been made"}.`;
+    const message = `No response${method === "GET" ? "" : ": the change may have been made"}.`;
     return { status: 0, json: { message }, text: String(error) };
   }
 }

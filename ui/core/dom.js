@@ -61,6 +61,9 @@ export function keepRows(parent, items, key, make, fill) {
   });
 }
 
+/** @type {WeakMap<HTMLTableElement, () => void>} For when a table is unfolded. */
+const fillers = new WeakMap();
+
 /**
  * Fills a table; inside <details>, only while that is open.
  * @type {(table: HTMLTableElement, heads: string[], rows: () => Cell[][]) => void}
@@ -78,7 +81,9 @@ export function fillTable(table, heads, rows) {
     }
   };
   if (!details || details.open) fill();
-  if (details) details.ontoggle = () => details.open && fill();
+  if (!details) return;
+  if (!fillers.has(table)) details.addEventListener("toggle", () => details.open && fillers.get(table)());
+  fillers.set(table, fill);
 }
 
 /**

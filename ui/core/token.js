@@ -1,11 +1,29 @@
-// The cluster's token, or the one of a login. It stays in this module: neither storage nor an address holds it.
+// The cluster's token, or the one of a login. It stays in this module: no storage holds it, and a link that brings it
+// as `#token=…` loses it at once. A fragment is sent to no server.
 import { $, say, set } from "./dom.js";
 
+const LINK = /^#token=(.*)$/s;
 const dialog = $("token");
 const form = dialog.querySelector("form");
-let token = null;
+let token = takeFromAddress();
 /** @type {Promise<boolean> | null} */
 let asking = null;
+
+/** @type {() => string | null} */
+function takeFromAddress() {
+  const [, encoded] = LINK.exec(location.hash) ?? [];
+  if (encoded === undefined) return null;
+  history.replaceState(null, "", location.pathname + location.search);
+  // Only printable ASCII fits into a header.
+  const text = encoded.replace(/%([0-9a-f]{2})/gi, (_, hex) => String.fromCharCode(Number.parseInt(hex, 16))).trim();
+  return /^[ -~]+$/.test(text) ? text : null;
+}
+
+// Pasted into an open page, a link changes only the fragment.
+addEventListener("hashchange", () => LINK.test(location.hash) && location.reload());
+
+/** `quorate cluster` prints such links, so it probably runs this cluster. */
+export const isFromLink = token !== null;
 
 /** @type {() => string | null} */
 export const currentToken = () => token;

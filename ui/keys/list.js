@@ -1,12 +1,14 @@
 // The keys of the serving node, by prefix or by search, a page at a time.
 //
 // The page is polled: a watch of a busy prefix would flood the browser. A value is read again only when its version changes.
+import { atLeader, call, outcomeOf } from "../core/api.js";
 import { isShown, latest, on } from "../core/bus.js";
 import { $, el, keepRows, say, set } from "../core/dom.js";
-import { count, duration } from "../core/numbers.js";
+import { count, counted, duration } from "../core/numbers.js";
 import { poll } from "../core/poll.js";
+import { notify } from "../shell/notice.js";
 import { linkWith, replaceParameters } from "../shell/views.js";
-import { findLeases, holderOf, listPage, readCopy, shortened } from "./store.js";
+import { countKeys, findLeases, holderOf, listPage, readCopy, shortened } from "./store.js";
 
 /** @typedef {import("./store.js").Item} Item */
 
@@ -64,11 +66,19 @@ function showBreadcrumbs() {
   $("breadcrumbs").replaceChildren(link("All keys", ""), ...links);
 }
 
+/** @type {(total?: number) => void} */
+function showTotal(total) {
+  const words = total === undefined ? "" : `${counted(total, "key")}${query.prefix ? " with this prefix" : ""}`;
+  say($("key-count"), words, total);
+  // A search shows only some of the keys that would be deleted.
+  $("key-delete").disabled = !total || !query.prefix || query.search !== "";
+}
+
 /** @type {(items: Item[], note: string) => void} */
 function show(items, note) {
   keepRows($("key-rows"), items, ({ name }) => name, makeRow, fillRow);
   say($("key-note"), note);
-  say($("key-page"), `Page ${query.cursors.length}, as ${latest.serving.node_id} has it now`);
+  say($("key-page"), `Page ${query.cursors.length}, read from ${latest.serving.node_id}`);
   $("key-previous").disabled = query.cursors.length === 1;
   $("key-next").disabled = next === undefined;
 }
@@ -82,7 +92,9 @@ async function load() {
     error,
   }));
   const found = await readDetails(page.items.filter(({ isPrefix }) => !isPrefix));
+  const total = await countKeys(asked.prefix);
   if (asked !== query || !isShown("keys")) return;
+  showTotal(total);
   [details, next] = [found, page.next];
   let note = "";
   if (!page.items.length) note = asked.search || asked.prefix ? "No key matches." : "There are no keys.";
@@ -102,12 +114,25 @@ function turnTo(cursors) {
 
 on("view", ({ name, parameters: { prefix = "", search = "" } }) => {
   if (name !== "keys") return;
-  if (prefix !== query.prefix || search !== query.search) query = { prefix, search, cursors: [""] };
+  if (prefix !== query.prefix || search !== query.search) {
+    query = { prefix, search, cursors: [""] };
+    showTotal();
+  }
   if (filter.prefix.value !== prefix) filter.prefix.value = prefix;
   if (filter.search.value !== search) filter.search.value = search;
   showBreadcrumbs();
   refreshList();
 });
+$("key-delete").onclick = async () => {
+  const { prefix } = query;
+  const total = counted(Number($("key-count").dataset.value), "key");
+  if (!confirm(`Delete every key that begins with “${prefix}” (${total})?`)) return;
+  const reply = await call("POST", atLeader("/delete_prefix"), { prefix });
+  const { deleted, message } = reply.json;
+  const texts = { stored: `Deleted ${counted(deleted, "key")}.`, unknown: `The outcome is unknown: ${message}` };
+  notify(texts[outcomeOf(reply)] ?? message);
+  turnTo([""]);
+};
 filter.oninput = ({ target }) => replaceParameters({ [target.name]: target.value });
 filter.onsubmit = (event) => event.preventDefault();
 $("key-next").onclick = () => next !== undefined && turnTo([...query.cursors, next]);

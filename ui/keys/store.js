@@ -111,6 +111,15 @@ async function list(prefix, after, limit) {
 }
 
 /**
+ * The number of the serving node's keys with a prefix; undefined if it does not tell.
+ * @type {(prefix: string) => Promise<number | undefined>}
+ */
+export async function countKeys(prefix) {
+  const { json } = await get(`/data?${new URLSearchParams({ count_only: true, ...(prefix && { prefix }) })}`);
+  return json.count;
+}
+
+/**
  * A page of the keys below a prefix. Keys that share their next part up to a slash are one item; with `search`, the keys
  * that contain it are listed instead. `next` is the `after` of the next page.
  * @type {(prefix: string, search: string, after: string) => Promise<{items: Item[], next?: string, isCut?: boolean}>}

@@ -67,5 +67,5 @@ on("status", (status) => {
   if (last?.lag) {
     sentence = `${nodeName(last)} is the furthest behind, by ${counted(last.lag, ...units)}. The lines share one scale, from 0 to ${count(scale)}.`;
   }
-  say($("links-sentence"), status.role === "leader" ? sentence : "Only a leader knows how far each follower is.");
+  say($("links-sentence"), status.role === "leader" ? sentence : "Only the leader knows each follower's lag.");
 });

@@ -34,7 +34,7 @@ on("status", (status) => {
     isRaft
       ? `The last ${SHOWN} log entries, up to index ${count(last)}.`
       : `The last ${SHOWN} versions, up to ${count(last)}.`,
-    `What is left of the line is ${isRaft ? "committed" : "held by the write quorum"}.`,
+    `Everything left of the line is ${isRaft ? "committed" : "held by the write quorum"}.`,
     begun.length > 1 ? `A new leader began at ${count(begun.at(-1).index)}.` : "",
   ];
   say($("log-sentence"), sentences.join(" "));

@@ -14,7 +14,7 @@ async function askWho() {
 
 document.body.classList.add("login");
 say($("token-title"), "Log in");
-let who = null;
+let who = currentToken() && (await askWho());
 while (!who) {
   if (await replaceToken(currentToken())) who = await askWho();
 }

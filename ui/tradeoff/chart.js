@@ -1,5 +1,6 @@
-// A chart: a uPlot in a <figure>, with a sentence and a table made from the same data. uPlot keeps the axes and scales,
-// and marks.js draws. The cursor is a slider for arrow keys and screen readers. A chart has its size before it has data.
+// A chart: a uPlot in a <figure>, with a sentence, and a table of the same data in its panel's statistics. uPlot keeps
+// the axes and scales, and marks.js draws. The cursor is a slider for arrow keys and screen readers. A chart has its size
+// before it has data.
 import { $, el, fillTable, onArrows, say, set } from "../core/dom.js";
 import { count } from "../core/numbers.js";
 import { colour, font, px } from "./marks.js";
@@ -47,12 +48,15 @@ function fitLabels({ ctx }, labels) {
  */
 export function chart(id, { axes, scales, height, before, draw, cursor, move, jump, data, text, big, table }) {
   const figure = $(id);
-  const name = `Cursor of the chart: ${figure.querySelector("h3").textContent}`;
+  const title = figure.querySelector("h3").lastChild.textContent.trim();
+  const name = `Cursor of the chart: ${title}`;
   const holder = el("div", { class: "plot", tabindex: 0, role: "slider", "aria-label": name });
-  const [strong, span, summary, figures] = ["strong", "span", "summary", "table"].map((tag) => el(tag));
+  const [strong, span, figures] = [el("strong"), el("span"), el("table", { id: `${id}-table` })];
+  const sample = figure.closest("section").querySelector(".sample");
   figure.firstElementChild.append(...(big ? [strong] : []), span);
-  const scroller = el("div", { class: "scroll", tabindex: 0, role: "group", "aria-label": "Table" }, figures);
-  figure.append(el("div", { class: "frame" }, holder), el("details", {}, summary, scroller));
+  const scroller = el("div", { class: "scroll", tabindex: 0, role: "group", "aria-label": `Table: ${title}` }, figures);
+  figure.append(el("div", { class: "frame" }, holder));
+  sample.closest("details").append(scroller);
   let hasData = false;
 
   const axis = (own) => ({
@@ -71,7 +75,7 @@ export function chart(id, { axes, scales, height, before, draw, cursor, move, ju
     const { ctx, bbox } = plot;
     ctx.save();
     ctx.beginPath(); // with room for names on the right, and for marks on the axes
-    ctx.rect(bbox.left - px(8), bbox.top - px(8), bbox.width + px(40), bbox.height + px(16));
+    ctx.rect(bbox.left - px(8), bbox.top - px(8), bbox.width + px(44), bbox.height + px(16));
     ctx.clip();
     if (hasData) drawing?.(plot);
     ctx.restore();
@@ -80,7 +84,7 @@ export function chart(id, { axes, scales, height, before, draw, cursor, move, ju
     width: holder.clientWidth || 240,
     height,
     scales,
-    padding: [10, 30, 0, 0],
+    padding: [10, 34, 0, 0],
     legend: { show: false },
     cursor: { show: false },
     axes: [axis({ size: 26, grid: { show: false }, ...axes[0] }), axis(axes[1])],
@@ -100,13 +104,14 @@ export function chart(id, { axes, scales, height, before, draw, cursor, move, ju
     const sentence = hasData ? text() : "";
     if (big) say(strong, ...number);
     say(span, sentence);
-    if (!hasData) return say(summary, "No writes");
+    scroller.hidden = !hasData;
+    if (!hasData) return say(sample, "No writes are recorded.");
     const [least, greatest, current] = cursor();
     set(holder, { "aria-valuemin": least, "aria-valuemax": greatest, "aria-valuenow": current });
     set(holder, { "aria-valuetext": big ? `${number[0]} ${sentence}` : sentence });
     const age = Math.round((Date.now() - receivedAt) / 1000);
     const when = age < 4 ? "just now" : `${count(age)} s ago`;
-    say(summary, `${count(source.n_eff)} independent writes in ${count(source.window_s)} s, ${when}`, source.n_eff);
+    say(sample, `${count(source.n_eff)} independent writes in ${count(source.window_s)} s, ${when}.`, source.n_eff);
     fillTable(figures, ...table());
     plot.setData(data());
   };

@@ -5,8 +5,8 @@ import { $, say } from "../core/dom.js";
 import { clamp, counted, listed, ms, nearest, percent } from "../core/numbers.js";
 import { poll } from "../core/poll.js";
 import { cell, chart, fromZero, shares } from "./chart.js";
-import { area, at, box, circle, estimate, label, line, px } from "./marks.js";
-import { isReached, pick, picked, quorums } from "./prediction.js";
+import { area, at, box, circle, estimate, label, labelAll, line, px } from "./marks.js";
+import { isReached, pick, picked, quorums, quorumsOf } from "./prediction.js";
 
 /** @typedef {import("./prediction.js").Quorum} Quorum */
 /** @typedef {{quorum: number, p99_ms: ?{value: number}, stale: ?{p: number}, is_fast: boolean, is_fresh: boolean}} Candidate */
@@ -14,6 +14,8 @@ import { isReached, pick, picked, quorums } from "./prediction.js";
 /** With fewer reads, a measured share says too little to be compared with its prediction. */
 const READS_MIN = 20;
 const NINES_MAX = 4;
+/** The room that the default limits leave, so that they hold while the latencies drift. */
+const MARGIN = 1.5;
 const form = $("slo");
 /** Predictions for reads that ask R followers, by R. */
 const wider = new Map();
@@ -21,6 +23,8 @@ const wider = new Map();
 let detail = null;
 let cursorAt = 3;
 let lastR = 1;
+/** The default limits stay while they lead to the picked quorum. */
+let isFitted = false;
 
 /** @type {(value: number) => number} */
 const round = (value) => Number(value.toPrecision(2));
@@ -29,28 +33,44 @@ const staleAt = ({ stale }, t) => nearest(stale, ({ t_ms }) => Math.abs(t_ms - t
 /** @type {() => Quorum} */
 const shown = () => detail.quorums.find((each) => each.quorum === picked()?.quorum) ?? detail.quorums[0];
 
+/** @type {() => boolean} */
+const isDefault = () => !form.dataset.isEdited && !form.contains(document.activeElement);
+
+/**
+ * Moves the limits to what the running quorum achieves, or else the nearest one. Returns false if none has figures.
+ * @type {(candidates: Candidate[], running: number) => boolean}
+ */
+function fitLimits(candidates, running) {
+  const known = candidates.filter((each) => each.p99_ms && each.stale);
+  if (!known.length) return false;
+  const { p99_ms, stale } = nearest(known, ({ quorum }) => Math.abs(quorum - running));
+  form.p99_ms.value = round(p99_ms.value * MARGIN);
+  form.max_stale.value = clamp(Math.ceil(stale.p * 100 * MARGIN), 1, 100);
+  isFitted = true;
+  return true;
+}
+
 /** @type {() => Promise<void>} */
 async function ask() {
   if (!isShown("tradeoff") || !quorums().length || latest.prediction.isOutage) return;
   // Where a quorum is not fresh within what the rows show, the slowest acknowledgements say how far to look.
   const horizon = quorums().at(-1).p99_ms ?? quorums().at(-1).p50_ms;
   const longest = Math.max(...quorums().map((each) => each.fresh_99_ms ?? horizon?.value ?? 0)) || 1;
-  if (!form.dataset.isEdited && !form.contains(document.activeElement) && !detail?.hasTail) {
-    // The first target is what the cluster does now.
-    form.p99_ms.value = round(((picked().p99_ms ?? picked().p50_ms)?.value ?? 1) * 1.2);
-    form.t_ms.value = round((picked().fresh_99_ms || longest) * 1.2);
+  if (isDefault() && !isFitted) {
+    form.p99_ms.value = round(((picked().p99_ms ?? picked().p50_ms)?.value ?? 1) * MARGIN);
+    form.t_ms.value = round((picked().fresh_99_ms || longest) * 1.1);
   }
-  const hasTail = detail?.hasTail || Boolean(picked().p99_ms);
   const number = (text) => (text.trim() ? Number(text.replace(",", ".")) : Number.NaN);
   const target = Object.fromEntries([...new FormData(form)].map(([name, text]) => [name, number(text)]));
   const { t_ms, max_stale, p99_ms } = target;
   if (!(t_ms >= 0 && max_stale >= 0 && max_stale <= 100 && p99_ms > 0)) {
-    say($("advice"), "The target needs two times in milliseconds, and a share from 0 to 100.");
+    say($("advice"), "The limits must be two times in milliseconds, and a percentage from 0 to 100.");
     return;
   }
   const grid = [...new Set(Array.from({ length: 13 }, (_, i) => round((longest * 1.2 * i) / 12)))];
   // One R each time, because the leader works for each.
-  lastR = Math.min(quorums().length, lastR < quorums().length ? lastR + 1 : 2);
+  const followers = quorums().at(-1).quorum;
+  lastR = Math.min(followers, lastR < followers ? lastR + 1 : 2);
   const [curves, advice, wide] = await Promise.all([
     get(atLeader(`/predict?r=1&t_ms=${grid}`)),
     // The chart shows every quorum, so the advice has to consider those below the running one too.
@@ -59,9 +79,15 @@ async function ask() {
   ]);
   if (advice.status === 400) say($("advice"), advice.json.message);
   if (!curves.json.quorums?.length || !advice.json.candidates?.length) return;
+  // Until the reader sets limits, "no quorum" would be a verdict on the page's own guess.
+  if (isDefault() && !advice.json.quorum && fitLimits(advice.json.candidates, advice.json.write_quorum)) {
+    return refresh();
+  }
+  isFitted = advice.json.quorum === picked()?.quorum;
   if (detail?.target.t_ms !== t_ms) wider.clear();
   wider.set(lastR, wide.json.quorums ?? []);
-  detail = { ...curves.json, grid, target, hasTail, advice: advice.json, receivedAt: Date.now() };
+  detail = { ...curves.json, grid, target, advice: advice.json, receivedAt: Date.now() };
+  detail.quorums = quorumsOf(curves.json);
   show();
 }
 
@@ -75,19 +101,25 @@ const showFading = chart("stale", {
   height: 250,
   axes: [{ label: "ms after the response" }, { values: shares }],
   scales: { x: { time: false }, y: { range: (_plot, _low, high) => [0, Math.max(0.05, high * 1.08)] } },
-  data: () => [detail.grid, detail.grid.map(() => staleAt(detail.quorums[0], 0).p ?? 0)], // the highest there is
+  data() {
+    const predicted = [...detail.quorums.map((each) => staleAt(each, 0).p), staleAt(shown(), 0).high];
+    const measured = dots().flatMap(({ high, expected }) => [high, expected]);
+    const highest = Math.max(0, ...[...predicted, staleAt(shown(), 0).clock_high, ...measured].filter(Boolean));
+    return [detail.grid, detail.grid.map(() => highest)];
+  },
   draw(plot) {
     const { grid } = detail;
     const curve = (each, name) => grid.map((t) => [t, staleAt(each, t)[name]]);
     area(plot, curve(shown(), "clock_low"), curve(shown(), "clock_high"), "tint");
     area(plot, curve(shown(), "low"), curve(shown(), "high"), "band");
+    const labels = [];
     for (const each of detail.quorums.filter(isReached)) {
       const isPicked = each === shown();
-      const first = staleAt(each, 0).p;
-      const [x, y] = at(plot, 0, first);
+      const { p } = staleAt(each, 0);
       line(plot, curve(each, "p"), isPicked ? 2.5 : 1.5, isPicked ? "accent" : "faint");
-      if (first > 0.02) label(plot, String(each.quorum), [x + px(8), y - px(2)], isPicked ? "accent" : "soft");
+      labels.push({ text: String(each.quorum), point: [0, p], style: isPicked ? "accent" : "soft" });
     }
+    labelAll(plot, labels);
     for (const { read_ms, p, low, high, expected } of dots()) {
       const ends = [low, high].map((y) => [read_ms, y]);
       line(plot, ends, 1, "accent");
@@ -161,15 +193,16 @@ const showChoice = chart("plane", {
     const right = Math.min(detail.target.p99_ms, plot.scales.x.max);
     const [x, y] = at(plot, 0, floor);
     box(plot, [0, floor], [right, plot.scales.y.max], "tint");
-    if (at(plot, right, 0)[0] - x > px(90)) label(plot, "your target", [x + px(8), y - px(11)], "soft");
+    if (at(plot, right, 0)[0] - x > px(90)) label(plot, "your limits", [x + px(8), y - px(11)], "soft");
     // The Pareto front: quorums that no other one beats on both axes.
     const points = priced().map(pointOf);
     const beats = (a, b) => a[0] <= b[0] && a[1] >= b[1] && (a[0] < b[0] || a[1] > b[1]);
     const front = points.filter((point) => !points.some((other) => beats(other, point)));
     line(plot, front, 1.5, "faint");
     // Reads of several followers take the newest copy: fresher at the same cost of a write.
-    for (const { p99_ms, stale } of [...wider.values()].flat()) {
-      if (p99_ms && stale.length) circle(plot, p99_ms.value, nines(stale[0].p), 3, "faint", false);
+    for (const { quorum, stale } of [...wider.values()].flat()) {
+      const price = priced().find((each) => each.quorum === quorum)?.p99_ms;
+      if (price && stale.length) circle(plot, price.value, nines(stale[0].p), 3, "faint", false);
     }
     const isAdvised = (each) => each.quorum === detail.advice.quorum;
     for (const each of priced().sort((a, b) => isAdvised(a) - isAdvised(b))) {
@@ -177,14 +210,14 @@ const showChoice = chart("plane", {
       label(plot, String(each.quorum), at(plot, ...pointOf(each)), isAdvised(each) ? "paper" : "ink", "center");
     }
   },
-  cursor: () => [1, detail.n, shown().quorum],
+  cursor: () => [detail.quorums[0].quorum, detail.n, shown().quorum],
   move: (step) => pick(shown().quorum + step),
   text() {
-    if (!priced().length) return "Too few writes were recorded to tell the slowest 1 %.";
+    if (!priced().length) return "There is no p99 yet.";
     const inside = priced().filter((each) => each.is_fast && each.is_fresh);
     const names = listed(inside.map((each) => String(each.quorum)));
     const subject = ["No quorum lies", `Quorum ${names} lies`][inside.length] ?? `Quorums ${names} lie`;
-    return `${subject} inside your target. Left is faster, up is fresher. Small rings: reads that ask several followers.`;
+    return `${subject} within your limits. Left is faster, up is fresher. Small rings: reads that ask several followers.`;
   },
   table() {
     const row = (each) => [String(each.quorum), cell(each.p99_ms?.value, ms), cell(each.stale?.p, percent)];
@@ -197,10 +230,11 @@ const showChoice = chart("plane", {
 
 /** @type {() => string} */
 function advice() {
+  if (!priced().length) return "There is no p99 to advise from: too few writes were recorded, or over 1 % time out.";
   const { quorum, why } = detail.advice;
-  const [advised, running] = [quorum, detail.write_quorum].map((each) => detail.quorums[each - 1]?.losses_survived);
-  if (quorum === null || quorum >= detail.write_quorum) return why;
-  if (advised === running) return `${why} In raft mode every write also waits for a majority.`;
+  const losses = (wanted) => detail.quorums.find((each) => each.quorum === wanted)?.losses_survived;
+  const [advised, running] = [quorum, detail.write_quorum].map(losses);
+  if (!(advised < running)) return why;
   return `${why} It survives the loss of ${counted(advised, "node")}; the running quorum survives ${running}.`;
 }
 
@@ -214,10 +248,10 @@ function show() {
 
 const refresh = poll(ask, () => 3000);
 form.onsubmit = (event) => event.preventDefault();
-form.onchange = () => {
+form.oninput = () => {
   form.dataset.isEdited = "true";
-  refresh();
 };
+form.onchange = refresh;
 on("view", refresh);
 on("pick", show);
 on("prediction", ({ predict, isOutage }) => {

@@ -73,6 +73,21 @@ export function label(plot, text, [x, y], style, textAlign = "left") {
 }
 
 /**
+ * Labels to the right of their points. Those that would overlap are pushed apart, and all stay above the x axis.
+ * @type {(plot: uPlot, labels: Array<{text: string, point: Point, style: string}>) => void}
+ */
+export function labelAll(plot, labels) {
+  const placed = labels.map((each) => ({ ...each, pixel: at(plot, ...each.point) }));
+  placed.sort((a, b) => b.pixel[1] - a.pixel[1]);
+  let below = plot.bbox.top + plot.bbox.height + px(8);
+  for (const [i, { text, pixel, style }] of placed.entries()) {
+    const highest = plot.bbox.top + px(14) * (placed.length - 1 - i);
+    below = Math.max(highest, Math.min(pixel[1], below - px(14)));
+    label(plot, text, [pixel[0] + px(10), below], style);
+  }
+}
+
+/**
  * A prediction is a ring on its 95 % band, a measurement a dot: a dot inside its ring was predicted well.
  * @type {(plot: uPlot, x: number, predicted: ?Band, measured: ?Band, style: string) => void}
  */
@@ -80,7 +95,7 @@ export function estimate(plot, x, predicted, measured, style) {
   if (predicted) {
     const ends = [predicted.low, predicted.high ?? plot.scales.y.max].map((y) => [x, y]);
     line(plot, ends, 6, "band");
-    circle(plot, x, predicted.value, 4.5, style, false);
+    circle(plot, x, predicted.value, 5.5, style, false);
   }
-  if (measured) circle(plot, x, measured.value, 2.25, style, true);
+  if (measured) circle(plot, x, measured.value, 2.75, style, true);
 }

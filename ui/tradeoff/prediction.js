@@ -11,14 +11,24 @@ const UNNOTICED_MS = 3000;
 let last = null;
 let receivedAt = 0;
 
+/**
+ * The fewest of so many followers that a write can wait for: raft commits only with a majority.
+ * @type {(mode: string, followers: number) => number}
+ */
+export const smallestQuorum = (mode, followers) => (mode === "raft" ? Math.ceil(followers / 2) : 1);
+
+/** @type {(predict?: ?Record<string, any>) => Quorum[]} */
+export const quorumsOf = (predict) =>
+  predict?.quorums.filter(({ quorum }) => quorum >= smallestQuorum(predict.mode, predict.n)) ?? [];
+
 /** @type {() => Quorum[]} */
-export const quorums = () => latest.prediction?.predict?.quorums ?? [];
+export const quorums = () => quorumsOf(latest.prediction?.predict);
 
 /** @type {() => Quorum} */
 export const picked = () => quorums().find((each) => each.quorum === pickedQuorum()) ?? quorums()[0];
 
 /** @type {(quorum: number) => void} */
-export const pick = (quorum) => emit("pick", clamp(Math.round(quorum), 1, quorums().length));
+export const pick = (quorum) => emit("pick", clamp(Math.round(quorum), quorums()[0].quorum, quorums().at(-1).quorum));
 
 /**
  * With followers down, a quorum may never be reached: it has no latency, and no response to be fresh after.

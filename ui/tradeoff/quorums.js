@@ -5,10 +5,11 @@ import { $, el, keepRows, say, set } from "../core/dom.js";
 import { ms, percent } from "../core/numbers.js";
 import { notify } from "../shell/notice.js";
 import { cell, chart, fromZero, shares } from "./chart.js";
-import { at, box, estimate, label, line, px, square } from "./marks.js";
-import { isReached, pick, picked, quorums } from "./prediction.js";
+import { box, circle, estimate, labelAll, line, px, square } from "./marks.js";
+import { isReached, pick, picked, quorums, smallestQuorum } from "./prediction.js";
 
 const QUANTILES = ["p50_ms", "p95_ms", "p99_ms"];
+const extras = $("extras");
 
 /** @type {(each: import("./prediction.js").Quorum) => string} */
 const styleOf = (each) => (each === picked() ? "accent" : "soft");
@@ -24,6 +25,28 @@ const onDisk = ({ quorum }) => latest.prediction?.predict?.disk?.find((each) => 
 /** @type {(plot: uPlot, splits: number[]) => string[]} */
 const texts = (_plot, splits) => splits.map(String);
 
+/** @typedef {(each: import("./prediction.js").Quorum) => ?import("./marks.js").Band} Figure */
+
+/**
+ * The lines of the latency chart: the medians, on top of what the reader has asked for. The axis fits exactly these.
+ * @type {() => Array<{name: string, style?: string, predicted: Figure, measured?: Figure}>}
+ */
+function lines() {
+  const quantile = (name) => ({
+    name: name.slice(0, 3),
+    predicted: (each) => each[name],
+    measured: (each) => each.measured?.[name],
+  });
+  const plain = (name, style, figure) => ({ name, style, predicted: (each) => ({ value: figure(each) }) });
+  const all = [
+    extras.ideal.checked && plain("ideal", "soft", (each) => each.ideal_p50_ms),
+    extras.client.checked && plain("client", "client", (each) => each.client_p50_ms?.value),
+    extras.disk.checked && plain("disk", "warn", onDisk),
+    ...(extras.tails.checked ? QUANTILES.toReversed() : ["p50_ms"]).map(quantile),
+  ];
+  return all.filter(Boolean);
+}
+
 /**
  * A chart with the quorums on its x axis.
  * @type {(id: string, own: Partial<import("./chart.js").Chart> & {axis: object, range: unknown}) => Function}
@@ -32,12 +55,15 @@ const byQuorum = (id, own) =>
   chart(id, {
     height: 200,
     axes: [{ label: "followers waited for", splits: numbers, values: texts }, own.axis],
-    scales: { x: { time: false, range: () => [0.5, (quorums().length || 1) + 0.5] }, y: { range: own.range } },
+    scales: {
+      x: { time: false, range: () => [(numbers()[0] ?? 1) - 0.5, (numbers().at(-1) ?? 1) + 0.5] },
+      y: { range: own.range },
+    },
     before(plot) {
       const { quorum } = picked();
       box(plot, [quorum - 0.5, plot.scales.y.min], [quorum + 0.5, plot.scales.y.max], "tint");
     },
-    cursor: () => [1, quorums().length, picked().quorum],
+    cursor: () => [numbers()[0], numbers().at(-1), picked().quorum],
     move: (step) => pick(picked().quorum + step),
     jump: pick,
     ...own,
@@ -47,49 +73,42 @@ const showCosts = byQuorum("cost", {
   range: fromZero,
   axis: { values: (_, splits) => splits.map((value, i) => `${value}${i === splits.length - 1 ? " ms" : ""}`) },
   data() {
-    // What is far above the medians leaves the chart at the top: the sentence and the table name it.
-    const limit = 4 * Math.max(...quorums().map((each) => each.p50_ms?.value ?? 0)) || Infinity;
-    const highest = (each) => Math.max(...QUANTILES.map((name) => each[name]?.high ?? each[name]?.value ?? 0));
-    const top = (each) => Math.max(Math.min(limit, highest(each)), each.client_p50_ms?.value ?? 0, onDisk(each) ?? 0);
-    return [numbers(), quorums().map(top)];
+    const highest = (each) =>
+      lines().flatMap(({ predicted, measured }) => [predicted(each), measured?.(each)].map((band) => band?.value ?? 0));
+    const bands = (each) => lines().map(({ predicted }) => predicted(each)?.high ?? 0);
+    return [numbers(), quorums().map((each) => Math.max(...highest(each), ...bands(each)))];
   },
   draw(plot) {
-    const last = quorums().at(-1);
-    let above = Infinity; // names of lines that end close together are pushed apart
-    for (const name of QUANTILES) {
-      const values = series((each) => each[name]?.value);
-      line(plot, values, 1.5, "faint");
-      for (const each of quorums()) estimate(plot, each.quorum, each[name], each.measured?.[name], styleOf(each));
-      if (!last[name]) continue;
-      const [x, y] = at(plot, last.quorum, Math.min(last[name].value, plot.scales.y.max));
-      above = Math.min(y, above - px(13));
-      label(plot, name.slice(0, 3), [x + px(9), above], "soft");
+    const labels = [];
+    for (const { name, style, predicted, measured } of lines()) {
+      const points = series((each) => predicted(each)?.value);
+      const known = points.filter(([, y]) => Number.isFinite(y));
+      if (known.length) labels.push({ text: name, point: known.at(-1), style: style ?? "soft" });
+      plot.ctx.setLineDash(name === "ideal" ? [px(1.5), px(3.5)] : []);
+      if (name !== "client") line(plot, points, 1.5, style ?? "faint");
+      plot.ctx.setLineDash([]);
+      // To the left of the rings, which would often cover them.
+      if (name === "client") for (const [x, y] of known) square(plot, x - 0.24, y, style);
+      if (name === "disk") for (const point of known) circle(plot, ...point, 2.75, style, true);
+      if (!measured) continue;
+      for (const each of quorums()) estimate(plot, each.quorum, predicted(each), measured(each), styleOf(each));
     }
-    // To the left of the rings, which they would often cover.
-    for (const { quorum, client_p50_ms } of quorums()) {
-      if (client_p50_ms) square(plot, quorum - 0.24, client_p50_ms.value, "client");
-    }
-    line(plot, series(onDisk), 2, "warn");
-    const synced = quorums().findLast(onDisk);
-    if (synced) {
-      const [x, y] = at(plot, synced.quorum, onDisk(synced));
-      label(plot, "disk", [x, y - px(10)], "warn", "center");
-    }
-    plot.ctx.setLineDash([px(1.5), px(3.5)]);
-    const ideal = series((each) => each.ideal_p50_ms);
-    line(plot, ideal, 1.5, "soft");
+    if (labels.length > 1) labelAll(plot, labels);
   },
   big: () => cell(picked().p50_ms?.value, ms),
   text() {
-    const { p99_ms, client_p50_ms, not_in_time } = picked();
+    const { p99_ms, client_p50_ms, not_in_time, measured } = picked();
     if (not_in_time.value > 0.5) return `${percent(not_in_time.value)} of writes would time out.`;
-    const slowest = p99_ms ? `; 99 % are within ${ms(p99_ms.value)}` : "";
-    const client = client_p50_ms ? ` A nearby client would see a median of ${ms(client_p50_ms.value)}.` : "";
-    const disk = onDisk(picked()) ? ` in memory (${ms(onDisk(picked()))} on disk)` : "";
-    return `is the median at the leader${disk}${slowest}.${client}`;
+    const sentences = [
+      `is predicted at the leader${measured?.p50_ms ? `, and ${ms(measured.p50_ms.value)} was measured` : ""}.`,
+      extras.tails.checked && p99_ms && `p99: ${ms(p99_ms.value)}.`,
+      extras.client.checked && client_p50_ms && `At a nearby client: ${ms(client_p50_ms.value)}.`,
+      onDisk(picked()) && `On disk: ${ms(onDisk(picked()))}.`,
+    ];
+    return sentences.filter(Boolean).join(" ");
   },
   table() {
-    const plain = (value) => ms(value).replace("\u00a0ms", "");
+    const plain = (value) => (value === null ? "∞" : ms(value).replace("\u00a0ms", ""));
     const band = (found, of = "") =>
       found
         ? [`${ms(found.value)} (${plain(found.low)}–${plain(found.high)})${of}`, [found.value, found.low, found.high]]
@@ -97,13 +116,14 @@ const showCosts = byQuorum("cost", {
     const row = (each) => [
       String(each.quorum),
       ...QUANTILES.map((name) => band(each[name])),
+      band(each.measured?.p50_ms, ` of ${each.measured?.writes}`),
       band(each.measured?.p99_ms, ` of ${each.measured?.writes}`),
       cell(each.ideal_p50_ms, ms),
       each.client_p50_ms ? band(each.client_p50_ms) : "–",
       cell(onDisk(each), ms),
     ];
-    const heads = ["Quorum", "p50 at the leader", "p95", "p99", "p99 measured", "p50 ideal", "p50 at a client"];
-    return [[...heads, "p50 on disk"], () => quorums().map(row)];
+    const heads = ["Quorum", "p50 at the leader", "p95", "p99", "p50 measured", "p99 measured", "p50 ideal"];
+    return [[...heads, "p50 at a client", "p50 on disk"], () => quorums().map(row)];
   },
 });
 
@@ -124,7 +144,7 @@ const showFreshness = byQuorum("fresh", {
   text() {
     if (!isReached(picked())) return "Every write would time out.";
     const soon = picked().fresh_99_ms ? `; 99 % do ${ms(picked().fresh_99_ms)} later` : "";
-    return `of reads at a random follower see it at the instant of the response${soon}.`;
+    return `of follower reads see it right at the response${soon}.`;
   },
   table() {
     const row = ({ quorum, stale: [first] }) => [
@@ -137,8 +157,8 @@ const showFreshness = byQuorum("fresh", {
 });
 
 const showSafety = byQuorum("losses", {
-  range: () => [0, (quorums().length || 1) + 0.3],
-  axis: { grid: { show: false }, splits: numbers, values: texts },
+  range: () => [0, (numbers().at(-1) ?? 1) + 0.3],
+  axis: { grid: { show: false }, incrs: [1, 2, 5, 10], space: 20, values: texts },
   data: () => [numbers(), quorums().map((each) => each.losses_survived)],
   draw(plot) {
     for (const each of quorums()) {
@@ -150,9 +170,8 @@ const showSafety = byQuorum("losses", {
   },
   big: () => cell(picked().losses_survived),
   text() {
-    const { losses_survived, copies_at_answer } = picked();
-    const copies = copies_at_answer ? `; on average ${copies_at_answer.toFixed(1)} hold it at the response` : "";
-    return `${losses_survived === 1 ? "node" : "nodes"} may be lost at once without losing a new write${copies}.`;
+    const nodes = picked().losses_survived === 1 ? "node" : "nodes";
+    return `${nodes} may be lost at once without losing an acknowledged write.`;
   },
   table() {
     const row = (each) => [String(each.quorum), cell(each.losses_survived), cell(each.copies_at_answer)];
@@ -163,17 +182,19 @@ const showSafety = byQuorum("losses", {
 /** @type {() => void} */
 function showPicker() {
   const { status } = latest;
-  const followers = quorums().length || status.nodes.filter((node) => node.role !== "leader" && !node.replica).length;
+  const followers = numbers().at(-1) ?? status.nodes.filter((node) => !node.replica).length - 1;
+  const smallest = smallestQuorum(status.mode, followers);
   const running = status.write_quorum;
   const chosen = picked()?.quorum ?? running;
   const option = (value) =>
     el("label", {}, el("input", { type: "radio", name: "quorum", value }), el("span", {}, value));
   const all = Array.from({ length: followers }, (_, i) => i + 1);
   keepRows($("pick-options"), all, String, option, ({ firstChild }, quorum) => {
-    firstChild.checked = quorum === chosen;
+    Object.assign(firstChild, { checked: quorum === chosen, disabled: quorum < smallest });
   });
   $("pick").disabled = !picked();
-  say($("pick-note"), `of ${followers} followers.${running ? ` The cluster runs with ${running}.` : ""}`);
+  const floor = smallest > 1 ? ` A majority needs ${smallest}.` : "";
+  say($("pick-note"), `of ${followers} followers.${floor}${running ? ` The cluster runs with ${running}.` : ""}`);
   say($("adopt"), `Switch the cluster to ${chosen}`).classList.toggle("invisible", chosen === running);
 }
 
@@ -181,12 +202,12 @@ function showPicker() {
 function show() {
   if (!latest.prediction || !latest.status) return;
   const { predict, receivedAt, shortage, isOutage } = latest.prediction;
-  const saturation = predict?.saturated ? "The cluster is saturated: a lower quorum would buy clients little." : "";
+  const saturation = predict?.saturated ? "The cluster is saturated: a lower quorum would barely help clients." : "";
   const reason = shortage.replace(/\.?$/, ".");
   set($("curves"), { class: !predict ? "empty" : shortage ? "old" : null });
   say($("too-few"), isOutage || !predict ? reason : "");
   $("load-offer").hidden = isOutage;
-  say($("caveat"), predict && shortage ? `These charts are older. ${reason}` : saturation);
+  say($("caveat"), predict && shortage ? `These charts are out of date. ${reason}` : saturation);
   $("disk-legend").hidden = !predict?.disk;
   showPicker();
   for (const showChart of [showCosts, showFreshness, showSafety]) showChart(predict, receivedAt);
@@ -196,6 +217,7 @@ function show() {
 
 on("prediction", show);
 on("pick", show);
+extras.onchange = show;
 on("status", () => (latest.prediction && !$("pick-options").children.length ? show() : showPicker()));
 $("pick-options").onchange = (event) => pick(Number(event.target.value));
 $("adopt").onclick = async () => {

@@ -7,6 +7,7 @@ import { latest, on, pickedQuorum } from "../core/bus.js";
 import { $, el, keepRows, say, set } from "../core/dom.js";
 import { nodeName } from "../core/nodes.js";
 import { binomialQuantile, clamp, median, ms } from "../core/numbers.js";
+import { smallestQuorum } from "./prediction.js";
 
 /** @typedef {{stale: boolean, sent_ms: number, seen_ms: number, expected?: ?number}} Read */
 /**
@@ -23,6 +24,9 @@ let race = 0;
 
 /** @type {() => import("../core/nodes.js").ClusterNode[]} */
 const followers = () => latest.status.nodes.filter(({ role }) => role === "follower");
+
+/** @type {() => number} */
+const racedQuorum = () => Math.max(pickedQuorum(), smallestQuorum(latest.status.mode, followers().length));
 
 /** @type {(reads: Read[], quorum: number, follower: string) => Promise<Expectation | null>} */
 async function predict(reads, quorum, follower) {
@@ -96,7 +100,7 @@ form.onsubmit = async (event) => {
   event.preventDefault();
   const own = ++race;
   const { after, follower } = Object.fromEntries(new FormData(form));
-  const quorum = pickedQuorum();
+  const quorum = racedQuorum();
   const up = followers().filter(({ state }) => state === "up");
   const names = follower ? [follower] : up.map(nodeName);
   const reads = [];
@@ -128,7 +132,7 @@ form.onsubmit = async (event) => {
 function showForm() {
   const option = (name) => el("option", { value: name }, name || "any follower");
   keepRows(form.follower, ["", ...followers().map(nodeName)], String, option);
-  say($("race-quorum"), String(pickedQuorum()));
+  say($("race-quorum"), String(racedQuorum()));
 }
 
 form.elements.after.append(...[0, 1, 2, 5, 10, 20, 50].map((t) => el("option", { value: t }, `${t} ms`)));

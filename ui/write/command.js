@@ -29,7 +29,7 @@ function request() {
   const { op, key, value, ...options } = Object.fromEntries(new FormData(form));
   const given = Object.entries(options).flatMap(([name, text]) => (text.trim() ? [[name, text.trim()]] : []));
   if (op === "read") return { op, method: "GET", path: `/read?${new URLSearchParams([["key", key], ...given])}` };
-  if (op === "write") given.push(["trace", "true"]);
+  given.push(["trace", "true"]);
   const body = op === "write" ? `{"key":${JSON.stringify(key)},"value":${asJson(value)}}` : JSON.stringify({ key });
   return { op, method: "POST", path: atLeader(`/${op}${given.length ? `?${new URLSearchParams(given)}` : ""}`), body };
 }
@@ -64,7 +64,8 @@ form.onsubmit = async (event) => {
   const reply = await call(method, path, body);
   set($("send"), { "aria-disabled": null });
   const outcome = op === "read" ? null : outcomeOf(reply);
-  if (outcome) emit("sent", reply.json.version); // it is replayed as soon as its row comes
+  // The `version` of a rejection is that of another write.
+  if (outcome) emit("sent", outcome === "nowhere" ? undefined : reply.json.version);
   for (const item of $("outcome").querySelectorAll("[data-outcome]")) {
     set(item, { "aria-current": item.dataset.outcome === outcome && "true" });
   }

@@ -1,13 +1,17 @@
 // Replays one recorded write in slow motion, with its real times. The marker moves the response of the *same* write to
-// another acknowledgement.
+// another acknowledgement. The reader's own write stays until they ask for another; otherwise samples follow each other.
+import { atLeader, get } from "../core/api.js";
 import { emit, latest, on } from "../core/bus.js";
 import { $, onArrows, reducedMotion, say, set } from "../core/dom.js";
 import { clamp, count, nearest } from "../core/numbers.js";
+import { notify } from "../shell/notice.js";
 import { planOf, responseAt } from "./plan.js";
 import { drawFrame, drawMarker, layOut, numberPositions } from "./scene.js";
 
 const PAUSE_MS = 2500;
 const RECENT_MAX = 200;
+/** A row is complete when the slowest follower has acknowledged, or WRITE_TIMEOUT is over. */
+const ROW_WAIT_MS = 10_000;
 const FRAME_MS = 30;
 const waterfall = $("waterfall");
 const recent = [];
@@ -16,6 +20,8 @@ const shown = new WeakSet();
 let plan = null;
 /** The position of the replay, in microseconds since the write arrived. */
 let now = 0;
+/** The reader's write, while it is shown. */
+let own = null;
 let isPlaying = !reducedMotion.matches;
 let isSeen = false;
 let frame = 0;
@@ -34,8 +40,10 @@ function load(flight, reason) {
   now = isPlaying ? -plan.lead : markedInstant();
   shown.add(flight);
   waterfall.closest("figure").hidden = false;
-  const sample = `${flight.sampled} writes shown${reason ? `: ${reason}` : ""}`;
-  say($("clock"), `${count(plan.slower)} times slower. ${sample}.`, plan.slower);
+  const which = `version ${count(flight.version)}, key ${flight.key}`;
+  const sample = `A sample, ${flight.sampled} writes${reason ? ` (${reason})` : ""}`;
+  say($("flight-source"), `${flight === own ? "Your write" : sample}: ${which}`, flight.version);
+  say($("clock"), `${count(plan.slower)} times slower`, plan.slower);
   layOut(plan);
   drawMarker(plan, markedQuorum());
   draw();
@@ -47,7 +55,7 @@ function tick(time) {
   if (time - frameAt < FRAME_MS) return;
   now += (Math.min(100, time - frameAt) * 1000) / plan.slower;
   frameAt = time;
-  if (now > plan.end + (PAUSE_MS * 1000) / plan.slower) load(recent.at(-1));
+  if (now > plan.end + (PAUSE_MS * 1000) / plan.slower) load(own ?? recent.at(-1));
   else draw();
 }
 
@@ -104,7 +112,9 @@ $("interesting").onclick = () => {
   const order = (a, b) => rank(b) - rank(a) || b.answered_us - a.answered_us;
   const [next] = recent.filter((each) => !shown.has(each)).sort(order);
   const reasons = ["the slowest not shown yet", "a follower never acknowledged it", "it timed out"];
-  if (next) load(next, reasons[rank(next)]);
+  if (!next) return;
+  own = null;
+  load(next, reasons[rank(next)]);
 };
 $("flight").onkeydown = (event) => {
   if (event.key !== " " || event.target.closest("button, summary")) return;
@@ -116,11 +126,20 @@ on("flight", (next) => {
   if (!next.followers.length) return;
   recent.push(next);
   if (recent.length > RECENT_MAX) recent.shift();
-  if (!plan || next.version === latest.sent) load(next);
+  if (!plan) load(next);
 });
-on("sent", (version) => {
-  const early = recent.findLast((each) => each.version === version);
-  if (early) load(early);
+// Under load the stream brings only a sample, so the row is asked for.
+on("sent", async (version) => {
+  for (const end = Date.now() + ROW_WAIT_MS; version && latest.sent === version; ) {
+    const { status, json } = await get(atLeader(`/predict/rows?version=${version}`));
+    if (latest.sent !== version) return;
+    if (json.followers?.length) {
+      own = json;
+      return load(own);
+    }
+    if (status !== 200 || Date.now() > end) return notify("Your write was not recorded, so it cannot be replayed.");
+    await new Promise((resolve) => setTimeout(resolve, 200));
+  }
 });
 on("pick", () => plan && drawMarker(plan, markedQuorum()));
 new IntersectionObserver((entries) => {

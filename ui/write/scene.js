@@ -33,7 +33,6 @@ export function layOut({ journeys, end }) {
     set(rows.parentElement, { height: HEAD + ROW * journeys.length });
     keepRows(rows, journeys, ({ node_id }) => node_id, make, move);
   }
-  if (leaderNode()) set(stage.querySelector(".leader"), { class: `leader mark ${nodeClass(leaderNode().url)}` });
   for (const [i, { node_id, sent_us, arrived, applied, ack_us, visible_us }] of journeys.entries()) {
     const [, delay, out, apply, back, seen, never] = bars.children[i].children;
     const [first, last] = visible_us ?? [];
@@ -60,7 +59,7 @@ export function layOut({ journeys, end }) {
     visible_us ? [visible_us.map((each) => ms(each / 1000)).join(" – "), visible_us] : "never",
     cell(ack_us),
   ];
-  fillTable($("flight-table"), ["Follower", "Delay drawn", "Sent", "Readable", "Acknowledged"], () =>
+  fillTable($("flight-table"), ["Follower", "Injected delay", "Sent", "Readable", "Acknowledged"], () =>
     journeys.map(row),
   );
 }
@@ -115,6 +114,7 @@ export function drawFrame(plan, quorum, now) {
     show(ack, now >= applied && now < ack_us, { cx: part(1 - progress(applied, ack_us)) });
     set(end.querySelector("path"), { class: `mark ${now < first ? "empty" : now < last ? "maybe" : ""}` });
   }
+  if (leaderNode()) set(stage.querySelector(".leader"), { class: `leader mark ${nodeClass(leaderNode().url)}` });
   const toLeader = now < 0 ? progress(-plan.lead, 0) : 1 - progress(response, response + plan.lead);
   const x = part(now / plan.end);
   show(stage.querySelector(".message"), now < 0 || now >= response, { cx: 30 * toLeader - 92 });

@@ -1,6 +1,7 @@
 """What the charts have to admit: what was measured and what predicted, from how many writes, and what is missing."""
 
 import re
+from itertools import pairwise
 
 from cluster import Cluster
 from page import PREDICTION_S, Page, until
@@ -18,6 +19,7 @@ def circles(page: Page, chart: str) -> tuple[int, int]:
 def what_is_predicted_is_hollow_and_what_is_measured_solid(page: Page, cluster: Cluster) -> None:
     prediction = prediction_of(page)
     with prepared(page, STAGE, RECORDER):
+        page.js("document.querySelector('#extras [name=tails]').checked = true")
         for is_measured in (True, False):
             if not is_measured:
                 for each in prediction["quorums"]:
@@ -70,28 +72,31 @@ def a_share_measured_by_few_reads_is_no_dot(page: Page, cluster: Cluster) -> Non
         each["measured"] = {"writes": 100, "p50_ms": None, "p99_ms": None, "stale": [few, enough]}
     with prepared(page, STAGE, RECORDER):
         feed(page, "status", page.get("/api/status"))
+        page.unfold()
         # The page asks for the curve when a prediction comes.
         feed(page, "predict", prediction)
-        until(lambda: page.attribute("#stale summary", "data-value"), PREDICTION_S, "there is no chart")
+        until(lambda: page.attribute("#choice .sample", "data-value"), PREDICTION_S, "there is no chart")
         until(lambda: circles(page, "stale")[1] == 1, what="there is not exactly one dot")
         assert "from at least 20 reads" in page.text("#stale figcaption"), page.text("#stale figcaption")
 
 
 @check("tradeoff", "quorum")
 def every_chart_says_how_many_writes_of_which_time(page: Page, cluster: Cluster) -> None:
-    until(lambda: page.attribute("#plane summary", "data-value"), PREDICTION_S, "there are no charts")
-    for chart in ("cost", "fresh", "losses", "stale", "plane"):
-        words = page.text(f"#{chart} summary")
-        assert re.fullmatch(r"[\d,]+ independent writes in [\d,]+ s, (just now|\d+ s ago)", words), words
-        assert float(page.attribute(f"#{chart} summary", "data-value")) > 0
+    until(lambda: page.attribute("#choice .sample", "data-value"), PREDICTION_S, "there are no charts")
+    for panel in ("quorums", "choice"):
+        words = page.text(f"#{panel} .sample")
+        assert re.fullmatch(r"[\d,]+ independent writes in [\d,]+ s, (just now|\d+ s ago)\.", words), words
+        assert float(page.attribute(f"#{panel} .sample", "data-value")) > 0
 
 
 @check("tradeoff", "quorum")
 def axes_begin_at_zero_unless_they_are_logarithmic(page: Page, cluster: Cluster) -> None:
     with prepared(page, RECORDER):
-        until(lambda: page.attribute("#plane summary", "data-value"), PREDICTION_S, "there are no charts")
+        page.unfold()
+        until(lambda: page.attribute("#choice .sample", "data-value"), PREDICTION_S, "there are no charts")
         for chart in ("cost", "fresh", "losses", "stale", "plane"):
             texts = drawn(page, chart)["texts"]
+            assert drawn(page, chart)["outside"] == [], chart
             is_from_zero = any(re.fullmatch(r"0( ms| %)?", text) for text in texts)
             assert is_from_zero or any("log scale" in text for text in texts) or chart == "losses" and "1" in texts, (
                 texts
@@ -102,16 +107,18 @@ def axes_begin_at_zero_unless_they_are_logarithmic(page: Page, cluster: Cluster)
 def axis_labels_are_whole_and_a_clients_figures_are_told_apart(page: Page, cluster: Cluster) -> None:
     prediction = prediction_of(page)
     with prepared(page, STAGE, RECORDER):
+        page.click("#extras [name=client]")
         for top, is_saturated in ((0.001, False), (100, True), (10_000, False)):
             band = {"value": top, "low": top, "high": top}
             for each in prediction["quorums"]:
                 each.update(p50_ms=band, p95_ms=band, p99_ms=band, client_p50_ms={**band, "value": top * 1.05})
+                each["measured"] = None
             feed(page, "predict", {**prediction, "saturated": is_saturated})
             until(lambda top=top: f"{top} ms" in drawn(page, "cost")["texts"], what=f"there is no label {top} ms")
             assert drawn(page, "cost")["clipped"] == [] and drawn(page, "cost")["squares"] == 5, drawn(page, "cost")
             assert ("saturated" in page.text("#caveat")) == is_saturated
         sentence = page.text("#cost figcaption")
-        assert "10,000\xa0msis the median at the leader" in sentence and "a median of 10,500" in sentence, sentence
+        assert "10,000\xa0msis predicted at the leader" in sentence and "client: 10,500" in sentence, sentence
         for each in prediction["quorums"]:
             del each["client_p50_ms"]
         feed(page, "predict", prediction)
@@ -119,13 +126,34 @@ def axis_labels_are_whole_and_a_clients_figures_are_told_apart(page: Page, clust
 
 
 @check("tradeoff", "quorum")
-def the_cost_of_the_disk_is_shown_where_followers_have_one(page: Page, cluster: Cluster) -> None:
+def medians_fill_the_chart_and_no_point_leaves_it_whatever_is_added(page: Page, cluster: Cluster) -> None:
+    def band(value: float) -> dict[str, float]:
+        return {"value": value, "low": value, "high": value}
+
+    def await_top(label: str) -> dict:
+        until(
+            lambda: label in (drawn(page, "cost") or {"texts": []})["texts"], what=f"the axis does not end at {label}"
+        )
+        chart = drawn(page, "cost")
+        assert chart["outside"] == [] and chart["clipped"] == [], chart
+        return chart
+
     prediction = prediction_of(page)
+    for each in prediction["quorums"]:
+        each.update(p50_ms=band(each["quorum"]), p95_ms=band(90), p99_ms=band(400), client_p50_ms=band(5))
+        each["measured"] = {"writes": 900, "p50_ms": band(6), "p99_ms": band(1000), "stale": []}
+    disk = [{"quorum": quorum, "writes": 50, "p50_ms": 20, "p95_ms": None} for quorum in range(1, 6)]
     with prepared(page, STAGE, RECORDER):
-        disk = [{"quorum": quorum, "writes": 50, "p50_ms": 100 * quorum, "p95_ms": None} for quorum in range(1, 6)]
-        feed(page, "predict", {**prediction, "disk": disk})
-        until(lambda: "disk" in (drawn(page, "cost") or {"texts": []})["texts"], what="there is no line for the disk")
-        assert drawn(page, "cost")["clipped"] == [], drawn(page, "cost")
-        assert "ms on disk" in page.text("#cost figcaption") and page.find("#disk-legend").is_displayed()
+        feed(page, "status", page.get("/api/status"))
         feed(page, "predict", prediction)
+        await_top("6 ms")
         assert "disk" not in page.text("#cost figcaption") and not page.find("#disk-legend").is_displayed()
+        feed(page, "predict", {**prediction, "disk": disk})
+        assert "On disk: 20.0\xa0ms" in page.text("#cost figcaption")
+        page.click("#extras [name=disk]")
+        await_top("20 ms")
+        for name in ("client", "ideal", "tails"):
+            page.click(f"#extras [name={name}]")
+        labels = await_top("1000 ms")["labels"]
+        assert {text for text, _ in labels} == {"p50", "p95", "p99", "client", "ideal", "disk"}, labels
+        assert all(below - above >= 13 for above, below in pairwise(sorted(y for _, y in labels))), labels

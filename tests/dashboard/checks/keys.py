@@ -70,6 +70,28 @@ def keys_are_listed_by_prefix_in_pages_and_by_search(page: Page, cluster: Cluste
 
 
 @check("keys", "quorum", "raft")
+def at_a_follower_a_prefix_is_counted_and_deleted_after_a_question(page: Page, cluster: Cluster) -> None:
+    page.open(follower_of(cluster).url + "/")
+    for key in ("old/a", "old/deep/b", "old/deep/c", "older"):
+        put(page, key)
+    for parameters, words in (({}, " keys"), ({"prefix": "old/", "search": "a"}, "3 keys with this prefix")):
+        browse(page, **parameters)
+        until(lambda words=words: page.text("#key-count").endswith(words), what="the keys are not counted")
+        assert not page.find("#key-delete").is_enabled(), parameters
+    browse(page, prefix="old/")
+    until(page.find("#key-delete").is_enabled, what="the prefix cannot be deleted")
+    page.click("#key-delete")
+    assert page.driver.switch_to.alert.text == "Delete every key that begins with “old/” (3 keys)?"
+    page.driver.switch_to.alert.dismiss()
+    assert "key_not_found" not in stored(page, "old/a")
+    page.click("#key-delete")
+    page.driver.switch_to.alert.accept()
+    until(lambda: page.text("#notice") == "Deleted 3 keys.", what="the result is not told")
+    until(lambda: page.text("#key-count") == "0 keys with this prefix", what="the keys stay")
+    assert "key_not_found" not in stored(page, "older")
+
+
+@check("keys", "quorum", "raft")
 def the_list_follows_changes_and_shows_ttl_and_lease(page: Page, cluster: Cluster) -> None:
     browse(page, prefix="live/")
     put(page, "live/a")

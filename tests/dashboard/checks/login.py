@@ -37,6 +37,12 @@ def over_tls_a_login_shows_the_keys_of_its_token_until_that_is_revoked(_: Page, 
             assert "hidden/later" not in page.driver.page_source and "hidden/key" not in page.driver.page_source
             thrown = [error for error in page.errors() if "Uncaught" in error]
             assert not thrown, thrown
+            page.driver.get("about:blank")
+            page.driver.get(f"{secured.urls[1]}/#token={token}")
+            until(lambda: page.text("#who-name") == "app (write: app/)", what="a link does not log in")
+            assert token not in page.driver.current_url
+            page.js("location.hash = '#keys?prefix=app/'")
+            until(lambda: "app/later" in page.driver.page_source, what="its keys are not listed")
             secured.run("token", "revoke", "--name", "app")
             until(lambda: page.driver.execute_script("return document.querySelector('#token')?.open"), what="no logout")
             assert "app/later" not in page.driver.page_source

@@ -49,7 +49,7 @@ def a_survivor_of_3_in_5_says_that_writes_are_stopped(page: Page, cluster: Clust
     for node in lost:
         node.kill()
     until(lambda: page.state() == "stopped", 5, "writes are not said to be stopped")
-    assert "older" in page.text("#caveat")
+    assert "out of date" in page.text("#caveat")
     until(lambda: page.text("#fact-leader") == "none", 3, "a leader is named")
     assert_is_alarming(page)
     page.view("cluster")
@@ -74,4 +74,5 @@ def a_follower_tells_working_from_rejected_writes_and_a_lost_leader(page: Page, 
     until(lambda: page.text("#fact-leader") == "none", 5, "the leader is still named")
     assert page.state() in ("stopped", "unknown") and page.text("#remedy") and page.text("#fact-writes") == "–"
     page.view("cluster")
+    until(lambda: "leader is down" in page.events(), what="the loss of the leader is not among the events")
     assert len(page.boxes("#map-nodes button")) == 6, "the map forgets the nodes that only the leader listed"

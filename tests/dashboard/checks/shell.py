@@ -50,6 +50,15 @@ def axe_finds_nothing_serious_and_nothing_scrolls_sideways(page: Page, cluster: 
     page.open()
 
 
+@check("cluster", "quorum")
+def on_a_phone_the_headline_is_short_until_it_is_unfolded(page: Page, cluster: Cluster) -> None:
+    page.open(width=390)
+    assert page.find("#headline").rect["height"] < 70 and not page.find("#facts").is_displayed()
+    page.click("#more")
+    assert page.find("#facts").is_displayed() and page.find("#verdict span").is_displayed()
+    page.open()
+
+
 @check("write", "quorum", "raft")
 def works_below_a_path_prefix(page: Page, cluster: Cluster) -> None:
     direct = page.url

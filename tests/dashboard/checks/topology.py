@@ -1,10 +1,12 @@
 """The view "Cluster": the map, the nodes, and faults."""
 
 import json
+from itertools import chain, repeat
 
 from cluster import Cluster, Node
 from page import PREDICTION_S, Page, until
 from selenium.webdriver.common.keys import Keys
+from stage import STAGE, prepared
 from suite import check, follower_of, number, until_same
 
 
@@ -20,6 +22,10 @@ def cuts(cluster: Cluster) -> list[tuple[str, str]]:
 
 def await_map(page: Page, node: Node, state: str) -> None:
     until(lambda: page.attribute(on_map(node), "data-state") == state, what=f"{node.name} is not shown as {state}")
+
+
+def await_isolation(page: Page, node: Node) -> None:
+    until(lambda: f"{node.name} is isolated" in page.events(), what=f"the events do not name {node.name}")
 
 
 @check("cluster", "quorum", "raft")
@@ -118,6 +124,7 @@ def at_a_follower_a_click_isolates_a_node_and_enter_repairs_it(page: Page, clust
 def an_isolated_leader_stops_writes_until_all_is_repaired(page: Page, cluster: Cluster) -> None:
     page.operate(on_map(cluster.nodes[0]), cluster.token)
     until(lambda: page.state() == "stopped" and len(cuts(cluster)) == 5, what="writes are not said to be stopped")
+    until(lambda: "leader has lost contact with all followers" in page.events(), what="the leader is not named")
     page.click("#heal")
     until(lambda: not cuts(cluster) and page.state() == "working", what="it is not repaired")
 
@@ -132,10 +139,57 @@ def an_isolated_leaders_page_shows_the_election_and_repairs_every_node(page: Pag
     new = page.text("#fact-leader")
     until(lambda: f"{new} leads in term" in page.text("#election"), what="the election is not told")
     assert f"{new} won the election" in page.text("#events")
+    await_isolation(page, old)
     until(lambda: f"{old.name}, which serves this page" in page.text("#remedy"), 3, "the page's own node is not named")
     assert {sender for sender, _ in cuts(cluster)} == {node.name for node in cluster.nodes}
     page.click("#heal")
     until(lambda: not cuts(cluster) and page.state() == "working", what="not every node is repaired")
+
+
+@check("cluster", "raft")
+def a_followers_events_name_the_isolated_leader(page: Page, cluster: Cluster) -> None:
+    old = until(cluster.leader, what="there is no leader")
+    page.open(follower_of(cluster).url + "/")
+    page.operate(on_map(old), cluster.token)
+    await_isolation(page, old)
+    page.click("#heal")
+    until(lambda: f"{old.name} is up" in page.events(), what="its return is not told")
+    until(lambda: not cuts(cluster) and page.state() == "working", what="not every node is repaired")
+
+
+@check("write", "quorum", "raft")
+def a_leader_that_is_cut_off_calls_nobody_down(page: Page, cluster: Cluster) -> None:
+    status = until(cluster.leader, what="there is no leader").get("/api/status")
+    followers = [node for node in status["nodes"] if node["role"] == "follower"]
+
+    def report(*silences_ms: int) -> list[str]:
+        """The new events if the followers were silent that long. The last figure is that of all others."""
+        for node, silence in zip(followers, chain(silences_ms, repeat(silences_ms[-1])), strict=False):
+            state = "down" if silence >= 300 else "up"
+            node.update(state=state, last_contact_ms=silence, missed_heartbeats=silence // 100)
+        status["writes"]["state"] = "stopped" if silences_ms[-1] >= 300 else "working"
+        return page.js(
+            """
+            const before = document.querySelectorAll("#events p").length;
+            window.feed("status", arguments[0]);
+            return [...document.querySelectorAll("#events p")].reverse().slice(before).map((p) => p.lastChild.data);
+            """,
+            status,
+        )
+
+    # The page's own requests would bring the real status in between.
+    frozen = (
+        "const ask = window.fetch; window.fetch = (...all) => (window.isFed ? new Promise(() => {}) : ask(...all));"
+    )
+    with prepared(page, STAGE, frozen):
+        page.js("window.isFed = true")
+        report(10)
+        assert report(310, 290) == [], "the first link that times out is blamed"
+        others = "the majority" if cluster.is_raft else "all followers"
+        assert report(500) == [f"{status['node_id']} has lost contact with {others}"]
+        assert report(10) == []
+        assert report(310, 10) == [f"{followers[0]['node_id']} is down"]
+        assert report(10) == [f"{followers[0]['node_id']} is up"]
 
 
 @check("cluster", "quorum")

@@ -5,13 +5,14 @@ import json
 from cluster import Cluster
 from page import PREDICTION_S, Page, until
 from selenium.webdriver.common.keys import Keys
+from stage import STAGE, feed, prediction_of, prepared
 from suite import await_curves, check, follower_of, number, numbers, until_same
 
 
 @check("tradeoff", "quorum")
 def shows_every_prediction_to_the_digit(page: Page, cluster: Cluster) -> None:
     await_curves(page)
-    page.js("for (const details of document.querySelectorAll('#view-tradeoff details')) details.open = true")
+    page.unfold()
 
     def band(found):
         return [found[name] for name in ("value", "low", "high")] if found else ["too few"]
@@ -24,7 +25,7 @@ def shows_every_prediction_to_the_digit(page: Page, cluster: Cluster) -> None:
         wanted = [
             [
                 *(band(each[name]) for name in ("p50_ms", "p95_ms", "p99_ms")),
-                band(each["measured"] and each["measured"]["p99_ms"]),
+                *(band(each["measured"] and each["measured"][name]) for name in ("p50_ms", "p99_ms")),
                 [each["ideal_p50_ms"]],
                 band(each["client_p50_ms"]) if each.get("client_p50_ms") else ["–"],
                 [each["stale"][0]["p"]],
@@ -34,9 +35,9 @@ def shows_every_prediction_to_the_digit(page: Page, cluster: Cluster) -> None:
             ]
             for each in prediction["quorums"]
         ]
-        tables = [page.values(f"#{name}") for name in ("cost", "fresh", "losses")]
+        tables = [page.values(f"#{name}-table") for name in ("cost", "fresh", "losses")]
         shown = [
-            [numbers(cell) for cell in [*cost[1:7], *fresh[1:3], *losses[1:3]]]
+            [numbers(cell) for cell in [*cost[1:8], *fresh[1:3], *losses[1:3]]]
             for cost, fresh, losses in zip(*tables, strict=True)
         ]
         is_same.seen = wanted, shown
@@ -55,12 +56,12 @@ def shows_every_prediction_to_the_digit(page: Page, cluster: Cluster) -> None:
 @check("tradeoff", "quorum")
 def shows_staleness_and_the_advice_to_the_digit(page: Page, cluster: Cluster) -> None:
     await_curves(page)
-    page.js("for (const details of document.querySelectorAll('#view-tradeoff details')) details.open = true")
+    page.unfold()
     page.keep_answers()
 
     def is_same() -> bool:
         asked, advised = page.last_answer("/predict?r=1&t_ms="), page.last_answer("/predict/recommend")
-        if not asked or not advised or not asked[1]["quorums"]:
+        if not asked or not advised or not asked[1]["quorums"] or not advised[1]["quorum"]:
             is_same.seen = "the page did not ask, or there was no prediction"
             return False
         quorums, candidates = asked[1]["quorums"], advised[1]["candidates"]
@@ -72,7 +73,7 @@ def shows_staleness_and_the_advice_to_the_digit(page: Page, cluster: Cluster) ->
         ]
         shown = [
             [list(map(number, row)) for row in page.values(name) if "measured" not in row[0]]
-            for name in ("#stale", "#plane")
+            for name in ("#stale-table", "#plane-table")
         ]
         is_same.seen = [curves, plane], shown, page.text("#advice")
         return len(curves) > 5 and [curves, plane] == shown and page.text("#advice").startswith(advised[1]["why"])
@@ -93,6 +94,7 @@ def the_picked_quorum_changes_all_three_answers(page: Page, cluster: Cluster) ->
 
 @check("tradeoff", "quorum")
 def arrow_keys_move_the_cursor_of_a_chart(page: Page, cluster: Cluster) -> None:
+    page.unfold()
     plot = page.find("#stale .plot")
     before = until(lambda: plot.get_attribute("aria-valuenow"), PREDICTION_S, "there is no chart of staleness")
     plot.send_keys(Keys.ARROW_RIGHT)
@@ -106,9 +108,39 @@ def the_advice_considers_every_quorum_of_the_chart(page: Page, cluster: Cluster)
         page.type(f"#slo [name={name}]", text + Keys.TAB)
     until(lambda: page.attribute("#advice", "data-value") == "1", PREDICTION_S, "quorum 1 is not advised")
     assert "the loss of 1 node; the running quorum survives 3" in page.text("#advice"), page.text("#advice")
-    assert page.text("#plane figcaption > span").startswith("Quorums 1, 2, 3, 4 and 5 lie inside")
+    assert page.text("#plane figcaption > span").startswith("Quorums 1, 2, 3, 4 and 5 lie within")
     page.type("#slo [name=p99_ms]", "fast" + Keys.TAB)
-    until(lambda: "The target needs" in page.text("#advice"), what="a word passes for a time")
+    until(lambda: "The limits must be" in page.text("#advice"), what="a word passes for a time")
+
+
+@check("tradeoff", "quorum", "raft")
+def the_statistics_are_folded_and_the_first_limits_are_met(page: Page, cluster: Cluster) -> None:
+    # The first guess is made for a cluster that seems a thousand times faster.
+    prediction = prediction_of(page)
+    for each in prediction["quorums"]:
+        each.update(p99_ms={"value": 0.001, "low": 0.001, "high": 0.001}, fresh_99_ms=0.001)
+    with prepared(page, STAGE):
+        feed(page, "status", page.get("/api/status"))
+        feed(page, "predict", prediction)
+
+        def is_advised() -> bool:
+            assert "No quorum" not in page.text("#advice"), page.text("#advice")
+            return bool(page.attribute("#advice", "data-value"))
+
+        until(is_advised, PREDICTION_S, "no quorum is advised")
+        shown = "return [...document.querySelectorAll('#view-tradeoff :is(canvas, table)')]"
+        assert page.js(f"{shown}.filter((each) => each.checkVisibility()).length") == 3
+
+
+@check("tradeoff", "raft")
+def raft_is_neither_offered_nor_advised_less_than_its_majority(page: Page, cluster: Cluster) -> None:
+    await_curves(page)
+    for name, text in (("p99_ms", "9000"), ("max_stale", "100"), ("t_ms", "0")):
+        page.type(f"#slo [name={name}]", text + Keys.TAB)
+    until(lambda: "(limit 100 %)" in page.text("#advice"), PREDICTION_S, "there is no advice for these limits")
+    assert page.attribute("#advice", "data-value") == "2", page.text("#advice")
+    offered = page.js("return [...document.querySelectorAll('#pick input:enabled')].map(({ value }) => value)")
+    assert offered == ["2", "3", "4"] and "not safer" in page.text("#quorums h2")
 
 
 @check("tradeoff", "quorum")

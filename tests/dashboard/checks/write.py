@@ -25,8 +25,8 @@ def the_marker_moves_by_keyboard_to_exact_acknowledgements(page: Page, cluster: 
         assert marker.get_attribute("aria-valuenow") == str(quorum)
         assert marker.get_attribute("aria-valuetext") == page.text("#flight-sentence")
         marker.send_keys(Keys.ARROW_RIGHT)
-    words = page.text("#clock")
-    assert "times slower" in words and re.search(r"1 of [\d,]+ writes shown", words), words
+    words = page.text("#flight-source")
+    assert "times slower" in page.text("#clock") and re.match(r"A sample, 1 of [\d,]+ writes", words), words
 
 
 @check("write", "quorum")
@@ -63,7 +63,7 @@ def space_pauses_and_the_next_interesting_write_is_shown_to_the_digit(page: Page
         assert not moves() and page.text("#play") == "Play", "it is not paused"
         for wanted, reason in ((unanswered, "it timed out"), (slowest, "the slowest not shown yet")):
             page.click("#interesting")
-            assert page.values("#flight-table") == times(wanted) and reason in page.text("#clock"), page.text("#clock")
+            assert page.values("#flight-table") == times(wanted) and reason in page.text("#flight-source")
         marker.send_keys(Keys.SPACE)
         until(moves, what="the replay does not go on")
 
@@ -141,10 +141,16 @@ def nothing_moves_by_itself_with_reduced_motion(page: Page, cluster: Cluster) ->
 
 
 @check("write", "quorum", "raft")
-def at_a_follower_a_write_is_stored_and_replayed(page: Page, cluster: Cluster) -> None:
+def at_a_follower_under_load_the_readers_own_write_is_replayed(page: Page, cluster: Cluster) -> None:
     page.open(follower_of(cluster).url + "/")
-    with cluster.quiet():
-        page.prepare("write", "check/follower", "1")
+    page.await_write()
+    for op in ("write", "delete"):
+        page.prepare(op, "check/follower", "1")
         outcome, answer = page.send()
         assert (outcome, answer["node_id"]) == ("stored", cluster.leader().name), answer
-        page.await_write()
+        wanted = f"Your write: version {answer['version']:,}, key check/follower"
+        until(lambda wanted=wanted: page.text("#flight-source") == wanted, what="another write is replayed")
+    page.js("document.querySelector('#stage').scrollIntoView({ block: 'center' })")
+    until(lambda: page.attribute(".playhead", "x1") == "100%", 30, "the replay does not end")
+    until(lambda: page.attribute(".playhead", "x1") != "100%", 30, "the replay does not begin again")
+    assert page.text("#flight-source") == wanted, "a sample has replaced it"
