@@ -187,11 +187,11 @@ serves_the_host() {
   shown=$(curl --silent --request PUT --oauth2-bearer local-only --json '{"running":false}' "$follower/api/load")
   [[ $shown == *'"leader":"'"$leader"'"'* ]] || fail "a 421 does not name the leader's published port: $shown"
   shown=$(on_host status --url "$follower") || fail "status has failed on the host: $shown"
-  if [[ $shown == *'no answer'* ]] || [ "$(grep -c ' http://127\.0\.0\.1:[0-9]*$' <<<"$shown")" -ne "$count" ]; then
+  if [[ $shown == *'no response'* ]] || [ "$(grep -c ' http://127\.0\.0\.1:[0-9]*$' <<<"$shown")" -ne "$count" ]; then
     fail "status does not reach all nodes from the host: $shown"
   fi
   shown=$(in_node "$inside" status) || fail "status has failed in a container: $shown"
-  if [[ $shown == *'no answer'* ]] || [ "$(grep -c ' http://[a-z0-9]*:500[01]$' <<<"$shown")" -ne "$count" ]; then
+  if [[ $shown == *'no response'* ]] || [ "$(grep -c ' http://[a-z0-9]*:500[01]$' <<<"$shown")" -ne "$count" ]; then
     fail "status does not reach all nodes from a container: $shown"
   fi
   on_host bench --leader "$leader" --writes 50 --warmup 5 "$@" >>"$log" 2>&1 || fail "bench --leader has failed on the host"

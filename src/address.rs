@@ -110,7 +110,7 @@ impl ClientUrl {
             "http" | "https"
                 if url.port() == Some(0) || matches!(url.host_str(), Some("0.0.0.0" | "[::]")) =>
             {
-                "nobody can reach this address"
+                "this address is unreachable"
             }
             "http" | "https" => return Ok(ClientUrl(url)),
             _ => "its scheme must be http or https",

@@ -257,7 +257,7 @@ impl Check<'_> {
         let Some(text) = self.given(&ADVERTISE) else {
             if matches!(role, Some(NodeRole::Leader | NodeRole::Member)) && host.is_unspecified() {
                 let problem = format!(
-                    "it is not set, and nobody can reach HOST={host}: name the host and port that other nodes \
+                    "it is not set, and HOST={host} is unreachable: name the host and port that other nodes \
                      and clients use"
                 );
                 self.reject(&ADVERTISE, problem);
@@ -266,7 +266,7 @@ impl Check<'_> {
         };
         match parse_peer(text) {
             Ok(url) if url.host().parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified()) => {
-                self.reject(&ADVERTISE, "nobody can reach this address: name a host");
+                self.reject(&ADVERTISE, "this address is unreachable: name a host");
                 None
             }
             Ok(url) => Some(url),

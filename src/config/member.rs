@@ -135,7 +135,7 @@ impl Check<'_> {
         if expected > nodes && PeerUrl::shared_name(&member.peers, own.as_ref()).is_none() {
             let problem = format!(
                 "PEERS names {named} nodes{}: it must be {nodes}, or PEERS must name all of the others",
-                if has_own { ", this one included" } else { " beside this one" }
+                if has_own { ", this one included" } else { " besides this one" }
             );
             // Who asks for more nodes than are named has forgotten some. A smaller number would form a cluster of each group.
             let names: Vec<String> = (1..=expected).map(|n| format!("node{n}:5000")).collect();

@@ -54,7 +54,7 @@ macro_rules! settings {
 settings! {
     mode MODE = "quorum", "quorum", "how writes are replicated: quorum (a fixed leader) or raft (an elected one)";
     role ROLE = "", "leader", "quorum mode: leader or follower; required";
-    node_id NODE_ID = "", "follower1", "the node's name in answers and logs; <role>-<port> or node-<port> if not set";
+    node_id NODE_ID = "", "follower1", "the node's name in responses and logs; <role>-<port> or node-<port> if not set";
     server_id SERVER_ID = "", "follower1", "another name for NODE_ID";
     host HOST = "127.0.0.1", "127.0.0.1", "IP address to listen on; other than loopback needs CLUSTER_TOKEN";
     port PORT = "5000", "5000", "port to listen on; 0 lets the system choose";
@@ -62,29 +62,29 @@ settings! {
     advertise_client ADVERTISE_CLIENT = "", "https://store.example.org/node1", "URL under which clients reach this node, for 421 responses and links; ADVERTISE if not set";
     followers FOLLOWERS = "", "http://127.0.0.1:8001,http://127.0.0.1:8002,http://127.0.0.1:8003", "leader: its followers, separated by commas";
     write_quorum WRITE_QUORUM = "3", "3", "followers that must hold a write before it is acknowledged, or all; in raft mode a majority if not set";
-    durability DURABILITY = "memory", "disk", "leader: where the quorum must hold a write that does not say: memory or disk";
+    durability DURABILITY = "memory", "disk", "leader: the default durability of writes: memory or disk";
     min_delay MIN_DELAY = "0.1ms", "0.1ms", "leader: shortest delay injected before an entry goes to a follower";
     max_delay MAX_DELAY = "1ms", "1ms", "leader: longest delay injected before an entry goes to a follower";
     data_dir DATA_DIR = "", "./data/node1", "directory of this node's data; if not set, a follower keeps it in memory only, and a raft member in ./data/<NODE_ID>";
     peers PEERS = "", "127.0.0.1:9000,127.0.0.1:9001", "raft mode: members to ask when this node joins, or one DNS name of all; none: form a cluster";
-    bootstrap BOOTSTRAP = "0", "1", "raft mode: 1 forms a cluster if DATA_DIR is empty and all of PEERS answer that they belong to none";
+    bootstrap BOOTSTRAP = "0", "1", "raft mode: 1 forms a cluster if DATA_DIR is empty and all of PEERS report that they belong to none";
     expect_nodes EXPECT_NODES = "", "3", "raft mode: nodes of a new cluster, this one included; it is formed once all of them see each other";
     voter VOTER = "1", "1", "raft mode: 0 makes this node a read replica, which never votes or leads; fixed once it has joined";
     election_timeout_min ELECTION_TIMEOUT_MIN = "150ms", "150ms", "raft mode: shortest random wait before an election, after ELECTION_TIMEOUT_MAX without the leader";
     election_timeout_max ELECTION_TIMEOUT_MAX = "300ms", "300ms", "raft mode: longest random wait, and the time without the leader before a member votes";
     snapshot_every SNAPSHOT_EVERY = "10000", "10000", "raft mode: entries of the log between snapshots";
     snapshot_every_bytes SNAPSHOT_EVERY_BYTES = "64MiB", "64MiB", "bytes of the raft log between snapshots, if they come first, and of a follower's journal between checkpoints";
-    unsynced_max_bytes UNSYNCED_MAX_BYTES = "64MiB", "64MiB", "raft mode: bytes of entries that wait for the leader's disk before writes are refused";
+    unsynced_max_bytes UNSYNCED_MAX_BYTES = "64MiB", "64MiB", "raft mode: bytes of entries that wait for the leader's disk before writes are rejected";
     synchronous SYNCHRONOUS = "full", "full", "raft mode: how a commit is synced: full; normal and off may lose what was acknowledged in a power cut";
     heartbeat_interval HEARTBEAT_INTERVAL = "100ms", "100ms", "time between heartbeats, and until one counts as missed; 50ms in raft mode";
     max_missed_heartbeats MAX_MISSED_HEARTBEATS = "5", "5", "missed heartbeats in a row after which a follower is down";
     restore_from RESTORE_FROM = "", "./backup-2026-01-31", "file of a backup that an empty cluster begins with: for the leader, or in raft mode the member that forms the cluster";
-    backup_dir BACKUP_DIR = "", "./backups", "folder into which the leader writes backups; none if not set";
+    backup_dir BACKUP_DIR = "", "./backups", "directory into which the leader writes backups; none if not set";
     backup_every BACKUP_EVERY = "1h", "1h", "time between backups in BACKUP_DIR; one is left out if nothing has changed";
     backup_keep BACKUP_KEEP = "24", "24", "backups kept in BACKUP_DIR; older ones are removed";
     backups_max BACKUPS_MAX = "2", "2", "backups read from this node at a time";
     backup_buffer_bytes BACKUP_BUFFER_BYTES = "48MiB", "48MiB", "what is overwritten while backups are read, for all of them; beyond it they are cut off";
-    recovery_wait RECOVERY_WAIT = "2s", "2s", "leader: how long its start waits for all followers when enough have answered";
+    recovery_wait RECOVERY_WAIT = "2s", "2s", "leader: how long its start waits for all followers when enough have responded";
     cluster_token CLUSTER_TOKEN = "", "a-long-random-text", "secret that nodes send each other; without one only loopback is allowed";
     cluster_token_file CLUSTER_TOKEN_FILE = "", "/run/secrets/cluster-token", "file that holds CLUSTER_TOKEN; the tokens on further lines are accepted too";
     tls_cert TLS_CERT = "", "certs/node1.pem", "PEM file of the certificate for clients, with its chain; they must then use https";
@@ -107,7 +107,7 @@ settings! {
     peer_stream PEER_STREAM = "1", "0", "0 sends and accepts every message between nodes as a POST, never on an upgraded connection";
     max_json_depth MAX_JSON_DEPTH = "128", "128", "deepest nesting of a JSON body";
     max_number_chars MAX_NUMBER_CHARS = "1000", "1000", "longest number in a JSON body, in characters";
-    header_timeout HEADER_TIMEOUT = "10s", "10s", "time for a request's head to arrive, and again for its body";
+    header_timeout HEADER_TIMEOUT = "10s", "10s", "time for a request's headers to arrive, and again for its body";
     max_connections MAX_CONNECTIONS = "10000", "10000", "connections open at a time";
     write_timeout WRITE_TIMEOUT = "2s", "2s", "time for a write to reach its quorum";
     read_timeout READ_TIMEOUT = "2s", "2s", "time a waiting read may wait";
@@ -128,6 +128,6 @@ settings! {
     probe_reads PROBE_READS = "5", "5", "leader: reads of followers a second that measure how stale they are; 0: none";
     probe_writes PROBE_WRITES = "0", "5", "leader in quorum mode: own writes a second, with each quorum in turn, that measure latencies; 0: none";
     allow_faults ALLOW_FAULTS = "0", "1", "1 lets clients delay, lose and cut off messages to other nodes: PUT /faults";
-    allowed_hosts ALLOWED_HOSTS = "", "store.example.org", "names under which browsers may open this node, beside localhost, addresses and ADVERTISE, separated by commas";
+    allowed_hosts ALLOWED_HOSTS = "", "store.example.org", "names under which browsers may open this node, besides localhost, addresses and ADVERTISE, separated by commas";
     cors_origins CORS_ORIGINS = "", "https://app.example.org", "origins whose pages may call this node from a browser, separated by commas; * for all";
 }

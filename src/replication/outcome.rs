@@ -185,7 +185,7 @@ pub enum ReadError {
     #[error("{0}")]
     Invalid(String),
     /// Only the leader can answer this.
-    #[error("this node is a follower; only the leader can answer this")]
+    #[error("this node is a follower; only the leader can serve this")]
     NotLeader {
         /// The leader's URL, if this node has heard from one.
         leader: Option<String>,

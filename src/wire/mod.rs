@@ -181,16 +181,16 @@ pub enum CallError {
     #[error("not sent: {0}")]
     NotSent(String),
     /// No answer: the peer may or may not have received the message.
-    #[error("no answer: {0}")]
+    #[error("no response: {0}")]
     NoResponse(String),
     /// The peer answered that it did nothing with this copy of the message, and why.
-    #[error("refused: {0}")]
+    #[error("rejected: {0}")]
     Refused(Refusal),
     /// The answer is not one this node understands.
-    #[error("the answer cannot be parsed: {0}")]
+    #[error("the response cannot be parsed: {0}")]
     Garbled(String),
     /// Something else answered in the peer's place: the peer may or may not have received the message.
-    #[error("not answered by the peer: {0}")]
+    #[error("the response is not from the peer: {0}")]
     NotThePeer(String),
 }
 

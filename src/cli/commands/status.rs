@@ -35,7 +35,7 @@ pub(crate) async fn status(args: StatusArgs) -> Result<(), CliError> {
                 // What to do about a mismatch stays true without the leader.
                 let own = health.message.take().filter(|_| !health.mismatches().is_empty());
                 let own = own.map(|own| format!("; {own}")).unwrap_or_default();
-                health.message = Some(format!("its leader does not answer: {reason}{own}"));
+                health.message = Some(format!("its leader does not respond: {reason}{own}"));
             }
         }
     }
@@ -78,7 +78,7 @@ pub(super) async fn first_health(target: &Target) -> Result<Reached, CliError> {
     match parse::<Health>(&answer, Effect::Read)? {
         health if !health.node_id.is_empty() => Ok((url, answer, health)),
         health if !health.status.is_empty() => Err(CliError::Failed(
-            "the node tells only its status without a token: give --token, or set QUORATE_TOKEN".into(),
+            "the node reports only its status without a token: give --token, or set QUORATE_TOKEN".into(),
         )),
         _ => Err(not_understood(&answer, &serde::de::Error::missing_field("status"), Effect::Read)),
     }
@@ -140,7 +140,7 @@ fn describe(url: &BaseUrl, health: &Health, own: &[Option<(BaseUrl, Health)>]) -
                 format!("{}, {}", or_dash(&follower.state), or_dash(&own.status))
             }
             Some(_) => or_dash(&follower.state),
-            None => format!("{}, no answer", or_dash(&follower.state)),
+            None => format!("{}, no response", or_dash(&follower.state)),
         };
         // Without a token it tells only its status.
         let own = own.filter(|own| !own.node_id.is_empty());
@@ -249,10 +249,10 @@ mod tests {
         let text = describe(&BaseUrl::parse("l:1").unwrap(), &health, &own);
         assert_eq!(
             text,
-            "NODE    ROLE      STATE            VERSION  LAG  URL\n\
-             leader  leader    recovering       7        -    http://l:1\n\
-             f1      follower  up               7        0    http://a:1\n\
-             -       follower  down, no answer  -        7    http://b:2\n\
+            "NODE    ROLE      STATE              VERSION  LAG  URL\n\
+             leader  leader    recovering         7        -    http://l:1\n\
+             f1      follower  up                 7        0    http://a:1\n\
+             -       follower  down, no response  -        7    http://b:2\n\
              \na write is acknowledged by 2 of 2 followers; epoch 9-0000000000000001\n\
              \nleader: waits for http://b:2\n\
              if they will never come back: quorate recover --accept-loss 8-0000000000000001 --url http://l:1\n"

@@ -205,7 +205,7 @@ impl ApiError {
         match error {
             WriteFailure::Invalid(message) => ApiError::invalid(message),
             WriteFailure::NotLeader { leader } => {
-                ApiError::not_leader("this node is a follower and takes no writes; nothing was stored", leader)
+                ApiError::not_leader("this node is a follower and does not accept writes; nothing was stored", leader)
             }
             WriteFailure::VersionMismatch { version } => ApiError::new(
                 Code::VersionMismatch,
@@ -225,7 +225,7 @@ impl ApiError {
                 Code::QuorumTimeout,
                 format!(
                     "the write is stored on the leader and on {acks} followers, {quorum} were asked for within \
-                     WRITE_TIMEOUT; replication goes on, so it may yet be on all: to be sure, read it with \
+                     WRITE_TIMEOUT; replication continues, so it may still reach all: to be sure, read it with \
                      min_acks={quorum}. {}",
                     match is_repeatable {
                         true => SEND_AGAIN,
@@ -240,7 +240,7 @@ impl ApiError {
                 Code::QuorumTimeout,
                 format!(
                     "the write is committed and stays, but only {acks} followers were known to have it on disk within \
-                     WRITE_TIMEOUT, and {quorum} were asked for; replication goes on, and it need not be sent again"
+                     WRITE_TIMEOUT, and {quorum} were asked for; replication continues, and it need not be sent again"
                 ),
             )
             .with("version", version)
@@ -382,7 +382,7 @@ impl From<ReadError> for ApiError {
         match error {
             ReadError::Invalid(message) => ApiError::invalid(message),
             ReadError::NotLeader { leader } => {
-                ApiError::not_leader("this node is a follower; only the leader can answer this", leader)
+                ApiError::not_leader("this node is a follower; only the leader can serve this", leader)
             }
             ReadError::KeyNotFound => ApiError::new(Code::KeyNotFound, "there is no such key"),
             ReadError::Unavailable(unavailable) => unavailable.into(),

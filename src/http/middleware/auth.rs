@@ -137,7 +137,7 @@ async fn deny(api: &Api, required: Principal, request: Request, failure: ApiErro
         return response;
     }
     if response.status() == StatusCode::UNAUTHORIZED {
-        tracing::warn!(target: REPEATED, "a message of another node was refused: {problem}");
+        tracing::warn!(target: REPEATED, "a message of another node was rejected: {problem}");
     }
     peer::sign(api, response)
 }

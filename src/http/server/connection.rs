@@ -177,7 +177,7 @@ impl Connection {
                 }
                 ready!(alarm.as_mut().poll(context));
                 if deadline <= Instant::now() {
-                    tracing::debug!("a connection was closed: its head or its next request took too long");
+                    tracing::debug!("a connection was closed: its headers or its next request took too long");
                     return Poll::Ready(());
                 }
                 alarm.as_mut().reset(deadline);

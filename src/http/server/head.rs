@@ -90,7 +90,7 @@ pub(super) fn parse(bytes: &[u8]) -> ParsedHead {
 
 /// A head that broke off because the client closed its side.
 pub(in crate::http) fn broken_off(bytes: &[u8]) -> InvalidHead {
-    let message = "the connection was closed before the request's head was whole; nothing was done";
+    let message = "the connection was closed before the request's headers were complete; nothing was done";
     InvalidHead { is_head: bytes.trim_ascii_start().starts_with(b"HEAD "), ..InvalidHead::malformed(message) }
 }
 
@@ -103,7 +103,7 @@ fn too_large() -> InvalidHead {
     InvalidHead::new(
         Kind::TooLarge,
         format!(
-            "the request's head has more than {HEAD_BYTES_MAX} bytes or {HEADERS_MAX} headers; send fewer"
+            "the request's headers have more than {HEAD_BYTES_MAX} bytes or {HEADERS_MAX} headers; send fewer"
         ),
     )
 }
@@ -132,7 +132,7 @@ fn check(head: &[u8], request: &Request<'_, '_>) -> Result<Framing, InvalidHead>
     let head = head.trim_ascii_start();
     if memchr::memchr_iter(b'\n', head).any(|at| !head[..at].ends_with(b"\r")) {
         return Err(InvalidHead::malformed(
-            "a line of the request's head ends with LF alone; lines end with CR LF",
+            "a line of the request's headers ends with LF alone; lines end with CR LF",
         ));
     }
     // The type that a name becomes in `hyper` holds no longer ones.
@@ -247,7 +247,7 @@ fn unreadable(bytes: &[u8], error: Error) -> InvalidHead {
         _ => "the line does not end with CR LF",
     };
     InvalidHead::malformed(format!(
-        "the request's head is malformed in line {line}: {what}; nothing was done"
+        "the request's headers are malformed in line {line}: {what}; nothing was done"
     ))
 }
 

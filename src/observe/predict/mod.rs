@@ -67,7 +67,7 @@ use window::RowWindow;
 pub(crate) const ROWS_MIN: usize = 200;
 
 /// Otherwise equal latencies of several quorums look like a mistake.
-const RAFT_NOTE: &str = "In raft mode a write is answered when a majority has it on disk, so each quorum below the majority costs and survives \
+const RAFT_NOTE: &str = "In raft mode a write is acknowledged when a majority has it on disk, so each quorum below the majority costs and survives \
                          what the majority does.";
 
 /// The reads and writes to predict for.

@@ -440,7 +440,7 @@ impl Quorum {
                 | PeerPath::Snapshot
                 | PeerPath::Pull => Err(Refusal::new(
                     RefusalReason::NotFollower,
-                    "this node is a leader and takes no messages of another: check FOLLOWERS there",
+                    "this node is a leader and rejects the messages of another: check FOLLOWERS there",
                 )),
                 _ => Err(Refusal::new(RefusalReason::InvalidRequest, wrong_mode("quorum", "raft"))),
             },

@@ -107,7 +107,7 @@ pub(super) async fn read_quorum(
     Err(ReadError::Unavailable(Unavailable::new(
         Reason::QuorumNotReached,
         format!(
-            "{reached} complete nodes of the newest epoch answered, but quorum={wanted} needs {wanted}: try again, or ask for fewer"
+            "{reached} complete nodes of the newest epoch responded, but quorum={wanted} needs {wanted}: try again, or ask for fewer"
         ),
     )))
 }

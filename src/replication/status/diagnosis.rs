@@ -32,17 +32,17 @@ pub(crate) fn diagnose(error: &CallError) -> String {
         }
         CallError::NotThePeer(text) if text.contains(NO_CLUSTER) => NOT_JOINED.to_owned(),
         CallError::NotThePeer(text) | CallError::Garbled(text) => format!(
-            "answers, but not as a node of this version does ({}): check the address and the version of what runs there",
+            "responds, but not as a node of this version ({}): check the address and the version of what runs there",
             shortened(text)
         ),
         CallError::NotSent(text) if is_unresolved(text) => {
             format!("has a name that cannot be resolved ({}): check the address and the DNS", shortened(text))
         }
         CallError::NotSent(text) if text.contains("refused") => {
-            format!("cannot be reached, nothing listens there ({}): is the node running?", shortened(text))
+            "cannot be reached (connection refused): is the node running?".to_owned()
         }
         CallError::NotSent(text) => format!("cannot be reached: {}", shortened(text)),
-        CallError::NoResponse(text) => format!("does not answer: {}", shortened(text)),
+        CallError::NoResponse(text) => format!("does not respond: {}", shortened(text)),
     }
 }
 
@@ -67,10 +67,10 @@ pub(crate) fn diagnose_refusal(refusal: &Refusal) -> String {
  _ if refusal.is_version_conflict() => format!("cannot be used: {}", refusal.message),
         RefusalReason::Unauthorized if refusal.message.contains("PEER_TLS") => format!("says: {}", refusal.message),
         RefusalReason::Unauthorized => {
-            "refuses this node's CLUSTER_TOKEN (401): give all nodes the same CLUSTER_TOKEN".to_owned()
+            "rejects this node's CLUSTER_TOKEN (401): give all nodes the same CLUSTER_TOKEN".to_owned()
         }
         RefusalReason::NotFollower => {
-            "is a leader itself and takes no messages of another: take it out of FOLLOWERS, or start it with ROLE=follower"
+            "is a leader itself and rejects the messages of another: take it out of FOLLOWERS, or start it with ROLE=follower"
                 .to_owned()
         }
         RefusalReason::InvalidRequest if refusal.message.starts_with(RUNS_MODE) => {
@@ -82,7 +82,7 @@ pub(crate) fn diagnose_refusal(refusal: &Refusal) -> String {
         RefusalReason::InvalidRequest => {
             format!("does not understand this node's messages ({message}): is it of another version?")
         }
-        _ => format!("refuses this node's messages: {message}"),
+        _ => format!("rejects this node's messages: {message}"),
     }
 }
 
@@ -112,7 +112,10 @@ mod tests {
             (refused(RefusalReason::Other, "larger than 64 bytes"), "64 bytes"),
             (CallError::Garbled("status 404".into()), "404"),
             (
-                CallError::NotThePeer(format!("the answer comes from 7/: {}", wrong_mode("quorum", "raft"))),
+                CallError::NotThePeer(format!(
+                    "the response comes from 7/: {}",
+                    wrong_mode("quorum", "raft")
+                )),
                 "is a node of another kind (this node runs MODE=quorum",
             ),
             (CallError::NotSent(lookup.into()), "DNS"),

@@ -162,7 +162,7 @@ impl Census {
 fn majority_advice(evidence: &Evidence) -> String {
     match evidence.has_faults {
         true => REMOVE_FAULTS.to_owned(),
-        false => "Start or reconnect the missing members. If their data is gone for good, see quorate recover --help.".to_owned(),
+        false => "Start or reconnect the missing members. If their data is permanently lost, see quorate recover --help.".to_owned(),
     }
 }
 
@@ -260,7 +260,7 @@ impl ClusterView {
                 let voters = self.nodes.iter().filter(|node| counts(node, true)).count();
                 let detail = format!(
                     "This member has no leader, and an election needs {} of {voters} members. Unless one ends in a moment, too many \
-                     are down, or this one is cut off while the others go on.",
+                     are down, or this one is cut off while the others continue.",
                     voters / 2 + 1
                 );
                 stopped(detail, majority_advice(&evidence))
@@ -271,7 +271,7 @@ impl ClusterView {
             (None, LeaderReport::Verdict(writes)) => writes.clone(),
             (None, LeaderReport::TooOld) => unknown(
                 "Only the leader knows whether writes work.",
-                "It runs an older release, which does not tell its followers.",
+                "It runs an older release, which does not report it to its followers.",
                 "Ask the leader.",
             ),
             (None, LeaderReport::Missing)
@@ -286,7 +286,7 @@ impl ClusterView {
             (None, LeaderReport::Missing) => unknown(
                 "No contact with the leader: writes have probably stopped.",
                 "Most likely the leader is down, and no other node takes writes in quorum mode. If only this follower is cut off, \
-                 writes go on without it.",
+                 writes continue without it.",
                 "Start the leader: it recovers the data from its followers, so restart none of them.",
             ),
         }
@@ -331,7 +331,7 @@ impl ClusterView {
     fn recovery_advice(&self) -> String {
         match &self.mode {
             ModeStatus::Leader { recovery: Some(recovery), .. } if recovery.is_overdue => format!(
-                "Start the followers that it waits for. If their data is gone for good: quorate recover --accept-loss {}",
+                "Start the followers that it waits for. If their data is permanently lost: quorate recover --accept-loss {}",
                 recovery.epoch
             ),
             _ => "Wait for it, and start the followers that are down.".to_owned(),

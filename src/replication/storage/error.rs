@@ -14,7 +14,7 @@ use crate::store::NewerFormat;
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// It cannot be made, read or written, or a newer version wrote it. Its contents may be sound.
-    #[error("the data folder {} cannot be used: {error}{}", .folder.display(), advice(.error))]
+    #[error("the data directory {} cannot be used: {error}{}", .folder.display(), advice(.error))]
     Folder {
         /// The folder.
         folder: PathBuf,
@@ -22,21 +22,21 @@ pub enum OpenError {
         error: io::Error,
     },
     /// Its permissions forbid writing.
-    #[error("the data folder {} is read-only: a node has to write there; check DATA_DIR and its permissions", .folder.display())]
+    #[error("the data directory {} is read-only: a node has to write there; check DATA_DIR and its permissions", .folder.display())]
     ReadOnly {
         /// The folder.
         folder: PathBuf,
     },
     /// Another process has it.
-    #[error("the data folder {} is in use by another process: give each node a DATA_DIR of its own", .folder.display())]
+    #[error("the data directory {} is in use by another process: give each node a DATA_DIR of its own", .folder.display())]
     InUse {
         /// The folder.
         folder: PathBuf,
     },
     /// Its contents cannot be understood.
     #[error(
-        "the data folder {} is damaged: {what}; do not mend it by hand: remove this member from the cluster, and let \
-         the node join again with an empty folder. If no other member has the data, restore a backup", .folder.display()
+        "the data directory {} is damaged: {what}; do not repair it by hand: remove this member from the cluster, and let \
+         the node join again with an empty directory. If no other member has the data, restore a backup", .folder.display()
     )]
     Damaged {
         /// The folder.
@@ -46,9 +46,9 @@ pub enum OpenError {
     },
     /// The database lacks state that the node has acknowledged.
     #[error(
-        "the data folder {} has lost its newest entries: {what}; a node that went on would have forgotten what it \
+        "the data directory {} has lost its newest entries: {what}; a node that went on would have forgotten what it \
          promised. Was raft.sqlite put back from a copy, or is raft.sqlite-wal missing or damaged? Remove this member \
-         from the cluster, and let the node join again with an empty folder", .folder.display()
+         from the cluster, and let the node join again with an empty directory", .folder.display()
     )]
     Behind {
         /// The folder.
@@ -59,8 +59,8 @@ pub enum OpenError {
     /// Other members have found that the node holds less than it has acknowledged, or does not know of one of its own
     /// starts.
     #[error(
-        "the data folder {} is an older copy: other members know more of this one than it does itself, so it has forgotten \
-         what it promised, and must not vote again. Remove this member from the cluster, and let the node join again with an empty folder",
+        "the data directory {} is an older copy: other members know more of this one than it does itself, so it has forgotten \
+         what it promised, and must not vote again. Remove this member from the cluster, and let the node join again with an empty directory",
         .folder.display()
     )]
     Reverted {

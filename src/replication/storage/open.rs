@@ -151,7 +151,7 @@ fn load(
         false if there.last.is_none() && there.vote.is_none() => {
             HighWaterMark::create(folder, MARK_FILE).map_err(system)?
         }
-        false => return Err(damaged(format!("{MARK_FILE} is missing beside {name}"))),
+        false => return Err(damaged(format!("{MARK_FILE} is missing next to {name}"))),
     };
     if !mark.acknowledged().is_held_by(&there) {
         let what = format!("it acknowledged {}, and holds {there}", mark.acknowledged());

@@ -112,7 +112,7 @@ pub(crate) enum BackupError {
     Io(#[from] std::io::Error),
     /// It does not begin as a backup does.
     #[error(
-        "it is no backup: its first line is not a head like {{\"backup\":1,…}}; check the path, or use another backup"
+        "it is no backup: its first line is not a header like {{\"backup\":1,…}}; check the path, or use another backup"
     )]
     NotABackup,
     /// A newer program wrote it.

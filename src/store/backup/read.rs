@@ -63,7 +63,7 @@ impl<R: BufRead> BackupReader<R> {
         let damaged = |what: String| BackupError::Damaged { line: 1, what };
         let head: BackupHead = serde_json::from_slice(&line).map_err(|error| damaged(error.to_string()))?;
         if backup != FORMAT || !line.ends_with(b"\n") {
-            return Err(damaged("the head is not whole".into()));
+            return Err(damaged("the header is incomplete".into()));
         }
         let mut reader = BackupReader {
             input,

@@ -112,9 +112,9 @@ impl PeerResponse {
         match self.result {
             Ok(body) if addressee.takes_success(&self.mark) => Ok(body),
             Err(refusal) if addressee.takes_refusal(&self.mark, &refusal) => Err(CallError::Refused(refusal)),
-            Ok(_) => Err(CallError::NotThePeer(format!("the answer comes from {}", self.mark))),
+            Ok(_) => Err(CallError::NotThePeer(format!("the response comes from {}", self.mark))),
             Err(refusal) => {
-                Err(CallError::NotThePeer(format!("the answer comes from {}: {refusal}", self.mark)))
+                Err(CallError::NotThePeer(format!("the response comes from {}: {refusal}", self.mark)))
             }
         }
     }

@@ -75,7 +75,7 @@ impl fmt::Display for Fault {
         let cut = match cut {
             Cut::None => None,
             Cut::To => Some("do not arrive".to_owned()),
-            Cut::From => Some("arrive, but their answers do not come back".to_owned()),
+            Cut::From => Some("arrive, but their responses do not come back".to_owned()),
             Cut::Both => Some("are cut off".to_owned()),
         };
         let delay = delay.map(|(min, max)| {
@@ -186,14 +186,12 @@ impl Transport for FaultyTransport {
             // under way, and would not notice that the way is free again.
             if fate.is_lost {
                 let _ = timeout_at(gives_up_at, changed.changed()).await;
-                return Err(CallError::NoResponse("lost by a fault that was set by hand".into()));
+                return Err(CallError::NoResponse("an injected fault dropped the message".into()));
             }
             let answer = inner.post(&to, path, body, deadline).await;
             if fate.is_reply_lost {
                 let _ = timeout_at(gives_up_at, changed.changed()).await;
-                return Err(CallError::NoResponse(
-                    "its answer was lost by a fault that was set by hand".into(),
-                ));
+                return Err(CallError::NoResponse("an injected fault dropped the response".into()));
             }
             answer
         }

@@ -85,7 +85,7 @@ fn all_members_at_other_addresses_find_each_other_through_peers() {
     until("it says that it finds nobody", || {
         let message = members.nodes[1].get("/health")?.body["message"].clone();
         let is_said =
-            message.as_str().is_some_and(|text| text.contains("do not answer") && text.contains("PEERS"));
+            message.as_str().is_some_and(|text| text.contains("do not respond") && text.contains("PEERS"));
         if is_said { Ok(()) } else { Err(message.to_string()) }
     });
     members.restart(&[0, 2]);

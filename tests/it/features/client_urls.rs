@@ -55,7 +55,7 @@ fn succeeds(args: &[&str]) -> String {
 fn check_commands(cluster: &Cluster, leader: usize, mode: &str, expected: impl Fn(&Process) -> String) {
     let status = succeeds(&["status", "--url", &cluster.nodes[(leader + 1) % 3].url()]);
     let is_shown = |node| status.contains(&format!("  {}\n", expected(node)));
-    assert!(cluster.nodes[..3].iter().all(is_shown) && !status.contains("no answer"), "{status}");
+    assert!(cluster.nodes[..3].iter().all(is_shown) && !status.contains("no response"), "{status}");
     let (directory, url) = (tempfile::tempdir().unwrap(), cluster.nodes[leader].url());
     let file = directory.path().join("results.json");
     let length = ["--writes", "5", "--warmup", "1", "--json", file.to_str().unwrap()];
@@ -102,7 +102,7 @@ fn quorum_nodes_name_their_addresses_for_clients() {
     cluster.nodes[0].set("ADVERTISE_CLIENT", "127.0.0.1:0");
     cluster.restart(&[0]);
     cluster.wait_whole(0);
-    cluster.nodes[0].wait_for_log("nobody can reach this address");
+    cluster.nodes[0].wait_for_log("this address is unreachable");
     let error = not_leader(&cluster.nodes[1]);
     assert_eq!((&error["leader"], error.get("leader_peer")), (&json!(cluster.nodes[0].url()), None));
 }

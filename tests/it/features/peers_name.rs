@@ -135,7 +135,7 @@ fn nodes_that_see_different_addresses_form_one_cluster() {
     resolve(&members, &[one, with_one], &[one, with_one, shared], "");
     resolve(&members, &[other, with_other], &[other, with_other, shared], "");
     for founder in [one, other] {
-        waits_for(&members, founder, &["do not answer"]);
+        waits_for(&members, founder, &["do not respond"]);
     }
     members.nodes[shared].thaw();
     // If each has learned of the other, both wait.

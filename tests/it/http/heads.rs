@@ -141,7 +141,7 @@ fn refused_heads() -> Vec<(String, u16, &'static str, &'static str)> {
             "HTTP/1.0 has no transfer-encoding",
         ),
         (write(&format!("{length}expect: 200-ok\r\n"), body), 417, "expectation_failed", "100-continue"),
-        ("GET /health HTTP/1.1\r\nhost".into(), 400, CODE, "before the request's head was whole"),
+        ("GET /health HTTP/1.1\r\nhost".into(), 400, CODE, "before the request's headers were complete"),
     ]
 }
 
@@ -159,7 +159,7 @@ async fn a_malformed_head_gets_a_json_error_and_is_closed() {
         assert_eq!(found.len(), 1, "{what:?}: {found:?}");
         let json = assert_refused(&found[0], status, error, what);
         assert!(json["message"].as_str().unwrap().contains(words), "{what:?}: {json}");
-        if words.contains("was whole") {
+        if words.contains("were complete") {
             continue;
         }
         let stream = format!("{good}{head}{smuggled}");

@@ -203,7 +203,7 @@ fn a_client_needs_its_certificate_and_is_no_peer_with_it() {
     let (code, stdout, stderr) =
         run(&["status", "--url", &url, "--ca", &ca, "--cert", &cert, "--key", &key], &[]);
     assert!(
-        code == 0 && stdout.matches("https://").count() == 3 && !stdout.contains("no answer"),
+        code == 0 && stdout.matches("https://").count() == 3 && !stdout.contains("no response"),
         "{stdout}{stderr}"
     );
 }

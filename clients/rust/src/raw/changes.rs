@@ -115,7 +115,7 @@ impl Changes {
             match self.round().await {
                 Err(failure) if failure.is_transient() && self.position.is_some() => {
                     self.nodes
-                        .remark(&self.attempts, &format!("{failure}\nTrying again until a node answers"));
+                        .remark(&self.attempts, &format!("{failure}\nTrying again until a node responds"));
                     self.attempts.is_quiet = true;
                     tokio::time::sleep(pause).await;
                     pause = RETRY_PAUSES.1.min(pause * 2);

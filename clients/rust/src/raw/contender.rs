@@ -215,7 +215,7 @@ impl Contender {
     pub(crate) async fn renew_when_due(&mut self) -> Result<(), Lost> {
         sleep_until(self.written_at + self.ttl / 3).await;
         let (woken_at, expires_at) = (Instant::now(), self.written_at + self.ttl);
-        let mut problem = "no node has answered in time".to_owned();
+        let mut problem = "no node has responded in time".to_owned();
         let reason = match timeout_at(self.held_until(), self.renew(&mut problem)).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(_)) | Err(_) if woken_at >= expires_at => STOPPED.to_owned(),

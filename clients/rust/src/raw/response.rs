@@ -146,7 +146,7 @@ impl Response {
 
     /// The error for a success that is not one of the contract.
     pub fn not_understood(&self, error: &serde_json::Error, effect: Effect) -> Error {
-        let text = format!("the answer is not one of a quorate node ({error}): {}", self.excerpt());
+        let text = format!("the response is not from a quorate node ({error}): {}", self.excerpt());
         match effect {
             Effect::Read => Error::new(Cause::Other, text),
             Effect::Change => Error::unknown(format!("{text}\n{MAY_BE_MADE}")),

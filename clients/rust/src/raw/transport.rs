@@ -151,7 +151,7 @@ impl Transport {
                 Failure::NotSent(root_cause(&error).to_string())
             }
             Ok(Err(error)) => Failure::NoResponse(format!("the connection broke: {}", root_cause(&error))),
-            Err(_) => Failure::NoResponse(format!("no answer within {:?}", self.timeout)),
+            Err(_) => Failure::NoResponse(format!("no response within {:?}", self.timeout)),
         };
         if failure.hint() == Some(Hint::Certificate)
             && let Ok(http) = (self.build)()

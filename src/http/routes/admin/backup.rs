@@ -31,7 +31,7 @@ use crate::tasks::spawn_background_thread;
         ("gaps" = Option<bool>, Query, description =
         "`true`: a follower without a leader returns its copy even if writes below its version are missing. Not with `fresh`")),
     responses(
-        (status = 200, description = "Lines of JSON: a head, a line for each key, a tail with count and SHA-256. Without its tail it is not whole",
+        (status = 200, description = "Lines of JSON: a header, a line for each key, and a trailer with count and SHA-256. Without the trailer it is incomplete",
             content_type = "application/x-ndjson", body = String),
         TokenErrors,
         (status = 503, description = "`unavailable`, with `reason`: `overloaded` (BACKUPS_MAX), `incomplete`, `recovering`, `not_caught_up` (also if `fresh` is not confirmed)"),

@@ -188,7 +188,7 @@ pub(crate) async fn set(
     // A longer delay would make every write time out, and a message is given up by then.
     let fault = object::<FaultRequest>(&body, api.bounds())?.check(api.limits.write_timeout)?;
     faults.set(&url, Some(fault));
-    tracing::warn!(node_id, "a fault was set by hand: messages to that node {fault}");
+    tracing::warn!(node_id, "a fault was injected: messages to that node {fault}");
     Ok(done(&api.node_id))
 }
 
@@ -208,7 +208,7 @@ pub(crate) async fn remove(
 ) -> Result<Response, ApiError> {
     conditions::check_none(&head)?;
     api.faults()?.set(&api.other_node(&node_id)?, None);
-    tracing::info!(node_id, "the fault that was set by hand is removed");
+    tracing::info!(node_id, "the injected fault is removed");
     Ok(done(&api.node_id))
 }
 
@@ -223,6 +223,6 @@ pub(crate) async fn remove(
 pub(crate) async fn clear(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Result<Response, ApiError> {
     conditions::check_none(&head)?;
     api.faults()?.clear();
-    tracing::info!("all faults that were set by hand are removed");
+    tracing::info!("all injected faults are removed");
     Ok(done(&api.node_id))
 }

@@ -142,7 +142,7 @@ struct LeaderRequest {
 #[utoipa::path(post, path = "/cluster/leader", operation_id = "transfer_leadership", tag = "cluster", request_body = LeaderRequest,
     security((), ("cluster_token" = [])),
     responses(
-        (status = 200, description = "The transfer is under way", body = DoneResponse),
+        (status = 200, description = "The transfer is in progress", body = DoneResponse),
         TokenErrors, BodyErrors, MemberErrors,
     ))]
 pub(crate) async fn transfer(

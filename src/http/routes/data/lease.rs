@@ -170,7 +170,7 @@ pub(crate) async fn get(State(api): State<Arc<Api>>, uri: Uri) -> Result<Respons
 /// Reads the name of a lease.
 pub(crate) fn parse_lease(text: &str) -> Result<LeaseId, ApiError> {
     LeaseId::parse(text).ok_or_else(|| {
-        ApiError::invalid(format!("{text:?} is no lease: `lease` is what POST /lease answers"))
+        ApiError::invalid(format!("{text:?} is no lease: `lease` is what POST /lease returns"))
     })
 }
 

@@ -340,10 +340,10 @@ struct CommandResponse {
         IfVersion, MinAcks, MinVersion, Consistency, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability,
     ),
     responses(
-        (status = 200, description = "As /write, /delete or /read answer", body = CommandResponse),
+        (status = 200, description = "As /write, /delete or /read respond", body = CommandResponse),
         WriteErrors,
         (status = 404, description = "`key_not_found`: nothing was stored"),
-        (status = 504, description = "As /write, /delete or /read answer"),
+        (status = 504, description = "As /write, /delete or /read respond"),
     ))]
 pub(crate) async fn command(
     State(api): State<Arc<Api>>,
@@ -371,7 +371,7 @@ pub(crate) async fn command(
 #[utoipa::path(post, path = "/recover", tag = "cluster", request_body = RecoverRequest,
     security((), ("cluster_token" = [])),
     responses(
-        (status = 200, description = "It goes on", body = DoneResponse),
+        (status = 200, description = "It continues", body = DoneResponse),
         TokenErrors, BodyErrors,
         (status = 503, description = "`unavailable`, with `reason`: not a leader that waits for this epoch"),
     ))]

@@ -131,12 +131,12 @@ impl WatchEvent<'_> {
         ("initial" = Option<bool>, Query, description =
             "`true`: first what is there, as `put` in key order, then `synced` with its version, then every change after it"),
         ("wait" = Option<String>, Query, description =
-            "One answer instead of a stream: as soon as there is a change, or after this time, such as 30s (at most 10m)"),
+            "One response instead of a stream: as soon as there is a change, or after this time, such as 30s (at most 10m)"),
         ("last-event-id" = Option<u64>, Header, description = "As `from`, and wins over it: what browsers send when they come back"),
     ),
     responses(
         (status = 200, description =
-            "Events without end: put, delete, synced, lagged, unavailable. With `wait` the changes so far, and the version to go on from",
+            "Events without end: put, delete, synced, lagged, unavailable. With `wait` the changes so far, and the version to resume from",
             content((String = "text/event-stream"), (WatchResponse = "application/json"))),
         ServiceErrors,
         (status = 410, description = "`purged`, with `first`: the changes after that version are not kept any more, or it is of another history"),

@@ -211,15 +211,15 @@ fn requests(traffic: &Traffic) -> Vec<Family> {
         .refusals()
         .map(|(reason, count)| (vec![("reason", reason.to_string())], MetricValue::Counter(count as f64)));
     vec![
-        Family::new("quorate_http_requests", "Requests answered, by route and status", counts),
+        Family::new("quorate_http_requests", "Requests served, by route and status", counts),
         Family::new(
             "quorate_http_request_duration_seconds",
-            "Time until the answer began, by route",
+            "Time until the response began, by route",
             durations,
         ),
         Family::new(
             "quorate_refusals",
-            "Requests refused as unavailable, by reason, those to /ready included: nothing was stored",
+            "Requests rejected as unavailable, by reason, those to /ready included: nothing was stored",
             refusals.collect(),
         ),
         Family::counter(
@@ -487,7 +487,7 @@ fn staleness(prediction: &Outlook) -> Family {
     }
     Family::new(
         "quorate_stale_ratio",
-        "The share of stale reads by quorum and time since the answer",
+        "The share of stale reads by quorum and time since the response",
         samples,
     )
 }
@@ -503,7 +503,7 @@ fn process() -> Option<Vec<Family>> {
     Some(vec![
         Family::new(
             "process_cpu_seconds",
-            "Processor time of the process",
+            "CPU time of the process",
             vec![(Labels::new(), MetricValue::Counter((number(11)? + number(12)?) / ticks))],
         ),
         Family::gauge(

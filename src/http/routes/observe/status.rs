@@ -290,7 +290,7 @@ pub(crate) async fn status_of(
     let answered =
         relay(&api.relay, (url.as_str(), "/api/status"), &headers, "application/json", STATUS_TIMEOUT).await;
     answered.map_err(|error| {
-        let message = format!("{name} at {url} does not answer: {error}");
+        let message = format!("{name} at {url} does not respond: {error}");
         ApiError::unavailable(Reason::Unreachable, message)
     })
 }
@@ -433,7 +433,7 @@ impl From<LogLine> for LineResponse {
     params(
         ("from" = Option<u64>, Query, description = "From this index on; the newest if it is not given"),
         ("limit" = Option<u64>, Query, minimum = 1, maximum = 10000, description =
-            "At most that many lines, 1000 if it is not given. What was done in one step is never cut, so its lines may be more"),
+            "At most that many lines, 1000 if it is not given. An atomic change is never split, so there may be more"),
     ),
     responses(
         (status = 200, description = "A part of the log; also shorter than asked for where values are large", body = LogsResponse),

@@ -117,7 +117,7 @@ pub(crate) fn operation(path: PeerPath) -> (HttpMethod, OperationBuilder) {
         PeerPath::RaftSnapshot => "Raft: a part of a snapshot to install",
         PeerPath::RaftTransfer => "Raft: take over the leadership",
         PeerPath::RaftWrite => "Raft: writes that another node took, for the leader",
-        PeerPath::RaftReadIndex => "Raft: up to where the log must be applied to answer a read",
+        PeerPath::RaftReadIndex => "Raft: up to where the log must be applied to serve a read",
         PeerPath::RaftPeek => "Raft: what this node holds for one key, for a read of several nodes",
         PeerPath::RaftJoin => "Raft: a node that wants to join, or has moved",
         PeerPath::RaftInvite => "Raft: join the cluster of the sender, if this node belongs to none",

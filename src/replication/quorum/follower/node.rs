@@ -309,7 +309,7 @@ impl FollowerNode {
             call(&*self.env.transport, &leader, Addressee::Anyone, PeerPath::Peek, &request, time_limit);
         let reply: PeekReply = asked
             .await
-            .map_err(|error| behind(format!("the leader at {leader} does not answer: {error}")))?;
+            .map_err(|error| behind(format!("the leader at {leader} does not respond: {error}")))?;
         self.wait_for(reply.applied_through, deadline).await.map_err(|error| behind(error.to_string()))
     }
 

@@ -72,7 +72,7 @@ impl Shared {
         let data_epoch = adopted.data_epoch;
         let message = format!(
             "{needed} of the {} followers of an earlier start must have the data before this one serves, or a later start could \
-             miss what is written now. Start those that do not answer: {}. If they will never come back, restart this leader, \
+             miss what is written now. Start those that do not respond: {}. If they will never come back, restart this leader, \
              which may do without them, or else: quorate recover --accept-loss {data_epoch}",
             links.len(),
             names.join(", ")

@@ -219,7 +219,7 @@ impl Link {
                     if !self.refused(sending.header.to, &refusal) {
                         self.snapshot_refused(&diagnose_refusal(&refusal));
                     }
-                    return Err("the follower refused a part");
+                    return Err("the follower rejected a part");
                 }
                 Err(error) => {
                     // This part is sent again at the same size, so it gets more time. Only later parts can be smaller.
@@ -233,7 +233,7 @@ impl Link {
         if let Some(error) = last_error {
             self.snapshot_refused(&diagnose(&error));
         }
-        Err("a part got no answer")
+        Err("a part got no response")
     }
 
     /// Returns true if this snapshot is still wanted, and can arrive.

@@ -195,7 +195,10 @@ impl Link {
         let mut core = self.shared.core.lock();
         let progress = &mut core.progress[self.index];
         let is_meant = progress.incarnation() == Some(to);
-        let problem = format!("answers heartbeats, but does not acknowledge entries: it {}", diagnose(error));
+        let problem = match error {
+            CallError::NoResponse(cause) => format!("does not acknowledge entries: {cause}"),
+            _ => format!("does not acknowledge entries, because it {}", diagnose(error)),
+        };
         if is_meant && progress.entries_failed(problem.clone(), Instant::now(), self.rpc_timeout()) {
             tracing::warn!(follower = %self.wake().url, problem, "down");
         }

@@ -207,14 +207,14 @@ pub(crate) fn decide(
             "two addresses in FOLLOWERS lead to the same node, or to copies of one DATA_DIR: give each follower once".to_owned()
         } else {
             let what = match answers.len() {
-                0 => "no follower has answered yet".to_owned(),
+                0 => "no follower has responded yet".to_owned(),
                 _ => format!(
-                    "every follower that answered is blank: this is a first start only if all {} answer",
+                    "every follower that responded is blank: this is a first start only if all {} respond",
                     asked.len()
                 ),
             };
             let mild = format!(
-                "{what}. Start those that do not answer, or see in /health why they do not: {}",
+                "{what}. Start those that do not respond, or see in /health why they do not: {}",
                 list(&unanswered)
             );
             match (waited, answers.is_empty()) {
@@ -252,7 +252,7 @@ pub(crate) fn decide(
             let is_missing = |url: &&PeerUrl| answers.get(*url).is_none_or(|answer| !is_clear(url, answer));
             let missing: Vec<PeerUrl> = followers.iter().filter(is_missing).cloned().collect();
             let what = format!(
-                "{have} of {} followers answered with data; with WRITE_QUORUM {write_quorum} it takes {needed} to be \
+                "{have} of {} followers responded with data; with WRITE_QUORUM {write_quorum} it takes {needed} to be \
                      sure that no acknowledged write is missing, in memory or on disk",
                 followers.len(),
             );
@@ -274,7 +274,7 @@ pub(crate) fn decide(
         // The answers include every write that W followers hold. The others may hold writes that were acknowledged at a
         // smaller `quorum`.
         if !waited && !unanswered.is_empty() {
-            let message = "enough followers answered; waiting RECOVERY_WAIT for the others".to_owned();
+            let message = "enough followers responded; waiting RECOVERY_WAIT for the others".to_owned();
             return Decision::Wait(Wait {
                 data_epoch,
                 missing: unanswered,
@@ -352,12 +352,12 @@ fn advice(missing: &[PeerUrl], answers: &BTreeMap<PeerUrl, PromiseResponse>, dat
     let first = match unanswered.is_empty() {
         true => format!("Those that are missing have restarted and hold nothing: {}", list(missing)),
         false => format!(
-            "First bring back those that do not answer: reconnect or thaw the ones that still run, they have kept what they hold: {}",
+            "First bring back those that do not respond: reconnect or resume the ones that still run, they have kept what they hold: {}",
             list(&unanswered)
         ),
     };
     format!(
-        "{first}. Only if what the missing ones held is gone for good, give it up: quorate recover --accept-loss {data_epoch}"
+        "{first}. Only if what the missing ones held is permanently lost, give it up: quorate recover --accept-loss {data_epoch}"
     )
 }
 

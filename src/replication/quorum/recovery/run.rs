@@ -100,7 +100,7 @@ impl<'a> Recovery<'a> {
                     Ok(()) => match self.pull(&adoption).await {
                         Ok(()) => return self.begin(Some(&adoption)),
                         Err(lost) => {
-                            tracing::warn!(target: REPEATED, follower = %lost, "it stopped answering while its store was being read: asking again");
+                            tracing::warn!(target: REPEATED, follower = %lost, "it stopped responding while its store was being read: asking again");
                             self.answers.remove(&lost);
                             self.stages.insert(lost.clone(), Stage::Promising);
                             self.pull_timeout_factor =

@@ -98,7 +98,7 @@ async fn log_members(cluster: &Cluster) {
             let (node_id, url) = (follower.node_id.unwrap_or_default(), follower.url);
             match (was_up, is_up) {
                 (true, false) => {
-                    let problem = follower.problem.unwrap_or_else(|| "does not answer".to_owned());
+                    let problem = follower.problem.unwrap_or_else(|| "does not respond".to_owned());
                     tracing::warn!(member = node_id, url, problem, "a member is down");
                 }
                 (false, true) => tracing::info!(member = node_id, url, "a member is up again"),

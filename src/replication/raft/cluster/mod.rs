@@ -34,7 +34,8 @@ use timing::advice;
 use voters::{RequiredAcks, acks_of, count_voters, has_vote, is_replica};
 
 /// The problem of a member that answers, and is down all the same.
-const CONFIRMS_NOTHING: &str = "answers heartbeats, but has confirmed no entries for longer than WRITE_TIMEOUT: its disk may hang, or its link is too slow";
+const CONFIRMS_NOTHING: &str =
+    "has not acknowledged entries within WRITE_TIMEOUT: its disk may hang, or its link is too slow";
 
 /// The interval at which a waiting task checks who leads. It does not wait for openraft's metrics, which change with every entry.
 pub(super) const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(10);

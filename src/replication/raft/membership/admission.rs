@@ -215,7 +215,7 @@ async fn caught_up(cluster: &Cluster, storage_id: StorageId) -> Result<(), Strin
         // Silence from before this wait does not count: a learner that was down and asks again gave its last answer long ago.
         let silent = cluster.time_since_answer(storage_id).unwrap_or(begun.elapsed()).min(begun.elapsed());
         if silent > silent_max {
-            return Err(format!("it has not answered for {silent_max:?}"));
+            return Err(format!("it has not responded for {silent_max:?}"));
         }
         let (matching, last) = {
             let metrics = metrics.borrow_and_update();

@@ -43,7 +43,7 @@ const GREETING_PAUSE: Duration = Duration::from_millis(200);
 
 /// What to do about a founder that is no longer among the addresses of `PEERS`.
 const SILENT_FOUNDER: &str =
-    "; it had begun to form a cluster: if it is gone for good, restart the nodes that wait";
+    "; it had begun to form a cluster: if it will not return, restart the nodes that wait";
 
 /// The next step of a node without data.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,8 +78,8 @@ fn decide(
             Willing::Expect(count) => format!("EXPECT_NODES={count}"),
         };
         return NextStep::Wait(format!(
-            "{setting} forms a cluster once all nodes of PEERS have answered that they belong to none, and these do not \
-             answer: {}; start them, or take those that are gone for good out of PEERS",
+            "{setting} forms a cluster once all nodes of PEERS have reported that they belong to none, and these do not \
+             respond: {}; start them, or take those that will not return out of PEERS",
             silent.join(", ")
         ));
     }
@@ -169,7 +169,7 @@ pub(crate) async fn may_found(peers: &Peers, named: &[PeerUrl]) -> bool {
             NextStep::Wait(what) => {
                 tracing::warn!(
                     target: REPEATED,
-                    "waiting to restore the backup: {what}. This node does not answer meanwhile, so PEERS must name it as others do, {}",
+                    "waiting to restore the backup: {what}. This node does not respond meanwhile, so PEERS must name it as others do, {}",
                     peers.at.url
                 );
                 sleep(GREETING_PAUSE).await;

@@ -21,7 +21,7 @@ use crate::replication::raft::types::StorageId;
 use crate::replication::status::diagnosis::diagnose;
 
 /// Why a member is missing although a node answers at its address: the member lost its data, or has moved.
-const ANOTHER_ANSWERS: &str = "another node answers there: its DATA_DIR was emptied, or it has moved";
+const ANOTHER_ANSWERS: &str = "another node responds there: its DATA_DIR was emptied, or it has moved";
 
 /// The members that answered a greeting, and the addresses that did not.
 #[derive(Default)]
@@ -92,11 +92,11 @@ impl Greeted {
         (!ids.is_empty()).then(|| {
             let is_emptied = missing.iter().any(|who| who.contains(ANOTHER_ANSWERS));
             let if_lost = match is_emptied {
-                true => "; if the data of more than half of the members is lost for good, see `quorate recover --help`",
+                true => "; if the data of more than half of the members is permanently lost, see `quorate recover --help`",
                 false => "",
             };
             let text = format!(
-                "{} of {} other members do not answer or refuse this node: {}; if they have other addresses now, name one \
+                "{} of {} other members do not respond or reject this node: {}; if they have other addresses now, name one \
                  that is up in PEERS{if_lost}",
                 missing.len(),
                 others.len(),

@@ -90,7 +90,7 @@ async fn invite(cluster: &Cluster, url: &str, leader: String) -> Result<InviteRe
         }
         return Err(match error {
             _ if may_join => MemberError::Failed(format!(
-                "{url} was asked to join and has not answered ({error}): it may still join; `quorate members` shows whether it has"
+                "{url} was asked to join and has not responded ({error}): it may still join; `quorate members` shows whether it has"
             )),
             CallError::NotSent(_) | CallError::NoResponse(_) => MemberError::Unavailable(Unavailable::new(
                 Reason::Unreachable,

@@ -106,7 +106,7 @@ impl Heartbeats {
                 }
                 () = sleep_until(next_at), if next_at < give_up => {}
                 () = sleep_until(give_up) => {
-                    return Err(CallError::NoResponse(format!("no answer to a heartbeat within {:?}", self.timeout)));
+                    return Err(CallError::NoResponse(format!("no response to a heartbeat within {:?}", self.timeout)));
                 }
             }
         }

@@ -178,7 +178,7 @@ async fn check_addressee(peers: &Peers, to: StorageId, url: &str) -> Result<(), 
     let url = peers.addresses.find(to).map_or_else(|| url.to_owned(), |url| url.to_string());
     match peers.greet(&url, true).await {
         Ok(reply) if reply.from.storage_id != to => {
-            Err(CallError::NotThePeer(format!("member {} answers there", reply.from.storage_id)))
+            Err(CallError::NotThePeer(format!("member {} responds there", reply.from.storage_id)))
         }
         _ => Ok(()),
     }
@@ -567,7 +567,7 @@ mod tests {
             } else {
                 let message: Message<AppendEntriesRequest> = serde_json::from_slice(&body).unwrap();
                 *self.entries_received.lock() += message.body.entries.len();
-                Err(CallError::NotThePeer("member 3 answers there".into()))
+                Err(CallError::NotThePeer("member 3 responds there".into()))
             };
             async { response }.boxed()
         }

@@ -240,7 +240,7 @@ impl Raft {
             Some(_) => Ok(()),
             None => Err(Unavailable::new(
                 Reason::NoLeader,
-                "no leader is known: an election is under way, or no majority is up",
+                "no leader is known: an election is in progress, or no majority is up",
             )),
         }
     }

@@ -132,7 +132,7 @@ impl MemberShared {
         let effect = match has_majority {
             true => "",
             false => {
-                " (no majority is left, so writes are refused; if the data of the others is lost for good, see `quorate recover --help`)"
+                " (no majority is left, so writes are rejected; if the data of the others is permanently lost, see `quorate recover --help`)"
             }
         };
         if let [follower] = down[..]
@@ -148,7 +148,7 @@ impl MemberShared {
                 // The first says of each member why it does not answer.
                 match missing.or(waits_for) {
                     Some(reason) => return Some(format!("no leader is known: {reason}")),
-                    None => "no leader is known: an election is under way, or no majority is up".to_owned(),
+                    None => "no leader is known: an election is in progress, or no majority is up".to_owned(),
                 }
             }
             (true, down) => format!("{down} of {} other members are down{effect}", followers.len()),

@@ -45,7 +45,7 @@ pub(super) async fn request_read_index(
         // The question changes nothing, so it can be asked again after any error.
         Err(error) => {
             cluster.leader_doubted.notify_one();
-            Err(no_leader(&format!("the leader at {} gave no answer ({error})", leader.url)))
+            Err(no_leader(&format!("the leader at {} gave no response ({error})", leader.url)))
         }
     }
 }

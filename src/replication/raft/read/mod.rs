@@ -189,7 +189,7 @@ pub(super) async fn newest_of(
                 return Err(ReadError::Unavailable(Unavailable::new(
                     Reason::QuorumNotReached,
                     format!(
-                        "{answered} members answered, but quorum={wanted} needs {wanted}: try again, or ask for fewer"
+                        "{answered} members responded, but quorum={wanted} needs {wanted}: try again, or ask for fewer"
                     ),
                 )));
             }

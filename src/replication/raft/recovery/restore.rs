@@ -68,12 +68,14 @@ pub(crate) async fn restore(
     let wanted_sha256 = wanted.map(|restore| restore.summary.sha256.as_str());
     match &identity.unfinished {
         Some(FoundedOn::RestoredFrom(sha256)) if wanted_sha256 == Some(sha256) => {
-            tracing::info!("the restore of this folder was interrupted: it is done again from the beginning");
+            tracing::info!(
+                "the restore of this directory was interrupted: it is done again from the beginning"
+            );
         }
         Some(FoundedOn::RestoredFrom(sha256)) => {
             return Err(format!(
                 "a restore from the backup with sha256 {sha256} was begun here and has not ended: start it again with \
-                 RESTORE_FROM naming that file, or with an empty folder"
+                 RESTORE_FROM naming that file, or with an empty directory"
             ));
         }
         Some(FoundedOn::RecoveredFrom(cluster_id)) => {
@@ -99,13 +101,13 @@ pub(crate) async fn restore(
             Some(FoundedOn::RestoredFrom(from)) => {
                 return Err(format!(
                     "RESTORE_FROM names a backup with sha256 {sha256}, but this cluster began from another one, {from}: \
-                     nothing was changed; leave RESTORE_FROM out, or restore into an empty folder"
+                     nothing was changed; leave RESTORE_FROM out, or restore into an empty directory"
                 ));
             }
             _ if identity.cluster_id.is_some() || facts.last.is_some() => {
                 return Err(format!(
-                    "RESTORE_FROM begins a new cluster, and this folder holds data of {} already: nothing was changed; \
-                     leave RESTORE_FROM out, or restore into an empty folder",
+                    "RESTORE_FROM begins a new cluster, and this directory holds data of {} already: nothing was changed; \
+                     leave RESTORE_FROM out, or restore into an empty directory",
                     identity
                         .cluster_id
                         .as_deref()
@@ -114,7 +116,7 @@ pub(crate) async fn restore(
             }
             // It would join a cluster with other data.
             _ if !founder.forms => {
-                return Err("RESTORE_FROM is for the node that forms the cluster: set BOOTSTRAP=1 beside it on one \
+                return Err("RESTORE_FROM is for the node that forms the cluster: set BOOTSTRAP=1 with it on one \
                             node, and leave it out on the others, which get the data from that one; nothing was restored"
                     .to_owned());
             }
@@ -175,7 +177,7 @@ async fn write_snapshot(
     let written = machine.get_current_snapshot().await.map_err(text)?;
     let expected = Some(LogId::new_term_index(through.term, through.index));
     if written.is_none_or(|written| written.meta.last_log_id != expected) {
-        return Err("the snapshot could not be written: check the folder's disk".to_owned());
+        return Err("the snapshot could not be written: check the directory's disk".to_owned());
     }
     // The last entry is of this term. The node votes for itself in it, so that it can never help another node to lead there.
     let vote = VoteRecord { term, voted_for: founder.storage_id, committed: false };
@@ -321,7 +323,7 @@ async fn recover_opened(
     }
     if identity.is_reverted && accept_loss.is_some() {
         return Err(refused(format!(
-            "this folder is an older copy of what the member had, and lacks what it acknowledged to cluster {old_id}: recover \
+            "this directory is an older copy of what the member had, and lacks what it acknowledged to cluster {old_id}: recover \
              another one"
         )));
     }

@@ -22,7 +22,7 @@ pub(crate) fn check_snapshot(
     head: Option<&SnapshotHead>,
 ) -> Result<(), String> {
     const REJOIN: &str =
-        "remove this member from the cluster, and let the node join again with an empty folder";
+        "remove this member from the cluster, and let the node join again with an empty directory";
     let purged = facts.purged.map(|purged| purged.index);
     let Some(head) = head else {
         return match purged {
@@ -38,13 +38,13 @@ pub(crate) fn check_snapshot(
     match &identity.cluster_id {
         None => {
             return Err(format!(
-                "the snapshot belongs to {of}, and the database beside it to no cluster: a snapshot alone does not make a \
-                 member. If this node is to be a new one, use an empty folder; if it was a member, {REJOIN}"
+                "the snapshot belongs to {of}, and the database next to it to no cluster: a snapshot alone does not make a \
+                 member. If this node is to be a new one, use an empty directory; if it was a member, {REJOIN}"
             ));
         }
         Some(own) if head.cluster_id.as_ref().is_some_and(|cluster_id| cluster_id != own) => {
             return Err(format!(
-                "the snapshot belongs to {of}, and the database beside it to cluster {own}: put the snapshot back that was \
+                "the snapshot belongs to {of}, and the database next to it to cluster {own}: put the snapshot back that was \
                  there, or {REJOIN}"
             ));
         }
@@ -215,11 +215,11 @@ mod tests {
         for (error, part) in [
             (
                 refused(None, None, Some(head("c", 9))),
-                "belongs to cluster c, and the database beside it to no",
+                "belongs to cluster c, and the database next to it to no",
             ),
             (
                 refused(Some("d"), None, Some(head("c", 9))),
-                "belongs to cluster c, and the database beside it to cluster d",
+                "belongs to cluster c, and the database next to it to cluster d",
             ),
             (
                 refused(Some("c"), Some(10), Some(head("c", 9))),

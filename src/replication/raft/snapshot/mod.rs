@@ -354,7 +354,7 @@ impl SnapshotFile {
         self.check_format()?;
         let first = frames.read()?;
         let first =
-            first.filter(|frame| frame.kind == HEAD).ok_or_else(|| self.damaged(&"it has no head"))?;
+            first.filter(|frame| frame.kind == HEAD).ok_or_else(|| self.damaged(&"it has no header"))?;
         let head: SnapshotHead = parse_strictly(first.text).map_err(|error| self.unparsable(error))?;
         match head.snapshot {
             LAYOUT | LAYOUT_WITH_REMOVALS | LAYOUT_WITH_REPLICAS => Ok(head),
@@ -434,7 +434,7 @@ impl SnapshotFile {
         let advice = match self.path.ends_with(FILE) {
             true => {
                 "; if the node does not start, remove this member from the cluster, and let the node join again with an empty \
-                 folder. If no other member has the data, restore a backup"
+                 directory. If no other member has the data, restore a backup"
             }
             false => "",
         };

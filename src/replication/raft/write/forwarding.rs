@@ -130,10 +130,10 @@ pub(crate) async fn forward(
                 }
             }
             () = &mut is_replaced => {
-                return Attempted::unknown(batch, format!("{} did not answer while it led", leader.node_id));
+                return Attempted::unknown(batch, format!("{} did not respond while it led", leader.node_id));
             }
             () = &mut is_late => {
-                return Attempted::unknown(batch, format!("the leader at {url} did not answer in time"));
+                return Attempted::unknown(batch, format!("the leader at {url} did not respond in time"));
             }
         }
     }
@@ -146,7 +146,7 @@ fn take_answer(answered: Answered, batch: Vec<InFlight>, url: &str) -> Attempted
         Ok(WriteReply { node_id, results }) if results.len() == sent.len() => {
             take_results(Answered::assign(sent, results, batch), &node_id)
         }
-        Ok(_) => Attempted::unknown(batch, "the leader's answer could not be parsed".to_owned()),
+        Ok(_) => Attempted::unknown(batch, "the leader's response could not be parsed".to_owned()),
         // It never got the message.
         Err(CallError::NotSent(_)) => Attempted::nothing(batch),
         Err(CallError::Refused(conflict)) if conflict.is_version_conflict() => {
@@ -160,7 +160,7 @@ fn take_answer(answered: Answered, batch: Vec<InFlight>, url: &str) -> Attempted
             reason: RefusalReason::InvalidRequest | RefusalReason::Unauthorized,
             ..
         })) => Attempted::nothing(batch),
-        Err(error) => Attempted::unknown(batch, format!("the leader at {url} did not answer: {error}")),
+        Err(error) => Attempted::unknown(batch, format!("the leader at {url} did not respond: {error}")),
     }
 }
 

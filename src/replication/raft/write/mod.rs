@@ -214,7 +214,7 @@ fn fit_into_a_reply(results: &mut [WriteResult], bytes_max: usize) {
         if let WriteResult::Written { transaction: Some(outcome), .. } = result {
             let added = outcome.read_bytes() + outcome.results.len() * RESULT_BYTES_MAX;
             if bytes > 0 && bytes + added > bytes_max {
-                *result = WriteResult::Undecided("its outcome did not fit into the answer".to_owned());
+                *result = WriteResult::Undecided("its outcome did not fit into the response".to_owned());
             } else {
                 bytes += added;
             }

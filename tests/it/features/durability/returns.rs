@@ -161,7 +161,7 @@ fn an_outvoted_follower_is_blank_after_a_restart() {
     // So that the log shows only this start.
     durable.cluster.nodes[0] = durable.cluster.twin(0);
     durable.cluster.restart(&[2, 0]);
-    durable.leader().wait_for_log("every follower that answered is blank");
+    durable.leader().wait_for_log("every follower that responded is blank");
     let health = durable.cluster.nodes[2].health();
     assert_eq!(health["state_hash"]["mismatches"][0]["outvoted"], true, "{health}");
     durable.cluster.restart(&[1]);

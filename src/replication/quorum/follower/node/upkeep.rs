@@ -41,7 +41,7 @@ impl FollowerNode {
             never = write_checkpoints => never,
         };
         tracing::error!(
-            "{reason}: the node stops, and the others go on; free or replace the disk, and start it again"
+            "{reason}: the node stops, and the others continue; free or replace the disk, and start it again"
         );
         self.env.tasks.cancel();
     }

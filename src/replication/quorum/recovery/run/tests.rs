@@ -156,7 +156,7 @@ async fn a_recovering_leader_reports_its_followers() {
     }
     let promised = (NodeState::CatchingUp, Some("f0".to_owned()), None);
     let answered = (NodeState::CatchingUp, None, None);
-    let silent = (NodeState::Down, None, Some("does not answer: deadline".to_owned()));
+    let silent = (NodeState::Down, None, Some("does not respond: deadline".to_owned()));
     let [_, (state, _, problem), ..] = &states()[..] else { panic!("four followers") };
     assert!(
         *state == NodeState::Down

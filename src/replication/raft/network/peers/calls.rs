@@ -160,7 +160,7 @@ impl Peers {
             Some(_) if to != self.storage_id => Err(Refusal::new(
                 RefusalReason::WrongCluster,
                 format!(
-                    "this node is member {}, the message is for {to}: its folder was emptied or exchanged",
+                    "this node is member {}, the message is for {to}: its directory was emptied or exchanged",
                     self.storage_id
                 ),
             )),

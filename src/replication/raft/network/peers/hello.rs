@@ -73,7 +73,7 @@ impl Peers {
             && there.at.start != sender.start
         {
             tracing::error!(
-                "two processes run with storage id {id}: one at {}, and a new one at {}, which is refused; a data folder \
+                "two processes run with storage id {id}: one at {}, and a new one at {}, which is rejected; a data directory \
                  was copied",
                 there.at.url,
                 sender.url
@@ -113,7 +113,7 @@ impl Peers {
             self.stop_because(StopReason { text, is_for_good: false });
         } else {
             tracing::error!(
-                "another process with this node's storage id {} runs at {}: a data folder was copied, and one of the two has to \
+                "another process with this node's storage id {} runs at {}: a data directory was copied, and one of the two has to \
                  stop",
                 self.storage_id,
                 other.at.url
@@ -157,7 +157,7 @@ pub(crate) fn superseded(id: StorageId, by: &Sender) -> Refusal {
     Refusal::new(
         RefusalReason::Superseded,
         format!(
-            "another process has storage id {id}: start {} of it is known, at {}; the data folder of this node is a copy \
+            "another process has storage id {id}: start {} of it is known, at {}; the data directory of this node is a copy \
              or was put back from one, and the two would vote as one member. This node must not run: stop it, and start \
              it with an empty DATA_DIR and PEERS if it is to be a member of its own",
             by.start.number, by.url

@@ -279,7 +279,7 @@ impl Peers {
             return;
         };
         // The quoted text is the member's, so "this node" means that member.
-        let trouble = format!("refuses messages and says: {}", refusal.message);
+        let trouble = format!("rejects messages and says: {}", refusal.message);
         let before = self.refusals.write().insert(to, trouble.clone());
         if before.as_ref() != Some(&trouble) {
             tracing::error!("member {to} {trouble}");
