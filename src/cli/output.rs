@@ -102,6 +102,19 @@ pub(super) fn shell_word(word: &str) -> String {
     format!("$'{}'", word.chars().map(escape).collect::<String>())
 }
 
+/// Breaks text at spaces into lines of at most `width` characters. A longer word is split, so that nothing is cut off.
+pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
+    let (width, mut lines) = (width.max(1), Vec::new());
+    let mut rest = text.trim();
+    while let Some((limit, next)) = rest.char_indices().nth(width) {
+        let end = if next == ' ' { limit } else { rest[..limit].rfind(' ').unwrap_or(limit) };
+        lines.push(rest[..end].trim_end().to_owned());
+        rest = rest[end..].trim_start();
+    }
+    lines.push(rest.to_owned());
+    lines
+}
+
 /// Columns as wide as their widest cell.
 pub(super) fn table<const N: usize>(rows: &[[String; N]]) -> String {
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
@@ -152,7 +165,20 @@ mod tests {
         }
     }
 
+    #[test]
+    fn lines_break_between_words() {
+        assert_eq!(wrap("one two  three", 7), ["one two", "three"]);
+        assert_eq!(wrap("a longword", 5), ["a", "longw", "ord"]);
+    }
+
     proptest! {
+        #[test]
+        fn wrapped_text_fits_and_loses_nothing(text in "[aä ]{0,40}", width in 1usize..12) {
+            let lines = wrap(&text, width);
+            prop_assert!(lines.iter().all(|line| line.chars().count() <= width));
+            prop_assert_eq!(lines.concat().replace(' ', ""), text.replace(' ', ""));
+        }
+
         #[test]
         fn listed_keys_read_back_and_hold_nothing_unsafe(key in "\\PC{0,8}|[\u{0}-\u{9f}\u{2028}\u{202e} \"a\\\\]{0,8}") {
             let shown = shown_key(&key);

@@ -6,6 +6,7 @@ use clap::Args;
 use rustix::process::Signal;
 
 use crate::cli::logging::Logger;
+use crate::cli::output::wrap;
 use crate::cli::process::child::die_with_parent;
 use crate::cli::process::signals::StopSignals;
 use crate::cli::process::{descriptors, notify};
@@ -22,13 +23,13 @@ pub(crate) const PORT_TAKEN: &str = "is already in use";
 #[derive(Args)]
 #[command(after_help = settings_help())]
 pub(crate) struct ServeArgs {
-    /// End when the process of this id, which must be the parent, ends
+    /// Exit when this process, which must be the parent, exits
     #[arg(long, value_name = "PID", hide = true)]
     die_with_parent: Option<i32>,
-    /// Form a raft cluster in spite of PEERS, if DATA_DIR is empty (as BOOTSTRAP=1)
+    /// Form a raft cluster even with PEERS set, if DATA_DIR is empty (as BOOTSTRAP=1)
     #[arg(long)]
     bootstrap: bool,
-    /// Print the settings in force, without secrets, and end
+    /// Print the settings in force, without secrets, and exit
     #[arg(long)]
     print_settings: bool,
 }
@@ -191,24 +192,16 @@ fn settings_table(in_force: &[InForce]) -> String {
 /// Columns of the settings in `--help`. Lines that are longer than the terminal would be continued at its left edge.
 const HELP_COLUMNS: usize = 80;
 /// The column in which the meaning of a setting begins, and its continued lines.
-const HELP_INDENT: usize = 24;
+const HELP_INDENT: usize = 25;
 
 fn settings_help() -> String {
     let mut text = String::from("Environment variables (defaults in brackets):");
     for setting in SETTINGS {
-        text.push_str(&format!("\n  {:<22}", setting.name));
         let default =
             if setting.default.is_empty() { String::new() } else { format!(" [{}]", setting.default) };
-        let mut column = HELP_INDENT;
-        for word in format!("{}{default}", setting.what).split(' ') {
-            let length = word.chars().count() + 1;
-            if column + length > HELP_COLUMNS {
-                text.push_str(&format!("\n{:1$}", "", HELP_INDENT));
-                column = HELP_INDENT;
-            }
-            text.push_str(&format!(" {word}"));
-            column += length;
-        }
+        let lines = wrap(&format!("{}{default}", setting.what), HELP_COLUMNS - HELP_INDENT);
+        let meaning = lines.join(&format!("\n{:HELP_INDENT$}", ""));
+        text.push_str(&format!("\n  {:<22} {meaning}", setting.name));
     }
     text.push_str(
         "\nSizes are in bytes, or such as 64MiB, 512Mi, 2gb; durations need a unit (but 0):\nns, us, ms, s, m, h, d, or several, as in 1h30m.",

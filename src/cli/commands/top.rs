@@ -8,16 +8,16 @@ use bytes::Bytes;
 use clap::Args;
 use quorate_client::api::{Happening, Member, Rates, Status, Writes};
 use ratatui::crossterm::event::{Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers, read};
-use ratatui::layout::{Constraint, Layout};
+use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Style, Stylize};
 use ratatui::text::Line;
-use ratatui::widgets::{Cell, Paragraph, Row, Table, Wrap};
+use ratatui::widgets::{Cell, Paragraph, Row, Table};
 use ratatui::{DefaultTerminal, Frame};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use crate::cli::CliError;
-use crate::cli::output::printable;
+use crate::cli::output::{printable, wrap};
 use crate::cli::process::signals::StopSignals;
 use crate::cli::target::Target;
 use crate::wire::{Credentials, Download, Downloaded};
@@ -94,7 +94,7 @@ async fn watch(
             begun = Download::start(&events, &[], credentials, EVENT_TIMEOUT) => match begun {
                 Ok(Downloaded::Begun(download)) => Some(download),
                 Ok(Downloaded::Refused(answer)) => {
-                    screen.problem = Some(format!("{url} answered with status {}", answer.status));
+                    screen.problem = Some(format!("{url} responded with status {}", answer.status));
                     None
                 }
                 Err(error) => {
@@ -176,69 +176,100 @@ impl Screen {
         }
     }
 
+    /// Each part takes the rows that it needs, the most important first. The events get the rest.
     fn draw(&self, frame: &mut Frame<'_>) {
-        let nodes = self.status.nodes.len() as u16;
-        let [verdict, rates, table, happenings, help] = Layout::vertical([
-            Constraint::Length(6),
-            Constraint::Length(2),
-            Constraint::Length(nodes + 2),
-            Constraint::Fill(1),
-            Constraint::Length(1),
-        ])
-        .areas(frame.area());
-        let text = match (&self.problem, &self.status.writes) {
-            (Some(problem), _) => Paragraph::new(printable(problem)).red(),
-            (None, Some(writes)) => Paragraph::new(verdict_lines(writes)),
-            (None, None) => Paragraph::new(printable(&self.status.verdict)).bold(),
+        let width = usize::from(frame.area().width);
+        let (summary, notes) = (self.summary(width), self.notes(width));
+        let [body, help] = Layout::vertical([Constraint::Fill(1), Constraint::Length(1)]).areas(frame.area());
+        let [above, rest] = split_top(body, summary.len() + 1);
+        let [table, below] = split_top(rest, self.status.nodes.len() + 2);
+        frame.render_widget(Paragraph::new(summary), above);
+        let widths = [24, 9, 11, 10, 8, 13].map(Constraint::Min);
+        let heads = ["NODE", "ROLE", "STATE", "VERSION", "LAG", "CONTACT"];
+        let rows = self.status.nodes.iter().map(row);
+        frame.render_widget(Table::new(rows, widths).header(Row::new(heads).dim()), table);
+        frame.render_widget(Paragraph::new(notes), below);
+        let hidden = self.status.nodes.len().saturating_sub(usize::from(table.height.saturating_sub(1)));
+        let more = match hidden {
+            0 => String::new(),
+            _ => format!("   {hidden} of the nodes do not fit: see quorate status"),
         };
-        frame.render_widget(text.wrap(Wrap { trim: true }), verdict);
+        frame.render_widget(Line::from(format!("q quits{more}")).dim(), help);
+    }
+
+    /// The verdict, the advice and the rates.
+    fn summary(&self, width: usize) -> Vec<Line<'static>> {
+        let (plain, bold) = (Style::new(), Style::new().bold());
+        let mut texts = match (&self.problem, &self.status.writes) {
+            (Some(problem), _) => vec![(problem, plain.red())],
+            (None, Some(Writes { state, headline, detail, advice })) => {
+                let verdict = [(headline, bold.fg(colour(state))), (detail, plain)];
+                verdict.into_iter().chain(advice.iter().map(|advice| (advice, bold))).collect()
+            }
+            (None, None) => vec![(&self.status.verdict, bold)],
+        };
         let mut line = format!("version {}", self.status.version);
         if let (Some(Rates { writes_per_s, reads_per_s, refused_per_s, unknown_per_s }), None) =
             (&self.rates, &self.problem)
         {
             line += &format!(
-                "   writes/s {writes_per_s}   reads/s {reads_per_s}   refused/s {refused_per_s}   unknown/s {unknown_per_s}"
+                "   writes/s {writes_per_s}   reads/s {reads_per_s}   rejected/s {refused_per_s}   unknown/s {unknown_per_s}"
             );
         }
-        frame.render_widget(Line::from(line), rates);
-        let widths = [24, 10, 12, 14, 10, 12].map(Constraint::Min);
-        let heads = ["NODE", "ROLE", "STATE", "VERSION", "LAG", "CONTACT"];
-        let rows = self.status.nodes.iter().map(row);
-        frame.render_widget(Table::new(rows, widths).header(Row::new(heads).dim()), table);
-        let lines: Vec<Line<'_>> = self.happenings.iter().map(|line| Line::from(line.as_str())).collect();
-        frame.render_widget(Paragraph::new(lines), happenings);
-        frame.render_widget(Line::from("q ends this").dim(), help);
+        let blank = String::new();
+        texts.extend([(&blank, plain), (&line, plain)]);
+        texts.into_iter().flat_map(|(text, style)| wrapped(text, style, width)).collect()
+    }
+
+    /// The problems of the nodes, which are too long for a column, and then the events.
+    fn notes(&self, width: usize) -> Vec<Line<'static>> {
+        let problems = self.status.nodes.iter().filter_map(|node| {
+            let text = format!("{} {}", name(node), node.problem.as_ref()?);
+            Some(wrapped(&text, Style::new().fg(colour(&node.state)), width))
+        });
+        problems
+            .chain(self.happenings.iter().map(|text| wrapped(text, Style::new(), width)))
+            .flatten()
+            .collect()
     }
 }
 
-fn verdict_lines(writes: &Writes) -> Vec<Line<'static>> {
-    let colour = match writes.state.as_str() {
-        "working" => Color::Green,
-        "stopped" => Color::Red,
+/// The first `rows` of an area, or as many as it has, and the rest.
+fn split_top(area: Rect, rows: usize) -> [Rect; 2] {
+    Layout::vertical([Constraint::Length(rows.try_into().unwrap_or(u16::MAX)), Constraint::Fill(1)])
+        .areas(area)
+}
+
+fn wrapped(text: &str, style: Style, width: usize) -> Vec<Line<'static>> {
+    let lines = wrap(&printable(text).replace('\n', " "), width);
+    lines.into_iter().map(|line| Line::styled(line, style)).collect()
+}
+
+/// Of the state of writes, or of a node.
+fn colour(state: &str) -> Color {
+    match state {
+        "working" | "up" => Color::Green,
+        "stopped" | "down" => Color::Red,
         _ => Color::Yellow,
-    };
-    let rest = std::iter::once(&writes.detail).chain(&writes.advice).map(|text| Line::from(printable(text)));
-    std::iter::once(Line::from(printable(&writes.headline)).bold().fg(colour)).chain(rest).collect()
+    }
+}
+
+fn name(node: &Member) -> &str {
+    node.node_id.as_ref().or(node.client_url.as_ref()).unwrap_or(&node.url)
 }
 
 fn row(node: &Member) -> Row<'_> {
     let number = |number: Option<u64>| number.map_or("-".to_owned(), |number| number.to_string());
-    let colour = match node.state.as_str() {
-        "up" => Color::Green,
-        "down" => Color::Red,
-        _ => Color::Yellow,
-    };
-    let state = match &node.problem {
-        Some(problem) => format!("{}: it {problem}", node.state),
-        None => node.state.clone(),
-    };
     Row::new([
-        Cell::from(printable(node.node_id.as_ref().or(node.client_url.as_ref()).unwrap_or(&node.url))),
+        Cell::from(printable(name(node))),
         Cell::from(node.role.as_str()),
-        Cell::from(printable(&state)).style(Style::new().fg(colour)),
+        Cell::from(printable(&node.state)).fg(colour(&node.state)),
         Cell::from(number(node.acked_version.or(node.match_index))),
         Cell::from(number(node.lag)),
-        Cell::from(node.last_contact_ms.map_or("-".to_owned(), |ms| format!("{ms} ms ago"))),
+        Cell::from(node.last_contact_ms.map_or("-".to_owned(), |ms| match ms {
+            ..10_000 => format!("{ms} ms ago"),
+            _ => format!("{} s ago", ms / 1000),
+        })),
     ])
 }
 
@@ -264,6 +295,39 @@ mod tests {
         );
         assert!(!shown.contains("writes/s"), "{shown}");
         assert_eq!(terminal.backend().buffer()[(0, 0)].fg, Color::Red);
+    }
+
+    /// Keeps out "down: it can", and advice that is cut off above empty rows.
+    #[test]
+    fn a_small_terminal_cuts_off_no_sentence_and_counts_the_nodes_that_do_not_fit() {
+        let (detail, advice) =
+            ("A write needs more members. ".repeat(14), "Start them. ".repeat(12) + "All.");
+        let problem =
+            "cannot be reached: error sending request: no route to host, after three attempts (os error 113)";
+        let shown = |nodes: usize| {
+            let mut screen = Screen::default();
+            let (state, headline) = ("stopped".into(), "Writes are rejected.".into());
+            screen.status.writes =
+                Some(Writes { state, headline, detail: detail.clone(), advice: Some(advice.clone()) });
+            screen.status.nodes.extend((0..nodes).map(|nth| Member {
+                node_id: Some(format!("follower{nth}")),
+                state: "catching_up".into(),
+                problem: (nth == 5).then(|| problem.into()),
+                ..Member::default()
+            }));
+            let mut terminal = Terminal::new(TestBackend::new(80, 24)).unwrap();
+            terminal.draw(|frame| screen.draw(frame)).unwrap();
+            Vec::from_iter(terminal.backend().to_string().replace('"', "").split_whitespace()).join(" ")
+        };
+        for part in [&detail, &advice, "follower5 catching_up", &format!("follower5 {problem}")] {
+            assert!(shown(6).contains(part), "{part}: {}", shown(6));
+        }
+        let many = shown(20);
+        let hidden = 20 - many.matches("catching_up").count();
+        assert!(
+            many.contains(&advice) && many.contains(&format!("{hidden} of the nodes do not fit")),
+            "{many}"
+        );
     }
 
     #[test]

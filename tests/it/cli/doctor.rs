@@ -7,12 +7,13 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::features::state_hash::write_with_fault;
-use crate::support::command::run;
+use crate::support::command::{quorate, run};
 use crate::support::forgetful_disk::ForgetfulDisk;
 use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
 use crate::support::proxy::Proxies;
 use crate::support::slow_links::SlowLink;
+use crate::support::terminal::Terminal;
 
 const CHECKS: [&str; 11] = [
     "nodes",
@@ -200,6 +201,19 @@ fn lost_followers_and_a_lost_leader_are_found_from_a_follower() {
     let other = cluster.nodes[2].health()["node_id"].as_str().unwrap().to_owned();
     doctor.finds(&[&UNCHECKED[..], &LEADERLESS, &[("access", "warn", &other)]].concat());
     assert_eq!(Doctor::at(&cluster.nodes[0].url()).run().0, 7);
+
+    // The causes come first, and on a terminal the checks that follow from them are one entry.
+    let lines = doctor.run().1;
+    assert!(lines.lines().count() == CHECKS.len() && lines.starts_with("bad   nodes"), "{lines}");
+    let terminal = Terminal::run(&mut quorate(&["doctor", "--url", &cluster.nodes[1].url()], &[]), 80);
+    let shown = terminal.wait_for("failed checks");
+    assert!(shown.lines().all(|line| line.chars().count() <= 80), "{shown}");
+    let entries = shown.lines().filter(|line| ["bad ", "warn "].iter().any(|level| line.starts_with(level)));
+    assert_eq!(
+        Vec::from_iter(entries.map(|line| line[..20].trim_end())),
+        ["bad   nodes", "bad   writes", "warn  sync", "warn  access", "warn  7 checks"],
+        "{shown}"
+    );
 }
 
 #[test]
@@ -330,6 +344,20 @@ fn a_full_disk_an_open_node_an_older_release_and_a_lost_replica_are_found() {
     with(
         ("/health", |body| edit_json(body, |health| health["access"]["listens_on"] = "0.0.0.0:5000".into())),
         &[("access", "bad", "n0: anybody on the network")],
+    );
+    // As in the compose files: peers use its name, and clients a port that is published on loopback.
+    with(
+        ("", |body| match body.starts_with('{') {
+            true => edit_json(body, |json| {
+                json["access"]["listens_on"] = "0.0.0.0:5000".into();
+                let nodes = json.get_mut("nodes").and_then(Value::as_array_mut).into_iter().flatten();
+                nodes
+                    .filter(|node| node["node_id"] == "n0")
+                    .for_each(|node| node["url"] = "http://n0:5000".into());
+            }),
+            false => body.to_owned(),
+        }),
+        &[("access", "warn", "n0: anybody who reaches its port")],
     );
     with(
         ("/health", |body| {

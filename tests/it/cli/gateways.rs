@@ -1,13 +1,11 @@
 //! The commands and the shell's client behind a gateway, which serves a node below a path prefix or responds by itself.
 
-use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 use std::sync::Arc;
 use std::thread;
 
-use nix::pty::{Winsize, openpty};
 use parking_lot::Mutex;
 use serde_json::json;
 
@@ -15,6 +13,7 @@ use super::watchers::Watcher;
 use crate::support::command::{exit_code, quorate, run, wait_until};
 use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, TOKEN};
+use crate::support::terminal::Terminal;
 
 const PREFIX: &str = "/kv-store";
 const PAGE: &str = "<html>\r\n<h1>Sorry</h1>\r\n</html>\r\n";
@@ -231,20 +230,10 @@ fn top_passes_over_gateways() {
     let behaviours =
         [Behaviour::Responds((502, PAGE)), Behaviour::Responds((200, PAGE)), Behaviour::Forwards];
     let urls = behaviours.map(|behaviour| Gateway::before(&cluster.nodes[0], behaviour).url).join(",");
-    let terminal = openpty(&Winsize { ws_row: 24, ws_col: 120, ws_xpixel: 0, ws_ypixel: 0 }, None).unwrap();
-    let mut top = quorate(&["top", "--url", &urls], &[]);
-    let mut top = top.stdin(terminal.slave.try_clone().unwrap()).stdout(terminal.slave).spawn().unwrap();
-    let (mut keyboard, shown) = (File::from(terminal.master), Arc::new(Mutex::new(String::new())));
-    let (mut screen, seen) = (keyboard.try_clone().unwrap(), shown.clone());
-    thread::spawn(move || {
-        let mut bytes = [0; 4096];
-        while let Ok(count @ 1..) = screen.read(&mut bytes) {
-            seen.lock().push_str(&String::from_utf8_lossy(&bytes[..count]));
-        }
-    });
-    let has_nodes = wait_until(|| shown.lock().contains("follower"));
-    keyboard.write_all(b"q").unwrap();
-    assert_eq!((exit_code(&mut top), has_nodes), (0, true), "{}", shown.lock());
+    let mut top = Terminal::run(&mut quorate(&["top", "--url", &urls], &[]), 120);
+    top.wait_for("follower");
+    top.type_in("q");
+    assert_eq!(exit_code(&mut top.child.0), 0);
 }
 
 #[test]

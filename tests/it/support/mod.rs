@@ -22,6 +22,7 @@ pub(crate) mod raw;
 #[path = "../../size.rs"]
 mod size;
 pub(crate) mod slow_links;
+pub(crate) mod terminal;
 pub(crate) mod turns;
 
 pub(crate) use size::size;

@@ -1,6 +1,6 @@
 //! `quorate doctor`: checks a cluster for what may stop it, lose its data or expose it.
 //!
-//! `survey` asks every node for what it reports, `checks` judges that, and `report` makes a line of each check. Only GET
+//! `survey` asks every node for what it reports, `checks` judges that, and `report` prints each check. Only GET
 //! requests are sent. What could not be learned is a warning, never `ok`.
 
 mod checks;
@@ -33,7 +33,11 @@ pub(crate) struct DoctorArgs {
 
 pub(crate) async fn doctor(args: DoctorArgs) -> Result<(), CliError> {
     let report = Report::new(checks::all(&Survey::take(&args.target).await?));
-    print(&if args.target.json { report.json()? } else { report.text() })?;
+    print(&match rustix::termios::tcgetwinsize(std::io::stdout()) {
+        _ if args.target.json => report.json()?,
+        Ok(terminal) => report.for_terminal(terminal.ws_col.into()),
+        Err(_) => report.lines(),
+    })?;
     let failing = report.names_from(if args.strict { Level::Warn } else { Level::Bad });
     match failing.is_empty() {
         true => Ok(()),

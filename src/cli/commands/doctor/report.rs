@@ -1,12 +1,18 @@
-//! The result of the checks, as lines and as JSON.
+//! The result of the checks, for a terminal, as lines for a pipe, and as JSON.
 
 use serde::Serialize;
 
 use crate::cli::CliError;
-use crate::cli::output::table;
+use crate::cli::output::{printable, table, wrap};
 
 /// The different findings that a line shows. JSON has all of them.
 const FINDINGS_SHOWN_MAX: usize = 3;
+/// The column in which the text of a check begins on a terminal.
+const INDENT: usize = 20;
+/// The length of a line on a terminal that is wider, or that reports no usable width.
+const COLUMNS_MAX: usize = 100;
+
+pub(super) const SEE_NODES: &str = "See the nodes check.";
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -45,15 +51,30 @@ pub(super) struct Finding {
     advice: String,
     /// False if the check could not be made.
     checked: bool,
+    /// It follows from a missing node, which the check `nodes` reports.
+    #[serde(skip)]
+    is_consequence: bool,
 }
 
 impl Finding {
     pub(super) fn new(status: Level, detail: impl Into<String>, advice: impl Into<String>) -> Finding {
-        Finding { status, node: None, detail: detail.into(), advice: advice.into(), checked: true }
+        Finding {
+            status,
+            node: None,
+            detail: detail.into(),
+            advice: advice.into(),
+            checked: true,
+            is_consequence: false,
+        }
     }
 
     pub(super) fn unchecked(why: &str, advice: &str) -> Finding {
         Finding { checked: false, ..Finding::new(Level::Warn, format!("not checked ({why})"), advice) }
+    }
+
+    /// The check needs a node that is down or does not respond.
+    pub(super) fn node_missing(why: &str) -> Finding {
+        Finding { is_consequence: true, ..Finding::unchecked(why, SEE_NODES) }
     }
 
     pub(super) fn at(self, node: &str) -> Finding {
@@ -105,6 +126,11 @@ impl Check {
             findings,
         }
     }
+
+    /// Returns true if it has found nothing but missing nodes.
+    fn is_consequence(&self) -> bool {
+        self.status != Level::Ok && self.findings.iter().all(|finding| finding.is_consequence)
+    }
 }
 
 /// Each different key once, in the order of its first appearance, with the nodes that it came with.
@@ -138,13 +164,44 @@ impl Report {
         self.checks.iter().filter(|check| check.status >= level).map(|check| check.name).collect()
     }
 
-    pub(super) fn text(&self) -> String {
+    fn worst_first(&self) -> Vec<&Check> {
+        let mut checks = Vec::from_iter(&self.checks);
+        checks.sort_by_key(|check| (std::cmp::Reverse(check.status), check.is_consequence()));
+        checks
+    }
+
+    /// Wrapped, and with one entry for all checks that only repeat that nodes are missing.
+    pub(super) fn for_terminal(&self, columns: usize) -> String {
+        let width = if columns < 2 * INDENT { COLUMNS_MAX } else { columns.min(COLUMNS_MAX) } - INDENT;
+        let entry = |status: Level, name: &str, detail: &str, advice: Option<&str>| {
+            let advice = advice.map(|advice| format!("-> {advice}"));
+            let texts = std::iter::once(detail).chain(advice.as_deref());
+            let lines =
+                Vec::from_iter(texts.flat_map(|text| wrap(&printable(text).replace('\n', " "), width)));
+            let label = format!("{:<6}{name}", status.as_str());
+            format!("{label:<INDENT$}{}\n", lines.join(&format!("\n{:INDENT$}", "")))
+        };
+        let checks = self.worst_first();
+        let groups = checks.chunk_by(|one, other| one.is_consequence() && other.is_consequence());
+        let entries = groups.map(|group| match group {
+            [check] => entry(check.status, check.name, &check.detail, check.advice.as_deref()),
+            _ => {
+                let names = Vec::from_iter(group.iter().map(|check| check.name)).join(", ");
+                let detail = format!("incomplete while nodes are missing: {names}");
+                entry(Level::Warn, &format!("{} checks", group.len()), &detail, None)
+            }
+        });
+        entries.collect()
+    }
+
+    /// A line for each check, for `grep`.
+    pub(super) fn lines(&self) -> String {
         let row = |check: &Check| {
             let advice = check.advice.as_ref().map(|advice| format!(" -> {advice}")).unwrap_or_default();
             let text = format!("{}{advice}", check.detail).replace('\n', " ");
             [check.status.as_str().to_owned(), check.name.to_owned(), text]
         };
-        table(&Vec::from_iter(self.checks.iter().map(row)))
+        table(&Vec::from_iter(self.worst_first().into_iter().map(row)))
     }
 
     pub(super) fn json(&self) -> Result<String, CliError> {

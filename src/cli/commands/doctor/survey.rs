@@ -179,7 +179,7 @@ async fn ask(
 ) -> Result<Responses, String> {
     let is_it = |health: &Health| name.is_none_or(|name| name == health.node_id);
     match reach(client, client_url, url, is_it).await {
-        Ok((url, _, health)) if health.node_id.is_empty() => Err(format!("{url} tells no details")),
+        Ok((url, _, health)) if health.node_id.is_empty() => Err(format!("{url} reports no details")),
         Ok((url, _, health)) if is_it(&health) => Ok(Responses::complete(client, &url, health).await),
         Ok((url, _, health)) => Err(format!("{} responds at {url}", health.node_id)),
         Err(error) => Err(error.message().lines().next().unwrap_or_default().to_owned()),

@@ -2,8 +2,8 @@
 
 use quorate_client::api::{Member, Writes};
 
-use super::{SEE_NODES, no_leader, too_old};
-use crate::cli::commands::doctor::report::{Check, Finding, Level};
+use super::{no_leader, too_old};
+use crate::cli::commands::doctor::report::{Check, Finding, Level, SEE_NODES};
 use crate::cli::commands::doctor::survey::Survey;
 
 pub(super) fn nodes(survey: &Survey) -> Check {
@@ -37,7 +37,11 @@ pub(super) fn nodes(survey: &Survey) -> Check {
                 format!("in contact with the cluster, but not from here ({why})"),
                 "Set its ADVERTISE_CLIENT, or add its address to --url; all nodes need the same tokens and CA.",
             ),
-            Err(why) => (format!("no response ({why})"), "Start or reconnect the nodes that do not respond."),
+            // Without the address, so that nodes with the same failure are listed together.
+            Err(why) => (
+                format!("no response ({})", why.replace(&format!(" to {}", node.member.url), "")),
+                "Start or reconnect the nodes that do not respond.",
+            ),
         };
         findings.push(Finding::new(Level::Warn, detail, advice).at(node.name()));
     }

@@ -1,6 +1,6 @@
 //! Whether the replicas hold the same data, and whether it is backed up.
 
-use super::{SEE_NODES, duration, no_leader, no_response_to, too_old};
+use super::{duration, no_leader, no_response_to, too_old};
 use crate::cli::commands::doctor::report::{Check, Finding, Level};
 use crate::cli::commands::doctor::survey::Survey;
 
@@ -48,9 +48,7 @@ fn agreement(survey: &Survey, findings: &mut Vec<Finding>) -> Result<String, Fin
     let mut compared: Vec<&str> = agreed.nodes.iter().map(String::as_str).collect();
     for node in &survey.nodes {
         match compared.iter().position(|name| *name == node.name()) {
-            _ if node.member.state == "down" => {
-                findings.push(Finding::unchecked("down", SEE_NODES).at(node.name()))
-            }
+            _ if node.member.state == "down" => findings.push(Finding::node_missing("down").at(node.name())),
             Some(place) => _ = compared.swap_remove(place),
             None => findings.push(Finding::unchecked("not in the last comparison", advice).at(node.name())),
         }

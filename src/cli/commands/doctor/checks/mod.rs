@@ -27,14 +27,12 @@ pub(super) fn all(survey: &Survey) -> Vec<Check> {
     ]
 }
 
-const SEE_NODES: &str = "See the check of the nodes.";
-
 fn too_old() -> Finding {
     Finding::unchecked("an older release does not report it", "Upgrade that node: docs/upgrading.md.")
 }
 
 fn no_leader() -> Finding {
-    Finding::unchecked("the leader does not respond", SEE_NODES)
+    Finding::node_missing("the leader does not respond")
 }
 
 fn no_response_to(path: &str) -> Finding {
@@ -52,7 +50,7 @@ fn gather<'a, Fact>(
 ) -> (Vec<(&'a Node, Fact)>, Vec<Finding>) {
     let (mut facts, mut findings) = (Vec::new(), Vec::new());
     for node in &survey.nodes {
-        match node.own.as_ref().map_err(|_| Finding::unchecked("no response", SEE_NODES)).and_then(&read) {
+        match node.own.as_ref().map_err(|_| Finding::node_missing("no response")).and_then(&read) {
             Ok(fact) => facts.extend(fact.map(|fact| (node, fact))),
             Err(finding) => findings.push(finding.at(node.name())),
         }

@@ -1,7 +1,12 @@
 //! Certificates that expire, and access that is left open.
 
+use std::net::IpAddr;
+
+use quorate_client::api::Member;
+
 use super::config::difference;
 use super::{gather, too_old};
+use crate::address::ClientUrl;
 use crate::cli::commands::doctor::report::{Check, Finding, Level};
 use crate::cli::commands::doctor::survey::Survey;
 
@@ -67,14 +72,29 @@ fn expiry(setting: &str, days: i64) -> String {
     }
 }
 
+/// Returns true for a node that its peers reach by a network and its clients by loopback, as in the compose files. A container must
+/// listen on all of its addresses, and cannot see where its port is published, so `ADVERTISE_CLIENT` is the only evidence.
+fn is_published_locally(member: &Member) -> bool {
+    let is_loopback = |url: &str| {
+        ClientUrl::parse(url).is_ok_and(|url| {
+            let host = url.host().trim_matches(['[', ']']);
+            host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+        })
+    };
+    member.client_url.as_deref().is_some_and(is_loopback) && !is_loopback(&member.url)
+}
+
 pub(super) fn access(survey: &Survey) -> Check {
     let (nodes, mut findings) =
         gather(survey, |own| own.health.access.as_ref().map(Some).ok_or_else(too_old));
     for (node, access) in &nodes {
         let is_local = access.listens_on.ip().to_canonical().is_loopback();
-        let open = match is_local {
-            true => "anybody on its machine can read and delete every key",
-            false => "anybody on the network can read and delete every key",
+        let open = match () {
+            () if is_local => "anybody on its machine can read and delete every key",
+            () if is_published_locally(&node.member) => {
+                "anybody who reaches its port can read and delete every key (it is advertised on loopback: publish it only there)"
+            }
+            () => "anybody on the network can read and delete every key",
         };
         let gaps = [
             (access.authenticates_clients, open, "AUTH_FILE"),
@@ -88,7 +108,9 @@ pub(super) fn access(survey: &Survey) -> Check {
             .unzip();
         let level = match () {
             () if risks.is_empty() => Level::Ok,
-            () if is_local || access.authenticates_clients => Level::Warn,
+            () if is_local || is_published_locally(&node.member) || access.authenticates_clients => {
+                Level::Warn
+            }
             () => Level::Bad,
         };
         let advice = format!("Set {}: docs/security.md.", settings.join(", "));

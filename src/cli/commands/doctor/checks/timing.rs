@@ -1,6 +1,6 @@
 //! The round trips against the timeouts, and the time of a sync.
 
-use super::{SEE_NODES, duration, gather, no_leader, no_response_to, too_old};
+use super::{duration, gather, no_leader, no_response_to, too_old};
 use crate::cli::commands::doctor::report::{Check, Finding, Level};
 use crate::cli::commands::doctor::survey::Survey;
 
@@ -18,7 +18,7 @@ pub(super) fn network(survey: &Survey) -> Check {
         match timing.round_trips_ms.get(&node.member.url) {
             // What was measured before it went down says nothing about now.
             _ if node.member.state == "down" => {
-                findings.push(Finding::unchecked("down", SEE_NODES).at(node.name()));
+                findings.push(Finding::node_missing("down").at(node.name()));
             }
             Some(ms) => measured.push((node, *ms)),
             None => findings.push(Finding::unchecked("not measured yet", "Run this again.").at(node.name())),
