@@ -5,7 +5,9 @@
 #
 # The load is made by `quorate bench` in a container of its own on the cluster's network, quorum by quorum from 1 to 5. A
 # cluster that is up is measured as it is; where there is none, one is started for the measurement and taken down after it.
-# Either way its volumes keep the keys that were written. Exit code 1 if a follower ends up different from the leader.
+# The keys are deleted after a successful run. Exit code 1 if a follower ends up different from the leader.
+#
+# The cluster of docker-compose.tls.yml needs QUORATE_TOKEN: a token that may write (docs/security.md).
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/..")
 compose=$root/scripts/lib/compose.sh
@@ -41,20 +43,27 @@ until docker exec "$leader" quorate health --ready >/dev/null 2>&1; do
   sleep 0.2
 done
 
-# Of the leader: for the ideal, the delays that it injects.
 setting() { docker inspect --format '{{range .Config.Env}}{{println .}}{{end}}' "$leader" | sed -n "s/^$1=//p"; }
 image=$(docker inspect --format '{{.Image}}' "$leader")
 network=$(docker inspect --format '{{range $name, $_ := .NetworkSettings.Networks}}{{$name}}{{end}}' "$leader")
 
-report=(--report .)
-if ! docker run --rm "$image" bench --help | grep -e '--report ' >/dev/null; then report=(--json results.json); fi
+scheme=http
+access=(--env QUORATE_TOKEN)
+if [ -n "$(setting TLS_CERT)" ]; then
+  scheme=https
+  access+=(--volumes-from "$leader:ro" --env "QUORATE_CA=$(setting QUORATE_CA)")
+fi
 
 status=0
 # Ctrl-C reaches the bench too, which ends with a report of what it has measured: that is still worth something.
 trap : INT
-docker run --name "$bench" --network "$network" --workdir /home/nonroot "$image" bench \
-  --leader http://leader:5000 --min-delay "$(setting MIN_DELAY)" --max-delay "$(setting MAX_DELAY)" \
-  "${report[@]}" "$@" || status=$?
-docker cp "$bench:/home/nonroot/." "$folder" >/dev/null || status=1
+docker run --name "$bench" --network "$network" --workdir /home/nonroot "${access[@]}" "$image" bench \
+  --leader "$scheme://leader:5000" --report . "$@" || status=$?
+# In the container, because the directory may hold the report of an earlier run.
+if ! docker cp "$bench:/home/nonroot/report.html" - >/dev/null 2>&1; then
+  echo "nothing was measured, so there is no report" >&2
+  exit 1
+fi
+docker cp "$bench:/home/nonroot/." "$folder" >/dev/null
 echo "the report is in $folder"
 [ "$status" -eq 0 ]

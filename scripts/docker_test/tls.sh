@@ -17,6 +17,10 @@ curl --silent --max-time 5 "http://127.0.0.1:$LEADER_PORT/data" | grep -q '"tls_
 ask_tls --oauth2-bearer "$token" --json '{"key":"k","value":2}' "https://127.0.0.1:$FOLLOWER1_PORT/write" |
   grep -qF "\"leader\":\"$leader_tls\"" || fail "a follower does not name the leader's address for clients"
 until_true 30 "the secured leader to be healthy" is_healthy leader
+scripts/quorum_latency.sh "$work/denied" >"$work/denied.log" 2>&1 && fail "the secured cluster was measured without a token"
+grep -q "the report is in" "$work/denied.log" && fail "a report is announced that does not exist"
+QUORATE_TOKEN=$token run scripts/quorum_latency.sh "$work/secured" --writes 200 --warmup 20 --repeats 1 || fail "the secured cluster was not measured"
+is_measured "$work/secured" || fail "not all five quorums were measured over TLS"
 QUORATE_TOKEN=$token restores leader follower5 "${secured[@]:1}"
 run "${secured[@]}" down --volumes || fail "the secured cluster did not go down"
 ok "docker-compose.tls.yml brings up a cluster with TLS and tokens"

@@ -46,7 +46,7 @@ impl Cursor {
             && (self.after.as_ref().is_some_and(|after| next <= after)
                 || page.data.last_key_value().is_some_and(|(last, _)| next < last))
         {
-            return Err(format!("{}: /data wants to go on after {}, where it was", self.name, show(next)));
+            return Err(format!("{}: /data continues after {}, where it was", self.name, show(next)));
         }
         self.is_end = page.next.is_none();
         self.after = page.next;

@@ -152,7 +152,7 @@ async fn reach(
 }
 
 async fn version(client: &HttpClient, node: &PeerUrl) -> Result<u64, String> {
-    health::fetch(client, node).await?.version.ok_or_else(|| format!("{node}/health tells no version"))
+    health::fetch(client, node).await?.version.ok_or_else(|| format!("{node}/health reports no version"))
 }
 
 async fn compare(
@@ -188,7 +188,7 @@ async fn fetch(
     query.extend(after.map(|after| ("after", after)));
     let answer = client.get(&url, &query).await.map_err(|error| format!("{url}: {error}"))?;
     if answer.status != 200 {
-        return Err(format!("{url} answered {}", answer.status));
+        return Err(format!("{url} responded with status {}", answer.status));
     }
     serde_json::from_slice(&answer.body).map_err(|error| format!("{url}: not understood: {error}"))
 }

@@ -10,7 +10,7 @@ pub(super) async fn fetch(client: &HttpClient, node: &PeerUrl) -> Result<Health,
     let url = format!("{node}/health");
     let answer = client.get(&url, &[]).await.map_err(|error| format!("{url}: {error}"))?;
     if answer.status != 200 {
-        return Err(format!("{url} answered {}", answer.status));
+        return Err(format!("{url} responded with status {}", answer.status));
     }
     serde_json::from_slice(&answer.body).map_err(|error| format!("{url}: not understood: {error}"))
 }

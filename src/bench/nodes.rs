@@ -29,6 +29,9 @@ impl MeasuredNodes {
         mut followers: Vec<PeerUrl>,
     ) -> Result<MeasuredNodes, String> {
         let health = health::fetch(client, &leader).await?;
+        if health.role.is_empty() && !health.status.is_empty() {
+            return Err(format!("{leader} requires a token: pass --token, or set QUORATE_TOKEN"));
+        }
         if !["", mode.as_str()].contains(&&*health.mode) {
             return Err(format!("{leader} runs in {0} mode: say --mode {0}", health.mode));
         }

@@ -176,6 +176,7 @@ impl BenchRun<'_> {
                 &workload,
                 settings.leader.authority(),
                 &format!("/write?quorum={quorum}{durability}"),
+                &settings.key_prefix,
             )
             .with_token(credentials.token.as_ref().map(Token::current).as_deref()),
             read_answer: Box::new(move |bytes| quorate_answer(bytes, max_body_bytes)),
@@ -209,7 +210,7 @@ async fn reachable(node: &PeerUrl) -> Result<SocketAddr, String> {
         match tokio::time::timeout(QUESTION_TIMEOUT, tokio::net::TcpStream::connect(address)).await {
             Ok(Ok(_)) => return Ok(address),
             Ok(Err(error)) => failure = format!("{host}: {error}"),
-            Err(_) => failure = format!("{host} does not answer"),
+            Err(_) => failure = format!("{host} does not respond"),
         }
     }
     Err(failure)

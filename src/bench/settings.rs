@@ -39,6 +39,8 @@ pub(crate) struct Settings {
     pub writers: usize,
     /// Keys that are written.
     pub keys: u64,
+    /// What the keys begin with.
+    pub key_prefix: String,
     /// Bytes of a value.
     pub value_bytes: usize,
     /// The seed of keys and values.

@@ -61,7 +61,7 @@ pub fn quorate_answer(bytes: &[u8], max_body_bytes: usize) -> Result<Option<Load
     let body = &bytes[body];
     let outcome = match status {
         200..=299 if is_success(body) => Ok(()),
-        200..=299 => Err(Failure::new("answer without success", String::from_utf8_lossy(body))),
+        200..=299 => Err(Failure::new("response without success", String::from_utf8_lossy(body))),
         status => Err(refusal(status, body)),
     };
     Ok(Some(LoadResponse { length, is_last, outcome }))
@@ -72,7 +72,7 @@ pub fn parse_http(bytes: &[u8], max_body_bytes: usize) -> Result<Option<ParsedRe
     let Some(head_end) = bytes.windows(4).position(|four| four == b"\r\n\r\n") else {
         return match bytes.len() {
             0..=MAX_HEAD_BYTES => Ok(None),
-            _ => Err("the head does not end".into()),
+            _ => Err("the headers do not end".into()),
         };
     };
     let mut lines = bytes[..head_end].split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);

@@ -129,7 +129,7 @@ impl Client {
         loop {
             let count = match self.stream.as_mut()?.read(buffer) {
                 Ok(0) => {
-                    let closed = io::Error::other("closed before the answer was whole");
+                    let closed = io::Error::other("closed before the response was complete");
                     return Some(Err(self.lost(&closed)));
                 }
                 Ok(count) => count,
@@ -163,7 +163,7 @@ impl Client {
                 Ok(None) => {}
                 Err(message) => {
                     self.stream = None;
-                    return Some(Err(Failure::new("answer not understood", message)));
+                    return Some(Err(Failure::new("response not understood", message)));
                 }
             }
             // epoll announces only what arrives from now on, so everything must be read. Without TLS, a short read has emptied the socket.

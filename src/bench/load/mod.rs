@@ -195,7 +195,7 @@ impl Load {
             if run.under_way == 0 && run.arrivals.are_over(Instant::now()) {
                 break;
             }
-            self.wait(&mut events, &run).map_err(|error| format!("cannot wait for answers: {error}"))?;
+            self.wait(&mut events, &run).map_err(|error| format!("cannot wait for responses: {error}"))?;
             for event in events.iter().filter(|event| event.token() != TIMER) {
                 self.handle(event, &mut run);
                 // At once, not after the other events: a closed loop has no pause between its requests.
@@ -280,7 +280,7 @@ impl Load {
             let client = &mut self.clients[nth];
             if client.pending.is_some_and(|pending| now - pending.begun >= self.timeout) {
                 client.disconnect();
-                let failure = Failure::new("timeout", format!("no answer within {:?}", self.timeout));
+                let failure = Failure::new("timeout", format!("no response within {:?}", self.timeout));
                 self.finish(nth, Err(failure), run);
             }
         }

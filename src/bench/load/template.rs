@@ -85,12 +85,12 @@ impl RequestTemplate {
     /// `POST /write` to a node, for this quorum or for the node's own.
     pub fn write(workload: &Workload, host: &str, quorum: Option<usize>) -> RequestTemplate {
         let path = quorum.map_or("/write".to_owned(), |quorum| format!("/write?quorum={quorum}"));
-        RequestTemplate::write_to(workload, host, &path)
+        RequestTemplate::write_to(workload, host, &path, KEY_PREFIX)
     }
 
-    /// The same for this path and query.
-    pub(crate) fn write_to(workload: &Workload, host: &str, path: &str) -> RequestTemplate {
-        let before_key = format!("{{\"key\":\"{KEY_PREFIX}");
+    /// The same for this path and query, and keys with this prefix, which must need no escapes in JSON.
+    pub(crate) fn write_to(workload: &Workload, host: &str, path: &str, key_prefix: &str) -> RequestTemplate {
+        let before_key = format!("{{\"key\":\"{key_prefix}");
         let (digits, value_bytes) = (workload.key_digits(), workload.value_bytes);
         RequestTemplate::new(&before_key, digits, "\",\"value\":\"", value_bytes, "\"}").posted_to(host, path)
     }

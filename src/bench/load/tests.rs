@@ -119,8 +119,8 @@ async fn errors_are_told_apart_and_are_no_part_of_the_latency() {
             "2 × 504 quorum_timeout",
             "1 × timeout",
             "1 × connection lost",
-            "1 × answer without success",
-            "1 × answer not understood",
+            "1 × response without success",
+            "1 × response not understood",
             "the first: 503 unavailable: on purpose",
         ] {
             assert!(told.contains(kind), "{kind} is not in {told}");

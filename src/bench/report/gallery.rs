@@ -47,10 +47,11 @@ fn latency(rows: &[QuorumFigures]) -> Picture {
         name: "latency",
         title: "What waiting for one more follower costs".into(),
         subtitle: String::new(),
-        caption: "Of the successful writes half took at most p50, 95 % at most p95, 99 % at most p99. The ideal \
-                  is what the injected delays alone would take; what lies between is the cost of the implementation. \
+        caption:
+            "Percentiles of the successful writes. The ideal is the median that the injected delays alone \
+                  would cause; the gap is the cost of the implementation. \
                   A vertical line spans the repetitions."
-            .into(),
+                .into(),
         x: quorums(rows),
         y: Axis::fitting(LATENCY_LABEL, &values),
         series,
@@ -98,7 +99,7 @@ fn throughput(rows: &[QuorumFigures], settings: &Settings) -> Picture {
     let series = vec![slots("writes a second", Look::Bars, rows, |row| Some(row.writes_per_s))];
     let caption = match settings.rate_per_s {
         None => {
-            "Successful writes. In a closed loop each writer waits for its answer before it writes again: their \
+            "Successful writes. In a closed loop each writer waits for its response before it writes again: their \
              number divided by the mean latency."
         }
         Some(_) => {

@@ -1,4 +1,4 @@
-//! `report.html`: all results of a run, on one page that needs no other file.
+//! `report.html`: all results of a run, on one page that needs no other file. The verdict and the latency come first; the rest is folded.
 //!
 //! Pure, and maud's one address, which escapes whatever is put into the page: error messages and names of machines are
 //! other people's text. Owns the order of the results. Refuses to run anything: there are no scripts in it.
@@ -39,48 +39,48 @@ pub(super) fn page(report: &Report, pictures: &[(Picture, String)]) -> String {
             body {
                 h1 { "What each write quorum costs" }
                 p.settings { (describe(&report.settings)) }
-                p.command { code { (report.command) } }
-                @if let Some(failure) = &report.failure {
-                    p.warning { "This run failed. What is below was measured before.\n" (failure) }
+                (verdict(report))
+                @for warning in warnings(report) { p.warning { (warning) } }
+                section.lead {
+                    (figure("latency"))
+                    div {
+                        h2 { "Latency by quorum" }
+                        @if let Some(summary) = summary(rows) { p { (summary) } }
+                        (overview(rows))
+                        @if !report.disk_quorums.is_empty() {
+                            h2 { "With durability=disk" }
+                            (overview(&report.disk_quorums))
+                        }
+                    }
                 }
-                @if report.machine.build == Some("debug") {
-                    p.warning { "This was a debug build. Its figures say little about a release build." }
-                }
-                @if let Some(warning) = busy_machine(report) { p.warning { "Warning: " (warning) "." } }
-                @if let Some(summary) = summary(rows) { p { (summary) } }
-                h2 { "Latency" }
-                (figure("latency"))
-                (latency(rows))
-                h2 { "Distribution" }
-                (figure("distribution"))
-                (figure("tail"))
-                h2 { "Throughput and its cost" }
-                (figure("throughput"))
-                (throughput(rows))
-                @if report.settings.rate_per_s.is_some() { (open_loop(rows)) }
-                @if !report.disk_quorums.is_empty() {
-                    h2 { "With durability=disk" }
-                    (latency(&report.disk_quorums))
-                    (throughput(&report.disk_quorums))
-                    (convergence(&report.disk_quorums))
-                    (errors(&report.disk_quorums))
-                }
+                (folded("Latency in detail", &html! {
+                    (latency(rows))
+                    div.pair { (figure("distribution")) (figure("tail")) }
+                }))
+                (folded("Throughput and CPU time", &html! {
+                    (throughput(rows))
+                    @if report.settings.rate_per_s.is_some() { (open_loop(rows)) }
+                    div.pair { (figure("throughput")) }
+                }))
                 @if report.settings.mode == Mode::Quorum {
-                    h2 { "Injected delay" }
-                    (figure("delay"))
-                    (delay(rows))
+                    (folded("Injected delay", &html! { (delay(rows)) div.pair { (figure("delay")) } }))
                 }
-                h2 { "Are the followers equal to the leader?" }
-                (convergence(rows))
-                h2 { "Errors" }
-                (errors(rows))
-                h2 { "Settings" }
-                (pairs(&settings(&report.settings)))
-                h2 { "Machine" }
-                @if !report.settings.is_own_cluster {
-                    p { "The one that made the load. The nodes may have been elsewhere." }
+                (folded("Consistency and errors", &html! { (convergence(rows)) (errors(rows)) }))
+                @if !report.disk_quorums.is_empty() {
+                    (folded("With durability=disk", &html! {
+                        (latency(&report.disk_quorums))
+                        (throughput(&report.disk_quorums))
+                        (convergence(&report.disk_quorums))
+                        (errors(&report.disk_quorums))
+                    }))
                 }
-                (pairs(&machine(report)))
+                (folded("Settings and machine", &html! {
+                    p.command { code { (report.command) } }
+                    div.pair { (pairs(&settings(&report.settings))) (pairs(&machine(report))) }
+                    @if !report.settings.is_own_cluster {
+                        p { "This machine generated the load. The nodes may have run elsewhere." }
+                    }
+                }))
             }
         }
     };
@@ -96,14 +96,69 @@ fn figure((picture, svg): &(Picture, String)) -> Markup {
     }
 }
 
-/// The first and the last quorum in one sentence, and whether the store passed.
+fn folded(title: &str, content: &Markup) -> Markup {
+    html! { details { summary { (title) } (content) } }
+}
+
+/// Whether the followers have ended up with the leader's data. Only a run that came to its end can pass.
+fn verdict(report: &Report) -> Markup {
+    let rows = [&report.quorums[..], &report.disk_quorums].concat();
+    let differs = rows.iter().any(|row| matches!(row.convergence, Convergence::Different { .. }));
+    let (state, headline, detail) = match (&report.failure, equality(&rows)) {
+        (None, Some(equal)) => ("good", "Consistent", format!("Checked that {equal}.")),
+        (failure, _) => (
+            "bad",
+            if differs {
+                "Inconsistent: a follower differs from the leader"
+            } else {
+                "Consistency not verified"
+            },
+            format!(
+                "This run failed; the figures cover only what was measured before.\n{}",
+                failure.as_deref().unwrap_or_default()
+            ),
+        ),
+    };
+    html! { p.verdict.(state) { strong { (headline) } (detail) } }
+}
+
+/// What makes the figures mean less than they seem to. None of it may be folded away.
+fn warnings(report: &Report) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if report.machine.build == Some("debug") {
+        warnings.push("This was a debug build. Its figures say little about a release build.".into());
+    }
+    warnings.extend(busy_machine(report).map(|warning| format!("Warning: {warning}.")));
+    let rows = || report.quorums.iter().chain(&report.disk_quorums);
+    if let failed @ 1.. = rows().map(|row| row.errors.count()).sum::<u64>() {
+        warnings
+            .push(format!("{} of the writes failed. No latency includes them.", thousands(failed as f64)));
+    }
+    warnings.extend(rows().filter_map(|row| {
+        let open_loop = row.open_loop.as_ref().filter(|open_loop| !open_loop.is_held)?;
+        Some(format!("With quorum {} {}.", row.quorum, describe_problem(open_loop)))
+    }));
+    warnings
+}
+
+/// The first and the last quorum in one sentence.
 fn summary(rows: &[QuorumFigures]) -> Option<String> {
     let median = |row: &QuorumFigures| Some((row.quorum, row.latency?.p50_us));
     let describe = |(quorum, us)| format!("{} ms with quorum {quorum}", millis(Some(us)));
     let (first, last) = (rows.iter().find_map(median)?, rows.iter().rev().find_map(median)?);
     let and_last = if first == last { String::new() } else { format!(" and {}", describe(last)) };
-    let equal = equality(rows).map_or(String::new(), |line| format!("; {line}"));
-    Some(format!("Half of the writes took at most {}{and_last}{equal}.", describe(first)))
+    Some(format!("Half of the writes took at most {}{and_last}.", describe(first)))
+}
+
+fn overview(rows: &[QuorumFigures]) -> Markup {
+    table(&["p50, ms", "ideal p50, ms", "p99, ms", "writes/s"], rows, |row| {
+        vec![
+            millis(row.latency.map(|latency| latency.p50_us)),
+            millis(row.ideal.map(|ideal| ideal.p50_us)),
+            millis(row.latency.map(|latency| latency.p99_us)),
+            thousands(row.writes_per_s),
+        ]
+    })
 }
 
 /// A table with a line for each quorum.
@@ -167,23 +222,16 @@ fn throughput(rows: &[QuorumFigures]) -> Markup {
 fn open_loop(rows: &[QuorumFigures]) -> Markup {
     let head =
         ["requested, writes/s", "begun, writes/s", "late on average, ms", "late at most, ms", "not begun"];
-    let problems = rows.iter().filter_map(|row| {
-        let open_loop = row.open_loop.as_ref().filter(|open_loop| !open_loop.is_held)?;
-        Some(format!("With quorum {} {}.", row.quorum, describe_problem(open_loop)))
-    });
-    html! {
-        (table(&head, rows, |row| match &row.open_loop {
-            None => vec!["-".to_owned(); head.len()],
-            Some(open_loop) => vec![
-                thousands(open_loop.rate),
-                thousands(open_loop.begun_per_s),
-                millis(Some(open_loop.mean_lag_us)),
-                millis(Some(open_loop.max_lag_us)),
-                thousands(open_loop.not_begun as f64),
-            ],
-        }))
-        @for problem in problems { p.warning { (problem) } }
-    }
+    table(&head, rows, |row| match &row.open_loop {
+        None => vec!["-".to_owned(); head.len()],
+        Some(open_loop) => vec![
+            thousands(open_loop.rate),
+            thousands(open_loop.begun_per_s),
+            millis(Some(open_loop.mean_lag_us)),
+            millis(Some(open_loop.max_lag_us)),
+            thousands(open_loop.not_begun as f64),
+        ],
+    })
 }
 
 fn delay(rows: &[QuorumFigures]) -> Markup {
@@ -226,10 +274,7 @@ fn errors(rows: &[QuorumFigures]) -> Markup {
         rows.iter().filter_map(|row| Some((row.quorum, row.errors.describe()?))).collect();
     match lines.is_empty() {
         true => html! { p { "No write that was measured failed." } },
-        false => html! {
-            p { "No latency includes these writes." }
-            (sentences("quorum", lines))
-        },
+        false => sentences("quorum", lines),
     }
 }
 
@@ -273,12 +318,13 @@ fn settings(settings: &Settings) -> Vec<(&'static str, String)> {
         (
             "loop",
             match settings.rate_per_s {
-                None => "closed: a writer waits for its answer".into(),
+                None => "closed: a writer waits for its response".into(),
                 Some(rate) => format!("open: {} writes/s, latency from when each was due", thousands(rate)),
             },
         ),
         ("writers", thousands(settings.writers as f64)),
         ("keys", thousands(settings.keys as f64)),
+        ("key prefix", settings.key_prefix.clone()),
         ("bytes of a value", thousands(settings.value_bytes as f64)),
         ("seed of keys and values", settings.seed.to_string()),
         ("time for a write", seconds(settings.request_timeout)),
@@ -320,7 +366,7 @@ mod tests {
         }
         assert_eq!(page.matches("<svg ").count(), 5);
         assert!(!page.contains("NaN"));
-        for tag in ["html", "body", "table", "tr", "td", "th", "figure", "svg", "h2", "p"] {
+        for tag in ["html", "body", "table", "tr", "td", "th", "figure", "svg", "h2", "p", "details"] {
             let opened =
                 page.matches(&format!("<{tag}>")).count() + page.matches(&format!("<{tag} ")).count();
             assert_eq!(opened, page.matches(&format!("</{tag}>")).count(), "<{tag}> and </{tag}>");
@@ -334,7 +380,7 @@ mod tests {
         let page = page_of(&report);
         for text in [
             "10,000 writes of 64 bytes on 100 keys for each quorum; closed loop, 16 writers",
-            "Half of the writes took at most 0.500 ms with quorum 1 and 1.000 ms with quorum 2; every follower equals",
+            "Half of the writes took at most 0.500 ms with quorum 1 and 1.000 ms with quorum 2.",
             "<td>2</td><td>1,000</td><td>1.001</td><td>1.000</td><td>-</td>",
             "<p class=\"command\"><code>quorate bench --seed 1</code></p>",
             "abc1234",
@@ -354,6 +400,9 @@ mod tests {
             assert!(page.contains(text), "{text:?} is not in\n{page}");
         }
         assert!(!page.contains("class=\"warning\""));
+        let (first_screen, _) = page.split_once("<details>").unwrap();
+        assert!(first_screen.contains("<strong>Consistent</strong>"), "{first_screen}");
+        assert_eq!(first_screen.matches("<svg ").count(), 1);
         report.machine.build = Some("debug");
         assert!(page_of(&report).contains("debug build"));
     }
@@ -365,7 +414,8 @@ mod tests {
         report.failure = Some("after quorum 2: <oh> & no".into());
         let page = page_of(&report);
         for text in [
-            "<p class=\"warning\">This run failed",
+            "<strong>Inconsistent: a follower differs from the leader</strong>This run failed",
+            "<p class=\"warning\">1 of the writes failed",
             "after quorum 2: &lt;oh&gt; &amp; no",
             "1 × 503 unavailable; the first: 503 unavailable: too &lt;few&gt;",
             "NO: 1 of 100 key differs between the leader and its followers:\n  &lt;b&gt;: …",
@@ -383,7 +433,17 @@ mod tests {
         let page = page_of(&nothing);
         assert!(page.contains("interrupted") && !page.contains("Half of the writes"), "{page}");
         let page = page_of(&report(vec![row(3)]));
-        assert!(page.contains("Half of the writes took at most 1.500 ms with quorum 3; every"), "{page}");
+        assert!(page.contains("Half of the writes took at most 1.500 ms with quorum 3."), "{page}");
+    }
+
+    #[test]
+    fn an_interrupted_run_or_a_difference_on_disk_does_not_pass() {
+        let mut report = report(vec![row(1)]);
+        report.failure = Some("interrupted".into());
+        assert!(page_of(&report).contains("<strong>Consistency not verified"));
+        let convergence = Convergence::Different { keys: 100, different: 1, first: Vec::new() };
+        report.disk_quorums.push(QuorumFigures { convergence, ..row(1) });
+        assert!(page_of(&report).contains("<strong>Inconsistent"));
     }
 
     #[test]
@@ -399,6 +459,6 @@ mod tests {
             "{page}"
         );
         assert!(page.contains("With quorum 1 the rate was not held"), "{page}");
-        assert!(page.contains("The one that made the load."), "{page}");
+        assert!(page.contains("This machine generated the load."), "{page}");
     }
 }

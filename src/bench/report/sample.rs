@@ -77,6 +77,7 @@ pub(super) fn report(quorums: Vec<QuorumFigures>) -> Report {
         warmup_writes: 300,
         writers: 16,
         keys: 100,
+        key_prefix: "bench-".into(),
         value_bytes: 64,
         seed: 1,
         delay: Some(Uniform { min: Duration::from_micros(100), max: Duration::from_millis(1) }),

@@ -10,7 +10,7 @@ use clap::builder::RangedU64ValueParser;
 
 use crate::address::PeerUrl;
 use crate::bench::ideal::Uniform;
-use crate::bench::load::RunLength;
+use crate::bench::load::{KEY_PREFIX, RunLength};
 use crate::bench::{MeasuredNodes, Settings};
 use crate::cli::target::Identity;
 use crate::config::parse_duration;
@@ -24,10 +24,7 @@ const DEFAULT_MEMBERS: u64 = 5;
 /// `MIN_DELAY` and `MAX_DELAY` of a cluster of its own.
 const DEFAULT_DELAY: Uniform = Uniform { min: Duration::from_micros(100), max: Duration::from_millis(1) };
 
-/// Measure what each write quorum costs, and check that every follower ends up equal to the leader
-///
-/// Without --leader it starts a cluster of its own on free ports, and stops it at the end. Latency is that of a client:
-/// from the request to the answer. Exit code 1 if a follower differs from the leader afterwards.
+/// Arguments of `bench`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct BenchArgs {
     /// The cluster's mode: quorum (injected delays) or raft (on disk, no delays)
@@ -37,7 +34,7 @@ pub(crate) struct BenchArgs {
     /// [default: the cluster's; its own has no disks]
     #[arg(long, value_enum, ignore_case = true)]
     pub durability: Option<Durabilities>,
-    /// Measurements of every quorum: the quorums take turns, and the report shows how much the repetitions differ
+    /// Repetitions of each quorum. The quorums take turns, and the report shows the spread
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = count(1, 1000))]
     pub repeats: u64,
     /// Writes for each quorum and repetition
@@ -49,10 +46,10 @@ pub(crate) struct BenchArgs {
     /// Open loop: this many writes a second on a fixed schedule, latency counted from when each was due
     #[arg(long, value_name = "PER_SECOND", value_parser = rate)]
     pub rate: Option<f64>,
-    /// Writes under way at a time, each over its own connection
+    /// Concurrent writers, each on its own connection
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = count(1, 10_000))]
     pub writers: u64,
-    /// Keys that are written, evenly at random
+    /// The number of keys, which are chosen uniformly at random
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = count(1, 1_000_000_000))]
     pub keys: u64,
     /// Bytes of a value
@@ -62,10 +59,10 @@ pub(crate) struct BenchArgs {
     /// that a majority needs; fewer make no difference]
     #[arg(long, value_name = "N,…", value_delimiter = ',', value_parser = count(1, u64::MAX))]
     pub quorums: Vec<u64>,
-    /// Keys and values are the same in every run with the same seed
+    /// The seed of the key choices and the values
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub seed: u64,
-    /// Writes before those that are measured, each time
+    /// Warm-up writes before each measurement
     #[arg(long, value_name = "N", default_value_t = 300)]
     pub warmup: u64,
     /// The time after which a write counts as an error
@@ -87,17 +84,17 @@ pub(crate) struct BenchArgs {
     /// Members of its own cluster in raft mode, the leader included [default: 5]
     #[arg(long, value_name = "N", value_parser = count(2, MAX_FOLLOWERS + 1), conflicts_with = "leader")]
     pub nodes: Option<u64>,
-    /// Shortest delay injected before a message to a follower [own cluster: 0.1ms; else only for the ideal]
+    /// Shortest delay injected before a message to a follower [default: 0.1ms; with --leader it only sets the ideal, and defaults to the leader's]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub min_delay: Option<Duration>,
-    /// Longest delay injected before a message to a follower [own cluster: 1ms; else only for the ideal]
+    /// Longest delay injected before a message to a follower [default: 1ms; with --leader it only sets the ideal, and defaults to the leader's]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub max_delay: Option<Duration>,
 
     /// Write everything that was measured to this file, as JSON
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
-    /// Write a report to this folder: a page (report.html), its pictures (SVG), and the same JSON (results.json)
+    /// Write a report to this directory: report.html, its charts as SVG, and results.json
     #[arg(long, value_name = "DIR")]
     pub report: Option<PathBuf>,
     /// Secure its own cluster: TLS for clients and between nodes, and a token
@@ -247,6 +244,7 @@ impl BenchArgs {
             warmup_writes: self.warmup,
             writers: self.writers as usize,
             keys: self.keys,
+            key_prefix: KEY_PREFIX.to_owned(),
             value_bytes: self.value_bytes as usize,
             seed: self.seed,
             delay: plan.delay,

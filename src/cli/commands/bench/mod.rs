@@ -5,6 +5,7 @@
 
 mod args;
 mod output;
+mod running;
 #[cfg(test)]
 mod tests;
 
@@ -21,7 +22,7 @@ use crate::bench::ideal::Uniform;
 use crate::bench::load::RunLength;
 use crate::bench::machine::{self, MachineInfo};
 use crate::bench::{BenchProgress, MeasuredNodes, PAGE, QUESTION_TIMEOUT, Report, Settings, measure};
-use crate::cli::output::shell_word;
+use crate::cli::output::{remark, shell_word};
 use crate::cli::process::signals::StopSignals;
 use crate::cli::{CliError, print};
 use crate::mode::Mode;
@@ -73,6 +74,10 @@ async fn bench(args: BenchArgs, text: &mut String) -> Result<(), CliError> {
     // Of a run that was broken off, what was measured is still worth something.
     if let Some(mut report) = report {
         report.failure = outcome.as_ref().err().map(|error| error.message().to_owned());
+        // They may show what went wrong, and writes may still be in flight.
+        if outcome.is_err() && !report.settings.is_own_cluster {
+            running::remark_keys_left(&report.settings);
+        }
         if !report.quorums.is_empty() {
             text.push_str(&format!("{}\n", report.text().trim_end()));
         }
@@ -139,23 +144,38 @@ async fn measure_all(
         _ => shell_word(word),
     };
     let words: Vec<String> = std::env::args_os().skip(1).map(|word| shown(&word.to_string_lossy())).collect();
+    let mut settings = args.settings(plan, nodes);
+    if !settings.is_own_cluster {
+        settings.key_prefix = running::key_prefix();
+        if settings.delay.is_none() {
+            settings.delay = running::delays(&client, &settings.leader).await;
+        }
+        remark(&format!(
+            "writing keys that begin with {}, and deleting them afterwards",
+            settings.key_prefix
+        ));
+    }
     let report = report.insert(Report {
         program: format!("quorate {}", env!("CARGO_PKG_VERSION")),
         command: format!("quorate {}", words.join(" ")),
         began: machine::now(),
         machine: MachineInfo::look(),
-        settings: args.settings(plan, nodes),
+        settings: settings.clone(),
         quorums: Vec::new(),
         disk_quorums: Vec::new(),
         others_cpu_share: None,
         failure: None,
     });
     let pids = cluster.map(LocalCluster::pids).unwrap_or_default();
-    let (settings, progress) = (report.settings.clone(), BenchProgress::default());
+    let progress = BenchProgress::default();
     tokio::select! {
-        outcome = measure(&client, &quorums, &pids, &progress, report) => outcome.map_err(CliError::Failed),
+        outcome = measure(&client, &quorums, &pids, &progress, report) => outcome.map_err(CliError::Failed)?,
         never = show_progress(&settings, &progress) => match never {},
     }
+    if !settings.is_own_cluster {
+        running::delete_keys(&client, &settings).await;
+    }
+    Ok(())
 }
 
 async fn find(

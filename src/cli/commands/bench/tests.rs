@@ -214,7 +214,9 @@ async fn a_later_report_replaces_an_earlier_one() {
         assert_eq!(found, names);
         let results: Value = serde_json::from_str(&read("results.json")).unwrap();
         assert_eq!(results["quorums"][1]["latency"]["count"], 60);
-        assert!(read("report.html").contains("; every follower equals the leader after each quorum"));
+        assert!(
+            read("report.html").contains("Checked that every follower equals the leader after each quorum")
+        );
         assert!(!read("latency.svg").contains("no figures"));
 
         // From here on every write is refused.
