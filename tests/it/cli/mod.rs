@@ -6,6 +6,7 @@
 )]
 
 pub(crate) mod bulk;
+pub(crate) mod cluster_input;
 pub(crate) mod commands;
 pub(crate) mod doctor;
 pub(crate) mod etcd;
@@ -41,7 +42,7 @@ fn a_cluster_prints_its_dashboard_first_and_it_answers() {
         let is_its_own = |line: &&String| !line.trim().is_empty() && !line.contains(" | ");
         let first = cluster.printed.iter().find(is_its_own).unwrap();
         let url = first.trim().strip_prefix("Dashboard: http://").expect(first);
-        let addr = url.strip_suffix('/').expect(url).parse().unwrap();
+        let addr = url.strip_suffix(&format!("/#token={}", cluster.token)).expect(url).parse().unwrap();
         let (status, page) = Client::new(addr, DEADLINE).send_text("GET", "/", None).unwrap();
         assert!(status == 200 && page.contains("<p id=\"verdict\"><strong>"), "{status}: {page}");
     }
@@ -245,7 +246,7 @@ fn dead_nodes_are_reported_until_none_is_left() {
 
     kill_process(pid_of(pids[0]), Signal::KILL).unwrap();
     let line = cluster.read_to("leader has ended").pop().unwrap();
-    assert!(line.contains("takes no writes"), "{line}");
+    assert!(line.contains("does not accept writes"), "{line}");
 
     kill_process(pid_of(pids[1]), Signal::KILL).unwrap();
     cluster.read_to("no node is left");
@@ -378,6 +379,36 @@ fn a_bench_writes_its_report_to_a_folder() {
     assert_eq!((code, stdout.as_str()), (2, ""), "{stderr}");
     assert!(stderr.contains("--report ") && stderr.contains("report.html"), "{stderr}");
     std::fs::remove_dir_all(&scratch).unwrap();
+}
+
+/// Keeps out a bench that overwrites a user's key `bench-0`, and one that has no ideal for a running cluster.
+#[test]
+fn a_bench_of_a_running_cluster_leaves_its_keys_as_they_were() {
+    let directory = tempfile::tempdir().unwrap();
+    let json = directory.path().join("results.json");
+    let cluster = LocalCluster::start(&["--followers", "1", "--min-delay", "0.3ms"]);
+    assert!(wait_until(|| cluster.ask(0, &["put", "bench-0", "7"]).0 == 0));
+    let before = cluster.ask(0, &["data"]).1;
+    let bench = "bench --keys 1 --writes 20 --warmup 1 --writers 1 --repeats 1".split(' ');
+    let more = ["--leader", &cluster.nodes[0].1, "--json", json.to_str().unwrap()];
+    let (code, _, stderr) = run(&Vec::from_iter(bench.chain(more)), &[]);
+    assert_eq!((code, cluster.ask(0, &["data"]).1), (0, before), "{stderr}");
+    let results: serde_json::Value = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
+    assert!(stderr.contains(results["settings"]["key_prefix"].as_str().unwrap()), "{stderr}");
+    assert_eq!(results["quorums"][0]["ideal"]["mean_us"].as_f64().map(f64::round), Some(650.0));
+}
+
+#[test]
+fn a_secured_cluster_links_to_its_dashboard_with_the_admin_s_token() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster =
+        LocalCluster::start(&["--followers", "1", "--tls", "--data", directory.path().to_str().unwrap()]);
+    let (_, token) = cluster.printed.iter().find_map(|line| line.split_once("/#token=")).unwrap();
+    assert!(cluster.printed.iter().any(|line| line.ends_with(&format!("QUORATE_TOKEN={token}"))));
+    let ca = directory.path().join("secrets/ca.pem");
+    let (code, _, stderr) =
+        run(&["bench", "--leader", &cluster.nodes[0].1, "--ca", ca.to_str().unwrap()], &[]);
+    assert!(code == 1 && stderr.contains("requires a token"), "{stderr}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! A cluster that `quorate cluster` runs.
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
@@ -23,10 +23,15 @@ pub(crate) struct LocalCluster {
 
 impl LocalCluster {
     pub(crate) fn start(args: &[&str]) -> LocalCluster {
+        LocalCluster::with_input(args, Stdio::null())
+    }
+
+    pub(crate) fn with_input(args: &[&str], input: Stdio) -> LocalCluster {
         turns::take_one();
         let args: Vec<&str> =
             ["cluster", "--base-port", "0"].into_iter().chain(args.iter().copied()).collect();
         let mut child = quorate(&args, &[])
+            .stdin(input)
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
@@ -68,6 +73,10 @@ impl LocalCluster {
             }
         }
         seen
+    }
+
+    pub(crate) fn type_in(&mut self, text: &str) {
+        self.child.stdin.as_mut().unwrap().write_all(text.as_bytes()).unwrap();
     }
 
     pub(crate) fn signal(&self, signal: Signal) {

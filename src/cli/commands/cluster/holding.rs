@@ -41,7 +41,7 @@ pub(super) fn read(folder: &Path, mode: Mode) -> Result<Option<Holding>, String>
     };
     let holding = serde_json::from_slice(&text);
     holding.map(Some).map_err(|error| {
-        format!("--data: {} cannot be parsed ({error}): remove it if the folder is right", path.display())
+        format!("--data: {} cannot be parsed ({error}): remove it if the directory is right", path.display())
     })
 }
 
@@ -71,7 +71,7 @@ impl Holding {
         if nodes < self.ports.len() {
             return Err(format!(
                 "--nodes {nodes}: {folder} holds {} members, and with fewer of them there may be no majority: leave --nodes \
-                 out, or choose another folder",
+                 out, or choose another directory",
                 self.ports.len()
             ));
         }
@@ -81,7 +81,7 @@ impl Holding {
             let held: Vec<String> = self.ports.iter().map(u16::to_string).collect();
             return Err(format!(
                 "--base-port {base}: the members in {folder} know each other at the ports {}: leave --base-port out, or \
-                 choose another folder",
+                 choose another directory",
                 held.join(", ")
             ));
         }

@@ -9,7 +9,7 @@
 //! in order instead of racing the terminal.
 
 use std::collections::VecDeque;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,9 +98,18 @@ pub(crate) struct NodeProcess {
     pub url: PeerUrl,
     /// Its process.
     pub pid: u32,
+    /// Its settings, for another start.
+    env: Vec<(String, String)>,
     child: Child,
     exit: Option<ExitStatus>,
     tail: Arc<Mutex<VecDeque<String>>>,
+}
+
+impl NodeProcess {
+    /// False once its end has been reported.
+    pub(super) fn is_running(&self) -> bool {
+        self.exit.is_none()
+    }
 }
 
 /// The end of a node.
@@ -164,7 +173,6 @@ impl LocalCluster {
             nodes: Vec::new(),
             readers: JoinSet::new(),
         };
-        let executable = own_program();
         for (nth, (url, port)) in urls.iter().zip(ports).enumerate() {
             let id = match (&options.raft_data, nth) {
                 (Some(_), nth) => format!("node{}", nth + 1),
@@ -172,7 +180,8 @@ impl LocalCluster {
                 (None, nth) => format!("follower{nth}"),
             };
             let env = cluster.environment(options, nth == 0, &id, *port);
-            cluster.spawn(&executable, id, url.clone(), env)?;
+            let node = cluster.spawn(id, url.clone(), env)?;
+            cluster.nodes.push(node);
         }
         match cluster.wait_until_ready().await {
             Ok(()) => Ok(cluster),
@@ -236,21 +245,16 @@ impl LocalCluster {
         ours.chain(options.env.iter().cloned()).collect()
     }
 
-    fn spawn(
-        &mut self,
-        executable: &Path,
-        id: String,
-        url: PeerUrl,
-        env: Vec<(String, String)>,
-    ) -> Result<(), String> {
-        let mut command = Command::new(executable);
+    fn spawn(&mut self, id: String, url: PeerUrl, env: Vec<(String, String)>) -> Result<NodeProcess, String> {
+        let executable = own_program();
+        let mut command = Command::new(&executable);
         for setting in SETTINGS {
             command.env_remove(setting.name);
         }
         let mut child = command
             .args(["serve", "--die-with-parent", &std::process::id().to_string()])
             .env_remove(NOTIFY_SOCKET)
-            .envs(env)
+            .envs(env.iter().cloned())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
@@ -263,8 +267,39 @@ impl LocalCluster {
             self.readers.spawn(read_log(stderr, id.clone(), self.quiet, tail.clone()));
         }
         let pid = child.id().unwrap_or_default();
-        self.nodes.push(NodeProcess { id, url, pid, child, exit: None, tail });
-        Ok(())
+        Ok(NodeProcess { id, url, pid, env, child, exit: None, tail })
+    }
+
+    /// Crashes a node with SIGKILL, and returns when its port and its data directory are free.
+    pub(super) async fn kill(&mut self, id: &str) -> Result<NodeExit, String> {
+        let nth = self.position(id)?;
+        let node = &mut self.nodes[nth];
+        if !node.is_running() {
+            return Err(format!("{0} is not running: type `start {0}`", node.id));
+        }
+        node.child.start_kill().map_err(|error| format!("cannot kill {}: {error}", node.id))?;
+        let status = node.child.wait().await;
+        Ok(self.record_exit(nth, status))
+    }
+
+    /// Starts a node that has ended, as it was started before. Does not wait until it is ready, which may take other nodes.
+    pub(super) fn restart(&mut self, id: &str) -> Result<&NodeProcess, String> {
+        let nth = self.position(id)?;
+        let node = &mut self.nodes[nth];
+        if matches!(node.child.try_wait(), Ok(None)) {
+            return Err(format!("{} is already running as process {}", node.id, node.pid));
+        }
+        let (id, url, env) = (node.id.clone(), node.url.clone(), node.env.clone());
+        while self.readers.try_join_next().is_some() {}
+        self.nodes[nth] = self.spawn(id, url, env)?;
+        Ok(&self.nodes[nth])
+    }
+
+    fn position(&self, id: &str) -> Result<usize, String> {
+        self.nodes.iter().position(|node| node.id.eq_ignore_ascii_case(id)).ok_or_else(|| {
+            let names = Vec::from_iter(self.nodes.iter().map(|node| node.id.as_str()));
+            format!("no node is named {id:?}: the nodes are {}", names.join(", "))
+        })
     }
 
     async fn wait_until_ready(&mut self) -> Result<(), StartFailure> {
@@ -288,7 +323,7 @@ impl LocalCluster {
             if Instant::now() >= deadline {
                 let waited = format_duration(READY_MAX);
                 return Err(
-                    format!("{url} is not ready after {waited}. It last answered: {last_answer}").into()
+                    format!("{url} is not ready after {waited}. Its last response: {last_answer}").into()
                 );
             }
             sleep(READY_POLL).await;
@@ -333,20 +368,24 @@ impl LocalCluster {
             .nodes
             .iter_mut()
             .enumerate()
-            .filter(|(_, node)| node.exit.is_none())
+            .filter(|(_, node)| node.is_running())
             .map(async |(nth, node)| (nth, node.child.wait().await))
             .collect();
         let (nth, status) = waits.next().await?;
         drop(waits);
+        Some(self.record_exit(nth, status))
+    }
+
+    fn record_exit(&mut self, nth: usize, status: std::io::Result<ExitStatus>) -> NodeExit {
         // An error means that this child no longer exists: it has ended, and its exit status is unknown.
         let text = status.as_ref().map_or_else(ToString::to_string, ToString::to_string);
         self.nodes[nth].exit = Some(status.unwrap_or_default());
-        Some(NodeExit {
+        NodeExit {
             id: self.nodes[nth].id.clone(),
             is_leader: nth == 0,
             status: text,
-            left: self.nodes.iter().filter(|node| node.exit.is_none()).count(),
-        })
+            left: self.nodes.iter().filter(|node| node.is_running()).count(),
+        }
     }
 
     /// Stops all nodes and returns when none is left.
@@ -356,7 +395,7 @@ impl LocalCluster {
         }
         let all_ended = async { while self.next_exit().await.is_some() {} };
         if timeout(STOP_MAX, all_ended).await.is_err() {
-            for node in self.nodes.iter_mut().filter(|node| node.exit.is_none()) {
+            for node in self.nodes.iter_mut().filter(|node| node.is_running()) {
                 print_notice(&format!("{} does not stop: killed", node.id));
                 let _ = node.child.start_kill();
             }

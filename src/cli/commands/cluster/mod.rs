@@ -3,6 +3,7 @@
 //! The nodes are child processes of this executable, as real as any: they can be killed, frozen and looked at one by
 //! one. [`LocalCluster`] starts and stops them, for this command and for `bench`; here is only what a person sees.
 
+mod console;
 mod holding;
 mod local;
 mod ports;
@@ -21,6 +22,8 @@ use crate::config::{FOLLOWERS_MAX, format_duration, parse_duration};
 use crate::input::QuorumSize;
 use crate::mode::{Durability, Mode};
 
+use console::NodeCommand;
+use local::NodeProcess;
 pub(crate) use local::{ClusterOptions, LocalCluster, NodeExit};
 pub(crate) use ports::Ports;
 pub(crate) use secrets::Secrets;
@@ -31,17 +34,17 @@ pub(crate) struct ClusterArgs {
     /// The cluster's mode: quorum (a fixed leader) or raft (an elected one)
     #[arg(long, value_enum, ignore_case = true, default_value_t = Mode::Quorum)]
     mode: Mode,
-    /// Followers beside the leader (quorum mode) [default: 5]
+    /// The number of followers (quorum mode) [default: 5]
     #[arg(long, value_name = "N")]
     followers: Option<usize>,
     /// Members (raft mode) [default: 5]
     #[arg(long, value_name = "N")]
     nodes: Option<usize>,
-    /// A directory for the data of all nodes, kept for the next time, which then has the same ports and nodes [default: in memory; a
+    /// Keep the data of all nodes in this directory; the next start has the same nodes and ports [default: in memory; a
     /// temporary one in raft mode and with --durability]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Where the quorum must hold a write that does not say, as DURABILITY; gives the followers disks (quorum mode) [default: memory]
+    /// The default durability of writes, as DURABILITY; gives the followers disks (quorum mode) [default: memory]
     #[arg(long, value_enum, ignore_case = true)]
     durability: Option<Durability>,
     /// Followers that must hold a write before it is acknowledged, or all [default: 3, or N if that is less; raft mode: the
@@ -92,7 +95,7 @@ impl ClusterArgs {
     }
 }
 
-/// Runs the cluster until SIGINT or SIGTERM; fails when all its nodes are dead.
+/// Runs the cluster until SIGINT or SIGTERM; fails when all its nodes are dead, unless somebody is there to start them.
 pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
     let mut signals = StopSignals::catch()?;
     args.check_mode().map_err(CliError::Usage)?;
@@ -165,21 +168,47 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
     }
     // Whether anybody can read it or not, the cluster runs.
     let _ = print(&announcement(&cluster, &options));
-    let result = loop {
-        tokio::select! {
-            exit = cluster.next_exit() => match exit {
-                Some(exit) => report(&exit, is_raft),
-                None => break Err(CliError::Failed("no node is left".into())),
-            },
-            signal = signals.next() => {
-                let _ = print(&format!("{signal}: stopping the cluster\n"));
-                break Ok(());
-            }
+    let result = tokio::select! {
+        () = supervise(&mut cluster, is_raft) => Err(CliError::Failed("no node is left".into())),
+        signal = signals.next() => {
+            let _ = print(&format!("{signal}: stopping the cluster\n"));
+            Ok(())
         }
     };
     tokio::select! {
         () = cluster.stop() => result,
         signal = signals.next() => Err(CliError::Failed(format!("{signal} again: the nodes were killed"))),
+    }
+}
+
+/// Reports the nodes that end, and executes the commands on standard input. Returns when no node is left and no `start` is expected.
+async fn supervise(cluster: &mut LocalCluster, is_raft: bool) {
+    let mut lines = console::lines();
+    // An open input alone is no sign of a user: a script that waits for the exit code may have passed on its own.
+    let (mut is_open, mut is_attended) = (true, false);
+    loop {
+        let line = tokio::select! {
+            exit = cluster.next_exit(), if !is_attended || cluster.nodes().iter().any(NodeProcess::is_running) => {
+                let Some(exit) = exit else { return };
+                report(&exit, is_raft, is_open && (is_attended || exit.left > 0));
+                continue;
+            }
+            line = lines.recv(), if is_open => line,
+        };
+        let Some(line) = line else {
+            (is_open, is_attended) = (false, false);
+            continue;
+        };
+        let command = NodeCommand::parse(&line);
+        is_attended |= command.is_ok();
+        let outcome = match command {
+            Ok(NodeCommand::Kill(id)) => cluster.kill(id).await.map(|exit| report(&exit, is_raft, true)),
+            Ok(NodeCommand::Start(id)) => cluster
+                .restart(id)
+                .map(|node| local::print_notice(&format!("{} started as process {}", node.id, node.pid))),
+            Err(problem) => Err(problem),
+        };
+        outcome.unwrap_or_else(|problem| local::print_notice(&problem));
     }
 }
 
@@ -192,7 +221,7 @@ impl Temporary {
         let made = tempfile::Builder::new().prefix(&format!("quorate-{what}-")).tempdir();
         made.map(Temporary).map_err(|error| {
             let place = std::env::temp_dir();
-            CliError::Failed(format!("cannot make a folder for the data in {}: {error}", place.display()))
+            CliError::Failed(format!("cannot make a directory for the data in {}: {error}", place.display()))
         })
     }
 
@@ -239,16 +268,17 @@ fn check(options: &ClusterOptions) -> Result<(), String> {
 
 fn announcement(cluster: &LocalCluster, options: &ClusterOptions) -> String {
     let url = |node: &PeerUrl| cluster.credentials.url(node.as_str());
-    let mut text = format!("\n  Dashboard: {}/\n\n", url(&cluster.leader));
+    let admin_token = cluster.credentials.token.as_ref().map(crate::wire::Token::current);
+    // In the fragment, which a browser sends to no server.
+    let login = admin_token.as_deref().unwrap_or(&cluster.cluster_token);
+    let mut text = format!("\n  Dashboard: {}/#token={login}\n\n", url(&cluster.leader));
     for node in cluster.nodes() {
         text.push_str(&format!("  {:<11} {:<24} process {}\n", node.id, url(&node.url), node.pid));
     }
     let (leader, follower) =
         (url(&cluster.leader), url(cluster.followers.first().unwrap_or(&cluster.leader)));
     let (mut exports, mut curl) = (String::new(), "curl");
-    if let (Some(secrets), Some(token)) =
-        (&options.secrets, cluster.credentials.token.as_ref().map(crate::wire::Token::current))
-    {
+    if let (Some(secrets), Some(token)) = (&options.secrets, &admin_token) {
         let [ca, tokens] = [secrets.ca(), secrets.tokens()].map(|path| shell_word(&path.to_string_lossy()));
         text.push_str(&format!("\nMore tokens: quorate token new --file {tokens} --name NAME --role read\n"));
         exports = format!("export QUORATE_URL={leader} QUORATE_CA={ca} QUORATE_TOKEN={token}\n  ");
@@ -269,21 +299,28 @@ fn announcement(cluster: &LocalCluster, options: &ClusterOptions) -> String {
          The cluster is ready: {promise}. Try:\n\n  \
          {exports}{curl} --json '{{\"key\":\"greeting\",\"value\":\"hello\"}}' {leader}/write\n  \
          {curl} '{follower}/read?key=greeting'\n  \
-         quorate status --url {leader}\n\nCtrl-C stops it.\n\n",
+         quorate status --url {leader}\n\n\
+         Type `kill {first}` here to crash that node, and `start {first}` to start it again.\n\
+         Ctrl-C stops it.\n\n",
         cluster.cluster_token,
+        first = cluster.nodes()[0].id,
     ));
     text
 }
 
-fn report(exit: &NodeExit, is_raft: bool) {
+fn report(exit: &NodeExit, is_raft: bool, can_start: bool) {
     let consequence = match (exit.left, exit.is_leader && !is_raft) {
         (0, _) => "no node is left".to_owned(),
         (left, true) => {
-            format!("without its leader the cluster takes no writes; {left} others still run and serve reads")
+            format!(
+                "without its leader the cluster does not accept writes; {left} others still run and serve reads"
+            )
         }
         (left, false) => format!("{left} others still run"),
     };
-    local::print_notice(&format!("{} has ended ({}): {consequence}", exit.id, exit.status));
+    let hint =
+        if can_start { format!(". Type `start {}` to start it again", exit.id) } else { String::new() };
+    local::print_notice(&format!("{} has ended ({}): {consequence}{hint}", exit.id, exit.status));
 }
 
 #[cfg(test)]
