@@ -7,13 +7,13 @@
 pub const EXIT_CODES: &str = "\
 Exit codes:
   0  success
-  1  failure: the node refused, or the output cannot be written
-  2  usage: arguments, settings or the request itself are wrong
+  1  failure: the node rejected the request, or the output cannot be written
+  2  usage: the arguments, the settings or the request are invalid
   3  no such key, or no such member
-  4  condition failed: the key is not at the version that --if-version names, or a comparison of a transaction does not hold
-  5  unavailable, the store is full, or the node is not the leader: nothing was stored
+  4  condition failed: --if-version, or a comparison of a transaction
+  5  unavailable, store full, or not the leader: nothing was stored
   6  unknown outcome: the change may have been made, or may still be made
-  7  no connection to a node, or no answer to a request that changes nothing";
+  7  no connection, or no response to a request that changes nothing";
 
 /// The same on one line, for each command that talks to a node.
 pub(super) const EXIT_CODES_SHORT: &str = "\

@@ -8,6 +8,7 @@ mod bulk;
 mod commands;
 mod error;
 mod formats;
+mod help;
 mod logging;
 mod mode;
 mod output;
@@ -21,9 +22,10 @@ use error::EXIT_CODES_SHORT;
 pub use error::{CliError, EXIT_CODES};
 use output::print;
 
-/// A replicated key-value store over HTTP and JSON that shows what every write quorum costs and buys.
+/// A replicated key-value store that shows what each write quorum costs
 #[derive(Parser)]
 #[command(name = "quorate", version, max_term_width = 110, after_help = EXIT_CODES)]
+#[command(help_template = help::template::<CliCommand>())]
 pub struct Cli {
     #[command(subcommand)]
     command: CliCommand,
@@ -31,12 +33,19 @@ pub struct Cli {
 
 #[derive(Subcommand)]
 enum CliCommand {
-    /// Run a node, with its settings from environment variables
+    /// Run a node, configured by environment variables
     Serve(commands::serve::ServeArgs),
-    /// Run a whole cluster on this machine, each node a process of its own
+    /// Run a local cluster, with a process for each node
+    ///
+    /// It prints a dashboard link that logs in. Type `kill NAME` to crash a node, and `start NAME` to start it again with its
+    /// port and its data directory. Ctrl-C stops the cluster.
     Cluster(commands::cluster::ClusterArgs),
     #[cfg(feature = "bench")]
-    /// Measure the latency of every quorum, on a cluster of its own or on a running one
+    /// Measure the write latency of each quorum
+    ///
+    /// Without --leader, it starts a cluster on free ports and stops it at the end. With --leader, it writes keys under a random
+    /// prefix such as bench-3fa9c1-, and deletes them after a successful run. Latency is measured at the client, from request to
+    /// response. It exits with 1 if a follower differs from the leader afterwards.
     Bench(commands::bench::BenchArgs),
     /// Store a value
     #[command(after_help = EXIT_CODES_SHORT)]
@@ -47,55 +56,71 @@ enum CliCommand {
     /// Delete a key, or all keys with a prefix atomically
     #[command(after_help = EXIT_CODES_SHORT)]
     Delete(commands::kv::DeleteArgs),
-    /// Compare, change and read several keys in one step: all of it happens, or nothing
+    /// Compare, write and read several keys atomically
     #[command(after_help = EXIT_CODES_SHORT)]
     Txn(commands::txn::TxnArgs),
-    /// Print keys with their versions and values, in the order of the keys
+    /// List keys with their versions and values
     #[command(after_help = EXIT_CODES_SHORT)]
     Data(commands::kv::DataArgs),
-    /// Print keys as they are, one a line
+    /// List keys, one per line
     #[command(after_help = EXIT_CODES_SHORT)]
     Ls(commands::kv::ls::LsArgs),
-    /// Print the keys and values of one moment, as JSON Lines for `import`
+    /// Export a consistent snapshot of the keys as JSON Lines
     #[command(after_help = EXIT_CODES_SHORT)]
     Export(commands::export::ExportArgs),
-    /// Write the keys of an export, a backup, JSON, JSON Lines, a .env file, or a dump of Consul or etcd
+    /// Import keys from an export, JSON, .env, Consul or etcd
     #[command(after_help = EXIT_CODES_SHORT)]
     Import(commands::import::ImportArgs),
-    /// Print a table of all nodes: role, state, version, lag
+    /// Print the role, state, version and lag of each node
     #[command(after_help = EXIT_CODES_SHORT)]
     Status(commands::status::StatusArgs),
-    /// Watch a cluster in the terminal: its state, nodes and rates as they change
+    /// Monitor a cluster's state, nodes and request rates
     #[command(after_help = EXIT_CODES_SHORT)]
     Top(commands::top::TopArgs),
-    /// Check whether a node works, or with --ready whether it can do its job
+    /// Check a node's liveness, or with --ready its readiness
     #[command(after_help = EXIT_CODES_SHORT)]
     Health(commands::status::HealthArgs),
-    /// Check a cluster for what may stop it, lose its data or expose it, and print what to do
+    /// Check a cluster for risks, and print what to do
+    ///
+    /// The checks cover availability, durability, capacity, configuration and security. The worst come first. In a pipe, each
+    /// check is one line.
     #[command(after_help = commands::doctor::DOCTOR_EXIT_CODES)]
     Doctor(commands::doctor::DoctorArgs),
-    /// Save one state of a cluster to a file, or check such a file
+    /// Save a consistent snapshot to a file, or verify one
     #[command(after_help = EXIT_CODES_SHORT)]
     Backup(commands::backup::BackupArgs),
-    /// Go on in spite of loss: without followers that a leader waits for, or with one member of a raft cluster
+    /// Force recovery after losing quorum
+    ///
+    /// In quorum mode, the leader starts without the followers that it waits for. In raft mode, one member becomes a new cluster.
+    /// Acknowledged writes may be lost.
     #[command(after_help = EXIT_CODES_SHORT)]
     Recover(commands::recover::RecoverArgs),
-    /// Quorum mode: run a replacement for a leader whose machine is gone, with the settings that a follower knows
+    /// Replace a lost leader (quorum mode)
+    ///
+    /// --url names any follower. This process becomes `quorate serve`, and recovers the data from the followers. It takes the newest
+    /// FOLLOWERS, WRITE_QUORUM, MAX_TAIL and DURABILITY that they know, unless the environment sets others. It does not start while
+    /// the old leader responds, or a follower still hears from it.
     #[command(after_help = EXIT_CODES_SHORT)]
     Promote(commands::promote::PromoteArgs),
-    /// Print the log: a line an operation, with index, term, version, state, operation, key and value
+    /// Print the replication log
+    ///
+    /// Each line is an operation: index, term, version, state, operation, key and value.
     #[command(after_help = EXIT_CODES_SHORT)]
     Log(commands::log::LogArgs),
-    /// Print every change of some keys, as it becomes final: version, put or delete, key, value
+    /// Stream the committed changes of a key or a prefix
+    ///
+    /// Each line is a change: version, put or delete, key and value.
     #[command(after_help = EXIT_CODES_SHORT)]
     Watch(commands::watch::WatchArgs),
-    /// Grant, keep alive, revoke, show and list leases, whose keys are deleted together when they end
+    /// Grant, renew, revoke and list leases
+    ///
+    /// When a lease ends, its keys are deleted atomically.
     #[command(after_help = format!("{EXIT_CODES_SHORT}. A lease that has ended is 3 too."))]
     Lease(commands::lease::LeaseArgs),
-    /// Run a command while it holds a lock, so that one at a time runs, on whatever machine
+    /// Run a command while holding a distributed lock
     #[command(after_help = commands::lock::LOCK_EXIT_CODES)]
     Lock(commands::lock::LockArgs),
-    /// Become the leader of several programs, on whatever machines, and remain leader until stopped
+    /// Campaign in a leader election, and lead until stopped
     #[command(after_help = EXIT_CODES_SHORT)]
     Elect(commands::elect::ElectArgs),
     /// Become another program that ends with the parent of this one
@@ -104,22 +129,22 @@ enum CliCommand {
     /// Run another program, and kill all of its processes when the parent of this one ends
     #[command(hide = true)]
     Guard(process::child::ExecArgs),
-    /// Print what every quorum would cost and buy, as a running cluster shows it or from a file of rows
+    /// Predict the latency and staleness of each quorum
     #[command(after_help = EXIT_CODES_SHORT)]
     Predict(commands::predict::PredictArgs),
-    /// Raft mode: list, add and remove members
+    /// List, add and remove members (raft mode)
     #[command(after_help = EXIT_CODES_SHORT)]
     Members(commands::members::MembersArgs),
-    /// Raft mode: transfer leadership to a member
+    /// Transfer leadership to a member (raft mode)
     #[command(after_help = EXIT_CODES_SHORT)]
     Transfer(commands::members::TransferArgs),
-    /// Make a CA, and certificates for nodes and clients
+    /// Create a CA, and certificates for nodes and clients
     Certs(commands::certs::CertsArgs),
     /// Add, list and revoke the tokens in an AUTH_FILE
     Token(commands::token::TokenArgs),
     /// Print completions for a shell
     Completions(commands::generate::CompletionsArgs),
-    /// Print a manual page, or write all of them into a folder
+    /// Print a manual page, or write all of them to a directory
     Man(commands::generate::ManArgs),
 }
 

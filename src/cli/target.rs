@@ -38,7 +38,7 @@ pub(super) struct Target {
 // A `Target` as it is typed. What a URL means depends on the other options.
 #[derive(Args)]
 struct TargetArgs {
-    /// The node to ask, with a path if a proxy serves it below one. Several, separated by commas, are tried in turn until one can do it. With --ca or --cert, https is the default
+    /// The node's URL, which may have a path behind a proxy. Several, separated by commas, are tried in turn. With --ca or --cert, https is the default
     #[arg(
         id = "url",
         long = "url",
@@ -50,10 +50,10 @@ struct TargetArgs {
         value_parser = |text: &str| BaseUrl::parse(text).map(|_| text.to_owned())
     )]
     urls: Vec<String>,
-    /// Print the node's answer as JSON, as it came
+    /// Print the node's JSON response unchanged
     #[arg(long, global = true)]
     json: bool,
-    /// Wait this long for the answer of a node, such as 500ms or 1m; a whole number alone is seconds [default: 10s; 60s for changes of members]
+    /// Wait this long for a response, such as 500ms or 1m; a whole number alone is seconds [default: 10s; 60s for changes of members]
     #[arg(long, value_name = "DURATION", global = true, value_parser = parse_timeout)]
     timeout: Option<Duration>,
     #[command(flatten)]

@@ -4,6 +4,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails, its helpers included")]
 
+#[cfg(feature = "bench")]
+mod cli_reference;
 mod cycles;
 mod docs;
 mod files;

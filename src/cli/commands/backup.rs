@@ -33,7 +33,7 @@ pub(crate) struct BackupArgs {
     /// The file or pipe to write; - for standard output
     #[arg(required = true)]
     file: Option<PathBuf>,
-    /// Save the node's own copy even if it may lack acknowledged writes, as that of a survivor without a quorum does
+    /// Save the node's own copy even if it may lack acknowledged writes, as after a loss of quorum
     #[arg(long)]
     allow_stale: bool,
     #[command(flatten)]
@@ -42,7 +42,7 @@ pub(crate) struct BackupArgs {
 
 #[derive(Subcommand)]
 enum BackupCommand {
-    /// Check a backup to its last byte: exit code 0 if it is whole
+    /// Verify a whole backup: exit code 0 if it is intact
     Verify(VerifyArgs),
 }
 
@@ -51,7 +51,7 @@ enum BackupCommand {
 struct VerifyArgs {
     /// The file to check; - for standard input
     file: PathBuf,
-    /// Also write it to this file, which appears only if it is whole: brings a backup into a container
+    /// Also write it to this file, which appears only if the backup is intact. Use it to copy a backup into a container
     #[arg(long, value_name = "FILE")]
     copy_to: Option<PathBuf>,
 }

@@ -31,7 +31,7 @@ pub(crate) struct CertsArgs {
     /// Issue all certificates of nodes and clients in the directory again, with new keys
     #[arg(long)]
     renew: bool,
-    /// Make new CAs, which sign from now on; their files list the old ones too
+    /// Create new CAs, which sign from now on; their files list the old ones too
     #[arg(long, conflicts_with_all = ["nodes", "clients", "renew", "drop_old_ca"])]
     new_ca: bool,
     /// Remove the old CAs from their files

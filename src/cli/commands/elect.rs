@@ -21,15 +21,15 @@ use crate::units::parse_duration;
 pub(crate) struct ElectArgs {
     /// The name of the election: a key that has no other use. `quorate get NAME` prints who leads
     name: String,
-    /// A text about the leader for others, such as the address where it is reached [default: the host and the process]
+    /// The value that others see for the leader, such as its address [default: the host and the process]
     #[arg(long, value_name = "TEXT")]
     value: Option<String>,
-    /// For how long there is no other leader after this one has vanished, from 1s on
+    /// How long leadership outlives a leader that has failed; at least 1s
     ///
-    /// If no node answers for two thirds of that time, this command ends with exit code 5, before there is another leader.
+    /// If no node responds for two thirds of that time, this command ends with exit code 5, before there is another leader.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
     ttl: Duration,
-    /// Wait this long for the election, 0 for one try [default: as long as it takes]
+    /// Wait this long for the election, 0 for one try [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     wait: Option<Duration>,
     #[command(flatten)]

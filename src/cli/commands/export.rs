@@ -16,7 +16,7 @@ use crate::wire::{Download, Downloaded};
 
 #[derive(Args)]
 pub(crate) struct ExportArgs {
-    /// Only keys that begin with this text
+    /// Only keys with this prefix
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     prefix: Option<String>,
     #[command(flatten)]

@@ -27,7 +27,7 @@ pub(crate) struct ManArgs {
     /// The command whose page to print; without one, the page of quorate itself
     #[arg(conflicts_with = "dir")]
     command: Option<String>,
-    /// Write all pages into this folder, which must exist, and print none
+    /// Write all pages to this existing directory instead
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     dir: Option<PathBuf>,
 }

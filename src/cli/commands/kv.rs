@@ -47,10 +47,10 @@ impl AckOptions {
 struct WriteOptions {
     #[command(flatten)]
     acks: AckOptions,
-    /// Only if the key is at version V now (0: if it does not exist); otherwise the exit code is 4
+    /// Compare-and-swap: only if the key is at version V (0: if it does not exist); otherwise the exit code is 4
     #[arg(long, value_name = "V")]
     if_version: Option<u64>,
-    /// Names the request: sent again with the same name, it is done once
+    /// An idempotency key: a retry with the same one is applied only once
     #[arg(long, value_name = "NAME")]
     retry_key: Option<String>,
 }
@@ -114,7 +114,7 @@ pub(crate) struct DeleteArgs {
     /// The key
     #[arg(required_unless_present_any = ["prefix", "all"])]
     key: Option<String>,
-    /// Delete all keys that begin with this text, atomically; that there are none is no error
+    /// Delete all keys with this prefix, atomically; succeeds if there are none
     #[arg(long, value_name = "TEXT", conflicts_with_all = ["key", "if_version"])]
     prefix: Option<String>,
     /// Delete every key, atomically
@@ -184,13 +184,13 @@ fn written(answer: &HttpResponse, verb: &str) -> Result<String, serde_json::Erro
 /// The guarantees of a read or a listing.
 #[derive(Args)]
 struct ConsistencyOptions {
-    /// Raft mode: the answer reflects every write that was acknowledged before
+    /// Raft mode: the response reflects every write that was acknowledged before
     #[arg(long, conflicts_with = "min_acks")]
     linearizable: bool,
     /// Raft mode: as --linearizable, but a round trip faster, by relying on the leader's lease and so on clocks
     #[arg(long, conflicts_with_all = ["linearizable", "min_acks"])]
     lease_read: bool,
-    /// Quorum mode, at the leader: wait until N followers, or all, hold the answer. Linearizable if N is at least WRITE_QUORUM
+    /// Quorum mode, at the leader: wait until N followers, or all, hold the result. Linearizable if N is at least WRITE_QUORUM
     #[arg(long, value_name = "N")]
     min_acks: Option<QuorumSize>,
     /// Wait until the node holds every write up to version V
@@ -231,7 +231,7 @@ pub(crate) struct GetArgs {
     /// Print the exact bytes that were stored, with nothing added. A JSON string is printed as text, and other JSON as it is
     #[arg(long, conflicts_with_all = ["json", "text"])]
     binary: bool,
-    /// Ask R nodes or all, this one included, and print the newest value
+    /// Read from R nodes or all, this one included, and print the newest value
     #[arg(long, value_name = "R", conflicts_with_all = ["linearizable", "lease_read", "min_acks"])]
     quorum: Option<QuorumSize>,
     #[command(flatten)]
@@ -274,16 +274,16 @@ pub(crate) async fn get(args: GetArgs) -> Result<(), CliError> {
 /// Arguments of `data`.
 #[derive(Args)]
 pub(crate) struct DataArgs {
-    /// Only keys that begin with this text
+    /// Only keys with this prefix
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     prefix: Option<String>,
-    /// Only keys after this one, in the order of their bytes
+    /// Only keys after this one, in byte order
     #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
     after: Option<String>,
-    /// At most N keys; if there are more, a line on stderr says how to go on
+    /// At most N keys; if there are more, a line on stderr says how to continue
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
-    /// Print only the keys, one a line
+    /// Print only the keys, one per line
     #[arg(long)]
     keys_only: bool,
     /// Print the keys as they are, without quotes, as `quorate ls` does

@@ -30,9 +30,9 @@ pub(crate) struct LeaseArgs {
 enum LeaseCommand {
     /// Create a lease and print its id, for `quorate put --lease`
     Grant {
-        /// The time for which it lives without a renewal, such as 10s
+        /// Its time to live without a renewal, such as 10s
         ttl: String,
-        /// An idempotency key: sent again with the same one, the request creates no second lease
+        /// An idempotency key: a retry with the same one creates no second lease
         #[arg(long, value_name = "NAME")]
         retry_key: Option<String>,
     },
@@ -50,7 +50,7 @@ enum LeaseCommand {
         /// The id that `grant` printed
         #[arg(value_parser = parse_lease)]
         lease: LeaseId,
-        /// An idempotency key: sent again with the same one, the request gets the same response
+        /// An idempotency key: a retry with the same one gets the same response
         #[arg(long, value_name = "NAME")]
         retry_key: Option<String>,
     },

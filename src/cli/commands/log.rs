@@ -29,7 +29,7 @@ pub(crate) struct LogArgs {
     /// At most N lines: the newest, or with --from the first from there [default: 1000; with --from or --follow all]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
-    /// Go on with what is added to the log and committed, until the command is interrupted
+    /// Keep printing new committed entries until interrupted
     #[arg(long, conflicts_with = "limit")]
     follow: bool,
     #[command(flatten)]

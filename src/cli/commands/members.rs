@@ -45,7 +45,7 @@ enum Action {
         #[arg(id = "node_url", value_name = "NODE_URL", value_parser = PeerUrl::parse_node)]
         node: PeerUrl,
     },
-    /// Remove a member for good
+    /// Remove a member permanently
     Remove {
         /// The member: its name or its storage id
         node: String,

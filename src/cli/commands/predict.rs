@@ -17,19 +17,19 @@ use crate::observe::rows::{decode, decode_cycles};
 pub(crate) struct PredictArgs {
     /// Rows as `GET /predict/rows` sends them; - reads standard input [default: ask the node]
     file: Option<PathBuf>,
-    /// Followers that a read asks
+    /// The number of followers that a read queries
     #[arg(long, default_value_t = 1)]
     r: usize,
-    /// Times after the answer for which staleness is predicted, in milliseconds; the table has the first
+    /// Times after the response for which staleness is predicted, in milliseconds; the table has the first
     #[arg(long, value_delimiter = ',', value_name = "MS")]
     t_ms: Vec<f64>,
     /// Only reads at this follower
     #[arg(long, value_name = "NAME")]
     follower: Option<String>,
-    /// Only writes of keys that begin with this
+    /// Only writes of keys with this prefix
     #[arg(long)]
     prefix: Option<String>,
-    /// Suppose another link, such as follower3:delay=5ms..9ms or follower2:down; may be repeated
+    /// Simulate a different link, such as follower3:delay=5ms..9ms or follower2:down; may be repeated
     #[arg(long = "if", value_name = "CHANGE")]
     what_if: Vec<WhatIf>,
     #[command(flatten)]

@@ -26,10 +26,6 @@ const OF_FOLLOWER: [&str; 6] = ["NODE_ID", "SERVER_ID", "PORT", "ADVERTISE", "AD
 
 /// Arguments of `promote`.
 #[derive(Args)]
-#[command(long_about = "Quorum mode: run a replacement for a leader whose machine is gone.\n\n\
-    --url names a follower, which leads to the others. This process then becomes `quorate serve` with the newest FOLLOWERS, \
-    WRITE_QUORUM, MAX_TAIL and DURABILITY that any of them knows, unless the environment has others, and recovers the data from the followers. It refuses while the old leader \
-    responds, or a follower still hears from it.")]
 pub(crate) struct PromoteArgs {
     /// The new leader's port [default: PORT, or 5000]
     #[arg(long)]

@@ -15,10 +15,10 @@ use crate::wire::Epoch;
 /// Arguments of `recover`.
 #[derive(Args)]
 pub(crate) struct RecoverArgs {
-    /// Raft mode: the data folder of a member that is not running; without --accept-loss it is only looked at
-    #[arg(long, value_name = "FOLDER")]
+    /// Raft mode: the data directory of a stopped member; without --accept-loss it is only inspected
+    #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// The id of the cluster that is given up (raft mode), or the epoch that the leader's /health names (quorum mode)
+    /// The id of the cluster to abandon (raft mode), or the epoch that the leader's /health names (quorum mode)
     #[arg(long, value_name = "CLUSTER_ID|EPOCH", required_unless_present = "data_dir")]
     accept_loss: Option<String>,
     #[command(flatten)]
@@ -33,7 +33,7 @@ pub(crate) async fn recover(args: RecoverArgs) -> Result<(), CliError> {
     let epoch: Epoch = text.parse().map_err(|error| {
         CliError::Usage(format!(
             "--accept-loss {text}: {error}; without --data-dir it names an epoch, as the leader's /health shows it. To \
-             recover a member of a raft cluster, name its folder: --data-dir"
+             recover a member of a raft cluster, name its directory: --data-dir"
         ))
     })?;
     kv::recover(epoch, &args.target.of_operator()).await
@@ -78,7 +78,7 @@ fn describe(folder: &Path, recovery: &RecoveryOutcome) -> String {
         }
         RecoveryOutcome::Recovered { survivor, cluster_id } => format!(
             "{}Recovered: {folder} is cluster {cluster_id} now, with {} as its only member, at version {}.\n\
-             Start it as before{}. Every other member joins again with an empty folder; what is left of cluster {} is refused.\n",
+             Start it as before{}. Every other member joins again with an empty directory; what is left of cluster {} is rejected.\n",
             facts(survivor),
             survivor.member.node_id,
             survivor.version,

@@ -25,14 +25,14 @@ enum Action {
         /// Its name in the audit log
         #[arg(long)]
         name: String,
-        /// What it may do
+        /// Its permissions
         #[arg(long, value_enum, ignore_case = true)]
         role: Role,
-        /// Only keys that begin with this text; may be repeated [default: all keys]
+        /// Only keys with this prefix; may be repeated [default: all keys]
         #[arg(long = "prefix", value_name = "TEXT", allow_hyphen_values = true)]
         prefixes: Vec<String>,
     },
-    /// Add a second token with the name and the rights of one that is there, and print it
+    /// Add a second token with the name and permissions of an existing one, and print it
     Rotate {
         /// The token's name
         #[arg(long)]

@@ -16,7 +16,7 @@ pub(crate) struct TxnArgs {
     /// The transaction as JSON, a file that holds it, or `-` for standard input
     ///
     /// For example {"if":[{"key":"a","version":3}],"then":[{"op":"write","key":"a","value":1},{"op":"delete","key":"b"}],
-    /// "else":[{"op":"read","key":"a"}]}. If a comparison in `if` does not hold, `else` is carried out and the exit code is 4.
+    /// "else":[{"op":"read","key":"a"}]}. If a comparison in `if` does not hold, `else` runs and the exit code is 4.
     transaction: String,
     /// Wait for N followers, or all, to hold what it writes, instead of WRITE_QUORUM
     #[arg(long, value_name = "N")]
@@ -24,7 +24,7 @@ pub(crate) struct TxnArgs {
     /// Wait until the quorum holds it in memory, or has synced it to disk, instead of the leader's DURABILITY
     #[arg(long, value_enum, ignore_case = true)]
     durability: Option<Durability>,
-    /// Names the request: sent again with the same name, it is done once
+    /// An idempotency key: a retry with the same one is applied only once
     #[arg(long, value_name = "NAME")]
     retry_key: Option<String>,
     #[command(flatten)]

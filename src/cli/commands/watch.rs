@@ -16,10 +16,10 @@ pub(crate) struct WatchArgs {
     /// Only changes of this key
     #[arg(long, value_name = "KEY", allow_hyphen_values = true, conflicts_with = "prefix")]
     key: Option<String>,
-    /// Only changes of keys that begin with this text
+    /// Only changes of keys with this prefix
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     prefix: Option<String>,
-    /// Begin with the changes after version V, if they are still kept, and not with those from now on
+    /// Resume after version V, if those changes are still retained [default: from now on]
     #[arg(long, value_name = "V")]
     from: Option<u64>,
     /// Begin with a put for each existing key, in key order, and a line `synced` with the version that they show

@@ -19,7 +19,7 @@ use crate::cli::CliError;
 /// Arguments of the hidden commands that run another program.
 #[derive(Args)]
 pub(crate) struct ExecArgs {
-    /// End when the process of this id, which must be the parent, ends
+    /// Exit when this process, which must be the parent, exits
     #[arg(long, value_name = "PID")]
     pub(crate) die_with_parent: i32,
     /// The program and its arguments

@@ -15,7 +15,7 @@ pub(in crate::cli) struct Identity {
     /// The bearer token [env: QUORATE_TOKEN=]. Commands that change the cluster prefer the cluster's [env: CLUSTER_TOKEN=]
     #[arg(id = "token", long = "token", value_name = "TOKEN", global = true)]
     pub token: Option<String>,
-    /// Take the token from this file, again whenever it changes [env: QUORATE_TOKEN_FILE=]. Commands that change the cluster prefer the
+    /// Read the token from this file, and again when it changes [env: QUORATE_TOKEN_FILE=]. Commands that change the cluster prefer the
     /// cluster's [env: CLUSTER_TOKEN_FILE=]
     #[arg(
         id = "token_file",
@@ -35,7 +35,7 @@ pub(in crate::cli) struct Identity {
         global = true
     )]
     ca: Option<String>,
-    /// Show this client certificate (PEM)
+    /// Present this client certificate (PEM)
     #[arg(id = "tls_cert", long = "cert", value_name = "FILE", env = "QUORATE_CERT", global = true)]
     cert: Option<String>,
     /// The private key of --cert [default: in the same file]

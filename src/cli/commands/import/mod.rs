@@ -28,10 +28,10 @@ use crate::cli::target::Target;
 pub(crate) struct ImportArgs {
     /// The file, which may be gzipped; - for standard input
     file: PathBuf,
-    /// The format of the file, if its content does not show it
+    /// The format of the file, if it cannot be detected
     #[arg(long, value_enum, ignore_case = true)]
     format: Option<Format>,
-    /// Put this text in front of every key
+    /// Add this prefix to every key
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     prefix: Option<String>,
     /// Write only the keys that do not exist yet

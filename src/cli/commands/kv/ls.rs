@@ -17,7 +17,7 @@ const PAGE_KEYS: u64 = 1_000;
 
 #[derive(Args)]
 pub(crate) struct LsArgs {
-    /// Only keys that begin with this text
+    /// Only keys with this prefix
     prefix: Option<String>,
     /// List one level: print each key only up to the first TEXT after the prefix, such as /, and each result once
     #[arg(short, long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]

@@ -27,28 +27,28 @@ const KILL_AHEAD_SHARE: u32 = 20;
 
 /// The part of `--help` about the exit codes of `lock`.
 pub(crate) const LOCK_EXIT_CODES: &str = "\
-Exit codes: that of the command, 128 + N if signal N has ended it, 126 or 127 if it cannot be run; 6 instead of 0 if the \
-lock was lost meanwhile; without the lock 4 not free in time, and as for other commands 2 usage, 5 unavailable, 7 no connection";
+Exit codes: the command's own; 128 + N if signal N killed it; 126 or 127 if it cannot be run; 6 instead of 0 if the \
+lock was lost meanwhile. If the lock was not acquired: 2 usage, 4 timed out, 5 unavailable, 7 no connection";
 
 /// Arguments of `lock`.
 #[derive(Args)]
 pub(crate) struct LockArgs {
     /// The name of the lock: a key that has no other use. While the lock is held, `quorate get NAME` prints the holder
     name: String,
-    /// For how long nobody else gets the lock after its holder has vanished, from 1s on
+    /// How long the lock outlives a holder that has failed; at least 1s
     ///
-    /// If no node answers for two thirds of that time, the command gets SIGTERM, and SIGKILL just before its end.
+    /// If no node responds for two thirds of that time, the command gets SIGTERM, and SIGKILL just before its end.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
     ttl: Duration,
-    /// Wait this long for the lock, 0 for one try [default: as long as it takes]
+    /// Wait this long for the lock, 0 for one try [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     wait: Option<Duration>,
-    /// Whom others see as the holder, such as the address of the node that leads [default: the host and the process]
+    /// The value that others see for the holder, such as its address [default: the host and the process]
     #[arg(long, value_name = "TEXT")]
     holder: Option<String>,
     #[command(flatten)]
     target: Target,
-    /// The command and its arguments, after --. QUORATE_FENCING_TOKEN is a number that grows from holder to holder
+    /// The command and its arguments, after --. QUORATE_FENCING_TOKEN is a number that increases with each holder
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 }
