@@ -31,6 +31,8 @@ BAD_NUMBERS = ["x", "-1", "1.5", "", str(2**64)]
 CONTENT_TYPES = ["application/json", "application/x-www-form-urlencoded", "text/plain; charset=utf-16", "image/png"]
 UNKNOWN_SESSION = "00000000-1111-2222-3333-444444444444"
 BAD_SESSIONS = ["nonsense", "z" * 36]
+# An index that no store has reached.
+FUTURE = 2**63
 MAX_VALUE_BYTES = 512 * 1024
 
 # None of these times runs out during an episode, but the lock delay of 1 ms, which means none.
@@ -122,7 +124,7 @@ class Generator:
     def index(self, key):
         count = len(self.store.indexes.get(key, []))
         if not count or self.chance(0.25):
-            return self.pick([0, 0, 0, 2**63])
+            return self.pick([0, 0, 0, FUTURE])
         return Index(key, count - 1 if self.chance(0.75) else self.random.randrange(count))
 
     def session(self, key=None):

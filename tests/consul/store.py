@@ -10,7 +10,7 @@ from dataclasses import replace
 from urllib.parse import quote, quote_plus
 
 from cluster import http, until
-from generator import READ_VERBS, Index, Request, Session
+from generator import FUTURE, READ_VERBS, Index, Request, Session
 
 STATE = [Request("GET", "kv/", query={"recurse": None}), Request("GET", "session/list")]
 UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
@@ -104,7 +104,9 @@ class Store:
         # Any other index counts changes elsewhere too. A client needs it to be positive, and to cover what it has got.
         shown = response.json() if is_json(response) and request.route == "kv/" else []
         newest = max((entry["ModifyIndex"] for entry in shown if isinstance(entry, dict)), default=1)
-        return "covers the body" if index >= newest else f"{index} is below {newest}"
+        # At its timeout, a blocking query returns the index that was asked for.
+        is_covered = index >= newest or 0 < index == self.fill(request.query.get("index"))
+        return "covers the body" if is_covered and index < FUTURE else f"{index}, with a body of {newest}"
 
     def _index(self, name, index):
         indexes = self.indexes.get(name, [])
