@@ -100,7 +100,7 @@ def main():
     parser = argparse.ArgumentParser(prog="scripts/consul_bench.sh BINARY", description=__doc__)
     parser.add_argument("--directory", required=True, help="where the data goes; it must be on a disk")
     parser.add_argument("--keys", type=int, default=100_000)
-    parser.add_argument("--seconds", type=int, default=6, help="of each measurement")
+    parser.add_argument("--seconds", type=int, default=5, help="of each measurement")
     options = parser.parse_args()
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
