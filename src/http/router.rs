@@ -44,10 +44,8 @@ pub(crate) fn router(setup: ApiSetup) -> Gate {
     let mut described =
         Vec::from_iter(described.chain([("/openapi.json".to_owned(), vec![Method::GET, Method::HEAD])]));
     if setup.consul_api {
-        // Consul describes them.
-        let (more, patterns) = consul::routes();
-        routes = routes.merge(more);
-        described.extend(patterns);
+        // They are not in `/openapi.json`: Consul describes them.
+        routes = consul::add_routes(routes, &mut described);
     }
     let api = Arc::new(Api::new(setup, &Vec::from_iter(described.iter().map(|(path, _)| path.clone()))));
     let document = openapi::text(&openapi);

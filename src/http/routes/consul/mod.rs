@@ -30,8 +30,11 @@ use crate::http::codec::error::{ApiError, Code};
 use crate::http::extract::NoBody;
 use call::Parameters;
 
-/// The routes, and their patterns with their methods.
-pub(crate) fn routes() -> (Router<Arc<Api>>, Vec<(String, Vec<Method>)>) {
+/// Adds the routes, and their patterns with their methods.
+pub(crate) fn add_routes(
+    mut router: Router<Arc<Api>>,
+    patterns: &mut Vec<(String, Vec<Method>)>,
+) -> Router<Arc<Api>> {
     let key =
         || (get(kv::get).put(kv::put).delete(kv::delete), vec![Method::GET, Method::PUT, Method::DELETE]);
     let reading = |route: MethodRouter<Arc<Api>>| (route, vec![Method::GET]);
@@ -55,12 +58,11 @@ pub(crate) fn routes() -> (Router<Arc<Api>>, Vec<(String, Vec<Method>)>) {
             (any(other), vec![Method::GET, Method::HEAD, Method::POST, Method::PUT, Method::DELETE]),
         ),
     ];
-    let (mut router, mut patterns) = (Router::new(), Vec::new());
     for (pattern, (route, methods)) in table {
         router = router.route(pattern, route);
         patterns.push((pattern.to_owned(), methods));
     }
-    (router, patterns)
+    router
 }
 
 async fn other(NoBody(head): NoBody) -> ApiError {
