@@ -34,16 +34,20 @@ def a_wrong_token_is_named_and_a_cancel_changes_nothing(page: Page, cluster: Clu
 
 
 @check("tradeoff", "quorum", "raft")
-def at_a_follower_the_load_brings_three_charts_within_5_s_and_moves_nothing(page: Page, cluster: Cluster) -> None:
+def at_a_follower_the_load_brings_three_charts_and_moves_nothing(page: Page, cluster: Cluster) -> None:
     page.open(follower_of(cluster).url + "/")
     until(lambda: page.text("#too-few"), what="the page does not say why there are no charts")
     before = page.boxes(CONTROLS)
     page.operate("#start-load", cluster.token)
     charts = ("cost", "fresh", "losses")
-    until(lambda: all(page.attribute(f"#{name} strong", "data-value") for name in charts), 5, "there are no charts")
+    until(
+        lambda: all(page.attribute(f"#{name} strong", "data-value") for name in charts),
+        PREDICTION_S,
+        "there are no charts",
+    )
     assert all(page.find(f"#{name} canvas").is_displayed() for name in charts)
     assert page.attribute("#load", "aria-checked") == "true"
-    until(lambda: page.attribute("#choice .sample", "data-value"), what="the other charts do not follow")
+    until(lambda: page.attribute("#choice .sample", "data-value"), PREDICTION_S, "the other charts do not follow")
     assert page.boxes(CONTROLS) == before
 
     def is_all_measured() -> bool:

@@ -106,9 +106,10 @@ def arrow_keys_move_the_cursor_of_a_chart(page: Page, cluster: Cluster) -> None:
 def the_advice_considers_every_quorum_of_the_chart(page: Page, cluster: Cluster) -> None:
     for name, text in (("p99_ms", "900"), ("max_stale", "100"), ("t_ms", "0")):
         page.type(f"#slo [name={name}]", text + Keys.TAB)
+    wanted = "Quorums 1, 2, 3, 4 and 5 lie within"
+    until(lambda: page.text("#plane figcaption > span").startswith(wanted), PREDICTION_S, "a quorum is left out")
     until(lambda: page.attribute("#advice", "data-value") == "1", PREDICTION_S, "quorum 1 is not advised")
     assert "the loss of 1 node; the running quorum survives 3" in page.text("#advice"), page.text("#advice")
-    assert page.text("#plane figcaption > span").startswith("Quorums 1, 2, 3, 4 and 5 lie within")
     page.type("#slo [name=p99_ms]", "fast" + Keys.TAB)
     until(lambda: "The limits must be" in page.text("#advice"), what="a word passes for a time")
 
