@@ -442,6 +442,8 @@ fn a_lost_quorum_is_recovered_from_the_better_survivor() {
             members.nodes[good].post("/write", &json!({"key": format!("late{n}"), "value": [n]})).unwrap();
         assert_eq!(answer.status, 200);
     }
+    // The three others are a majority, so a write may be acknowledged before the survivor has it.
+    members.converged(&[leader, good]);
     let lost: Vec<usize> = members.all().into_iter().filter(|n| *n != good && *n != bad).collect();
     members.kill(&lost);
     lost.iter().for_each(|n| std::fs::remove_dir_all(&dirs[*n]).unwrap());
