@@ -443,7 +443,7 @@ fn a_lost_quorum_is_recovered_from_the_better_survivor() {
         assert_eq!(answer.status, 200);
     }
     // The three others are a majority, so a write may be acknowledged before the survivor has it.
-    members.converged(&[leader, good]);
+    members.nodes[good].get("/read?key=late19&consistency=linearizable").unwrap().ok();
     let lost: Vec<usize> = members.all().into_iter().filter(|n| *n != good && *n != bad).collect();
     members.kill(&lost);
     lost.iter().for_each(|n| std::fs::remove_dir_all(&dirs[*n]).unwrap());
