@@ -29,6 +29,34 @@ def a_silent_node_is_told_and_the_page_finds_back(page: Page, cluster: Cluster) 
     until(lambda: page.state() == "working", what="the page does not find back")
 
 
+@check("cluster", "quorum")
+def a_link_brings_the_token_and_rejected_load_is_counted(page: Page, cluster: Cluster) -> None:
+    # First into an open page, then as a new one.
+    for is_new in (False, True):
+        if is_new:
+            page.driver.get("about:blank")
+        page.driver.get(f"{page.url}#token=%{ord(cluster.token[0]):x}{cluster.token[1:]}")
+        until(lambda: page.driver.current_url == page.url, what="the token stays in the address")
+        until(lambda: page.attribute("#fact-version", "data-value"), what="the page has no status")
+    page.click("#load")
+    until(lambda: page.attribute("#load", "aria-checked") == "true", what="the link's token is not used")
+    page.view("cluster")
+    for node in cluster.nodes[3:]:
+        node.kill()
+    until(lambda: page.state() == "stopped", what="writes are not said to be stopped")
+    # Two followers are left, so a load that asked for quorum 1 or 2 would get through.
+    with cluster.quiet():
+        until(lambda: page.text("#fact-writes") == "0", what="the load gets through")
+        until(lambda: page.text("#fact-refused") not in ("0", "–"), what="the rejected writes are not counted")
+    until(lambda: "“start follower3”" in page.text("#remedy"), what="the page does not say how to start a node")
+    page.click("#load")
+    for node in cluster.nodes[3:]:
+        node.start()
+    cluster.wait_until_ready()
+    until(lambda: page.state() == "working" and page.text("#load-state") == "off", what="the cluster is not back")
+    page.load()
+
+
 @check("cluster", "raft")
 def a_new_leader_is_followed_within_3_s(page: Page, cluster: Cluster) -> None:
     old = until(cluster.leader, what="there is no leader")

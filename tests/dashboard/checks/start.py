@@ -61,32 +61,6 @@ def at_a_follower_the_load_brings_three_charts_and_moves_nothing(page: Page, clu
     assert not page.get("/api/nodes/leader/api/load")["running"] and page.get("/data")["count"] == 0
 
 
-@check("cluster", "quorum")
-def a_link_brings_the_token_and_rejected_load_is_counted(page: Page, cluster: Cluster) -> None:
-    # First into an open page, then as a new one.
-    for is_new in (False, True):
-        if is_new:
-            page.driver.get("about:blank")
-        page.driver.get(f"{page.url}#token=%{ord(cluster.token[0]):x}{cluster.token[1:]}")
-        until(lambda: page.driver.current_url == page.url, what="the token stays in the address")
-        until(lambda: page.attribute("#fact-version", "data-value"), what="the page has no status")
-    page.click("#load")
-    until(lambda: page.attribute("#load", "aria-checked") == "true", what="the link's token is not used")
-    page.view("cluster")
-    for node in cluster.nodes[3:]:
-        node.kill()
-    until(lambda: page.state() == "stopped", what="writes are not said to be stopped")
-    # Two followers are left, so a load that asked for quorum 1 or 2 would get through.
-    until(lambda: page.text("#fact-writes") == "0", what="the load gets through")
-    until(lambda: page.text("#fact-refused") not in ("0", "–"), what="the rejected writes are not counted")
-    until(lambda: "“start follower3”" in page.text("#remedy"), what="the page does not say how to start a node")
-    page.click("#load")
-    for node in cluster.nodes[3:]:
-        node.start()
-    until(lambda: page.state() == "working" and page.text("#load-state") == "off", what="the cluster is not back")
-    page.load()
-
-
 @check("tradeoff", "quorum", "raft")
 def the_rates_are_shown_to_the_digit(page: Page, cluster: Cluster) -> None:
     cluster.is_loaded.set()
