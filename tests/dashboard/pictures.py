@@ -49,6 +49,7 @@ def main(program):
         page.open(motion="reduce")
         page.resize(1280, 900, scale=1.5)
         until(lambda: page.text("#plane figcaption > span"), what="there is no prediction")
+        until(lambda: page.attribute("#fact-writes", "data-value"), what="there are no rates")
         take(page, "quorums", "header", "#quorums")
         page.js("document.querySelector('#evidence').open = true")
         until(lambda: page.attribute("#advice", "data-value"), what="there is no advice")
