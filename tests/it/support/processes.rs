@@ -532,7 +532,16 @@ impl Cluster {
 
     /// Waits until `leader` serves and all its followers are up and complete.
     pub(crate) fn wait_whole(&self, leader: usize) {
+        let begun = Instant::now();
         until("all followers are up and complete", || {
+            // Until it hears from a follower that has restarted, a leader reports the state of the earlier start.
+            let waited_ms = begun.elapsed().as_millis();
+            let status = self.nodes[leader].get("/api/status")?.body;
+            let is_stale =
+                |node: &Value| node["last_contact_ms"].as_u64().is_some_and(|ms| u128::from(ms) >= waited_ms);
+            if status["nodes"].as_array().is_none_or(|nodes| nodes.iter().any(is_stale)) {
+                return Err(status.to_string());
+            }
             let health = self.nodes[leader].get("/health")?.body;
             if health["status"] == "healthy" { Ok(()) } else { Err(health.to_string()) }
         });
