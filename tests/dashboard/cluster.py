@@ -79,7 +79,8 @@ class Cluster:
 
     def start_quorum(self, program, settings):
         ports = free_ports(6)
-        shared = {"CLUSTER_TOKEN": self.token, "BACKUP_DIR": f"{self.folder.name}/backups", "log": self.log}
+        shared = {"CLUSTER_TOKEN": self.token, "BACKUP_DIR": f"{self.folder.name}/backups", "log": self.log,
+                  "CONSUL_API": "1"}
         for nth, port in enumerate(ports[1:], 1):
             self.nodes.append(Node(program, f"follower{nth}", port, ROLE="follower", **shared))
         followers = ",".join(node.url for node in self.nodes)

@@ -80,8 +80,10 @@ export function rewrap(envelope, text) {
  * @type {(session: string) => Promise<string>}
  */
 export async function holderOf(session) {
-  const { json } = await get(`/read?${new URLSearchParams({ key: SESSIONS + session })}`, 2000);
-  const { name, node } = json.value ?? {};
+  // `/read` rejects a node's own records, and a listing shows them.
+  const key = SESSIONS + session;
+  const { json } = await get(`/data?${new URLSearchParams({ prefix: key, limit: 1 })}`, 2000);
+  const { name, node } = json.data?.[key]?.value ?? {};
   return `${name || `session ${session}`}${node ? ` on ${node}` : ""}`;
 }
 

@@ -4,6 +4,7 @@ import json
 import tempfile
 from pathlib import Path
 from urllib.parse import urlencode
+from urllib.request import Request, urlopen
 
 from cluster import Cluster
 from page import Page, until
@@ -138,9 +139,6 @@ SESSION_RECORDS = """
     const ask = window.fetch;
     window.fetch = async (url, options) => {
       const query = new URL(url, location.href).searchParams;
-      if (query.get("key") === "_quorate/lease/session/s1") {
-        return Response.json({ version: 1, value: { name: "<b>patroni</b>", node: "pg0" } });
-      }
       if (query.get("prefix") === "_quorate/lease/") return Response.json({ data: RECORDS });
       return ask(url, options);
     };
@@ -148,8 +146,11 @@ SESSION_RECORDS = """
 
 
 @check("keys", "quorum")
-def a_locked_key_shows_its_text_and_holder_and_no_lease(page: Page, _cluster: Cluster) -> None:
-    attributes = '"$flags":"42","$session":"s1","$locks":1,"$created":7'
+def a_locked_key_shows_its_text_and_holder_and_no_lease(page: Page, cluster: Cluster) -> None:
+    create = Request(f"{cluster.nodes[0].url}/v1/session/create", b'{"Name":"<b>patroni</b>"}', method="PUT")
+    with urlopen(create, timeout=10) as created:
+        session = json.load(created)["ID"]
+    attributes = f'"$flags":"42","$session":"{session}","$locks":1,"$created":7'
     leader = put(page, "lock/leader", f'{{"$text" :"pg0",{attributes}}}')
     state = put(page, "lock/state", '{"$base64" :"eyJhIjoiYiJ9","$session":"gone"}')
     records = {
@@ -158,11 +159,12 @@ def a_locked_key_shows_its_text_and_holder_and_no_lease(page: Page, _cluster: Cl
     }
     with prepared(page, SESSION_RECORDS.replace("RECORDS", json.dumps(records))):
         browse(page, prefix="lock/", key="lock/leader")
-        await_names(page, ["leaderlocked by <b>patroni</b> on pg0", "statelocked by session gone"])
+        await_names(page, ["leaderlocked by <b>patroni</b> on leader", "statelocked by session gone"])
         rows = [row[1:] for row in page.values("#key-table")]
         assert rows == [["pg0", str(leader), ""], ['{"a":"b"}', str(state), ""]], rows
         await_version(page, leader)
-        assert page.text("#editor-state") == f"Version {leader:,}, 3 bytes, flags 42, locked by <b>patroni</b> on pg0."
+        wanted = f"Version {leader:,}, 3 bytes, flags 42, locked by <b>patroni</b> on leader."
+        assert page.text("#editor-state") == wanted
         assert field(page, "value") == "pg0"
         page.type("#editor [name=value]", "pg1")
         page.click("#editor-save")
