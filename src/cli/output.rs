@@ -102,9 +102,11 @@ pub(super) fn shell_word(word: &str) -> String {
     format!("$'{}'", word.chars().map(escape).collect::<String>())
 }
 
-/// Breaks text at spaces into lines of at most `width` characters. A longer word is split, so that nothing is cut off.
+/// Makes text [`printable`], and fills lines of at most `width` characters with its words. A longer word is split, so that
+/// nothing is cut off.
 pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
     let (width, mut lines) = (width.max(1), Vec::new());
+    let text = printable(text).replace('\n', " ");
     let mut rest = text.trim();
     while let Some((limit, next)) = rest.char_indices().nth(width) {
         let end = if next == ' ' { limit } else { rest[..limit].rfind(' ').unwrap_or(limit) };

@@ -52,7 +52,7 @@ pub(super) async fn run(
     node_id: String,
     started_at: Version,
 ) {
-    if matches!(replication, Replication::Quorum(_)) && replication.role() != Role::Leader {
+    if replication.is_quorum_follower() {
         return;
     }
     backups.note_schedule(config.backup_every);

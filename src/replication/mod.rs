@@ -303,6 +303,11 @@ impl Replication {
         }
     }
 
+    /// Returns true at a follower in quorum mode, which can neither write nor read linearizably.
+    pub(crate) fn is_quorum_follower(&self) -> bool {
+        matches!(self, Replication::Quorum(quorum) if quorum.role() != Role::Leader)
+    }
+
     /// The version alone: see [`ClusterView::version`].
     pub(crate) fn version(&self) -> Version {
         match self {

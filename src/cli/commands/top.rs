@@ -241,8 +241,7 @@ fn split_top(area: Rect, rows: usize) -> [Rect; 2] {
 }
 
 fn wrapped(text: &str, style: Style, width: usize) -> Vec<Line<'static>> {
-    let lines = wrap(&printable(text).replace('\n', " "), width);
-    lines.into_iter().map(|line| Line::styled(line, style)).collect()
+    wrap(text, width).into_iter().map(|line| Line::styled(line, style)).collect()
 }
 
 /// Of the state of writes, or of a node.

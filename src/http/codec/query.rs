@@ -73,13 +73,17 @@ impl<'a> Query<'a> {
 
     /// A parameter that must be a whole number of at least `min`.
     pub(crate) fn number(&self, name: &str, min: u64) -> Result<Option<u64>, String> {
-        let Some(text) = self.text(name) else { return Ok(None) };
-        // `parse` would take a leading `+`.
-        let is_digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-        match text.parse() {
-            Ok(number) if is_digits && number >= min => Ok(Some(number)),
-            _ => Err(format!("{name} must be a whole number from {min} to {}, not {text:?}", u64::MAX)),
-        }
+        self.text(name).map(|text| parse_number(name, text, min)).transpose()
+    }
+}
+
+/// Reads the parameter `name` as a whole number of at least `min`.
+pub(crate) fn parse_number(name: &str, text: &str, min: u64) -> Result<u64, String> {
+    // `parse` would take a leading `+`.
+    let is_digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    match text.parse() {
+        Ok(number) if is_digits && number >= min => Ok(number),
+        _ => Err(format!("{name} must be a whole number from {min} to {}, not {text:?}", u64::MAX)),
     }
 }
 

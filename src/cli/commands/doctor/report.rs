@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use crate::cli::CliError;
-use crate::cli::output::{printable, table, wrap};
+use crate::cli::output::{table, wrap};
 
 /// The different findings that a line shows. JSON has all of them.
 const FINDINGS_SHOWN_MAX: usize = 3;
@@ -176,8 +176,7 @@ impl Report {
         let entry = |status: Level, name: &str, detail: &str, advice: Option<&str>| {
             let advice = advice.map(|advice| format!("-> {advice}"));
             let texts = std::iter::once(detail).chain(advice.as_deref());
-            let lines =
-                Vec::from_iter(texts.flat_map(|text| wrap(&printable(text).replace('\n', " "), width)));
+            let lines = Vec::from_iter(texts.flat_map(|text| wrap(text, width)));
             let label = format!("{:<6}{name}", status.as_str());
             format!("{label:<INDENT$}{}\n", lines.join(&format!("\n{:INDENT$}", "")))
         };

@@ -14,6 +14,7 @@ use super::not_supported;
 use crate::http::Api;
 use crate::http::codec::body::too_large;
 use crate::http::codec::error::{ApiError, Code};
+use crate::http::codec::query::parse_number;
 use crate::http::extract::AnyBody;
 
 /// The only datacenter.
@@ -119,12 +120,7 @@ impl Parameters {
     }
 
     pub(super) fn number(&self, name: &str) -> Result<Option<u64>, String> {
-        let parse = |text: &str| {
-            let number = text.parse().ok().filter(|_| !text.starts_with('+'));
-            number
-                .ok_or_else(|| format!("{name} must be a whole number from 0 to {}, not {text:?}", u64::MAX))
-        };
-        self.get(name).map(parse).transpose()
+        self.get(name).map(|text| parse_number(name, text, 0)).transpose()
     }
 
     /// The one of `names` that is given, if any.

@@ -69,7 +69,7 @@ impl Call {
         let replication = &self.api.replication;
         let is_empty = replication.version() == 0;
         let is_local = is_stale && !is_empty;
-        if !is_local && self.needs_leader() {
+        if !is_local && replication.is_quorum_follower() {
             return self.relay().await;
         }
         if is_empty {

@@ -14,9 +14,7 @@ use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::relay::streamed;
 use crate::http::routes::nodes::{TIMEOUT_MARGIN, only, unanswered};
 use crate::observe::REPEATED;
-use crate::replication::Replication;
 use crate::replication::reason::Reason;
-use crate::replication::status::Role;
 use crate::wire::{RELAYED, SENDER_HEADER};
 
 /// The time for which `/health` shows that the leader has rejected a request for lack of the API.
@@ -42,14 +40,13 @@ impl Call {
         str::from_utf8(self.head.headers.get(RELAYED)?.as_bytes()).ok()
     }
 
-    /// Returns true at a follower in quorum mode, which can neither write nor read linearizably.
-    pub(super) fn needs_leader(&self) -> bool {
-        matches!(self.api.replication, Replication::Quorum(_)) && self.api.replication.role() != Role::Leader
-    }
-
-    /// Ends the handler with the leader's response, if it [needs](Call::needs_leader) that.
+    /// Ends the handler with the leader's response, at a follower in quorum mode.
     pub(super) async fn or_at_leader(&self) -> Result<(), Early> {
-        if self.needs_leader() { Err(Early::Relayed(self.relay().await?.into())) } else { Ok(()) }
+        if self.api.replication.is_quorum_follower() {
+            Err(Early::Relayed(self.relay().await?.into()))
+        } else {
+            Ok(())
+        }
     }
 
     /// The leader's response. A blocking query has waited here already.

@@ -6,6 +6,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::call::{Call, Early};
 use crate::http::codec::error::{ApiError, Code};
+use crate::http::routes::data::reserved;
 use crate::replication::outcome::{ReadError, ReadOptions, Terms, TransactionRequest};
 use crate::replication::reason::Reason;
 use crate::replication::status::Role;
@@ -21,7 +22,7 @@ impl Call {
     pub(super) fn check_key(&self, role: TokenRole, key: &str, is_prefix: bool) -> Result<(), ApiError> {
         self.api.caller().check(role, key)?;
         if !is_prefix && (is_reserved(key) || key.starts_with(PROBE_PREFIX)) {
-            return Err(ApiError::invalid(format!("{key:?} is one of the keys that the store itself uses")));
+            return Err(reserved::rejection(key));
         }
         match key.is_empty() {
             true => Ok(()),
@@ -110,14 +111,7 @@ impl Call {
         if self.api.replication.version() >= version {
             return Ok(());
         }
-        match self
-            .api
-            .replication
-            .read("", ReadOptions { min_version: Some(version), ..ReadOptions::default() })
-            .await
-        {
-            Ok(_) | Err(ReadError::KeyNotFound) => Ok(()),
-            Err(error) => Err(error),
-        }
+        let options = ReadOptions { min_version: Some(version), ..ReadOptions::default() };
+        self.api.replication.list_with(options.into(), async { Ok(()) }).await
     }
 }

@@ -20,10 +20,8 @@ use crate::http::codec::response::{DoneBy, SuccessStatus, mark_replayed, seriali
 use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaderErrors, LeaseErrors, ServiceErrors};
 use crate::http::openapi::parameters::{IdempotencyKey, WithDurability};
-use crate::replication::Replication;
 use crate::replication::outcome::{Terms, TransactionRequest, Unavailable, Written};
 use crate::replication::reason::Reason;
-use crate::replication::status::Role;
 use crate::store::{Key, LeaseId, RetryKey, Transaction, Ttl};
 
 /// Keys of a lease that are collected before other requests get their turn.
@@ -177,7 +175,7 @@ pub(crate) fn parse_lease(text: &str) -> Result<LeaseId, ApiError> {
 /// Checks that one more lease may begin. A request that is remembered begins none.
 pub(crate) fn check_room(api: &Api, retry: Option<&RetryKey>) -> Result<(), Unavailable> {
     // It has only the leader's address to offer.
-    if matches!(api.replication, Replication::Quorum(_)) && api.replication.role() != Role::Leader {
+    if api.replication.is_quorum_follower() {
         return Ok(());
     }
     let (store, leases_max) = (api.replication.own_store()?, api.limits.leases_max);

@@ -99,6 +99,6 @@ pub(crate) fn check_lease(api: &Api, lease: LeaseId) -> Result<(), ApiError> {
     }
 }
 
-fn rejection(key: &str) -> ApiError {
+pub(crate) fn rejection(key: &str) -> ApiError {
     ApiError::invalid(format!("{key:?} is one of the keys that the store itself uses"))
 }
