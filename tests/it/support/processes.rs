@@ -71,7 +71,8 @@ impl Port {
     pub(crate) fn take() -> Port {
         let held = TcpSocket::new_v4().unwrap();
         held.set_reuseaddr(true).unwrap();
-        held.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).unwrap();
+        // On all addresses: some nodes listen at others than 127.0.0.1, and some clients connect from others.
+        held.bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))).unwrap();
         Port { number: held.local_addr().unwrap().port(), _held: Arc::new(held) }
     }
 }
