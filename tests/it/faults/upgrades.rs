@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use super::disks::save_backup;
 use super::versions::{use_features, wait_for_conflict};
+use crate::support::consul::{ask, done, session};
 use crate::support::durable::Durable;
 use crate::support::files::files_in;
 use crate::support::members::Members;
@@ -249,6 +250,47 @@ fn raft_mode_is_upgraded_from_238556a_and_rolled_back() {
         assert_consecutive(
             &writers.check(&members, &format!("raft, 238556a, leader first: {is_leader_first}")),
         );
+    }
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn sessions_wait_for_the_last_node_of_238556a_and_their_keys_survive_a_rollback() {
+    let roll_to = |cluster: &mut Cluster, nodes: &[usize], program: &str| {
+        for node in nodes {
+            cluster.nodes[*node].set("CONSUL_API", "1");
+            replace(&mut cluster.nodes[*node], program);
+            cluster.nodes[*node].wait_ready();
+            cluster.wait_whole(0);
+        }
+    };
+    let check = |cluster: &mut Cluster, order: &[usize]| {
+        let (others, last) = order.split_at(order.len() - 1);
+        roll_to(cluster, others, PROGRAM);
+        for node in others.iter().map(|node| &cluster.nodes[*node]) {
+            let response = ask(node, "PUT /v1/session/create", "");
+            let causes = ["needs the feature `sessions`", "does not serve Consul's API"];
+            let is_explained = causes.iter().any(|cause| response.body.contains(cause));
+            assert!(response.status == 500 && is_explained, "{response:?}");
+        }
+        roll_to(cluster, last, PROGRAM);
+        let node = &cluster.nodes[others[0]];
+        let id = session(node, "");
+        assert_eq!(done(node, &format!("PUT /v1/kv/lock?acquire={id}&flags=7"), "held"), true);
+        assert_eq!(done(node, &format!("PUT /v1/session/destroy/{id}"), ""), true);
+        let entry = done(node, "GET /v1/kv/lock", "");
+
+        // A leader that has had a session takes no node without them, until it restarts.
+        roll_to(cluster, order, PROGRAM);
+        roll_to(cluster, order, &released("238556a"));
+        roll_to(cluster, order, PROGRAM);
+        cluster.nodes.iter().for_each(|node| assert_eq!(done(node, "GET /v1/kv/lock", ""), entry));
+    };
+    for is_leader_first in [true, false] {
+        check(&mut quorum_cluster("238556a"), &order(4, 0, is_leader_first));
+        let mut members = raft_cluster("238556a");
+        let order = order(3, members.leader(), is_leader_first);
+        check(&mut members, &order);
     }
 }
 
