@@ -58,10 +58,7 @@ fn a_member_at_another_address_counts_without_a_new_leader() {
     members.kill(&[moved]);
     members.nodes[moved].start_at_another_port();
     wait_recorded(&members);
-    until("the leader reaches it", || {
-        let health = members.nodes[leader].get("/health")?.body;
-        if health["status"] == "healthy" { Ok(()) } else { Err(health.to_string()) }
-    });
+    members.wait_whole(leader);
     assert_eq!(members.nodes[leader].health()["term"], term, "nobody had to be elected");
     members.kill(&[third]);
     members.nodes[moved].write_eventually("k", [2]);

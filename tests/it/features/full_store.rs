@@ -175,9 +175,7 @@ fn a_full_store_rejects_only_growth_in_raft_mode() {
     members.nodes[follower].set("MAX_STORE_BYTES", "1KiB");
     members.restart(&[follower]);
     members.wait_voters(3);
-    until("all are up", || {
-        (members.nodes[leader].health()["status"] == "healthy").then_some(()).ok_or(String::new())
-    });
+    members.wait_whole(leader);
     let node = &members.nodes[follower];
     check_full_store_with_lease(node, &members.nodes[leader]);
     wait_equal(&members);
