@@ -88,7 +88,9 @@ fn after_a_kill_of_all_the_disk_writes_are_there_and_health_names_what_may_be_mi
 #[test]
 fn under_disk_by_default_a_power_cut_with_a_dead_machine_needs_no_operator() {
     let mut durable = Durable::started(3, 2, &[("DURABILITY", "disk")]);
-    durable.leader().write("?quorum=3", "a", 1);
+    // So that the third follower has something to set aside when it returns.
+    durable.leader().write("?quorum=3", "everywhere", 1);
+    durable.leader().write("", "a", 1);
     durable.kill_all();
     durable.cluster.restart(&[1, 2, 0]);
     durable.leader().wait_ready();
