@@ -37,3 +37,13 @@ export function replaceParameters(changes) {
 }
 
 addEventListener("hashchange", showView);
+
+// If the page got shorter than the window's lower edge, the browser would scroll back and move controls under the pointer.
+const root = document.documentElement;
+addEventListener("scroll", () => {
+  // Safari scrolls beyond the end.
+  const top = Math.min(scrollY, root.scrollHeight - root.clientHeight);
+  root.style.minHeight = `calc(100% + ${Math.floor(top)}px)`;
+});
+// The view may be much shorter at the new size, and the window would be left empty.
+addEventListener("resize", () => root.style.removeProperty("min-height"));

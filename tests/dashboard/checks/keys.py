@@ -8,6 +8,7 @@ from urllib.request import Request, urlopen
 
 from cluster import Cluster
 from page import Page, until
+from selenium.webdriver import ActionChains
 from stage import prepared
 from suite import MARKUP, check, follower_of, until_same
 
@@ -198,6 +199,23 @@ def at_a_follower_an_edit_is_a_compare_and_swap(page: Page, cluster: Cluster) ->
     page.click("#editor-delete")
     page.driver.switch_to.alert.accept()
     until(lambda: "key_not_found" in stored(page, key), what="it is not deleted")
+
+
+@check("keys", "quorum")
+def save_stays_under_the_pointer_while_the_copies_below_it_get_shorter(page: Page, _cluster: Cluster) -> None:
+    browse(page, prefix="shrinks", key="shrinks")
+    await_version(page, put(page, "shrinks", DIGITS))
+    until(lambda: page.text("#copies").count(DIGITS) == 6, what="the copies are not shown")
+    page.type("#editor [name=value]", "2")
+    page.js("scrollTo(0, document.body.scrollHeight); await new Promise(requestAnimationFrame)")
+    ActionChains(page.driver).click_and_hold(page.find("#editor-save")).perform()
+    put(page, "shrinks", "1")
+    until(lambda: DIGITS not in page.text("#copies"), what="the copies stay")
+    ActionChains(page.driver).release().perform()
+    until(lambda: "Nothing was stored" in page.text("#editor-result"), what="the click misses")
+    page.js("scrollTo(0, 0)")
+    room = "return document.documentElement.scrollHeight - Math.max(innerHeight, document.body.offsetHeight)"
+    until(lambda: page.js(room) == 0, what="the empty room stays")
 
 
 @check("keys", "quorum", "raft")
