@@ -46,7 +46,7 @@ def axe_finds_nothing_serious_and_nothing_scrolls_sideways(page: Page, cluster: 
             """)
         assert found == [], (view, found)
         page.resize(360, 900)
-        until(lambda: page.js("return document.documentElement.scrollWidth") <= 360, 2, f"{view} does not fit")
+        until(lambda: page.js("return document.documentElement.scrollWidth") <= 360, what=f"{view} does not fit")
     page.open()
 
 

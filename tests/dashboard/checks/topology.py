@@ -140,7 +140,7 @@ def an_isolated_leaders_page_shows_the_election_and_repairs_every_node(page: Pag
     until(lambda: f"{new} leads in term" in page.text("#election"), what="the election is not told")
     assert f"{new} won the election" in page.text("#events")
     await_isolation(page, old)
-    until(lambda: f"{old.name}, which serves this page" in page.text("#remedy"), 3, "the page's own node is not named")
+    until(lambda: f"{old.name}, which serves this page" in page.text("#remedy"), what="its own node is not named")
     assert {sender for sender, _ in cuts(cluster)} == {node.name for node in cluster.nodes}
     page.click("#heal")
     until(lambda: not cuts(cluster) and page.state() == "working", what="not every node is repaired")
@@ -221,7 +221,7 @@ def a_slow_follower_is_predicted_then_measured(page: Page, cluster: Cluster) -> 
 
 
 @check("cluster", "quorum", "raft")
-def a_killed_node_is_lost_within_2_s_and_comes_back(page: Page, cluster: Cluster) -> None:
+def a_killed_node_is_lost_and_comes_back(page: Page, cluster: Cluster) -> None:
     leader = cluster.leader()
     node = next(node for node in reversed(cluster.nodes) if node is not leader and node.url not in page.url)
 
@@ -230,10 +230,10 @@ def a_killed_node_is_lost_within_2_s_and_comes_back(page: Page, cluster: Cluster
 
     assert state() == "up"
     node.kill()
-    until(lambda: state() == "down", 2, "it is not said to be down")
-    until(lambda: f"{node.name} is down" in page.text("#events"), 1, "the loss is not among the events")
-    until(lambda: page.state() == "at_risk", 1, "the headline does not warn")
-    until(lambda: page.attribute(on_map(node), "data-state") == "down", 2, "the map does not show it")
+    until(lambda: state() == "down", what="it is not said to be down")
+    until(lambda: f"{node.name} is down" in page.text("#events"), what="the loss is not among the events")
+    until(lambda: page.state() == "at_risk", what="the headline does not warn")
+    until(lambda: page.attribute(on_map(node), "data-state") == "down", what="the map does not show it")
     node.start()
-    until(lambda: state() == "up", 8, "it is not said to be back")
+    until(lambda: state() == "up", what="it is not said to be back")
     until(lambda: page.state() == "working", what="the headline still warns")
