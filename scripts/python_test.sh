@@ -24,5 +24,6 @@ tools=$target/python
 wheel pytest==9.2.0 ./clients/python
 
 export QUORATE_BIN PYTHONDONTWRITEBYTECODE=1
+"$tools/bin/python" scripts/python_api.py
 cd clients/python
 exec "$tools/bin/pytest" --quiet -p no:cacheprovider "$@"
