@@ -49,7 +49,7 @@ pub struct Node {
 
 impl Node {
     /// Binds, builds, starts to serve. `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES`, `PEER_STREAM`, `CONSUL_API`,
-    /// `ADVERTISE_CLIENT`, `VOTER`, `DURABILITY` and, with `ROLE=follower`, `DATA_DIR` come from the environment, as do the settings of TLS,
+    /// `ADVERTISE_CLIENT`, `CLUSTER_NAME`, `VOTER`, `DURABILITY` and, with `ROLE=follower`, `DATA_DIR` come from the environment, as do the settings of TLS,
     /// `AUTH_FILE` and `CLUSTER_TOKEN_FILE`. If those or their files are wrong, the error is [`StartError::Client`].
     pub async fn start(config: Config) -> Result<Node, StartError> {
         let config = config.completed().map_err(|errors| StartFailure::Security(errors.to_string()));
@@ -82,8 +82,11 @@ impl Node {
         };
         let replication = match &config.role {
             RoleConfig::Member(member) => {
-                let joining =
-                    raft::Joining { is_replica: settings.is_replica, lookup: Some(context.lookup()) };
+                let joining = raft::Joining {
+                    is_replica: settings.is_replica,
+                    lookup: Some(context.lookup()),
+                    cluster_name: settings.cluster_name.clone(),
+                };
                 let raft = start_raft(&settings, member, joining, &context, restore, &replication_tasks);
                 Replication::Raft(raft.await?)
             }
@@ -307,19 +310,20 @@ async fn start_quorum(
         observer: context.observer.clone(),
         faults: context.faults.clone(),
     };
-    let limits = config.limits.clone();
+    let (limits, cluster_name) = (config.limits.clone(), settings.cluster_name.clone());
     match (&config.role, settings.follower_dir.clone()) {
         (RoleConfig::Leader(leader), _) => Ok(Quorum::start_leader(
             LeaderSettings { leader: leader.clone(), limits, restore },
             settings.durability,
             settings.memory,
+            cluster_name,
             env,
         )),
-        (_, None) => Ok(Quorum::follower(limits, env)),
+        (_, None) => Ok(Quorum::start_follower(limits, cluster_name, env)),
         (_, Some(directory)) => {
             let folder = directory.display().to_string();
             let disk = DiskSettings::new(directory, settings.checkpoint_every_bytes, raft::Disk::Threads);
-            let follower = Quorum::follower_with_disk(limits, disk, env).await;
+            let follower = Quorum::open_follower(limits, disk, cluster_name, env).await;
             follower.map_err(|error| StartFailure::Directory { folder, error })
         }
     }

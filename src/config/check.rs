@@ -29,6 +29,9 @@ pub(super) const EXPECT_NODES_MAX: u64 = FOLLOWERS_MAX as u64 + 1;
 /// Characters of a node's name, at most.
 const NODE_ID_CHARS_MAX: usize = 64;
 
+/// Characters of a cluster's name, at most.
+const CLUSTER_NAME_CHARS_MAX: usize = 255;
+
 /// Bytes in a peer's message beside keys and values.
 const MESSAGE_ROOM_BYTES: usize = 64 << 10;
 
@@ -120,6 +123,7 @@ impl Check<'_> {
             base,
             security,
             memory: self.memory(available),
+            cluster_name: self.cluster_name(),
             peer_stream: self.switch(&PEER_STREAM),
             consul_api,
             advertise_client: self.advertise_client(),
@@ -224,6 +228,17 @@ impl Check<'_> {
             self.reject(&setting, problem);
         }
         id.to_owned()
+    }
+
+    /// Nearly any text is a name, because the variable may be set for another program already, such as to an ARN.
+    fn cluster_name(&mut self) -> Option<String> {
+        let name = self.given(&CLUSTER_NAME)?;
+        if name.chars().any(char::is_control) || name.chars().count() > CLUSTER_NAME_CHARS_MAX {
+            let problem =
+                format!("it must be at most {CLUSTER_NAME_CHARS_MAX} characters, without control characters");
+            self.reject(&CLUSTER_NAME, problem);
+        }
+        Some(name.to_owned())
     }
 
     fn host(&mut self) -> IpAddr {

@@ -47,6 +47,7 @@ pub(crate) struct NodeConfig {
     /// Programs construct this part field by field, so a new setting goes next to it.
     pub base: Config,
     pub memory: MemoryConfig,
+    pub cluster_name: Option<String>,
     pub peer_stream: bool,
     pub consul_api: bool,
     pub advertise_client: Option<ClientUrl>,

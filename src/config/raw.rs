@@ -56,6 +56,7 @@ settings! {
     role ROLE = "", "leader", "quorum mode: leader or follower; required";
     node_id NODE_ID = "", "follower1", "the node's name in responses and logs; <role>-<port> or node-<port> if not set";
     server_id SERVER_ID = "", "follower1", "another name for NODE_ID";
+    cluster_name CLUSTER_NAME = "", "orders-prod", "the same name on all nodes of a cluster; it keeps an empty node out of any other";
     host HOST = "127.0.0.1", "127.0.0.1", "IP address to listen on; other than loopback needs CLUSTER_TOKEN";
     port PORT = "5000", "5000", "port to listen on; 0 lets the system choose";
     advertise ADVERTISE = "", "node1.example.org:5000", "host:port under which others reach this node; the address it listens on if not set";

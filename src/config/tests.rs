@@ -34,6 +34,17 @@ fn values_are_read_as_people_type_them() {
     assert_eq!(config.backup.backup_every, Duration::from_mins(90));
 }
 
+/// Keeps out a node that no longer starts because the variable is set for another program.
+#[test]
+fn nearly_any_text_is_a_cluster_name() {
+    for name in ["orders-prod", "Test Cluster", "arn:aws:eks:eu-west-1:1:cluster/a"] {
+        assert!(check(FOLLOWER, &[("CLUSTER_NAME", name)]).is_ok(), "{name}");
+    }
+    for name in ["a\nb", &"x".repeat(256)] {
+        assert_eq!(variables(&check(FOLLOWER, &[("CLUSTER_NAME", name)])), ["CLUSTER_NAME"]);
+    }
+}
+
 #[test]
 fn defaults_are_those_of_the_contract() {
     let config = check(LEADER, &[]).unwrap();

@@ -9,6 +9,7 @@
 //! middleware/   the gate: every request is counted, and denied unless its route is open or its token allows it
 //! router.rs     the table of routes
 //! extract.rs    what handlers take of a request
+//! ids.rs        the cluster and the history that a request is meant for
 //! routes/       the handlers
 //!   data/         /write /delete /read /api/command (read_write.rs), /kv, /txn, /lease, /data, /watch
 //!   consul/       /v1: Consul's KV and session API
@@ -23,6 +24,7 @@
 
 mod codec;
 mod extract;
+mod ids;
 #[cfg(feature = "internals")]
 pub(crate) mod internals;
 mod middleware;

@@ -33,7 +33,7 @@ use tokio::time::Instant;
 
 use crate::mode::Durability;
 use crate::observe::Acknowledgement;
-use crate::store::{Key, PointInTimeView, Store, Version};
+use crate::store::{Key, LeaseId, PointInTimeView, Store, Version};
 use crate::wire::{Epoch, PeerMark, PeerPath, Refusal, Versions};
 use backup::Viewed;
 use hash_check::HashCheck;
@@ -134,6 +134,14 @@ impl Replication {
         match self {
             Replication::Quorum(quorum) => quorum.time_left(key),
             Replication::Raft(raft) => raft.time_left(key),
+        }
+    }
+
+    /// See [`Store::lease_at`].
+    pub(crate) fn lease_at(&self, key: &str, version: Version) -> Option<LeaseId> {
+        match self {
+            Replication::Quorum(quorum) => quorum.lease_at(key, version),
+            Replication::Raft(raft) => raft.lease_at(key, version),
         }
     }
 
@@ -292,6 +300,31 @@ impl Replication {
         match self {
             Replication::Quorum(quorum) => quorum.log(range),
             Replication::Raft(raft) => raft.log(range).await,
+        }
+    }
+
+    /// `CLUSTER_NAME`.
+    pub(crate) fn cluster_name(&self) -> Option<&str> {
+        match self {
+            Replication::Quorum(quorum) => quorum.cluster_name(),
+            Replication::Raft(raft) => raft.cluster_name(),
+        }
+    }
+
+    /// The id of the cluster, once this node knows it.
+    pub(crate) fn cluster_id(&self) -> Option<String> {
+        match self {
+            Replication::Quorum(quorum) => quorum.cluster_id().map(|id| id.to_string()),
+            Replication::Raft(raft) => raft.cluster_id(),
+        }
+    }
+
+    /// The id of the history that this node's store belongs to. Only a follower in quorum mode gets another one while it runs. In raft
+    /// mode every loss of data founds a new cluster, so one id serves for both.
+    pub(crate) fn history_id(&self) -> Option<String> {
+        match self {
+            Replication::Quorum(quorum) => quorum.history_id().map(|id| id.to_string()),
+            Replication::Raft(raft) => raft.cluster_id(),
         }
     }
 

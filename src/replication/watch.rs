@@ -123,6 +123,13 @@ impl Watches {
         self.0.advanced.notify_one();
     }
 
+    /// Ends every watch, before a feed of another history [replaces](Watches::replace) this one. Versions alone would not show that.
+    pub(crate) fn end_history(&self) {
+        let mut registry = self.0.registry.lock();
+        registry.last_ended_id = registry.last_id;
+        registry.lose(Version::MAX);
+    }
+
     /// Ends every watch after the changes that it was handed, and rejects new ones until [`Watches::resume`].
     pub(crate) fn interrupt(&self, cause: &Unavailable) {
         let message = format!(
@@ -231,6 +238,11 @@ enum WatchPhase {
 }
 
 impl WatchPlace {
+    /// From where on changes are kept.
+    pub(crate) fn purged(&self) -> Purged {
+        Purged { first: self.0.feed().floor() + 1 }
+    }
+
     /// Waits until every change up to `version` is final. Returns whether that was in time.
     pub(crate) async fn wait_until_final(&self, version: Version, deadline: Instant) -> bool {
         let state = &*self.0.0;
@@ -296,7 +308,7 @@ impl Watch {
 
     /// From where on changes are kept.
     pub(crate) fn purged(&self) -> Purged {
-        Purged { first: self.place.0.feed().floor() + 1 }
+        self.place.purged()
     }
 
     /// Its reader has every change up to this version, or has just been given it.
@@ -349,16 +361,19 @@ impl Watch {
     /// Reads a part of the past, or joins those that have caught up. `None`: nothing in that part was for this watch.
     fn catch_up(&mut self) -> Result<Option<Arc<ChangeBatch>>, Purged> {
         let state = &*self.place.0.0;
-        let through = {
+        let (through, feed) = {
             let mut registry = state.registry.lock();
+            if self.id <= registry.last_ended_id {
+                return Err(self.purged());
+            }
             if self.after >= registry.dispatched {
                 registry.add(&self.filter, self.id, self.mailbox.clone());
                 self.phase = WatchPhase::Live;
                 return Ok(None);
             }
-            registry.dispatched
+            // Locked before the registry is released, so that it is still the feed of this watch's history.
+            (registry.dispatched, state.feed.lock())
         };
-        let feed = state.feed.lock();
         let (mut matched, mut bytes, mut scanned) = (Vec::new(), 0, 0);
         let mut after = through;
         for change in feed.above(self.after)?.take_while(|change| change.entry.version <= through) {

@@ -182,6 +182,16 @@ impl Store {
         (split_tie(&tie)?.1 == key).then_some(tie)
     }
 
+    /// The lease of a key that was just read at this version, unless it has changed since.
+    pub(crate) fn lease_at(&self, key: &str, version: Version) -> Option<LeaseId> {
+        if self.tie_count.load(Ordering::Relaxed) == 0 {
+            return None;
+        }
+        let index = self.index.read();
+        let (lease, tied) = split_tie(index.ties.get(&version.checked_sub(1)?)?)?;
+        lease_of(lease).filter(|_| tied == key)
+    }
+
     /// All ties, whether their keys and leases still exist or not.
     pub(crate) fn ties(&self) -> Vec<Key> {
         self.index.read().ties.values().cloned().collect()

@@ -277,6 +277,14 @@ impl ApiError {
         self.with("leader", client_url).with("leader_peer", url)
     }
 
+    /// Adds to a 421 the cluster in which the leader must be found. From where the client is, its URL may lead into another one.
+    pub(crate) fn in_cluster(self, cluster_id: impl FnOnce() -> Option<String>) -> ApiError {
+        match (self.0.code == Code::NotLeader).then(cluster_id).flatten() {
+            Some(cluster_id) => self.with("cluster_id", cluster_id),
+            None => self,
+        }
+    }
+
     /// The word for programs.
     pub(crate) fn code(&self) -> &'static str {
         self.0.code.facts().1

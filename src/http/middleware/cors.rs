@@ -8,6 +8,7 @@ use axum::http::{HeaderName, HeaderValue, Method};
 use tower_http::cors::{AllowOrigin, CorsLayer};
 
 use crate::http::codec::response::REPLAYED;
+use crate::http::ids::{CLUSTER_ID, HISTORY_ID};
 use crate::http::routes::data::idempotency::IDEMPOTENCY_KEY;
 use crate::http::routes::data::kv::EXPIRES_IN;
 use crate::http::routes::data::watch::LAST_EVENT_ID;
@@ -34,12 +35,14 @@ pub(crate) fn policy(origins: &[String]) -> Option<CorsLayer> {
             IF_NONE_MATCH,
             IDEMPOTENCY_KEY,
             LAST_EVENT_ID,
+            HeaderName::from_static(CLUSTER_ID),
+            HISTORY_ID,
             // Tracing libraries add all three.
             HeaderName::from_static(TRACEPARENT),
             HeaderName::from_static("tracestate"),
             HeaderName::from_static("baggage"),
         ])
-        .expose_headers([ETAG, EXPIRES_IN, RETRY_AFTER, REPLAYED])
+        .expose_headers([ETAG, EXPIRES_IN, RETRY_AFTER, REPLAYED, HISTORY_ID])
         .max_age(MAX_AGE);
     Some(policy)
 }

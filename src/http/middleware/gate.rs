@@ -21,13 +21,13 @@ use tracing::Level;
 
 use super::auth::{self, Access, Principal};
 use super::{cors, hosts};
-use crate::http::Api;
 use crate::http::codec::body;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::routes::consul;
 use crate::http::routes::data::watch::event_source;
 use crate::http::server::connection::{Arrival, Respond};
 use crate::http::state::counters::is_write;
+use crate::http::{Api, ids};
 use crate::replication::reason::Reason;
 use crate::wire::{TRACEPARENT, TraceContext};
 
@@ -88,6 +88,12 @@ impl Gate {
             ),
             Some(route) if !route.operations.iter().any(|(method, _)| method == request.method()) => {
                 Either::Right(self.method_not_allowed(request).boxed())
+            }
+            Some(_) if ids::is_misdirected(&api.replication, request.headers()) => {
+                let reject = |request| {
+                    api.refuse(request, ids::misdirected(&api.replication, !api.caller().is_nobody()))
+                };
+                Either::Right(auth::authorize(api, access, request, reject).boxed())
             }
             Some(_) if auth::passes_unaudited(api, access, &request) => Either::Left(call(request)),
             Some(_) => Either::Right(auth::authorize(api, access, request, call).boxed()),

@@ -120,6 +120,10 @@ pub(super) struct ErrorResponse {
     leader_peer: Option<String>,
     /// Of `purged`: the oldest version or index that is kept.
     first: Option<u64>,
+    /// Of `not_leader` and `wrong_cluster`: the cluster of this node. Send it to the leader in the header `quorate-cluster-id`.
+    cluster_id: Option<String>,
+    /// Of `purged`: the history of this node, if the request has brought another one.
+    history_id: Option<String>,
     /// Between nodes: the newest epoch that the node has promised to follow.
     promised: Option<String>,
     /// Between nodes: the start of the node.
@@ -144,11 +148,14 @@ fn one_of(description: &str, words: impl Iterator<Item = &'static str>) -> Objec
 mod tests {
     use std::collections::BTreeSet;
 
+    use axum::http::HeaderMap;
     use serde_json::Value;
     use utoipa::PartialSchema;
 
     use super::*;
     use crate::http::codec::error::ApiError;
+    use crate::http::codec::query::Query;
+    use crate::http::ids::check_history;
     use crate::replication::outcome::{ReadError, Unavailable, WriteFailure};
     use crate::store::Purged;
     use crate::wire::{Epoch, Incarnation, Refusal, RefusalReason};
@@ -168,15 +175,18 @@ mod tests {
         };
         let leader = crate::address::PeerUrl::parse("a:1").unwrap();
         let client_urls = crate::wire::ClientUrls::new(&leader, crate::address::ClientUrl::parse("b:1").ok());
-        let errors: [ApiError; 7] = [
+        let of_old_history = Query::parse(Some("history_id=old"), &["history_id"]).unwrap();
+        let errors: [ApiError; 8] = [
             Unavailable::new(Reason::Recovering, "").into(),
             ApiError::from(WriteFailure::NotLeader { leader: Some(leader.to_string()) })
-                .for_clients(&client_urls),
+                .for_clients(&client_urls)
+                .in_cluster(|| Some("c".into())),
             WriteFailure::Unknown { version: 9, acks: 1, quorum: 3 }.into(),
             ReadError::NotEnoughAcks { version: 9, acks: 1, min_acks: 3 }.into(),
             ReadError::NotCaughtUp { version: 9, min_version: 10 }.into(),
             Purged { first: 9 }.into(),
             refusal.into(),
+            check_history(Some("new"), &HeaderMap::new(), &of_old_history).unwrap_err(),
         ];
         let mut sent = BTreeSet::new();
         for error in errors {

@@ -23,6 +23,7 @@ use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::relay::streamed;
 use crate::http::codec::response::REPLAYED;
 use crate::http::extract::{AnyBody, Path};
+use crate::http::ids::{CLUSTER_ID, HISTORY_ID};
 use crate::http::openapi::errors::WriteErrors;
 use crate::http::state::RELAYS_MAX;
 use crate::replication::reason::Reason;
@@ -32,21 +33,24 @@ use crate::wire::{RequestError, SENDER_HEADER};
 /// The route.
 pub(crate) const PATH: &str = "/api/nodes/{node_id}/{*path}";
 
-const REQUEST_HEADERS: [HeaderName; 7] = [
+const REQUEST_HEADERS: [HeaderName; 9] = [
+    HeaderName::from_static(CLUSTER_ID),
     HeaderName::from_static(SENDER_HEADER),
     ACCEPT,
     AUTHORIZATION,
     CONTENT_TYPE,
+    HISTORY_ID,
     IDEMPOTENCY_KEY,
     IF_MATCH,
     IF_NONE_MATCH,
 ];
-const RESPONSE_HEADERS: [HeaderName; 10] = [
+const RESPONSE_HEADERS: [HeaderName; 11] = [
     ALLOW,
     CONTENT_LENGTH,
     CONTENT_TYPE,
     ETAG,
     EXPIRES_IN,
+    HISTORY_ID,
     REPLAYED,
     RETRY_AFTER,
     VARY,

@@ -200,7 +200,7 @@ impl Api {
         if let Some(reason) = failure.reason() {
             self.traffic.refused(reason);
         }
-        let failure = failure.for_clients(&self.client_urls);
+        let failure = failure.for_clients(&self.client_urls).in_cluster(|| self.replication.cluster_id());
         if as_text { failure.render_text() } else { failure.render(&self.node_id) }
     }
 }

@@ -92,7 +92,7 @@ mod tests {
         let (tasks, address) = (Tasks::new(), "127.0.0.1:1".parse().unwrap());
         let context =
             NodeContext::new(&config.clone().completed().unwrap(), address, &Default::default()).unwrap();
-        let joining = Joining { is_replica: false, lookup: None };
+        let joining = Joining::default();
         let node = Replication::Raft(
             start_raft(&config.clone().completed().unwrap(), member, joining, &context, None, &tasks)
                 .await

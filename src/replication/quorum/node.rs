@@ -33,10 +33,10 @@ use crate::replication::status::diagnosis::wrong_mode;
 use crate::replication::status::{ClusterView, Role};
 use crate::replication::storage::StorageStatus;
 use crate::replication::watch::WatchPlace;
-use crate::store::{Key, Store, Version};
+use crate::store::{Key, LeaseId, Store, Version};
 use crate::tasks::Tasks;
 use crate::wire::{
-    Epoch, Feature, PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message,
+    Epoch, Feature, Incarnation, PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message,
 };
 
 /// A node of quorum mode. Cheap to clone.
@@ -54,9 +54,12 @@ impl Quorum {
         settings: LeaderSettings,
         durability: Durability,
         memory: MemoryConfig,
+        cluster_name: Option<String>,
         env: Environment,
     ) -> Quorum {
-        let shared = Arc::new(Shared::new(settings, durability, memory, env));
+        let mut shared = Shared::new(settings, durability, memory, env);
+        shared.cluster_name = cluster_name;
+        let shared = Arc::new(shared);
         shared.env.tasks.spawn_until_stopped("recovery", recovery::recover(shared.clone()));
         shared.env.tasks.spawn_until_stopped("watches", shared.watches.clone().dispatch());
         shared.env.tasks.spawn_until_stopped("expiry", shared.clone().expire());
@@ -137,8 +140,15 @@ impl Quorum {
 
     /// A blank follower. It waits for a leader.
     pub fn follower(limits: Limits, env: Environment) -> Quorum {
+        Quorum::start_follower(limits, None, env)
+    }
+
+    /// The same with `CLUSTER_NAME`.
+    pub(crate) fn start_follower(limits: Limits, cluster_name: Option<String>, env: Environment) -> Quorum {
         let tasks = env.tasks.clone();
-        Quorum::start(Side::Follower(Box::new(FollowerNode::new(limits, env))), &tasks)
+        let mut node = Box::new(FollowerNode::new(limits, env));
+        node.cluster_name = cluster_name;
+        Quorum::start(Side::Follower(node), &tasks)
     }
 
     /// A follower that keeps its data on disk, with what its directory holds. The error says what to do.
@@ -147,9 +157,20 @@ impl Quorum {
         disk: DiskSettings,
         env: Environment,
     ) -> Result<Quorum, String> {
+        Quorum::open_follower(limits, disk, None, env).await
+    }
+
+    /// The same with `CLUSTER_NAME`.
+    pub(crate) async fn open_follower(
+        limits: Limits,
+        disk: DiskSettings,
+        cluster_name: Option<String>,
+        env: Environment,
+    ) -> Result<Quorum, String> {
         let tasks = env.tasks.clone();
-        let quorum =
-            Quorum::start(Side::Follower(Box::new(FollowerNode::open(limits, env, disk).await?)), &tasks);
+        let mut node = Box::new(FollowerNode::open(limits, env, disk).await?);
+        node.cluster_name = cluster_name;
+        let quorum = Quorum::start(Side::Follower(node), &tasks);
         let side = quorum.0.clone();
         tasks.spawn_until_stopped("disk", async move {
             if let Side::Follower(node) = &*side {
@@ -331,6 +352,14 @@ impl Quorum {
         }
     }
 
+    /// See [`Store::lease_at`].
+    pub(crate) fn lease_at(&self, key: &str, version: Version) -> Option<LeaseId> {
+        match &*self.0 {
+            Side::Leader(shared) => shared.store.lease_at(key, version),
+            Side::Follower(node) => node.held()?.store.lease_at(key, version),
+        }
+    }
+
     /// Takes a place for a watch.
     pub fn enter_watch(&self) -> Result<WatchPlace, Unavailable> {
         match &*self.0 {
@@ -373,6 +402,30 @@ impl Quorum {
         match &*self.0 {
             Side::Leader(shared) => shared.env.observer.recorder().acknowledged_by(version),
             Side::Follower(_) => None,
+        }
+    }
+
+    /// `CLUSTER_NAME`.
+    pub(crate) fn cluster_name(&self) -> Option<&str> {
+        match &*self.0 {
+            Side::Leader(shared) => shared.cluster_name.as_deref(),
+            Side::Follower(node) => node.cluster_name.as_deref(),
+        }
+    }
+
+    /// The id of the cluster, once this node knows it.
+    pub(crate) fn cluster_id(&self) -> Option<Incarnation> {
+        match &*self.0 {
+            Side::Leader(shared) => shared.core.lock().disk_terms.cluster,
+            Side::Follower(node) => node.cluster_id(),
+        }
+    }
+
+    /// The id of the history that this node's store belongs to.
+    pub(crate) fn history_id(&self) -> Option<Incarnation> {
+        match &*self.0 {
+            Side::Leader(shared) => shared.core.lock().disk_terms.history(),
+            Side::Follower(node) => node.history_id(),
         }
     }
 

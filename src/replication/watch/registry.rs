@@ -131,6 +131,8 @@ pub(super) struct Registry {
     /// Every change up to this version was handed out.
     pub(super) dispatched: Version,
     pub(super) last_id: u64,
+    /// The watches up to this id are of a history that has ended.
+    pub(super) last_ended_id: u64,
     /// Why no watch is served now. Every mailbox in the registry has been told.
     pub(super) interruption: Option<Arc<Unavailable>>,
     keys: HashMap<Key, Readers>,

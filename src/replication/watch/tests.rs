@@ -180,6 +180,28 @@ fn watches_follow_versions_that_go_back() {
     assert_eq!(new.seen, [6]);
 }
 
+/// Keeps out a watch that goes on in another history, because the versions happen to fit.
+#[test]
+fn watches_end_with_their_history() {
+    let watches = watches(1_000, 1_000);
+    watches.replace(watches.new_feed(5));
+    let open = || Watcher::open(&watches, Filter::Key("a".into()), Some(5));
+    let (mut live, unread) = (open(), open());
+    assert!(live.watch.next().now_or_never().is_none());
+    watches.end_history();
+    watches.replace(watches.new_feed(5));
+    let mut new = open();
+    watches.feed().record(change("a", 6), Group::single(6));
+    watches.advance(6);
+    watches.hand_out();
+    for mut old in [live, unread] {
+        assert!(matches!(old.watch.next().now_or_never(), Some(Watched::Lagged)));
+        assert_eq!(old.watch.position(), 5);
+    }
+    new.read(&watches);
+    assert_eq!(new.seen, [6]);
+}
+
 #[test]
 fn watches_beyond_the_limit_are_refused() {
     let watches = watches(100, 100);

@@ -75,6 +75,11 @@ pub(crate) struct DiskTerms {
 }
 
 impl DiskTerms {
+    /// The id of the history, which begins with the cluster and again with each accepted loss.
+    pub(crate) fn history(&self) -> Option<Incarnation> {
+        self.loss_accepted_in.map(|epoch| epoch.leader).or(self.cluster)
+    }
+
     /// Returns true if nothing is acknowledged before it is synced.
     pub(crate) fn is_all_synced(&self) -> bool {
         self.durability == Durability::Disk && !self.has_memory_writes

@@ -53,6 +53,9 @@ fn check_end(members: &Cluster, leader: usize, other: usize) {
     }
     // It is tied no more.
     assert_eq!(post(node, "/write", &json!({"key": "b", "value": 2})).status, 200);
+    let read = |key: &str| node.get(&format!("/read?key={key}")).unwrap().ok();
+    assert_eq!((&read("a")["leased"], &read("a")["lease"]), (&json!(true), &json!(lease)));
+    assert_eq!((read("b").get("leased"), read("b").get("lease")), (None, None));
     let known = node.get(&format!("/lease?lease={lease}")).unwrap().body;
     assert_eq!((&known["keys"], &known["ttl_ms"]), (&json!(["a", "c/d"]), &json!(30_000)));
     assert!(known["expires_in_ms"].as_u64().unwrap() <= 30_000);

@@ -6,6 +6,7 @@ pub(crate) mod backup;
 mod backup_in_containers;
 pub(crate) mod backup_retention;
 mod client_urls;
+mod cluster_name;
 mod consul;
 pub(crate) mod durability;
 pub(crate) mod expiry;

@@ -133,6 +133,11 @@ fn every_route_admits_exactly_the_callers_of_its_row() {
             caller.done(at_leader, "POST /lease", r#"{"ttl":"1h"}"#)["lease"].as_str().unwrap().to_owned()
         };
         let (own_lease, foreign_lease) = (lease_of(&writer), lease_of(root));
+        for (lease, is_shown) in [(&own_lease, true), (&foreign_lease, false)] {
+            root.done(at_leader, &format!("PUT /kv/app/leased?lease={lease}"), "1");
+            let read = writer.done(at_leader, "GET /read?key=app/leased", "");
+            assert!(read["leased"] == true && read["lease"].is_string() == is_shown, "{read}");
+        }
         let listed = [&reader, &writer, root].map(|caller| {
             let leases = caller.done(at_leader, "GET /leases", "").to_string();
             [&own_lease, &foreign_lease].map(|lease| leases.contains(lease))

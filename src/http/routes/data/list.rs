@@ -7,7 +7,8 @@ use std::vec;
 
 use axum::body::{Body, Bytes};
 use axum::extract::State;
-use axum::http::Uri;
+use axum::http::HeaderMap;
+use axum::http::request::Parts;
 use axum::response::Response;
 use futures::stream;
 use serde::Serialize;
@@ -18,9 +19,10 @@ use crate::http::Api;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{Raw, SuccessStatus, binary, json, serialized, write_json};
+use crate::http::ids::{check_history, with_history};
 use crate::http::middleware::caller::Caller;
 use crate::http::openapi::errors::InputErrors;
-use crate::http::openapi::parameters::{Consistency, MinAcks, MinVersion};
+use crate::http::openapi::parameters::{Consistency, HistoryId, HistoryIdHeader, MinAcks, MinVersion};
 use crate::http::state::listing::{Listing, ListingCut, PAGE_BYTES};
 use crate::replication::Replication;
 use crate::replication::outcome::{Guarantees, millis};
@@ -47,6 +49,7 @@ const PARAMETERS: &[&str] = &[
     "min_acks",
     "min_version",
     "consistency",
+    "history_id",
     "quorum",
 ];
 
@@ -60,6 +63,9 @@ struct DataResponse<'a> {
     role: &'static str,
     /// The node's version when the answer began.
     version: u64,
+    /// The history that the versions belong to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history_id: Option<&'a str>,
     /// Keys in order; not with `count_only`.
     #[serde(skip_serializing_if = "Option::is_none")]
     data: Option<BTreeMap<String, DataEntry<'a>>>,
@@ -98,21 +104,25 @@ struct DataEntry<'a> {
         ("keys_only" = Option<bool>, Query, description = "Without the values"),
         ("count_only" = Option<bool>, Query, description = "Only how many there are, without `data`"),
         ("expiry" = Option<bool>, Query, description = "With `expires_in_ms` and `leased`, for the keys that have them"),
-        MinAcks, MinVersion, Consistency,
+        MinAcks, MinVersion, Consistency, HistoryId, HistoryIdHeader,
     ),
     responses(
-        (status = 200, description = "The entries as they were at one moment", body = DataResponse),
+        (status = 200, description = "The entries as they were at one moment", body = DataResponse,
+            headers(("quorate-history-id" = String, description = "The history of the versions in this response"))),
         InputErrors,
+        (status = 410, description = "`purged`, with `history_id`: this node has another history"),
         (status = 421, description = "`not_leader`, with `leader`: only the leader serves min_acks"),
         (status = 503, description = "`unavailable`, with `reason`: for example, this node was never complete since its start"),
         (status = 504, description = "`not_enough_acks` or `not_caught_up`"),
     ))]
-pub(crate) async fn data(State(api): State<Arc<Api>>, uri: Uri) -> Result<Response, ApiError> {
-    let query = Query::parse(uri.query(), PARAMETERS)?;
+pub(crate) async fn data(State(api): State<Arc<Api>>, head: Parts) -> Result<Response, ApiError> {
+    let query = Query::parse(head.uri.query(), PARAMETERS)?;
     let options = listing_options(&api, &query)?;
+    // Before any wait too: a `min_version` of another history may never be reached.
+    check_history(api.replication.history_id().as_deref(), &head.headers, &query)?;
     let (has_values, is_count) = (!query.flag("keys_only")?, query.flag("count_only")?);
     if is_count {
-        return count(&api, &query, options).await;
+        return count(&api, &head.headers, &query, options).await;
     }
     let limit = query.number("limit", 1)?.unwrap_or(u64::MAX);
     let prefix = api.caller().narrow(query.text("prefix").unwrap_or_default())?;
@@ -120,7 +130,8 @@ pub(crate) async fn data(State(api): State<Arc<Api>>, uri: Uri) -> Result<Respon
     // Opened before the answer begins, because its HTTP status cannot change afterwards.
     let open = Scan::open(&api, prefix, after.as_deref(), limit, query.flag("expiry")?);
     let scan = api.replication.list_with(options, open).await?;
-    let (role, version) = (api.replication.role(), scan.version);
+    let (role, version, history_id) = (api.replication.role(), scan.version, scan.history_id.clone());
+    check_history(history_id.as_deref(), &head.headers, &query)?;
 
     let mut buffer = Vec::with_capacity(1024);
     buffer.extend_from_slice(br#"{"status":"success","node_id":"#);
@@ -129,9 +140,13 @@ pub(crate) async fn data(State(api): State<Arc<Api>>, uri: Uri) -> Result<Respon
     write_json(&mut buffer, role.as_str());
     buffer.extend_from_slice(br#","version":"#);
     write_json(&mut buffer, &version);
+    if let Some(history_id) = &history_id {
+        buffer.extend_from_slice(br#","history_id":"#);
+        write_json(&mut buffer, history_id);
+    }
     buffer.extend_from_slice(br#","data":{"#);
     let answer = DataStream { scan, last: None, left: limit, has_values, count: 0, buffer };
-    Ok(json(Body::from_stream(stream::unfold(Some(answer), |answer| async {
+    let body = Body::from_stream(stream::unfold(Some(answer), |answer| async {
         let mut answer = answer?;
         match answer.fill() {
             Ok(Filled::More) => Some((Ok(Bytes::from(std::mem::take(&mut answer.buffer))), Some(answer))),
@@ -139,7 +154,8 @@ pub(crate) async fn data(State(api): State<Arc<Api>>, uri: Uri) -> Result<Respon
             // The connection is cut off, and the client sees that the answer is incomplete.
             Err(error) => Some((Err(io::Error::other(error)), None)),
         }
-    }))))
+    }));
+    Ok(with_history(json(body), history_id.as_deref()))
 }
 
 fn listing_options(api: &Api, query: &Query<'_>) -> Result<Guarantees, ApiError> {
@@ -153,7 +169,12 @@ fn listing_options(api: &Api, query: &Query<'_>) -> Result<Guarantees, ApiError>
 }
 
 /// Counts the keys with a prefix.
-async fn count(api: &Api, query: &Query<'_>, options: Guarantees) -> Result<Response, ApiError> {
+async fn count(
+    api: &Api,
+    headers: &HeaderMap,
+    query: &Query<'_>,
+    options: Guarantees,
+) -> Result<Response, ApiError> {
     if let Some(other) =
         ["limit", "after", "keys_only", "expiry"].into_iter().find(|name| query.text(name).is_some())
     {
@@ -163,6 +184,7 @@ async fn count(api: &Api, query: &Query<'_>, options: Guarantees) -> Result<Resp
     }
     let prefix = api.caller().narrow(query.text("prefix").unwrap_or_default())?;
     let mut scan = api.replication.list_with(options, Scan::open(api, prefix, None, u64::MAX, false)).await?;
+    check_history(scan.history_id.as_deref(), headers, query)?;
     let mut count = 0_u64;
     while scan.next().map_err(cut_off)?.is_some() {
         count += 1;
@@ -172,8 +194,9 @@ async fn count(api: &Api, query: &Query<'_>, options: Guarantees) -> Result<Resp
         }
     }
     let (status, node_id, role) = (SuccessStatus::Success, &*api.node_id, api.replication.role().as_str());
-    let version = scan.version;
-    Ok(serialized(&DataResponse { status, node_id, role, version, data: None, count, next: None }, 0))
+    let (version, history_id) = (scan.version, scan.history_id.as_deref());
+    let response = DataResponse { status, node_id, role, version, history_id, data: None, count, next: None };
+    Ok(with_history(serialized(&response, 0), history_id))
 }
 
 pub(crate) fn cut_off(error: ListingCut) -> ApiError {
@@ -188,6 +211,7 @@ fn is_listed(entry: &Entry, prefix: &str, caller: &Caller) -> bool {
 pub(crate) struct Scan {
     /// The node's version just before that moment. Every change up to it is in the listing, so a watch resumes from it.
     pub version: Version,
+    history_id: Option<String>,
     prefix: String,
     caller: Caller,
     page: vec::IntoIter<Entry>,
@@ -221,6 +245,23 @@ impl Scan {
         limit: u64,
         has_expiry: bool,
     ) -> Result<Scan, ApiError> {
+        loop {
+            let scan = Scan::open_once(api, prefix.clone(), after, limit, has_expiry).await?;
+            // A follower's store may have been replaced by one of another history meanwhile.
+            if scan.history_id == api.replication.history_id() {
+                return Ok(scan);
+            }
+        }
+    }
+
+    async fn open_once(
+        api: &Api,
+        prefix: String,
+        after: Option<&str>,
+        limit: u64,
+        has_expiry: bool,
+    ) -> Result<Scan, ApiError> {
+        let history_id = api.replication.history_id();
         let open_view = |preserved_bytes_max| -> Result<_, ApiError> {
             if !has_expiry {
                 return Ok((api.replication.listing(&prefix, after, preserved_bytes_max)?, None));
@@ -240,7 +281,15 @@ impl Scan {
             let is_last = page.is_empty();
             entries.extend(page);
             if is_last || entries.iter().filter(is_listed).count() as u64 > limit {
-                return Ok(Scan { version, prefix, caller, page: entries.into_iter(), rest: None, expiry });
+                return Ok(Scan {
+                    version,
+                    history_id,
+                    prefix,
+                    caller,
+                    page: entries.into_iter(),
+                    rest: None,
+                    expiry,
+                });
             }
         }
         drop((view, entries, expiry));
@@ -249,6 +298,7 @@ impl Scan {
         let (view, expiry) = open_view(turn.preserved_bytes_max())?;
         Ok(Scan {
             version,
+            history_id,
             prefix,
             caller,
             page: Vec::new().into_iter(),

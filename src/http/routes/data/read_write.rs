@@ -234,6 +234,12 @@ struct ReadResponse<'a> {
     /// Of a key that expires: how long it has left on this node.
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_in_ms: Option<u64>,
+    /// `true` for a key with a lease.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    leased: Option<bool>,
+    /// That lease, if the caller may use it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease: Option<String>,
     node_id: &'a str,
 }
 
@@ -253,6 +259,7 @@ pub(crate) async fn read(State(api): State<Arc<Api>>, request: Request) -> Resul
 async fn look_up(api: &Api, key: &str, query: &Query<'_>) -> Result<Response, ApiError> {
     check_read(api, key)?;
     let found = api.replication.read(key, parse_read_options(api, query)?).await?;
+    let lease = api.replication.lease_at(key, found.version);
     let response = ReadResponse {
         status: SuccessStatus::Success,
         key,
@@ -260,6 +267,8 @@ async fn look_up(api: &Api, key: &str, query: &Query<'_>) -> Result<Response, Ap
         binary: binary(Some(&found.value)),
         version: found.version,
         expires_in_ms: time_left(api, key, &found),
+        leased: lease.map(|_| true),
+        lease: lease.filter(|lease| api.caller().check_lease(*lease).is_ok()).map(|lease| lease.to_string()),
         node_id: &api.node_id,
     };
     Ok(serialized(&response, key.len() + found.value.as_str().len()))

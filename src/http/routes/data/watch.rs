@@ -34,8 +34,10 @@ use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::check_key;
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{Raw, SuccessStatus, binary, json, write_json};
+use crate::http::ids::{check_history, with_history};
 use crate::http::middleware::caller::Caller;
 use crate::http::openapi::errors::ServiceErrors;
+use crate::http::openapi::parameters::{HistoryId, HistoryIdHeader};
 use crate::http::state::listing::{Listing, ListingCut};
 use crate::replication::Replication;
 use crate::replication::reason::Reason;
@@ -67,6 +69,9 @@ struct WatchResponse<'a> {
     events: Vec<WatchEvent<'a>>,
     /// Pass this as `from` for what comes next.
     version: u64,
+    /// The history that the versions belong to: pass it too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history_id: Option<&'a str>,
 }
 
 /// A change of a key.
@@ -133,19 +138,25 @@ impl WatchEvent<'_> {
         ("wait" = Option<String>, Query, description =
             "One response instead of a stream: as soon as there is a change, or after this time, such as 30s (at most 10m)"),
         ("last-event-id" = Option<u64>, Header, description = "As `from`, and wins over it: what browsers send when they come back"),
+        HistoryId, HistoryIdHeader,
     ),
     responses(
         (status = 200, description =
             "Events without end: put, delete, synced, lagged, unavailable. With `wait` the changes so far, and the version to resume from",
-            content((String = "text/event-stream"), (WatchResponse = "application/json"))),
+            content((String = "text/event-stream"), (WatchResponse = "application/json")),
+            headers(("quorate-history-id" = String, description = "The history of the versions in this response"))),
         ServiceErrors,
         (status = 410, description = "`purged`, with `first`: the changes after that version are not kept any more, or it is of another history"),
     ))]
 pub(crate) async fn watch(State(api): State<Arc<Api>>, head: Parts) -> Result<Response, ApiError> {
+    let query = Query::parse(head.uri.query(), &["key", "prefix", "from", "initial", "wait", "history_id"])?;
     let WatchRequest { filter, after, is_initial, wait } =
-        WatchRequest::parse(head.uri.query(), &head.headers, api.limits.max_key_bytes)?;
+        WatchRequest::parse(&query, &head.headers, api.limits.max_key_bytes)?;
     let (filter, caller) = visible::narrow(filter, api.caller())?;
     let place = api.replication.enter_watch()?;
+    let history_id = api.replication.history_id();
+    check_history(history_id.as_deref(), &head.headers, &query)
+        .map_err(|gone| gone.with("first", place.purged().first))?;
     let ends = wait.map(|wait| Instant::now() + wait);
     let listing = match is_initial {
         true => {
@@ -161,8 +172,18 @@ pub(crate) async fn watch(State(api): State<Arc<Api>>, head: Parts) -> Result<Re
         }
         false => None,
     };
-    let mut watch =
-        Watch::new(place.open(filter.clone(), listing.as_ref().map(Listing::at).or(after))?, caller);
+    let mut watch = Watch::new(
+        place.open(filter.clone(), listing.as_ref().map(Listing::at).or(after))?,
+        caller,
+        history_id.clone(),
+    );
+    // From here on, the watch ends with its history.
+    if api.replication.history_id() != history_id {
+        return Err(ApiError::unavailable(
+            Reason::Incomplete,
+            "this node's data was replaced just now: try again",
+        ));
+    }
     let mut doubt = None;
     if let Some(after) = after {
         match is_of_another_history(&api.replication, after).await {
@@ -172,15 +193,14 @@ pub(crate) async fn watch(State(api): State<Arc<Api>>, head: Parts) -> Result<Re
         }
     }
     if let Some(ends) = ends {
-        return poll(&api, watch, ends).await;
+        return Ok(with_history(poll(&api, watch, ends).await?, history_id.as_deref()));
     }
     let preamble = event_source::preamble(listing.is_none().then(|| watch.position()));
     let events = events(watch, listing.map(|listing| (listing, filter)));
     // Its client resumes from the same position, and gets the 410.
     let events = events.take_until(doubt.map_or_else(|| Either::Left(pending()), Either::Right));
-    Ok(event_source::response(
-        stream::iter([Bytes::from(preamble)]).chain(events).take_until(api.tasks.stopping()),
-    ))
+    let events = stream::iter([Bytes::from(preamble)]).chain(events).take_until(api.tasks.stopping());
+    Ok(with_history(event_source::response(events), history_id.as_deref()))
 }
 
 /// The changes that a request asks for.
@@ -192,12 +212,7 @@ struct WatchRequest {
 }
 
 impl WatchRequest {
-    fn parse(
-        query: Option<&str>,
-        headers: &HeaderMap,
-        key_bytes_max: usize,
-    ) -> Result<WatchRequest, ApiError> {
-        let query = Query::parse(query, &["key", "prefix", "from", "initial", "wait"])?;
+    fn parse(query: &Query<'_>, headers: &HeaderMap, key_bytes_max: usize) -> Result<WatchRequest, ApiError> {
         let filter = match (query.text("key"), query.text("prefix")) {
             (Some(key), None) => {
                 check_key(key, key_bytes_max)?;
@@ -327,7 +342,8 @@ fn page_text(api: &Api, watch: &mut Watch, changes: &[Recorded]) -> Bytes {
     let events = changes.iter().map(|change| WatchEvent::new(&change.entry, Some(change.group))).collect();
     let (status, version) = (SuccessStatus::Success, watch.position());
     let mut text = Vec::with_capacity(changes.iter().map(|change| change.entry.size_bytes()).sum());
-    write_json(&mut text, &WatchResponse { status, node_id: &api.node_id, events, version });
+    let history_id = watch.history_id.as_deref();
+    write_json(&mut text, &WatchResponse { status, node_id: &api.node_id, events, version, history_id });
     text.into()
 }
 

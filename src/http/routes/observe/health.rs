@@ -43,6 +43,14 @@ pub(crate) struct HealthResponse {
     /// The leader's epoch, or the one the follower has promised; raft mode has a term instead.
     #[serde(skip_serializing_if = "Option::is_none")]
     epoch: Option<String>,
+    /// The cluster, once this node knows it.
+    cluster_id: Option<String>,
+    /// The history of its data. An empty start, a restore and a forced recovery begin a new one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history_id: Option<String>,
+    /// Its `CLUSTER_NAME`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster_name: Option<String>,
     /// Why it is not healthy.
     #[serde(skip_serializing_if = "Option::is_none")]
     message: Option<String>,
@@ -134,7 +142,6 @@ enum DetailResponse {
         commit_index: u64,
         last_applied: u64,
         storage_id: u64,
-        cluster_id: Option<String>,
         /// Another cluster that this node has heard of in the last minute: `message` says from whom.
         #[serde(skip_serializing_if = "Option::is_none")]
         foreign_cluster: Option<String>,
@@ -319,6 +326,9 @@ impl HealthResponse {
             replica: false,
             version: status.version,
             epoch,
+            cluster_id: None,
+            history_id: None,
+            cluster_name: None,
             message: status.message.clone(),
             writes: None,
             leader_client_url: None,
@@ -362,7 +372,7 @@ impl DetailResponse {
                 leader_settings: None,
             },
             ModeStatus::Member(member) => {
-                let MemberStatus { term, voted_for, leader_id, storage_id, cluster_id, .. } = *member;
+                let MemberStatus { term, voted_for, leader_id, storage_id, .. } = *member;
                 DetailResponse::Member {
                     mode: RaftMode::Raft,
                     role: role.into(),
@@ -374,7 +384,6 @@ impl DetailResponse {
                     commit_index: member.commit_index,
                     last_applied: member.last_applied,
                     storage_id,
-                    cluster_id,
                     foreign_cluster: member.foreign_cluster,
                     removed: member.is_removed,
                     write_quorum,
@@ -459,6 +468,8 @@ pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
     let (writes, leader_client_url) =
         (api.writes(&status), status.leader.as_deref().map(|url| api.client_url(url)));
     let mut answer = HealthResponse::new(status, &api.node_id);
+    (answer.cluster_id, answer.history_id) = (api.replication.cluster_id(), api.replication.history_id());
+    answer.cluster_name = api.replication.cluster_name().map(str::to_owned);
     answer.replica = api.replication.is_replica();
     (answer.writes, answer.leader_client_url) = (Some(writes.into()), leader_client_url);
     if let DetailResponse::Leader { followers, .. } | DetailResponse::Member { followers, .. } =
@@ -609,7 +620,7 @@ mod tests {
             json,
             serde_json::json!({
                 "status": "recovering", "role": "leader", "node_id": "n", "mode": "quorum", "version": 7,
-                "epoch": epoch(1).to_string(), "message": "waits", "write_quorum": 3, "snapshots": 0,
+                "epoch": epoch(1).to_string(), "cluster_id": null, "message": "waits", "write_quorum": 3, "snapshots": 0,
                 "followers": [{"node_id": null, "url": "http://a:1", "state": "up", "acked_version": 6, "lag": 1,
                     "missed_heartbeats": 0}],
                 "delays": {"count": 0, "asked_mean_us": 0.0, "injected_mean_us": 0.0, "injected_p50_us": 0.0,

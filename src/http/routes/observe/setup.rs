@@ -68,6 +68,7 @@ impl AccessResponse {
 pub(super) fn shared_settings(api: &Api) -> BTreeMap<&'static str, String> {
     let limits = &api.limits;
     let mut settings = BTreeMap::from([
+        ("CLUSTER_NAME", api.replication.cluster_name().unwrap_or("not set").to_owned()),
         ("MAX_KEY_BYTES", format_size(limits.max_key_bytes)),
         ("MAX_BODY_BYTES", format_size(limits.max_body_bytes)),
         ("MAX_PEER_BODY_BYTES", format_size(limits.max_peer_body_bytes)),

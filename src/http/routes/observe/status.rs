@@ -49,6 +49,14 @@ pub(crate) struct StatusResponse<'a> {
     replica: bool,
     #[serde(flatten)]
     own: OwnResponse,
+    /// The cluster, once this node knows it.
+    cluster_id: Option<String>,
+    /// The history of its data. An empty start, a restore and a forced recovery begin a new one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history_id: Option<String>,
+    /// Its `CLUSTER_NAME`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster_name: Option<&'a str>,
     /// The leader's URL among the nodes, if one is known.
     leader: Option<String>,
     /// Its URL for clients.
@@ -91,7 +99,6 @@ enum OwnResponse {
         /// The leader's name.
         leader_id: Option<String>,
         storage_id: u64,
-        cluster_id: Option<String>,
         /// The end of its log.
         last_index: u64,
         commit_index: u64,
@@ -179,6 +186,9 @@ impl StatusResponse<'_> {
             role: role.as_str(),
             replica: api.replication.is_replica(),
             own: OwnResponse::from(mode),
+            cluster_id: api.replication.cluster_id(),
+            history_id: api.replication.history_id(),
+            cluster_name: api.replication.cluster_name(),
             leader_client_url: leader.as_deref().map(|url| api.client_url(url)),
             leader,
             version,
@@ -208,7 +218,6 @@ impl From<ModeStatus> for OwnResponse {
                 voted_for: member.voted_for,
                 leader_id: member.leader_id,
                 storage_id: member.storage_id,
-                cluster_id: member.cluster_id,
                 last_index: member.last_index,
                 commit_index: member.commit_index,
                 last_applied: member.last_applied,

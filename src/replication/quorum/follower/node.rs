@@ -50,6 +50,8 @@ pub(crate) struct FollowerNode {
     disk: Option<FollowerDisk>,
     /// Its part in the comparison of state hashes.
     pub(crate) hash_check: HashCheck,
+    /// `CLUSTER_NAME`.
+    pub(crate) cluster_name: Option<String>,
 }
 
 struct FollowerCore {
@@ -88,6 +90,7 @@ impl FollowerNode {
             expirations,
             disk: None,
             hash_check: HashCheck::new(Mode::Quorum),
+            cluster_name: None,
         }
     }
 
@@ -119,6 +122,14 @@ impl FollowerNode {
 
     pub(crate) fn versions(&self) -> Versions {
         self.env.transport.versions()
+    }
+
+    pub(crate) fn cluster_id(&self) -> Option<Incarnation> {
+        self.core.lock().follower.cluster_id()
+    }
+
+    pub(crate) fn history_id(&self) -> Option<Incarnation> {
+        self.core.lock().follower.history_id()
     }
 
     pub(crate) fn leader_url(&self) -> Option<String> {

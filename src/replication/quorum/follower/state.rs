@@ -126,6 +126,17 @@ impl Follower {
         Some((epoch, self.known_membership()?.clone()))
     }
 
+    /// The cluster of its data or, while it has none, of its leader.
+    pub(crate) fn cluster_id(&self) -> Option<Incarnation> {
+        let of_data = self.complete.as_ref().and_then(|complete| complete.memberships.last());
+        of_data.or(self.membership.as_ref())?.disk.cluster
+    }
+
+    /// The history of its data.
+    pub(crate) fn history_id(&self) -> Option<Incarnation> {
+        self.complete.as_ref()?.memberships.last()?.disk.history()
+    }
+
     /// The highest epoch promised.
     pub(crate) fn promised(&self) -> Epoch {
         self.promised

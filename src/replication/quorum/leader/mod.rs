@@ -142,6 +142,8 @@ pub(super) struct Shared {
     /// The versions of the followers, and the features in use.
     pub versions: Versions,
     pub(super) settings: LeaderSettings,
+    /// `CLUSTER_NAME`.
+    pub(super) cluster_name: Option<String>,
     pub(super) env: Environment,
     pub(super) incarnation: Incarnation,
     pub(super) core: Mutex<Core>,
@@ -258,6 +260,7 @@ impl Shared {
             expirations: Expirations::default(),
             hash_check: HashCheck::new(Mode::Quorum),
             settings,
+            cluster_name: None,
             env,
             incarnation,
             core: Mutex::new(core),

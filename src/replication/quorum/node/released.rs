@@ -19,7 +19,7 @@ impl Quorum {
 
     /// The same with this `DURABILITY`.
     pub fn leader_with(settings: LeaderSettings, durability: Durability, env: Environment) -> Quorum {
-        Quorum::start_leader(settings, durability, MemoryConfig::UNLIMITED, env)
+        Quorum::start_leader(settings, durability, MemoryConfig::UNLIMITED, None, env)
     }
 
     /// A handle of the same node whose writes ask for this durability, or for the leader's default.

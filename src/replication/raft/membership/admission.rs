@@ -12,6 +12,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::super::cluster::Cluster;
 use super::super::types::{Member, StorageId};
+use super::cluster_name;
 use super::upkeep::{Upkeep, remove_replaced};
 use super::{changes, replicas};
 use crate::address::PeerUrl;
@@ -71,6 +72,9 @@ impl Admission {
             self.cluster.peers.notice_foreign(Some(other), &who);
             return Err(Refusal::new(RefusalReason::WrongCluster, message));
         }
+        if request.cluster_id.is_none() {
+            cluster_name::check(request.cluster_name.as_deref(), peers.cluster_name.as_deref())?;
+        }
         if request.start.is_none() {
             peers.versions.check_sender(&Build::protocol_1())?;
         }
@@ -117,7 +121,7 @@ impl Admission {
             cluster_id: cluster_id.clone(),
             ..Member::default()
         });
-        Ok(JoinReply { cluster_id, is_accepted, is_next, leader })
+        Ok(JoinReply { cluster_name: peers.cluster_name.clone(), cluster_id, is_accepted, is_next, leader })
     }
 
     /// Puts a node into the queue, unless it is there already. Returns false if the queue is full.
@@ -136,20 +140,21 @@ impl Admission {
     }
 
     /// Accepts an invitation: a node without a cluster asks that leader to join from now on.
-    pub(in super::super) fn invite(&self, request: InviteRequest) -> InviteReply {
+    pub(in super::super) fn invite(&self, request: InviteRequest) -> Result<InviteReply, Refusal> {
         let peers = &self.cluster.peers;
         let cluster_id = peers.cluster_id();
         if cluster_id.is_none() {
+            cluster_name::check(peers.cluster_name.as_deref(), request.cluster_name.as_deref())?;
             tracing::info!("invited by the leader at {}", request.leader);
             peers.update_status(|status| status.invited_by = Some(request.leader));
         }
-        InviteReply {
+        Ok(InviteReply {
             storage_id: peers.storage_id,
             node_id: self.cluster.settings.node_id.clone(),
             cluster_id,
             was_member: peers.was_member(),
             is_replica: peers.is_replica,
-        }
+        })
     }
 }
 

@@ -7,6 +7,7 @@
 //!
 //! ```text
 //!                      ┌── one belongs to a cluster ──────▶ join it, never form
+//!                      ├── one has another CLUSTER_NAME ──▶ wait, say which
 //!  no data ─ greet all ┼── one does not answer ───────────▶ wait, say which
 //!            of PEERS  ├── another may form, smaller id ──▶ wait for it to form
 //!                      ├── fewer or other than expected ──▶ wait, say what differs
@@ -28,6 +29,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::sleep;
 
+use super::cluster_name;
 use super::named::{self, Named};
 use crate::address::PeerUrl;
 use crate::observe::REPEATED;
@@ -65,8 +67,17 @@ fn decide(
     // PEERS may lead back to this node under another address, so its own answer is left out.
     let others = || answers.values().flatten().filter(|other| other.storage_id != own.storage_id);
     // This comes before the check for silent nodes: one member of a cluster is enough, whatever the others would answer.
-    if others().any(|other| other.cluster_id.is_some()) {
+    if others().any(|other| other.cluster_id.is_some() && other.cluster_name == own.cluster_name) {
         return NextStep::Join;
+    }
+    for other in others() {
+        if let Err(refusal) = cluster_name::check(own.cluster_name.as_deref(), other.cluster_name.as_deref())
+        {
+            return NextStep::Wait(format!(
+                "{} at {} is of another cluster: {}",
+                other.node_id, other.at.url, refusal.message
+            ));
+        }
     }
     let silent: Vec<String> = answers
         .iter()
@@ -234,6 +245,7 @@ mod tests {
     fn node(storage_id: StorageId, willing: Option<Willing>) -> Introduction {
         let url = PeerUrl::parse(&format!("n{storage_id}:1")).unwrap();
         Introduction {
+            cluster_name: None,
             cluster_id: None,
             storage_id,
             node_id: format!("n{storage_id}"),

@@ -38,6 +38,7 @@
 mod admission;
 pub(crate) mod bootstrap;
 mod changes;
+mod cluster_name;
 pub(crate) mod discovery;
 mod joining;
 mod named;

@@ -74,7 +74,7 @@ pub(in super::super) async fn add_member(cluster: &Cluster, url: &str) -> Result
 /// whatever the operator is told.
 async fn invite(cluster: &Cluster, url: &str, leader: String) -> Result<InviteReply, MemberError> {
     let peers = &cluster.peers;
-    let request = InviteRequest { leader };
+    let request = InviteRequest { cluster_name: peers.cluster_name.clone(), leader };
     let until = Instant::now() + ADD_MEMBER_TIMEOUT;
     let mut may_join = false;
     loop {

@@ -284,6 +284,9 @@ pub(crate) struct RaftPeekReply {
 /// not know the cluster yet.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct JoinRequest {
+    /// The sender's `CLUSTER_NAME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_name: Option<String>,
     /// The cluster it knows to belong to, if it does.
     pub cluster_id: Option<String>,
     /// The member.
@@ -328,6 +331,9 @@ pub(crate) struct HelloReply {
 /// A node as it introduces itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Introduction {
+    /// The sender's `CLUSTER_NAME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_name: Option<String>,
     /// The cluster it belongs to, if it does.
     pub cluster_id: Option<String>,
     /// Its storage id.
@@ -367,6 +373,9 @@ pub(crate) enum Willing {
 /// `POST /raft/invite`: the leader asks a node to join. It has no header: the node may belong to no cluster yet.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct InviteRequest {
+    /// The sender's `CLUSTER_NAME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_name: Option<String>,
     /// The leader's address.
     pub leader: String,
 }
@@ -390,6 +399,9 @@ pub(crate) struct InviteReply {
 /// The answer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct JoinReply {
+    /// The sender's `CLUSTER_NAME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_name: Option<String>,
     /// The cluster.
     pub cluster_id: String,
     /// The receiver leads and has accepted the request.

@@ -47,7 +47,7 @@ use crate::replication::storage::CommitStats;
 use crate::replication::storage::StorageStatus;
 use crate::replication::storage::disk::{disk_space, folder_bytes, needed_bytes};
 use crate::replication::watch::WatchPlace;
-use crate::store::{Key, Store, Version};
+use crate::store::{Key, LeaseId, Store, Version};
 use crate::wire::{PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message};
 use shared::MemberShared;
 use start::{StartError, start};
@@ -194,6 +194,11 @@ impl Raft {
     pub(crate) fn own_store(&self) -> Result<Arc<Store>, Unavailable> {
         check_current(&self.0.cluster.peers)?;
         Ok(self.0.reader.store())
+    }
+
+    /// See [`Store::lease_at`].
+    pub(crate) fn lease_at(&self, key: &str, version: Version) -> Option<LeaseId> {
+        self.0.reader.store().lease_at(key, version)
     }
 
     /// Opens a view of this node's store, as far as it has applied the log.
@@ -350,6 +355,16 @@ impl Raft {
         PeerMark { node: peers.storage_id, cluster: peers.cluster_id().unwrap_or_default() }
     }
 
+    /// `CLUSTER_NAME`.
+    pub(crate) fn cluster_name(&self) -> Option<&str> {
+        self.0.cluster.peers.cluster_name.as_deref()
+    }
+
+    /// The id of the cluster, once this node belongs to one.
+    pub(crate) fn cluster_id(&self) -> Option<String> {
+        self.0.cluster.peers.cluster_id()
+    }
+
     /// Transfers the leadership, if this node leads, and waits until another node is known to lead.
     pub(crate) async fn step_down(&self) {
         step_down(&self.0.cluster).await;
@@ -404,7 +419,7 @@ impl Raft {
             }
             // The next three messages have no header, because the two nodes need not belong to one cluster yet.
             PeerPath::RaftJoin => Ok(encode(&shared.admission.receive(parse_message(&body)?).await?)),
-            PeerPath::RaftInvite => Ok(encode(&shared.admission.invite(parse_message(&body)?))),
+            PeerPath::RaftInvite => Ok(encode(&shared.admission.invite(parse_message(&body)?)?)),
             PeerPath::RaftHello => {
                 Ok(encode(&shared.cluster.peers.answer_hello(parse_message(&body)?).await?))
             }

@@ -30,6 +30,7 @@ fn sender(place: StorageId, number: u64, id: u64) -> Sender {
 fn introduction(id: StorageId, at: Sender) -> Introduction {
     let cluster_id = Some(CLUSTER.to_owned());
     Introduction {
+        cluster_name: None,
         cluster_id,
         storage_id: id,
         node_id: format!("n{id}"),
@@ -100,6 +101,7 @@ async fn a_silent_member_stays_when_another_uses_its_address() {
     // Member 2 answers wherever it is, member 3 does not.
     play.peers(|message| if message.addressee() == Some(2) { obedient(message) } else { None });
     let moved = JoinRequest {
+        cluster_name: None,
         cluster_id: Some(CLUSTER.into()),
         storage_id: 2,
         node_id: "n2".into(),
@@ -142,6 +144,7 @@ async fn a_copied_member_is_refused_while_the_original_runs() {
     let twin = sender(9, 3, 8);
     assert_eq!(hello(&play, 3, twin.clone()).await.unwrap_err().reason, RefusalReason::Superseded);
     let join = JoinRequest {
+        cluster_name: None,
         cluster_id: Some(CLUSTER.into()),
         storage_id: 3,
         node_id: "n3".into(),
@@ -293,6 +296,7 @@ async fn a_removed_voter_that_does_not_know_that_it_voted_stays_away() {
 
 async fn assert_member_3_stays_away(play: &Play) {
     let join = JoinRequest {
+        cluster_name: None,
         cluster_id: Some(CLUSTER.into()),
         storage_id: 3,
         node_id: "n3".into(),

@@ -67,6 +67,7 @@ fn id_at(url: &PeerUrl) -> StorageId {
 /// Of node 4, which has no data.
 pub(super) fn join_request() -> JoinRequest {
     JoinRequest {
+        cluster_name: None,
         cluster_id: None,
         storage_id: 4,
         node_id: "n4".into(),

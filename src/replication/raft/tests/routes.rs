@@ -377,7 +377,13 @@ async fn a_read_joins_only_a_round_that_began_after_it_arrived() {
 async fn a_node_that_joins_shows_nothing_until_it_has_caught_up() {
     let play = Play::outside().await;
     play.peers(|message| {
-        let reply = JoinReply { cluster_id: CLUSTER.into(), is_accepted: true, is_next: true, leader: None };
+        let reply = JoinReply {
+            cluster_name: None,
+            cluster_id: CLUSTER.into(),
+            is_accepted: true,
+            is_next: true,
+            leader: None,
+        };
         (message.path == PeerPath::RaftJoin).then(|| encode(&reply))
     });
     let is_in = |play: &Play| !matches!(&play.raft.ready(), Err(why) if why.reason == Reason::NoCluster);
@@ -496,14 +502,16 @@ async fn invite_makes_a_node_without_a_cluster_ask_that_leader() {
     let mut play = Play::outside().await;
     refuses_malformed(&play, PeerPath::RaftInvite).await;
     play.take_sent();
-    let request = InviteRequest { leader: url(3) };
+    let request = InviteRequest { cluster_name: None, leader: url(3) };
     let reply: InviteReply = ask(&play, PeerPath::RaftInvite, &request).await.unwrap();
     assert_eq!((reply.node_id.as_str(), reply.cluster_id, reply.was_member), ("n1", None, false));
     while play.next(PeerPath::RaftJoin).await.to != 3 {}
 
     let mut member = Play::leading().await;
     let reply: InviteReply =
-        ask(&member, PeerPath::RaftInvite, &InviteRequest { leader: url(9) }).await.unwrap();
+        ask(&member, PeerPath::RaftInvite, &InviteRequest { cluster_name: None, leader: url(9) })
+            .await
+            .unwrap();
     assert_eq!((reply.storage_id, reply.cluster_id.as_deref()), (ME, Some(CLUSTER)));
     sleep(LONG).await;
     assert!(member.take_sent().iter().all(|message| message.to != 9), "one that has a cluster asks nobody");

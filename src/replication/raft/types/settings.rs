@@ -31,6 +31,8 @@ pub(crate) struct Joining {
     pub is_replica: bool,
     /// Without it, a name in `PEERS` is one node.
     pub lookup: Option<Lookup>,
+    /// `CLUSTER_NAME`
+    pub cluster_name: Option<String>,
 }
 
 /// What it takes to find the nodes behind a DNS name.

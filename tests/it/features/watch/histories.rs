@@ -30,6 +30,43 @@ fn expect_gone(node: &Process, position: u64) {
     }
 }
 
+/// The ids of a node's cluster and history, which all routes must agree on.
+fn ids(node: &Process) -> (String, String) {
+    let (health, status) = (node.health(), node.get("/api/status").unwrap().ok());
+    let [cluster, history] = ["cluster_id", "history_id"].map(|field| {
+        assert_eq!(health[field], status[field]);
+        health[field].as_str().unwrap().to_owned()
+    });
+    let header = format!("quorate-history-id: {history}\r\n");
+    for target in ["/data", "/data?count_only=true", "/watch?wait=1ms"] {
+        let response =
+            until("the node serves its own history", || match request(node, "GET", target, &header) {
+                (200, response) => Ok(response),
+                (_, response) => Err(response),
+            });
+        assert!(
+            response.contains(&header) && response.contains(&format!(r#""history_id":"{history}""#)),
+            "{response}"
+        );
+    }
+    (cluster, history)
+}
+
+/// Expects that a node has left the history `old`, and rejects it even with a position that it could serve.
+fn expect_history_gone(node: &Process, old: &str) {
+    let (own, version) = (ids(node).1, node.health()["version"].clone());
+    for target in
+        [format!("/watch?from={version}&wait=1ms"), format!("/watch?from={version}"), "/data?after=a".into()]
+    {
+        let gone = node.get(&format!("{target}&history_id={old}")).unwrap();
+        assert_eq!(
+            (gone.status, &gone.body["error"], &gone.body["history_id"]),
+            (410, &json!("purged"), &json!(own))
+        );
+        assert_eq!(request(node, "GET", &target, &format!("quorate-history-id: {old}\r\n")).0, 410);
+    }
+}
+
 /// Writes as much as was lost, at the first of `nodes`, and expects that none of the `old` versions means anything at any of them.
 fn check_new_history(nodes: &[Process], old: &[u64]) {
     let mut events = Events::open(&nodes[0], "key=k", None);
@@ -54,6 +91,7 @@ fn check_restores<C: std::ops::Deref<Target = Cluster>>(restore: impl Fn(&str) -
     let mut old = vec![first.nodes[0].write("", "k", "saved")];
     let backup = save(&first.nodes[0]);
     old.extend(write_history(&first.nodes[0], "old"));
+    let mut before = ids(&first.nodes[0]);
     drop(first);
     // The same file again gives yet another history.
     for _ in 0..2 {
@@ -61,6 +99,9 @@ fn check_restores<C: std::ops::Deref<Target = Cluster>>(restore: impl Fn(&str) -
         let read = cluster.nodes[1].get("/read?key=k").unwrap().body;
         assert_eq!((&read["value"], &read["version"]), (&json!("saved"), &json!(1)));
         check_new_history(&cluster.nodes, &old);
+        expect_history_gone(&cluster.nodes[1], &before.1);
+        assert_ne!(ids(&cluster.nodes[0]).0, before.0);
+        before = ids(&cluster.nodes[0]);
         old.push(cluster.nodes[0].write("", "k", "last"));
     }
 }
@@ -93,6 +134,7 @@ fn a_restore_begins_a_new_history_in_raft_mode() {
 fn an_accepted_loss_begins_a_new_history() {
     let mut cluster = Cluster::start(2, 1, &[("RECOVERY_WAIT", "200ms")]);
     let old = write_history(&cluster.nodes[0], "old");
+    let (_, history) = ids(&cluster.nodes[0]);
     cluster.kill(&[0, 1, 2]);
     cluster.restart(&[1, 0]);
     let epoch = until("the leader waits for the other follower", || {
@@ -103,12 +145,13 @@ fn an_accepted_loss_begins_a_new_history() {
     assert!(cluster.accept_loss(0, &epoch).status.success());
     cluster.nodes[0].wait_ready();
     check_new_history(&cluster.nodes[..2], &old);
+    cluster.nodes[..2].iter().for_each(|node| expect_history_gone(node, &history));
 }
 
 #[test]
 fn a_recovery_begins_a_new_history() {
     let mut members = Members::started(3, &[]);
-    let cluster_id = members.nodes[0].health()["cluster_id"].as_str().unwrap().to_owned();
+    let (cluster_id, history) = ids(&members.nodes[0]);
     members.kill(&[2]);
     members.leader();
     let old = write_history(&members.nodes[0], "old");
@@ -120,6 +163,7 @@ fn a_recovery_begins_a_new_history() {
     members.restart(&[2]);
     members.nodes[2].wait_ready();
     check_new_history(&members.nodes[2..], &old);
+    expect_history_gone(&members.nodes[2], &history);
 }
 
 /// An empty cluster counts from 1, unless it begins with a backup, which may be empty.
@@ -140,6 +184,66 @@ fn a_quorum_cluster_that_lost_everything_rejects_old_positions() {
     cluster.nodes[0].set("RESTORE_FROM", empty.path().to_str().unwrap());
     lose_all(&mut cluster);
     check_new_history(&cluster.nodes, &old);
+}
+
+/// Keeps out a watch that misses an empty start, and resumes at a version that the new history has reached too.
+#[test]
+fn ids_survive_a_restart_but_no_empty_start_in_quorum_mode() {
+    let mut cluster = Cluster::start(1, 1, &[]);
+    write_history(&cluster.nodes[0], "old");
+    let before = ids(&cluster.nodes[0]);
+    for lost in [&[0][..], &[1], &[1, 0]] {
+        cluster.nodes.iter().for_each(|node| assert_eq!(ids(node), before));
+        cluster.kill(lost);
+        cluster.restart(lost);
+        cluster.nodes.iter().for_each(Process::wait_ready);
+        cluster.wait_whole(0);
+    }
+    write_history(&cluster.nodes[0], "new");
+    cluster.nodes.iter().for_each(|node| expect_history_gone(node, &before.1));
+    assert_ne!(ids(&cluster.nodes[0]).0, before.0);
+}
+
+#[test]
+fn ids_survive_a_restart_but_no_empty_start_in_raft_mode() {
+    let mut members = Members::started(1, &[]);
+    let before = ids(&members.nodes[0]);
+    members.kill(&[0]);
+    members = members.start();
+    assert_eq!(ids(&members.nodes[0]), before);
+    members.kill(&[0]);
+    std::fs::remove_dir_all(members.folder().join("n0")).unwrap();
+    members = members.start();
+    expect_history_gone(&members.nodes[0], &before.1);
+    assert_ne!(ids(&members.nodes[0]).0, before.0);
+}
+
+/// Keeps out a client that follows a 421 into another cluster, and writes there.
+#[test]
+fn a_request_for_another_cluster_is_rejected() {
+    let (cluster, mut other) = (Cluster::start(1, 1, &[]), Members::new(2, &[]));
+    let redirect = cluster.nodes[1].try_write("", "k", 1);
+    assert_eq!(redirect.status, 421);
+    let own = redirect.body["cluster_id"].as_str().unwrap();
+    let delete =
+        |node: &Process, id: &str| request(node, "DELETE", "/kv/k", &format!("quorate-cluster-id: {id}\r\n"));
+
+    other.restart(&[1]);
+    until("the node without a cluster listens", || other.nodes[1].get("/health"));
+    assert_eq!(delete(&other.nodes[1], own).0, 503);
+    other.kill(&[1]);
+    other.restart(&[0]);
+    other.nodes[0].wait_ready();
+    let foreign = ids(&other.nodes[0]).0;
+    for (node, right, wrong) in [(&cluster.nodes[0], own, &*foreign), (&other.nodes[0], &foreign, own)] {
+        node.write("", "k", 1);
+        let (status, response) = delete(node, wrong);
+        assert!(
+            status == 409 && response.contains("wrong_cluster") && response.contains(right),
+            "{response}"
+        );
+        assert_eq!(delete(node, right).0, 200, "the key is still there");
+    }
 }
 
 /// Only a position ahead of the whole cluster is of another history.

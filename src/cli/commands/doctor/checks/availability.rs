@@ -21,7 +21,12 @@ pub(super) fn nodes(survey: &Survey) -> Check {
         });
         let detail =
             format!("the nodes belong to different clusters: {}", Vec::from_iter(clusters).join("; "));
-        let advice = "Check --url and PEERS. Back up a node that has formed a cluster of its own, then let it join with an empty DATA_DIR.";
+        let advice = match survey.is_raft() {
+            true => {
+                "Check --url and PEERS. Back up a node that has formed a cluster of its own, then let it join with an empty DATA_DIR."
+            }
+            false => "Check --url, FOLLOWERS and each follower's DATA_DIR.",
+        };
         findings.push(Finding::new(Level::Bad, detail, advice));
     }
     // Those that do not respond first: they are the cause of what the others complain about.

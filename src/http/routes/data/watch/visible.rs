@@ -23,11 +23,13 @@ pub(super) fn narrow(asked: Filter, caller: Caller) -> Result<(Filter, Caller), 
 pub(super) struct Watch {
     all: watch::Watch,
     pub caller: Caller,
+    /// The history of all its changes.
+    pub history_id: Option<String>,
 }
 
 impl Watch {
-    pub(super) fn new(all: watch::Watch, caller: Caller) -> Watch {
-        Watch { all, caller }
+    pub(super) fn new(all: watch::Watch, caller: Caller, history_id: Option<String>) -> Watch {
+        Watch { all, caller, history_id }
     }
 
     /// Cancel safe.

@@ -134,6 +134,7 @@ impl Follower {
                         }
                         None => Arc::new(stage.store),
                     };
+                    let history_id = self.history_id();
                     let before = self.complete.replace(Complete {
                         epoch: self.promised,
                         memberships,
@@ -146,6 +147,9 @@ impl Follower {
                     });
                     replaced = before.filter(|_| !stage.is_addition);
                     self.keep_if_given_up(replaced.as_ref());
+                    if self.history_id() != history_id {
+                        self.watches.end_history();
+                    }
                     self.watches.replace(stage.feed);
                     if let Some(complete) = &self.complete {
                         // Its own ages may be of another history.

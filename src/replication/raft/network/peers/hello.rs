@@ -12,6 +12,7 @@ impl Peers {
     pub(crate) fn introduction(&self) -> Introduction {
         Introduction {
             cluster_id: self.cluster_id(),
+            cluster_name: self.cluster_name.clone(),
             storage_id: self.storage_id,
             node_id: self.node_id.clone(),
             at: self.at.clone(),

@@ -52,6 +52,8 @@ pub(crate) struct Peers {
     pub willing: Option<Willing>,
     /// The id of the cluster that it would form.
     pub new_cluster_id: String,
+    /// `CLUSTER_NAME`. It matters only to a node without data: between members, the id of the cluster decides.
+    pub cluster_name: Option<String>,
     /// It runs with `VOTER=0`.
     pub is_replica: bool,
     /// Finds the nodes behind a DNS name.
@@ -177,6 +179,7 @@ impl Peers {
             at,
             willing,
             new_cluster_id,
+            cluster_name: None,
             is_replica: false,
             lookup: None,
             founders: AddressBook::default(),
