@@ -166,8 +166,16 @@ fn assert_consecutive(versions: &BTreeSet<u64>) {
 
 /// Sends the same idempotent write with a TTL, which is the first write of its cluster.
 fn assert_applied_once(node: &Process) {
-    assert_eq!(send_with_key(node, "PUT", "/kv/first?ttl=1h", "first", "1").json()["version"], 1);
-    assert!(node.get("/read?key=first&min_version=1").unwrap().body["expires_in_ms"].is_u64());
+    // A node that has just started may still wait for a leader, or catch up.
+    let (written, read) = until("the node serves", || {
+        let written = send_with_key(node, "PUT", "/kv/first?ttl=1h", "first", "1");
+        let read = node.get("/read?key=first&min_version=1")?;
+        match (written.status, read.status) {
+            (503 | 504, _) | (_, 503 | 504) => Err(format!("{written:?}, {read:?}")),
+            _ => Ok((written.json(), read.body)),
+        }
+    });
+    assert!(written["version"] == 1 && read["expires_in_ms"].is_u64(), "{written}, {read}");
 }
 
 #[test]
@@ -221,26 +229,24 @@ fn upgrade_and_roll_back(cluster: &mut Cluster, commit: &str, is_leader_first: b
     writers.check(cluster, &format!("quorum, {commit}, leader first: {is_leader_first}"));
 }
 
-#[test]
-#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
-fn quorum_mode_is_upgraded_from_238556a_and_rolled_back() {
+/// Without disks and with them. `reads_directories`: that release opens what this build has written.
+fn check_quorum_mode(commit: &str, reads_directories: bool) {
     for is_leader_first in [true, false] {
-        upgrade_and_roll_back(&mut quorum_cluster("238556a"), "238556a", is_leader_first, None);
+        upgrade_and_roll_back(&mut quorum_cluster(commit), commit, is_leader_first, None);
         let mut durable = Durable::new(3, 2, &[("DURABILITY", "disk")]);
-        durable.cluster.nodes.iter_mut().for_each(|node| node.program = released("238556a"));
+        durable.cluster.nodes.iter_mut().for_each(|node| node.program = released(commit));
         durable.start_all();
-        upgrade_and_roll_back(&mut durable.cluster, "238556a", is_leader_first, Some(durable.folder.path()));
+        let empty = (!reads_directories).then(|| durable.folder.path());
+        upgrade_and_roll_back(&mut durable.cluster, commit, is_leader_first, empty);
     }
 }
 
-#[test]
-#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
-fn raft_mode_is_upgraded_from_238556a_and_rolled_back() {
+fn check_raft_mode(commit: &str) {
     for is_leader_first in [true, false] {
-        let mut members = raft_cluster("238556a");
+        let mut members = raft_cluster(commit);
         assert_applied_once(&members.nodes[0]);
         let writers = Writers::start(&members.nodes);
-        for program in [PROGRAM, &released("238556a")] {
+        for program in [PROGRAM, &released(commit)] {
             let order = order(3, members.leader(), is_leader_first);
             roll(&mut members, &writers, &order, program, |cluster, node| {
                 cluster.nodes[node].wait_ready();
@@ -248,9 +254,46 @@ fn raft_mode_is_upgraded_from_238556a_and_rolled_back() {
             });
         }
         assert_consecutive(
-            &writers.check(&members, &format!("raft, 238556a, leader first: {is_leader_first}")),
+            &writers.check(&members, &format!("raft, {commit}, leader first: {is_leader_first}")),
         );
     }
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn quorum_mode_is_upgraded_from_d15c8fc9_and_rolled_back() {
+    check_quorum_mode("d15c8fc9", true);
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn raft_mode_is_upgraded_from_d15c8fc9_and_rolled_back() {
+    check_raft_mode("d15c8fc9");
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn quorum_mode_is_upgraded_from_238556a_and_rolled_back() {
+    check_quorum_mode("238556a", false);
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn raft_mode_is_upgraded_from_238556a_and_rolled_back() {
+    check_raft_mode("238556a");
+}
+
+/// That release ignores the name, and would admit the node.
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn a_named_node_stays_out_of_a_raft_cluster_of_d15c8fc9() {
+    let mut members = Members::new(2, &[]);
+    members.nodes[0].program = released("d15c8fc9");
+    members.nodes[1].set("CLUSTER_NAME", "prod");
+    members.restart(&[0, 1]);
+    members.nodes[1].wait_for_log("on the new node, but not set on its peer");
+    assert!(members.nodes[1].health()["cluster_id"].is_null());
+    members.nodes[0].write_eventually("k", 1);
 }
 
 #[test]

@@ -53,6 +53,7 @@ impl Nodes {
         let mut cluster = Cluster::members(3, directory.path(), &PATIENT);
         for (node, name) in cluster.nodes.iter_mut().zip(["n1", "n2", "n3"]) {
             node.set("NODE_ID", name);
+            node.set("CONSUL_API", "1");
             node.set("DATA_DIR", directory.path().join(name).to_str().unwrap());
         }
         let urls = cluster.nodes.iter().map(Process::url).collect();

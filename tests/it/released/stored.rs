@@ -1,4 +1,4 @@
-//! Recorded data directories, backups, tokens and prediction rows hold all that `expected.json` says.
+//! Recorded data directories, backups, exports, tokens and prediction rows hold all that `expected.json` says.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -28,6 +28,17 @@ pub(super) struct Expected {
     leases: BTreeMap<String, Vec<String>>,
     ended_leases: Vec<String>,
     requests: Vec<IdempotentRequest>,
+    /// By the first segment of their keys.
+    #[serde(default)]
+    consul: BTreeMap<String, ConsulRecords>,
+}
+
+/// Keys as Consul's API has listed them, and the session that holds one of them.
+#[derive(Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ConsulRecords {
+    session: String,
+    entries: Value,
 }
 
 #[derive(Clone, Deserialize)]
@@ -67,6 +78,7 @@ impl Expected {
         for node in 0..nodes.urls.len() {
             self.check_keys(nodes, node);
             self.check_leases(nodes, node);
+            self.check_consul(nodes, node);
         }
     }
 
@@ -107,6 +119,26 @@ impl Expected {
         }
     }
 
+    fn check_consul(&self, nodes: &Nodes, node: usize) {
+        for (name, ConsulRecords { session, entries }) in &self.consul {
+            assert_eq!(nodes.get(node, &format!("/v1/kv/{name}/consul/?recurse&stale")).json(), *entries);
+            assert_eq!(
+                nodes.get(node, &format!("/v1/session/info/{session}?stale")).json()[0]["Name"],
+                **name
+            );
+        }
+    }
+
+    /// A session must still know its locks, to release them.
+    fn destroy_sessions(self, nodes: &Nodes) {
+        for (name, ConsulRecords { session, .. }) in self.consul {
+            let target = format!("/v1/session/destroy/{session}");
+            assert_eq!(nodes.send(0, "PUT", &target, &Headers::new(), None).json(), true);
+            let lock = &nodes.get(0, &format!("/v1/kv/{name}/consul/lock?consistent")).json()[0];
+            assert!(lock["LockIndex"] == 1 && lock["Session"].is_null(), "{lock}");
+        }
+    }
+
     /// Writes a key, which must get a version that was never given out.
     pub(super) fn write(&mut self, nodes: &Nodes, key: &str) {
         let response = nodes.post("/write", &json!({"key": key, "value": 1}));
@@ -127,7 +159,7 @@ impl Expected {
     }
 }
 
-const SUFFIXES: [&str; 4] = [".tar.gz", ".backup", ".ndjson", ".auth"];
+const SUFFIXES: [&str; 5] = [".tar.gz", ".backup", ".export", ".ndjson", ".auth"];
 
 /// The files of all releases whose names end with `suffix`, each with what is expected of it.
 pub(super) fn recorded<T: DeserializeOwned>(suffix: &str) -> Vec<(PathBuf, T)> {
@@ -157,6 +189,7 @@ fn assert_opens_whole(archive: &Path, mut expected: Expected) {
         expected.revoke_leases(&nodes);
         expected.check(&nodes);
     }
+    expected.destroy_sessions(&nodes);
 }
 
 /// Shows G18.
@@ -213,6 +246,32 @@ fn backups_restore_whole_in_both_modes() {
             expected.write(&nodes, "written-later");
             expected.revoke_leases(&nodes);
             expected.check(&nodes);
+            expected.destroy_sessions(&nodes);
+        }
+    }
+}
+
+#[test]
+fn exports_import_whole_in_both_modes() {
+    for mode in MODES {
+        let nodes = Nodes::start(mode, None);
+        for (export, expected) in recorded::<BTreeMap<String, String>>(".export") {
+            let output =
+                quorate().arg("import").arg(&export).env("QUORATE_URL", &nodes.urls[0]).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+            nodes.wait_in_sync();
+            let listing: Listing = serde_json::from_str(&nodes.get(2, "/data?expiry=true").text).unwrap();
+            for (key, text) in &expected {
+                let held = &listing.data[key];
+                assert_eq!(
+                    (held.value.get(), held.expires_in_ms.is_some()),
+                    (&**text, key.ends_with("/ttl")),
+                    "{key:?}"
+                );
+            }
+            // `expected.json` leaves out the keys with Consul's flags. The first and the last line are no keys.
+            assert_eq!(listing.data.len(), std::fs::read_to_string(&export).unwrap().lines().count() - 2);
+            assert_eq!(nodes.post("/delete_prefix", &json!({"all": true})).status, 200);
         }
     }
 }
