@@ -38,11 +38,12 @@ fn ask(addr: SocketAddr, method: &str, target: &str, headers: &str, body: &str) 
     if matches!(target, "/api/events" | "/watch") {
         // These answers have no end.
         let mut bytes = [0; 512];
-        while !["event: status", "retry: 1000", "\"error\""].iter().any(|known| text.contains(known)) {
+        while !["event: status", "retry: 1000", "application/json"].iter().any(|known| text.contains(known)) {
             let read = stream.read(&mut bytes).unwrap();
             text += &String::from_utf8_lossy(&bytes[..read]);
         }
-    } else {
+    }
+    if text.is_empty() || text.contains("application/json") {
         stream.read_to_string(&mut text).unwrap();
     }
     let (head, body) = text.split_once("\r\n\r\n").unwrap();
