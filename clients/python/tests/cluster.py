@@ -17,6 +17,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
 PROGRAM = str(Path(os.environ.get("QUORATE_BIN", ROOT / "target/debug/quorate")).resolve())
+PROGRAMS = Path(__file__).resolve().parent / "programs"
 # How long a test waits for what must happen. Only a failure takes that long.
 PATIENCE = 60
 
@@ -45,6 +46,25 @@ def free_port():
 
 def run(*arguments):
     return subprocess.run([PROGRAM, *map(str, arguments)], capture_output=True, text=True, timeout=PATIENCE)
+
+
+@contextmanager
+def started(command, cluster, variables, **options):
+    """A client of the cluster in a process group of its own, which ends with the block."""
+    variables = os.environ | {"QUORATE_URL": ",".join(cluster.urls)} | variables
+    # A shell ignores SIGINT for what it runs in the background, and children inherit that.
+    command = ["env", "--default-signal=INT", *command]
+    with subprocess.Popen(command, env=variables, stdin=subprocess.PIPE, start_new_session=True, **options) as process:
+        try:
+            yield process
+        finally:
+            if process.returncode is None:
+                os.killpg(process.pid, signal.SIGKILL)
+
+
+def tickets(cluster, name):
+    """The queue of a lock."""
+    return cluster.data(f"_quorate/probe/lock/{name}#")
 
 
 class Node:
@@ -134,6 +154,9 @@ class Cluster:
         leader = self.leader()
         return [node for node in self.nodes if node is not leader]
 
+    def writes_at(self, node):
+        return self.http.get(f"{node.url}/health").json()["writes"]["state"]
+
     def restart_leader(self):
         self.leader().kill()
         self.heal()
@@ -157,6 +180,7 @@ class Gateway:
 
     def __init__(self, target, *script):
         self.target, self.script, self.always, self.requests = target, list(script), None, []
+        self.copies, self.rewrite = [], lambda path: path
         gateway = self
 
         class Handler(BaseHTTPRequestHandler):
@@ -177,11 +201,13 @@ class Gateway:
         body = handler.rfile.read(int(handler.headers.get("content-length", 0)))
         path = handler.path.removeprefix("/below")
         self.requests.append(path)
+        path = self.rewrite(path)
         spoilt = self.script.pop(0) if self.script else self.always
         is_forwarded, status = spoilt or (True, None)
         headers = {
             name: handler.headers[name] for name in ("content-type", "idempotency-key") if name in handler.headers
         }
+        self.copies.append({"content": body, "headers": headers})
         if not is_forwarded:
             return self._respond(handler, status, [b"<html>a gateway</html>"])
         with http.stream(handler.command, self.target + path, content=body, headers=headers) as response:

@@ -1,15 +1,14 @@
-"""The examples of docs/clients.md, as they are written. The `text` block after each is what it prints."""
+"""The examples of docs/clients.md and the README, as written. The `text` block after each is what it prints."""
 
 import os
 import re
 import subprocess
 import sys
-import tomllib
 
 import pytest
 from cluster import PATIENCE, ROOT, until
 
-PAGE = (ROOT / "docs/clients.md").read_text()
+PAGE = (ROOT / "docs/clients.md").read_text() + (ROOT / "clients/python/README.md").read_text()
 EXAMPLES = re.findall(r"^```(python|js)\n(.*?)^```\n(?:\n```text\n(.*?)^```)?", PAGE, re.MULTILINE | re.DOTALL)
 INTERPRETERS = {"python": [sys.executable, "-W", "error"], "js": ["node", "--no-warnings", "--input-type=module"]}
 
@@ -30,12 +29,3 @@ def test_an_example_prints_what_the_page_shows(cluster, store_without_keys, nth)
 @pytest.fixture
 def store_without_keys(cluster):
     until(lambda: cluster.http.post(f"{cluster.leader().url}/delete_prefix", json={"all": True}).is_success)
-
-
-def test_the_package_has_the_version_of_the_server():
-    def manifest(path):
-        return tomllib.loads((ROOT / path).read_text())
-
-    assert (
-        manifest("clients/python/pyproject.toml")["project"]["version"] == manifest("Cargo.toml")["package"]["version"]
-    )

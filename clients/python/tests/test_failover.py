@@ -1,5 +1,6 @@
 """Finding a node, retrying once only, and never going back in time."""
 
+import time
 from contextlib import contextmanager
 
 import pytest
@@ -14,14 +15,6 @@ def test_a_write_finds_the_leader_past_a_dead_node_and_a_follower(connect, clust
     store = connect([f"127.0.0.1:{free_port()}", cluster.followers()[0].url])
     store.put(key, 1)
     assert cluster.data(key) == {key: 1}
-
-
-@one_mode
-def test_a_frozen_node_leaves_time_for_the_others(connect, cluster, key):
-    frozen = cluster.followers()[0]
-    store = connect([frozen.url, cluster.leader().url], timeout=6)
-    with frozen.frozen():
-        assert store.put(key, 1) == store.get(key).version
 
 
 @pytest.mark.parametrize("status", [None, 200, 503])
@@ -122,3 +115,10 @@ def test_a_client_goes_on_after_the_cluster_has_started_empty(connect, tmp_path,
         assert "started empty" in caplog.text
         changes = {(event.kind, event.key) for event in until(lambda: watch.poll(1))}
         assert changes == {("put", "old0")} | {("delete", f"old{value}") for value in range(1, 5)}
+
+
+@one_mode
+def test_a_follower_that_responds_late_still_leads_to_the_leader(connect, cluster, key):
+    with Gateway(cluster.followers()[0].url) as gateway:
+        gateway.rewrite = lambda path: time.sleep(0.4) or path
+        assert connect([gateway.url]).put(key, 1)

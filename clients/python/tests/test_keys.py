@@ -3,9 +3,9 @@
 from datetime import timedelta
 
 import pytest
-from cluster import PATIENCE, http, one_mode, until
+from cluster import PATIENCE, Gateway, http, one_mode, until
 
-from quorate import Conflict, Delete, Entry, Exists, Get, HasValue, HasVersion, Put, Rejected
+from quorate import Conflict, Delete, Entry, Exists, Get, HasValue, HasVersion, OutcomeUnknown, Put, Rejected
 
 LOOKALIKES = [{"$base64": "AAEC"}, {"$text": "abc"}, '{"$text" :"abc"}']
 BYTES = [b"", b"text", b"\x00\x01\x02" * 9, bytes(range(256)), "\ufeffü\r\n\u2028".encode()]
@@ -151,3 +151,40 @@ def test_a_closed_client_loses_its_lock_and_ends_its_watches(store, key):
     assert list(watch) == []
     with pytest.raises(RuntimeError, match="closed"):
         store.get(key)
+
+
+def test_the_first_field_of_an_envelope_has_its_bytes(store, cluster, key):
+    url = f"{cluster.leader().url}/kv/{key}k"
+    for envelope in ('{"$text" :"a","$base64":"Yg=="}', '{"$base64" :"YQ==","$text":"b"}', '{"$text" :"a","$text":1}'):
+        http.put(url, content=envelope, headers={"content-type": "application/json"}).raise_for_status()
+        assert store.get(key + "k", consistency="latest").value == b"a"
+        assert http.get(url, headers={"accept": "application/octet-stream"}).content == b"a"
+
+
+def test_an_update_keeps_the_expiry_or_the_lease(store, key):
+    store.put(key, 0)
+    assert store.update(key, str).ttl is store.get(key).ttl is None
+    store.put(key, 0, ttl=600)
+    assert 300 < store.update(key, str).ttl < 601
+    assert 300 < store.get(key).ttl < 700
+    store.update(key, str, ttl="1h")
+    assert store.list(key, expiry=True)[0].ttl > 3000
+    with store.lease(600) as lease:
+        store.put(key, 0, lease=lease)
+        assert store.update(key, str) == store.get(key)
+    assert store.get(key) is None
+
+
+def test_a_key_expires_although_it_is_updated_all_the_time(store, key):
+    store.put(key, "first", ttl=1.2)
+    until(lambda: store.update(key, lambda value: value or "second").value == "second")
+
+
+def test_a_transaction_that_writes_reads_a_large_value_and_is_applied_once(connect, store, cluster, key):
+    store.put(key + "large", "x" * 100_000)
+    operations = [Get(key + "large"), Put(key + "copy", 1)]
+    assert store.txn(then=operations).reads[key + "large"].value == "x" * 100_000
+    assert store.delete(key + "copy")
+    with Gateway(cluster.leader().url, None, (True, None)) as gateway, pytest.raises(OutcomeUnknown) as raised:
+        connect([gateway.url]).txn(then=operations)
+    assert (raised.value.idempotency_key, len(gateway.requests)) == (None, 2)

@@ -8,9 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 
 import pytest
-from cluster import PATIENCE, PROGRAM, Cluster, Gateway, one_mode, run, until
+from cluster import PATIENCE, PROGRAM, Cluster, Gateway, http, one_mode, run, until
 
-from quorate import AsyncClient, LockHeld, Rejected
+from quorate import AsyncClient, LockHeld, Put, Rejected
 
 
 def waiting(caplog):
@@ -90,7 +90,7 @@ def test_a_holder_that_is_cut_off_knows_before_the_next_one_begins(connect, stor
 
 
 def test_a_lock_survives_lost_responses(connect, store, cluster, key):
-    with Gateway(cluster.leader().url, (True, None)) as gateway:
+    with Gateway(cluster.leader().url, None, None, (True, None)) as gateway:
         with connect([gateway.url]).lock(key, ttl=60) as lock:
             assert store.get(key, consistency="latest").version == lock.token
             gateway.script.append((True, None))
@@ -119,7 +119,7 @@ def test_a_waiter_says_once_that_the_store_is_full(connect, mode, tmp_path, capl
         lock = connect([gateway.url]).lock("job", wait=PATIENCE)
         with ThreadPoolExecutor(1) as pool:
             acquired = pool.submit(lock.acquire)
-            until(lambda: len(gateway.requests) >= 3)
+            until(lambda: len(gateway.requests) >= 9)
             store.delete_prefix("filler/")
             acquired.result()
         lock.release()
@@ -161,3 +161,55 @@ def test_cancelled_tasks_leave_no_lock_and_lose_no_event(cluster, key):
                 assert lock.lost.is_set(), "the loop was blocked, so nothing has renewed it"
 
     asyncio.run(main())
+
+
+def test_acquire_is_that_of_a_threading_lock(store, key):
+    first, second = store.lock(key, ttl=600), store.lock(key, ttl=600)
+    assert first.acquire() is True
+    assert second.acquire(False) is second.acquire(timeout=0) is False
+    assert (first.owned(), second.owned(), second.locked()) == (True, False, True)
+    with pytest.raises(ValueError):
+        second.acquire(False, 1)
+    first.release()
+    first.release()
+    assert (first.owned(), first.locked(), first.lost.is_set()) == (False, False, False)
+    assert second.acquire(True, -1) is True
+    second.release()
+
+
+def test_a_write_can_depend_on_holding_the_lock(store, key):
+    with store.lock(key, ttl=6) as lock:
+        held = lock.held()
+        until(lambda: store.get(key).version > lock.token)
+        assert store.txn(when=[held], then=[Put(key + "a", 1)])
+    with lock:
+        assert not store.txn(when=[held], then=[Put(key + "a", 2)])
+    assert store.get(key + "a").value == 1
+
+
+@one_mode
+def test_a_request_that_arrives_late_does_not_bring_a_holder_back(connect, store, cluster, key):
+    url = cluster.leader().url
+    with Gateway(url, None, (False, None)) as gateway, connect([gateway.url]).lock(key, ttl=60, wait=0) as lock:
+        assert store.txn(when=[lock.held()])
+    late = gateway.copies[1]
+    assert b'"write"' in late["content"]
+    http.post(url + gateway.requests[1], **late).raise_for_status()
+    assert cluster.data(key) == {}
+
+
+def test_an_observer_may_hear_that_nobody_leads(store, key):
+    with store.observe(key, vacancies=True) as states:
+        assert next(states) is None
+        with store.elect(key, "a"):
+            assert next(store.observe(key, vacancies=True)).value == "a"
+        assert (next(states).value, next(states)) == ("a", None)
+
+
+@one_mode
+def test_a_holder_that_was_suspended_has_lost_its_lock(store, key, monkeypatch):
+    clock = time.clock_gettime
+    with store.lock(key, ttl=600) as lock:
+        # A suspension moves this clock, but neither the monotonic one nor any timer.
+        monkeypatch.setattr(time, "clock_gettime", lambda which: clock(which) + 600 * (which == time.CLOCK_BOOTTIME))
+        assert lock.lost.wait(PATIENCE)

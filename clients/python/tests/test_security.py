@@ -3,6 +3,7 @@
 import ssl
 
 import pytest
+from cancelling import cancel_a_read
 from cluster import Cluster, Gateway, free_port, run, until
 
 from quorate import Client, Rejected
@@ -122,3 +123,25 @@ def test_settings_are_taken_as_people_write_them(secrets, monkeypatch):
         with pytest.raises(ValueError) as raised:
             Client(**wrong)
         assert "secret@" not in str(raised.value) and "secret lines" not in str(raised.value)
+
+
+def test_a_running_client_follows_the_replacement_of_the_ca(connect, tmp_path):
+    certs, copy = tmp_path / "certs", tmp_path / "ca.pem"
+    run("certs", "--dir", certs, "node").check_returncode()
+    copy.write_bytes((certs / "ca.pem").read_bytes())
+    tls = ssl.create_default_context(cafile=copy)
+    with Cluster("quorum", tmp_path, 2, tls, TLS_CERT=certs / "node.pem", TLS_KEY=certs / "node.key") as cluster:
+        store = connect(cluster.urls, ca=copy)
+        copy.write_text("-----BEGIN")
+        assert store.put("key", 1), "a file that is being replaced counts as unchanged"
+        cluster.kill()
+        for step in ("--new-ca", "--renew", "--drop-old-ca"):
+            run("certs", "--dir", certs, step).check_returncode()
+        copy.write_bytes((certs / "ca.pem").read_bytes())
+        tls.load_verify_locations(copy)
+        cluster.heal()
+        assert store.put("key", 2)
+
+
+def test_a_cancelled_handshake_leaves_no_socket(secured, identity):
+    cancel_a_read(secured.urls[0], **identity)

@@ -1,7 +1,9 @@
 """Where a watch begins, and what it does without the history."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
-from cluster import PATIENCE
+from cluster import PATIENCE, Gateway, until
 
 from quorate import Client, Delete, Event, Put, Rejected
 
@@ -51,3 +53,14 @@ def forget_history(cluster, node):
             store.put("filler", "x" * 50_000)
     node.kill()
     cluster.heal()
+
+
+def test_closing_a_watch_ends_the_poll_that_waits(connect, cluster, key):
+    with Gateway(cluster.leader().url) as gateway, ThreadPoolExecutor(1) as pool:
+        with connect([gateway.url]).watch(key) as watch:
+            polled = pool.submit(watch.poll)
+            until(lambda: any("wait=" in path for path in gateway.requests))
+        assert polled.result() == []
+        with pytest.raises(RuntimeError, match="the watch is closed") as raised:
+            watch.poll()
+        assert type(raised.value) is RuntimeError

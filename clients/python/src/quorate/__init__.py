@@ -4,13 +4,32 @@
         store.put("app/limit", {"users": 3})
         print(store.get("app/limit"))
 
-The protocol is written once, in `_core`, as generators that do no I/O. `_blocking` and `_asyncio` run them.
+The protocol is written once, in `_core`, as generators that do no I/O. The drivers in `_http` run them.
 """
 
 from ._asyncio import AsyncClient, AsyncLease, AsyncLock, AsyncWatch
 from ._blocking import Client, Lease, Lock, Watch
 from ._errors import Conflict, LockHeld, OutcomeUnknown, QuorateError, Rejected, Unavailable
-from ._types import Delete, Entry, Event, Exists, Get, HasValue, HasVersion, Leader, Put, TxnResult
+from ._types import (
+    Comparison,
+    Consistency,
+    Delete,
+    Durability,
+    Duration,
+    Entry,
+    Event,
+    Exists,
+    Get,
+    HasValue,
+    HasVersion,
+    Leader,
+    Operation,
+    Put,
+    Quorum,
+    TxnResult,
+)
+
+__version__ = "0.4.0"
 
 __all__ = [
     "AsyncClient",
@@ -18,8 +37,12 @@ __all__ = [
     "AsyncLock",
     "AsyncWatch",
     "Client",
+    "Comparison",
     "Conflict",
+    "Consistency",
     "Delete",
+    "Durability",
+    "Duration",
     "Entry",
     "Event",
     "Exists",
@@ -30,11 +53,14 @@ __all__ = [
     "Lease",
     "Lock",
     "LockHeld",
+    "Operation",
     "OutcomeUnknown",
     "Put",
     "QuorateError",
+    "Quorum",
     "Rejected",
     "TxnResult",
     "Unavailable",
     "Watch",
+    "__version__",
 ]

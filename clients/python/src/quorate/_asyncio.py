@@ -1,19 +1,20 @@
 """The client for asyncio. It mirrors `_blocking`, whose docs apply."""
 
 import asyncio
-import functools
 from collections.abc import Callable, Coroutine
-from contextlib import closing, suppress
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+from contextlib import suppress
+from typing import Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar, overload
 
-import httpx
-
-from ._base import REQUEST_ERRORS, BaseClient, Body, failure, request_options
-from ._core import kv, lease, lock
+from ._base import BaseClient, BaseHeld, BaseLease, BaseLock, describe
+from ._core import election, kv, lease, lock, txn
+from ._core.fork import PerProcess
 from ._core.hold import Hold
 from ._core.session import Session
-from ._core.steps import Effect, Send, Sleep, Steps, Stopped
+from ._core.steps import Steps, Stop, Stopped, public_errors
 from ._core.watch import Changes, Feed
+from ._errors import LockHeld
+from ._http.tasks import GRACE_S, Driver
+from ._settings import Settings
 from ._types import Duration, Event, Leader
 
 P = ParamSpec("P")
@@ -24,10 +25,10 @@ H = TypeVar("H", bound=Hold)
 def _method(
     operation: Callable[Concatenate[Session, P], Steps[T]],
 ) -> Callable[Concatenate["AsyncClient", P], Coroutine[Any, Any, T]]:
-    @functools.wraps(operation)
     async def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> T:
         return await self._run(operation(self._session, *args, **kwargs))
 
+    describe(method, operation, "AsyncClient")
     return method
 
 
@@ -40,8 +41,8 @@ class AsyncClient(BaseClient):
     delete = _method(kv.delete)
     delete_prefix = _method(kv.delete_prefix)
     update = _method(kv.update)
-    txn = _method(kv.txn)
-    leader = _method(lock.leader)
+    txn = _method(txn.txn)
+    leader = _method(election.leader)
     grant = _method(lease.grant)
     keep_alive = _method(lease.keep_alive)
     revoke = _method(lease.revoke)
@@ -56,7 +57,7 @@ class AsyncClient(BaseClient):
         self, name: str, *, ttl: Duration = 10, wait: Duration | None = None, holder: str | None = None
     ) -> "AsyncLock":
         """`Client.lock` for `async with`. A task renews it, so a blocked event loop loses it."""
-        return AsyncLock(self, lock.LockHold(self._session, name, ttl, wait, holder))
+        return AsyncLock(self, lambda: lock.LockHold(self._session, name, ttl, wait, holder))
 
     def elect(
         self, name: str, value: str | None = None, *, ttl: Duration = 10, wait: Duration | None = None
@@ -64,17 +65,23 @@ class AsyncClient(BaseClient):
         """`Client.elect` for `async with`."""
         return self.lock(name, ttl=ttl, wait=wait, holder=value)
 
-    def observe(self, name: str) -> "AsyncWatch[Leader]":
+    @overload
+    def observe(self, name: str, *, vacancies: Literal[False] = False) -> "AsyncWatch[Leader]": ...
+
+    @overload
+    def observe(self, name: str, *, vacancies: bool) -> "AsyncWatch[Leader | None]": ...
+
+    def observe(self, name: str, *, vacancies: bool = False) -> "AsyncWatch[Any]":
         """`Client.observe` for `async for`."""
-        return AsyncWatch(self, lock.leaders(self._session, name))
+        return AsyncWatch(self, election.leaders(self._session, name, vacancies))
 
     def lease(self, ttl: Duration = 10) -> "AsyncLease":
         """`Client.lease` for `async with`."""
-        return AsyncLease(self, lease.LeaseHold(self._session, ttl))
+        return AsyncLease(self, lambda: lease.LeaseHold(self._session, ttl))
 
     async def close(self) -> None:
-        """Closes the connections. Watches end; locks and leases that are still held are lost, and expire."""
-        await self._http.aclose()
+        """See `Client.close`. It first waits for the releases that go on after a cancellation."""
+        await self._driver.get().close()
 
     async def __aenter__(self) -> Self:
         return self
@@ -82,66 +89,35 @@ class AsyncClient(BaseClient):
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
-    def _open(self, **options: Any) -> None:
-        self._http = httpx.AsyncClient(**options)
+    def _open(self, settings: Settings, closed: Stop) -> None:
+        self._driver = PerProcess(lambda: Driver(settings, closed))
 
-    async def _run(self, steps: Steps[T], stop: asyncio.Event | None = None) -> T:
-        resume: Callable[[Any], Effect] = steps.send
-        result: Any = None
-        with closing(steps):
-            while True:
-                try:
-                    effect = resume(result)
-                except StopIteration as end:
-                    value: T = end.value
-                    return value
-                try:
-                    resume, result = steps.send, await self._perform(effect, stop)
-                except Exception as error:
-                    resume, result = steps.throw, error
-
-    async def _perform(self, effect: Effect, stop: asyncio.Event | None) -> Any:
-        if self._http.is_closed or (stop and stop.is_set()):
-            raise Stopped
-        if isinstance(effect, Send):
-            return await self._send(effect)
-        if isinstance(effect, Sleep):
-            return await asyncio.sleep(effect.seconds)
-        return await effect.awaitable
-
-    async def _send(self, send: Send) -> tuple[int, bytearray]:
-        body = Body(send.until)
-        try:
-            async with asyncio.timeout(send.timeout), self._http.stream(**request_options(send)) as response:
-                async for chunk in response.aiter_bytes():
-                    if body.is_complete_with(chunk):
-                        break
-        except REQUEST_ERRORS as error:
-            raise failure(error) from error
-        return response.status_code, body.data
+    async def _run(self, steps: Steps[T], stop: Stop | None = None) -> T:
+        with public_errors():
+            return await self._driver.get().run(steps, stop)
 
 
 class AsyncWatch(Generic[T]):
     """An endless asynchronous iterator. A step that is cancelled loses no event."""
 
     def __init__(self, client: AsyncClient, feed: Feed[T]) -> None:
-        self._client, self._feed, self._stop = client, feed, asyncio.Event()
+        self._client, self._feed, self._stop = client, feed, feed.stop
 
     async def poll(self, timeout: Duration | None = None) -> list[T]:
         """See `Watch.poll`."""
         return await self._client._run(self._feed.poll(timeout), self._stop)
 
     def close(self) -> None:
-        """Ends the iteration. A task that waits for an event notices within a third of the client's `timeout`."""
+        """Ends the iteration, also from another task. One `poll` returns nothing, and later ones raise."""
         self._stop.set()
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> T:
-        if not self._stop.is_set():
+        if not self._stop.is_set:
             with suppress(Stopped):
-                return await self._client._run(self._feed.next(), self._stop)
+                return await self._client._driver.get().run(self._feed.next(), self._stop)
         raise StopAsyncIteration
 
     async def __aenter__(self) -> Self:
@@ -155,54 +131,79 @@ class AsyncWatch(Generic[T]):
 class _Lost(asyncio.Event):
     """Looks at the clock itself: code that blocks the event loop also keeps the renewing task from noticing."""
 
-    def __init__(self, hold: Hold) -> None:
+    def __init__(self, check: Callable[[], bool]) -> None:
         super().__init__()
-        self._hold = hold
-        hold.on_lost = self.set
+        self._check = check
 
     def is_set(self) -> bool:
-        self._hold.check()
+        self._check()
         return super().is_set()
 
 
-class _Held(Generic[H]):
+async def _outlast(cleanup: asyncio.Task[None], timeout: float | None = None) -> None:
+    """Waits for a cleanup, and for a moment even if it is cancelled: the program may be about to end."""
+    if not cleanup.done():
+        try:
+            await asyncio.wait([cleanup], timeout=timeout)
+        except asyncio.CancelledError:
+            await asyncio.wait([cleanup], timeout=GRACE_S)
+            raise
+
+
+class _Held(BaseHeld[H]):
     """Something that a task renews between `acquire` and `release`."""
 
-    def __init__(self, client: AsyncClient, hold: H) -> None:
-        self._client, self._hold, self._stop = client, hold, asyncio.Event()
-        self._keeper: asyncio.Task[None] | None = None
-        self.lost: asyncio.Event = _Lost(hold)
+    def __init__(self, client: AsyncClient, new_hold: Callable[[], H]) -> None:
+        super().__init__(new_hold)
+        self._client = client
+        # The task that acquires, renews or releases the present hold.
+        self._worker: asyncio.Task[None] | None = None
+        self.lost: asyncio.Event = _Lost(lambda: self._hold.check())
 
-    async def acquire(self) -> None:
-        """What `async with` does first."""
-        self._hold.begin()
-        self.lost.clear()
-        self._stop.clear()
-        try:
-            await self._client._run(self._hold.acquire())
-        except BaseException:
-            await self.release()
-            raise
-        self._keeper = asyncio.create_task(self._keep(), name=f"quorate {self._hold}")
+    async def acquire(self) -> bool:
+        """What `async with` does first. Returns `True`."""
+        await self._acquire(self._new_hold())
+        return True
 
     async def release(self) -> None:
-        """What `async with` does last. If no node responds, it is left to expire."""
-        # With the flag, the task ends even if its cancellation coincides with a timeout that swallows it.
-        self._stop.set()
-        keeper, self._keeper = self._keeper, None
-        try:
-            if keeper is not None:
-                keeper.cancel()
-                await asyncio.wait([keeper])
-        finally:
-            await self._client._run(self._hold.release())
+        """What `async with` does last. It goes on if it is cancelled. If no node responds, it is left to expire."""
+        if self._worker and not self._hold.is_inherited():
+            await _outlast(self._end(self._worker))
 
-    async def _keep(self) -> None:
+    async def _acquire(self, hold: H) -> None:
+        self._begin(hold, self.lost.set)
+        self.lost.clear()
+        worker = self._start(hold, hold.acquire())
         try:
-            await self._client._run(self._hold.keep(), self._stop)
-        except Exception as error:
-            if not self._stop.is_set():
-                self._hold.lose(str(error))
+            await asyncio.wait([worker])
+            worker.result()
+        except (Exception, asyncio.CancelledError) as error:
+            if not hold.stop.is_set:
+                await _outlast(self._end(worker), None if isinstance(error, Exception) else GRACE_S)
+            raise
+        if hold.stop.is_set:
+            raise RuntimeError(hold.stop.message)
+        self._start(hold, hold.keep())
+
+    def _start(self, hold: H, steps: Steps[None]) -> asyncio.Task[None]:
+        self._worker = asyncio.create_task(self._client._run(steps, hold.stop), name=f"quorate {hold}")
+        return self._worker
+
+    def _end(self, worker: asyncio.Task[None]) -> asyncio.Task[None]:
+        """Returns the task that releases the hold. Nothing here awaits, so no cancellation comes between."""
+        hold = self._hold
+        if hold.stop.is_set:
+            return worker
+
+        async def release() -> None:
+            if not worker.cancelled():
+                await asyncio.gather(worker, return_exceptions=True)
+            await self._client._run(hold.release())
+
+        hold.check()
+        hold.stop.set()
+        self._worker = self._client._driver.get().clean_up(release())
+        return self._worker
 
     async def __aenter__(self) -> Self:
         await self.acquire()
@@ -212,19 +213,25 @@ class _Held(Generic[H]):
         await self.release()
 
 
-class AsyncLock(_Held[lock.LockHold]):
+class AsyncLock(_Held[lock.LockHold], BaseLock):
     """See `Lock`. `lost` is an `asyncio.Event`."""
 
-    @property
-    def token(self) -> int:
-        """The fencing token, which is above that of every earlier holder."""
-        return self._hold.token
+    async def acquire(self, blocking: bool = True, timeout: Duration | None = None) -> bool:
+        """See `Lock.acquire`. A waiter that is cancelled leaves the queue."""
+        hold = self._new_hold()
+        is_limited = hold.limit_wait(blocking, timeout)
+        try:
+            await self._acquire(hold)
+        except LockHeld:
+            if is_limited:
+                return False
+            raise
+        return True
+
+    async def locked(self) -> bool:
+        """Asks the cluster whether anybody holds the lock."""
+        return await self._client.leader(self._hold.name, consistency="latest") is not None
 
 
-class AsyncLease(_Held[lease.LeaseHold]):
+class AsyncLease(_Held[lease.LeaseHold], BaseLease):
     """See `Lease`. `lost` is an `asyncio.Event`."""
-
-    @property
-    def id(self) -> str:
-        """Its name in the cluster."""
-        return self._hold.id

@@ -1,17 +1,34 @@
-"""What the two drivers have in common: the constructor, and the translation to and from httpx."""
+"""What the blocking classes and those for asyncio have in common."""
 
+import inspect
 import os
-import ssl
-from collections.abc import Iterable
-from typing import Any
-
-import httpx
+import threading
+from collections.abc import Callable, Iterable
+from typing import Any, Generic, TypeVar, get_args
 
 from ._core.codec import seconds
+from ._core.fork import PerProcess
+from ._core.hold import Hold
+from ._core.lease import LeaseHold
+from ._core.lock import LockHold
 from ._core.session import Session
-from ._core.steps import Failure, Send
+from ._core.steps import Stop
 from ._settings import Settings
-from ._types import Duration
+from ._types import Comparison, Duration
+
+H = TypeVar("H", bound=Hold)
+
+
+def describe(method: Any, operation: Callable[..., Any], owner: str) -> None:
+    """Lets `help` show a method with the docs, the parameters and the result of the steps that it runs."""
+    signature = inspect.signature(operation)
+    session, *parameters = signature.parameters.values()
+    result = get_args(signature.return_annotation)[-1]
+    method.__name__, method.__doc__ = operation.__name__.removesuffix("_entries"), operation.__doc__
+    method.__qualname__ = f"{owner}.{method.__name__}"
+    method.__annotations__ = {each.name: each.annotation for each in parameters} | {"return": result}
+    parameters.insert(0, session.replace(name="self", annotation=session.empty))
+    method.__signature__ = inspect.Signature(parameters, return_annotation=result)
 
 
 class BaseClient:
@@ -30,7 +47,7 @@ class BaseClient:
 
         Args:
             urls: The nodes, as a list or separated by commas (`QUORATE_URL`, or else http://127.0.0.1:8000).
-            timeout: The deadline of a call, with all its retries. One node gets a third of it.
+            timeout: The deadline of a call, with name lookups and all retries, unless the call has its own.
             token: The bearer token (`QUORATE_TOKEN`).
             token_file: A file with the token, which may change at any time (`QUORATE_TOKEN_FILE`).
             ca: A PEM file with the CAs to trust instead of the system's (`QUORATE_CA`).
@@ -39,10 +56,9 @@ class BaseClient:
         """
         settings = Settings(urls, token, token_file, ca, cert, key)
         self._session = Session(settings, seconds(timeout, "timeout", is_zero_allowed=False))
-        # No proxy from the environment may come between. Each watch takes a connection, so a limit would starve writes.
-        self._open(verify=settings.tls, trust_env=False, limits=httpx.Limits(max_connections=None))
+        self._open(settings, Stop("the client is closed"))
 
-    def _open(self, **options: Any) -> None:
+    def _open(self, settings: Settings, closed: Stop) -> None:
         raise NotImplementedError
 
     @property
@@ -54,57 +70,39 @@ class BaseClient:
         return f"{type(self).__name__}({list(self.urls)})"
 
 
-def request_options(send: Send) -> dict[str, Any]:
-    return {
-        "method": "GET" if send.body is None else "POST",
-        "url": send.url,
-        "params": send.query,
-        "headers": send.headers,
-        "content": send.body,
-        "timeout": send.patience,
-    }
+class BaseHeld(Generic[H]):
+    """A lock or a lease, which has one acquisition at a time in each process."""
+
+    def __init__(self, new_hold: Callable[[], H]) -> None:
+        self._new_hold, self._hold = new_hold, new_hold()
+        self._hold.stop.set()
+        self._mutex = PerProcess(threading.Lock)
+
+    def owned(self) -> bool:
+        """Whether this object has acquired it in this process, and has neither released nor lost it."""
+        return self._hold.is_owned()
+
+    def _begin(self, hold: H, on_lost: Callable[[], None]) -> None:
+        with self._mutex.get():
+            last = self._hold
+            if not (last.stop.is_set or last.is_inherited()):
+                raise RuntimeError(f"this object for the {last} is in use: each holder needs its own")
+            last.on_lost, hold.on_lost, self._hold = lambda: None, on_lost, hold
 
 
-class Body:
-    """Collects a response, or a stream of events up to the one that `Send.until` names."""
+class BaseLock(BaseHeld[LockHold]):
+    @property
+    def token(self) -> int:
+        """The fencing token, which is above that of every earlier holder."""
+        return self._hold.token
 
-    def __init__(self, until: bytes | None) -> None:
-        self.data = bytearray()
-        self._until = until
-        self._searched = 0
-
-    def is_complete_with(self, chunk: bytes) -> bool:
-        self.data += chunk
-        if self._until is None:
-            return False
-        found = self.data.find(self._until, self._searched)
-        if found < 0:
-            self._searched = max(0, len(self.data) - len(self._until))
-            return False
-        end = self.data.find(b"\n\n", found)
-        if end >= 0:
-            del self.data[end:]
-        return end >= 0
+    def held(self) -> Comparison:
+        """A comparison for `txn`, which holds for as long as the cluster sees this acquisition as the holder."""
+        return self._hold.held()
 
 
-# What a request can end with. Under asyncio, httpx lets the errors of an established TLS connection through.
-REQUEST_ERRORS = (httpx.HTTPError, httpx.InvalidURL, OSError)
-
-
-def failure(error: Exception) -> Failure:
-    """Says whether the node may have got the request."""
-    was_sent = not isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.InvalidURL)
-    cause: BaseException | None = error
-    while cause is not None and not isinstance(cause, ssl.SSLError):
-        cause = cause.__cause__ or cause.__context__
-    reason = getattr(cause, "reason", None) or ""
-    # In TLS 1.3 a node rejects the client's certificate only after the request is on its way, but it reads none of it.
-    if "CERTIFICATE" in reason or "UNKNOWN_CA" in reason:
-        advice = "`ca` or QUORATE_CA names the CA of the node's certificate, and `cert` and `key` your own"
-        return Failure(f"{cause}; {advice}", was_sent=False, is_lasting=True)
-    if not was_sent and reason in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"):
-        return Failure("it does not speak TLS: use http://, or give it a TLS_CERT", was_sent=False, is_lasting=True)
-    if isinstance(error, httpx.TimeoutException | TimeoutError):
-        return Failure("no response in time", was_sent=was_sent, is_timeout=True)
-    is_lasting = isinstance(error, httpx.InvalidURL)
-    return Failure(str(error) or type(error).__name__, was_sent=was_sent, is_lasting=is_lasting)
+class BaseLease(BaseHeld[LeaseHold]):
+    @property
+    def id(self) -> str:
+        """Its name in the cluster."""
+        return self._hold.id

@@ -1,20 +1,22 @@
 """The synchronous client. `_asyncio` mirrors it, class by class."""
 
-import functools
+import math
 import threading
 from collections.abc import Callable
-from contextlib import closing, suppress
-from time import monotonic
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+from contextlib import suppress
+from typing import Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar, overload
 
-import httpx
-
-from ._base import REQUEST_ERRORS, BaseClient, Body, failure, request_options
-from ._core import kv, lease, lock
+from ._base import BaseClient, BaseHeld, BaseLease, BaseLock, describe
+from ._core import election, kv, lease, lock, txn
+from ._core.clock import SLICE_S, now
+from ._core.fork import PerProcess
 from ._core.hold import Hold
 from ._core.session import Session
-from ._core.steps import Effect, Send, Sleep, Steps, Stopped
+from ._core.steps import Steps, Stop, Stopped, public_errors
 from ._core.watch import Changes, Feed
+from ._errors import LockHeld
+from ._http.threads import Driver
+from ._settings import Settings
 from ._types import Duration, Event, Leader
 
 P = ParamSpec("P")
@@ -23,15 +25,18 @@ H = TypeVar("H", bound=Hold)
 
 
 def _method(operation: Callable[Concatenate[Session, P], Steps[T]]) -> Callable[Concatenate["Client", P], T]:
-    @functools.wraps(operation)
     def method(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
         return self._run(operation(self._session, *args, **kwargs))
 
+    describe(method, operation, "Client")
     return method
 
 
 class Client(BaseClient):
-    """A cluster in either mode. Threads may share a client, but not its locks, leases and watches."""
+    """A cluster in either mode. Threads may share a client, but not its locks, leases and watches.
+
+    A forked child may go on using it. It gets its own connections, and holds none of its parent's locks and leases.
+    """
 
     get = _method(kv.get)
     list = _method(kv.list_entries)
@@ -39,8 +44,8 @@ class Client(BaseClient):
     delete = _method(kv.delete)
     delete_prefix = _method(kv.delete_prefix)
     update = _method(kv.update)
-    txn = _method(kv.txn)
-    leader = _method(lock.leader)
+    txn = _method(txn.txn)
+    leader = _method(election.leader)
     grant = _method(lease.grant)
     keep_alive = _method(lease.keep_alive)
     revoke = _method(lease.revoke)
@@ -63,23 +68,32 @@ class Client(BaseClient):
             wait: Raise `LockHeld` after this time; 0 tries once. By default it waits as long as it takes.
             holder: Whom others see as the holder. By default the host and the process.
         """
-        return Lock(self, lock.LockHold(self._session, name, ttl, wait, holder))
+        return Lock(self, lambda: lock.LockHold(self._session, name, ttl, wait, holder))
 
     def elect(self, name: str, value: str | None = None, *, ttl: Duration = 10, wait: Duration | None = None) -> "Lock":
         """Leads for a `with` block. It is a `lock` whose holder is `value`, such as the leader's address."""
         return self.lock(name, ttl=ttl, wait=wait, holder=value)
 
-    def observe(self, name: str) -> "Watch[Leader]":
-        """Yields the present leader of an election, if it has one, and then each new one."""
-        return Watch(self, lock.leaders(self._session, name))
+    @overload
+    def observe(self, name: str, *, vacancies: Literal[False] = False) -> "Watch[Leader]": ...
+
+    @overload
+    def observe(self, name: str, *, vacancies: bool) -> "Watch[Leader | None]": ...
+
+    def observe(self, name: str, *, vacancies: bool = False) -> "Watch[Any]":
+        """Yields the present leader of an election, if it has one, and then each new one.
+
+        With `vacancies`, it also yields `None` whenever nobody leads.
+        """
+        return Watch(self, election.leaders(self._session, name, vacancies))
 
     def lease(self, ttl: Duration = 10) -> "Lease":
         """A lease for a `with` block. Keys that are written with it end with the block, or `ttl` after the process."""
-        return Lease(self, lease.LeaseHold(self._session, ttl))
+        return Lease(self, lambda: lease.LeaseHold(self._session, ttl))
 
     def close(self) -> None:
         """Closes the connections. Watches end; locks and leases that are still held are lost, and expire."""
-        self._http.close()
+        self._driver.get().close()
 
     def __enter__(self) -> Self:
         return self
@@ -87,54 +101,19 @@ class Client(BaseClient):
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _open(self, **options: Any) -> None:
-        self._http = httpx.Client(**options)
+    def _open(self, settings: Settings, closed: Stop) -> None:
+        self._driver = PerProcess(lambda: Driver(settings, closed))
 
-    def _run(self, steps: Steps[T], stop: threading.Event | None = None) -> T:
-        stop = stop or threading.Event()
-        resume: Callable[[Any], Effect] = steps.send
-        result: Any = None
-        with closing(steps):
-            while True:
-                try:
-                    effect = resume(result)
-                except StopIteration as end:
-                    value: T = end.value
-                    return value
-                try:
-                    resume, result = steps.send, self._perform(effect, stop)
-                except Exception as error:
-                    resume, result = steps.throw, error
-
-    def _perform(self, effect: Effect, stop: threading.Event) -> Any:
-        if self._http.is_closed or stop.is_set():
-            raise Stopped
-        if isinstance(effect, Send):
-            return self._send(effect)
-        if isinstance(effect, Sleep):
-            return stop.wait(effect.seconds)
-        raise TypeError("the function has returned an awaitable: use AsyncClient")
-
-    def _send(self, send: Send) -> tuple[int, bytearray]:
-        body, started = Body(send.until), monotonic()
-        try:
-            with self._http.stream(**request_options(send)) as response:
-                for chunk in response.iter_bytes():
-                    if body.is_complete_with(chunk):
-                        break
-                    # The timeouts of httpx are for each read alone.
-                    if send.timeout is not None and monotonic() - started > send.timeout:
-                        raise TimeoutError
-        except REQUEST_ERRORS as error:
-            raise failure(error) from error
-        return response.status_code, body.data
+    def _run(self, steps: Steps[T], stop: Stop | None = None) -> T:
+        with public_errors():
+            return self._driver.get().run(steps, stop)
 
 
 class Watch(Generic[T]):
     """An endless iterator. It holds no connection between two steps, so it may simply be dropped."""
 
     def __init__(self, client: Client, feed: Feed[T]) -> None:
-        self._client, self._feed, self._stop = client, feed, threading.Event()
+        self._client, self._feed, self._stop = client, feed, feed.stop
         client._run(feed.start())
 
     def poll(self, timeout: Duration | None = None) -> list[T]:
@@ -145,16 +124,16 @@ class Watch(Generic[T]):
         return self._client._run(self._feed.poll(timeout), self._stop)
 
     def close(self) -> None:
-        """Ends the iteration, also from another thread: that one notices within a third of the client's `timeout`."""
+        """Ends the iteration, also from another thread. One `poll` returns nothing, and later ones raise."""
         self._stop.set()
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> T:
-        if not self._stop.is_set():
+        if not self._stop.is_set:
             with suppress(Stopped):
-                return self._client._run(self._feed.next(), self._stop)
+                return self._client._driver.get().run(self._feed.next(), self._stop)
         raise StopIteration
 
     def __enter__(self) -> Self:
@@ -165,60 +144,62 @@ class Watch(Generic[T]):
 
 
 class _Lost(threading.Event):
-    """Looks at the clock itself: the renewing thread may be stuck in a name lookup, or wake later after a pause."""
+    """Looks at the clock itself: the renewing thread may wake later after a pause."""
 
-    def __init__(self, hold: Hold) -> None:
+    def __init__(self, check: Callable[[], bool]) -> None:
         super().__init__()
-        self._hold = hold
-        hold.on_lost = self.set
+        self._check = check
 
     def is_set(self) -> bool:
-        self._hold.check()
+        self._check()
         return super().is_set()
 
     def wait(self, timeout: float | None = None) -> bool:
-        end = monotonic() + (float("inf") if timeout is None else timeout)
-        while not self.is_set() and (now := monotonic()) < end:
-            super().wait(min(end, self._hold.trusted_until, now + self._hold.ttl) - now)
+        end = now() + (math.inf if timeout is None else timeout)
+        while not self.is_set() and (left := end - now()) > 0:
+            super().wait(min(left, SLICE_S))
         return super().is_set()
 
 
-class _Held(Generic[H]):
+class _Held(BaseHeld[H]):
     """Something that a thread renews between `acquire` and `release`."""
 
-    def __init__(self, client: Client, hold: H) -> None:
-        self._client, self._hold, self._stop = client, hold, threading.Event()
+    def __init__(self, client: Client, new_hold: Callable[[], H]) -> None:
+        super().__init__(new_hold)
+        self._client = client
         self._keeper: threading.Thread | None = None
-        self.lost: threading.Event = _Lost(hold)
+        self.lost: threading.Event = _Lost(lambda: self._hold.check())
 
-    def acquire(self) -> None:
-        """What `with` does first."""
-        self._hold.begin()
-        self.lost.clear()
-        self._stop.clear()
+    def acquire(self) -> bool:
+        """What `with` does first. Returns `True`."""
+        self._acquire(self._new_hold())
+        return True
+
+    def release(self) -> None:
+        """What `with` does last. If no node responds, it is left to expire. In a forked child it does nothing."""
+        self._release(self._hold, self._keeper)
+
+    def _acquire(self, hold: H) -> None:
+        self._begin(hold, self.lost.set)
         try:
-            self._client._run(self._hold.acquire())
-            keeper = threading.Thread(target=self._keep, name=f"quorate {self._hold}", daemon=True)
+            self._keeper = None
+            self.lost.clear()
+            self._client._run(hold.acquire(), hold.stop)
+            run, name = self._client._run, f"quorate {hold}"
+            keeper = threading.Thread(target=run, args=(hold.keep(), hold.stop), name=name, daemon=True)
             keeper.start()
             self._keeper = keeper
         except BaseException:
-            self.release()
+            self._release(hold, None)
             raise
 
-    def release(self) -> None:
-        """What `with` does last. If no node responds, it is left to expire."""
-        self._stop.set()
-        if self._keeper is not None:
-            self._keeper.join()
-            self._keeper = None
-        self._client._run(self._hold.release())
-
-    def _keep(self) -> None:
-        try:
-            self._client._run(self._hold.keep(), self._stop)
-        except Exception as error:
-            if not self._stop.is_set():
-                self._hold.lose(str(error))
+    def _release(self, hold: H, keeper: threading.Thread | None) -> None:
+        if not hold.is_inherited():
+            hold.check()
+            hold.stop.set()
+            if keeper is not None:
+                keeper.join()
+            self._client._run(hold.release())
 
     def __enter__(self) -> Self:
         self.acquire()
@@ -228,23 +209,32 @@ class _Held(Generic[H]):
         self.release()
 
 
-class Lock(_Held[lock.LockHold]):
+class Lock(_Held[lock.LockHold], BaseLock):
     """A lock or a leadership.
 
     The event `lost` is set if the key is gone, or was not renewed for two thirds of `ttl`: stop working then, because
     another holder may begin after the last third. It stays set after the block, which raises nothing for it.
     """
 
-    @property
-    def token(self) -> int:
-        """The fencing token, which is above that of every earlier holder."""
-        return self._hold.token
+    def acquire(self, blocking: bool = True, timeout: Duration | None = None) -> bool:
+        """Waits for its turn and returns `True`, as `with` does. At the end of the lock's `wait` it raises `LockHeld`.
+
+        With `blocking=False` or a `timeout`, which replace `wait`, it returns `False` instead, like `threading.Lock`.
+        """
+        hold = self._new_hold()
+        is_limited = hold.limit_wait(blocking, timeout)
+        try:
+            self._acquire(hold)
+        except LockHeld:
+            if is_limited:
+                return False
+            raise
+        return True
+
+    def locked(self) -> bool:
+        """Asks the cluster whether anybody holds the lock."""
+        return self._client.leader(self._hold.name, consistency="latest") is not None
 
 
-class Lease(_Held[lease.LeaseHold]):
+class Lease(_Held[lease.LeaseHold], BaseLease):
     """A lease that is kept alive, also through an outage. The event `lost` is set once a node says that it ended."""
-
-    @property
-    def id(self) -> str:
-        """Its name in the cluster."""
-        return self._hold.id

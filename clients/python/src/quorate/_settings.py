@@ -1,6 +1,7 @@
 """Where the nodes are and how the client proves who it is: from arguments, or else the variables of the CLI."""
 
 import functools
+import logging
 import os
 import re
 import ssl
@@ -8,6 +9,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 from urllib.parse import urlsplit
+
+log = logging.getLogger("quorate")
 
 File = str | os.PathLike[str] | None
 
@@ -19,7 +22,9 @@ class Settings:
         self, urls: str | Iterable[str] | None, token: str | None, token_file: File, ca: File, cert: File, key: File
     ) -> None:
         ca, cert, key = ca or _variable("CA"), cert or _variable("CERT"), key or _variable("KEY")
-        self.tls = _tls(ca, cert, key) if ca or cert or key else _system_tls()
+        self._tls_files = [os.path.abspath(file) if file else None for file in (ca, cert, key)]
+        self._tls = (self._tls_stamp(), _tls(ca, cert, key) if ca or cert or key else _system_tls())
+        self._tls_problem = ""
 
         if urls is None:
             urls = _variable("URL") or "127.0.0.1:8000"
@@ -39,6 +44,23 @@ class Settings:
                 self._tokens = (_read_token(self._token_file),)
             except (OSError, ValueError) as error:
                 raise ValueError(f"cannot use the token file {self._token_file}: {error}") from None
+
+    def tls(self) -> ssl.SSLContext:
+        """The files are read again when they change. While they are incomplete or do not match, the old ones count."""
+        if (stamp := self._tls_stamp()) != self._tls[0]:
+            try:
+                self._tls, self._tls_problem = (stamp, _tls(*self._tls_files)), ""
+            except ValueError as error:
+                if str(error) != self._tls_problem:
+                    log.warning("keeping the earlier certificates: %s", error)
+                self._tls_problem = str(error)
+        return self._tls[1]
+
+    def _tls_stamp(self) -> object:
+        with suppress(OSError):
+            found = map(os.stat, filter(None, self._tls_files))
+            return [(file.st_ino, file.st_size, file.st_mtime_ns, file.st_ctime_ns) for file in found]
+        return None
 
     def token(self, rejected: str | None = None) -> str | None:
         """The token to send, or to try after a 401: the file may have changed meanwhile, or sooner than the node's.

@@ -1,6 +1,6 @@
 """What calls take and return. A value is anything that `json.dumps` takes, or `bytes`."""
 
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, dataclass, field
 from datetime import timedelta
 from typing import Any, Literal, Protocol, TypeAlias
 
@@ -20,11 +20,15 @@ class HasId(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A key that exists. `version` is that of its last write, and the `if_version` of a compare-and-swap."""
+    """A key that exists. `version` is that of its last write, and the `if_version` of a compare-and-swap.
+
+    `ttl` is the seconds that the key had left. `get`, `update` and `list(expiry=True)` tell it; `==` ignores it.
+    """
 
     key: str
     value: Any
     version: int
+    ttl: float | None = field(default=None, kw_only=True, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

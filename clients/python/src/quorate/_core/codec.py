@@ -41,7 +41,17 @@ def decode_value(found: dict[str, Any]) -> Any:
     value = found.get("value")
     if not found.get("binary") or value is None:
         return value
-    return base64.b64decode(value["$base64"]) if "$base64" in value else value["$text"].encode()
+    form, payload = next(iter(value.items()))
+    return base64.b64decode(payload) if form == "$base64" else payload.encode()
+
+
+def parse_json(text: bytes) -> Any:
+    return json.loads(text, object_pairs_hook=_object if b'"binary":true' in text else None)
+
+
+def _object(fields: list[tuple[str, Any]]) -> dict[str, Any]:
+    """The first field of an envelope has its bytes, even if a later one has the same name."""
+    return dict(fields + fields[:1] if fields and fields[0][0] in ("$text", "$base64") else fields)
 
 
 def encode_object(**fields: str | int | bytes | None) -> bytes:

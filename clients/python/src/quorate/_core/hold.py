@@ -2,48 +2,58 @@
 
 import logging
 import math
-import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from time import monotonic
 
 from .._errors import QuorateError
 from .._types import Duration
+from .clock import now
 from .codec import seconds
+from .creation import Creation
+from .fork import this_process
 from .session import Session
-from .steps import Steps, Stopped
+from .steps import Steps, Stop, Stopped
 
 log = logging.getLogger("quorate.lock")
 
-# The pause after a round in which no node could serve a request.
+# The pause after a request that no node could serve.
 RETRY_PAUSE_S = 0.1
 
 
 class Hold(ABC):
+    """One acquisition by one process. The next one may begin while this one is still being released."""
+
     def __init__(self, session: Session, ttl: Duration) -> None:
         self.session = session
         self.ttl = seconds(ttl, "ttl")
         if self.ttl < 1:
             raise ValueError(f"ttl must be at least 1 s, not {ttl!r}")
-        # A renewal has a third of `ttl`: a node that does not respond must leave time for another one.
+        # A renewal has a third of `ttl`: a dead connection must leave time for a new one.
         self.patience = self.ttl / 6
         self.on_lost: Callable[[], None] = lambda: None
+        self.stop = Stop("it was released while it was being acquired")
         # It counts as lost from this time on, unless it is renewed before.
         self.trusted_until = math.inf
         self.is_lost = False
         # Why the last renewal has failed.
         self.problem = ""
-        self._in_use = threading.Lock()
+        self._creation = Creation(session)
+        self._is_acquired = False
+        self._process = this_process()
 
-    def begin(self) -> None:
-        if not self._in_use.acquire(blocking=False):
-            raise RuntimeError(f"this object for the {self} is in use: each holder needs its own")
-        self.is_lost, self.problem = False, ""
+    def is_inherited(self) -> bool:
+        return self._process != this_process()
+
+    def is_owned(self) -> bool:
+        return not self.check() and self._is_acquired and not self.stop.is_set
 
     def check(self) -> bool:
         """Returns whether it is lost, be it by the clock alone."""
-        if monotonic() >= self.trusted_until:
-            self.lose(self.problem or "it was not renewed in time")
+        if self._is_acquired and not self.stop.is_set:
+            if self.is_inherited():
+                self.lose("it belongs to the process that this one was forked from")
+            elif now() >= self.trusted_until:
+                self.lose(self.problem or "it was not renewed in time")
         return self.is_lost
 
     def lose(self, reason: str) -> None:
@@ -52,26 +62,33 @@ class Hold(ABC):
             log.warning("the %s is lost: %s", self, reason)
         self.on_lost()
 
-    def release(self) -> Steps[None]:
-        """Never fails, so that it hides no exception of the block. A second call does nothing."""
-        if not self._in_use.locked():
-            return
-        self.check()
-        self.trusted_until = math.inf
+    def acquire(self) -> Steps[None]:
+        yield from self._take()
+        self.stop.check()
+        self._is_acquired = True
+
+    def keep(self) -> Steps[None]:
         try:
-            yield from self.give_back()
+            yield from self._renew()
+        except Exception as error:
+            if not self.stop.is_set:
+                self.lose(str(error))
+
+    def release(self) -> Steps[None]:
+        """Never fails, so that it hides no exception of the block."""
+        try:
+            yield from self._give_back()
         except (QuorateError, Stopped) as error:
             log.warning("the %s was not released, and expires within %g s: %s", self, self.ttl, error)
-        finally:
-            self._in_use.release()
+            self._creation.forget()
 
     @abstractmethod
-    def acquire(self) -> Steps[None]: ...
+    def _take(self) -> Steps[None]: ...
 
     @abstractmethod
-    def keep(self) -> Steps[None]:
+    def _renew(self) -> Steps[None]:
         """Renews it until it is lost."""
 
     @abstractmethod
-    def give_back(self) -> Steps[None]:
-        """Also runs after an `acquire` that has failed or was cancelled."""
+    def _give_back(self) -> Steps[None]:
+        """Also runs after a `_take` that has failed or was cancelled. A second call does nothing."""

@@ -1,53 +1,60 @@
-"""Reads, writes and transactions. Each function becomes a method of both clients."""
+"""Reads and writes. Each public function becomes a method of both clients."""
 
 import inspect
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Any
 
-from .._errors import Conflict, Rejected
+from .._errors import Conflict, Rejected, Unavailable
 from .._types import (
-    Comparison,
     Consistency,
-    Delete,
     Durability,
     Duration,
     Entry,
-    Exists,
-    Get,
     HasId,
-    HasValue,
-    HasVersion,
-    Operation,
-    Put,
     Quorum,
-    TxnResult,
 )
-from .codec import decode_value, duration_text, encode_object, encode_value, lease_id
-from .session import Request, Session, pauses
-from .steps import Await, Sleep, Steps
+from .clock import now, pauses
+from .codec import decode_value, duration_text, encode_object, encode_value, lease_id, seconds
+from .request import Json, Request
+from .session import Session
+from .steps import Await, Steps, Wait
+
+# The shortest TTL that a node accepts, and the time within which it deletes a key that has no more than that left.
+_TTL_MIN_S = 1
+_EXPIRY_S = 2.5
 
 
-def get(session: Session, key: str, *, consistency: Consistency = "session") -> Steps[Entry | None]:
+def get(
+    session: Session, key: str, *, consistency: Consistency = "session", timeout: Duration | None = None
+) -> Steps[Entry | None]:
     """Returns the entry of a key, or `None` if it does not exist.
 
     `consistency` says what the read reflects: "session" all that this client has written or seen, "latest" also every
     write that was acknowledged to anybody before the call, and "stale" whatever the node has.
     """
-    deadline = session.deadline()
+    found = yield from _read(session, key, consistency, session.deadline(timeout))
+    return Entry(key, decode_value(found), found["version"], ttl=_ttl(found)) if found else None
+
+
+def _ttl(found: Json) -> float | None:
+    return found["expires_in_ms"] / 1000 if "expires_in_ms" in found else None
+
+
+def _read(session: Session, key: str, consistency: Consistency, deadline: float) -> Steps[Json]:
+    """The node's response, which is empty for a missing key."""
     while True:
         try:
-            found = yield from session.read("/read", {"key": key}, consistency, deadline)
-            return Entry(key, decode_value(found), found["version"])
+            return (yield from session.read(Request("/read", {"key": key}, key=key), consistency, deadline))
         except Rejected as error:
             if error.code != "key_not_found":
                 raise
         if consistency == "stale":
-            return None
+            return {}
         # A 404 has no version, so a node that lacks the delete could show the key again. A listing has one.
         query = {"prefix": key, "limit": 1, "keys_only": True}
         consistency = "session"
-        if key not in (yield from session.read("/data", query, consistency, deadline))["data"]:
-            return None
+        if key not in (yield from session.read(Request("/data", query), consistency, deadline))["data"]:
+            return {}
 
 
 def list_entries(
@@ -56,15 +63,20 @@ def list_entries(
     *,
     after: str | None = None,
     limit: int | None = None,
+    expiry: bool = False,
     consistency: Consistency = "session",
+    timeout: Duration | None = None,
 ) -> Steps[list[Entry]]:
     """Returns the entries whose keys begin with `prefix`, in key order and as they were at one moment.
 
     For pages, give a `limit`, and the last key of the page before as `after`. `consistency` is that of `get`.
+    With `expiry`, the entries have their `ttl`.
     """
-    query = {"prefix": prefix, "after": after, "limit": limit}
-    listing = yield from session.read("/data", query, consistency, session.deadline())
-    entries = [Entry(key, decode_value(found), found["version"]) for key, found in listing["data"].items()]
+    query = {"prefix": prefix, "after": after, "limit": limit, "expiry": expiry or None}
+    listing = yield from session.read(Request("/data", query), consistency, session.deadline(timeout))
+    entries = [
+        Entry(key, decode_value(found), found["version"], ttl=_ttl(found)) for key, found in listing["data"].items()
+    ]
     # A quorum-mode follower may hold entries above its own version.
     session.observe(max((entry.version for entry in entries), default=0))
     return entries
@@ -81,11 +93,12 @@ def put(
     quorum: Quorum | None = None,
     durability: Durability | None = None,
     idempotency_key: str | None = None,
+    timeout: Duration | None = None,
 ) -> Steps[int]:
     """Stores a JSON value or bytes, and returns its version.
 
     With `if_version` it is a compare-and-swap, which raises `Conflict` unless the key is at that version; 0 means that
-    it must not exist. The key is deleted after `ttl`, or with its `lease`; a later write without them keeps it.
+    it must not exist. The key is deleted after `ttl`, or with its `lease`; a `put` without them makes it permanent.
     """
     query = {
         "if_version": if_version,
@@ -94,8 +107,8 @@ def put(
         "quorum": quorum,
         "durability": durability,
     }
-    body = encode_object(key=key, value=encode_value(value))
-    stored = yield from session.change("/write", query, body, idempotency_key)
+    request = Request("/write", query, encode_object(key=key, value=encode_value(value)), key=key)
+    stored = yield from session.change(request, idempotency_key, session.deadline(timeout))
     return int(stored["version"])
 
 
@@ -107,11 +120,13 @@ def delete(
     quorum: Quorum | None = None,
     durability: Durability | None = None,
     idempotency_key: str | None = None,
+    timeout: Duration | None = None,
 ) -> Steps[bool]:
     """Deletes a key, and returns whether it existed. With `if_version`, any other version raises `Conflict`."""
     query = {"if_version": if_version, "quorum": quorum, "durability": durability}
+    request = Request("/delete", query, encode_object(key=key), key=key)
     try:
-        yield from session.change("/delete", query, encode_object(key=key), idempotency_key)
+        yield from session.change(request, idempotency_key, session.deadline(timeout))
     except Rejected as error:
         if error.code != "key_not_found":
             raise
@@ -126,10 +141,12 @@ def delete_prefix(
     quorum: Quorum | None = None,
     durability: Durability | None = None,
     idempotency_key: str | None = None,
+    timeout: Duration | None = None,
 ) -> Steps[int]:
     """Atomically deletes the keys that begin with `prefix`, which must not be empty. Returns their number."""
     query = {"quorum": quorum, "durability": durability}
-    done = yield from session.change("/delete_prefix", query, encode_object(prefix=prefix), idempotency_key)
+    request = Request("/delete_prefix", query, encode_object(prefix=prefix))
+    done = yield from session.change(request, idempotency_key, session.deadline(timeout))
     return int(done["deleted"])
 
 
@@ -142,74 +159,63 @@ def update(
     lease: HasId | str | None = None,
     quorum: Quorum | None = None,
     durability: Durability | None = None,
+    timeout: Duration | None = None,
 ) -> Steps[Entry]:
     """Replaces the value of a key by `function(value)`, and returns the new entry. A missing key gives it `None`.
 
     Whenever another client has changed the key meanwhile, the function is called again. An exception in it ends the
     update with nothing stored. `AsyncClient` also takes a coroutine function.
+
+    Without `ttl` and `lease`, the key keeps its expiry or its lease; in the last second of a TTL, the call waits for
+    the expiry. A `timeout` covers all rounds. Without one, each request has that of the client.
     """
-    backoff = pauses(first=0.004)
+    end = None if timeout is None else session.deadline(timeout)
+    backoff, keeps_expiry, has_waited = pauses(first=0.004), ttl is None and lease is None, False
     while True:
-        entry = yield from get(session, key)
-        value = function(entry.value if entry else None)
+        found = yield from _read(session, key, "session", end or session.deadline())
+        # Rounding up to the shortest TTL would keep a busy key for ever.
+        if keeps_expiry and _is_expiring(found) and not has_waited:
+            has_waited, limit = True, now() + _EXPIRY_S
+            while _is_expiring(found) and now() < limit:
+                yield Wait(min(now() + 0.1, end or limit))
+                found = yield from _read(session, key, "session", session.deadline(_time_left(end)))
+        read_at, value = now(), function(decode_value(found))
         if inspect.isawaitable(value):
             value = yield Await(value)
-        replaces = entry.version if entry else 0
+        if keeps_expiry:
+            ttl, lease = _expiry(found, now() - read_at)
+        options: Json = {"ttl": ttl, "lease": lease, "quorum": quorum, "durability": durability}
+        replaces = found.get("version", 0)
         try:
-            version = yield from put(
-                session, key, value, if_version=replaces, ttl=ttl, lease=lease, quorum=quorum, durability=durability
-            )
-            return Entry(key, value, version)
-        except Conflict:
-            yield Sleep(next(backoff))
+            version = yield from put(session, key, value, if_version=replaces, timeout=_time_left(end), **options)
+            return Entry(key, value, version, ttl=None if ttl is None else seconds(ttl, "ttl"))
+        except Rejected as error:
+            if not (isinstance(error, Conflict) or (keeps_expiry and error.code == "lease_not_found")):
+                raise
+            again_at = now() + next(backoff)
+            if end and again_at >= end:
+                raise
+        yield Wait(again_at)
 
 
-def txn(
-    session: Session,
-    *,
-    when: Iterable[Comparison] = (),
-    then: Iterable[Operation] = (),
-    otherwise: Iterable[Operation] = (),
-    quorum: Quorum | None = None,
-    durability: Durability | None = None,
-    idempotency_key: str | None = None,
-) -> Steps[TxnResult]:
-    """Atomically runs `then` if all comparisons in `when` hold, and else `otherwise`."""
-    then, otherwise = list(then), list(otherwise)
-    parts = {"if": map(_comparison, when), "then": map(_operation, then), "else": map(_operation, otherwise)}
-    body = encode_object(**{name: b"[%b]" % b",".join(part) for name, part in parts.items()})
-    query = {"quorum": quorum, "durability": durability}
-    if idempotency_key is None and all(isinstance(operation, Get) for operation in then + otherwise):
-        # Safe to repeat as it is. An idempotency record would limit what it reads to 16 KiB.
-        done = yield from session.send(Request("/txn", query, body), session.deadline())
-    else:
-        done = yield from session.change("/txn", query, body, idempotency_key)
-    reads = {
-        read["key"]: Entry(read["key"], decode_value(read), read["version"]) if read.get("found", True) else None
-        for read in done["results"]
-        if read["op"] == "read"
-    }
-    return TxnResult(done["succeeded"], done["version"], reads)
+def _time_left(end: float | None) -> float | None:
+    left = None if end is None else end - now()
+    if left is not None and left <= 0:
+        raise Unavailable("the update has run out of time, and nothing was stored", code="timeout")
+    return left
 
 
-def _comparison(comparison: Comparison) -> bytes:
-    match comparison:
-        case HasVersion(key, version):
-            return encode_object(key=key, version=version)
-        case HasValue(key, value):
-            return encode_object(key=key, value=encode_value(value))
-        case Exists(key, exists):
-            return encode_object(key=key, exists=exists)
-    raise TypeError(f"a comparison is HasVersion, HasValue or Exists, not {type(comparison).__name__}")
+def _is_expiring(found: Json) -> bool:
+    ttl = _ttl(found)
+    return ttl is not None and ttl <= _TTL_MIN_S and not found.get("leased")
 
 
-def _operation(operation: Operation) -> bytes:
-    match operation:
-        case Put(key, value, ttl=ttl, lease=lease):
-            stored = encode_value(value)
-            return encode_object(op="write", key=key, value=stored, ttl=duration_text(ttl), lease=lease_id(lease))
-        case Delete(key):
-            return encode_object(op="delete", key=key)
-        case Get(key):
-            return encode_object(op="read", key=key)
-    raise TypeError(f"an operation is Put, Delete or Get, not {type(operation).__name__}")
+def _expiry(found: Json, elapsed: float) -> tuple[float | None, str | None]:
+    """The `ttl` and `lease` with which a key ends when it would have."""
+    if not found.get("leased"):
+        ttl = _ttl(found)
+        return None if ttl is None else max(ttl - elapsed, _TTL_MIN_S), None
+    if "lease" not in found:
+        message = f"{found['key']} has a lease that this token may not use, nothing was stored: give `ttl` or `lease`"
+        raise Rejected(message, code="forbidden")
+    return None, found["lease"]

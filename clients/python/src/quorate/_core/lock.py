@@ -4,27 +4,28 @@
       |--------------------|--------------------------------------|--------------------|
       0                 1/3 ttl                                2/3 ttl                ttl
 
-No node lets a key expire early, and the holder counts from before it sent the write. Every request may be repeated,
-since each names the version that it replaces, and the key says whose it is.
+No node lets a key expire early, and the holder counts from before it sent the write. A renewal or release may be
+repeated, since it changes only a key that has this holder's value. A version would not do: after an empty start, the
+next holder may get the same one.
 """
 
 import math
 import os
 import secrets
 import socket
-from collections.abc import Iterator
-from dataclasses import dataclass
-from time import monotonic
-from typing import Any
 
-from .._errors import Conflict, LockHeld, OutcomeUnknown, QuorateError, Rejected, Unavailable
-from .._types import Consistency, Duration, Event, Leader
-from . import kv
-from .codec import duration_text, encode_object, encode_value, seconds
+from .._errors import LockHeld, OutcomeUnknown, QuorateError, Rejected, Unavailable
+from .._types import Comparison, Delete, Duration, Get, HasValue, HasVersion, Leader, Operation, Put, TxnResult
+from . import txn
+from .clock import now
+from .codec import seconds
+from .election import holder_in, holder_of_lock
 from .hold import RETRY_PAUSE_S, Hold, log
-from .session import Request, Session
-from .steps import Sleep, Steps
-from .watch import Changes, Feed, long_poll
+from .request import Request
+from .session import Session
+from .steps import Steps, Wait
+from .ticket import Ticket
+from .watch import long_poll
 
 # The pause when no watch can tell when to try again, as at a full store.
 _LONG_PAUSE_S = 0.5
@@ -32,68 +33,26 @@ _LONG_PAUSE_S = 0.5
 _GONE = "it has expired, or was deleted"
 
 
-def _holder_in(value: Any) -> Leader | None:
-    match value:
-        case {"holder": str(holder), "id": str(attempt)}:
-            return Leader(holder, attempt)
-    return None
-
-
-def _no_lock(name: str) -> Rejected:
-    return Rejected(f"the key {name} is no lock, but holds other data", code="not_a_lock")
-
-
-def leader(session: Session, name: str, *, consistency: Consistency = "session") -> Steps[Leader | None]:
-    """Returns who leads an election or holds a lock, or `None` if nobody does."""
-    entry = yield from kv.get(session, name, consistency=consistency)
-    if entry is None:
-        return None
-    if found := _holder_in(entry.value):
-        return found
-    raise _no_lock(name)
-
-
-def leaders(session: Session, name: str) -> Feed[Leader]:
-    last = None
-
-    def new_ones(events: list[Event]) -> Iterator[Leader]:
-        nonlocal last
-        for event in events:
-            found = _holder_in(event.value)
-            if found and found != last:
-                last = found
-                yield found
-
-    return Feed(Changes(session, name, None, initial=True, after=None), new_ones)
-
-
-@dataclass(frozen=True)
-class _Claim:
-    """The key after a request: at `version`, which is 0 if it is gone. Without a `holder` it is no lock."""
-
-    is_done: bool
-    version: int
-    holder: Leader | None = None
-
-
 class LockHold(Hold):
     def __init__(self, session: Session, name: str, ttl: Duration, wait: Duration | None, holder: str | None) -> None:
         super().__init__(session, ttl)
         if not isinstance(holder, str | None):
             raise TypeError(f"a holder or leader is named by a str, not {type(holder).__name__}")
-        self._name = name
+        self.name = name
         self._wait = math.inf if wait is None else seconds(wait, "wait")
-        self._holder = f"{socket.gethostname()}:{os.getpid()}" if holder is None else holder
-        self._own = Leader(self._holder, "")
+        # Even a single try fails over for this long, like any call.
+        self._timeout = session.timeout
+        self._own = Leader(f"{socket.gethostname()}:{os.getpid()}" if holder is None else holder, secrets.token_hex(8))
+        self._ticket = Ticket(session, name, self._own.id, self.ttl)
         self._token: int | None = None
-        # The version of the key while it is held, and 0 otherwise.
-        self._version = 0
+        self._held = HasValue(name, {"holder": self._own.value, "id": self._own.id})
+        self._write = Put(name, self._held.value, ttl=self.ttl)
+        self._is_written = False
         self._written_at = 0.0
-        # A request may have been applied without a response.
-        self._is_open = False
+        self._said = set[str]()
 
     def __str__(self) -> str:
-        return f"lock {self._name}"
+        return f"lock {self.name}"
 
     @property
     def token(self) -> int:
@@ -101,126 +60,150 @@ class LockHold(Hold):
             raise RuntimeError(f"the {self} is not acquired yet: use it in a `with` block")
         return self._token
 
-    def acquire(self) -> Steps[None]:
-        self._own, self._token = Leader(self._holder, secrets.token_hex(8)), None
-        self._version, self._is_open = 0, False
-        end, deadline = monotonic() + self._wait, self.session.deadline()
-        said = set[type]()
-        while True:
-            sent_at = monotonic()
-            problem: QuorateError
+    def held(self) -> Comparison:
+        _ = self.token
+        return self._held
+
+    def limit_wait(self, blocking: bool, timeout: Duration | None) -> bool:
+        """Takes the arguments of `threading.Lock.acquire` instead of `wait`. Returns whether they set a limit."""
+        if timeout is None or timeout == -1:
+            self._wait = self._wait if blocking else 0
+            return not blocking
+        if not blocking:
+            raise ValueError("a timeout needs blocking=True")
+        self._wait = seconds(timeout, "timeout")
+        self._timeout = min(self._timeout, max(self._wait, 1))
+        return True
+
+    def _take(self) -> Steps[None]:
+        end, deadline = now() + self._wait, now() + self._timeout
+        while self._token is None:
             try:
-                claim = yield from self._write(sent_at + self.ttl / 3)
+                yield from self._take_turn(end)
             except QuorateError as error:
-                if not (isinstance(error, Unavailable | OutcomeUnknown) or _is_full(error)):
+                is_outage = isinstance(error, Unavailable | OutcomeUnknown)
+                if not (is_outage or (isinstance(error, Rejected) and error.code == "store_full")):
                     raise
                 # Without any response, the address may be wrong. A caller with a `wait` may start before the nodes.
-                if end == math.inf and not self.session.has_reached_node and monotonic() >= deadline:
+                if end == math.inf and not self.session.nodes.has_reached_one and now() >= deadline:
                     raise
-                problem = error
-            else:
-                is_own = self._is_kept(claim)
-                if claim.is_done and monotonic() < sent_at + self.ttl / 2:
-                    self._token = claim.version
-                    return self._renewed(sent_at)
-                # Our own key may have been written long ago: written again, it has its whole time.
-                if is_own or claim.version == 0:
-                    continue
-                if claim.holder is None:
-                    raise _no_lock(self._name)
-                problem = LockHeld(f"{self._name} is held by {claim.holder.value}", holder=claim.holder.value)
-            is_outage = isinstance(problem, Unavailable | OutcomeUnknown)
-            # Even a single try fails over, like any call.
-            left = (max(end, deadline) if is_outage else end) - monotonic()
-            if left <= 0:
-                # That the last attempt has stored nothing says nothing of an earlier one.
-                raise OutcomeUnknown(f"the {self} may have been written: {problem}") if self._is_open else problem
-            kind = Unavailable if is_outage else type(problem)
-            if kind not in said:
-                said.add(kind)
-                log.warning("waiting for the %s: %s", self, problem)
-            if isinstance(problem, LockHeld):
-                yield from self._wait_until_free(claim.version, end)
-            else:
-                yield Sleep(min(RETRY_PAUSE_S if is_outage else _LONG_PAUSE_S, left))
+                limit = max(end, deadline) if is_outage else end
+                if now() < limit:
+                    self._say_once("outage" if is_outage else "full", f": {error}")
+                    yield Wait(min(now() + (RETRY_PAUSE_S if is_outage else _LONG_PAUSE_S), limit))
+                elif self._is_written or self._creation.is_open():
+                    # That the last attempt has stored nothing says nothing of an earlier one.
+                    raise OutcomeUnknown(f"the {self} may have been written: {error}") from None
+                else:
+                    raise
+        yield from self._ticket.leave()
 
-    def _wait_until_free(self, position: int, end: float) -> Steps[None]:
-        # Not for ever: a node that is cut off may see no delete, and not say so. It cannot hide that from a write.
-        end = min(end, monotonic() + self.ttl)
-        try:
-            while monotonic() < end:
-                events, position = yield from long_poll(self.session, {"key": self._name}, position, end)
-                if any(event.kind == "delete" for event in events):
-                    return
-        except Rejected:
-            yield Sleep(max(0, min(_LONG_PAUSE_S, end - monotonic())))
+    def _take_turn(self, end: float) -> Steps[None]:
+        """Gets the lock, or joins the queue, or waits until what is in its way may be gone."""
+        if self._is_written or self._creation.is_open():
+            return (yield from self._try())
+        # The last try is out of turn, so that a free lock is never reported as held.
+        ticket, is_last = self._ticket, now() >= end
+        if now() >= ticket.renew_at and not is_last:
+            yield from ticket.write(self._deadline())
+        # Unlike a write that fails, this leaves no idempotency record, and no unknown outcome during an outage.
+        state = yield from self._send(self._request([], Get(self.name)), self._deadline())
+        entry = state.reads[self.name]
+        holder = holder_of_lock(self.name, entry.value) if entry else None
+        obstacle = f"{self.name} is held by {holder.value}" if holder else f"{self.name} has earlier waiters"
+        if holder and is_last:
+            raise LockHeld(obstacle, holder=holder.value)
+        must_join = holder and ticket.is_missing()
+        ahead = None if is_last or must_join else (yield from ticket.ahead(state.version, self._deadline()))
+        if not (holder or ahead):
+            return (yield from self._try())
+        if ticket.is_missing():
+            return (yield from ticket.write(self._deadline()))
+        if ticket.problem:
+            self._say_once("queue", f" out of turn: {ticket.problem}")
+        self._say_once("held", f": {obstacle}")
+        yield from self._wait_for_delete(ahead or self.name, state.version, end)
+
+    def _try(self) -> Steps[None]:
+        """Creates the key. If the response to that came late, it writes the key again, to give it its whole time."""
+        if self._is_written:
+            sent_at = now()
+            done = yield from self.session.send(self._request([self._held], self._write), self._deadline())
+        else:
+            leave = [Delete(self._ticket.key)] if self._ticket.exists else []
+            request = self._request([HasVersion(self.name, 0)], self._write, *leave)
+            done = yield from self._creation.send(request, self._deadline())
+            sent_at = self._creation.sent_at
+        self._is_written = done["succeeded"]
+        if self._is_written:
+            self._ticket.exists = False
+            if now() < sent_at + self.ttl / 2:
+                self._token = done["results"][0]["version"]
+                self._renewed(sent_at)
+
+    def _wait_for_delete(self, key: str, position: int, end: float) -> Steps[None]:
+        # Not for ever: a node that is cut off may see no delete, and not say so. A transaction tells the truth.
+        end, ticket = min(end, now() + self.ttl), self._ticket
+        while now() < end:
+            if now() >= ticket.renew_at:
+                yield from ticket.write(self._deadline())
+            request, until = Request("/watch", {"key": key, "from": position}), min(end, ticket.renew_at)
+            try:
+                page = yield from long_poll(self.session, request, until, self._deadline() - now())
+            except Rejected:
+                yield Wait(min(now() + _LONG_PAUSE_S, end, ticket.renew_at))
+                return
+            position = max(position, page["version"])
+            if any(event["event"] == "delete" for event in page["events"]):
+                return
+
+    def _deadline(self) -> float:
+        return now() + min(self.ttl / 3, self._timeout)
+
+    def _say_once(self, subject: str, text: str) -> None:
+        if subject not in self._said:
+            self._said.add(subject)
+            log.warning("waiting for the %s%s", self, text)
 
     def _renewed(self, sent_at: float) -> None:
         self._written_at, self.trusted_until, self.problem = sent_at, sent_at + self.ttl * 2 / 3, ""
 
-    def keep(self) -> Steps[None]:
+    def _renew(self) -> Steps[None]:
         while True:
-            yield Sleep(RETRY_PAUSE_S if self.problem else max(0, self._written_at + self.ttl / 3 - monotonic()))
-            sent_at = monotonic()
+            yield Wait(now() + RETRY_PAUSE_S if self.problem else self._written_at + self.ttl / 3)
+            sent_at = now()
             if self.check():
                 return
             try:
-                claim = yield from self._write(self.trusted_until)
+                done = yield from self._send(self._request([self._held], self._write), self.trusted_until)
             except QuorateError as error:
                 self.problem = str(error)
                 continue
-            if not self._is_kept(claim):
-                return self.lose(f"{claim.holder.value} has it" if claim.holder else _GONE)
-            if claim.is_done and not self.check():
+            if not done:
+                self._is_written = False
+                entry = done.reads[self.name]
+                holder = holder_in(entry and entry.value)
+                return self.lose(f"{holder.value} has it" if holder else _GONE)
+            if not self.check():
                 self._renewed(sent_at)
 
-    def _is_kept(self, claim: _Claim) -> bool:
-        """A key that is ours at another version was written by a request whose response was lost."""
-        is_kept = claim.is_done or claim.holder == self._own
-        self._version, self._is_open = claim.version if is_kept else 0, False
-        return is_kept
-
-    def give_back(self) -> Steps[None]:
-        if not (self._version or self._is_open):
-            return
-        deadline = monotonic() + min(self.session.timeout, self.ttl / 2)
-        self._is_open = False
-        while True:
-            body = encode_object(key=self._name)
-            claim = yield from self._send(Request("/delete", {"if_version": self._version}, body), deadline)
-            if claim.is_done:
-                return
+    def _give_back(self) -> Steps[None]:
+        yield from self._ticket.leave()
+        deadline = now() + min(self._timeout, self.ttl / 2)
+        is_written, self._is_written = self._is_written, False
+        if self._creation.is_open():
+            is_written = (yield from self._creation.settle(deadline))["succeeded"]
+        if is_written:
+            request = self._request([self._held], Delete(self.name))
+            done = yield from self._send(request, deadline)
             # After an attempt without a response, it is our own delete that has freed the key.
-            was_open = self._is_open
-            if not self._is_kept(claim):
-                return None if was_open or self._token is None else self.lose(_GONE)
+            if not (done or request.may_be_applied or self._token is None):
+                self.lose(_GONE)
 
-    def _write(self, deadline: float) -> Steps[_Claim]:
-        value = encode_value({"holder": self._own.value, "id": self._own.id})
-        query = {"if_version": self._version, "ttl": duration_text(self.ttl)}
-        # One round, so that the time of the lock counts from shortly before the attempt that succeeds.
-        request = Request("/write", query, encode_object(key=self._name, value=value), is_one_round=True)
-        return (yield from self._send(request, deadline))
+    def _request(self, when: list[Comparison], *then: Operation) -> Request:
+        """A change on a condition, which otherwise reads the key. Without a condition it only reads."""
+        body = txn.encode(when, then, [Get(self.name)])
+        return Request("/txn", body=body, key=self.name, is_change=bool(when), patience=self.patience)
 
-    def _send(self, request: Request, deadline: float) -> Steps[_Claim]:
-        request.is_change, request.patience = True, self.patience
-        try:
-            try:
-                return _Claim(True, (yield from self.session.send(request, deadline))["version"])
-            except Conflict as conflict:
-                if conflict.version == 0:
-                    return _Claim(False, 0)
-                query = {"key": self._name, "min_version": conflict.version}
-            finally:
-                self._is_open |= request.may_be_applied
-            read = Request("/read", query, patience=self.patience, is_one_round=request.is_one_round)
-            found = yield from self.session.send(read, deadline)
-            return _Claim(False, found["version"], _holder_in(found["value"]))
-        except Rejected as error:
-            if error.code != "key_not_found":
-                raise
-            return _Claim(False, 0)
-
-
-def _is_full(error: QuorateError) -> bool:
-    return isinstance(error, Rejected) and error.code == "store_full"
+    def _send(self, request: Request, deadline: float) -> Steps[TxnResult]:
+        return txn.decode((yield from self.session.send(request, deadline)))

@@ -1,32 +1,71 @@
 """What the protocol asks of a driver.
 
 An operation is a generator. It yields an effect, and the driver sends the result back in, or throws the exception in.
+The generator of a cancelled call is closed, so its `finally` clauses run, but can yield nothing more.
 """
 
-from collections.abc import Awaitable, Generator
+from collections.abc import Awaitable, Callable, Generator, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, Protocol, TypeAlias, TypeVar
+
+from .clock import SLICE_S, now
+
+
+@dataclass(frozen=True, slots=True)
+class Reply:
+    status: int
+    headers: Mapping[str, str]
+    content: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """No complete response has come. A lasting failure, such as an untrusted certificate, is not worth a retry."""
+
+    message: str
+    was_sent: bool
+    is_lasting: bool = False
+    is_timeout: bool = False
+
+
+class Exchange(Protocol):
+    """An HTTP request that runs in the background."""
+
+    result: Reply | Failure | None
+    # When the last part of the response came, and 0 before the first.
+    heard_at: float
+
+    def abandon(self) -> bool:
+        """Ends it without waiting. Returns whether the node may have got the request."""
 
 
 @dataclass(frozen=True, slots=True)
 class Send:
-    """One HTTP request, a POST if it has a body. Its result is the status and the body, or it raises `Failure`."""
+    """Starts a request, a POST if it has a body. Its result is the `Exchange`."""
 
-    url: str
+    node: str
+    path: str
     query: dict[str, str]
     headers: dict[str, str]
     body: bytes | None
     # The longest silence of the node, in seconds.
     patience: float
-    # The longest time for all of it. A listing for a watch has none.
-    timeout: float | None
     # The response is a stream of events, which is read up to the end of the event that has this line.
     until: bytes | None
 
 
 @dataclass(frozen=True, slots=True)
-class Sleep:
-    seconds: float
+class Wait:
+    """Waits until a time, or until one of the exchanges has a result."""
+
+    until: float
+    exchanges: Sequence[Exchange] = ()
+
+    def next_slice(self) -> float:
+        """For how long the driver may sleep now; 0 once the wait is over."""
+        is_done = any(exchange.result for exchange in self.exchanges)
+        return 0 if is_done else max(0, min(self.until - now(), SLICE_S))
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,23 +75,44 @@ class Await:
     awaitable: Awaitable[Any]
 
 
-class Failure(Exception):
-    """No complete response has come. A lasting failure, such as an untrusted certificate, is not worth a retry."""
-
-    def __init__(self, message: str, *, was_sent: bool, is_lasting: bool = False, is_timeout: bool = False) -> None:
-        super().__init__(message)
-        self.was_sent = was_sent
-        self.is_lasting = is_lasting
-        self.is_timeout = is_timeout
-
-
-class Stopped(RuntimeError):
-    """The client was closed, or the lock, lease or watch that the steps belong to."""
-
-    def __init__(self, message: str = "the client is closed") -> None:
-        super().__init__(message)
-
-
 T = TypeVar("T")
-Effect: TypeAlias = Send | Sleep | Await
+Effect: TypeAlias = Send | Wait | Await
 Steps: TypeAlias = Generator[Effect, Any, T]
+
+
+class Stopped(Exception):
+    """A `Stop` has ended the steps."""
+
+
+@contextmanager
+def public_errors() -> Iterator[None]:
+    try:
+        yield
+    except Stopped as stopped:
+        raise RuntimeError(str(stopped)) from None
+
+
+class Stop:
+    """Ends the steps of a client, a watch, a lock or a lease. It has no mutex, so a signal handler may set it."""
+
+    def __init__(self, message: str) -> None:
+        self.message = message
+        self.is_set = False
+        self._wakers: set[Callable[[], None]] = set()
+
+    def set(self) -> None:
+        self.is_set = True
+        for wake in self._wakers.copy():
+            wake()
+
+    def check(self) -> None:
+        if self.is_set:
+            raise Stopped(self.message)
+
+    @contextmanager
+    def waking(self, wake: Callable[[], None]) -> Iterator[None]:
+        self._wakers.add(wake)
+        try:
+            yield
+        finally:
+            self._wakers.discard(wake)

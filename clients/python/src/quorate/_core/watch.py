@@ -1,22 +1,23 @@
 """Watches that never end.
 
 A watch asks for one response at a time, each from the version of the last one, so any node can give the next. It begins
-with a listing, and keeps a digest of each key. When no node has the history any more, it lists again and compares.
+with a listing, and keeps a digest of each key. When no node has the changes any more, or the cluster has begun a new
+history, it lists again and compares.
 """
 
 import logging
 import math
 from collections import deque
 from collections.abc import Callable, Iterable
-from contextlib import suppress
-from time import monotonic
 from typing import Generic, TypeVar
 
 from .._errors import Rejected, Unavailable
 from .._types import Duration, Event
+from .clock import now, pauses
 from .codec import decode_value, seconds
-from .session import Json, Request, Session, pauses
-from .steps import Sleep, Steps
+from .request import Json, Request
+from .session import Session
+from .steps import Steps, Stop, Stopped, Wait
 
 log = logging.getLogger("quorate.watch")
 
@@ -26,13 +27,10 @@ T = TypeVar("T")
 _WAIT_MAX_S = 15
 
 
-def long_poll(session: Session, keys: Json, position: int, end: float) -> Steps[tuple[list[Event], int]]:
-    """The next changes after `position`, and the new position. It returns none at `end`, or earlier."""
-    waits_until = min(end, monotonic() + min(session.patience, _WAIT_MAX_S))
-    deadline = min(waits_until + session.timeout, end + session.patience)
-    page = yield from session.send(Request("/watch", {**keys, "from": position}, waits_until=waits_until), deadline)
-    # Only ever forward: this node may be behind the last one.
-    return _events(page), max(position, page["version"])
+def long_poll(session: Session, request: Request, until: float, grace: float) -> Steps[Json]:
+    """The next changes; none at `until`, or earlier. Without any response, it gives up `grace` seconds after that."""
+    request.waits_until = max(now(), min(until, now() + min(session.patience, _WAIT_MAX_S)))
+    return (yield from session.send(request, request.waits_until + grace))
 
 
 def _events(page: Json) -> list[Event]:
@@ -64,7 +62,10 @@ class Changes:
         self._position = 0
         # `_known` holds from this version on. Only `after` puts the position before it.
         self._listed_at = 0
-        self._is_waiting = False
+        self._history_id: str | None = None
+        self._must_list = self._is_waiting = False
+        # The last poll has had no response, as when the caller has cancelled it.
+        self._is_in_doubt = False
 
     def start(self) -> Steps[list[Event]]:
         """Unlike later steps it fails if no node responds, which is more likely a mistake than an outage."""
@@ -81,21 +82,34 @@ class Changes:
             if not self._is_waiting:
                 log.warning("a watch waits for a node: %s", error)
             self._is_waiting = True
-            yield Sleep(max(0, min(0.1, end - monotonic())))
+            yield Wait(min(now() + 0.1, end))
             return []
         self._is_waiting = False
         return events
 
     def _poll_or_list(self, end: float) -> Steps[list[Event]]:
-        try:
-            events, self._position = yield from long_poll(self._session, self._keys, self._position, end)
-        except Rejected as error:
+        if not self._must_list:
             # Without the keys of that time, nobody can tell which of them were deleted.
-            if error.code != "purged" or self._position < self._listed_at:
-                raise
+            needs_history = self._position < self._listed_at
+            try:
+                return (yield from self._poll(end, needs_history))
+            except Rejected as error:
+                if error.code != "purged" or needs_history:
+                    raise
             log.info("no node has the changes after version %d: listing again", self._position)
-            differences = yield from self._list(min(self._session.deadline(), end + self._session.patience))
-            return sorted(differences, key=lambda event: event.version)
+            self._must_list = True
+        differences = yield from self._list(min(self._session.deadline(), max(end, now()) + self._session.patience))
+        return sorted(differences, key=lambda event: event.version)
+
+    def _poll(self, end: float, needs_history: bool) -> Steps[list[Event]]:
+        query = {**self._keys, "from": self._position}
+        request = Request("/watch", query, history_id=self._history_id, needs_history=needs_history)
+        # Only a poll that does not wait tells a frozen node from one without changes, before it is cancelled again.
+        until, self._is_in_doubt = now() if self._is_in_doubt else end, True
+        page = yield from long_poll(self._session, request, until, self._session.patience)
+        # Only ever forward: this node may be behind the last one.
+        events, self._position = _events(page), max(self._position, page["version"])
+        self._history_id, self._is_in_doubt = self._history_id or page.get("history_id"), False
         for event in events:
             if event.kind == "put":
                 self._known[event.key] = _digest(event)
@@ -116,12 +130,14 @@ class Changes:
             version = listing["version"]
             if version >= seen:
                 break
-            if monotonic() >= deadline:
+            if now() >= deadline:
                 raise Unavailable(f"no node has caught up with version {seen} in time", code="not_caught_up")
-            session.skip_node()
-            with suppress(Rejected):
-                yield from session.catch_up(deadline, is_one_round=True)
-            yield Sleep(next(backoff))
+            session.nodes.demote(session.nodes.order[0])
+            yield from session.check_version(deadline)
+            yield Wait(now() + next(backoff))
+        if self._history_id and listing["history_id"] not in (None, self._history_id):
+            log.warning("the cluster has lost data, or started empty: a watch delivers the differences")
+        self._history_id, self._must_list = listing["history_id"], False
         puts = _events(listing)
         before, self._known = self._known, {event.key: _digest(event) for event in puts}
         self._position = self._listed_at = version
@@ -137,7 +153,8 @@ class Feed(Generic[T]):
         self._changes = changes
         self._select = select
         self._pending: deque[T] = deque()
-        self._is_started = False
+        self.stop = Stop("the watch is closed")
+        self._is_started = self._has_ended = False
         self._owes_listing = changes.is_initial
 
     @staticmethod
@@ -155,7 +172,13 @@ class Feed(Generic[T]):
         return self._pending.popleft()
 
     def poll(self, timeout: Duration | None) -> Steps[list[T]]:
-        yield from self._fill(math.inf if timeout is None else monotonic() + seconds(timeout, "timeout"))
+        try:
+            yield from self._fill(math.inf if timeout is None else now() + seconds(timeout, "timeout"))
+        except Stopped:
+            # Only once, or a loop around `poll` would spin.
+            if self._has_ended:
+                raise
+            self._has_ended = True
         self._owes_listing = False
         batch = list(self._pending)
         self._pending.clear()
@@ -165,5 +188,5 @@ class Feed(Generic[T]):
         yield from self.start()
         while not (self._pending or self._owes_listing):
             self._pending.extend(self._select((yield from self._changes.next(end))))
-            if monotonic() >= end:
+            if now() >= end:
                 return

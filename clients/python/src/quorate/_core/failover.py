@@ -1,0 +1,211 @@
+"""Takes a request to a node that can serve it, within one deadline.
+
+The nodes are asked in rounds. Requests are hedged: when a node is silent for a moment, the next one is asked too, and
+the first decisive response wins. That is safe because a request only reads, has an `Idempotency-Key`, or is a lock's
+compare-and-swap. A node that fails or owes a response moves to the end of the order, also if the call is cancelled.
+
+Once an attempt may have been applied, a rejection by another node says nothing about it. Only a response that looked
+at the idempotency record does: a success, a 404, a 412 or a 422. Without one, the outcome is unknown.
+
+A response that is not a node's own counts as none. A gateway that redirects or rejects has not forwarded the request;
+after any other response of its own, it may have.
+"""
+
+import math
+from dataclasses import dataclass
+
+from .._errors import Conflict, OutcomeUnknown, QuorateError, Rejected, Unavailable
+from .clock import now, pauses
+from .nodes import Node, Nodes
+from .request import Json, Request
+from .steps import Exchange, Failure, Reply, Steps, Wait
+
+# Three silent nodes in a row cost less than a second.
+_HEDGE_S = 0.25
+# A large body gets time to travel, so that its copies do not compete for a slow link.
+_BYTES_PER_S = 1e6
+
+
+@dataclass(frozen=True)
+class _Attempt:
+    node: Node
+    exchange: Exchange
+    token: str | None
+    # From this time on, the node owes a response.
+    due_at: float
+
+
+@dataclass(frozen=True)
+class _Miss:
+    """A node has not served the request. After a lasting miss it would not in the next round either."""
+
+    error: Rejected
+    is_lasting: bool = False
+    leaders: tuple[Node, ...] = ()
+
+
+class Call:
+    """The attempts of one request. Run `round` until it returns a body or raises, and `close` it in any case."""
+
+    def __init__(self, nodes: Nodes, request: Request, deadline: float, patience: float) -> None:
+        self._nodes, self._request, self._deadline = nodes, request, deadline
+        time = max(0, deadline - max(now(), request.waits_until or 0))
+        self._patience = min(request.patience, max(patience, time / 3))
+        # Even a short call gets to every node.
+        hedge = min(_HEDGE_S + len(request.body or b"") / _BYTES_PER_S, time / (len(nodes.order) + 1))
+        self._hedge = hedge if request.is_repeatable else math.inf
+        # An attempt without the time for a response could only turn a rejection into an unknown outcome.
+        self._last_start = deadline - min(self._patience, time / 3) / 4
+        self._backoff = pauses()
+        self._queue: list[Node] = []
+        self._in_flight: dict[Node, _Attempt] = {}
+        self._misses: dict[Node, _Miss] = {}
+        # It stands, unless an attempt that is still in flight may be applied.
+        self._rejection: Rejected | None = None
+
+    def round(self) -> Steps[Json | None]:
+        """Asks each node that has no attempt in flight. Returns the body of a success."""
+        # A late response may have named a leader since the last round.
+        self._queue, asked = [*self._queue, *self._nodes.order], set[Node]()
+        while self._queue and self._may_start():
+            node = self._queue.pop(0)
+            # The attempts of slow nodes would otherwise overlap until the deadline, and put off the verdict.
+            is_futile = self._in_flight and node in self._misses and self._misses[node].is_lasting
+            if not (node in asked or node in self._in_flight or is_futile):
+                asked.add(node)
+                yield from self._start(node, self._nodes.settings.token())
+                while node in self._in_flight and now() < (until := self._hedge_at(self._in_flight[node])):
+                    if body := (yield from self._wait(until)):
+                        return body
+        if error := self._verdict():
+            raise error
+        return (yield from self._wait(min(now() + next(self._backoff), self._end())))
+
+    def is_kept_waiting(self) -> bool:
+        """Whether nodes may be waiting for the request's `min_version`."""
+        codes = {miss.error.code for miss in self._misses.values()}
+        return bool(self._in_flight or codes & {"not_caught_up", "timeout"})
+
+    def close(self) -> None:
+        """Abandons the attempts in flight. The node that has been silent for longest ends up last."""
+        while self._in_flight:
+            node, attempt = self._in_flight.popitem()
+            self._misses[node] = self._failed(Failure("", attempt.exchange.abandon(), is_timeout=True))
+            if now() >= attempt.due_at:
+                self._nodes.demote(node)
+
+    def _may_start(self) -> bool:
+        if self._rejection or (self._request.may_be_applied and not self._request.is_repeatable):
+            return False
+        return now() < self._last_start or not (self._misses or self._in_flight)
+
+    def _end(self) -> float:
+        """The listing for a watch takes as long as it keeps arriving."""
+        is_arriving = any(attempt.exchange.heard_at for attempt in self._in_flight.values())
+        return math.inf if self._request.is_listing and is_arriving else self._deadline
+
+    def _hedge_at(self, attempt: _Attempt) -> float:
+        return min(max(attempt.due_at, attempt.exchange.heard_at) + self._hedge, self._end())
+
+    def _start(self, node: Node, token: str | None) -> Steps[None]:
+        exchange = yield self._request.to(node, token, self._patience)
+        self._in_flight[node] = _Attempt(node, exchange, token, max(now(), self._request.waits_until or 0))
+
+    def _wait(self, until: float) -> Steps[Json | None]:
+        attempts = list(self._in_flight.values())
+        yield Wait(until, [attempt.exchange for attempt in attempts])
+        for attempt in attempts:
+            node, result = attempt.node, attempt.exchange.result
+            if result is None:
+                continue
+            del self._in_flight[node]
+            if isinstance(result, Reply) and result.status == 401 and (token := self._other_token(attempt)):
+                self._misses[node] = _Miss(Rejected("the token is unknown", code="unauthorized", status=401))
+                yield from self._start(node, token)
+                continue
+            outcome = self._failed(result) if isinstance(result, Failure) else self._judge(node, result)
+            if not isinstance(outcome, _Miss):
+                return outcome
+            self._misses[node] = outcome
+            # The given URLs come first: one that a node names may lead nowhere from here.
+            for leader in outcome.leaders:
+                self._queue.insert(0 if leader in self._nodes.order else len(self._queue), leader)
+            if outcome.error.status != 421:
+                self._nodes.demote(node, has_failed=True)
+        if self._request.may_be_applied:
+            self._rejection = None
+        return None
+
+    def _other_token(self, attempt: _Attempt) -> str | None:
+        """The token to try after a node's first 401."""
+        earlier = self._misses.get(attempt.node)
+        return None if earlier and earlier.error.status == 401 else self._nodes.settings.token(rejected=attempt.token)
+
+    def _failed(self, failure: Failure, status: int = 0) -> _Miss:
+        self._request.may_be_applied |= self._request.is_change and failure.was_sent
+        if failure.is_timeout:
+            return _Miss(Rejected(f"no {'response' if failure.was_sent else 'connection'} in time", code="timeout"))
+        return _Miss(Rejected(failure.message, status=status), failure.is_lasting)
+
+    def _foreign(self, reply: Reply) -> _Miss:
+        status, excerpt = reply.status, " ".join(reply.content[:1000].decode(errors="replace").split())[:200]
+        # A success may be one that was cut off. After a rejection or a page of HTML, the URL is probably wrong.
+        is_cut_off = status < 300 and (self._request.is_change or self._request.is_listing)
+        is_outage = self._nodes.has_reached_one or is_cut_off or status in (408, 429) or status >= 499
+        message = f"the response is not a quorate node's: status {status}: {excerpt!r}"
+        is_forwarded = not 300 <= status < 499 or status == 408
+        return self._failed(Failure(message, is_forwarded, is_lasting=status == 413 or not is_outage), status)
+
+    def _judge(self, node: Node, reply: Reply) -> Json | _Miss:
+        """Returns the body of a success, and raises a rejection that ends the call."""
+        request, status = self._request, reply.status
+        body = request.parse(reply)
+        if body is None:
+            return self._foreign(reply)
+        self._nodes.has_reached_one = True
+        is_success = 200 <= status < 300
+        if is_success and not request.is_subject_of(body):
+            return self._failed(Failure("the response is about another key", was_sent=True))
+        if (is_success or status == 412) and request.body is not None:
+            self._nodes.promote(node)
+        if is_success:
+            return body
+
+        code = body.get("error", "")
+        message = f"{code}: {body.get('message')}"
+        if status == 412:
+            raise Conflict(message, version=body.get("version", 0))
+        error = Rejected(message, code=code, status=status)
+        request.may_be_applied |= request.is_change and status in (500, 504)
+        if status in (408, 421, 500, 503, 504) or code == "wrong_cluster":
+            return _Miss(error, leaders=tuple(self._nodes.named_in(body)))
+        # Another node may have the history, or the scheme. Another cluster checks the token before its own id.
+        if status == 410 or code == "tls_required" or (status == 401 and node.cluster_id):
+            return _Miss(error, is_lasting=True)
+        if status in (404, 422) or not (request.may_be_applied or (request.is_change and self._in_flight)):
+            raise error
+        self._rejection = error
+        return _Miss(error, is_lasting=True)
+
+    def _verdict(self) -> QuorateError | None:
+        """The error with which the call ends after a round, if it does."""
+        request = self._request
+        purged = next((miss.error for miss in self._misses.values() if miss.error.code == "purged"), None)
+        if self._in_flight and now() < self._end():
+            return None if request.needs_history else purged
+        self.close()
+        if (error := purged or self._rejection) and not request.may_be_applied:
+            return error
+        # A node that only points to the leader has no say of its own.
+        own = [miss.is_lasting for miss in self._misses.values() if not miss.leaders]
+        is_lasting = bool(own) and all(own)
+        if self._may_start() and not (is_lasting or request.is_one_round):
+            return None
+        causes = "; ".join(f"{node.url}: {miss.error}" for node, miss in self._misses.items())
+        if request.may_be_applied:
+            message = f"the change may have been made, or may still be made ({causes})"
+            return OutcomeUnknown(message, idempotency_key=request.idempotency_key)
+        errors = (miss.error for miss in self._misses.values())
+        telling = max(errors, key=lambda error: (error.status not in (0, 421), error.status != 0))
+        message = f"no node could serve the request{', and nothing was stored' if request.is_change else ''} ({causes})"
+        return (Rejected if is_lasting else Unavailable)(message, code=telling.code, status=telling.status)

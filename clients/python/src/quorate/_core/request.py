@@ -1,0 +1,88 @@
+"""A request to the cluster: how it is sent to one node, and which responses are believed."""
+
+import json
+import math
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+from .clock import now
+from .codec import encode_query, parse_json
+from .nodes import Node
+from .steps import Reply, Send
+
+Json = dict[str, Any]
+
+# The stream of a listing ends with the event that has this line. No value has it: each line of data has a prefix.
+_SYNCED = b"\nevent: synced\n"
+
+
+@dataclass
+class Request:
+    path: str
+    query: Json = field(default_factory=dict)
+    body: bytes | None = None
+    # The key that a successful response must be about.
+    key: str | None = None
+    is_change: bool = False
+    idempotency_key: str | None = None
+    is_repeatable: bool = True
+    # It is `/watch?initial=true`, and returns {"events": […], "version": …} like a long poll.
+    is_listing: bool = False
+    # It is a long poll, which a node may hold until then.
+    waits_until: float | None = None
+    # The history that the position of a long poll belongs to.
+    history_id: str | None = None
+    # A 410 ends the caller's watch, so it is worth waiting for a silent node that may have the changes.
+    needs_history: bool = False
+    # The time for one node, if it is less than that of the session.
+    patience: float = math.inf
+    is_one_round: bool = False
+    # An attempt has ended without a response that rules it out. Its node may apply it even after the call.
+    may_be_applied: bool = False
+
+    def to(self, node: Node, token: str | None, patience: float) -> Send:
+        query, key = dict(self.query), self.idempotency_key
+        if self.waits_until is not None:
+            wait = max(0.0, self.waits_until - now())
+            query["wait"] = f"{round(wait * 1000)}ms"
+            patience += wait
+        headers = {
+            "authorization": token and f"Bearer {token}",
+            "content-type": None if self.body is None else "application/json",
+            "idempotency-key": json.dumps(key) if key and " " in key else key,
+            "quorate-cluster-id": node.cluster_id,
+            "quorate-history-id": self.history_id,
+        }
+        given = {name: value for name, value in headers.items() if value}
+        until = _SYNCED if self.is_listing else None
+        return Send(node.url, self.path, encode_query(query), given, self.body, patience, until)
+
+    def parse(self, reply: Reply) -> Json | None:
+        """The body, if a node wrote it."""
+        if self.is_listing and reply.status == 200:
+            return _parse_listing(reply)
+        try:
+            body = parse_json(reply.content)
+        except ValueError:
+            return None
+        return body if isinstance(body, dict) and "node_id" in body else None
+
+    def is_subject_of(self, success: Json) -> bool:
+        first = (success.get("results") or [success])[0]
+        return self.key is None or first.get("key") == str(self.key)
+
+
+def _parse_listing(reply: Reply) -> Json | None:
+    """The server-sent events up to `synced` in the form of a long poll, if they are complete."""
+    events = []
+    with suppress(ValueError):
+        for block in reply.content.split(b"\n\n"):
+            lines = block.split(b"\n")
+            data = b"\n".join(line[5:] for line in lines if line.startswith(b"data:"))
+            if b"event: put" in lines:
+                events.append({"event": "put", **parse_json(data)})
+            elif b"event: synced" in lines:
+                history_id = reply.headers.get("quorate-history-id")
+                return {"events": events, "version": json.loads(data)["version"], "history_id": history_id}
+    return None

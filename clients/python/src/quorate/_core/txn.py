@@ -1,0 +1,91 @@
+"""Transactions."""
+
+from collections.abc import Iterable
+
+from .._errors import Rejected
+from .._types import (
+    Comparison,
+    Delete,
+    Durability,
+    Duration,
+    Entry,
+    Exists,
+    Get,
+    HasValue,
+    HasVersion,
+    Operation,
+    Put,
+    Quorum,
+    TxnResult,
+)
+from .codec import decode_value, duration_text, encode_object, encode_value, lease_id
+from .request import Json, Request
+from .session import Session
+from .steps import Steps
+
+
+def txn(
+    session: Session,
+    *,
+    when: Iterable[Comparison] = (),
+    then: Iterable[Operation] = (),
+    otherwise: Iterable[Operation] = (),
+    quorum: Quorum | None = None,
+    durability: Durability | None = None,
+    idempotency_key: str | None = None,
+    timeout: Duration | None = None,
+) -> Steps[TxnResult]:
+    """Atomically runs `then` if all comparisons in `when` hold, and else `otherwise`.
+
+    One that changes keys and also reads more than 16 KiB is not retried: a lost response raises `OutcomeUnknown`.
+    """
+    then, otherwise = list(then), list(otherwise)
+    query, body = {"quorum": quorum, "durability": durability}, encode(when, then, otherwise)
+    are_reads, deadline = [isinstance(operation, Get) for operation in then + otherwise], session.deadline(timeout)
+    if idempotency_key is None and all(are_reads):
+        return decode((yield from session.send(Request("/txn", query, body), deadline)))
+    try:
+        return decode((yield from session.change(Request("/txn", query, body), idempotency_key, deadline)))
+    except Rejected as error:
+        if idempotency_key is not None or error.code != "invalid_request" or not any(are_reads):
+            raise
+    # Its reads may not fit into an idempotency record. If it is invalid for another reason, it is rejected again.
+    request = Request("/txn", query, body, is_change=True, is_repeatable=False)
+    return decode((yield from session.send(request, deadline)))
+
+
+def encode(when: Iterable[Comparison], then: Iterable[Operation], otherwise: Iterable[Operation] = ()) -> bytes:
+    parts = {"if": map(_comparison, when), "then": map(_operation, then), "else": map(_operation, otherwise)}
+    return encode_object(**{name: b"[%b]" % b",".join(part) for name, part in parts.items()})
+
+
+def decode(done: Json) -> TxnResult:
+    reads = {
+        read["key"]: Entry(read["key"], decode_value(read), read["version"]) if read.get("found", True) else None
+        for read in done["results"]
+        if read["op"] == "read"
+    }
+    return TxnResult(done["succeeded"], done["version"], reads)
+
+
+def _comparison(comparison: Comparison) -> bytes:
+    match comparison:
+        case HasVersion(key, version):
+            return encode_object(key=key, version=version)
+        case HasValue(key, value):
+            return encode_object(key=key, value=encode_value(value))
+        case Exists(key, exists):
+            return encode_object(key=key, exists=exists)
+    raise TypeError(f"a comparison is HasVersion, HasValue or Exists, not {type(comparison).__name__}")
+
+
+def _operation(operation: Operation) -> bytes:
+    match operation:
+        case Put(key, value, ttl=ttl, lease=lease):
+            stored = encode_value(value)
+            return encode_object(op="write", key=key, value=stored, ttl=duration_text(ttl), lease=lease_id(lease))
+        case Delete(key):
+            return encode_object(op="delete", key=key)
+        case Get(key):
+            return encode_object(op="read", key=key)
+    raise TypeError(f"an operation is Put, Delete or Get, not {type(operation).__name__}")
