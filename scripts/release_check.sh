@@ -33,6 +33,8 @@ part_simulation() {
     passes 4 cargo test --locked --release --test sim -- keep_every_promise no_directory_that_returns
 }
 
+part_search() { passes 1 cargo test --locked --release --lib millions_of_states -- --ignored --nocapture; }
+
 part_torture() {
   passes 1 scripts/torture.sh
   passes 1 scripts/torture_raft.sh
@@ -106,4 +108,4 @@ part_fuzz() {
 
 part_mutants() { passes 1 scripts/mutants.sh; }
 
-run_parts "upgrade simulation torture soak prometheus openapi consul measure instructions image package cluster_soak fuzz mutants" "$@"
+run_parts "upgrade simulation search torture soak prometheus openapi consul measure instructions image package cluster_soak fuzz mutants" "$@"

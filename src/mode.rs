@@ -32,7 +32,7 @@ impl fmt::Display for Mode {
 }
 
 /// Where the quorum must hold a write before it is acknowledged. Raft mode always waits for the disk.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Durability {

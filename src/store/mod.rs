@@ -169,7 +169,7 @@ impl Store {
     }
 
     /// Without the keys of a lease that has ended by `as_of`.
-    fn held(&self, key: &str, as_of: Version) -> Option<Versioned> {
+    pub(crate) fn held(&self, key: &str, as_of: Version) -> Option<Versioned> {
         if key.starts_with(RETRY_PREFIX)
             && key != RETRY_FLOOR
             && let Some(record) = self.find_request(key)

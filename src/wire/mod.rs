@@ -58,6 +58,7 @@ pub use messages::mark::{Addressee, MARK_HEADER, PeerMark, PeerResponse};
 pub use messages::payload::Payload;
 pub(crate) use messages::quorum::*;
 pub use messages::refusal::{Refusal, RefusalReason};
+pub(crate) use messages::roster::{HeldState, Member, Origin, Roster};
 pub(crate) use messages::trace::TRACEPARENT;
 pub use messages::trace::TraceContext;
 pub(crate) use peers::{HttpTransport, TransportSettings};

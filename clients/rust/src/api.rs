@@ -33,6 +33,7 @@ pub struct Health {
     /// Only on a follower that has a disk.
     pub synced_version: Option<u64>,
     pub leader_settings: Option<LeaderSettings>,
+    pub cluster_name: Option<String>,
     pub recovery: Option<Recovery>,
     pub delays: Option<Delays>,
 

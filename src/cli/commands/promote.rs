@@ -15,6 +15,7 @@ use crate::cli::process::child::own_program;
 use crate::cli::target::Target;
 use crate::cli::{CliError, print};
 use crate::config::env_value;
+use crate::replication::quorum::recovery::recovery_quorum;
 use crate::wire::{Epoch, HttpClient, PeerUrl};
 
 /// The time that the old leader and the other followers have to respond.
@@ -75,6 +76,7 @@ pub(crate) async fn promote(mut args: PromoteArgs) -> Result<(), CliError> {
     let is_beside_follower = env_value("ROLE").is_some_and(|role| role.eq_ignore_ascii_case("follower"));
     let own = |name| env_value(name).filter(|_| !is_beside_follower);
     settings.extend(inherited.map(|(name, value)| (name, own(name).unwrap_or(value))));
+    settings.extend(own("CLUSTER_NAME").or(health.cluster_name.clone()).map(|name| ("CLUSTER_NAME", name)));
     settings.extend(args.port.map(|port| ("PORT", port.to_string())));
     settings.extend(args.advertise.map(|url| ("ADVERTISE", url.authority().to_owned())));
     let words: Vec<String> =
@@ -165,14 +167,14 @@ impl Survey {
         }
     }
 
-    /// A later leader has served only after W of these followers had its settings, so one of any F − W + 1 knows them.
+    /// A later leader has served only after a commit quorum of these followers had its settings, so one of any recovery quorum knows them.
     fn warn_if_too_few(&self, known: &LeaderSettings) {
         let responds = |url: &String| self.informed().any(|(other, ..)| other == url);
         let followers = known.followers.iter().enumerate();
         let count = followers
             .filter(|(nth, url)| responds(url) || known.client_urls.get(*nth).is_some_and(responds))
             .count();
-        if count + known.write_quorum <= known.followers.len() {
+        if count < recovery_quorum(known.followers.len(), known.write_quorum) {
             remark(&format!(
                 "only {count} of {} followers have responded with settings, and the others may know newer ones: check them, or start \
                  those followers first",

@@ -35,7 +35,7 @@ pub(crate) enum DurabilityStatus {
         /// Every version up to this one is on its disk; `None` without one.
         synced_version: Option<Version>,
         /// The epoch and the settings of its last leader.
-        terms: Option<(Epoch, Membership)>,
+        terms: Option<(Epoch, Box<Membership>)>,
     },
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct LeaderDurability {
     pub followers: Vec<Option<Version>>,
     /// Followers with a disk that are up and complete.
     pub disks_up: usize,
-    /// F − W + 1, the followers whose data a starting leader needs.
+    /// The followers whose data a starting leader needs.
     pub disks_for_restart: usize,
     /// W followers have synced every version up to this one.
     pub synced_version: Version,

@@ -52,7 +52,8 @@
 //!    followers hold the version it depends on and have confirmed the leader. Otherwise the answer is `unavailable`.
 //! 8. *Tail.* No version is assigned more than `MAX_TAIL` above what W followers hold without gaps, on disk if they have one.
 //!    A new leader skips `MAX_TAIL` versions, so that no version is ever assigned twice.
-//! 9. *Start.* [`recovery::decide`] says which answers a starting leader needs, and which quorums it inherits.
+//! 9. *Start.* [`recovery::decide`] says which answers a starting leader needs, and which quorums it inherits. A follower with
+//!    data follows only its own cluster and history, and a new directory counts only once the others have recorded it.
 //! 10. *Tombstones* are dropped below the backlog's floor: by the leader once W followers hold every version up to
 //!     there, by a follower once it holds them itself, and never from a snapshot that is being received. A
 //!     missing key may then have been deleted at any version up to the last tombstone dropped, so that "no such key"

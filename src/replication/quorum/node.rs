@@ -416,7 +416,7 @@ impl Quorum {
     /// The id of the cluster, once this node knows it.
     pub(crate) fn cluster_id(&self) -> Option<Incarnation> {
         match &*self.0 {
-            Side::Leader(shared) => shared.core.lock().disk_terms.cluster,
+            Side::Leader(shared) => shared.core.lock().disk_terms.origin.cluster,
             Side::Follower(node) => node.cluster_id(),
         }
     }
@@ -424,7 +424,7 @@ impl Quorum {
     /// The id of the history that this node's store belongs to.
     pub(crate) fn history_id(&self) -> Option<Incarnation> {
         match &*self.0 {
-            Side::Leader(shared) => shared.core.lock().disk_terms.history(),
+            Side::Leader(shared) => shared.core.lock().disk_terms.origin.history(),
             Side::Follower(node) => node.history_id(),
         }
     }

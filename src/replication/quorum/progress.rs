@@ -70,8 +70,7 @@ pub(crate) struct Brought {
 impl Brought {
     /// `None` from a blank follower, and from a release that does not store a verdict: there a restart must replace the store.
     pub(crate) fn of(reply: &PromiseReply) -> Option<Brought> {
-        let complete = reply.complete.as_ref()?;
-        let state = HeldState { data_epoch: complete.data_epoch, applied_through: complete.applied_through };
+        let state = reply.complete.as_ref()?.held();
         Some(Brought { state, highest_version: reply.highest_version? })
     }
 }
@@ -346,8 +345,6 @@ impl Progress {
 
     /// Records that the follower has restarted, and has forgotten everything.
     pub(crate) fn restarted(&mut self) {
-        // `snapshots` stays: a follower that was complete before its restart may have acknowledged writes of this
-        // epoch, so it must not be recorded among `Membership::never_synced`.
         self.state = LinkState::Unknown;
         self.incarnation = None;
         self.held = VersionSet::default();

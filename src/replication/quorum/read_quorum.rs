@@ -49,6 +49,8 @@ fn quorum_of(replies: &BTreeMap<Incarnation, PeekReply>, wanted: usize) -> Resul
 
 /// The other nodes, as far as a node knows them. A follower may be among them itself.
 pub(super) struct KnownNodes {
+    /// A node of another one may have taken one of the addresses.
+    pub history: Option<Incarnation>,
     pub leader: Option<PeerUrl>,
     pub followers: Vec<PeerUrl>,
 }
@@ -78,7 +80,7 @@ pub(super) async fn read_quorum(
     let (mut reached, mut has_other_list) = (0, false);
     while let Ok(Some(reply)) = timeout_at(deadline, asking.next()).await {
         // A node that is down, blank, or a leader without confirmation does not count. The others may still be enough.
-        let Some(reply) = reply else { continue };
+        let Some(reply) = reply.filter(|reply| !reply.is_foreign(others.history)) else { continue };
         replies.insert(reply.incarnation, reply);
         // For R > F − W, nodes of an older epoch alone are not enough: a newer epoch serves only once W followers are
         // complete in it.
@@ -130,6 +132,7 @@ mod tests {
             node_id: node.to_string(),
             incarnation: Incarnation(node),
             data_epoch: Epoch { number: epoch, leader: Incarnation(9) },
+            history: None,
             follower_list: 0,
             applied_through: through,
             version: held.map(|(version, _)| version),
@@ -162,7 +165,7 @@ mod tests {
             let held = Some((3, Some("1")));
             let reply =
                 |node| PeekReply { follower_list: follower_list_id(&followers), ..reply(node, 1, 3, held) };
-            let nodes = KnownNodes { leader: None, followers: known.to_vec() };
+            let nodes = KnownNodes { history: None, leader: None, followers: known.to_vec() };
             let own = async { Ok(reply(1)) }.boxed();
             let deadline = Instant::now() + Duration::from_secs(60);
             let found = read_quorum(&Others(reply(2)), "k", 2, own, nodes, deadline).await;

@@ -6,4 +6,5 @@ pub(crate) mod mark;
 pub(crate) mod payload;
 pub(crate) mod quorum;
 pub(crate) mod refusal;
+pub(crate) mod roster;
 pub(crate) mod trace;

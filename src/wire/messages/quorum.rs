@@ -9,7 +9,7 @@ use crate::mode::Durability;
 use crate::store::{
     AgeReport, Change, Checksum, Companion, DeleteReason, Entry, Group, Key, Ttl, Value, Version, json_len,
 };
-use crate::wire::{Epoch, Incarnation};
+use crate::wire::{Epoch, HeldState, Incarnation, Origin, Roster};
 
 /// The receiver, and the epoch of the sender. A lower epoch or another incarnation is refused and changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,7 +21,7 @@ pub(crate) struct Header {
 }
 
 /// The terms that an epoch's guarantees depend on: its followers, the quorum of its writes, and its `MAX_TAIL`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Membership {
     /// All followers, sorted.
     pub followers: Vec<PeerUrl>,
@@ -37,13 +37,13 @@ pub(crate) struct Membership {
     /// epoch serves.
     #[serde(default)]
     pub revision: u64,
-    /// Followers that had never been complete in this epoch when this was recorded, with their directories or else their
-    /// incarnations. One that is blank under the same name later has acknowledged nothing in between either.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    // The name in messages stays, so that builds of different ages understand each other.
-    #[serde(rename = "uncounted")]
+    /// Who the followers are. The number of its format is in the field's name, so that nodes before 0.4.0 drop it and read the rest.
+    #[serde(default, rename = "roster_1", skip_serializing_if = "Option::is_none")]
+    pub roster: Option<Roster>,
+    /// What leaders before 0.4.0 record instead: the ids of the followers that had never been complete in this epoch.
+    #[serde(default, rename = "uncounted", skip_serializing_if = "BTreeMap::is_empty")]
     pub never_synced: BTreeMap<PeerUrl, Incarnation>,
-    /// The epoch whose data this one began with, the one that that began with, and so on, for a few steps. Nodes before 0.3.0 drop it.
+    /// The last epochs that its data descends from. Only a leader of 0.3.0 writes and reads them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ancestors: Vec<Epoch>,
     /// The SHA-256 of the backup that the cluster began with, if it began with one.
@@ -54,13 +54,12 @@ pub(crate) struct Membership {
     pub disk: DiskTerms,
 }
 
-/// The terms of an epoch that matter only where followers have disks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Where an epoch's data comes from, and how durable it is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct DiskTerms {
-    /// Names the cluster: the incarnation of its first leader.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub cluster: Option<Incarnation>,
+    #[serde(flatten)]
+    pub origin: Origin,
     /// The leader's `DURABILITY`.
     pub durability: Durability,
     /// A client has asked for `memory` although the default is `disk`.
@@ -69,17 +68,9 @@ pub(crate) struct DiskTerms {
     /// `memory` writes above this version may have been lost before this epoch. Recorded until an epoch serves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_lost_above: Option<Version>,
-    /// The last epoch that began with an accepted loss. Older data may hold what was given up.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub loss_accepted_in: Option<Epoch>,
 }
 
 impl DiskTerms {
-    /// The id of the history, which begins with the cluster and again with each accepted loss.
-    pub(crate) fn history(&self) -> Option<Incarnation> {
-        self.loss_accepted_in.map(|epoch| epoch.leader).or(self.cluster)
-    }
-
     /// Returns true if nothing is acknowledged before it is synced.
     pub(crate) fn is_all_synced(&self) -> bool {
         self.durability == Durability::Disk && !self.has_memory_writes
@@ -91,6 +82,12 @@ impl Membership {
     pub(crate) fn has_terms_of(&self, other: &Membership) -> bool {
         (&self.followers, self.write_quorum, self.larger_quorum, self.max_tail)
             == (&other.followers, other.write_quorum, other.larger_quorum, other.max_tail)
+            && self.roster == other.roster
+    }
+
+    /// Its leader's `CLUSTER_NAME`.
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.roster.as_ref()?.name.as_deref()
     }
 
     /// The write quorum, or while it changes the larger of the two.
@@ -106,9 +103,15 @@ pub(crate) struct PromiseRequest {
     pub epoch: Epoch,
     /// The address of the new leader.
     pub leader: PeerUrl,
-    /// Its cluster, once it knows that. A follower whose directory is of another one rejects the request.
+    /// Its cluster, once it knows that. A follower with data of another one rejects the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<Incarnation>,
+    /// The same with its history. Leaders before 0.4.0 send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
+    /// Its `CLUSTER_NAME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// Only say what is held, and promise nothing. It comes with [`Epoch::ZERO`], which nodes before 0.3.0 reject.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_inquiry: bool,
@@ -142,7 +145,7 @@ pub(crate) struct PromiseReply {
 }
 
 /// The last complete state of a follower.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct CompleteState {
     /// The epoch in which its store was last complete.
     pub data_epoch: Epoch,
@@ -160,24 +163,18 @@ pub(crate) struct CompleteState {
 }
 
 impl CompleteState {
-    /// Its cluster. Data of 2e27b1b names none, and fits every cluster.
-    pub(crate) fn cluster(&self) -> Option<Incarnation> {
-        self.memberships.last()?.disk.cluster
+    pub(crate) fn origin(&self) -> Origin {
+        self.memberships.last().map(|own| own.disk.origin).unwrap_or_default()
     }
 
-    /// Returns true if its epoch is known to have served.
-    pub(crate) fn has_served(&self) -> bool {
-        self.memberships.last().is_some_and(|own| own.revision > 0)
+    /// See [`Origin::check`].
+    pub(crate) fn check(&self, leaders: &Origin) -> Result<(), String> {
+        leaders.check(&self.origin(), self.data_epoch)
     }
-}
 
-/// The state that a snapshot adds to: that of a follower when it promised the epoch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct HeldState {
-    /// See [`CompleteState::data_epoch`].
-    pub data_epoch: Epoch,
-    /// See [`CompleteState::applied_through`].
-    pub applied_through: Version,
+    pub(crate) fn held(&self) -> HeldState {
+        HeldState { data_epoch: self.data_epoch, applied_through: self.applied_through }
+    }
 }
 
 /// `POST /replicate`: store these entries.
@@ -356,6 +353,9 @@ pub(crate) struct PeekReply {
     pub incarnation: Incarnation,
     /// The epoch in which its store was last complete.
     pub data_epoch: Epoch,
+    /// The id of that epoch's history. Nodes before 0.4.0 send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<Incarnation>,
     /// [`follower_list_id`] of that epoch.
     #[serde(default)]
     pub follower_list: u64,
@@ -366,6 +366,13 @@ pub(crate) struct PeekReply {
     /// Its value, unless deleted.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::store::present")]
     pub value: Option<Value>,
+}
+
+impl PeekReply {
+    /// Returns true if the node is known to be of another history than `own`.
+    pub(crate) fn is_foreign(&self, own: Option<Incarnation>) -> bool {
+        self.history.zip(own).is_some_and(|(other, own)| other != own)
+    }
 }
 
 /// Tells lists of followers apart, whatever their order.

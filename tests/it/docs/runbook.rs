@@ -68,7 +68,7 @@ const OUTCOMES: [(&str, &str); 11] = [
     ("Back up and restore (quorum mode)", "grep 'the cluster begins with a backup' 8000.log"),
     ("Replace", "quorate get greeting --url http://127.0.0.1:8006"),
     ("Lost followers (quorum mode)", "grep greeting survivor.backup"),
-    ("Two histories (quorum mode)", ""),
+    ("Split brain (quorum mode)", ""),
     ("Lost leader (quorum mode)", "shows 'Writes wait for the disks'"),
     ("Move to raft mode", "shows 'needs 2 of 3 members'"),
     ("Clean up (quorum mode)", ""),

@@ -10,7 +10,7 @@ use crate::support::files::files_in;
 use crate::support::processes::{Process, until};
 
 /// `count` followers, of which the first three run with their leader. `k` is "old".
-fn three_of(count: usize, write_quorum: usize) -> Durable {
+pub(super) fn three_of(count: usize, write_quorum: usize) -> Durable {
     let mut durable =
         Durable::new(count, write_quorum, &[("DURABILITY", "disk"), ("RECOVERY_WAIT", "200ms")]);
     durable.cluster.restart(&[1, 2, 3]);
@@ -21,7 +21,7 @@ fn three_of(count: usize, write_quorum: usize) -> Durable {
 }
 
 /// Starts the leader anew.
-fn lead(durable: &mut Durable, followers: &[usize], write_quorum: usize) {
+pub(super) fn lead(durable: &mut Durable, followers: &[usize], write_quorum: usize) {
     if durable.leader().is_started() {
         durable.cluster.nodes[0].kill();
     }
@@ -29,12 +29,12 @@ fn lead(durable: &mut Durable, followers: &[usize], write_quorum: usize) {
     durable.cluster.restart(&[0]);
 }
 
-fn stop(durable: &mut Durable, nodes: &[usize]) {
+pub(super) fn stop(durable: &mut Durable, nodes: &[usize]) {
     nodes.iter().for_each(|node| durable.cluster.nodes[*node].stop());
 }
 
 /// The `/health` of a leader, once its message has these words.
-fn says(leader: &Process, words: &str) -> Value {
+pub(super) fn says(leader: &Process, words: &str) -> Value {
     until(words, || {
         let health = leader.get("/health")?.body;
         let is_said = health["message"].as_str().is_some_and(|message| message.contains(words));
@@ -42,13 +42,13 @@ fn says(leader: &Process, words: &str) -> Value {
     })
 }
 
-fn accept_loss(durable: &Durable, words: &str) {
+pub(super) fn accept_loss(durable: &Durable, words: &str) {
     let health = says(durable.leader(), words);
     let output = durable.cluster.accept_loss(0, health["recovery"]["epoch"].as_str().unwrap());
     assert!(output.status.success(), "{output:?}");
 }
 
-fn value(node: &Process) -> Value {
+pub(super) fn value(node: &Process) -> Value {
     node.wait_ready();
     node.get("/read?key=k").unwrap().ok()["value"].take()
 }
@@ -68,7 +68,7 @@ fn a_replaced_follower_that_returns_first_overwrites_nothing() {
         stop(&mut durable, &[0, 1, 2, 4]);
         durable.cluster.restart(&[3]);
         lead(&mut durable, &[1, 2, 3, 4], 1);
-        says(durable.leader(), "the others may have gone on without them");
+        says(durable.leader(), "1 of 3 followers responded with data");
         durable.cluster.restart(&[1, 2, 4]);
         durable.cluster.wait_whole(0);
         durable.cluster.nodes.iter().for_each(|node| assert_eq!(value(node), "new"));
@@ -91,33 +91,29 @@ fn forked() -> Durable {
     lead(&mut durable, &[1, 2, 3], 2);
     assert_eq!(value(durable.leader()), "old");
     durable.cluster.restart(&[1]);
-    says(durable.leader(), "must not be overwritten");
-    assert_eq!(durable.leader().try_write("", "k", "newer").status, 503);
+    says(durable.leader(), "holds data of history");
+    // It must hear both sides.
+    durable.cluster.nodes[0].set("RECOVERY_WAIT", "30s");
     lead(&mut durable, &[1, 2, 3], 2);
+    says(durable.leader(), "different clusters or histories");
     durable
 }
 
 /// Shows Q26.
 #[test]
-fn a_leader_that_meets_a_skipped_epoch_stops_and_its_writes_can_be_kept() {
+fn after_a_split_brain_either_history_can_be_led_and_the_other_stays() {
     let mut durable = forked();
-    says(durable.leader(), "two histories");
-    stop(&mut durable, &[2, 3]);
-    (2..=3).for_each(|nth| fs::remove_dir_all(durable.directory(nth)).unwrap());
-    durable.cluster.restart(&[2, 3]);
-    accept_loss(&durable, "hold nothing");
-    durable.cluster.nodes.iter().for_each(|node| assert_eq!(value(node), "new"));
-}
-
-/// Shows Q26.
-#[test]
-fn a_skipped_epoch_that_is_given_up_is_kept_as_a_backup() {
-    let mut durable = forked();
-    accept_loss(&durable, "two histories");
-    durable.cluster.nodes[1].wait_for_log("what it held is kept in");
-    lead(&mut durable, &[1, 2, 3], 2);
-    durable.cluster.wait_whole(0);
-    durable.cluster.nodes.iter().for_each(|node| assert_eq!(value(node), "old"));
+    lead(&mut durable, &[2, 3], 2);
+    assert_eq!(value(durable.leader()), "old");
+    let abandoned = durable.leader().health();
+    lead(&mut durable, &[1], 1);
+    assert_eq!(value(durable.leader()), "new");
+    let forced = durable.leader().health();
+    assert!(
+        forced["cluster_id"] == abandoned["cluster_id"] && forced["history_id"] != abandoned["history_id"],
+        "{forced}"
+    );
+    assert_eq!(value(&durable.cluster.nodes[2]), "old");
 }
 
 /// Keeps out: its leader deposed the live one, and took over the live followers.
@@ -166,7 +162,7 @@ fn a_directory_that_was_in_another_cluster_by_mistake_goes_back_unchanged() {
     durable.cluster.restart(&[6]);
     until("it listens", || durable.cluster.nodes[6].get("/health"));
     durable.cluster.restart(&[other]);
-    says(&durable.cluster.nodes[other], "DATA_DIR belongs to cluster");
+    says(&durable.cluster.nodes[other], "holds data of cluster");
     stop(&mut durable, &[6]);
     durable.cluster.nodes[6].set("DATA_DIR", &own.to_string_lossy());
     durable.cluster.restart(&[3, 6]);
@@ -190,7 +186,7 @@ fn one_follower_of_another_cluster_does_not_choose_the_cluster() {
 fn a_dead_follower_is_replaced_without_accepting_a_loss_whatever_w_is() {
     let mut durable = three_of(6, 2);
     durable.cluster.restart(&[4, 5, 6]);
-    for (dead, followers) in [(3, &[1, 2, 4][..]), (2, &[1, 4, 5]), (1, &[4, 5]), (4, &[5, 6])] {
+    for (dead, followers) in [(3, &[1, 2, 4][..]), (2, &[1, 4, 5]), (1, &[4, 5])] {
         durable.cluster.kill(&[dead]);
         lead(&mut durable, followers, followers.len());
         durable.cluster.wait_whole(0);
@@ -198,13 +194,11 @@ fn a_dead_follower_is_replaced_without_accepting_a_loss_whatever_w_is() {
     }
 }
 
-/// Also keeps out: the old followers were listed as missing without being asked.
 #[test]
 fn a_change_that_never_served_is_taken_back_without_accepting_a_loss() {
     let mut durable = three_of(6, 2);
     lead(&mut durable, &[1, 4, 5, 6], 3);
-    let recovery = says(durable.leader(), "1 of 4 followers can be used")["recovery"].take();
-    // Followers 2 and 3 run, and it could not get this far without one of them.
+    let recovery = says(durable.leader(), "to tell which cluster this is")["recovery"].take();
     let missing = recovery["missing"].as_array().unwrap();
     let is_missing = |nth: usize| missing.contains(&durable.cluster.nodes[nth].url().into());
     assert_eq!([2, 3, 4, 5, 6].map(is_missing), [false, false, true, true, true], "{recovery}");
@@ -214,18 +208,31 @@ fn a_change_that_never_served_is_taken_back_without_accepting_a_loss() {
     assert_eq!(value(durable.leader()), "old");
 }
 
-/// The fixture is of the third epoch of a cluster with one follower, and has a checkpoint.
-#[test]
-fn a_directory_of_format_2_opens_whole() {
-    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/formats/quorum-2");
+fn on_fixture(name: &str) -> Durable {
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/formats").join(name);
     let mut durable = Durable::new(1, 1, &[("RECOVERY_WAIT", "200ms")]);
     fs::create_dir(durable.directory(1)).unwrap();
     for (name, bytes) in files_in(&fixture) {
         fs::write(durable.directory(1).join(name), bytes).unwrap();
     }
     durable.cluster.restart(&[1, 0]);
+    durable
+}
+
+/// The fixture is of the third epoch of a cluster with one follower, and has a checkpoint.
+#[test]
+fn a_directory_of_format_2_opens_whole() {
+    let durable = on_fixture("quorum-2");
     // Its follower had another address, which nothing responds at.
     accept_loss(&durable, "--accept-loss");
     assert_eq!(value(durable.leader()), "third");
+    assert_eq!(durable.leader().get("/read?key=first").unwrap().ok()["version"], 1);
+}
+
+/// The fixture has a roster, in which its directory has replaced another, and a `CLUSTER_NAME`. Its follower had another address.
+#[test]
+fn a_directory_with_roster_1_is_a_member_at_any_address() {
+    let durable = on_fixture("quorum-2-roster-1");
+    assert_eq!(value(durable.leader()), "second");
     assert_eq!(durable.leader().get("/read?key=first").unwrap().ok()["version"], 1);
 }

@@ -165,20 +165,20 @@ fn a_follower_that_differs_rejects_clients_until_it_is_restarted() {
 /// Keeps out wrong data that spreads through a leader's recovery.
 #[test]
 fn a_starting_leader_takes_nothing_from_an_outvoted_follower() {
-    let mut cluster = Cluster::start(2, 2, &SETTINGS);
+    let mut cluster = Cluster::start(3, 3, &SETTINGS);
     let version = write_with_fault(&cluster, &[1], json!({"key": "balance", "value": 9000}));
     mismatch_at(&cluster.nodes[1]);
     cluster.kill(&[0]);
     cluster.restart(&[0]);
-    agreed(&cluster.nodes[0], 3, version);
-    assert_eq!(cluster.converged(&[0, 1, 2])["balance"].1, 1000);
+    agreed(&cluster.nodes[0], 4, version);
+    assert_eq!(cluster.converged(&[0, 1, 2, 3])["balance"].1, 1000);
 }
 
 /// Keeps out a leader that is always taken to be right, and copies its data to a restarted follower.
 #[test]
 fn an_outvoted_leader_rejects_clients_and_sends_no_snapshot() {
-    let mut cluster = Cluster::start(2, 2, &SETTINGS);
-    let version = write_with_fault(&cluster, &[1, 2], json!({"key": "balance", "value": 5}));
+    let mut cluster = Cluster::start(3, 3, &SETTINGS);
+    let version = write_with_fault(&cluster, &[1, 2, 3], json!({"key": "balance", "value": 5}));
     let health = mismatch_at(&cluster.nodes[0]);
     assert_eq!(health["state_hash"]["mismatches"][0]["node_id"], health["node_id"]);
     assert_rejects(
@@ -191,7 +191,7 @@ fn an_outvoted_leader_rejects_clients_and_sends_no_snapshot() {
     cluster.nodes[0].wait_for_log("a majority contradicts this leader");
     cluster.kill(&[0]);
     cluster.restart(&[0]);
-    agreed(&cluster.nodes[0], 3, version);
+    agreed(&cluster.nodes[0], 4, version);
     assert_eq!(cluster.nodes[0].get("/read?key=balance").unwrap().body["value"], 5);
 }
 

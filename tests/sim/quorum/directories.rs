@@ -3,10 +3,9 @@
 //!
 //! Writes happen while the cluster is whole, and each change keeps one follower, so no acknowledged write is ever gone. Then:
 //!
-//! - A leader serves without one only if a loss was accepted before, or a directory stands in for another. It stops once it meets the
-//!   follower that has it, and no start overwrites that follower.
+//! - A leader serves without one only in a history that an operator has left by force, and overwrites no follower of the later one.
 //! - No version is given twice, and no running leader is deposed.
-//! - Replacing one follower, and taking a change back, need no accepted loss.
+//! - Replacing one of three or more followers, and taking a change back, need no accepted loss.
 
 mod site;
 
@@ -38,7 +37,7 @@ pub const MUST_HAPPEN: [&str; 10] = [
     "directories that stand in",
     "foreign directories",
     "losses accepted",
-    "leaders stopped by a skipped epoch",
+    "followers of another history",
     "histories chosen",
     "test clusters",
     "changes taken back",
@@ -66,8 +65,6 @@ struct Operator {
     borrowed: Vec<(PeerUrl, PeerUrl)>,
     acknowledged: Vec<Version>,
     has_accepted_loss: bool,
-    /// In this step a directory runs at an address at which another was complete later.
-    has_stand_in: bool,
 }
 
 /// Runs one seed to its end. Panics if anything that was promised did not hold.
@@ -88,7 +85,6 @@ pub async fn run(seed: u64, verbose: bool) -> Outcome {
         borrowed: Vec::new(),
         acknowledged: Vec::new(),
         has_accepted_loss: false,
-        has_stand_in: false,
     };
     operator.repair(&own, false).await;
     for _ in 0..STEPS {
@@ -158,7 +154,7 @@ impl Operator {
     fn unshelve(&mut self, nth: usize, url: &PeerUrl) -> Directory {
         let (home, directory) = self.shelf.remove(nth);
         let is_back = home == *url && self.last_at.get(url) == Some(&directory);
-        self.has_stand_in |= !is_back;
+
         self.site.note(if is_back {
             "directories back at their address"
         } else {
@@ -221,7 +217,8 @@ impl Operator {
                 None => self.mount_any(url).await,
             }
         }
-        let mut may_need_loss = dead > 1 || dead >= self.leader.write_quorum;
+        let mut may_need_loss =
+            dead > 1 || dead >= self.leader.write_quorum || dead * 2 >= self.leader.followers.len();
         let followers = [holders.clone(), joining].concat();
         let write_quorum = match shape {
             Shape::Reunion => self.site.rng.usize(1..=followers.len().min(2)),
@@ -296,17 +293,13 @@ impl Operator {
         self.repair(&self.leader.followers.clone(), false).await;
     }
 
-    fn may_have_forked(&self) -> bool {
-        self.has_accepted_loss || self.has_stand_in
-    }
-
     /// Returns true if the leader serves with every acknowledged write.
     fn check_leader(&self) -> bool {
         let Ok(page) = self.leader.quorum.page("", None, usize::MAX) else { return false };
         let mut held: Vec<Version> = page.entries.iter().map(|entry| entry.version).collect();
         held.sort_unstable();
         let is_current = held == self.acknowledged;
-        assert!(is_current || self.may_have_forked(), "it serves {held:?} of {:?}", self.acknowledged);
+        assert!(is_current || self.has_accepted_loss, "it serves {held:?} of {:?}", self.acknowledged);
         is_current
     }
 
@@ -322,9 +315,9 @@ impl Operator {
             let message = status.message.unwrap_or_default();
             assert!(round < PATIENCE * 10 && !message.contains("has taken over"), "not whole: {message}");
             let ModeStatus::Leader { recovery, .. } = status.mode else { panic!("a leader") };
-            if message.contains("must not be overwritten") {
-                assert!(self.may_have_forked(), "{message}");
-                self.site.note("leaders stopped by a skipped epoch");
+            if message.contains("holds data of history") {
+                assert!(self.has_accepted_loss, "{message}");
+                self.site.note("followers of another history");
                 self.restart_leader(self.leader.followers.clone(), self.leader.write_quorum).await;
             } else if round % PATIENCE != 0 {
                 continue;
@@ -333,8 +326,8 @@ impl Operator {
                     let directory = self.make_blank(&here).await;
                     self.site.mount(&there, directory).await;
                 }
-            } else if message.contains("two histories") {
-                assert!(self.may_have_forked(), "{message}");
+            } else if message.contains("different clusters or histories") {
+                assert!(self.has_accepted_loss, "{message}");
                 self.site.note("histories chosen");
                 for url in self.leader.followers.clone().iter().filter(|url| !holders.contains(url)) {
                     self.make_blank(url).await;
@@ -349,7 +342,7 @@ impl Operator {
             self.site.trace(&message);
         }
         assert!(self.check_leader(), "acknowledged writes were overwritten");
-        self.has_stand_in = false;
+
         for url in &self.leader.followers {
             self.last_at.insert(url.clone(), self.site.mounted(url).expect("it is whole"));
         }

@@ -78,8 +78,8 @@ impl LeaderSettingsResponse {
     }
 }
 
-impl From<(Epoch, Membership)> for LeaderSettingsResponse {
-    fn from((epoch, terms): (Epoch, Membership)) -> LeaderSettingsResponse {
+impl From<(Epoch, Box<Membership>)> for LeaderSettingsResponse {
+    fn from((epoch, terms): (Epoch, Box<Membership>)) -> LeaderSettingsResponse {
         LeaderSettingsResponse {
             followers: terms.followers.iter().map(ToString::to_string).collect(),
             client_urls: Vec::new(),
@@ -88,7 +88,7 @@ impl From<(Epoch, Membership)> for LeaderSettingsResponse {
             durability: terms.disk.durability.as_str(),
             epoch: epoch.to_string(),
             revision: terms.revision,
-            cluster: terms.disk.cluster.map(|cluster| cluster.to_string()),
+            cluster: terms.disk.origin.cluster.map(|cluster| cluster.to_string()),
         }
     }
 }

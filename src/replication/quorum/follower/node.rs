@@ -304,7 +304,11 @@ impl FollowerNode {
     /// answers from one node count once.
     fn known_nodes(&self) -> KnownNodes {
         let core = self.core.lock();
-        KnownNodes { leader: core.follower.leader().cloned(), followers: core.follower.followers().to_vec() }
+        KnownNodes {
+            history: core.follower.history_id(),
+            leader: core.follower.leader().cloned(),
+            followers: core.follower.followers().to_vec(),
+        }
     }
 
     /// Waits until it holds everything that the leader had when it was asked.
@@ -321,6 +325,9 @@ impl FollowerNode {
         let reply: PeekReply = asked
             .await
             .map_err(|error| behind(format!("the leader at {leader} does not respond: {error}")))?;
+        if reply.is_foreign(self.history_id()) {
+            return Err(behind(format!("the leader at {leader} is of another cluster or history")));
+        }
         self.wait_for(reply.applied_through, deadline).await.map_err(|error| behind(error.to_string()))
     }
 

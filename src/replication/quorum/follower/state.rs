@@ -23,7 +23,7 @@ use crate::replication::watch::Watches;
 use crate::store::{AgeReport, Companion, Entry, Footprint, Group, PointInTimeView, Store, Version};
 use crate::wire::{
     CompleteState, Epoch, Header, HeartbeatReply, HeartbeatRequest, HeldState, Incarnation, Membership,
-    PromiseReply, PromiseRequest, Refusal, RefusalReason, ReplicateReply, ReplicateRequest, Success,
+    Origin, PromiseReply, PromiseRequest, Refusal, RefusalReason, ReplicateReply, ReplicateRequest, Success,
     WireEntry,
 };
 
@@ -50,6 +50,10 @@ struct Complete {
 }
 
 impl Complete {
+    fn origin(&self) -> Origin {
+        self.memberships.last().map(|own| own.disk.origin).unwrap_or_default()
+    }
+
     fn is_state(&self, state: HeldState) -> bool {
         (self.epoch, self.held.through()) == (state.data_epoch, state.applied_through)
     }
@@ -64,6 +68,8 @@ pub(crate) struct Follower {
     node_id: String,
     incarnation: Incarnation,
     promised: Epoch,
+    /// The cluster of that epoch, if its leader has named one.
+    promised_to: Option<Incarnation>,
     leader: Option<PeerUrl>,
     membership: Option<Membership>,
     complete: Option<Complete>,
@@ -79,7 +85,7 @@ pub(crate) struct Follower {
     is_replaying: bool,
     /// A checkpoint is reading the store.
     keeps_tombstones: bool,
-    /// Stores that were replaced after an accepted loss, until they are saved.
+    /// Stores of earlier epochs that were replaced, until they are saved or known to be contained in the present one.
     given_up: Vec<GivenUp>,
 }
 
@@ -95,6 +101,7 @@ impl Follower {
             node_id,
             incarnation,
             promised: Epoch::ZERO,
+            promised_to: None,
             leader: None,
             membership: None,
             complete: None,
@@ -121,20 +128,28 @@ impl Follower {
     }
 
     /// The same terms, with their epoch.
-    pub(crate) fn known_terms(&self) -> Option<(Epoch, Membership)> {
+    pub(crate) fn known_terms(&self) -> Option<(Epoch, Box<Membership>)> {
         let epoch = if self.membership.is_some() { self.promised } else { self.complete.as_ref()?.epoch };
-        Some((epoch, self.known_membership()?.clone()))
+        Some((epoch, Box::new(self.known_membership()?.clone())))
     }
 
     /// The cluster of its data or, while it has none, of its leader.
     pub(crate) fn cluster_id(&self) -> Option<Incarnation> {
         let of_data = self.complete.as_ref().and_then(|complete| complete.memberships.last());
-        of_data.or(self.membership.as_ref())?.disk.cluster
+        of_data.or(self.membership.as_ref())?.disk.origin.cluster
     }
 
     /// The history of its data.
     pub(crate) fn history_id(&self) -> Option<Incarnation> {
-        self.complete.as_ref()?.memberships.last()?.disk.history()
+        self.complete.as_ref()?.origin().history()
+    }
+
+    /// Returns true if its data is from a leader without `CLUSTER_NAME`.
+    pub(crate) fn holds_unnamed_data(&self) -> bool {
+        self.complete
+            .as_ref()
+            .and_then(|complete| complete.memberships.last())
+            .is_some_and(|own| own.name().is_none())
     }
 
     /// The highest epoch promised.
@@ -239,24 +254,35 @@ impl Follower {
         Ok(())
     }
 
-    /// Keeps another cluster's leader from replacing what is on disk. The rejection names no epoch, which would depose that leader.
-    fn check_cluster(&self, leaders: Option<Incarnation>) -> Result<(), Refusal> {
-        let on_disk = self.complete.as_ref().filter(|_| self.directory.is_some());
-        match (on_disk.and_then(|complete| complete.memberships.last()?.disk.cluster), leaders) {
-            (Some(own), Some(leaders)) if own != leaders => Err(Refusal::new(
-                RefusalReason::WrongCluster,
-                format!(
-                    "its DATA_DIR belongs to cluster {own}, not {leaders}: start it with the right directory, or an empty one"
+    /// Rejects the leader of another cluster or history. Its epoch says nothing here, so the rejection does not depose it.
+    fn check_origin(&self, request: &PromiseRequest) -> Result<(), Refusal> {
+        let Some(complete) = &self.complete else {
+            // An empty follower goes to the later leader. One that starts may outbid it, so the epoch is named.
+            return match self.promised_to.zip(request.cluster) {
+                Some((own, leaders)) if own != leaders && request.epoch < self.promised => self.refuse(
+                    RefusalReason::WrongCluster,
+                    format!("it is empty, but follows cluster {own}, not {leaders}: if its address is right, restart this leader"),
                 ),
-            )),
-            _ => Ok(()),
+                _ => Ok(()),
+            };
+        };
+        let own = complete.origin();
+        let leaders = Origin { cluster: request.cluster, ..request.origin.unwrap_or(own) };
+        // A leader whose epoch an operator has given up learns that it is deposed.
+        if request.epoch < self.promised && own.check(&leaders, request.epoch).is_ok() {
+            return Ok(());
         }
+        let checked = leaders.check(&own, complete.epoch);
+        checked.map_err(|problem| Refusal::new(RefusalReason::WrongCluster, format!("it {problem}")))
     }
 
     /// Promises a higher epoch, and returns what is held. The same epoch again is the same leader asking again, because
     /// the answer was lost: no two starts of a leader share an epoch.
     pub(crate) fn promise(&mut self, request: PromiseRequest) -> Result<PromiseReply, Refusal> {
-        self.check_cluster(request.cluster)?;
+        // The release that wrote the journal may have checked less.
+        if !self.is_replaying {
+            self.check_origin(&request)?;
+        }
         if request.epoch < self.promised || request.epoch == Epoch::ZERO {
             return self.refuse(
                 RefusalReason::StaleEpoch,
@@ -271,7 +297,7 @@ impl Follower {
             (self.newest_snapshot, self.installed_snapshot) = (0, 0);
             self.membership = None;
         }
-        self.leader = Some(request.leader);
+        (self.leader, self.promised_to) = (Some(request.leader), request.cluster);
         Ok(self.claim())
     }
 

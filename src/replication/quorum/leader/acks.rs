@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::{Core, LinkHandle, Phase, QuorumRequirement, Shared};
+use super::{Core, LinkHandle, Phase, Shared};
 use crate::observe::Delivery;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::quorum::tally::Tally;
@@ -96,6 +96,7 @@ impl Shared {
         self.release_synced(core);
         self.links()[link].sync.notify_one();
         self.check_requirements(core);
+        self.commit_members(core);
         self.advance_watches(core);
         self.notify_reads();
         true
@@ -116,11 +117,11 @@ impl Shared {
         if core.waiting_for.is_some() || core.requirements.is_empty() {
             return;
         }
-        let is_met = |requirement: &QuorumRequirement| {
-            let complete = requirement.links.iter().filter(|link| core.progress[**link].is_complete());
-            complete.count() >= requirement.needed
-        };
-        if core.requirements.iter().all(is_met) {
+        if core
+            .requirements
+            .iter()
+            .all(|requirement| requirement.is_met(|link| core.progress[link].is_complete()))
+        {
             let has_complete = self.members(core).iter().any(Progress::is_complete);
             assert!(has_complete, "Q10: the leader would serve without a complete follower");
             core.phase = Phase::Serving;
@@ -135,6 +136,7 @@ impl Shared {
                 core.progress[former].restarted();
             }
             tracing::info!(epoch = %core.epoch, version = core.version, "the leader serves");
+            self.enrol_members(core);
             // Links of earlier lists end, the others inform their followers that this epoch serves.
             self.links().iter().for_each(LinkHandle::wake_all);
         }

@@ -12,6 +12,7 @@ use crate::mode::Durability;
 use crate::replication::outcome::Unavailable;
 use crate::replication::quorum::LeaderDurability;
 use crate::replication::quorum::progress::Progress;
+use crate::replication::quorum::recovery::recovery_quorum;
 use crate::replication::quorum::syncs::Ticket;
 use crate::replication::reason::Reason;
 use crate::store::{Group, Version};
@@ -224,7 +225,7 @@ impl Shared {
             default: self.default_durability(),
             followers: self.members(&core).iter().map(Progress::synced).collect(),
             disks_up: self.disks_up(&core),
-            disks_for_restart: (self.follower_count() + 1).saturating_sub(self.write_quorum()),
+            disks_for_restart: recovery_quorum(self.follower_count(), self.write_quorum()),
             synced_version: self.synced_by_quorum(&core),
             possible_loss: core.possible_loss,
         }

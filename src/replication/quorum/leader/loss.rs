@@ -16,6 +16,8 @@ use crate::wire::Epoch;
 pub(crate) struct Adopted {
     /// The epoch that it is from.
     pub(crate) data_epoch: Epoch,
+    /// The revision of the newest record that was found of it.
+    pub(crate) revision: u64,
     /// It has every version up to this one.
     pub(crate) through: Version,
     /// The `MAX_TAIL` of that epoch.
@@ -60,11 +62,17 @@ impl Shared {
             return None;
         }
         // The last requirement is that of the present followers. Without them nothing could be written anyway.
-        let (_, earlier) = core.requirements.split_last()?;
-        let may_have = |link: &usize| core.progress[*link].is_complete() || core.progress[*link].is_up();
+        let (own, earlier) = core.requirements.split_last()?;
+        let may_have = |link: &usize| {
+            core.progress[*link].is_complete() || core.progress[*link].is_up() && self.is_member(core, *link)
+        };
         let is_out_of_reach = |unmet: &&QuorumRequirement| {
             unmet.links.iter().filter(|link| may_have(link)).count() < unmet.needed
         };
+        if is_out_of_reach(&own) {
+            let message = "too few of the followers that this leader began with are left: start those that are down, or restart this leader";
+            return Some(Wait::without_loss(adopted.data_epoch, Vec::new(), message.to_owned()));
+        }
         let QuorumRequirement { links, needed } = earlier.iter().find(is_out_of_reach)?;
         let missing: Vec<PeerUrl> =
             links.iter().filter(|link| !may_have(link)).map(|link| self.links()[*link].url.clone()).collect();
@@ -106,7 +114,13 @@ impl Shared {
             core.earlier.clear();
             let earlier = core.requirements.len() - 1;
             core.requirements.drain(..earlier);
-            self.check_requirements(&mut core);
+            // Those that are given up could go on without the others, so this is a new history. Each follower gets it with a snapshot.
+            let own = Some(core.epoch);
+            (core.disk_terms.origin.loss_accepted_in, core.disk_terms.origin.given_up) = (own, own);
+            for (index, link) in self.links().iter().enumerate() {
+                self.forget(&mut core, index);
+                link.wake_all();
+            }
         }
         Ok(())
     }

@@ -12,6 +12,7 @@ mod expiry;
 mod features;
 mod leases;
 mod loss;
+mod members;
 mod precondition;
 mod probe;
 mod quorum_change;
@@ -21,7 +22,6 @@ mod transaction;
 mod wait;
 mod write;
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -31,7 +31,7 @@ use tokio::sync::{Notify, oneshot};
 use super::backlog::Backlog;
 use super::delay::{DelayRange, Delays};
 use super::progress::Progress;
-use super::recovery::Additions;
+use super::recovery::{Additions, QuorumRequirement};
 use super::syncs::Syncs;
 use super::tally::Tally;
 use super::{Environment, LeaderSettings, PossibleLoss};
@@ -46,7 +46,7 @@ use crate::replication::outcome::Unavailable;
 use crate::replication::reason::Reason;
 use crate::replication::watch::Watches;
 use crate::store::{Store, Version};
-use crate::wire::{DiskTerms, Epoch, Incarnation, Membership, Versions};
+use crate::wire::{DiskTerms, Epoch, Incarnation, Member, Membership, Roster, Versions};
 use leases::Leftovers;
 pub(crate) use loss::Adopted;
 use quorum_change::RecordedQuorum;
@@ -60,13 +60,6 @@ pub(super) enum Phase {
     Serving,
     /// A follower has shown that this leader must not go on, for this reason. This is final.
     Deposed(String),
-}
-
-/// Followers that must be complete before the leader serves, out of a list of links.
-#[derive(Clone, Debug)]
-pub(super) struct QuorumRequirement {
-    pub(super) links: Vec<usize>,
-    pub(super) needed: usize,
 }
 
 /// The state of the leader that changes together, under one lock.
@@ -103,8 +96,11 @@ pub(super) struct Core {
     pub(super) accepted_loss: Option<Epoch>,
     /// The data that the store was made from; `None` before that, and at a first start.
     pub(super) adopted: Option<Adopted>,
-    /// See [`Membership::ancestors`].
-    pub(super) ancestors: Vec<Epoch>,
+    /// For each link, the member that the start has found or expects there.
+    pub(super) first_members: Vec<Option<Member>>,
+    pub(super) roster: Roster,
+    /// The revision of the roster's last change and the first round of heartbeats that has it, until enough followers have recorded it.
+    uncommitted: Option<(u64, u64)>,
     /// The backup that the cluster began with, by its checksum.
     pub(super) restored_from: Option<String>,
     pub(super) delays: Delays,
@@ -213,13 +209,9 @@ impl Shared {
         let membership = Membership {
             followers: settings.leader.followers.clone(),
             write_quorum: settings.leader.write_quorum,
-            larger_quorum: None,
             max_tail: settings.limits.max_tail,
-            revision: 0,
-            never_synced: BTreeMap::new(),
-            ancestors: Vec::new(),
-            restored_from: None,
             disk: DiskTerms { durability, ..DiskTerms::default() },
+            ..Membership::default()
         };
         let progress =
             settings.leader.followers.iter().map(|_| Progress::new(settings.limits.max_missed_heartbeats));
@@ -243,7 +235,9 @@ impl Shared {
             waiting_for: None,
             accepted_loss: None,
             adopted: None,
-            ancestors: Vec::new(),
+            first_members: Vec::new(),
+            roster: Roster::default(),
+            uncommitted: None,
             restored_from: None,
             delays: Delays::new(
                 DelayRange { min: settings.leader.min_delay, max: settings.leader.max_delay },
@@ -299,44 +293,23 @@ impl Shared {
         core.members(self.follower_count())
     }
 
-    /// The membership as it is recorded now, with the followers that have never been complete in this epoch.
+    /// The membership as it is recorded now.
     pub(super) fn membership_now(&self, core: &Core) -> Membership {
-        let members = self.links().iter().zip(self.members(core)).zip(&core.answered);
-        // Not `is_complete`: a follower that was complete before a restart may have acknowledged writes of this epoch.
-        let never_complete = members.filter(|((_, progress), _)| progress.snapshots() == 0);
-        let never_synced = never_complete.filter_map(|((link, progress), answered)| {
-            // If the follower has restarted since it answered, this incarnation never answers again, so the entry has
-            // no effect.
-            Some((link.url.clone(), progress.directory().or(progress.incarnation()).or(*answered)?))
-        });
-        let restored_from = core.restored_from.clone();
         let RecordedQuorum { write_quorum, larger_quorum, revision } = core.recorded;
-        let never_synced = never_synced.collect();
         Membership {
             write_quorum,
             larger_quorum,
             revision,
-            never_synced,
-            ancestors: core.ancestors.clone(),
-            restored_from,
+            roster: Some(core.roster.clone()),
+            restored_from: core.restored_from.clone(),
             disk: core.disk_terms,
             ..self.membership.clone()
         }
     }
 
-    /// The memberships that followers record with their state, the one of this epoch last. An earlier epoch with the same
-    /// followers and quorum stands for this one too: its followers that had never counted and are still blank cannot have
-    /// counted since. So the list stays short however often a leader dies before it serves.
+    /// The memberships that followers record with their state, the one of this epoch last.
     pub(super) fn memberships(&self, core: &Core) -> Vec<Membership> {
-        let mut memberships = core.earlier.clone();
-        let same = memberships.iter().position(|earlier| earlier.has_terms_of(&self.membership));
-        let own = same.map(|at| Membership {
-            disk: core.disk_terms,
-            ancestors: core.ancestors.clone(),
-            ..memberships.remove(at)
-        });
-        memberships.push(own.unwrap_or_else(|| self.membership_now(core)));
-        memberships
+        core.earlier.iter().cloned().chain([self.membership_now(core)]).collect()
     }
 
     /// The version up to which W complete followers hold everything. No change of leaders can lose a write at or below

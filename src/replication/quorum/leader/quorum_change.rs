@@ -2,7 +2,7 @@
 //!
 //! A later start of the leader goes by the W that its followers have recorded ([`crate::replication::quorum::recovery`]):
 //!
-//! - F + 1 - W of them must answer. So each acknowledged write needs W copies, for every W that such a start may go by.
+//! - At least F + 1 - W of them must answer. So each acknowledged write needs W copies, for every W that such a start may go by.
 //! - W of them must be complete before the new epoch serves. So the start after that one, which may go by the record of
 //!   another follower, meets one of them.
 //!
@@ -131,13 +131,15 @@ fn too_few(needed: usize) -> Unavailable {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
+    use std::collections::BTreeSet;
 
     use proptest::prelude::*;
 
     use super::*;
     use crate::address::PeerUrl;
-    use crate::replication::quorum::recovery::decide::{Adoption, Decision, PromiseResponse, decide};
+    use crate::replication::quorum::recovery::decide::Adoption;
+    use crate::replication::quorum::recovery::recovery_quorum;
+    use crate::replication::quorum::recovery::tests::{PromiseResponse, decide_all};
     use crate::wire::{CompleteState, Epoch, Incarnation, Membership};
 
     /// The followers of an epoch whose W changes: what each has recorded, and who holds which write.
@@ -188,10 +190,12 @@ mod tests {
             now
         }
 
-        /// After the answer, any W nodes may be lost: the leader and W - 1 followers, or fewer.
+        /// After the answer, a recovery quorum of the new W is enough.
         fn check_losses(&self, write_quorum: usize) {
             let followers = self.recorded.len();
-            for left in subsets(followers).filter(|left| left.len() > followers - write_quorum) {
+            for left in
+                subsets(followers).filter(|left| left.len() >= recovery_quorum(followers, write_quorum))
+            {
                 assert!(
                     self.start(&left, write_quorum).is_some(),
                     "{left:?} are enough: {:?}",
@@ -200,7 +204,7 @@ mod tests {
             }
         }
 
-        /// Decides as a start with this W would if only these followers answered.
+        /// Decides as a start with this W would if only these followers had data.
         fn start(&self, answering: &BTreeSet<usize>, write_quorum: usize) -> Option<Adoption> {
             let url = |n: usize| PeerUrl::parse(&format!("f{n}:1")).unwrap();
             let followers: Vec<PeerUrl> = (0..self.recorded.len()).map(url).collect();
@@ -210,16 +214,13 @@ mod tests {
                 larger_quorum: recorded.larger_quorum,
                 max_tail: 10,
                 revision: recorded.revision,
-                never_synced: BTreeMap::new(),
-                ancestors: Vec::new(),
-                restored_from: None,
-                disk: Default::default(),
+                ..Membership::default()
             };
             let answer = |n: usize| PromiseResponse {
                 withholds: false,
                 directory: None,
                 incarnation: Incarnation(n as u64),
-                complete: Some(CompleteState {
+                complete: answering.contains(&n).then(|| CompleteState {
                     is_stale: false,
                     data_epoch: Epoch { number: 1, leader: Incarnation(9) },
                     memberships: vec![membership(self.recorded[n])],
@@ -227,12 +228,9 @@ mod tests {
                     forgotten_through: Some(0),
                 }),
             };
-            let answers = answering.iter().map(|n| (url(*n), answer(*n))).collect();
+            let answers = (0..followers.len()).map(|n| (url(n), answer(n))).collect();
             let new = membership(RecordedQuorum::only(write_quorum, 0));
-            match decide(&new, &followers.iter().cloned().collect(), &answers, true, None) {
-                Decision::Adopt(adoption) => Some(adoption),
-                Decision::FirstStart | Decision::Wait(_) => None,
-            }
+            decide_all(&new, answers, true).ok().filter(|adoption| adoption.base.is_some())
         }
     }
 

@@ -38,21 +38,22 @@ impl Shared {
             problem: None,
         };
         let members = self.members(&core);
-        let followers = self.membership.followers.iter().zip(members).map(|(url, progress)| {
-            let acked_version = progress.held().through();
-            NodeView {
-                is_replica: false,
-                node_id: progress.node_id().map(|name| name.to_string()),
-                url: url.to_string(),
-                role: Role::Follower,
-                state: progress.node_state(),
-                position: Some(acked_version),
-                lag: Some(core.version.saturating_sub(acked_version)),
-                missed_heartbeats: Some(progress.missed()),
-                last_contact_ms: progress.last_contact().map(|at| millis(at.elapsed())),
-                problem: progress.problem().map(str::to_owned),
-            }
-        });
+        let followers =
+            self.membership.followers.iter().zip(members).enumerate().map(|(link, (url, progress))| {
+                let acked_version = progress.held().through();
+                NodeView {
+                    is_replica: false,
+                    node_id: progress.node_id().map(|name| name.to_string()),
+                    url: url.to_string(),
+                    role: Role::Follower,
+                    state: progress.node_state(),
+                    position: Some(acked_version),
+                    lag: Some(core.version.saturating_sub(acked_version)),
+                    missed_heartbeats: Some(progress.missed()),
+                    last_contact_ms: progress.last_contact().map(|at| millis(at.elapsed())),
+                    problem: self.problem_of(&core, link).map(str::to_owned),
+                }
+            });
         ClusterView {
             condition,
             message,
@@ -133,12 +134,10 @@ impl Shared {
             (Phase::Recovering, refusal) => (Condition::Recovering, refusal.map(|refusal| refusal.message)),
             (_, Some(refusal)) => (Condition::Degraded, Some(refusal.message)),
             (_, None) if serving < self.follower_count() => {
-                let problem =
-                    self.membership.followers.iter().zip(self.members(core)).find_map(|(url, progress)| {
-                        (!progress.is_serving())
-                            .then(|| Some(format!("; {url} {}", progress.problem()?)))
-                            .flatten()
-                    });
+                let mut unused = (0..self.follower_count()).filter(|link| !core.progress[*link].is_serving());
+                let problem = unused.find_map(|link| {
+                    Some(format!("; {} {}", self.membership.followers[link], self.problem_of(core, link)?))
+                });
                 let message = format!(
                     "{serving} of {} followers are up and complete{}",
                     self.follower_count(),

@@ -4,7 +4,7 @@ mod disks;
 mod leases;
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -98,6 +98,9 @@ pub(crate) fn serving(followers: usize, write_quorum: usize, max_tail: u64) -> A
     core.phase = Phase::Serving;
     core.progress = (0..=followers).map(|_| Progress::new(5)).collect();
     core.answered = vec![None; followers + 1];
+    let member = |n| Member::new(incarnation(n), None);
+    core.first_members = (0..=followers).map(member).map(Some).collect();
+    core.roster.members = (0..followers).map(|n| (url(n), member(n))).collect();
     drop(core);
     assert!(shared.links.set((0..=followers).map(url).map(LinkHandle::new).collect()).is_ok());
     for link in 0..=followers {
@@ -578,18 +581,30 @@ fn earlier_followers_that_are_gone_can_be_given_up() {
         core.phase = Phase::Recovering;
         core.earlier = vec![Membership { write_quorum: 3, ..shared.membership.clone() }];
         core.requirements = [3, 2].map(|needed| QuorumRequirement { links: vec![0, 1, 2], needed }).into();
-        core.adopted = Some(Adopted { data_epoch, through: 0, max_tail: 100, at: Instant::now() });
+        core.adopted =
+            Some(Adopted { data_epoch, revision: 0, through: 0, max_tail: 100, at: Instant::now() });
         core.progress[2].restarted();
         core.progress[2].went_down();
     }
     assert_eq!(shared.waits_for(&shared.core.lock()), None, "it may still come");
-    shared.core.lock().adopted =
-        Some(Adopted { data_epoch, through: 0, max_tail: 100, at: Instant::now() - Duration::from_secs(1) });
+    shared.core.lock().adopted = Some(Adopted {
+        data_epoch,
+        revision: 0,
+        through: 0,
+        max_tail: 100,
+        at: Instant::now() - Duration::from_secs(1),
+    });
     let wait = shared.waits_for(&shared.core.lock()).unwrap();
     assert_eq!((wait.data_epoch, wait.missing), (data_epoch, vec![url(2)]));
     assert!(shared.accept_loss(Epoch { number: 8, ..data_epoch }).is_err(), "another one");
     shared.accept_loss(data_epoch).unwrap();
+    for link in 0..2 {
+        assert!(shared.check_serving(&shared.core.lock()).is_err(), "W followers must hold the new history");
+        stage(&shared, link, 2);
+        assert!(shared.installed(link, 2));
+    }
     let core = shared.core.lock();
+    assert_eq!(core.disk_terms.origin.history(), Some(shared.incarnation));
     assert!(shared.check_serving(&core).is_ok());
     assert_eq!(shared.memberships(&core), [shared.membership_now(&core)]);
 }
@@ -628,30 +643,4 @@ async fn a_change_of_w_holds_once_it_is_recorded() {
             assert!(is_answered.get(), "{after} have recorded it");
         });
     }
-}
-
-#[test]
-fn what_is_recorded_tells_who_has_never_counted() {
-    let shared = serving(3, 2, 10);
-    let never_synced = || shared.membership_now(&shared.core.lock()).never_synced;
-    assert_eq!(never_synced(), BTreeMap::new(), "all are complete");
-    {
-        let mut core = shared.core.lock();
-        core.progress[1] = Progress::new(5);
-        core.progress[2] = Progress::new(5);
-        core.progress[2].promised(incarnation(2), "f2".into());
-        core.progress[0].restarted();
-        core.progress[0].promised(Incarnation(9), "f0".into());
-    }
-    // 1 is not known, and 0 has counted, in the start before.
-    assert_eq!(never_synced(), BTreeMap::from([(url(2), incarnation(2))]));
-    shared.core.lock().answered = vec![Some(Incarnation(8)); 4];
-    assert_eq!(never_synced(), BTreeMap::from([(url(1), Incarnation(8)), (url(2), incarnation(2))]));
-    let mut core = shared.core.lock();
-    assert_eq!(shared.memberships(&core), [shared.membership_now(&core)]);
-    core.earlier =
-        vec![Membership { write_quorum: 3, ..shared.membership.clone() }, shared.membership.clone()];
-    assert_eq!(shared.memberships(&core), core.earlier, "the one on the same terms stands for both");
-    core.earlier.pop();
-    assert_eq!(shared.memberships(&core)[1], shared.membership_now(&core));
 }

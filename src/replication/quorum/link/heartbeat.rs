@@ -11,11 +11,11 @@ use super::Link;
 use crate::replication::flow::window::{RoundTrips, Window};
 use crate::replication::quorum::leader::{Core, Phase};
 use crate::replication::quorum::progress::Brought;
-use crate::replication::quorum::recovery::is_skipped;
+use crate::replication::quorum::recovery::is_overlooked;
 use crate::replication::status::diagnosis::{diagnose, diagnose_refusal};
 use crate::wire::{
     Addressee, CallError, Epoch, Header, HeartbeatReply, HeartbeatRequest, Incarnation, PeerPath,
-    PromiseReply, PromiseRequest,
+    PromiseReply, RefusalReason,
 };
 
 /// Heartbeats to one follower that are in flight at a time, unless reads ask for more; each has a connection of its own.
@@ -109,6 +109,7 @@ impl Link {
             return;
         }
         core.progress[self.index].confirm(round);
+        self.shared.commit_members(&mut core);
         self.shared.alive(&mut core, self.index);
         drop(core);
         self.shared.notify_reads();
@@ -156,17 +157,24 @@ impl Link {
     }
 
     async fn promise(&self, epoch: Epoch) -> Result<(), CallError> {
-        let cluster = self.shared.core.lock().disk_terms.cluster;
-        let request =
-            PromiseRequest { epoch, leader: self.shared.env.advertise.clone(), cluster, is_inquiry: false };
+        let (origin, is_founding) = {
+            let core = self.shared.core.lock();
+            (core.disk_terms.origin, core.adopted.is_none() && matches!(core.phase, Phase::Recovering))
+        };
+        let request = self.shared.promise_request(epoch, Some(origin));
         let reply = self
             .call::<_, PromiseReply>(Addressee::Anyone, PeerPath::Promise, &request, self.heartbeat_timeout())
             .await;
         match reply {
             Ok(reply) => self.promised(&reply),
-            Err(CallError::Refused(refusal)) => match refusal.promised.filter(|promised| *promised > epoch) {
-                Some(promised) => self.shared.deposed(promised),
-                None => self.refuses(&mut self.shared.core.lock(), diagnose_refusal(&refusal)),
+            Err(CallError::Refused(refusal)) => match (refusal.reason, refusal.promised) {
+                // Two leaders that found a cluster on the same followers have different ids, and one must give way.
+                (reason, Some(promised))
+                    if promised > epoch && (reason == RefusalReason::StaleEpoch || is_founding) =>
+                {
+                    self.shared.deposed(promised)
+                }
+                _ => self.refuses(&mut self.shared.core.lock(), diagnose_refusal(&refusal)),
             },
             Err(error) => return Err(error),
         }
@@ -175,16 +183,23 @@ impl Link {
 
     pub(super) fn promised(&self, reply: &PromiseReply) {
         let mut core = self.shared.core.lock();
-        if let Some(claim) = &reply.complete
-            && is_skipped(claim, core.epoch, &self.shared.membership_now(&core))
-        {
-            drop(core);
-            return self.shared.step_down(format!(
-                "{} holds writes of epoch {}, which this leader began without, and must not be overwritten: restart this leader \
-                 while that follower runs, and it says how to choose between the two histories",
-                self.wake().url,
-                claim.data_epoch
-            ));
+        if let Some(claim) = &reply.complete {
+            // Followers before 0.4.0 check less.
+            if let Err(problem) = claim.check(&core.disk_terms.origin) {
+                return self.refuses(&mut core, problem);
+            }
+            if !core.disk_terms.origin.differs(&claim.origin())
+                && core
+                    .adopted
+                    .is_some_and(|found| is_overlooked(claim, (found.data_epoch, found.revision), core.epoch))
+            {
+                drop(core);
+                return self.shared.step_down(format!(
+                    "this leader began with directories that had been replaced, and {} holds later writes: save those with quorate backup \
+                     --allow-stale. A restart of this leader goes on without them",
+                    self.wake().url
+                ));
+            }
         }
         let twin = core.progress.iter().enumerate().find(|(other, progress)| {
             *other != self.index && progress.incarnation() == Some(reply.incarnation)
@@ -211,6 +226,7 @@ impl Link {
         core.progress[self.index].promised(reply.incarnation, reply.node_id.clone());
         core.progress[self.index].set_directory(reply.directory);
         core.progress[self.index].set_brought(Brought::of(reply));
+        self.shared.enrol_members(&mut core);
         drop(core);
         self.wake().snapshot.notify_one();
         // It may have been down, and complete.
@@ -220,7 +236,9 @@ impl Link {
     /// Returns true if this link takes a node or a directory from `other`, whose promise came first. A recovering leader waits
     /// for the first of the links that lead to one node, and would never serve if a later one kept it.
     fn takes_precedence(&self, core: &Core, other: usize) -> bool {
-        matches!(core.phase, Phase::Recovering) && self.index < other
+        matches!(core.phase, Phase::Recovering)
+            && self.index < other
+            && core.first_members[self.index].is_some()
     }
 
     /// Makes sure that a directory counts for one link only. One that has moved here from a follower that is gone leaves that link.

@@ -72,8 +72,11 @@ impl Link {
     /// state has changed, so that the same message will not be sent again.
     fn refused(&self, to: Incarnation, refusal: &Refusal) -> bool {
         let mut core = self.shared.core.lock();
+        // An empty follower may have gone to another cluster. Its response to a request for a promise will tell.
+        let progress = &core.progress[self.index];
+        let is_ours = progress.is_complete() && progress.incarnation() == Some(to);
         match (refusal.reason, refusal.promised) {
-            (RefusalReason::StaleEpoch, Some(promised)) if promised > core.epoch => {
+            (RefusalReason::StaleEpoch, Some(promised)) if promised > core.epoch && is_ours => {
                 // `deposed` takes the lock again, and it is not reentrant.
                 drop(core);
                 self.shared.deposed(promised);

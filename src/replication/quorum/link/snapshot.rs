@@ -66,9 +66,10 @@ impl Link {
                 if self.is_over(&core.phase) {
                     return;
                 }
+                let is_member = self.shared.is_member(core, self.index);
                 let progress = &mut core.progress[self.index];
                 match (progress.state(), progress.incarnation(), progress.is_reachable()) {
-                    (LinkState::NeedsSnapshot, Some(to), true) => {
+                    (LinkState::NeedsSnapshot, Some(to), true) if is_member => {
                         // Which version the snapshot covers is decided under the lock: every later write reaches the
                         // follower as an entry.
                         core.snapshots += 1;

@@ -12,7 +12,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::decide::{Adoption, PromiseResponse};
+use super::claim::PromiseResponse;
+use super::decide::Adoption;
 use crate::address::PeerUrl;
 use crate::store::{Entry, Store, Version};
 use crate::wire::{CompleteState, HeldState, Incarnation};
@@ -75,8 +76,7 @@ impl Additions {
         let newer: Arc<[Entry]> =
             lowest.map_or_else(Vec::new, |lowest| store.newer_page(lowest, None, usize::MAX)).into();
         let by_follower = read().filter(is_near).map(|(incarnation, state)| {
-            let onto = HeldState { data_epoch: state.data_epoch, applied_through: state.applied_through };
-            (incarnation, Addition { onto, through: version, newer: newer.clone() })
+            (incarnation, Addition { onto: state.held(), through: version, newer: newer.clone() })
         });
         Additions { by_follower: by_follower.collect(), forgotten_through }
     }
@@ -145,9 +145,10 @@ mod tests {
                 max_tail: rng.u64(1..20),
                 requirements: Vec::new(),
                 loss_accepted: false,
-                ancestors: Vec::new(),
+                revision: 0,
                 restored_from: None,
-                disk: Default::default(),
+                origin: Default::default(),
+                memory_lost_above: None,
             };
             let answer = |follower: &Held| {
                 let complete = CompleteState {
@@ -217,9 +218,10 @@ mod tests {
             max_tail: 5,
             requirements: Vec::new(),
             loss_accepted: false,
-            ancestors: Vec::new(),
+            revision: 0,
             restored_from: None,
-            disk: Default::default(),
+            origin: Default::default(),
+            memory_lost_above: None,
         };
         for (forgotten, is_there) in [(None, false), (Some(2), false), (Some(1), true)] {
             let answer = PromiseResponse {

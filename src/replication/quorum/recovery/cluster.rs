@@ -1,118 +1,160 @@
-//! Sorts out the responses that are of this leader's cluster: the first part of the rule in [`super::decide`]. PURE.
+//! Sorts out the responses that are of this leader's cluster and history: the first part of the rule in [`super::decide`]. PURE.
 //!
-//! A starting leader has no memory. All that it knows of its cluster is `FOLLOWERS`, so only those have a say in which cluster it is.
+//! A starting leader has no memory. All that it knows of its cluster is `FOLLOWERS` and `CLUSTER_NAME`. The age of data has no say.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::decide::{PromiseResponse, Wait, list, newest};
+use super::claim::{Answers, Wait, distinct, holders, list, newest};
 use crate::address::PeerUrl;
-use crate::wire::{Epoch, Incarnation};
+use crate::wire::{CompleteState, Epoch, Incarnation, Membership, Origin};
 
 /// The followers of this leader's cluster, and what they claim.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Cluster {
+    pub origin: Origin,
     /// `FOLLOWERS`, and those that the cluster's records name.
     pub asked: BTreeSet<PeerUrl>,
-    /// Their responses, with those of other clusters made blank.
-    pub answers: BTreeMap<PeerUrl, PromiseResponse>,
-    /// Those of them that this leader must leave alone, with the reason.
+    /// The responses of those that this leader may use. Data that an operator has given up is left out.
+    pub answers: Answers,
+    /// Those that it must leave alone, with the reason.
     pub barred: BTreeMap<PeerUrl, String>,
-    /// Set if the cluster has gone on without any of `FOLLOWERS`.
-    pub gone_on: Option<Wait>,
 }
 
 impl Cluster {
-    /// Fails while no cluster has more of `followers` than every other.
-    pub(super) fn of(
-        followers: &[PeerUrl],
-        responses: &BTreeMap<PeerUrl, PromiseResponse>,
-    ) -> Result<Cluster, Wait> {
-        let mut listed = responses.clone();
-        listed.retain(|url, _| followers.contains(url));
-        // What is only in memory was left by a leader that an operator has replaced on purpose.
-        let has_disks = listed.values().any(|answer| answer.directory.is_some() && answer.complete.is_some());
-        let name = if has_disks { vote(&listed)? } else { newest(&listed).and_then(|state| state.cluster()) };
-        let asked = followers.iter().cloned().collect();
-        let mut cluster = Cluster { asked, answers: BTreeMap::new(), barred: BTreeMap::new(), gone_on: None };
-        let mut unread = followers.to_vec();
-        while let Some(url) = unread.pop() {
-            let Some(mut answer) = responses.get(&url).cloned() else { continue };
-            let is_listed = followers.contains(&url);
-            if let Some((other, own)) = answer.cluster().zip(name)
-                && other != own
-                && (has_disks || !is_listed)
+    /// Fails while it is not certain whose leader this is. `new` has its settings.
+    pub(super) fn of(new: &Membership, mut responses: Answers) -> Result<Cluster, Wait> {
+        let followers = &new.followers;
+        let mut cluster = Cluster { asked: followers.iter().cloned().collect(), ..Cluster::default() };
+        for (url, state) in holders(&responses) {
+            if let Some((own, other)) = new.name().zip(state.memberships.last().and_then(Membership::name))
+                && own != other
             {
-                answer.complete = None;
-                if answer.directory.is_some() || !is_listed {
-                    let problem = format!(
-                        "its DATA_DIR belongs to cluster {other}, not {own}: start it with the right directory, or an empty one"
-                    );
-                    cluster.barred.insert(url.clone(), problem);
-                }
+                let problem = format!(
+                    "holds data of CLUSTER_NAME {other:?}, not {own:?}: check both the name and its DATA_DIR"
+                );
+                cluster.barred.insert(url.clone(), problem);
             }
-            let memberships = answer.complete.iter().flat_map(|state| &state.memberships);
-            let named = memberships.flat_map(|membership| &membership.followers);
+        }
+        responses.retain(|url, _| !cluster.barred.contains_key(url));
+        cluster.origin = choose_history(choose_cluster(followers, &responses)?, followers, &responses)?;
+        let mut unread = followers.clone();
+        while let Some(url) = unread.pop() {
+            let Some(mut answer) = responses.remove(&url) else { continue };
+            if let Some(Err(problem)) = answer.complete.as_ref().map(|state| state.check(&cluster.origin)) {
+                cluster.barred.insert(url, problem);
+                continue;
+            }
+            let named = answer.complete.iter().flat_map(named_by);
             unread.extend(named.filter(|url| cluster.asked.insert((*url).clone())).cloned());
+            answer.complete.take_if(|state| cluster.origin.differs(&state.origin()));
             cluster.answers.insert(url, answer);
         }
+        cluster.check_unnamed()?;
         if !cluster.shares_a_node(followers) {
-            cluster.bar_all_but(followers);
+            cluster.leave_others_alone(followers)?;
         }
         Ok(cluster)
     }
 
-    /// The responses of the followers that this leader may use.
-    pub(super) fn usable(&self) -> impl Iterator<Item = (&PeerUrl, &PromiseResponse)> {
-        self.answers.iter().filter(|(url, _)| !self.barred.contains_key(url))
-    }
-
-    /// Returns true if the newest record names one of `followers`, or another address of the same node.
+    /// Returns true if the newest record names one of `followers`, or another address of the same process.
     pub(super) fn shares_a_node(&self, followers: &[PeerUrl]) -> bool {
         let node = |url| self.answers.get(url).map(|answer| answer.incarnation);
-        let memberships = newest(&self.answers).into_iter().flat_map(|state| &state.memberships);
-        memberships.flat_map(|membership| &membership.followers).any(|named| {
+        newest(&self.answers).into_iter().flat_map(named_by).any(|named| {
             followers.iter().any(|url| url == named || node(url).is_some() && node(url) == node(named))
         })
     }
 
     /// A directory that has left a cluster still names its followers. Their promise would depose that cluster's leader.
-    fn bar_all_but(&mut self, followers: &[PeerUrl]) {
-        let others = || self.answers.iter().filter(|(url, _)| !followers.contains(url));
-        self.barred.extend(others().map(|(url, _)| (url.clone(), "is not in FOLLOWERS".to_owned())));
-        let holders = others().filter(|(_, answer)| answer.complete.is_some());
-        let holders: Vec<PeerUrl> = holders.map(|(url, _)| url.clone()).collect();
-        self.gone_on = newest(&self.answers).filter(|_| !holders.is_empty()).map(|state| {
+    fn leave_others_alone(&mut self, followers: &[PeerUrl]) -> Result<(), Wait> {
+        let others = list(holders(&self.answers).map(|(url, _)| url).filter(|url| !followers.contains(url)));
+        if let Some(state) = newest(&self.answers).filter(|_| !others.is_empty()) {
             let message = format!(
-                "FOLLOWERS hold data of a cluster that has gone on without them, at {}. To begin a new cluster, start them blank: \
-                 restarted, and with an empty DATA_DIR if they have one. To lead that cluster, put one of its followers into FOLLOWERS",
-                list(&holders)
+                "FOLLOWERS hold data of a cluster that has gone on without them, at {others}. To lead that cluster, put one of its \
+                 followers into FOLLOWERS. To begin a new one, use empty followers"
             );
-            Wait::without_loss(state.data_epoch, Vec::new(), message)
-        });
+            return Err(Wait::without_loss(state.data_epoch, Vec::new(), message));
+        }
+        self.answers.retain(|url, _| followers.contains(url));
+        Ok(())
+    }
+
+    /// A leader of 0.1.0 gives its data no id, and begins anew if it cannot read the disks. Then the versions tell the two apart.
+    fn check_unnamed(&self) -> Result<(), Wait> {
+        let Some(newest) = newest(&self.answers).filter(|state| state.origin().cluster.is_none()) else {
+            return Ok(());
+        };
+        let is_ahead = |(url, state): (&PeerUrl, &CompleteState)| {
+            self.answers[url].directory.is_some()
+                && state.data_epoch < newest.data_epoch
+                && state.applied_through > newest.applied_through
+        };
+        if holders(&self.answers).any(is_ahead) { Err(undecided(&self.answers)) } else { Ok(()) }
     }
 }
 
-/// The cluster that most followers name. Data at an address that its own record lists comes first: the rest was moved here, or is of a
-/// former follower.
-fn vote(answers: &BTreeMap<PeerUrl, PromiseResponse>) -> Result<Option<Incarnation>, Wait> {
-    let mut votes: BTreeMap<Incarnation, [BTreeSet<Incarnation>; 2]> = BTreeMap::new();
-    for (url, answer) in answers {
-        let Some(cluster) = answer.cluster() else { continue };
-        let own = answer.complete.as_ref().and_then(|state| state.memberships.last());
-        let is_at_home = own.is_some_and(|own| own.followers.contains(url));
-        votes.entry(cluster).or_default()[usize::from(!is_at_home)].insert(answer.identity());
+fn named_by(state: &CompleteState) -> impl Iterator<Item = &PeerUrl> {
+    state.memberships.iter().flat_map(|membership| &membership.followers)
+}
+
+/// The cluster that has most of `followers`, whatever the silent ones hold. A silent one counts for the only cluster that names it.
+/// Directories that are mounted at other addresses than their own outvote nobody.
+fn choose_cluster(followers: &[PeerUrl], responses: &Answers) -> Result<Option<Incarnation>, Wait> {
+    let of = |id| holders(responses).filter(move |(_, state)| state.origin().cluster == Some(id));
+    let listed = |id| of(id).map(|(url, _)| url).filter(|url| followers.contains(url));
+    let names = |id, url| of(id).any(|(_, state)| named_by(state).any(|named| named == url));
+    let at_home = |id| listed(id).filter(|url| names(id, *url)).count();
+    let states = followers.iter().filter_map(|url| responses.get(url)?.complete.as_ref());
+    let ids: BTreeSet<Incarnation> = states.filter_map(|state| state.origin().cluster).collect();
+    let silent = Vec::from_iter(followers.iter().filter(|url| !responses.contains_key(url)));
+    let winner = ids.iter().copied().find(|id| {
+        let rivals = || ids.iter().copied().filter(|rival| rival != id);
+        let own =
+            silent.iter().filter(|url| names(*id, url) && !rivals().any(|rival| names(rival, url))).count();
+        let lead = |count: &dyn Fn(Incarnation) -> usize| {
+            (count(*id) + own).cmp(&(rivals().map(count).fold(0, usize::max) + silent.len() - own))
+        };
+        lead(&|id| distinct(listed(id), responses)).is_gt() && lead(&at_home).is_ge()
+    });
+    if winner.is_some() || ids.is_empty() {
+        return Ok(winner);
     }
-    let count = |voters: &[BTreeSet<Incarnation>; 2]| voters.each_ref().map(BTreeSet::len);
-    let most = votes.values().map(count).max();
-    votes.retain(|_, voters| Some(count(voters)) == most);
-    if votes.len() > 1 {
-        let named =
-            answers.iter().filter_map(|(url, answer)| Some(format!("{url} of {}", answer.cluster()?)));
-        let message = format!(
-            "the followers hold data of different clusters ({}): restart those of the wrong one with empty directories",
-            named.collect::<Vec<_>>().join(", ")
-        );
-        return Err(Wait::without_loss(Epoch::ZERO, Vec::new(), message));
+    if silent.is_empty() {
+        return Err(undecided(responses));
     }
-    Ok(votes.into_keys().next())
+    let silent = Vec::from_iter(silent.into_iter().cloned());
+    let message = format!(
+        "too few of FOLLOWERS have responded to tell which cluster this is. Start these, or take them out of FOLLOWERS: {}",
+        list(&silent)
+    );
+    Err(Wait::without_loss(Epoch::ZERO, silent, message))
+}
+
+/// The latest history of `cluster` that may replace what `followers` hold of it. There is none after a split brain.
+fn choose_history(
+    cluster: Option<Incarnation>,
+    followers: &[PeerUrl],
+    responses: &Answers,
+) -> Result<Origin, Wait> {
+    let claims = || holders(responses).filter(|(_, state)| state.origin().cluster == cluster);
+    let fits = |origin: &Origin| {
+        claims().all(|(url, state)| !followers.contains(url) || state.check(origin).is_ok())
+    };
+    let origins = claims().map(|(_, state)| state.origin()).chain(cluster.is_none().then(Origin::default));
+    let latest = origins.filter(fits).max_by_key(|origin| (origin.loss_accepted_in, origin.given_up));
+    latest.ok_or_else(|| undecided(responses))
+}
+
+/// The wait for an operator's choice. Its advice changes no data.
+fn undecided(responses: &Answers) -> Wait {
+    let claims = holders(responses).map(|(url, state)| {
+        let history =
+            state.origin().history().map_or_else(|| "without an id".to_owned(), |id| id.to_string());
+        format!("{url} has history {history} up to version {}", state.applied_through)
+    });
+    let message = format!(
+        "the followers hold data of different clusters or histories ({}): check their addresses and directories, or take the wrong ones \
+         out of FOLLOWERS",
+        claims.collect::<Vec<_>>().join(", ")
+    );
+    Wait::without_loss(Epoch::ZERO, Vec::new(), message)
 }

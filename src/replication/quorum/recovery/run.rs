@@ -12,7 +12,7 @@
 mod ask;
 mod pull;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ask::Stage;
@@ -21,20 +21,21 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
 use super::addition::Additions;
+use super::claim::{Answers, Wait};
 use super::cluster::Cluster;
-use super::decide::{Adoption, Decision, PromiseResponse, Wait, distinct};
-use super::history::judge;
+use super::decide::{Adoption, decide};
+use super::record::Start;
 use crate::address::PeerUrl;
 use crate::observe::REPEATED;
 use crate::replication::backup::version_after_loss;
 use crate::replication::quorum::backlog::Backlog;
-use crate::replication::quorum::leader::{Adopted, LinkHandle, Phase, QuorumRequirement, Shared};
+use crate::replication::quorum::leader::{Adopted, LinkHandle, Phase, Shared};
 use crate::replication::quorum::progress::Progress;
 use crate::replication::quorum::tally::Tally;
 use crate::replication::quorum::{PossibleLoss, link};
+use crate::store::Ages;
 use crate::store::backup::Summary;
-use crate::store::{Ages, Version};
-use crate::wire::{DiskTerms, Epoch, Incarnation, Membership};
+use crate::wire::{Epoch, Membership, Origin, Roster};
 
 /// Recovers, then starts the links.
 pub(crate) async fn recover(shared: Arc<Shared>) {
@@ -50,9 +51,11 @@ struct Recovery<'a> {
     /// The end of `RECOVERY_WAIT`.
     wait_until: Instant,
     /// The cluster for which promises are asked, once it is chosen.
-    cluster: Option<Incarnation>,
+    origin: Option<Origin>,
+    /// The leader's settings, with its `CLUSTER_NAME`.
+    settings: Membership,
     stages: BTreeMap<PeerUrl, Stage>,
-    answers: BTreeMap<PeerUrl, PromiseResponse>,
+    answers: Answers,
     /// What each of them knows of the keys that expire.
     ages: BTreeMap<PeerUrl, Ages>,
     outbids: u32,
@@ -66,11 +69,13 @@ impl<'a> Recovery<'a> {
     fn new(shared: &'a Arc<Shared>) -> Recovery<'a> {
         let epoch = Epoch { number: (shared.env.unix_ms)(), leader: shared.incarnation };
         shared.core.lock().epoch = epoch;
+        let roster = Some(Roster { name: shared.cluster_name.clone(), ..Roster::default() });
         Recovery {
             shared,
             epoch,
             wait_until: Instant::now() + shared.settings.leader.recovery_wait,
-            cluster: None,
+            origin: None,
+            settings: Membership { roster, ..shared.membership.clone() },
             stages: BTreeMap::new(),
             answers: BTreeMap::new(),
             ages: BTreeMap::new(),
@@ -90,15 +95,11 @@ impl<'a> Recovery<'a> {
             asking.extend(to_ask.into_iter().map(|url| self.ask(url, false)));
             match decision {
                 None => {}
-                Some(Decision::FirstStart) => return self.begin_first(None).await,
-                // An operator gave up what only the missing followers may hold, and the others hold nothing.
-                Some(Decision::Adopt(adoption)) if adoption.base.is_none() => {
-                    return self.begin_first(Some(&adoption)).await;
-                }
-                Some(Decision::Adopt(adoption)) => match self.check_restore(&adoption) {
+                Some(Ok(adoption)) if adoption.base.is_none() => return self.begin_first(&adoption).await,
+                Some(Ok(adoption)) => match self.check_restore(&adoption) {
                     Err(refused) => return self.stop(&refused),
                     Ok(()) => match self.pull(&adoption).await {
-                        Ok(()) => return self.begin(Some(&adoption)),
+                        Ok(()) => return self.begin(&adoption),
                         Err(lost) => {
                             tracing::warn!(target: REPEATED, follower = %lost, "it stopped responding while its store was being read: asking again");
                             self.answers.remove(&lost);
@@ -109,7 +110,7 @@ impl<'a> Recovery<'a> {
                         }
                     },
                 },
-                Some(Decision::Wait(wait)) => self.report(wait),
+                Some(Err(wait)) => self.report(wait),
             }
             let again = tokio::select! {
                 biased;
@@ -125,10 +126,10 @@ impl<'a> Recovery<'a> {
     }
 
     /// Returns the decision, unless it lacks promises, and the followers whose stage has changed, which are to be asked.
-    fn decide(&mut self, waited: bool) -> (Option<Decision>, Vec<PeerUrl>) {
-        let cluster = match Cluster::of(&self.shared.membership.followers, &self.answers) {
+    fn decide(&mut self, waited: bool) -> (Option<Result<Adoption, Wait>>, Vec<PeerUrl>) {
+        let cluster = match Cluster::of(&self.settings, self.answers.clone()) {
             Ok(cluster) => cluster,
-            Err(wait) => return (Some(Decision::Wait(wait)), Vec::new()),
+            Err(wait) => return (Some(Err(wait)), Vec::new()),
         };
         for (url, problem) in &cluster.barred {
             self.record(url, |progress| _ = progress.refuses(problem.clone()));
@@ -137,27 +138,26 @@ impl<'a> Recovery<'a> {
             cluster.asked.iter().filter(|url| !self.stages.contains_key(url)).cloned().collect();
         self.stages.extend(to_ask.iter().map(|url| (url.clone(), Stage::Inquiring)));
         let accepted = self.shared.core.lock().accepted_loss;
-        let decision = judge(&self.shared.membership, &cluster, waited, accepted);
-        let name = match &decision {
-            Decision::Wait(_) => return (Some(decision), to_ask),
-            Decision::Adopt(adoption) => adoption.disk.cluster,
-            Decision::FirstStart => None,
-        };
-        // Any name makes a directory reject that was exchanged for a foreign one since its answer.
-        self.cluster = name.or(Some(self.shared.incarnation));
-        for (url, _) in cluster.usable() {
+        let decision = decide(&self.settings, &cluster, waited, accepted).map_err(|wait| {
+            // They come first, because the rest of the message counts them as silent.
+            let barred = cluster.barred.iter().map(|(url, problem)| format!("{url} {problem}; "));
+            Wait { message: barred.chain([wait.message]).collect(), ..wait }
+        });
+        let Ok(adoption) = &decision else { return (Some(decision), to_ask) };
+        // Any id makes a directory reject that was exchanged for a foreign one since its answer.
+        let origin = adoption.origin_of(self.epoch);
+        self.origin = Some(Origin { cluster: origin.cluster.or(Some(self.shared.incarnation)), ..origin });
+        for url in cluster.answers.keys() {
             if let Some(stage @ Stage::Inquiring) = self.stages.get_mut(url) {
                 *stage = Stage::Promising;
                 to_ask.push(url.clone());
             }
         }
-        if cluster.usable().any(|(url, _)| self.stages[url] != Stage::Promised) {
+        if cluster.answers.keys().any(|url| self.stages[url] != Stage::Promised) {
             return (None, to_ask);
         }
         // The others get no link, and count for no requirement.
-        for url in cluster.barred.keys() {
-            self.answers.remove(url);
-        }
+        self.answers.retain(|url, _| cluster.answers.contains_key(url));
         (Some(decision), to_ask)
     }
 
@@ -173,7 +173,7 @@ impl<'a> Recovery<'a> {
     }
 
     /// Begins with nothing, or with the backup that was asked for.
-    async fn begin_first(self, adoption: Option<&Adoption>) {
+    async fn begin_first(self, adoption: &Adoption) {
         let Some(restore) = self.shared.settings.restore.clone() else {
             return self.begin(adoption);
         };
@@ -232,18 +232,17 @@ impl<'a> Recovery<'a> {
     }
 
     /// Puts the first version in place, now that the store is filled, and starts the links.
-    fn begin(self, adoption: Option<&Adoption>) {
+    fn begin(self, adoption: &Adoption) {
         let shared = self.shared;
         // 0, unless a backup was restored.
         let restored = shared.core.lock().version;
-        let version = first_version(adoption, (shared.env.unix_ms)()).max(restored);
+        let start = Start::new(&self.settings, self.epoch, adoption, &self.answers, (shared.env.unix_ms)());
+        let version = start.version.max(restored);
         let highest = shared.store.highest_version();
         assert!(version >= highest, "Q9: version {highest} would be given a second time");
-        let additions = adoption.map_or_else(Additions::default, |adoption| {
-            Additions::new(adoption, &self.answers, &shared.store, version)
-        });
-        let requirements = adoption.map_or(&[][..], |adoption| &adoption.requirements);
-        let urls = self.link_urls(requirements);
+        let additions = Additions::new(adoption, &self.answers, &shared.store, version);
+        let (urls, first_members): (Vec<_>, _) = start.links.into_iter().unzip();
+        let is_first_start = adoption.base.is_none() && !adoption.loss_accepted;
         assert!(urls.len() >= shared.follower_count(), "Q10: a follower has no link");
 
         let mut guard = shared.core.lock();
@@ -254,7 +253,7 @@ impl<'a> Recovery<'a> {
         core.tally = Tally::new(version + 1, shared.settings.tally_slots());
         shared.watches.replace(shared.watches.new_feed(version));
         // Only of the followers whose data was adopted: the others may be of another history.
-        let sources = adoption.iter().flat_map(|adoption| adoption.base.iter().chain(&adoption.others));
+        let sources = adoption.base.iter().chain(&adoption.others);
         let (mut ages, now) = (Ages::default(), Instant::now());
         sources.filter_map(|url| self.ages.get(url)).for_each(|known| ages.merge(known, version, now));
         shared.expirations.begin(&shared.store, ages, now);
@@ -266,21 +265,19 @@ impl<'a> Recovery<'a> {
         let answered = |url| self.answers.get(url).map(|answer| answer.incarnation);
         core.answered = urls.iter().map(answered).collect();
         core.additions = additions;
-        core.requirements = self.requirements(requirements, &urls);
-        core.earlier = requirements.to_vec();
-        core.ancestors = adoption.map_or_else(Vec::new, |adoption| adoption.ancestors.clone());
-        if let Some(adoption) = adoption.filter(|adoption| adoption.base.is_some()) {
-            core.restored_from.clone_from(&adoption.restored_from);
-        }
-        core.disk_terms = self.disk_terms(adoption);
+        (core.requirements, core.earlier, core.first_members) =
+            (start.requirements, start.earlier, first_members);
+        (core.disk_terms, core.roster) = (start.own.disk, start.own.roster.unwrap_or_default());
+        core.restored_from = core.restored_from.take().or(start.own.restored_from);
         core.possible_loss =
             core.disk_terms.memory_lost_above.map(|above| PossibleLoss { from: above + 1, through: version });
         if let Some(loss) = core.possible_loss {
             tracing::warn!("{loss}");
         }
         core.waiting_for = None;
-        core.adopted = adoption.map(|adoption| Adopted {
+        core.adopted = (!is_first_start).then(|| Adopted {
             data_epoch: adoption.data_epoch,
+            revision: adoption.revision,
             through: adoption.applied_through,
             max_tail: adoption.max_tail,
             at: Instant::now(),
@@ -294,7 +291,7 @@ impl<'a> Recovery<'a> {
         drop(guard);
         tracing::info!(
             epoch = %self.epoch, next_version = version + 1, keys = shared.store.count(),
-            first_start = adoption.is_none(), loss_accepted = adoption.is_some_and(|a| a.loss_accepted),
+            first_start = is_first_start, loss_accepted = adoption.loss_accepted,
             "recovered: bringing the followers up to date"
         );
         if is_first {
@@ -302,66 +299,6 @@ impl<'a> Recovery<'a> {
                 link::start(shared, index);
             }
         }
-    }
-
-    /// What this epoch records about disks.
-    fn disk_terms(&self, adoption: Option<&Adoption>) -> DiskTerms {
-        let mut terms = adoption.map_or(self.shared.membership.disk, |adoption| adoption.disk);
-        if adoption.is_none_or(|adoption| adoption.base.is_none()) {
-            terms.cluster = Some(self.shared.incarnation);
-        }
-        if adoption.is_some_and(|adoption| adoption.loss_accepted) {
-            terms.loss_accepted_in = Some(self.epoch);
-        }
-        terms
-    }
-
-    /// The followers, then those of earlier lists that have promised, and are not the same node under another address.
-    fn link_urls(&self, requirements: &[Membership]) -> Vec<PeerUrl> {
-        let mut urls = self.shared.membership.followers.clone();
-        for url in requirements.iter().flat_map(|membership| &membership.followers) {
-            if self.answers.contains_key(url) && self.index_of(url, &urls).is_none() {
-                urls.push(url.clone());
-            }
-        }
-        urls
-    }
-
-    fn index_of(&self, url: &PeerUrl, urls: &[PeerUrl]) -> Option<usize> {
-        let incarnation = |url: &PeerUrl| self.answers.get(url).map(PromiseResponse::identity);
-        let is_same = |other: &PeerUrl| {
-            other == url || incarnation(other).is_some_and(|other| incarnation(url) == Some(other))
-        };
-        urls.iter().position(is_same)
-    }
-
-    /// max(largest old W, new W) followers of each old list, or as many as have promised, and W of the new.
-    fn requirements(&self, old: &[Membership], urls: &[PeerUrl]) -> Vec<QuorumRequirement> {
-        let new = &self.shared.membership;
-        let old = old.iter().map(|old| {
-            let promised = distinct(&old.followers, &self.answers, |_, _| true);
-            (old, old.largest_quorum().max(new.write_quorum).min(promised))
-        });
-        old.chain([(new, new.write_quorum)])
-            .map(|(membership, needed)| {
-                let links: BTreeSet<usize> =
-                    membership.followers.iter().filter_map(|url| self.index_of(url, urls)).collect();
-                QuorumRequirement { needed: needed.min(links.len()), links: links.into_iter().collect() }
-            })
-            .collect()
-    }
-}
-
-/// The last version taken for assigned. A first start begins at 1; another skips all that the last leader may have
-/// assigned above what was found, and one more: watches resume from this version, so it must not be one that a listing of
-/// the last leader may have shown. After an accepted loss nobody knows how many were assigned.
-fn first_version(adoption: Option<&Adoption>, unix_ms: u64) -> Version {
-    match adoption {
-        None => 0,
-        Some(adoption) if adoption.loss_accepted => {
-            (adoption.applied_through + adoption.max_tail + 1).max(version_after_loss(unix_ms))
-        }
-        Some(adoption) => adoption.applied_through + adoption.max_tail + 1,
     }
 }
 

@@ -104,7 +104,7 @@ fn a_younger_directory_of_another_cluster_replaces_nothing_and_is_not_replaced()
     }
     durable.cluster.restart(&durable.all());
     durable.leader().wait_ready();
-    wait_for_problem(&durable, "DATA_DIR belongs to cluster");
+    wait_for_problem(&durable, "holds data of cluster");
     let held = data(durable.leader());
     assert!(held["own"].is_object() && held["foreign"].is_null(), "{held}");
     durable.leader().write("?durability=disk", "more", 1);

@@ -155,7 +155,7 @@ fn assert_repaired(durable: &Durable) {
 /// Shows G20.
 #[test]
 fn an_outvoted_follower_is_blank_after_a_restart() {
-    let mut durable = Durable::started(2, 2, &[OPEN, PATIENT]);
+    let mut durable = Durable::started(3, 2, &[OPEN, PATIENT]);
     outvote(&durable);
     durable.stop_all();
     // So that the log shows only this start.
@@ -164,7 +164,7 @@ fn an_outvoted_follower_is_blank_after_a_restart() {
     durable.leader().wait_for_log("every follower that responded is blank");
     let health = durable.cluster.nodes[2].health();
     assert_eq!(health["state_hash"]["mismatches"][0]["outvoted"], true, "{health}");
-    durable.cluster.restart(&[1]);
+    durable.cluster.restart(&[1, 3]);
     assert_repaired(&durable);
 }
 
@@ -246,7 +246,7 @@ fn an_empty_start_of_a_leader_that_cannot_tell_replaces_no_disk() {
         assert_eq!(response.status, 200, "{response:?}");
     }
     durable.cluster.restart(&[0]);
-    durable.leader().wait_for_log("two histories");
+    durable.leader().wait_for_log("different clusters or histories");
     durable.cluster.kill(&[3]);
     durable.cluster.restart(&[3]);
     assert_eq!(durable.cluster.converged(&durable.all())["k"].0, version);

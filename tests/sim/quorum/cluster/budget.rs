@@ -13,10 +13,11 @@ use super::{LeaderHandle, Sim};
 
 impl Sim {
     /// W of a whole cluster, or a smaller one that a follower still has on record: of an earlier leader, or of a failed change.
-    /// Beyond that the next leader waits for an operator.
+    /// Beyond that the next leader waits for an operator. At W = F it needs a majority.
     pub(super) fn losable(&self, leader: &LeaderHandle) -> usize {
         let outdated = leader.members.iter().filter_map(|url| self.outdated_quorum(leader, url));
-        outdated.fold(leader.write_quorum.least(), usize::min)
+        let quorums = [leader.write_quorum.least(), leader.write_quorum.most()];
+        outdated.chain(quorums.map(|quorum| with_leader(leader.members.len(), quorum))).min().expect("two")
     }
 
     fn outdated_quorum(&self, leader: &LeaderHandle, follower: &PeerUrl) -> Option<usize> {
@@ -26,12 +27,28 @@ impl Sim {
         let Some(reply) = self.network.node(follower)?.handle(PeerPath::Promise, request).now_or_never()
         else {
             // They are not on its disk yet.
-            return Some(self.inner.lock().smallest_quorum);
+            return Some(1);
         };
         let reply: Value = serde_json::from_slice(&reply.expect("it follows this leader")).expect("JSON");
         let (own, earlier) = reply["complete"]["memberships"].as_array().expect("complete").split_last()?;
         let undone = leader.write_quorum.is_undone.load(Ordering::Relaxed).then_some(own);
-        let quorum = |membership: &Value| membership["write_quorum"].as_u64().expect("a number") as usize;
-        earlier.iter().chain(undone).map(quorum).min()
+        let losable = |membership: &Value| {
+            let count = membership["followers"].as_array().expect("a list").len();
+            let quorums =
+                ["write_quorum", "larger_quorum"].iter().filter_map(|name| membership[name].as_u64());
+            let quorum = quorums.map(|quorum| with_leader(count, quorum as usize)).min().expect("W");
+            // For an earlier record, a directory that was replaced since is still lost.
+            let members = membership["roster_1"]["members"].as_object().expect("a roster").iter();
+            let replaced = members.filter(|(url, member)| {
+                member["has_disk"] == true && member["id"] != own["roster_1"]["members"][url]["id"]
+            });
+            quorum.saturating_sub(replaced.count()).max(1)
+        };
+        earlier.iter().chain(undone).map(losable).min()
     }
+}
+
+/// The nodes that may be lost, the leader among them.
+fn with_leader(followers: usize, write_quorum: usize) -> usize {
+    if write_quorum < followers { write_quorum } else { followers.div_ceil(2) }
 }

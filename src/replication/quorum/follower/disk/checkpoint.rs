@@ -142,14 +142,17 @@ fn invalid(what: impl ToString) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, what.to_string())
 }
 
-/// Saves a store that was given up as a backup, durably. Blocks.
+/// Saves a store that was given up as a backup, durably, unless nothing of it is lost. Blocks.
 pub(super) fn set_aside(
     directory: &Directory,
     given_up: &GivenUp,
     node_id: &str,
     unix_ms: u64,
 ) -> io::Result<()> {
-    let GivenUp { epoch, store } = given_up;
+    if given_up.is_superseded(PAGE_BYTES) {
+        return Ok(());
+    }
+    let GivenUp { epoch, store, .. } = given_up;
     let name = format!("given-up-{epoch}.backup");
     let view = store.open_view("", store.highest_version(), usize::MAX);
     let head =
@@ -164,7 +167,7 @@ pub(super) fn set_aside(
     file.sync_all()?;
     directory.rename(NEW_FILE, &name)?;
     tracing::warn!(
-        "a loss was accepted since this follower was last up to date: what it held is kept in {}",
+        "the cluster may have gone on without writes that this follower had: what it held is kept in {}",
         directory.path().join(name).display()
     );
     directory.sync()

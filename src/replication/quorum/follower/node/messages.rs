@@ -108,6 +108,19 @@ impl FollowerNode {
     /// that one would take it for all that the follower has acknowledged.
     pub(crate) async fn promise(&self, body: &[u8], names_build: bool) -> Result<Bytes, Refusal> {
         let request: PromiseRequest = parse_message(body)?;
+        // While a running cluster gets its name, the id protects the data.
+        let is_unnamed_yet = || request.name.is_none() && self.core.lock().follower.holds_unnamed_data();
+        if let Some(own) = &self.cluster_name
+            && request.name.as_ref() != Some(own)
+            && !is_unnamed_yet()
+        {
+            let leaders = request.name.map_or_else(|| "none".to_owned(), |name| format!("{name:?}"));
+            let message = format!(
+                "has CLUSTER_NAME {own:?}, and the leader has {leaders}: check its address and both settings"
+            );
+            tracing::warn!(target: REPEATED, leader = %request.leader, "a leader is rejected: this node {message}");
+            return Err(Refusal::new(RefusalReason::WrongCluster, format!("it {message}")));
+        }
         let is_inquiry = request.is_inquiry;
         let is_old_start = !is_inquiry && request.cluster.is_none();
         let knows_disks = names_build || !is_old_start;

@@ -7,6 +7,7 @@ use tokio::time::sleep;
 
 use super::super::disk::FollowerDisk;
 use super::FollowerNode;
+use crate::tasks::spawn_background_thread;
 
 /// The time after which a failed checkpoint is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
@@ -56,7 +57,9 @@ impl FollowerNode {
         };
         if let Some(given_up) = given_up {
             disk.set_aside(given_up, &self.env).await?;
-            self.core.lock().follower.given_up().remove(0);
+            let saved = self.core.lock().follower.given_up().remove(0);
+            // Dropping a large store takes long.
+            let _ = spawn_background_thread("old store", move || drop(saved));
         }
         match cut {
             Some(cut) => disk.checkpoint(cut, &self.env).await,

@@ -44,6 +44,7 @@ impl Follower {
             node_id: self.node_id.clone(),
             incarnation: self.incarnation,
             data_epoch: complete.epoch,
+            history: self.history_id(),
             follower_list: complete.memberships.last().map_or(0, |own| follower_list_id(&own.followers)),
             applied_through: complete.held.through(),
             version: held.as_ref().map(|held| held.version),

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{Complete, Follower};
 use crate::address::PeerUrl;
-use crate::store::{AgeReport, Ages, Store, Version};
+use crate::store::{AgeReport, Ages, Entry, Store, Version, is_reserved};
 use crate::wire::{
     Epoch, Header, HeartbeatRequest, Incarnation, Membership, PromiseRequest, Refusal, ReplicateRequest,
     SnapshotPart, SnapshotRequest,
@@ -42,6 +42,7 @@ pub(crate) enum Record {
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct SavedState {
     promised: Epoch,
+    promised_to: Option<Incarnation>,
     leader: Option<PeerUrl>,
     membership: Option<Membership>,
     complete: Option<Complete>,
@@ -57,13 +58,34 @@ impl SavedState {
     }
 }
 
-/// A store that may hold writes which an operator has given up.
+/// A store that may hold writes which the cluster has gone on without.
 #[derive(Clone)]
 pub(crate) struct GivenUp {
     /// The epoch of its data.
     pub epoch: Epoch,
     /// The store, which changes no more.
     pub store: Arc<Store>,
+    /// The store that has replaced it within the same history.
+    successor: Option<Arc<Store>>,
+}
+
+impl GivenUp {
+    /// Returns true if its successor has each of its writes, or a later one of that key. A key that is missing there may have been
+    /// deleted or lost, so it counts as lost. Reads the whole store.
+    pub(crate) fn is_superseded(&self, page_bytes: usize) -> bool {
+        let Some(successor) = &self.successor else { return false };
+        let next = |page: &Vec<Entry>| Some(self.store.snapshot_page(Some(&page.last()?.key), page_bytes));
+        let mut entries =
+            std::iter::successors(Some(self.store.snapshot_page(None, page_bytes)), next).flatten();
+        // Reserved keys are no client's data, and some expire without a tombstone.
+        entries.all(|entry| {
+            is_reserved(&entry.key)
+                || match successor.held(&entry.key, 0) {
+                    Some(held) => held.version >= entry.version,
+                    None => entry.change.is_delete(),
+                }
+        })
+    }
 }
 
 /// What promises and heartbeats change.
@@ -88,7 +110,7 @@ impl Follower {
             (self.promised, self.leader, self.membership) = (saved.promised, saved.leader, saved.membership);
             (self.newest_snapshot, self.installed_snapshot) =
                 (saved.newest_snapshot, saved.installed_snapshot);
-            (self.complete, ages) = (saved.complete, saved.ages);
+            (self.promised_to, self.complete, ages) = (saved.promised_to, saved.complete, saved.ages);
         }
         Replay { incarnation: self.incarnation, follower: self, is_stopped: false, ages }
     }
@@ -103,6 +125,7 @@ impl Follower {
         };
         SavedState {
             promised: self.promised,
+            promised_to: self.promised_to,
             leader: self.leader.clone(),
             membership: self.membership.clone(),
             complete: self.complete.as_ref().map(saved),
@@ -149,14 +172,14 @@ impl Follower {
         &mut self.given_up
     }
 
-    /// Keeps a store that a snapshot has just replaced, if a loss was accepted since it was complete.
+    /// Keeps a store of an earlier epoch that a snapshot has just replaced, if there is a disk to set it aside on.
     pub(super) fn keep_if_given_up(&mut self, replaced: Option<&Complete>) {
-        let own = self.complete.as_ref().and_then(|complete| complete.memberships.last());
-        if let Some(replaced) =
-            replaced.filter(|replaced| self.directory.is_some() && replaced.store.count() > 0)
-            && own.and_then(|own| own.disk.loss_accepted_in) > Some(replaced.epoch)
-        {
-            self.given_up.push(GivenUp { epoch: replaced.epoch, store: replaced.store.clone() });
+        let (Some(old), Some(new), Some(_)) = (replaced, &self.complete, self.directory) else { return };
+        if old.epoch != new.epoch && old.store.count() > 0 {
+            let is_forced = new.origin().loss_accepted_in > Some(old.epoch);
+            let successor =
+                Some(new.store.clone()).filter(|_| !is_forced && !new.origin().differs(&old.origin()));
+            self.given_up.push(GivenUp { epoch: old.epoch, store: old.store.clone(), successor });
         }
     }
 }

@@ -82,6 +82,7 @@ fn membership(write_quorum: usize) -> Membership {
         revision: 0,
         never_synced: BTreeMap::new(),
         ancestors: Vec::new(),
+        roster: None,
         restored_from: None,
         disk: Default::default(),
     }
@@ -101,6 +102,8 @@ fn promise(follower: &mut Follower, number: u64) -> Result<PromiseReply, Refusal
     follower.promise(PromiseRequest {
         is_inquiry: false,
         cluster: None,
+        origin: None,
+        name: None,
         epoch: epoch(number),
         leader: url("leader"),
     })
@@ -352,7 +355,14 @@ fn a_promise_is_kept() {
         let refusal = promise(&mut follower, number).unwrap_err();
         assert_eq!((refusal.reason, refusal.promised), (RefusalReason::StaleEpoch, Some(epoch(2))));
     }
-    let zero = PromiseRequest { is_inquiry: false, cluster: None, epoch: Epoch::ZERO, leader: url("leader") };
+    let zero = PromiseRequest {
+        is_inquiry: false,
+        cluster: None,
+        origin: None,
+        name: None,
+        epoch: Epoch::ZERO,
+        leader: url("leader"),
+    };
     assert!(blank().promise(zero).is_err(), "nobody's epoch");
     assert_eq!(whole(&follower), before);
 }

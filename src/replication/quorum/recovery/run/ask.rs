@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{Cluster, PromiseResponse, Recovery};
+use super::super::claim::PromiseResponse;
+use super::{Cluster, Recovery};
 use crate::address::PeerUrl;
 use crate::observe::REPEATED;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::status::diagnosis::{diagnose, diagnose_refusal, needs_operator};
 use crate::store::Ages;
-use crate::wire::{Addressee, CallError, Epoch, PeerPath, PromiseReply, PromiseRequest, RefusalReason, call};
+use crate::wire::{Addressee, CallError, Epoch, PeerPath, PromiseReply, RefusalReason, call};
 
 /// Times that a leader that starts outbids a higher epoch before it takes itself for deposed.
 const OUTBIDS_MAX: u32 = 8;
@@ -34,7 +35,7 @@ pub(super) enum Stage {
 impl<'a> Recovery<'a> {
     /// Asks a follower what it holds or, at a later stage, to follow this epoch and no lower one.
     pub(super) fn ask(&self, url: PeerUrl, after_wait: bool) -> impl Future<Output = Asked> + use<'a> {
-        let (shared, cluster) = (self.shared, self.cluster);
+        let (shared, origin) = (self.shared, self.origin);
         let is_inquiry = self.stages.get(&url) == Some(&Stage::Inquiring);
         let epoch = if is_inquiry { Epoch::ZERO } else { self.epoch };
         let limits = &shared.settings.limits;
@@ -43,7 +44,7 @@ impl<'a> Recovery<'a> {
         let deadline = limits.down_after() * self.promise_timeout_factor;
         async move {
             sleep(wait).await;
-            let request = PromiseRequest { epoch, leader: shared.env.advertise.clone(), cluster, is_inquiry };
+            let request = shared.promise_request(epoch, origin);
             let transport = &*shared.env.transport;
             let reply = call(transport, &url, Addressee::Anyone, PeerPath::Promise, &request, deadline).await;
             (url, epoch, reply)
@@ -137,7 +138,7 @@ impl<'a> Recovery<'a> {
         let is_outvoted = answered * 2 > followers.len() && Instant::now() >= self.wait_until;
         let has_disks = self.answers.values().any(|answer| answer.directory.is_some());
         let is_named = || {
-            Cluster::of(followers, &self.answers)
+            Cluster::of(&self.settings, self.answers.clone())
                 .is_ok_and(|cluster| cluster.asked.contains(url) && cluster.shares_a_node(followers))
         };
         followers.contains(url) || (!has_disks || answered == followers.len() || is_outvoted) && is_named()

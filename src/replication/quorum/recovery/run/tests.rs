@@ -6,28 +6,15 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::time::sleep;
 
+use super::super::tests::{PromiseResponse, membership};
 use super::*;
 use crate::replication::quorum::leader::tests::{incarnation, recovering, url};
 use crate::replication::status::NodeState;
 use crate::store::AgeReport;
 use crate::wire::{
-    CallError, Payload, PeerPath, PeerResponse, PromiseReply, Refusal, RefusalReason, Success, Transport,
+    CallError, Member, Payload, PeerPath, PeerResponse, PromiseReply, Refusal, RefusalReason, Success,
+    Transport,
 };
-
-fn membership(followers: impl IntoIterator<Item = usize>, write_quorum: usize) -> Membership {
-    let followers = followers.into_iter().map(url).collect();
-    Membership {
-        followers,
-        write_quorum,
-        larger_quorum: None,
-        max_tail: 50,
-        revision: 0,
-        never_synced: BTreeMap::new(),
-        ancestors: Vec::new(),
-        restored_from: None,
-        disk: Default::default(),
-    }
-}
 
 fn adoption(requirements: Vec<Membership>, loss_accepted: bool) -> Adoption {
     Adoption {
@@ -38,9 +25,10 @@ fn adoption(requirements: Vec<Membership>, loss_accepted: bool) -> Adoption {
         max_tail: 50,
         requirements,
         loss_accepted,
-        ancestors: Vec::new(),
+        revision: 0,
         restored_from: None,
-        disk: Default::default(),
+        origin: Origin::default(),
+        memory_lost_above: None,
     }
 }
 
@@ -66,25 +54,24 @@ fn recovery(shared: &Arc<Shared>) -> Recovery<'_> {
 #[tokio::test(start_paused = true)]
 async fn versions_that_may_have_been_assigned_are_skipped() {
     let shared = recovering(3, 2, 10);
-    recovery(&shared).begin(Some(&adoption(vec![membership(0..3, 2)], false)));
+    recovery(&shared).begin(&adoption(vec![membership(0..3, 2)], false));
     let core = shared.core.lock();
     assert_eq!((core.version, core.backlog.next(), core.tally.span().0), (91, 92, 92));
-    assert_eq!(first_version(None, 1_000), 0, "a first start begins at 1");
-    assert_eq!(
-        first_version(Some(&adoption(vec![], true)), 1_000),
-        1_000_000,
-        "nobody knows how many were lost"
-    );
+    let version =
+        |adoption| Start::new(&shared.membership, core.epoch, &adoption, &Answers::new(), 1_000).version;
+    assert_eq!(version(Adoption { base: None, ..adoption(vec![], false) }), 0, "a first start begins at 1");
+    assert_eq!(version(adoption(vec![], true)), 1_000_000, "nobody knows how many were lost");
 }
 
 #[tokio::test(start_paused = true)]
 async fn earlier_lists_are_honoured_until_this_epoch_serves() {
     let (old, older) = (membership([0, 3, 4], 1), membership([4, 5], 2));
     let shared = recovering(3, 2, 10);
-    recovery(&shared).begin(Some(&adoption(vec![older.clone(), old.clone()], false)));
+    recovery(&shared).begin(&adoption(vec![older.clone(), old.clone()], false));
     let core = shared.core.lock();
-    let never_synced = (0..3).map(|n| (url(n), incarnation(n))).collect();
-    let own = Membership { never_synced, ..shared.membership.clone() };
+    let members = (0..3).map(|n| (url(n), Member::new(incarnation(n), None))).collect();
+    let own =
+        Membership { roster: Some(Roster { members, ..Roster::default() }), ..shared.membership.clone() };
     assert_eq!(shared.memberships(&core), [older, old, own], "recorded with every snapshot");
     let links: Vec<&PeerUrl> = shared.links().iter().map(|link| &link.url).collect();
     let expected = [0, 1, 2, 4, 5, 3].map(url);
@@ -94,8 +81,12 @@ async fn earlier_lists_are_honoured_until_this_epoch_serves() {
         "its own, in the order of FOLLOWERS, then the others"
     );
     let requirements: Vec<_> = core.requirements.iter().map(|o| (o.links.as_slice(), o.needed)).collect();
-    let expected: [(&[usize], usize); 3] = [(&[3, 4], 2), (&[0, 3, 5], 2), (&[0, 1, 2], 2)];
-    assert_eq!(requirements, expected, "max(old W, new W) of each old list, W of its own");
+    let expected: [(&[usize], usize); 5] =
+        [(&[3, 4], 1), (&[3, 4], 2), (&[0, 3, 5], 1), (&[0, 3, 5], 2), (&[0, 1, 2], 2)];
+    assert_eq!(
+        requirements, expected,
+        "a commit quorum and max(old W, new W) of each old list, W of its own"
+    );
     assert!(matches!(core.phase, Phase::Recovering));
 }
 
@@ -164,7 +155,7 @@ async fn a_recovering_leader_reports_its_followers() {
     );
     assert_eq!((&states()[0], &states()[2], &states()[3]), (&promised, &silent, &answered));
 
-    recovery.begin(None);
+    recovery.begin(&Adoption { base: None, ..adoption(vec![], false) });
     assert_eq!((&states()[0], &states()[2]), (&promised, &silent), "until the links know better");
     assert!(shared.core.lock().progress.iter().all(|progress| progress.incarnation().is_none()));
 }
@@ -178,7 +169,7 @@ async fn the_same_node_under_another_address_gets_one_link() {
         url(5),
         PromiseResponse { withholds: false, directory: None, incarnation: incarnation(1), complete: None },
     );
-    recovery.begin(Some(&adoption(vec![membership([0, 5], 2)], false)));
+    recovery.begin(&adoption(vec![membership([0, 5], 2)], false));
     assert_eq!(shared.links().len(), 2);
     assert_eq!(shared.core.lock().requirements[0].links, [0, 1]);
 }

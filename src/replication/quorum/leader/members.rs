@@ -1,0 +1,71 @@
+//! Lets a new directory in: it is recorded first, and gets the data once enough of the others hold that record (`recovery/members.rs`).
+
+use super::{Core, Phase, Shared};
+use crate::replication::quorum::progress::LinkState;
+use crate::wire::{Epoch, HeldState, Member, Origin, PromiseRequest};
+
+impl Shared {
+    /// Asks a follower to follow `epoch`, which writes data of `origin`. With [`Epoch::ZERO`] it only asks what that holds.
+    pub(crate) fn promise_request(&self, epoch: Epoch, origin: Option<Origin>) -> PromiseRequest {
+        PromiseRequest {
+            epoch,
+            leader: self.env.advertise.clone(),
+            cluster: origin.and_then(|origin| origin.cluster),
+            origin,
+            name: self.cluster_name.clone(),
+            is_inquiry: epoch == Epoch::ZERO,
+        }
+    }
+
+    /// Returns true if the node on `link` is a member, and so may get a snapshot and count.
+    pub(crate) fn is_member(&self, core: &Core, link: usize) -> bool {
+        let member = match core.phase {
+            Phase::Recovering => core.first_members[link].as_ref(),
+            _ => core.roster.settled(&self.links()[link].url),
+        };
+        member.is_some_and(|member| member.is(core.progress[link].directory()))
+    }
+
+    /// Records the nodes that have promised and are no members. Followers keep no new record before the epoch serves.
+    pub(crate) fn enrol_members(&self, core: &mut Core) {
+        let Phase::Serving = core.phase else { return };
+        let now = HeldState { data_epoch: core.epoch, applied_through: core.version };
+        for (link, url) in self.membership.followers.iter().enumerate() {
+            let progress = &core.progress[link];
+            let Some(node) = progress.incarnation().map(|start| Member::new(start, progress.directory()))
+            else {
+                continue;
+            };
+            if core.roster.enrol(url, node, core.recorded.revision + 1, now) {
+                tracing::info!(follower = %url, id = %node.id, node.has_disk, "another member at this address: the others record it");
+                core.recorded.revision += 1;
+                core.uncommitted = Some((core.recorded.revision, self.ask_confirmation(core)));
+            }
+        }
+        self.commit_members(core);
+    }
+
+    /// Ends the wait of pending members, if enough of the others have recorded them by now.
+    pub(crate) fn commit_members(&self, core: &mut Core) {
+        let Some((revision, round)) = core.uncommitted else { return };
+        let has_recorded =
+            |link: usize| core.progress[link].is_complete() && core.progress[link].confirmed() >= round;
+        if self.membership_now(core).is_committed_by(has_recorded) {
+            (core.roster.committed, core.uncommitted) = (revision, None);
+            core.recorded.revision += 1;
+            self.links().iter().for_each(super::LinkHandle::wake_all);
+        }
+    }
+
+    /// Why the follower on `link` is not used, or not brought up to date.
+    pub(super) fn problem_of<'a>(&self, core: &'a Core, link: usize) -> Option<&'a str> {
+        let progress = &core.progress[link];
+        let is_waiting = !self.links().is_empty()
+            && progress.state() == LinkState::NeedsSnapshot
+            && !self.is_member(core, link);
+        progress.problem().or(is_waiting.then_some(match core.phase {
+            Phase::Recovering => "is new since this leader started, and gets the data once it serves: restart the leader if it does not",
+            _ => "is new or has another DATA_DIR, and gets the data once the others have recorded that: start those that are down",
+        }))
+    }
+}
