@@ -67,10 +67,11 @@ impl Replication {
         }
     }
 
-    /// Finishes a follower's journal, once no more messages arrive. A raft member has nothing unsynced that it has acknowledged.
+    /// Leaves the data directory ready for the next start, once no more messages arrive.
     pub(crate) async fn close(&self) {
-        if let Replication::Quorum(quorum) = self {
-            quorum.close().await;
+        match self {
+            Replication::Quorum(quorum) => quorum.close().await,
+            Replication::Raft(raft) => raft.close().await,
         }
     }
 

@@ -36,7 +36,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::outcome::Unavailable;
 use super::reason::Reason;
@@ -148,8 +148,8 @@ impl HashCheck {
         (id, node_id, url): (u64, String, String),
     ) -> io::Result<()> {
         let outvoted_at = outvoted_at(directory.path())?;
-        self.stored
-            .get_or_init(|| StoredVerdict::new(directory.clone(), disk.clone(), outvoted_at.is_some()));
+        let stored = StoredVerdict::new(directory.clone(), disk.clone(), outvoted_at.is_some())?;
+        self.stored.get_or_init(|| stored);
         if let Some(version) = outvoted_at {
             let findings = &mut self.findings.lock();
             self.set_mismatches(findings, vec![Mismatch { id, node_id, url, version, is_outvoted: true }]);
@@ -301,7 +301,8 @@ pub(crate) async fn compare_states(replica: Arc<impl Replica>) {
 
 async fn save_verdicts(check: &HashCheck) {
     loop {
-        check.has_verdict.notified().await;
+        // Also without a new verdict, because its file may have been deleted.
+        let _ = timeout(SAVE_PAUSE, check.has_verdict.notified()).await;
         while let Err(error) = check.save().await {
             tracing::error!(target: REPEATED, "{error}: empty DATA_DIR before this node is started again");
             sleep(SAVE_PAUSE).await;

@@ -44,15 +44,16 @@ pub(super) struct StoredVerdict {
 }
 
 impl StoredVerdict {
-    pub(super) fn new(directory: Directory, disk: Disk, exists: bool) -> StoredVerdict {
-        StoredVerdict { directory, disk, exists: Mutex::new(Some(exists)) }
+    pub(super) fn new(directory: Directory, disk: Disk, exists: bool) -> io::Result<StoredVerdict> {
+        directory.watch(FILE)?;
+        Ok(StoredVerdict { directory, disk, exists: Mutex::new(Some(exists)) })
     }
 
     /// Creates or removes the file, durably. `outvoted_at` is asked in turn, so that an older verdict never overwrites a newer one.
     pub(super) async fn save(&self, outvoted_at: impl FnOnce() -> Option<Version>) -> io::Result<()> {
         let mut exists = self.exists.lock().await;
         let (outvoted_at, directory) = (outvoted_at(), self.directory.clone());
-        if *exists == Some(outvoted_at.is_some()) {
+        if *exists == Some(outvoted_at.is_some()) && directory.damage(FILE).is_none() {
             return Ok(());
         }
         *exists = None;
@@ -66,20 +67,33 @@ impl StoredVerdict {
 }
 
 fn write(directory: &Directory, outvoted_at: Option<Version>) -> io::Result<()> {
-    if let Some(version) = outvoted_at {
-        let mut file = directory.create(FILE)?;
-        file.write_all(&encode(&Contents { format: FORMAT, version }))?;
-        file.sync_all()?;
-    } else if directory.file(FILE)?.try_exists()? {
-        directory.remove(FILE)?;
-    }
-    directory.sync()
+    let Some(version) = outvoted_at else { return directory.uninstall(FILE) };
+    // In place, so that a full disk still gets an empty file.
+    let mut file = directory.create(FILE)?;
+    file.write_all(&encode(&Contents { format: FORMAT, version }))?;
+    file.sync_all()?;
+    directory.install(&directory.file(FILE)?, FILE)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::replication::storage::testing::Folder;
+
+    /// Shows G26.
+    #[tokio::test]
+    async fn a_deleted_verdict_is_written_again() {
+        let folder = Folder::new();
+        let directory = folder.directory();
+        let stored = StoredVerdict::new(directory.clone(), Disk::Threads, false).unwrap();
+        stored.save(|| Some(7)).await.unwrap();
+        for verdict in [Some(7), None] {
+            fs::remove_file(folder.path().join(FILE)).unwrap();
+            directory.check_all().unwrap();
+            stored.save(|| verdict).await.unwrap();
+            assert_eq!((outvoted_at(folder.path()).unwrap(), directory.damage(FILE)), (verdict, None));
+        }
+    }
 
     /// Shows V2.
     #[test]

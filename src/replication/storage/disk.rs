@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::{DiskSpace, database_file};
+use super::{Directory, DiskSpace, database_file};
 use crate::mode::Mode;
 use crate::tasks::Tasks;
 
@@ -47,6 +47,13 @@ impl Disk {
                 if disk.tasks.is_stopping() { Err(io::Error::other("crashed")) } else { work() }
             }
         }
+    }
+
+    /// Checks the files of a node that stops, and so cannot wait for the next periodic check.
+    pub(crate) async fn check(&self, directory: &Directory) {
+        let directory = directory.clone();
+        // The directory logs and remembers what is found.
+        let _ = self.work(move || directory.check_all()).await;
     }
 }
 

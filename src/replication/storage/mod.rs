@@ -20,8 +20,9 @@
 //! means. People can read the file with `sqlite3` while the node is stopped. A running node locks it.
 //!
 //! `open` and `layout` open and migrate it, `worker` and `writer` carry out requests, and
-//! `high_water_mark` detects lost transactions, and `directory` a path that leads elsewhere. `disk` runs blocking work on threads, or
-//! on the simulation's clock. `frames` and `throttle` serve the snapshots and checkpoints that replace the beginning of a log.
+//! `high_water_mark` detects lost transactions, `directory` a path that leads elsewhere, and `watched` a file that must be written again.
+//! `disk` runs blocking work on threads, or on the simulation's clock.
+//! `frames` and `throttle` serve the snapshots and checkpoints that replace the beginning of a log.
 
 pub(crate) mod directory;
 pub(crate) mod disk;
@@ -42,6 +43,7 @@ pub(super) mod testing;
 mod tests;
 pub(crate) mod throttle;
 mod unsynced;
+mod watched;
 mod worker;
 mod writer;
 

@@ -27,7 +27,7 @@ use crate::observe::LatencyRecorder;
 /// The commit index is written with other data, but not more often than this.
 const COMMITTED_EVERY: Duration = Duration::from_millis(100);
 
-/// The interval between two checks that the path of the directory still leads to it.
+/// The interval between two checks of the directory and its files.
 const DIRECTORY_CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// The newest commits whose times are kept one by one: a disk that becomes slow shows there first.
@@ -253,8 +253,8 @@ impl Writer {
     pub(super) fn carry_out(&mut self, group: &mut Vec<Request>, begun: Instant, is_last: bool) {
         if self.directory_checked.elapsed() >= DIRECTORY_CHECK_EVERY {
             self.directory_checked = Instant::now();
-            // Not a failure of the database, which would stop the node. The modes ask `Directory::lost`.
-            let _ = self.directory.check();
+            // Not a failure of the database, which would stop the node. The modes ask `Directory::lost` and `Directory::damage`.
+            let _ = self.directory.check_all();
         }
         let (mut waiting, mut reads) = (Vec::new(), Vec::new());
         let has_writes = group.iter().any(Request::is_write);

@@ -11,7 +11,7 @@ use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
 
 /// A snapshot or checkpoint is due after each large write.
-const SETTINGS: &[(&str, &str)] = &[("DURABILITY", "disk"), ("SNAPSHOT_EVERY_BYTES", "64KiB")];
+pub(super) const SETTINGS: &[(&str, &str)] = &[("DURABILITY", "disk"), ("SNAPSHOT_EVERY_BYTES", "64KiB")];
 
 fn point(link: &Path, target: &Path) {
     fs::create_dir_all(target).unwrap();
@@ -19,7 +19,7 @@ fn point(link: &Path, target: &Path) {
     fs::rename(link.with_extension("new"), link).unwrap();
 }
 
-fn wait_degraded(node: &Process, text: &str) {
+pub(super) fn wait_degraded(node: &Process, text: &str) {
     until(text, || {
         let health = node.get("/health")?.body;
         let says_so = health["status"] == "degraded" && health.to_string().contains(text);
@@ -34,7 +34,7 @@ fn wait_rejected(node: &Process) {
     });
 }
 
-fn start(cluster: &mut Cluster) {
+pub(super) fn start(cluster: &mut Cluster) {
     cluster.nodes.iter_mut().rev().for_each(Process::start);
     cluster.nodes.iter().for_each(Process::wait_ready);
 }

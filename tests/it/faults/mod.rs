@@ -12,6 +12,7 @@ pub(crate) mod histories;
 pub(crate) mod identity;
 mod logs;
 mod lost_directories;
+mod lost_files;
 mod old_claims;
 pub(crate) mod partitions;
 pub(crate) mod repeats;

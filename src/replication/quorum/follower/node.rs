@@ -370,8 +370,10 @@ impl FollowerNode {
         let since_contact = core.last_contact.map(|at| at.elapsed());
         let time_limit = self.limits.down_after();
         let lost = self.disk.as_ref().and_then(FollowerDisk::lost);
+        let damaged = self.disk.as_ref().filter(|disk| disk.damage().is_some());
         let (condition, message) = match (core.follower.complete(), since_contact) {
             _ if lost.is_some() => (Condition::Degraded, lost),
+            _ if damaged.is_some() => (Condition::Degraded, damaged.and_then(FollowerDisk::problem)),
             (None, _) if core.follower.is_loaded() => (
                 Condition::Recovering,
                 Some("has loaded its data from disk: waits for a leader to bring it up to date".into()),

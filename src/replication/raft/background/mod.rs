@@ -5,9 +5,11 @@
 //! - `disk_watch` transfers the leadership when the leader's disk stalls.
 //! - `event_log` logs who leads and who is down.
 //! - `slow_elections` starts elections in place of openraft where votes take too long.
+//! - `snapshot_repair` writes a snapshot again that was deleted or modified.
 
 pub(crate) mod ages;
 pub(crate) mod compaction;
 pub(crate) mod disk_watch;
 pub(crate) mod event_log;
 pub(crate) mod slow_elections;
+pub(crate) mod snapshot_repair;

@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Environment;
 use super::background::ages::AgesReply;
+use super::background::snapshot_repair;
 use super::format::unknown::explain_refusal;
 use super::membership::transfer::{step_down, transfer_to};
 use super::membership::{add_member, check_complete, remove_member};
@@ -368,6 +369,18 @@ impl Raft {
     /// Transfers the leadership, if this node leads, and waits until another node is known to lead.
     pub(crate) async fn step_down(&self) {
         step_down(&self.0.cluster).await;
+    }
+
+    /// Writes the files again that the next start would miss.
+    pub(crate) async fn close(&self) {
+        let MemberShared { cluster, database, disk, snapshots, .. } = &*self.0;
+        disk.check(database.directory()).await;
+        if !snapshot_repair::repair(cluster, snapshots).await {
+            tracing::error!("the snapshot could not be written again: the next start may fail without it");
+        }
+        if let Err(error) = cluster.peers.hash_check.save().await {
+            tracing::error!("{error}: empty DATA_DIR before this node is started again");
+        }
     }
 
     /// Handles a message from another node.

@@ -15,6 +15,7 @@ use crate::replication::raft::snapshot::SnapshotStore;
 use crate::replication::raft::storage::log::Log;
 use crate::replication::raft::write::Writes;
 use crate::replication::storage::Database;
+use crate::replication::storage::disk::Disk;
 use crate::replication::watch::Watches;
 use crate::tasks::Tasks;
 
@@ -22,6 +23,7 @@ use crate::tasks::Tasks;
 pub(crate) struct MemberShared {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) database: Arc<Database>,
+    pub(crate) disk: Disk,
     pub(crate) snapshots: SnapshotStore,
     pub(crate) log: Log,
     pub(crate) reader: Reader,

@@ -42,7 +42,9 @@ impl MemberShared {
         let commit = self.database.stats().commit.summary();
         let timing = self.cluster.timing_advice(sync_time(&self.database.stats()));
         let (read_only, counted): (Vec<_>, Vec<_>) = followers.iter().partition(|node| node.is_replica);
-        let problem = self.disk_failure().or_else(|| self.problem(leader.is_some(), &counted));
+        // Before the problems of other members, which would hide that this one must not be stopped.
+        let damage = self.snapshots.problem().filter(|_| self.snapshots.is_damaged());
+        let problem = self.disk_failure().or(damage).or_else(|| self.problem(leader.is_some(), &counted));
         let remark = timing.or_else(|| replicas_down(&read_only));
         let foreign = self.cluster.peers.foreign_cluster();
         let problem = problem.or_else(|| self.snapshots.problem());

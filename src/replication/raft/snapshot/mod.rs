@@ -86,6 +86,7 @@ impl SnapshotStore {
             failed: Arc::default(),
             written: Arc::default(),
         };
+        directory.watch(FILE)?;
         let file = match SnapshotFile::open(directory.file(FILE)?) {
             Ok(file) => file,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(in_use),
@@ -123,8 +124,23 @@ impl SnapshotStore {
         self.written.load(Ordering::Relaxed)
     }
 
-    /// Why no snapshot can be written at present, in a sentence.
+    /// The number of failed attempts since the last success.
+    pub(crate) fn failures(&self) -> u64 {
+        self.failed.lock().as_ref().map_or(0, |(attempts, _)| *attempts)
+    }
+
+    /// Returns true if the file in use was deleted or modified, and must be written again.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.directory.damage(FILE).is_some()
+    }
+
+    /// What has happened to the file in use, and why no other can be written at present.
     pub(crate) fn problem(&self) -> Option<String> {
+        let damage = self.directory.damage(FILE);
+        damage.into_iter().chain(self.failure()).reduce(|damage, failure| format!("{damage}; {failure}"))
+    }
+
+    fn failure(&self) -> Option<String> {
         let (attempts, error) = self.failed.lock().clone()?;
         let folder = self.directory.path().display();
         Some(format!(
@@ -179,6 +195,7 @@ impl SnapshotStore {
         next_page: impl FnMut() -> Vec<Record>,
     ) -> io::Result<SnapshotFile> {
         let path = self.directory.file(NEW_FILE)?;
+        let throttle = if self.is_damaged() { Throttle::Off } else { throttle };
         let written = write(&path, meta.clone(), version, throttle, next_page).and_then(|file| {
             if !self.put(meta, &file)? {
                 // Only the name goes. Whoever asked for this snapshot can still read it through the open file.
@@ -218,9 +235,7 @@ impl SnapshotStore {
         let place = self.directory.file(FILE)?;
         // When it starts, openraft installs the snapshot that is in place already, so there is nothing to rename.
         if path != place {
-            fs::rename(path, &place)?;
-            // The log up to here may be purged next. Without this sync, a power cut could bring back the old snapshot.
-            self.directory.sync()?;
+            self.directory.install(&path, FILE)?;
         }
         let replaced =
             self.held.lock().replace((head, SnapshotFile { path: place, file: opened, _stage: None }));
@@ -298,11 +313,7 @@ fn create(path: &Path) -> io::Result<File> {
 
 /// Removes the snapshot in `directory`, if there is one: on disk when it returns. Blocks.
 pub(crate) fn remove(directory: &Directory) -> io::Result<()> {
-    match directory.remove(FILE) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        // Synced even if there is no file: an interrupted attempt may have removed it without syncing the folder.
-        _ => directory.sync(),
-    }
+    directory.uninstall(FILE)
 }
 
 /// Fails if the snapshot in `folder` cannot be opened, or has a newer layout. Changes nothing. Blocks.

@@ -13,12 +13,14 @@ use crate::support::files::files_in;
 use crate::support::members::Members;
 use crate::support::processes::{Cluster, PROGRAM, Process, until};
 
-/// Overwrites every `from` in a file with `to`, in place.
+/// Overwrites every `from` in a file with `to` as a failing disk would: its metadata stays the same.
 fn overwrite(path: &Path, from: &str, to: &str) {
     let (bytes, file) = (fs::read(path).unwrap(), File::options().write(true).open(path).unwrap());
     let places = Vec::from_iter(memchr::memmem::find_iter(&bytes, from));
     assert!(!places.is_empty(), "{from} is not in {}", path.display());
+    let modified = file.metadata().unwrap().modified().unwrap();
     places.into_iter().for_each(|at| file.write_all_at(to.as_bytes(), at as u64).unwrap());
+    file.set_modified(modified).unwrap();
 }
 
 fn write_balance(node: &Process) {

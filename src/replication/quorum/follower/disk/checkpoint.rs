@@ -76,10 +76,11 @@ pub(super) fn write(
     read(&directory.file(NEW_FILE)?, |_, _| Ok(())).map(drop)
 }
 
-/// Puts the checkpoint that was written last in place, durably. Blocks.
-pub(super) fn put(directory: &Directory) -> io::Result<()> {
-    directory.rename(NEW_FILE, FILE)?;
-    directory.sync()
+/// Puts the checkpoint that was written last in place, durably, and returns its size. Blocks.
+pub(super) fn put(directory: &Directory) -> io::Result<u64> {
+    let path = directory.file(NEW_FILE)?;
+    let bytes = path.metadata()?.len();
+    directory.install(&path, FILE).map(|()| bytes)
 }
 
 /// Removes an unfinished file, whose space the journal may need.

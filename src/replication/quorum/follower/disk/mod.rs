@@ -11,7 +11,8 @@
 //! | anything | that the directory is in use again, so that a crash is not taken for a clean stop |
 //!
 //! Nothing waits for the disk under the follower's lock. A failed sync stops the node; a failed checkpoint is tried again.
-//! A follower whose directory is lost rejects its leader's messages, and so counts as down.
+//! A follower whose directory is lost rejects its leader's messages, and so counts as down. One whose checkpoint is deleted or
+//! modified writes a new one.
 
 mod checkpoint;
 mod journal;
@@ -73,6 +74,7 @@ pub(super) enum Message {
 }
 
 /// The state after a row of the journal, from which a checkpoint can be made.
+#[derive(Clone)]
 pub(super) struct Cut {
     at: Position,
     state: SavedState,
@@ -86,6 +88,8 @@ pub(super) struct FollowerDisk {
     state: Mutex<DiskState>,
     /// Bytes of the journal since the last checkpoint began, which make that hurry.
     growth: Arc<AtomicU64>,
+    /// Held during an attempt at a checkpoint, because a node that stops may make one too.
+    pub(super) checkpoint_turn: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -107,7 +111,14 @@ struct DiskState {
 
 impl FollowerDisk {
     fn new(settings: DiskSettings, id: Incarnation, journal: Journal) -> FollowerDisk {
-        FollowerDisk { settings, id, journal, state: Mutex::default(), growth: Arc::default() }
+        FollowerDisk {
+            settings,
+            id,
+            journal,
+            state: Mutex::default(),
+            growth: Arc::default(),
+            checkpoint_turn: tokio::sync::Mutex::default(),
+        }
     }
 
     /// The data directory.
@@ -118,6 +129,16 @@ impl FollowerDisk {
     /// See [`Directory::lost`].
     pub(super) fn lost(&self) -> Option<String> {
         self.directory().lost().map(str::to_owned)
+    }
+
+    /// What has happened to the checkpoint, if it must be written again.
+    pub(super) fn damage(&self) -> Option<String> {
+        self.directory().damage(checkpoint::FILE)
+    }
+
+    /// See [`Disk::check`].
+    pub(super) async fn check(&self) {
+        self.settings.disk.check(self.directory()).await;
     }
 
     /// Lets `follower` handle a message whose JSON is `body`, and records what has changed.
@@ -211,14 +232,16 @@ impl FollowerDisk {
 
     /// The state for a checkpoint, if one is due. Tombstones are kept from then on, until the caller says otherwise.
     pub(super) fn cut_if_due(&self, follower: &mut Follower) -> Option<Cut> {
-        let mut state = self.state.lock();
+        let is_damaged = self.damage().is_some();
+        let state = self.state.lock();
         // In proportion to the store, so that writing it takes a bounded share of the time.
         let due_at =
             state.covered_bytes + self.settings.checkpoint_every_bytes.max(state.checkpoint_bytes / 2);
+        let is_due = |at: Position| is_damaged || at.bytes >= due_at;
         let cut = match follower.staged() {
             _ if state.is_closed || self.lost().is_some() => None,
-            Some(_) => state.before_stage.take_if(|cut| cut.at.bytes >= due_at),
-            None => (self.journal.end().bytes >= due_at).then(|| self.cut(follower)),
+            Some(_) => state.before_stage.as_ref().filter(|cut| is_due(cut.at)).cloned(),
+            None => is_due(self.journal.end()).then(|| self.cut(follower)),
         };
         follower.keep_tombstones(cut.is_some());
         cut
@@ -229,13 +252,13 @@ impl FollowerDisk {
         let (directory, disk) = (self.directory(), &self.settings.disk);
         let head = checkpoint::Head { format: FORMAT, directory: self.id, row: at.row, state };
         self.growth.store(0, Ordering::Relaxed);
-        let (path, throttle, tasks) =
-            (directory.clone(), Throttle::on(self.growth.clone()), env.tasks.clone());
+        let throttle =
+            if self.damage().is_some() { Throttle::Off } else { Throttle::on(self.growth.clone()) };
+        let (path, tasks) = (directory.clone(), env.tasks.clone());
         disk.work(move || checkpoint::write(&path, &head, throttle, &tasks)).await?;
         self.sync_all().await.map_err(|refusal| io::Error::other(refusal.message))?;
         let path = directory.clone();
-        let put = move || checkpoint::put(&path).and_then(|()| path.file(checkpoint::FILE)?.metadata());
-        let bytes = disk.work(put).await?.len();
+        let bytes = disk.work(move || checkpoint::put(&path)).await?;
         self.journal.database.purge(journal::position(at.row));
         let mut state = self.state.lock();
         (state.covered_bytes, state.checkpoint_bytes) = (at.bytes, bytes);
@@ -272,7 +295,10 @@ impl FollowerDisk {
 
     /// What is wrong with the disk, in a sentence.
     pub(super) fn problem(&self) -> Option<String> {
-        self.lost().or_else(|| self.stalled()).or_else(|| self.state.lock().problem.clone())
+        let failure = self.state.lock().problem.clone();
+        let of_checkpoint =
+            self.damage().into_iter().chain(failure).reduce(|damage, failure| format!("{damage}; {failure}"));
+        self.lost().or_else(|| self.stalled()).or(of_checkpoint)
     }
 
     pub(super) fn timing(&self) -> Timing {

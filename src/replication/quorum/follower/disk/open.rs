@@ -91,7 +91,7 @@ fn read_files(
     let opened = storage::open(directory, CONTENTS, new_id.0, Synchronous::Full, disk)?;
     checkpoint::discard(opened.database.directory());
     let folder = directory.to_owned();
-    match checkpoint::load(directory) {
+    match opened.database.directory().watch(checkpoint::FILE).and_then(|()| checkpoint::load(directory)) {
         Ok(head) => Ok((opened, head)),
         Err(error) if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) => {
             Err(OpenError::Damaged { folder, what: format!("{}: {error}", checkpoint::FILE) })

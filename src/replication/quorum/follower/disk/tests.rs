@@ -157,6 +157,21 @@ async fn the_old_store_stays_while_a_snapshot_is_staged_with_or_without_a_checkp
     }
 }
 
+/// Keeps out a checkpoint that waits for a snapshot whose leader has died, and one that hides the clean stop.
+/// Shows G26.
+#[tokio::test(start_paused = true)]
+async fn a_deleted_checkpoint_is_written_again_while_a_snapshot_is_staged() {
+    let rig = Rig::complete(1).await;
+    rig.promise(2).await.unwrap();
+    rig.stage(2, &json!({}), &[entry("b", 20, true)]).await;
+    for _ in 0..2 {
+        sleep(SETTLED).await;
+        std::fs::remove_file(rig.folder.path().join(checkpoint::FILE)).unwrap();
+    }
+    let (keys, state) = rig.stop_cleanly().await.found().await;
+    assert_eq!((keys, &state["is_stale"]), (vec!["a".to_owned()], &Json::Null));
+}
+
 /// Shows Q24.
 #[tokio::test(start_paused = true)]
 async fn a_crash_makes_a_store_stale_and_a_clean_stop_does_not_undo_that() {

@@ -27,10 +27,7 @@ impl FollowerNode {
         let write_checkpoints = async {
             loop {
                 sleep(self.limits.heartbeat_interval).await;
-                let result = self.checkpoint_if_due(disk).await;
-                self.core.lock().follower.keep_tombstones(false);
-                disk.note_attempt(&result);
-                if result.is_err() {
+                if self.attempt_checkpoint(disk).await.is_err() {
                     sleep(RETRY_AFTER).await;
                 }
             }
@@ -47,20 +44,28 @@ impl FollowerNode {
         self.env.tasks.cancel();
     }
 
+    async fn attempt_checkpoint(&self, disk: &FollowerDisk) -> io::Result<()> {
+        let _turn = disk.checkpoint_turn.lock().await;
+        let result = self.checkpoint_if_due(disk).await;
+        self.core.lock().follower.keep_tombstones(false);
+        disk.note_attempt(&result);
+        result
+    }
+
     async fn checkpoint_if_due(&self, disk: &FollowerDisk) -> io::Result<()> {
-        let (given_up, cut) = {
-            let follower = &mut self.core.lock().follower;
-            match follower.given_up().first().cloned() {
-                None => (None, disk.cut_if_due(follower)),
-                given_up => (given_up, None),
-            }
-        };
-        if let Some(given_up) = given_up {
+        let cut = loop {
+            let given_up = {
+                let follower = &mut self.core.lock().follower;
+                match follower.given_up().first().cloned() {
+                    None => break disk.cut_if_due(follower),
+                    Some(given_up) => given_up,
+                }
+            };
             disk.set_aside(given_up, &self.env).await?;
             let saved = self.core.lock().follower.given_up().remove(0);
             // Dropping a large store takes long.
             let _ = spawn_background_thread("old store", move || drop(saved));
-        }
+        };
         match cut {
             Some(cut) => disk.checkpoint(cut, &self.env).await,
             None => Ok(()),
@@ -70,6 +75,15 @@ impl FollowerNode {
     /// Accepts nothing more, and syncs all that was acknowledged, so that the next start counts as intact.
     pub(crate) async fn close(&self) {
         let Some(disk) = self.disk.as_ref().filter(|_| !self.env.tasks.is_stopping()) else { return };
+        disk.check().await;
+        // Before the stop is recorded, because a start does not replay the rows that a checkpoint covers.
+        if disk.damage().is_some()
+            && let Err(error) = self.attempt_checkpoint(disk).await
+        {
+            tracing::error!(
+                "the checkpoint could not be written again ({error}): the next start will fail without it"
+            );
+        }
         disk.record_stop(&self.core.lock().follower);
         if let Err(error) = self.hash_check.save().await {
             tracing::error!("{error}: empty DATA_DIR before this node is started again");
