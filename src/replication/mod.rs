@@ -47,6 +47,8 @@ use reason::Reason;
 pub(crate) use status::verdict::{Evidence, LeaderReport, RestartAdvice, Writes, WritesState};
 use status::{ClusterView, Condition, Role, Timing};
 use storage::StorageStatus;
+#[doc(hidden)]
+pub use storage::fsync::{DiskEvent, observe_disks};
 use watch::WatchPlace;
 
 /// A node's part in replication, whatever the mode. Cheap to clone.

@@ -13,7 +13,8 @@ impl Folder {
         let root = if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() };
         let folder = root.join(format!("quorate-sim-{}-{nth}", std::process::id()));
         std::fs::create_dir_all(&folder).expect("a folder for the seed's data");
-        Folder(folder)
+        // The simulated disks compare it with the paths of open files.
+        Folder(folder.canonicalize().expect("it exists"))
     }
 
     pub fn path(&self) -> &Path {

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::hashes;
 use crate::network::Counts;
 use crate::size::size;
+use crate::{disk, hashes};
 
 /// What one seed gave.
 pub struct Outcome {
@@ -26,6 +26,7 @@ pub fn run<F: Future>(seed: u64, cluster: F) -> F::Output {
         .start_paused(true)
         .build()
         .expect("a runtime");
+    disk::reset();
     runtime.block_on(cluster)
 }
 
@@ -42,8 +43,13 @@ pub fn run_all(
     must_happen: &[&str],
     run_seed: impl Fn(u64, bool) -> Outcome + Send + Sync + std::panic::RefUnwindSafe,
 ) {
+    let run_seed = |seed, verbose| {
+        let mut outcome = hashes::judged(run_seed(seed, verbose));
+        outcome.counts.merge(&disk::counts());
+        outcome
+    };
     if let Some(seed) = knob("SIM_SEED") {
-        let outcome = hashes::judged(run_seed(seed, true));
+        let outcome = run_seed(seed, true);
         println!("{:?}", outcome.counts);
         return;
     }
@@ -61,7 +67,7 @@ pub fn run_all(
                     if seed >= end || failed.lock().len() >= 5 {
                         return;
                     }
-                    match std::panic::catch_unwind(|| hashes::judged(run_seed(seed, false))) {
+                    match std::panic::catch_unwind(|| run_seed(seed, false)) {
                         Ok(outcome) => counts.lock().merge(&outcome.counts),
                         Err(_) => failed.lock().push(seed),
                     }

@@ -10,8 +10,8 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
-use crate::replication::storage::Directory;
 use crate::replication::storage::disk::Disk;
+use crate::replication::storage::{Directory, fsync};
 use crate::store::{NewerFormat, Version};
 use crate::wire::encode;
 
@@ -71,8 +71,9 @@ fn write(directory: &Directory, outvoted_at: Option<Version>) -> io::Result<()> 
     // In place, so that a full disk still gets an empty file.
     let mut file = directory.create(FILE)?;
     file.write_all(&encode(&Contents { format: FORMAT, version }))?;
-    file.sync_all()?;
-    directory.install(&directory.file(FILE)?, FILE)
+    fsync::all(&file)?;
+    directory.sync()?;
+    directory.watch(FILE)
 }
 
 #[cfg(test)]

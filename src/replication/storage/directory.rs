@@ -17,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
+use super::fsync;
 use super::watched::{Stamp, WatchedFiles};
 
 /// An open data directory. Cheap to clone. Methods that return an [`io::Result`] block.
@@ -189,7 +190,7 @@ impl Directory {
 
     /// Makes the names of its files durable.
     pub(crate) fn sync(&self) -> io::Result<()> {
-        self.handle.sync_all()
+        fsync::all(&self.handle)
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A simulation needs the same database and the same files, but no threads, whose scheduling cannot be repeated, and no
 //! disk with a single speed. Each piece of work is done at one moment, after a delay that the simulation draws, and a
-//! crash cancels the work that was not done by then.
+//! crash cancels the work that was not done by then. It may also take what was done but not synced: see [`fsync`].
 
 use std::fs::{self, File};
 use std::io;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::{Directory, DiskSpace, database_file};
+use super::{Directory, DiskSpace, database_file, fsync};
 use crate::mode::Mode;
 use crate::tasks::Tasks;
 
@@ -85,5 +85,5 @@ pub(crate) fn disk_space(folder: &Path) -> Option<DiskSpace> {
 
 /// A new file in a folder is durable only once the folder itself is synced.
 pub(crate) fn sync_folder(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
+    fsync::all(&File::open(folder)?)
 }

@@ -12,6 +12,7 @@
 use std::fs::File;
 use std::io::{self, BufRead, BufWriter, Read, Write};
 
+use super::fsync;
 use crate::store::Checksum;
 
 /// The longest header. Anything longer is damaged.
@@ -63,7 +64,7 @@ impl FrameWriter {
             return Ok(());
         }
         self.unsynced_bytes = 0;
-        self.file.get_ref().sync_data()
+        fsync::data(self.file.get_ref())
     }
 
     /// The checksum of everything written so far.
@@ -74,7 +75,7 @@ impl FrameWriter {
     /// Flushes everything to the file, syncs it, and returns it. Blocks.
     pub(crate) fn sync(self) -> io::Result<File> {
         let file = self.file.into_inner().map_err(io::IntoInnerError::into_error)?;
-        file.sync_all()?;
+        fsync::all(&file)?;
         Ok(file)
     }
 }

@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 
 use super::directory::private_file;
 use super::disk::sync_folder;
-use super::{LogPosition, VoteRecord};
+use super::{LogPosition, VoteRecord, fsync};
 use crate::store::{Checksum, NewerFormat};
 
 /// The format of a slot. Format 1 has neither `format` nor `revision`.
@@ -129,7 +129,7 @@ impl HighWaterMark {
             mark.write(DurableState::default())?;
             mark.sync()?;
         }
-        mark.file.sync_all()?;
+        fsync::all(&mark.file)?;
         fs::rename(new_path, path)?;
         sync_folder(folder)?;
         Ok(mark)
@@ -153,7 +153,7 @@ impl HighWaterMark {
         let newest = slots.max_by_key(|(_, slot)| slot.sequence);
         let Some((slot, MarkSlot { sequence, acknowledged, .. })) = newest else { return Ok(None) };
         // It may never have reached the disk, and the other slot is about to be overwritten.
-        file.sync_data()?;
+        fsync::data(&file)?;
         Ok(Some(HighWaterMark { file, sequence, acknowledged, slot: 1 - slot, is_synced: true }))
     }
 
@@ -185,7 +185,7 @@ impl HighWaterMark {
     /// Waits until the current mark is on disk.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         if !self.is_synced {
-            self.file.sync_data()?;
+            fsync::data(&self.file)?;
             (self.slot, self.is_synced) = (1 - self.slot, true);
         }
         Ok(())

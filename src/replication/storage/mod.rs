@@ -21,7 +21,7 @@
 //!
 //! `open` and `layout` open and migrate it, `worker` and `writer` carry out requests, and
 //! `high_water_mark` detects lost transactions, `directory` a path that leads elsewhere, and `watched` a file that must be written again.
-//! `disk` runs blocking work on threads, or on the simulation's clock.
+//! `disk` runs blocking work on threads, or on the simulation's clock, and `fsync` tells the simulation what is durable.
 //! `frames` and `throttle` serve the snapshots and checkpoints that replace the beginning of a log.
 
 pub(crate) mod directory;
@@ -29,6 +29,7 @@ pub(crate) mod disk;
 mod entries;
 mod error;
 pub(crate) mod frames;
+pub(crate) mod fsync;
 mod high_water_mark;
 mod layout;
 mod node_state;

@@ -18,7 +18,7 @@ use super::request::{Done, Request};
 use super::{
     Directory, DurableState, FIRST_INDEX, Facts, FoundedOn, HighWaterMark, IS_REVERTED, Identity,
     LogPosition, LogRow, MARK_SYNC_EVERY, MARK_SYNC_REST, MARK_SYNC_REST_MAX, RECOVERED_FROM, RESTORED_FROM,
-    RESTORES_NOTHING, STARTS, UNFINISHED, VoteRecord, WAS_MEMBER, WAS_REMOVED,
+    RESTORES_NOTHING, STARTS, UNFINISHED, VoteRecord, WAS_MEMBER, WAS_REMOVED, fsync,
 };
 use crate::config::Synchronous;
 use crate::mode::Mode;
@@ -221,7 +221,7 @@ impl Writer {
         if self.state.is_changed {
             self.state.save(&self.connection)?;
         }
-        self.execute("COMMIT")?;
+        fsync::commit(&self.connection, || self.execute("COMMIT"))?;
         self.state.is_changed = false;
         Ok(())
     }

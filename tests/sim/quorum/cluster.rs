@@ -979,11 +979,7 @@ impl Sim {
         self.inner.lock().holders =
             leader.members.iter().filter(|url| !victims.contains(&Some((*url).clone()))).cloned().collect();
         for url in victims.iter().flatten() {
-            self.network.remove(url);
-            let tasks = self.inner.lock().follower_tasks.get(url).cloned();
-            if let Some(tasks) = tasks {
-                tasks.cancel();
-            }
+            self.crash(url);
             self.network.count("follower restart");
         }
         self.trace(format!("lose {victims:?}"));
@@ -1122,6 +1118,7 @@ impl Sim {
     }
 
     async fn heal(&self) {
+        self.crash_failing();
         self.network.set_weather(Weather::default());
         self.network.mend();
         self.network.resume_all();

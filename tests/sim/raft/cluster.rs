@@ -3,7 +3,7 @@
 //!
 //! The hand keeps to the promise's terms: a folder of data is lost only while the cluster is whole, one at a time.
 //! Processes, messages, links and disks it treats as it likes. A crash takes what a member had in memory, and what its
-//! disk had not done yet.
+//! disk had not synced yet.
 
 mod partial;
 mod swaps;
@@ -36,6 +36,7 @@ use quorate::wire::{PeerMark, PeerPath, Refusal};
 use tokio::time::{Instant, sleep};
 
 use super::oracle::{Asked, Key, Oracle};
+use crate::disk;
 use crate::expiry;
 use crate::folder::Folder;
 use crate::json_text;
@@ -403,6 +404,7 @@ impl Sim {
             },
             restore: place.restore.lock().clone(),
         };
+        disk::power_on(&place.folder, disk_seed, &disk);
         let raft = Raft::start(settings, env).await;
         let raft = raft.unwrap_or_else(|error| panic!("{} does not start: {error}", place.url()));
         let member = Member { raft, tasks, disk, overheard: self.overheard.clone() };
@@ -418,7 +420,7 @@ impl Sim {
         self.trace(format!("kill n{nth}"));
         self.network.remove(&place.url());
         // First of all the disk: nothing that is done on the way down gets there.
-        member.disk.cancel();
+        disk::cut_power(&place.folder);
         member.tasks.cancel();
         member.disk.join(Duration::ZERO).await;
         assert!(member.tasks.join(Duration::from_secs(10)).await, "n{nth} does not end");
@@ -1095,6 +1097,9 @@ impl Sim {
 
     async fn restart(&self, victims: &[usize], what: &'static str) {
         self.network.count(what);
+        if let Some(first) = victims.first().filter(|_| self.draw(|rng| rng.bool())) {
+            disk::cut_power_during_fsync(&self.places[*first].folder).await;
+        }
         for nth in victims {
             self.kill(*nth).await;
         }

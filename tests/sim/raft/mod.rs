@@ -3,7 +3,7 @@
 //! whole ([`oracle`]).
 //!
 //! Beyond the faults of the network, a run slows disks down, kills members (followers, the leader, all at once) together with the
-//! work that their disks have not done, cuts a minority off and sends it requests that it must reject, wipes and removes members, and
+//! writes that their disks have not synced, cuts a minority off and sends it requests that it must reject, wipes and removes members, and
 //! transfers the leadership. Two clients also send one `Idempotency-Key` to two members at once. A run checks that
 //!
 //! - versions are 1, 2, 3, …, each given to one change;
@@ -20,7 +20,7 @@ use cluster::Plan;
 use crate::seeds::{self, Outcome};
 use crate::size::size;
 
-const MUST_HAPPEN: [&str; 67] = [
+const MUST_HAPPEN: [&str; 72] = [
     "state hashes agreed",
     "clusters that begin with a backup",
     "long way",
@@ -42,6 +42,11 @@ const MUST_HAPPEN: [&str; 67] = [
     "conditions on unacknowledged versions",
     "pause",
     "slow disk",
+    "power cuts during a commit",
+    "power cuts during the fsync of a file",
+    "unsynced writes lost",
+    "unsynced writes torn",
+    "unsynced names lost",
     "follower restart",
     "leader restart",
     "restart of all",

@@ -26,6 +26,7 @@ use super::types::SnapshotMeta;
 use super::types::dedup::Dedup;
 use crate::replication::storage::directory::{Directory, private_file};
 use crate::replication::storage::frames::{Frame, FrameReader, FrameWriter};
+use crate::replication::storage::fsync;
 pub(crate) use crate::replication::storage::throttle::Throttle;
 use crate::store::{Checksum, NewerFormat, Store, Version};
 use record::{END, End, HEAD, Record, SnapshotHead};
@@ -229,7 +230,7 @@ impl SnapshotStore {
             let path = self.directory.file(&format!("{STAGED_FILE}copy"))?;
             let mut copy = create(&path)?;
             io::copy(&mut file.reader(), &mut copy)?;
-            copy.sync_all()?;
+            fsync::all(&copy)?;
             (path, Arc::new(copy))
         };
         let place = self.directory.file(FILE)?;

@@ -19,6 +19,7 @@ use quorate::tasks::Tasks;
 use tokio::time::sleep;
 
 use super::{LeaderHandle, Sim, limits};
+use crate::disk;
 
 const PREFIX: &str = "ledger/";
 
@@ -36,12 +37,25 @@ impl Sim {
         self.folder.path().join(url.authority())
     }
 
-    /// Ends the tasks of a follower, its disk's included, so that nothing more is written.
-    async fn switch_off(&self, url: &PeerUrl) {
+    /// Ends a follower at once. Its disk, if it has one, loses its power.
+    pub(super) fn crash(&self, url: &PeerUrl) {
         self.network.remove(url);
+        disk::cut_power(&self.directory(url));
+        if let Some(tasks) = self.inner.lock().follower_tasks.get(url) {
+            tasks.cancel();
+        }
+    }
+
+    /// Finishes a power cut that has reached only one disk.
+    pub(super) fn crash_failing(&self) {
+        self.pool.iter().filter(|url| disk::is_failing(&self.directory(url))).for_each(|url| self.crash(url));
+    }
+
+    /// Crashes a follower, and waits until it has let go of its directory.
+    async fn switch_off(&self, url: &PeerUrl) {
+        self.crash(url);
         let tasks = self.inner.lock().follower_tasks.get(url).cloned();
         if let Some(tasks) = tasks {
-            tasks.cancel();
             tasks.join(Duration::ZERO).await;
         }
     }
@@ -57,6 +71,7 @@ impl Sim {
         let rng = Mutex::new(rng);
         let latency = Arc::new(move || Duration::from_millis(rng.lock().u64(1..=slowest_ms)));
         let disk = Disk::Simulated(SimulatedDisk { latency, tasks: tasks.clone() });
+        disk::power_on(&self.directory(url), env.seed, &tasks);
         self.inner.lock().follower_tasks.insert(url.clone(), tasks);
         if self.directory(url).join("checkpoint").exists() {
             self.network.count("starts from a checkpoint");
@@ -85,14 +100,32 @@ impl Sim {
 
     /// Ends all nodes at once, now and then cleanly, and brings them back one by one.
     pub(super) async fn cut_power(&self) {
-        let is_whole = self.whole_leader().is_some();
-        // A blank follower that has just joined the list looks like one that has lost its disk.
-        if !is_whole && self.plan.settings_change.is_some() {
-            return;
+        self.cut_power_once().await;
+        // The new leader has other followers, and is still recording that.
+        while self.plan.settings_change.is_some() && self.inner.lock().rng.bool() {
+            let wait = self.inner.lock().rng.u64(0..200);
+            sleep(Duration::from_millis(wait)).await;
+            self.cut_power_once().await;
         }
+        self.kill_while_recovering().await;
+    }
+
+    async fn cut_power_once(&self) {
         let Some(leader) = self.inner.lock().leader.clone() else { return };
-        let losable = is_whole.then(|| self.losable(&leader));
         let is_clean = self.inner.lock().rng.u8(..5) == 0;
+        if !is_clean && self.inner.lock().rng.u8(..3) > 0 {
+            let first = self.inner.lock().rng.usize(..leader.members.len());
+            disk::cut_power_during_fsync(&self.directory(&leader.members[first])).await;
+        }
+        if !is_clean
+            && self.plan.settings_change.is_some()
+            && !self.inner.lock().holders.is_empty()
+            && leader.quorum.status().condition == Condition::Recovering
+        {
+            self.network.count("power cuts during a change of followers");
+        }
+        let is_whole = self.whole_leader().is_some();
+        let losable = is_whole.then(|| self.losable(&leader));
         self.trace(format!("power cut, clean {is_clean}, whole {is_whole}"));
         if is_clean {
             let nodes: Vec<Quorum> = self.pool.iter().filter_map(|url| self.network.node(url)).collect();
@@ -101,14 +134,16 @@ impl Sim {
             futures::future::join_all(nodes.iter().map(Quorum::close)).await;
         }
         self.network.count(if is_clean { "clean stops of all" } else { "power cuts" });
-        self.pool.iter().for_each(|url| self.network.remove(url));
-        self.inner.lock().follower_tasks.values().for_each(Tasks::cancel);
+        self.pool.iter().for_each(|url| self.crash(url));
         let members = leader.members.clone();
         self.inner.lock().leader = None;
         self.kill_leader(leader).await;
         if let Some(losable) = losable {
             self.inner.lock().holders = members.clone();
             self.lose_disks(members.iter(), losable).await;
+        } else {
+            // That leader may have served, so the next list must share a follower with its list too.
+            self.inner.lock().holders.retain(|holder| members.contains(holder));
         }
         let mut order: Vec<Option<&PeerUrl>> = self.pool.iter().map(Some).chain([None]).collect();
         self.inner.lock().rng.shuffle(&mut order);
@@ -120,7 +155,6 @@ impl Sim {
                 None => self.start_leader(),
             }
         }
-        self.kill_while_recovering().await;
     }
 
     /// Writes keys of its own, in most seeds from memory, as long as there are clients that write.

@@ -16,6 +16,7 @@ use quorate::timer::TokioTimers;
 use quorate::wire::Faults;
 use tokio::time::Instant;
 
+use crate::disk;
 use crate::folder::Folder;
 use crate::network::{Network, Weather};
 use crate::seeds::Outcome;
@@ -111,6 +112,7 @@ impl Site {
         let latency = Arc::new(|| Duration::from_millis(2));
         let disk = Disk::Simulated(SimulatedDisk { latency, tasks: tasks.clone() });
         let settings = DiskSettings::new(self.folder.path().join(directory.to_string()), 1 << 30, disk);
+        disk::power_on(&settings.directory, env.seed, &tasks);
         self.network.put(url, Quorum::follower_with_disk(limits(), settings, env).await.expect("it opens"));
         assert!(self.running.insert(url.clone(), (directory, tasks)).is_none(), "{url} runs twice");
     }
@@ -124,7 +126,7 @@ impl Site {
         if self.rng.bool() {
             node.close().await;
         }
-        tasks.cancel();
+        disk::cut_power(&self.folder.path().join(directory.to_string()));
         tasks.join(Duration::ZERO).await;
         directory
     }

@@ -19,9 +19,9 @@ use super::super::state::{GivenUp, SavedState};
 use super::FORMAT;
 use super::journal::Row;
 use crate::mode::Mode;
-use crate::replication::storage::Directory;
 use crate::replication::storage::frames::{FrameReader, FrameWriter};
 use crate::replication::storage::throttle::Throttle;
+use crate::replication::storage::{Directory, fsync};
 use crate::store::backup::{BackupHead, Stream};
 use crate::store::{Entry, NewerFormat};
 use crate::tasks::Tasks;
@@ -165,7 +165,7 @@ pub(super) fn set_aside(
         has_more = stream.fill(&mut chunk, PAGE_BYTES).map_err(io::Error::other)?;
         file.write_all(&chunk)?;
     }
-    file.sync_all()?;
+    fsync::all(&file)?;
     directory.rename(NEW_FILE, &name)?;
     tracing::warn!(
         "the cluster may have gone on without writes that this follower had: what it held is kept in {}",
