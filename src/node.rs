@@ -98,7 +98,7 @@ impl Node {
         let Config { node_id, limits, backup, allow_faults, mut allowed_hosts, cors_origins, .. } =
             settings.base;
         let shutdown_timeout = limits.shutdown_timeout;
-        let service = replication.clone();
+        let (service, of_relay) = (replication.clone(), replication.clone());
         let BackupConfig { backups_max, backup_buffer_bytes, .. } = backup;
         let backups = Backups::new(BackupLimits { backups_max, backup_buffer_bytes });
         if let Some(folder) = backup.backup_dir.clone() {
@@ -120,7 +120,7 @@ impl Node {
             addr,
             advertise: context.advertise,
             client_urls: context.client_urls,
-            relay: Relay::new(security.clone()),
+            relay: Relay::new(security.clone(), move || of_relay.cluster_id()),
             security: security.clone(),
             ignored_settings: settings.ignored,
             limits: limits.clone(),

@@ -9,9 +9,8 @@ use super::codec::error::{ApiError, Code};
 use super::codec::query::Query;
 use crate::replication::Replication;
 use crate::replication::reason::Reason;
+use crate::wire::{CLUSTER_ID, NODE_HEADER};
 
-/// In a request: the only cluster that may serve it.
-pub(super) const CLUSTER_ID: &str = "quorate-cluster-id";
 /// In a response: the history of its versions. In a request: the history that it continues.
 pub(super) const HISTORY_ID: HeaderName = HeaderName::from_static("quorate-history-id");
 
@@ -21,12 +20,20 @@ pub(super) fn is_misdirected(replication: &Replication, headers: &HeaderMap) -> 
     if !headers.keys().any(|name| name.as_str() == CLUSTER_ID) {
         return false;
     }
-    let own = replication.cluster_id();
-    headers.get_all(CLUSTER_ID).iter().any(|meant| own.as_ref().is_none_or(|own| meant != own))
+    match replication.cluster_id() {
+        Some(own) => headers.get_all(CLUSTER_ID).iter().any(|meant| *meant != own),
+        // A leader that recovers has no id yet, and its followers must still get its status and relay `/recover`.
+        None => !headers.contains_key(NODE_HEADER),
+    }
 }
 
 /// The error for such a request. `shows_id`: its caller may learn details of the cluster.
-pub(super) fn misdirected(replication: &Replication, shows_id: bool) -> ApiError {
+pub(super) fn misdirected(replication: &Replication, headers: &HeaderMap, shows_id: bool) -> ApiError {
+    // Its client has named no cluster, and a client of Consul would take a 409 for a failed comparison.
+    if headers.contains_key(NODE_HEADER) {
+        let message = "the request was relayed to an address at which a node of another cluster runs: nothing was done; ask another node";
+        return ApiError::unavailable(Reason::Unreachable, message);
+    }
     let Some(own) = replication.cluster_id() else {
         let reason = replication.ready().err().map_or(Reason::Incomplete, |cause| cause.reason);
         let message = "this node does not know its cluster yet, so it cannot check quorate-cluster-id: nothing was done; try again";

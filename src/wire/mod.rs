@@ -63,7 +63,7 @@ pub(crate) use messages::trace::TRACEPARENT;
 pub use messages::trace::TraceContext;
 pub(crate) use peers::{HttpTransport, TransportSettings};
 pub(crate) use quorate_client::raw::Token;
-pub(crate) use relay::{CHECK_HEADER, NODE_HEADER, RELAYED, Relay, SENDER_HEADER};
+pub(crate) use relay::{CHECK_HEADER, CLUSTER_ID, NODE_HEADER, RELAYED, Relay, SENDER_HEADER};
 pub(crate) use transport::faults::FaultyTransport;
 pub use transport::faults::{Cut, Fault, Faults};
 pub(crate) use transport::pace::{Pace, transfer_time, transfer_time_max};

@@ -3,6 +3,7 @@
 //! They travel as messages do, under peer TLS if there is any. The node proves itself in [`NODE_HEADER`], which lets the request past
 //! `TLS_CERT` and `TLS_CLIENT_CA` and gives it no other right: `authorization` stays the caller's.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,16 +25,23 @@ pub(crate) const NODE_HEADER: &str = "quorate-node";
 pub(crate) const CHECK_HEADER: &str = "quorate-check-token";
 /// The address of the client for which a request is relayed, for the audit log.
 pub(crate) const SENDER_HEADER: &str = "quorate-sender";
+/// The id of the only cluster that may serve a request. Clients send it too.
+pub(crate) const CLUSTER_ID: &str = "quorate-cluster-id";
 
 /// A node's way to the other nodes. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Relay {
     security: Security,
+    /// The cluster of this node, once it knows it. A node of another one may have taken over the address of its leader.
+    cluster_id: Arc<dyn Fn() -> Option<String> + Send + Sync>,
 }
 
 impl Relay {
-    pub(crate) fn new(security: Security) -> Relay {
-        Relay { security }
+    pub(crate) fn new(
+        security: Security,
+        cluster_id: impl Fn() -> Option<String> + Send + Sync + 'static,
+    ) -> Relay {
+        Relay { security, cluster_id: Arc::new(cluster_id) }
     }
 
     /// `GET target` at `node`, for the caller whose request had the headers `asked`. Gives up when nothing comes for `idle_timeout`.
@@ -81,6 +89,9 @@ impl Relay {
         let mut proof = proof.unwrap_or(HeaderValue::from_static("-"));
         proof.set_sensitive(true);
         headers.insert(NODE_HEADER, proof);
+        if let Some(Ok(cluster_id)) = (self.cluster_id)().map(HeaderValue::try_from) {
+            headers.insert(CLUSTER_ID, cluster_id);
+        }
         if self.security.has_tokens() && headers.contains_key(AUTHORIZATION) {
             headers.insert(CHECK_HEADER, HeaderValue::from_static("1"));
         }

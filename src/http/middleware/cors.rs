@@ -8,11 +8,11 @@ use axum::http::{HeaderName, HeaderValue, Method};
 use tower_http::cors::{AllowOrigin, CorsLayer};
 
 use crate::http::codec::response::REPLAYED;
-use crate::http::ids::{CLUSTER_ID, HISTORY_ID};
+use crate::http::ids::HISTORY_ID;
 use crate::http::routes::data::idempotency::IDEMPOTENCY_KEY;
 use crate::http::routes::data::kv::EXPIRES_IN;
 use crate::http::routes::data::watch::LAST_EVENT_ID;
-use crate::wire::TRACEPARENT;
+use crate::wire::{CLUSTER_ID, TRACEPARENT};
 
 /// The time for which a browser may remember what it was allowed.
 const MAX_AGE: Duration = Duration::from_hours(1);

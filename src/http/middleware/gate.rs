@@ -90,8 +90,10 @@ impl Gate {
                 Either::Right(self.method_not_allowed(request).boxed())
             }
             Some(_) if ids::is_misdirected(&api.replication, request.headers()) => {
-                let reject = |request| {
-                    api.refuse(request, ids::misdirected(&api.replication, !api.caller().is_nobody()))
+                let reject = |request: Request| {
+                    let failure =
+                        ids::misdirected(&api.replication, request.headers(), !api.caller().is_nobody());
+                    api.refuse(request, failure)
                 };
                 Either::Right(auth::authorize(api, access, request, reject).boxed())
             }

@@ -23,7 +23,7 @@ use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::relay::streamed;
 use crate::http::codec::response::REPLAYED;
 use crate::http::extract::{AnyBody, Path};
-use crate::http::ids::{CLUSTER_ID, HISTORY_ID};
+use crate::http::ids::HISTORY_ID;
 use crate::http::openapi::errors::WriteErrors;
 use crate::http::state::RELAYS_MAX;
 use crate::replication::reason::Reason;
@@ -33,8 +33,7 @@ use crate::wire::{RequestError, SENDER_HEADER};
 /// The route.
 pub(crate) const PATH: &str = "/api/nodes/{node_id}/{*path}";
 
-const REQUEST_HEADERS: [HeaderName; 9] = [
-    HeaderName::from_static(CLUSTER_ID),
+const REQUEST_HEADERS: [HeaderName; 8] = [
     HeaderName::from_static(SENDER_HEADER),
     ACCEPT,
     AUTHORIZATION,

@@ -246,6 +246,23 @@ fn a_request_for_another_cluster_is_rejected() {
     }
 }
 
+/// Keeps out a follower that passes a write to whichever leader has the address of its own.
+#[test]
+fn nothing_is_relayed_into_another_cluster() {
+    let mut cluster = Cluster::start(1, 1, &[("CONSUL_API", "1")]);
+    cluster.kill(&[0]);
+    let stranger = cluster.add_follower(&[]);
+    cluster.configure_leader(0, &[stranger], 1);
+    cluster.restart(&[0]);
+    cluster.nodes[0].wait_ready();
+    for (target, expected) in [("/v1/kv/k", 500), ("/api/nodes/leader/kv/k", 503)] {
+        let (status, body) = cluster.nodes[1].text("PUT", target, Some("1"));
+        assert!(status == expected && body.contains("another cluster"), "{target}: {status} {body}");
+    }
+    assert_eq!(cluster.nodes[0].get("/read?key=k").unwrap().status, 404);
+    assert_ne!(cluster.nodes[1].health()["writes"]["state"], "working");
+}
+
 /// Only a position ahead of the whole cluster is of another history.
 fn check_positions_ahead(leader: &Process, follower: &Process) {
     let version = leader.write("", "k", 0);
