@@ -101,6 +101,8 @@ part_cluster_soak() {
   env --unset QUORATE_BIN QUORATE_DEB="$QUORATE_DEB" scripts/cluster_soak.sh
 }
 
+part_crate() { scripts/crate_test.sh; }
+
 part_fuzz() {
   need g++
   scripts/fuzz.sh "${FUZZ_SECONDS:-60}"
@@ -108,4 +110,4 @@ part_fuzz() {
 
 part_mutants() { passes 1 scripts/mutants.sh; }
 
-run_parts "upgrade simulation search torture soak prometheus openapi consul measure instructions image package cluster_soak fuzz mutants" "$@"
+run_parts "upgrade simulation search torture soak prometheus openapi consul measure instructions image package cluster_soak crate fuzz mutants" "$@"

@@ -38,7 +38,7 @@ pub(super) struct Target {
 // A `Target` as it is typed. What a URL means depends on the other options.
 #[derive(Args)]
 struct TargetArgs {
-    /// The node's URL, which may have a path behind a proxy. Several, separated by commas, are tried in turn. With --ca or --cert, https is the default
+    /// The node's URL, which may have a path behind a proxy. Several, separated by commas, are tried in turn, the next after 250ms of silence. With --ca or --cert, https is the default
     #[arg(
         id = "url",
         long = "url",
@@ -113,7 +113,7 @@ impl Target {
         };
         let transport = credentials.transport(self.timeout.unwrap_or(TIMEOUT_DEFAULT), reload);
         Ok(Nodes::new(
-            transport.map_err(CliError::Usage)?,
+            transport.map_err(CliError::Usage)?.watching(self.identity.tls_files()),
             self.urls.clone(),
             self.has_reached_node,
             Arc::new(remark),
@@ -196,7 +196,7 @@ pub(super) async fn ask(
 }
 
 fn raw(answer: &HttpResponse) -> Response {
-    Response { status: answer.status, body: answer.body.clone() }
+    Response::new(answer.status, answer.body.clone())
 }
 
 /// Returns true if the answer has a status of success.

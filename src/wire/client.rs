@@ -100,7 +100,7 @@ pub struct HttpResponse {
 
 #[doc(hidden)]
 impl From<Response> for HttpResponse {
-    fn from(Response { status, body }: Response) -> HttpResponse {
+    fn from(Response { status, body, .. }: Response) -> HttpResponse {
         HttpResponse { status, body }
     }
 }

@@ -8,14 +8,13 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 
+use crate::client::NODES_PER_TIMEOUT;
 use crate::error::{Result, invalid};
 use crate::raw::{BaseUrl, Nodes, Notify, Token, Transport, Trust, http_builder, pem_sections, unquote};
 use crate::{Client, TIME_MAX};
 
 const URL_DEFAULT: &str = "127.0.0.1:8000";
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
-/// One node gets this share of the timeout, so that one that hangs leaves time for others.
-const NODES_PER_TIMEOUT: u32 = 3;
 
 /// The settings of a [`Client`]. What is not given comes from the environment.
 ///
@@ -54,7 +53,8 @@ impl Builder {
         Builder { urls: Some(urls.into_iter().map(|url| url.as_ref().to_owned()).collect()), ..self }
     }
 
-    /// The deadline of a call, with all its retries: 10 s by default. One node gets a third of it.
+    /// The deadline of a call, with all its retries: 10 s by default. One node gets a third of it, and the next one is asked too
+    /// after 250 ms of silence. [`Client::with_timeout`] changes it for single calls.
     pub fn timeout(self, timeout: Duration) -> Builder {
         Builder { timeout: Some(timeout), ..self }
     }
@@ -69,8 +69,8 @@ impl Builder {
         Builder { token: None, token_file: Some(path.into()), ..self }
     }
 
-    /// A PEM file with the CAs to trust instead of the system's (`QUORATE_CA`). Like the next two files, it is read again whenever a
-    /// certificate is rejected.
+    /// A PEM file with the CAs to trust instead of the system's (`QUORATE_CA`). Like the next two files, it is read again when it
+    /// changes.
     pub fn ca(mut self, path: impl Into<PathBuf>) -> Builder {
         self.tls.ca = Some(path.into());
         self
@@ -133,6 +133,7 @@ impl Builder {
         }
         let (token, is_https_only) =
             (token.transpose().map_err(invalid)?, urls.iter().all(BaseUrl::is_https));
+        let files = [tls.ca.clone(), tls.cert.clone(), tls.key.clone()].into_iter().flatten();
         let transport = Transport::new(
             move || tls.load().map(http_builder),
             token,
@@ -142,7 +143,7 @@ impl Builder {
         let notify = self
             .notify
             .unwrap_or_else(|| Arc::new(|line: &str| tracing::info!(target: "quorate_client", "{line}")));
-        Ok(Client::of(Nodes::new(transport.map_err(invalid)?, urls, false, notify), timeout))
+        Ok(Client::of(Nodes::new(transport.map_err(invalid)?.watching(files), urls, false, notify), timeout))
     }
 }
 

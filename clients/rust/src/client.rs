@@ -2,17 +2,19 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::Builder;
 use crate::error::{Cause, Error, Hint, Result};
-use crate::raw::{Attempts, Effect, NodeRequest, Nodes, QueryParams, Response, Retry};
+use crate::raw::{Attempts, BaseUrl, Effect, NodeRequest, Nodes, QueryParams, Response, Retry};
+use crate::{Builder, TIME_MAX};
 
 /// The pauses between rounds grow from the first to the second.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(250));
+/// One attempt gets this share of the timeout, so that a dead connection leaves time for others.
+pub(crate) const NODES_PER_TIMEOUT: u32 = 3;
 
 /// A cluster in either mode. Clones share their connections and what they have seen.
 #[derive(Clone)]
@@ -21,11 +23,17 @@ pub struct Client {
     pub(crate) timeout: Duration,
     /// The highest version that it has written or read: the `min_version` of its reads.
     seen: Arc<AtomicU64>,
+    /// It has seen that something is absent, and could not learn at which version.
+    pub(crate) must_catch_up: Arc<AtomicBool>,
+    /// The last read had no response.
+    pub(crate) is_in_doubt: Arc<AtomicBool>,
+    /// A node has named its history, so it is of 0.4.0 or later.
+    has_seen_ids: Arc<AtomicBool>,
 }
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").field("urls", &self.nodes.urls()).finish_non_exhaustive()
+        f.debug_struct("Client").field("urls", &self.nodes.given()).finish_non_exhaustive()
     }
 }
 
@@ -60,8 +68,33 @@ impl Client {
         Builder::default()
     }
 
-    pub(crate) fn of(nodes: Nodes, timeout: Duration) -> Client {
-        Client { nodes, timeout, seen: Arc::default() }
+    /// A clone whose calls have another [timeout](Builder::timeout). It is cheap enough for a single call.
+    ///
+    /// ```no_run
+    /// # async fn example(store: quorate_client::Client) -> quorate_client::Result<()> {
+    /// let entry = store.with_timeout(std::time::Duration::from_secs(2)).get("app/limit").await?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Client {
+        let timeout = timeout.min(TIME_MAX);
+        Client { nodes: self.nodes.with_timeout(timeout / NODES_PER_TIMEOUT), timeout, ..self.clone() }
+    }
+
+    #[doc(hidden)]
+    pub fn of(nodes: Nodes, timeout: Duration) -> Client {
+        Client {
+            nodes,
+            timeout,
+            seen: Arc::default(),
+            must_catch_up: Arc::default(),
+            is_in_doubt: Arc::default(),
+            has_seen_ids: Arc::default(),
+        }
+    }
+
+    pub(crate) fn reads_name_leases(&self) -> bool {
+        self.has_seen_ids.load(Ordering::Relaxed)
     }
 
     pub(crate) fn deadline(&self) -> Instant {
@@ -76,31 +109,45 @@ impl Client {
         self.seen.fetch_max(version, Ordering::Relaxed);
     }
 
-    /// Repeats a request until it succeeds, is rejected for good, or the deadline has come. It must be safe to repeat.
+    /// Like [`Client::exchange`], for a request that must succeed.
     pub(crate) async fn call<'a>(
         &self,
         deadline: Instant,
         request: impl Fn() -> NodeRequest<'a>,
     ) -> Result<Response> {
-        let (mut attempts, mut backoff) = (Attempts::until(deadline), Backoff::new());
+        let (_, response) = self.exchange(deadline, request).await?;
+        // A rejection means the same for a read and a change.
+        if response.is_success() { Ok(response) } else { Err(response.error(Effect::Read)) }
+    }
+
+    /// Repeats a request, as far as that is safe, until a node has done it or rejected it for good, or the deadline has come.
+    #[doc(hidden)]
+    pub async fn exchange<'a>(
+        &self,
+        deadline: Instant,
+        request: impl Fn() -> NodeRequest<'a>,
+    ) -> Result<(BaseUrl, Response)> {
+        let (mut nodes, mut attempts, mut backoff) =
+            (self.nodes.clone(), Attempts::until(deadline), Backoff::new());
         loop {
             let request = request();
-            let (failure, is_settled) = match self.nodes.send_to_leader(&request, &mut attempts).await {
-                Ok((url, response)) => {
-                    self.nodes.prefer(&url);
-                    if response.is_success() {
-                        return Ok(response);
-                    }
-                    (response.error(request.effect()), response.covers_earlier_attempts())
+            let failure = match nodes.send_to_leader(&request, &mut attempts).await {
+                Ok((url, response)) if response.is_conclusive() => {
+                    self.has_seen_ids.fetch_or(response.history_id.is_some(), Ordering::Relaxed);
+                    return Ok((url, response));
                 }
-                Err(failure) => (failure, false),
+                Ok((url, response)) => match response.error(request.effect()) {
+                    failure if failure.is_transient() || attempts.unknown.is_some() => failure,
+                    _ => return Ok((url, response)),
+                },
+                Err(failure) => failure,
             };
-            if failure.cause().is_none() {
-                attempts.unknown = Some(failure.clone());
-            }
-            attempts.is_quiet = true;
-            if !self.pause_after(&failure, &mut backoff, deadline).await {
-                return Err(attempts.unknown.filter(|_| !is_settled).unwrap_or(failure));
+            attempts.note(&failure);
+            // The next rounds would only repeat what this one has said.
+            nodes = nodes.quiet(true);
+            let is_safe = request.may_be_repeated() || attempts.unknown.is_none();
+            if !is_safe || !self.pause_after(&failure, &mut backoff, deadline).await {
+                return Err(attempts.unknown.unwrap_or(failure));
             }
         }
     }
@@ -118,16 +165,8 @@ impl Client {
         if !failure.is_transient() || is_mistake {
             return false;
         }
-        self.nodes.rotate();
         if failure.code() == Some("not_caught_up") {
-            // The cluster may have started empty, so that no node will ever have the version that was seen.
-            let (seen, mut attempts) =
-                (self.seen(), Attempts { is_quiet: true, ..Attempts::until(deadline) });
-            if let Ok((url, response)) = self.nodes.send_to_leader(&barrier(), &mut attempts).await
-                && self.adopt(seen, &response).is_ok()
-            {
-                self.nodes.prefer(&url);
-            }
+            self.check_seen(deadline).await;
         }
         let pause = backoff.next();
         // An attempt that is cut short would turn a rejection into an unknown outcome.
@@ -136,6 +175,14 @@ impl Client {
             sleep(pause).await;
         }
         has_time
+    }
+
+    /// The cluster may have started empty, so that no node will ever have the version that was seen.
+    pub(crate) async fn check_seen(&self, deadline: Instant) {
+        let (seen, mut attempts) = (self.seen(), Attempts::until(deadline));
+        if let Ok((_, response)) = self.nodes.quiet(true).send_to_leader(&barrier(), &mut attempts).await {
+            let _ = self.adopt(seen, &response);
+        }
     }
 
     /// Makes later reads reflect every write that was acknowledged to anybody before.
@@ -147,7 +194,13 @@ impl Client {
     /// Takes the version of a barrier, even if it is below what was `seen` before it: then that was lost.
     fn adopt(&self, seen: u64, barrier: &Response) -> Result<()> {
         let version = barrier.version(Effect::Read)?;
-        let _ = self.seen.compare_exchange(seen, version, Ordering::Relaxed, Ordering::Relaxed);
+        if version < seen
+            && self.seen.compare_exchange(seen, version, Ordering::Relaxed, Ordering::Relaxed).is_ok()
+        {
+            self.nodes.notify(&format!(
+                "the cluster has gone back from version {seen} to {version}: it has lost data"
+            ));
+        }
         self.note(version);
         Ok(())
     }

@@ -127,8 +127,16 @@ impl Error {
     }
 
     /// Whether it may go away by itself, as an outage does.
-    pub(crate) fn is_transient(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_transient(&self) -> bool {
         matches!(self.cause(), None | Some(Cause::Unavailable | Cause::NoConnection))
+    }
+
+    /// Whether no connection was made. A node that is only silent is at least there.
+    #[doc(hidden)]
+    pub fn is_unconnected(&self) -> bool {
+        self.is(Cause::NoConnection)
+            && self.rejection().is_some_and(|rejection| rejection.hint.is_some() || rejection.code.is_some())
     }
 
     /// Changes a rejection. An unknown outcome stays as it is.
@@ -139,7 +147,8 @@ impl Error {
         self
     }
 
-    pub(crate) fn into_unavailable(self) -> Error {
+    #[doc(hidden)]
+    pub fn into_unavailable(self) -> Error {
         self.with(|rejection| rejection.cause = Cause::Unavailable)
     }
 

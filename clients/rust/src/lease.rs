@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::json;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep_until};
 
-use crate::raw::{Effect, RENEWALS_PER_TTL, millis, renew_until_ended, renewal};
+use crate::raw::{Effect, Moment, RENEWALS_PER_TTL, millis, renew_until_ended, renewal};
 use crate::{Cause, Client, Error, Result, Value, Write};
 
 /// A lease that a task keeps alive, also through an outage. Dropping it revokes it in the background.
@@ -32,14 +31,18 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub async fn lease(&self, ttl: Duration) -> Result<Lease> {
-        let sent_at = Instant::now();
-        let id = self.grant(ttl).await?;
-        let (period, request) = (ttl / RENEWALS_PER_TTL, renewal(&id)?);
-        let ((end, ended), client, lease) = (watch::channel(None), self.clone(), id.clone());
+        let ((end, ended), (grant, granted), client) =
+            (watch::channel(None), oneshot::channel(), self.clone());
         #[expect(clippy::disallowed_methods, reason = "the lease owns the task, which ends with it")]
         let task = tokio::spawn(async move {
+            // Here, so that it is revoked even if the caller gives up before the response.
+            let sent_at = Moment::now();
+            let lease = client.grant(ttl).await;
+            let _ = grant.send(lease.clone());
+            let (lease, period) = (lease?, ttl / RENEWALS_PER_TTL);
+            let request = renewal(&lease)?;
             let renewing = async {
-                sleep_until(sent_at + period).await;
+                sent_at.aged(period).await;
                 renew_until_ended(&client.nodes.within(period), &request, period).await
             };
             tokio::select! {
@@ -50,7 +53,7 @@ impl Client {
             end.closed().await;
             client.revoke(lease).await
         });
-        Ok(Lease { id, ended, task })
+        Ok(Lease { id: granted.await.map_err(|_| runtime_stopped())??, ended, task })
     }
 
     /// Creates a lease that the caller keeps alive, and returns its id.

@@ -25,6 +25,15 @@
 //! - A change is retried with an idempotency key, so it is applied once. If it fails, [`Error`] says whether it may have been applied.
 //! - A client reads its own writes and never goes back in time, at any node, unless [told otherwise](Consistency).
 //! - A [`Watch`] outlasts any outage, and a [`Lock`] excludes `quorate lock` and the Python client too.
+//! - Any future may be dropped: the next call avoids a node that was silent, and locks and leases are released in the background.
+//!
+//! # Features
+//!
+//! TLS uses rustls with `aws-lc-rs` by default. A program that uses `ring` turns the default features off, and that one on. With
+//! `custom-provider` instead, the client takes the `CryptoProvider` that the program has installed as its default.
+
+#[cfg(not(any(feature = "aws-lc-rs", feature = "ring", feature = "custom-provider")))]
+compile_error!("quorate-client needs one of its features aws-lc-rs, ring and custom-provider");
 
 #[doc(hidden)]
 pub mod api;
@@ -32,12 +41,14 @@ mod builder;
 mod client;
 pub mod envelope;
 mod error;
+mod finite;
 mod lease;
 mod lock;
 #[doc(hidden)]
 pub mod raw;
 mod read;
 mod txn;
+mod update;
 mod value;
 mod watch;
 mod write;
@@ -57,6 +68,10 @@ pub use txn::{Compare, Op, Txn, TxnResult};
 pub use value::{Entry, Value};
 pub use watch::{Event, EventKind, StartWatch, Watch};
 pub use write::{Durability, Write};
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
 
 /// Stands in for longer times, which would overflow an `Instant`.
 const TIME_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);

@@ -1,14 +1,31 @@
 //! Reads and listings.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::client::existing;
 use crate::raw::{Effect, NodeRequest, QueryParams, Response};
-use crate::{BoxFuture, Client, Entry, Result};
+use crate::{BoxFuture, Client, Entry, Error, Result};
+
+/// After an empty start, nodes hold a read back for a `min_version` that may never come, and for longer than many callers wait. So a read
+/// that takes this long, or follows one that had no response, also asks whether the cluster still has that version.
+const DOUBT_AFTER: Duration = Duration::from_millis(600);
+
+/// Sets its flag when it is dropped.
+struct Doubt<'a>(Option<&'a AtomicBool>);
+
+impl Drop for Doubt<'_> {
+    fn drop(&mut self) {
+        if let Some(flag) = self.0 {
+            flag.store(true, Ordering::Relaxed);
+        }
+    }
+}
 
 /// What a read reflects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,9 +59,14 @@ pub struct List<'a> {
 }
 
 #[derive(Deserialize)]
-struct Listing<Item> {
-    version: u64,
-    data: BTreeMap<String, Item>,
+pub(crate) struct Listing<Item> {
+    pub version: u64,
+    pub data: BTreeMap<String, Item>,
+}
+
+/// The query of a listing that has this key, if it exists.
+pub(crate) fn first_key(key: &str) -> QueryParams {
+    QueryParams::default().with("prefix", Some(key)).with("limit", Some(1))
 }
 
 impl Client {
@@ -68,22 +90,38 @@ impl Client {
         List { client: self, query, consistency: Consistency::Session }
     }
 
-    async fn read(
+    pub(crate) async fn read(
         &self,
         path: &str,
         query: &QueryParams,
         consistency: Consistency,
         deadline: Instant,
     ) -> Result<Response> {
-        if consistency == Consistency::Latest {
+        let is_owed = consistency != Consistency::Stale && self.must_catch_up.load(Ordering::Relaxed);
+        if is_owed || consistency == Consistency::Latest {
             self.catch_up(deadline).await?;
+            self.must_catch_up.fetch_and(!is_owed, Ordering::Relaxed);
         }
         let min_version = || Some(self.seen()).filter(|seen| *seen > 0 && consistency != Consistency::Stale);
-        self.call(deadline, || NodeRequest::Get {
-            path,
-            query: query.clone().with("min_version", min_version()),
-        })
-        .await
+        let request = || NodeRequest::Get { path, query: query.clone().with("min_version", min_version()) };
+        // Set again if this read fails or is dropped.
+        let was_in_doubt = self.is_in_doubt.swap(false, Ordering::Relaxed);
+        let mut doubt = Doubt(Some(&self.is_in_doubt));
+        let went_back = async {
+            let asked = min_version()?;
+            if !was_in_doubt {
+                sleep(DOUBT_AFTER.min(self.timeout / 4)).await;
+            }
+            self.check_seen(deadline).await;
+            (self.seen() < asked).then_some(())
+        };
+        let done = tokio::select! {
+            biased;
+            done = self.call(deadline, request) => done,
+            Some(()) = went_back => self.call(deadline, request).await,
+        };
+        doubt.0.take_if(|_| !done.as_ref().is_err_and(Error::is_transient));
+        done
     }
 }
 
@@ -93,24 +131,21 @@ impl Get<'_> {
         Get { consistency, ..self }
     }
 
-    async fn send(self) -> Result<Option<Entry>> {
+    pub(crate) async fn send(self) -> Result<Option<(Entry, Response)>> {
         let Get { client, key, mut consistency } = self;
         let (deadline, query) = (client.deadline(), QueryParams::default().with("key", Some(&key)));
         loop {
             if let Some(response) = existing(client.read("/read", &query, consistency, deadline).await)? {
                 let entry = Entry { key, ..response.parse(Effect::Read)? };
                 client.note(entry.version);
-                return Ok(Some(entry));
+                return Ok(Some((entry, response)));
             }
             if consistency == Consistency::Stale {
                 return Ok(None);
             }
             // A 404 has no version, so a node that lacks the delete could show the key again. A listing has one.
             consistency = Consistency::Session;
-            let first = QueryParams::default()
-                .with("prefix", Some(&key))
-                .with("limit", Some(1))
-                .with("keys_only", Some(true));
+            let first = first_key(&key).with("keys_only", Some(true));
             let listing: Listing<IgnoredAny> =
                 client.read("/data", &first, consistency, deadline).await?.parse(Effect::Read)?;
             client.note(listing.version);
@@ -126,7 +161,7 @@ impl<'a> IntoFuture for Get<'a> {
     type IntoFuture = BoxFuture<'a, Option<Entry>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.send())
+        Box::pin(async { Ok(self.send().await?.map(|(entry, _)| entry)) })
     }
 }
 
@@ -134,6 +169,11 @@ impl List<'_> {
     /// Only keys after this one.
     pub fn after(self, key: impl Into<String>) -> Self {
         List { query: self.query.with("after", Some(key.into())), ..self }
+    }
+
+    /// Fills in [`Entry::ttl`].
+    pub fn expiry(self) -> Self {
+        List { query: self.query.with("expiry", Some(true)), ..self }
     }
 
     /// At most this many entries.

@@ -123,7 +123,15 @@ impl Txn {
         self
     }
 
-    fn into_body(self) -> Result<Value> {
+    fn operations(&self) -> impl Iterator<Item = &Op> {
+        self.then.iter().chain(&self.otherwise)
+    }
+
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.operations().all(|op| op.is_read)
+    }
+
+    pub(crate) fn into_body(self) -> Result<Value> {
         let branch =
             |operations: Vec<Op>| operations.into_iter().map(|op| op.fields.0).collect::<Result<Vec<_>>>();
         let when = self.when.into_iter().map(|Compare(fields)| fields.0).collect::<Result<_>>()?;
@@ -148,7 +156,7 @@ pub struct TxnResult {
 }
 
 impl TxnResult {
-    fn of(done: Result<Response>) -> Result<TxnResult> {
+    pub(crate) fn of(done: Result<Response>) -> Result<TxnResult> {
         #[derive(Deserialize)]
         struct Outcome {
             succeeded: bool,
@@ -166,7 +174,10 @@ impl TxnResult {
         let Outcome { succeeded, version, results } = done?.parse(Effect::Change)?;
         let reads = results.into_iter().filter(|result| result.op == "read").map(
             |OpResult { key, version, value, .. }| {
-                (key.clone(), value.zip(version).map(|(value, version)| Entry { key, value, version }))
+                (
+                    key.clone(),
+                    value.zip(version).map(|(value, version)| Entry { key, value, version, ttl: None }),
+                )
             },
         );
         Ok(TxnResult { succeeded, version, reads: reads.collect() })
@@ -175,6 +186,9 @@ impl TxnResult {
 
 impl Client {
     /// Runs a transaction atomically.
+    ///
+    /// One that changes keys and reads more than 16 KiB cannot have an idempotency key. After a lost response or a silent node, it
+    /// fails with [`Error::OutcomeUnknown`](crate::Error::OutcomeUnknown).
     ///
     /// ```no_run
     /// use quorate_client::{Compare, Op, Txn};
@@ -191,8 +205,9 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn txn(&self, txn: Txn) -> Write<'_, TxnResult> {
-        let is_read_only = txn.then.iter().chain(&txn.otherwise).all(|op| op.is_read);
+        let (is_read_only, has_reads) = (txn.is_read_only(), txn.operations().any(|op| op.is_read));
         let mut write = self.change("/txn", txn.into_body(), TxnResult::of);
+        write.may_drop_key = has_reads && !is_read_only;
         if is_read_only {
             // An idempotency record would limit what it reads to 16 KiB.
             write.retry = Retry::ReadOnly;

@@ -1,10 +1,13 @@
 //! Values and entries.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::envelope;
 use crate::error::{Result, invalid};
+use crate::finite::Finite;
 
 /// JSON text exactly as it is stored, or bytes in an [envelope].
 ///
@@ -21,9 +24,11 @@ use crate::error::{Result, invalid};
 pub struct Value(Box<RawValue>);
 
 impl Value {
-    /// Fails if `value` has no JSON form, such as a map whose keys are tuples.
+    /// Fails if `value` has no JSON form, such as NaN, or a map whose keys are tuples.
     pub fn new(value: &(impl Serialize + ?Sized)) -> Result<Value> {
-        to_raw_value(value).map(Value).map_err(|error| invalid(format!("the value is not JSON: {error}")))
+        to_raw_value(&Finite(value))
+            .map(Value)
+            .map_err(|error| invalid(format!("the value is not JSON: {error}")))
     }
 
     /// Any bytes.
@@ -63,7 +68,7 @@ pub(crate) fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Opti
 }
 
 /// A key with its value.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct Entry {
     /// The key.
@@ -73,4 +78,19 @@ pub struct Entry {
     pub value: Value,
     /// The version of its last write, for a compare-and-swap.
     pub version: u64,
+    /// What was left of its TTL when it was read. Only [`get`](crate::Client::get) and a listing with [`expiry`](crate::List::expiry)
+    /// tell it.
+    #[serde(default, rename = "expires_in_ms", deserialize_with = "milliseconds")]
+    pub ttl: Option<Duration>,
+}
+
+/// Two reads of the same write are equal, whatever time it has left.
+impl PartialEq for Entry {
+    fn eq(&self, other: &Entry) -> bool {
+        (&self.key, &self.value, self.version) == (&other.key, &other.value, other.version)
+    }
+}
+
+fn milliseconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    Ok(Option::deserialize(deserializer)?.map(Duration::from_millis))
 }

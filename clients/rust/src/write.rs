@@ -1,14 +1,14 @@
 //! Writes, deletes, and what all changes have in common.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::client::{Backoff, existing};
+use crate::client::existing;
 use crate::raw::{Effect, NodeRequest, QueryParams, Response, Retry, millis, random_id};
-use crate::{BoxFuture, Cause, Client, Entry, Error, Result, Value};
+use crate::{BoxFuture, Cause, Client, Error, Rejection, Result, Value};
 
 /// Where a quorum holds a write before it is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +28,8 @@ pub struct Write<'a, T> {
     body: Result<Value>,
     query: QueryParams,
     pub(crate) retry: Retry,
+    /// Its idempotency key is not the caller's, and its reads may not fit into the record of that key.
+    pub(crate) may_drop_key: bool,
     finish: fn(Result<Response>) -> Result<T>,
 }
 
@@ -44,6 +46,7 @@ impl Client {
             body,
             query: QueryParams::default(),
             retry: Retry::Named(random_id()),
+            may_drop_key: false,
             finish,
         }
     }
@@ -87,47 +90,15 @@ impl Client {
             done?.parse(Effect::Change).map(|Deleted { deleted }| deleted)
         })
     }
-
-    /// Replaces the value of a key by what `function` makes of it, and returns the new entry. A missing key gives it `None`.
-    ///
-    /// Whenever another client has changed the key meanwhile, the function is called again.
-    ///
-    /// ```no_run
-    /// # async fn example(store: quorate_client::Client) -> quorate_client::Result<()> {
-    /// let visits = store.update("visits", |count: Option<u64>| count.unwrap_or(0) + 1).await?;
-    /// # Ok(()) }
-    /// ```
-    pub async fn update<T: Serialize + DeserializeOwned>(
-        &self,
-        key: &str,
-        function: impl FnMut(Option<T>) -> T,
-    ) -> Result<Entry> {
-        self.update_with(key, function, |put| put).await
-    }
-
-    /// The same with `options` for the write, such as `|put| put.ttl(ttl)`. Like any write, an update without them clears a TTL or lease.
-    pub async fn update_with<T: Serialize + DeserializeOwned>(
-        &self,
-        key: &str,
-        mut function: impl FnMut(Option<T>) -> T,
-        options: impl Fn(Write<'_, u64>) -> Write<'_, u64>,
-    ) -> Result<Entry> {
-        let mut backoff = Backoff::new();
-        loop {
-            let old = self.get(key).await?;
-            let value = Value::new(&function(old.as_ref().map(|old| old.value.parse()).transpose()?))?;
-            match options(self.put(key, &value)).if_version(old.map_or(0, |old| old.version)).await {
-                Ok(version) => return Ok(Entry { key: key.to_owned(), value, version }),
-                Err(error) if error.is(Cause::Conflict) => tokio::time::sleep(backoff.next()).await,
-                Err(error) => return Err(error),
-            }
-        }
-    }
 }
 
 impl<T> Write<'_, T> {
     fn with(self, name: &'static str, value: impl ToString) -> Self {
         Write { query: self.query.with(name, Some(value)), ..self }
+    }
+
+    pub(crate) fn sets_expiry(&self) -> bool {
+        self.query.get("ttl").or(self.query.get("lease")).is_some()
     }
 
     /// Waits for this many followers instead of `WRITE_QUORUM`.
@@ -153,7 +124,7 @@ impl<T> Write<'_, T> {
 
     /// Instead of a random key. The same change with the same key is applied once, even from another process.
     pub fn idempotency_key(self, key: impl Into<String>) -> Self {
-        Write { retry: Retry::named(key.into()), ..self }
+        Write { retry: Retry::named(key.into()), may_drop_key: false, ..self }
     }
 }
 
@@ -188,10 +159,25 @@ impl<'a, T: 'a> IntoFuture for Write<'a, T> {
     type IntoFuture = BoxFuture<'a, T>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Write { client, path, body, query, retry, finish } = self;
+        let Write { client, path, body, query, retry, may_drop_key, finish } = self;
         Box::pin(async move {
-            let request = NodeRequest::post(path, query, &body?)?.retried(retry);
-            let done = client.call(client.deadline(), || request.clone()).await;
+            let (mut request, deadline) =
+                (NodeRequest::post(path, query, &body?)?.retried(retry), client.deadline());
+            let mut done = client.call(deadline, || request.clone()).await;
+            // No attempt has stored anything. If the key was not the cause, it is rejected again.
+            if may_drop_key && done.as_ref().is_err_and(|error| error.is(Cause::Invalid)) {
+                request = request.retried(Retry::Never);
+                done = client.call(deadline, || request.clone()).await;
+            }
+            // An absence has no version, so a node that lacks somebody else's delete could show the key again.
+            if let Err(Error::Rejected(
+                Rejection { cause: Cause::KeyNotFound | Cause::LeaseNotFound, .. }
+                | Rejection { version: Some(0), .. },
+            )) = done
+                && client.catch_up(deadline).await.is_err()
+            {
+                client.must_catch_up.store(true, Ordering::Relaxed);
+            }
             // After a conflict too, so that the next read shows what it conflicts with.
             let version = match &done {
                 Ok(response) => response.version(request.effect()).ok(),

@@ -56,7 +56,7 @@ pub(crate) async fn elect(args: ElectArgs) -> Result<(), CliError> {
         _ = signals.next() => None,
     };
     let Some(elected) = elected else {
-        // The last request may have been done without an answer.
+        // It may have a place in the queue, or even the lock.
         let _ = lock.release(Duration::ZERO).await;
         return Err(CliError::ConditionFailed("stopped before it was elected".into()));
     };

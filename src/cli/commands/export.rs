@@ -49,8 +49,8 @@ pub(crate) async fn export(args: ExportArgs) -> Result<(), CliError> {
 
 async fn download(prefix: &str, target: &Target) -> Result<File, CliError> {
     let mut file = temporary_file().map_err(CliError::Failed)?;
-    let node = Session::open(target).await?.node().await;
-    let (url, version) = (&node.url, node.version.to_string());
+    let session = Session::open(target).await?;
+    let (url, version) = (&session.url, session.version.to_string());
     let query = [("prefix", prefix), ("min_version", &version), ("expiry", "true")];
     let idle_timeout = target.timeout.unwrap_or(TIMEOUT_DEFAULT);
     let started = Download::start(&format!("{url}/data"), &query, &target.credentials()?, idle_timeout).await;

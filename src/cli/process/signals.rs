@@ -87,6 +87,20 @@ impl StopSignals {
     }
 }
 
+/// The signals of [`KINDS`] that are ignored until they are caught.
+pub(crate) fn ignored() -> Vec<Signal> {
+    KINDS.into_iter().map(|(_, signal)| signal).filter(|signal| is_ignored(*signal)).collect()
+}
+
+/// Ends the process as if it had not caught the signal: only then does a shell stop its script at Ctrl-C. Process 1 cannot end so, and
+/// gets the error with the same exit code.
+pub(crate) fn die_of(signal: Signal) -> CliError {
+    if std::process::id() != 1 {
+        let _ = signal_hook::low_level::emulate_default_handler(signal.as_raw());
+    }
+    CliError::CommandEnded(128 + signal.as_raw() as u8, String::new())
+}
+
 /// Returns true if this process ignores the signal, as far as the system reports it.
 fn is_ignored(signal: Signal) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();

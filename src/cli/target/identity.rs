@@ -1,5 +1,6 @@
 //! The options by which a command proves who it is, and checks who responds.
 
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use clap::Args;
@@ -71,6 +72,14 @@ impl Identity {
         let identity = cert.as_ref().map(|cert| (cert, key.as_ref().unwrap_or(cert)));
         let tls = ClientTls::load(source("--ca", &self.ca).as_ref(), identity).map_err(CliError::Usage)?;
         Ok(Credentials { token: self.token().map_err(CliError::Usage)?, tls: Some(tls), is_https_only })
+    }
+
+    pub(super) fn tls_files(&self) -> impl Iterator<Item = PathBuf> {
+        [&self.ca, &self.cert, &self.key]
+            .into_iter()
+            .flatten()
+            .filter(|path| !path.is_empty())
+            .map(PathBuf::from)
     }
 
     /// Returns true if an option is about TLS, so that a URL without a scheme means `https`.

@@ -4,6 +4,8 @@
 
 use std::sync::Arc;
 
+use quorate_client::raw::QUEUE_PREFIX;
+
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::security::{Grant, Role};
@@ -65,6 +67,8 @@ impl Caller {
 
     /// Returns true if it may use this key, and so every key that begins with it.
     pub(crate) fn sees(&self, key: &str) -> bool {
+        // The queue of a lock goes with the lock's key.
+        let key = key.strip_prefix(QUEUE_PREFIX).unwrap_or(key);
         self.prefixes().is_none_or(|prefixes| prefixes.iter().any(|prefix| key.starts_with(prefix)))
     }
 

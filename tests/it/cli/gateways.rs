@@ -178,13 +178,16 @@ fn a_lock_is_taken_and_released_past_a_gateway() {
     let [broken, sound] = [(); 2].map(|()| Gateway::before(leader, Behaviour::Forwards));
     let (both, lock) = (broken.then(&sound.url), "lock job --ttl 60s --wait 0 -- true");
     let own = AMBIGUOUS.into_iter().chain(REJECTIONS).map(Behaviour::Responds);
-    for behaviour in own.chain(["/write", "/delete"].map(Behaviour::LosesResponses)) {
+    for behaviour in own.chain(["/write", "/txn"].map(Behaviour::LosesResponses)) {
         broken.set(behaviour);
         exits(0, lock, &both);
         exits(3, "get job", &sound.url);
     }
     broken.set(Behaviour::Responds((502, PAGE)));
-    exits(6, lock, &broken.url);
+    exits(5, lock, &broken.url);
+    broken.set(Behaviour::LosesResponses("/write"));
+    exits(6, "lock other --ttl 60s --wait 0 -- true", &broken.url);
+    broken.set(Behaviour::Responds((502, PAGE)));
     // The follower names the leader.
     exits(0, lock, &broken.then(&follower.url()));
     let mut elected =

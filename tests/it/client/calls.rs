@@ -1,20 +1,18 @@
 //! Each call of the client, in both modes.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use quorate_client::{Cause, Client, Compare, Consistency, Error, EventKind, Op, Txn, Value};
+use quorate_client::{Cause, Compare, Consistency, Error, EventKind, Op, Txn, Value};
 use serde_json::json;
 
-use super::{Store, builder, in_both_modes, run, urls, within};
+use super::{HOUR, Store, builder, in_both_modes, noting, run, urls, within};
 use crate::support::command::run as command;
 use crate::support::processes::{Cluster, until};
 
-const HOUR: Duration = Duration::from_secs(3600);
-
 in_both_modes!(
     keys_are_written_read_and_deleted,
+    an_update_keeps_the_expiry_and_can_abort,
+    a_transaction_that_writes_reads_a_large_value,
     locks_are_shared_with_the_commands,
     a_lease_is_kept_alive_and_takes_its_keys_along
 );
@@ -107,11 +105,45 @@ fn locks_are_shared_with_the_commands(cluster: Store) {
     });
 }
 
-/// A client, and what it has said.
-fn noting(urls: Vec<String>) -> (Client, Arc<Mutex<Vec<String>>>) {
-    let notices = Arc::new(Mutex::new(Vec::new()));
-    let noted = notices.clone();
-    (builder(urls).on_notice(move |line| noted.lock().push(line.to_owned())).build().unwrap(), notices)
+/// Keeps out an update that made a key permanent.
+fn an_update_keeps_the_expiry_and_can_abort(cluster: Store) {
+    let (store, add) = (builder(urls(&cluster)).build().unwrap(), |old: Option<u64>| old.unwrap_or(0) + 1);
+    run(async {
+        let left = async |key| store.get(key).await.unwrap().unwrap().ttl;
+        store.put("timed", 1).ttl(HOUR).await.unwrap();
+        store.update("timed", add).await.unwrap();
+        for left in [left("timed").await, store.list("timed").expiry().await.unwrap()[0].ttl] {
+            assert!(left > Some(HOUR / 2) && left < Some(HOUR * 2), "{left:?}");
+        }
+        let entry = store.update_with("timed", add, |put| put.ttl(HOUR * 3)).await.unwrap();
+        assert!(left("timed").await > Some(HOUR * 2));
+        let abort = |_: Option<u64>| Err::<_, Box<dyn std::error::Error>>("sold out".into());
+        assert_eq!(store.try_update("timed", abort).await.unwrap_err().to_string(), "sold out");
+        assert!(store.put("timed", [f64::NAN]).await.unwrap_err().is(Cause::Invalid));
+        assert_eq!(store.get("timed").await, Ok(Some(entry)));
+
+        store.put("hot", 1).ttl(Duration::from_secs(1)).await.unwrap();
+        while store.update("hot", add).await.unwrap().value.as_json() != "1" {}
+        assert_eq!(left("hot").await, None);
+
+        let lease = store.lease(HOUR).await.unwrap();
+        store.put("leased", 1).lease(&lease).await.unwrap();
+        assert_eq!(store.update("leased", add).await.unwrap().value.as_json(), "2");
+        lease.revoke().await.unwrap();
+        assert_eq!(store.get("leased").consistency(Consistency::Latest).await, Ok(None));
+    });
+}
+
+/// Keeps out a rejection because of an idempotency key that the caller never gave.
+fn a_transaction_that_writes_reads_a_large_value(cluster: Store) {
+    let (store, large) = (builder(urls(&cluster)).build().unwrap(), "x".repeat(100_000));
+    let take = Txn::new().then([Op::get("large"), Op::delete("large")]);
+    run(async {
+        store.put("large", &large).await.unwrap();
+        assert!(store.txn(take.clone()).idempotency_key("own").await.unwrap_err().is(Cause::Invalid));
+        assert_eq!(store.txn(take).await.unwrap().reads["large"].as_ref().unwrap().value.parse(), Ok(large));
+        assert_eq!(store.get("large").await, Ok(None));
+    });
 }
 
 fn a_lease_is_kept_alive_and_takes_its_keys_along(cluster: Store) {
@@ -149,6 +181,7 @@ fn a_waiter_says_once_that_the_store_is_full() {
     let cluster = Cluster::start(1, 1, &[("MAX_STORE_BYTES", "1MiB")]);
     let (store, notices) = noting(vec![cluster.nodes[0].url()]);
     run(async {
+        let held = store.lock("held").ttl(Duration::from_secs(9)).await.unwrap();
         let mut count = 0;
         for size in [50_000, 2_000, 0] {
             let full = loop {
@@ -159,10 +192,12 @@ fn a_waiter_says_once_that_the_store_is_full() {
             };
             assert!(full.is(Cause::StoreFull), "{full}");
         }
+        let mut renewals = store.watch("held").await.unwrap();
         let refused = store.lock("job").ttl(HOUR).wait(Duration::from_millis(2_500)).await.unwrap_err();
         assert!(refused.is(Cause::StoreFull), "{refused}");
         let said = std::mem::take(&mut *notices.lock());
         assert!(matches!(&said[..], [line] if line.starts_with("waiting for job: store_full")), "{said:?}");
+        assert!(renewals.next().await.unwrap().kind == EventKind::Put && !held.is_lost());
         let (lock, _) = tokio::join!(store.lock("job").ttl(HOUR).into_future(), async {
             within(|| !notices.lock().is_empty()).await;
             store.delete_prefix("big/").await.unwrap()
@@ -206,6 +241,8 @@ fn a_client_never_goes_back_in_time() {
     let (writer, reader) = (client(&[2, 1]), client(&[1, 2, 0]));
     run(async {
         writer.delete("gone").await.unwrap();
+        let deleter = client(&[0, 2]);
+        assert_eq!(deleter.delete("gone").await, Ok(false));
         let stale = client(&[2]).get("gone").consistency(Consistency::Stale).await;
         assert_eq!(stale.unwrap().unwrap().version, version);
         assert_eq!(client(&[2]).get("gone").consistency(Consistency::Latest).await, Ok(None));
@@ -216,6 +253,9 @@ fn a_client_never_goes_back_in_time() {
         assert_eq!(reader.get("gone").await, Ok(None));
         cluster.nodes[1].kill();
         assert_eq!(reader.get("gone").await, Ok(None));
+        // Only the node is left that lacks the delete.
+        cluster.nodes[0].kill();
+        assert!(deleter.with_timeout(Duration::from_millis(500)).get("gone").await.is_err());
     });
 }
 

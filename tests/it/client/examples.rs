@@ -6,7 +6,7 @@ mod page {
     use std::collections::BTreeMap;
     use std::time::Duration;
 
-    use quorate_client::{Cause, Client, EventKind};
+    use quorate_client::{Cause, Client, EventKind, Op, Txn};
 
     type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -43,9 +43,10 @@ mod page {
 
     async fn backup(store: &Client) -> Result<()> {
         let lock = store.lock("backup").ttl(Duration::from_secs(60)).await?;
-        let work = async { store.put("backup/last", lock.token()).await };
+        let record = Txn::new().when([lock.held()]).then([Op::put("backup/last", lock.token())]);
+        let work = async { store.txn(record).await };
         tokio::select! {
-            done = work => done?,
+            done = work => println!("recorded: {}", done?.succeeded),
             lost = lock.lost() => return Err(lost.into()),
         };
         Ok(lock.release().await?)

@@ -3,16 +3,23 @@
 mod calls;
 mod examples;
 mod failover;
+mod locks;
+mod mixups;
 mod responses;
+mod silence;
+mod tunnel;
 
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_client::{Builder, Client};
+use parking_lot::Mutex;
+use quorate_client::{Builder, Client, Consistency};
 
 use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, TIME_LIMIT};
 
+const HOUR: Duration = Duration::from_secs(3600);
 /// A watch's position is soon forgotten.
 const SETTINGS: [(&str, &str); 1] = [("WATCH_HISTORY_BYTES", "4KiB")];
 
@@ -92,8 +99,22 @@ fn builder(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Builder {
     Client::builder().urls(urls).timeout(TIME_LIMIT)
 }
 
+/// A client, and what it has said.
+fn noting(urls: Vec<String>) -> (Client, Arc<Mutex<Vec<String>>>) {
+    let notices = Arc::new(Mutex::new(Vec::new()));
+    let noted = notices.clone();
+    (builder(urls).on_notice(move |line| noted.lock().push(line.to_owned())).build().unwrap(), notices)
+}
+
+/// Waits until so many keys have this prefix.
+pub(crate) async fn keys_become(store: &Client, prefix: &str, count: usize) {
+    while store.list(prefix).consistency(Consistency::Latest).await.unwrap().len() != count {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
 /// Runs a future to its end. The client's own tasks have another thread, so the future may block.
-fn run<T>(future: impl Future<Output = T>) -> T {
+pub(crate) fn run<T>(future: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     runtime.block_on(async { tokio::time::timeout(TIME_LIMIT * 5, future).await.expect("it hangs") })
 }

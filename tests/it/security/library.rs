@@ -1,10 +1,12 @@
 //! `quorate-client` with TLS, a client certificate and tokens.
 
 use std::fs;
+use std::time::Duration;
 
 use quorate_client::{Cause, Client, Consistency};
 
 use super::Secured;
+use crate::client::{keys_become, run};
 use crate::support::processes::TIME_LIMIT;
 
 /// Keeps out a client that must be restarted for a new token or CA, or that follows a 421 into clear text.
@@ -29,8 +31,6 @@ fn the_library_takes_new_tokens_and_certificates_from_their_files() {
             "{untrusted}"
         );
         fs::copy(secured.path("ca.pem"), &ca).unwrap();
-        // The attempt that fails reads the file again.
-        assert!(get().await.is_err());
         assert_eq!(get().await, Ok(None));
 
         assert!(store.put("app/a", 1).await.unwrap_err().is(Cause::Denied));
@@ -38,5 +38,31 @@ fn the_library_takes_new_tokens_and_certificates_from_their_files() {
         store.put("app/a", 1).await.unwrap();
         let mut watch = store.watch_prefix("app/").initial().await.unwrap();
         assert_eq!(watch.next().await.unwrap().key, "app/a");
+
+        fs::copy(secured.path("other/ca.pem"), &ca).unwrap();
+        let dropped = store.with_timeout(Duration::from_millis(500)).get("app/a").await;
+        assert!(dropped.unwrap_err().is(Cause::NoConnection), "a CA that was dropped is no longer trusted");
+    });
+}
+
+#[test]
+fn a_token_with_a_prefix_may_queue_for_its_own_locks_only() {
+    let mut secured = Secured::configured("raft", &[]);
+    let token = secured.caller("app", "write", &["app/"]).token.unwrap();
+    secured.start();
+    let builder = Client::builder().urls([secured.node(1).addr().to_string()]).timeout(TIME_LIMIT);
+    let store = builder.ca(secured.path("ca.pem")).token(token).build().unwrap();
+    let lock = || store.lock("app/job").ttl(Duration::from_secs(3600)).into_future();
+    run(async {
+        let first = lock().await.unwrap();
+        let (second, ()) = tokio::join!(lock(), async {
+            keys_become(&store, "_quorate/probe/lock/app/job#", 1).await;
+            drop(first);
+        });
+        second.unwrap().release().await.unwrap();
+        for other in ["_quorate/probe/lock/job#1", "_quorate/probe/lock/app#1", "_quorate/probe/lock/"] {
+            assert!(store.put(other, 0).await.unwrap_err().is(Cause::Denied), "{other}");
+            assert!(store.list(other).await.unwrap_err().is(Cause::Denied), "{other}");
+        }
     });
 }

@@ -5,12 +5,16 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::json;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{Attempts, BaseUrl, Effect, NodeRequest, Nodes, QueryParams, Response, listing, millis};
+use super::failover::{Node, Race};
+use super::{Effect, NodeRequest, Nodes, QueryParams, Response, Transport, listing, millis};
+use crate::BoxFuture;
 use crate::error::{Cause, Error, Result, invalid};
 use crate::value::{Value, present};
 
@@ -18,6 +22,8 @@ use crate::value::{Value, present};
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 /// The longest time for which a node is asked to wait for a change.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+/// After a 410, the time that the other nodes get beyond their long poll, before the keys are listed again.
+const PURGED_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Where a watch begins.
 #[derive(Clone, Copy)]
@@ -63,12 +69,6 @@ impl Change {
     }
 }
 
-#[derive(Deserialize)]
-struct Page {
-    events: Vec<Value>,
-    version: u64,
-}
-
 /// A watch. Its futures may be dropped at any time without losing a change.
 pub struct Changes {
     nodes: Nodes,
@@ -80,7 +80,13 @@ pub struct Changes {
     known: Option<BTreeMap<String, u64>>,
     /// `known` holds from this version on.
     listed_at: u64,
-    attempts: Attempts,
+    /// The history that `position` belongs to. A node with another one responds with 410.
+    history_id: Option<String>,
+    /// The round in flight. It outlives a caller that gives up, which would otherwise never get past a silent node. The mutex only makes
+    /// it `Sync`.
+    round: Option<Mutex<BoxFuture<'static, Page>>>,
+    /// After a round that has failed, the last pause and its end.
+    pause: Option<(Duration, Instant)>,
 }
 
 impl Changes {
@@ -88,13 +94,15 @@ impl Changes {
         let filter = QueryParams::default().with("key", key).with("prefix", prefix);
         let position = if let Start::After(version) = start { Some(version) } else { None };
         Changes {
-            nodes: nodes.detached(),
+            nodes: nodes.clone(),
             filter,
             start,
             position,
             known: None,
             listed_at: 0,
-            attempts: Attempts::default(),
+            history_id: None,
+            round: None,
+            pause: None,
         }
     }
 
@@ -110,15 +118,17 @@ impl Changes {
     /// The next changes; none if there were none for a while. Outlasts any outage once it has a position. Before, a failure is more likely
     /// a mistake.
     pub async fn next(&mut self) -> Result<Vec<Change>> {
-        let mut pause = RETRY_PAUSES.0;
         loop {
+            if let Some((_, end)) = self.pause {
+                sleep_until(end).await;
+            }
             match self.round().await {
                 Err(failure) if failure.is_transient() && self.position.is_some() => {
-                    self.nodes
-                        .remark(&self.attempts, &format!("{failure}\nTrying again until a node responds"));
-                    self.attempts.is_quiet = true;
-                    tokio::time::sleep(pause).await;
-                    pause = RETRY_PAUSES.1.min(pause * 2);
+                    if self.pause.is_none() {
+                        self.nodes.notify(&format!("{failure}\nTrying again until a node responds"));
+                    }
+                    let pause = self.pause.map_or(RETRY_PAUSES.0, |(last, _)| RETRY_PAUSES.1.min(last * 2));
+                    self.pause = Some((pause, Instant::now() + pause));
                 }
                 changes => return changes,
             }
@@ -127,68 +137,36 @@ impl Changes {
 
     /// Asks each node once.
     pub(crate) async fn round(&mut self) -> Result<Vec<Change>> {
-        let (urls, mut failure, mut purged) = (self.nodes.urls(), invalid("no URL names a node"), None);
-        for (nth, url) in urls.iter().enumerate() {
-            let polled = match (self.position, self.start) {
-                (None, Start::Listing(version)) => self.list(url, version).await,
-                _ => self.poll(url).await,
-            };
-            failure = match polled {
-                Ok(changes) => return Ok(changes),
-                // One that was restarted has forgotten what another one still has.
-                Err(error) if error.is(Cause::HistoryGone) => purged.insert((url, error)).1.clone(),
-                // Another node would say the same.
-                Err(error) if error.code().is_some() && !error.is_transient() => return Err(error),
-                Err(error) if error.is(Cause::Unavailable) && error.code().is_some() => {
-                    error.map(|message| format!("{url}: {message}"))
-                }
-                // One that has responded says more than one that was not there.
-                Err(error) if failure.is(Cause::Unavailable) && nth + 1 == urls.len() => {
-                    failure.map(|message| format!("{message}\n{error}"))
-                }
-                Err(error) => error,
-            };
-            if let Some(next) = urls.get(nth + 1) {
-                self.nodes.remark(&self.attempts, &format!("{}; trying {next}", failure.first_line()));
+        let round = self.round.get_or_insert_with(|| {
+            let source =
+                Source { nodes: self.nodes.quiet(self.pause.is_some()), filter: self.filter.clone() };
+            let may_list = self.known.is_some() && self.position >= Some(self.listed_at);
+            Mutex::new(match (self.position, self.start) {
+                (None, Start::Listing(version)) => Box::pin(source.list(self.nodes.in_order(), version)),
+                (position, _) => Box::pin(source.poll(position, self.history_id.clone(), may_list)),
+            })
+        });
+        let page = round.get_mut().unwrap_or_else(PoisonError::into_inner).await;
+        self.round = None;
+        let Page { mut changes, version, history_id, is_listing } = page?;
+        if is_listing {
+            if self.history_id.as_ref().zip(history_id.as_ref()).is_some_and(|(old, new)| old != new) {
+                self.nodes.notify("the cluster has lost data or was restored: the watch goes on with the keys that it has now");
             }
+            changes = self.differences(changes, version)?;
+            (self.position, self.listed_at, self.history_id) = (Some(version), version, history_id);
+        } else {
+            // Only ever forward: this node may be behind the last one.
+            self.position = self.position.max(Some(version));
+            self.history_id = history_id.or(self.history_id.take());
         }
-        match purged {
-            // At this node, because another one may be behind what was delivered.
-            Some((url, _)) if self.known.is_some() && self.position >= Some(self.listed_at) => {
-                self.list(url, 0).await
-            }
-            Some((_, error)) => Err(error),
-            None => Err(failure),
-        }
-    }
-
-    async fn poll(&mut self, url: &BaseUrl) -> Result<Vec<Change>> {
-        let wait = match self.position {
-            // The response must come before the timeout of the request.
-            Some(_) => (self.nodes.transport.timeout / 2).min(WAIT_MAX),
-            // If the node were lost during this wait, the next one would begin later, and skip changes.
-            None => Duration::ZERO,
-        };
-        let query = self.filter.clone().with("from", self.position).with("wait", Some(millis(wait)));
-        let request = NodeRequest::Get { path: "/watch", query };
-        let (changes, version) = parse(&self.nodes.attempt(url, &request, &mut self.attempts).await?)?;
-        // Only ever forward: this node may be behind the last one.
-        self.advance(url, version.max(self.position.unwrap_or_default()), &changes);
+        self.pause = None;
+        self.remember(&changes);
         Ok(changes)
     }
 
-    /// The differences between this node's keys and the known ones, and `synced`.
-    async fn list(&mut self, url: &BaseUrl, min_version: u64) -> Result<Vec<Change>> {
-        let response =
-            self.nodes.judge(listing::list(&self.nodes.transport, url, self.filter.clone()).await)?;
-        let (mut changes, version) = parse(&response)?;
-        if version < min_version {
-            let error = Error::new(
-                Cause::Unavailable,
-                format!("it is at version {version}, not yet at {min_version}"),
-            );
-            return Err(error.with(|rejection| rejection.code = Some("not_caught_up".into())));
-        }
+    /// The differences between a listing and the known keys, and `synced`.
+    fn differences(&mut self, mut changes: Vec<Change>, version: u64) -> Result<Vec<Change>> {
         let synced = changes.pop();
         let mut gone = self.known.get_or_insert_default().clone();
         changes.retain(|put| put.key.as_ref().and_then(|key| gone.remove(key)) != Some(put.fingerprint()));
@@ -201,14 +179,10 @@ impl Changes {
             changes.sort_by_key(|change| change.version);
         }
         changes.extend(synced);
-        self.listed_at = version;
-        self.advance(url, version, &changes);
         Ok(changes)
     }
 
-    fn advance(&mut self, url: &BaseUrl, version: u64, changes: &[Change]) {
-        self.nodes.prefer(url);
-        (self.position, self.attempts.is_quiet) = (Some(version), false);
+    fn remember(&mut self, changes: &[Change]) {
         let Some(known) = &mut self.known else { return };
         for change in changes {
             match (change.event.as_str(), &change.key) {
@@ -220,7 +194,113 @@ impl Changes {
     }
 }
 
-fn parse(response: &Response) -> Result<(Vec<Change>, u64)> {
-    let Page { events, version } = response.parse(Effect::Read)?;
-    Ok((events.iter().map(Change::parse).collect::<Result<_>>()?, version))
+/// The response to a long poll, or a listing.
+struct Page {
+    changes: Vec<Change>,
+    version: u64,
+    history_id: Option<String>,
+    is_listing: bool,
+}
+
+impl Page {
+    fn of(response: Response, min_version: u64) -> Result<Page> {
+        #[derive(Deserialize)]
+        struct Body {
+            events: Vec<Value>,
+            version: u64,
+        }
+        let Body { events, version } = response.parse(Effect::Read)?;
+        if version < min_version {
+            let error = Error::new(
+                Cause::Unavailable,
+                format!("it is at version {version}, not yet at {min_version}"),
+            );
+            return Err(error.with(|rejection| rejection.code = Some("not_caught_up".into())));
+        }
+        let changes = events.iter().map(Change::parse).collect::<Result<_>>()?;
+        Ok(Page { changes, version, history_id: response.history_id, is_listing: false })
+    }
+}
+
+/// Where a round gets its page.
+struct Source {
+    nodes: Nodes,
+    filter: QueryParams,
+}
+
+impl Source {
+    async fn poll(self, position: Option<u64>, history_id: Option<String>, may_list: bool) -> Result<Page> {
+        let wait = match position {
+            // The response must come before the timeout of the request.
+            Some(_) => (self.nodes.transport.timeout / 2).min(WAIT_MAX),
+            // If the node were lost during this wait, the next one would begin later, and skip changes.
+            None => Duration::ZERO,
+        };
+        let (due_at, mut purged) = (Instant::now() + wait, Vec::new());
+        let race = Race::new(&self.nodes, self.nodes.in_order(), |mut transport: Transport, url| {
+            let wait = due_at.saturating_duration_since(Instant::now());
+            let query = self.filter.clone().with("from", position).with("wait", Some(millis(wait)));
+            transport.history_id.clone_from(&history_id);
+            async move { NodeRequest::Get { path: "/watch", query }.send(&transport, &url).await }
+        });
+        let page = self.first_page(race.due_at(due_at), 0, may_list.then_some(due_at), &mut purged).await;
+        match page {
+            // At these nodes, because another one may be behind what was delivered.
+            Err(error) if error.is(Cause::HistoryGone) && may_list => self.list(purged, 0).await,
+            page => page,
+        }
+    }
+
+    async fn list(self, nodes: Vec<Node>, min_version: u64) -> Result<Page> {
+        let filter = &self.filter;
+        let race = Race::new(&self.nodes, nodes, |transport, url| async move {
+            listing::list(&transport, &url, filter.clone()).await
+        });
+        Ok(Page { is_listing: true, ..self.first_page(race, min_version, None, &mut Vec::new()).await? })
+    }
+
+    /// `purged` gets the nodes that no longer have the changes. With `lists_at` their listing will do, so a silent node is not waited out.
+    async fn first_page(
+        &self,
+        mut race: Race<'_>,
+        min_version: u64,
+        lists_at: Option<Instant>,
+        purged: &mut Vec<Node>,
+    ) -> Result<Page> {
+        let (mut failure, mut gone) = (invalid("no URL names a node"), None);
+        loop {
+            let landed = match lists_at.filter(|_| !purged.is_empty()) {
+                Some(at) => {
+                    timeout_at(at.max(Instant::now()) + PURGED_PATIENCE, race.next()).await.ok().flatten()
+                }
+                None => race.next().await,
+            };
+            let Some((node, sent)) = landed else { break };
+            failure = match sent.and_then(|response| Page::of(response, min_version)) {
+                Ok(page) => {
+                    self.nodes.note_reached();
+                    return Ok(page);
+                }
+                // One that was restarted has forgotten what another one still has.
+                Err(error) if error.is(Cause::HistoryGone) => {
+                    purged.push(node);
+                    gone.insert(error).clone()
+                }
+                // Another node would say the same.
+                Err(error) if error.code().is_some() && !error.is_transient() => return Err(error),
+                Err(error) if error.is(Cause::Unavailable) && error.code().is_some() => {
+                    error.map(|message| format!("{}: {message}", node.url))
+                }
+                // One that has responded says more than one that was not there.
+                Err(error) if failure.is(Cause::Unavailable) && race.successor().is_none() => {
+                    failure.map(|message| format!("{message}\n{error}"))
+                }
+                Err(error) => error,
+            };
+            if let Some(next) = race.successor() {
+                self.nodes.notify(&format!("{}; trying {next}", failure.first_line()));
+            }
+        }
+        Err(gone.unwrap_or(failure))
+    }
 }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use serde_json::json;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::sleep;
 
-use super::{Attempts, Effect, NodeRequest, Nodes, QueryParams, Retry};
+use super::{Attempts, Effect, Moment, NodeRequest, Nodes, QueryParams, Retry};
 use crate::error::{Error, Result};
 
 /// One of them may wait for a silent node until the next is due.
@@ -20,16 +20,15 @@ pub fn renewal(lease: &str) -> Result<NodeRequest<'static>> {
 
 /// Outlasts any outage: a lease does not expire while there is no leader, so only the cluster can say that it has ended.
 pub async fn renew_until_ended(nodes: &Nodes, renewal: &NodeRequest<'_>, period: Duration) -> Error {
-    let mut attempts = Attempts::default();
+    let mut is_failing = false;
     loop {
-        let sent_at = Instant::now();
-        let failure = match nodes.send_to_leader(renewal, &mut attempts).await {
-            Ok((url, response)) if response.is_success() => {
-                nodes.prefer(&url);
-                if std::mem::take(&mut attempts.is_quiet) {
+        let sent_at = Moment::now();
+        let failure = match nodes.quiet(is_failing).send_to_leader(renewal, &mut Attempts::default()).await {
+            Ok((_, response)) if response.is_success() => {
+                if std::mem::take(&mut is_failing) {
                     nodes.notify("the lease is renewed again");
                 }
-                sleep_until(sent_at + period).await;
+                sent_at.aged(period).await;
                 continue;
             }
             Ok((_, response)) => response.error(Effect::Change),
@@ -38,9 +37,8 @@ pub async fn renew_until_ended(nodes: &Nodes, renewal: &NodeRequest<'_>, period:
         if !failure.is_transient() && !failure.is(crate::Cause::StoreFull) {
             return failure;
         }
-        nodes.remark(&attempts, &format!("{}; trying again", failure.first_line()));
-        attempts.is_quiet = true;
-        nodes.rotate();
+        nodes.quiet(is_failing).notify(&format!("{}; trying again", failure.first_line()));
+        is_failing = true;
         sleep(RETRY_PAUSE).await;
     }
 }

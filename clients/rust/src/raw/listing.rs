@@ -13,12 +13,12 @@ pub(super) async fn list(transport: &Transport, url: &BaseUrl, filter: QueryPara
         (filter.with("initial", Some(true)), |failure: Failure| failure.error(url, Effect::Read));
     let mut stream = transport.open(&format!("{url}/watch"), &query.pairs()).await.map_err(failed)?;
     if stream.status() != 200 {
-        return transport.step(Response::read(stream)).await.map_err(failed)?.check_origin(url, Effect::Read);
+        return transport.step(transport.read(stream)).await.map_err(failed)?.check_origin(url, Effect::Read);
     }
     let mut listing = InitialListing::default();
-    while let Ok(Some(chunk)) = transport.step(stream.chunk()).await {
+    while let Ok(Some(chunk)) = transport.step(transport.chunk(&mut stream)).await {
         if let Some(body) = listing.take(&chunk) {
-            return Ok(Response { status: 200, body: body.into() });
+            return Ok(Response { body: body.into(), ..Response::begun(&stream) });
         }
     }
     Err(Error::new(Cause::Unavailable, format!("{url}: the listing ended before it was complete")))

@@ -5,10 +5,10 @@
 
 mod base_url;
 mod changes;
-mod contender;
+mod failover;
 mod keep_alive;
 mod listing;
-mod nodes;
+mod lock;
 mod request;
 mod response;
 mod tls;
@@ -17,10 +17,10 @@ mod transport;
 
 pub use base_url::{BaseUrl, parse_url, unquote};
 pub use changes::{Change, Changes, Start};
-pub use contender::Contender;
-pub(crate) use contender::LockValue;
+pub use failover::{Attempts, Nodes, Notify};
 pub use keep_alive::{RENEWALS_PER_TTL, renew_until_ended, renewal};
-pub use nodes::{Attempts, Nodes, Notify};
+pub use lock::{Contender, QUEUE_PREFIX};
+pub(crate) use lock::{LockValue, Moment};
 pub(crate) use request::millis;
 pub use request::{Effect, NodeRequest, QueryParams, Retry, random_id};
 pub use response::Response;

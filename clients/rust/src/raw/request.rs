@@ -1,11 +1,13 @@
 //! A request to any of the nodes, and whether it may be repeated.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde::Serialize;
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 
-use super::{BaseUrl, Response, Transport};
+use super::{BaseUrl, Failure, Response, Transport};
 use crate::error::{Result, invalid};
 
 /// The effect that a request may have: without a response to a change, nobody knows if it was made.
@@ -27,6 +29,16 @@ impl QueryParams {
             self.0.push((name, value.to_string()));
         }
         self
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|(other, _)| *other == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Whether `key` and `prefix` ask for this key.
+    fn selects(&self, key: &str) -> bool {
+        self.get("key").is_none_or(|asked| asked == key)
+            && key.starts_with(self.get("prefix").unwrap_or_default())
     }
 
     pub fn pairs(&self) -> Vec<(&str, &str)> {
@@ -53,7 +65,7 @@ pub enum Retry {
     Never,
     /// It has this value as its `Idempotency-Key`.
     Named(String),
-    /// A repeat does no harm, or it is a compare-and-swap, whose sender finds out by itself whether an earlier attempt was applied.
+    /// A repeat does no harm.
     Conditional,
     /// It changes nothing.
     ReadOnly,
@@ -106,8 +118,12 @@ impl<'a> NodeRequest<'a> {
     }
 
     /// Whether it is done once, however often it is sent.
-    pub(super) fn may_be_repeated(&self) -> bool {
-        matches!(self, NodeRequest::Post { retry: Retry::Named(_) | Retry::Conditional, .. })
+    pub(crate) fn may_be_repeated(&self) -> bool {
+        !matches!(self, NodeRequest::Post { retry: Retry::Never, .. } | NodeRequest::Delete { .. })
+    }
+
+    pub(super) fn body_len(&self) -> usize {
+        if let NodeRequest::Post { body, .. } = self { body.len() } else { 0 }
     }
 
     pub(crate) fn retry_key(&self) -> Option<&str> {
@@ -133,7 +149,36 @@ impl<'a> NodeRequest<'a> {
             }
             NodeRequest::Delete { path } => transport.delete(url.as_str(), path).await,
         };
-        sent.map_err(|failure| failure.error(url, self.effect()))?.check_origin(url, self.effect())
+        let response = sent.map_err(|failure| failure.error(url, self.effect()))?;
+        if response.is_success() && self.is_for_other_key(&response) {
+            return Err(
+                Failure::NoResponse("the response is for another key".into()).error(url, self.effect())
+            );
+        }
+        response.check_origin(url, self.effect())
+    }
+
+    /// As from a cache that ignores the query, or a proxy that mixes up its connections.
+    fn is_for_other_key(&self, response: &Response) -> bool {
+        #[derive(Default, Deserialize)]
+        #[serde(default)]
+        struct Keys {
+            key: Option<String>,
+            data: BTreeMap<String, IgnoredAny>,
+            events: Vec<Keys>,
+        }
+        let keys = |json: &[u8]| serde_json::from_slice::<Keys>(json).unwrap_or_default();
+        match self {
+            NodeRequest::Get { path: "/read" | "/data" | "/watch", query } => {
+                let Keys { key, data, events } = keys(&response.body);
+                let changed = events.into_iter().filter_map(|event| event.key);
+                key.into_iter().chain(data.into_keys()).chain(changed).any(|key| !query.selects(&key))
+            }
+            NodeRequest::Post { path: "/write" | "/delete", body, .. } => {
+                keys(&response.body).key.is_some_and(|key| Some(key) != keys(body).key)
+            }
+            _ => false,
+        }
     }
 }
 

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use serde::Deserialize;
 
+use super::transport::HISTORY_ID;
 use super::{BaseUrl, Effect, Transport};
 use crate::error::{Cause, Error, Hint, Rejection, Result};
 
@@ -18,6 +19,8 @@ pub(super) const MAY_BE_MADE: &str =
 pub struct Response {
     pub status: u16,
     pub body: Bytes,
+    /// The history that the versions of a listing or a watch belong to. Nodes before 0.4.0 name none.
+    pub(crate) history_id: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -28,12 +31,19 @@ struct ErrorBody {
     node_id: Option<String>,
     leader: Option<String>,
     leader_peer: Option<String>,
+    cluster_id: Option<String>,
     version: Option<u64>,
 }
 
 impl Response {
-    pub(super) async fn read(response: reqwest::Response) -> reqwest::Result<Response> {
-        Ok(Response { status: response.status().as_u16(), body: response.bytes().await? })
+    pub fn new(status: u16, body: Bytes) -> Response {
+        Response { status, body, history_id: None }
+    }
+
+    /// All but the body.
+    pub(super) fn begun(response: &reqwest::Response) -> Response {
+        let history_id = response.headers().get(HISTORY_ID).and_then(|id| Some(id.to_str().ok()?.to_owned()));
+        Response { status: response.status().as_u16(), body: Bytes::new(), history_id }
     }
 
     pub fn is_success(&self) -> bool {
@@ -41,7 +51,7 @@ impl Response {
     }
 
     fn error_body(&self) -> Option<ErrorBody> {
-        serde_json::from_slice(&self.body).ok().filter(|_| !self.is_success())
+        if self.is_success() { None } else { serde_json::from_slice(&self.body).ok() }
     }
 
     /// The code of its error; empty if it has none.
@@ -80,7 +90,26 @@ impl Response {
 
     /// Whether a node's response holds for earlier attempts with the same `Idempotency-Key` too.
     pub(crate) fn covers_earlier_attempts(&self) -> bool {
-        self.is_success() || matches!(self.status, 404 | 412 | 422 | 504)
+        self.is_conclusive() || self.status == 504
+    }
+
+    /// Whether no other attempt can add to it.
+    pub(crate) fn is_conclusive(&self) -> bool {
+        self.is_success() || matches!(self.status, 404 | 412 | 422)
+    }
+
+    /// Whether another node may do better: this one may be the only one that is cut off.
+    pub(super) fn is_node_failure(&self) -> bool {
+        matches!(self.status, 408 | 500 | 503 | 504)
+    }
+
+    pub(super) fn cluster_id(&self) -> Option<String> {
+        self.error_body()?.cluster_id
+    }
+
+    /// The code alone does not tell: a member that cannot be added has it too.
+    pub(super) fn is_from_other_cluster(&self, expected: &str) -> bool {
+        self.code() == "wrong_cluster" && self.cluster_id().is_some_and(|id| id != expected)
     }
 
     /// The addresses of the leader that a 421 names, the one for clients first.
@@ -169,7 +198,7 @@ mod tests {
         for (status, body) in
             [(503, "<html>"), (503, r#"{"error":"unavailable","message":"upstream"}"#), (507, "")]
         {
-            let response = Response { status, body: body.into() };
+            let response = Response::new(status, body.into());
             assert!(!response.has_stored_nothing());
             assert_eq!(response.error(Effect::Change).cause(), None, "{status} {body}");
         }
@@ -178,7 +207,7 @@ mod tests {
     #[test]
     fn a_conflict_has_the_version_of_the_key() {
         let body = r#"{"error":"version_mismatch","message":"m","node_id":"n","version":7}"#;
-        let error = Response { status: 412, body: body.into() }.error(Effect::Change);
+        let error = Response::new(412, body.into()).error(Effect::Change);
         let Rejection { cause, code, version, .. } = error.rejection().unwrap();
         assert_eq!((*cause, code.as_deref(), *version), (Cause::Conflict, Some("version_mismatch"), Some(7)));
     }

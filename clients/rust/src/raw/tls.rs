@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock, OnceLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WantsClientCert, verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{
@@ -12,8 +12,20 @@ use rustls::{
     SignatureScheme,
 };
 
-/// Passed explicitly, so that the program keeps its own default.
-static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
+/// The provider of the crate's features, or else the program's. It is passed explicitly, so that the program keeps its own default.
+fn provider() -> Result<&'static Arc<CryptoProvider>, Error> {
+    const BUILT_IN: &[fn() -> CryptoProvider] = &[
+        #[cfg(feature = "aws-lc-rs")]
+        rustls::crypto::aws_lc_rs::default_provider,
+        #[cfg(feature = "ring")]
+        rustls::crypto::ring::default_provider,
+    ];
+    static CHOSEN: LazyLock<Option<Arc<CryptoProvider>>> =
+        LazyLock::new(|| BUILT_IN.first().map(|make| Arc::new(make())));
+    CHOSEN.as_ref().or_else(CryptoProvider::get_default).ok_or_else(|| {
+        Error::General("install a rustls CryptoProvider first, or turn on the feature aws-lc-rs or ring of quorate-client".into())
+    })
+}
 
 /// The checks of rustls, with two differences. The system's CAs are read only for the first handshake, because most clients make none.
 /// And a certificate that is itself listed needs no issuer: `openssl req -x509` marks a self-signed one as a CA, which rustls would reject.
@@ -28,8 +40,9 @@ pub struct Trust {
 
 impl Trust {
     pub fn into_builder(self) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, String> {
-        let builder =
-            ClientConfig::builder_with_provider(PROVIDER.clone()).with_safe_default_protocol_versions();
+        let builder = provider().and_then(|provider| {
+            ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()
+        });
         Ok(builder
             .map_err(|error| error.to_string())?
             .dangerous()
@@ -71,7 +84,7 @@ impl ServerCertVerifier for Trust {
     ) -> Result<ServerCertVerified, Error> {
         let (parsed, is_listed) = (ParsedCertificate::try_from(own)?, self.listed.contains(own));
         let (roots, algorithms) =
-            (self.roots.get_or_init(system_roots), PROVIDER.signature_verification_algorithms);
+            (self.roots.get_or_init(system_roots), provider()?.signature_verification_algorithms);
         let chain = if is_listed { &[] } else { intermediates };
         match verify_server_cert_signed_by_trust_anchor(&parsed, roots, chain, now, algorithms.all) {
             Err(error) if is_listed && concerns_issuer(&error) => {}
@@ -89,7 +102,12 @@ impl ServerCertVerifier for Trust {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &PROVIDER.signature_verification_algorithms)
+        verify_tls12_signature(
+            message,
+            certificate,
+            signature,
+            &provider()?.signature_verification_algorithms,
+        )
     }
 
     fn verify_tls13_signature(
@@ -98,11 +116,18 @@ impl ServerCertVerifier for Trust {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &PROVIDER.signature_verification_algorithms)
+        verify_tls13_signature(
+            message,
+            certificate,
+            signature,
+            &provider()?.signature_verification_algorithms,
+        )
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        PROVIDER.signature_verification_algorithms.supported_schemes()
+        provider()
+            .map(|provider| provider.signature_verification_algorithms.supported_schemes())
+            .unwrap_or_default()
     }
 }
 

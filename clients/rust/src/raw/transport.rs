@@ -1,7 +1,9 @@
 //! One HTTP request to one URL, and whether it may have arrived if it has no response.
 
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use reqwest::header::CONTENT_TYPE;
@@ -16,6 +18,9 @@ use crate::error::{Cause, Error, Hint};
 
 /// The time in which a connection must be made.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+const CLUSTER_ID: &str = "quorate-cluster-id";
+pub(super) const HISTORY_ID: &str = "quorate-history-id";
 
 /// Why a request has no response.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,6 +77,21 @@ pub struct Transport {
     is_https_only: bool,
     /// Of one request.
     pub(crate) timeout: Duration,
+    /// The files that `build` reads, as they were last seen.
+    files: Arc<Mutex<Vec<(PathBuf, Stamp)>>>,
+    /// A node of another cluster, or with another history, rejects the request.
+    pub(super) cluster_id: Option<String>,
+    pub(super) history_id: Option<String>,
+    /// Set whenever a part of a response arrives.
+    pub(super) has_progressed: Option<Arc<AtomicBool>>,
+}
+
+/// `None` unless it is a regular file: a pipe cannot be read again.
+type Stamp = Option<(SystemTime, u64)>;
+
+fn stamp(path: &Path) -> Stamp {
+    let file = std::fs::metadata(path).ok().filter(|file| file.is_file())?;
+    Some((file.modified().ok()?, file.len()))
 }
 
 impl Transport {
@@ -92,12 +112,17 @@ impl Transport {
             token,
             is_https_only,
             timeout,
+            files: Arc::default(),
+            cluster_id: None,
+            history_id: None,
+            has_progressed: None,
         })
     }
 
-    /// The same connections, with a timeout that is at most this.
-    pub(crate) fn within(&self, timeout: Duration) -> Transport {
-        Transport { timeout: self.timeout.min(timeout), ..self.clone() }
+    /// Also configures itself again when one of these files has changed, so that a CA that was dropped is no longer trusted.
+    pub fn watching(self, files: impl IntoIterator<Item = PathBuf>) -> Transport {
+        let files = files.into_iter().map(|path| (path.clone(), stamp(&path))).collect();
+        Transport { files: Arc::new(Mutex::new(files)), ..self }
     }
 
     /// The URL that is asked for this one.
@@ -140,7 +165,7 @@ impl Transport {
     /// A `GET` whose response may take any time to read. The timeout covers only its headers.
     pub(super) async fn open(&self, url: &str, query: &[(&str, &str)]) -> Result<reqwest::Response, Failure> {
         let request = self.http().get(with_query(&self.url(url), query)?);
-        self.step(Token::send(self.token.as_ref(), request)).await
+        self.step(self.begin(request)).await
     }
 
     /// Runs a part of a request within the timeout.
@@ -153,19 +178,55 @@ impl Transport {
             Ok(Err(error)) => Failure::NoResponse(format!("the connection broke: {}", root_cause(&error))),
             Err(_) => Failure::NoResponse(format!("no response within {:?}", self.timeout)),
         };
-        if failure.hint() == Some(Hint::Certificate)
-            && let Ok(http) = (self.build)()
-        {
-            *self.http.lock().unwrap_or_else(PoisonError::into_inner) = http;
+        if failure.hint() == Some(Hint::Certificate) {
+            self.rebuild();
         }
         Err(failure)
     }
 
     async fn send(&self, request: RequestBuilder) -> Result<Response, Failure> {
-        self.step(async { Response::read(Token::send(self.token.as_ref(), request).await?).await }).await
+        self.step(async { self.read(self.begin(request).await?).await }).await
+    }
+
+    pub(super) async fn read(&self, mut response: reqwest::Response) -> reqwest::Result<Response> {
+        let mut body = Vec::new();
+        while let Some(chunk) = self.chunk(&mut response).await? {
+            body.extend_from_slice(&chunk);
+        }
+        Ok(Response { body: body.into(), ..Response::begun(&response) })
+    }
+
+    pub(super) async fn chunk(&self, response: &mut reqwest::Response) -> reqwest::Result<Option<Bytes>> {
+        if let Some(has_progressed) = &self.has_progressed {
+            has_progressed.store(true, Ordering::Relaxed);
+        }
+        response.chunk().await
+    }
+
+    async fn begin(&self, mut request: RequestBuilder) -> reqwest::Result<reqwest::Response> {
+        for (name, id) in [(CLUSTER_ID, &self.cluster_id), (HISTORY_ID, &self.history_id)] {
+            if let Some(id) = id {
+                request = request.header(name, id);
+            }
+        }
+        Token::send(self.token.as_ref(), request).await
+    }
+
+    /// Files that are being replaced may not fit together for a moment, and then count as unchanged.
+    fn rebuild(&self) {
+        if let Ok(http) = (self.build)() {
+            *self.http.lock().unwrap_or_else(PoisonError::into_inner) = http;
+        }
     }
 
     fn http(&self) -> reqwest::Client {
+        let (mut files, mut has_changed) = (self.files.lock().unwrap_or_else(PoisonError::into_inner), false);
+        for (path, seen) in files.iter_mut() {
+            has_changed |= std::mem::replace(seen, stamp(path)) != *seen;
+        }
+        if has_changed && files.iter().all(|(_, seen)| seen.is_some()) {
+            self.rebuild();
+        }
         self.http.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }

@@ -149,7 +149,7 @@ impl Sender<'_> {
             |put: &Put, found: Found| found.value.map(|value| store_bytes(&put.key, value.as_str(), put.ttl));
         let reads = Vec::from_iter(batch.iter().map(|put| json!({"op": "read", "key": put.key})));
         let request = NodeRequest::post("/txn", QueryParams::default(), &json!({"then": reads}))?;
-        let response = self.session.send(&request.retried(Retry::Conditional)).await?;
+        let response = self.session.send(&request.retried(Retry::ReadOnly)).await?;
         if response.status != 400 {
             let Done { results } = parse(&response, Effect::Read)?;
             return Ok(batch.iter().zip(results).map(|(put, found)| size(put, found)).collect());

@@ -75,7 +75,7 @@ impl Deletion<'_> {
                 .with("keys_only", Some(true))
                 .with("limit", Some(PAGE_KEYS))
                 .with("after", after.as_ref())
-                .with("min_version", Some(self.session.node().await.version));
+                .with("min_version", Some(self.session.version));
             let page: DataPage<IgnoredAny> =
                 self.session.call(&NodeRequest::Get { path: "/data", query }).await?;
             // The atomic delete knows which of these are a client's.

@@ -22,10 +22,38 @@ use super::tree::ProcessTree;
 use crate::cli::CliError;
 use crate::cli::output::remark;
 use crate::cli::process::child::{ExecArgs, is_parent, signal_at_end_of, tied_command};
-use crate::cli::process::signals::StopSignals;
+use crate::cli::process::signals::{StopSignals, ignored};
 
 /// The signals of Ctrl-C and Ctrl-\, which a terminal sends to the command itself.
 const KEYBOARD_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
+
+/// The holder's signals. They are caught from before it waits, so that none leaves a place in the queue or the lock behind.
+pub(super) struct HolderSignals {
+    signals: StopSignals,
+    origins: SignalsInfo<WithRawSiginfo>,
+    /// Such as SIGINT in a background job of a script.
+    ignored: Vec<Signal>,
+}
+
+impl HolderSignals {
+    pub(super) fn catch() -> Result<HolderSignals, CliError> {
+        let ignored = ignored();
+        // Handlers run in the order of their registration, so the origin is known when `signals` wakes.
+        let origins = SignalsInfo::new(KEYBOARD_SIGNALS.map(Signal::as_raw)).map_err(not_started)?;
+        Ok(HolderSignals { signals: StopSignals::catch()?, origins, ignored })
+    }
+
+    /// Waits for one that would have ended the process.
+    pub(super) async fn next_fatal(&mut self) -> Signal {
+        loop {
+            let signal = self.signals.next_signal().await;
+            if !self.ignored.contains(&signal) {
+                return signal;
+            }
+            self.origins.pending().for_each(drop);
+        }
+    }
+}
 
 /// A command under its guard, as the holder sees it.
 pub(super) struct GuardedCommand {
@@ -38,13 +66,13 @@ pub(super) struct GuardedCommand {
 }
 
 impl GuardedCommand {
-    pub(super) fn start(words: &[OsString], token: u64) -> Result<GuardedCommand, CliError> {
-        // Handlers run in the order of their registration, so the origin is known when `signals` wakes.
-        let origins = SignalsInfo::new(KEYBOARD_SIGNALS.map(Signal::as_raw)).map_err(not_started)?;
-        // Caught before the start: a signal in between would cost the command its chance to clean up.
-        let signals = StopSignals::catch()?;
+    pub(super) fn start(
+        words: &[OsString],
+        variables: [(&str, String); 2],
+        HolderSignals { signals, origins, .. }: HolderSignals,
+    ) -> Result<GuardedCommand, CliError> {
         let mut guard = tied_command("guard", words);
-        let tree = ProcessTree::spawn(guard.env("QUORATE_FENCING_TOKEN", token.to_string()));
+        let tree = ProcessTree::spawn(guard.envs(variables));
         Ok(GuardedCommand { tree: tree.map_err(not_started)?, signals, origins, is_interrupted: false })
     }
 

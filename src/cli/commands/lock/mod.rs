@@ -17,10 +17,11 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::cli::CliError;
 use crate::cli::output::remark;
+use crate::cli::process::signals::die_of;
 use crate::cli::target::{TIMEOUT_DEFAULT, Target};
 use crate::units::parse_duration;
-use guard::GuardedCommand;
 pub(crate) use guard::guard;
+use guard::{GuardedCommand, HolderSignals};
 
 /// SIGKILL comes this share of `--ttl` before the lock may expire: finding and killing the processes takes time.
 const KILL_AHEAD_SHARE: u32 = 20;
@@ -48,7 +49,8 @@ pub(crate) struct LockArgs {
     holder: Option<String>,
     #[command(flatten)]
     target: Target,
-    /// The command and its arguments, after --. QUORATE_FENCING_TOKEN is a number that increases with each holder
+    /// The command and its arguments, after --. QUORATE_FENCING_TOKEN is a number that increases with each holder, and
+    /// QUORATE_LOCK_HELD a comparison for `quorate txn` that holds as long as the lock does
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 }
@@ -60,8 +62,21 @@ pub(crate) async fn lock(args: LockArgs) -> Result<(), CliError> {
     }
     let deadline = wait.map(|wait| Instant::now() + wait);
     let mut lock = contender(name.clone(), ttl, holder, target)?;
-    let token = lock.acquire(deadline, Duration::ZERO).await?;
-    let mut processes = match GuardedCommand::start(&command, token) {
+    let mut signals = HolderSignals::catch()?;
+    let token = tokio::select! {
+        biased;
+        signal = signals.next_fatal() => {
+            // A second signal does not wait for silent nodes.
+            tokio::select! {
+                _ = lock.release(Duration::ZERO) => {}
+                _ = signals.next_fatal() => {}
+            }
+            return Err(die_of(signal));
+        }
+        token = lock.acquire(deadline, Duration::ZERO) => token?,
+    };
+    let variables = [("QUORATE_FENCING_TOKEN", token.to_string()), ("QUORATE_LOCK_HELD", lock.held_json())];
+    let mut processes = match GuardedCommand::start(&command, variables, signals) {
         Ok(processes) => processes,
         Err(error) => {
             let _ = lock.release(Duration::ZERO).await;

@@ -1,0 +1,12 @@
+//! Takes a request to a node that can serve it.
+//!
+//! `nodes` remembers across calls which nodes respond, `race` decides when the next one is asked, and `round` what the responses mean.
+
+mod nodes;
+mod race;
+mod round;
+
+pub(super) use nodes::Node;
+pub use nodes::{Nodes, Notify};
+pub(super) use race::Race;
+pub use round::Attempts;
