@@ -136,10 +136,11 @@ fn choose_history(
     responses: &Answers,
 ) -> Result<Origin, Wait> {
     let claims = || holders(responses).filter(|(_, state)| state.origin().cluster == cluster);
-    let fits = |origin: &Origin| {
-        claims().all(|(url, state)| !followers.contains(url) || state.check(origin).is_ok())
-    };
-    let origins = claims().map(|(_, state)| state.origin()).chain(cluster.is_none().then(Origin::default));
+    let listed = || claims().filter(|(url, _)| followers.contains(url)).map(|(_, state)| state);
+    let fits = |origin: &Origin| listed().all(|state| state.check(origin).is_ok());
+    let named = claims().filter(|(url, _)| listed().flat_map(named_by).any(|named| named == *url));
+    let origins = listed().chain(named.map(|(_, state)| state)).map(CompleteState::origin);
+    let origins = origins.chain(cluster.is_none().then(Origin::default));
     let latest = origins.filter(fits).max_by_key(|origin| (origin.loss_accepted_in, origin.given_up));
     latest.ok_or_else(|| undecided(responses))
 }

@@ -58,7 +58,7 @@ impl Search {
                 Ok(adoption) => self.begin(world, (settings, up), &adoption, &cluster.unwrap().answers),
                 Err(wait) => {
                     self.require(
-                        up != all || !needs_nobody(world, settings),
+                        up != all || !needs_nobody(world, settings, self.settings.len() == 1),
                         &format!("an operator is needed: {}", wait.message),
                     );
                     if let (Ok(cluster), true) = (cluster, wait.is_loss && world.left.forces > 0)
@@ -353,9 +353,11 @@ fn membership(Settings(list, write_quorum): Settings, durability: Durability) ->
     Membership { followers, write_quorum, max_tail: MAX_TAIL, disk, ..Membership::default() }
 }
 
-/// Returns true if a leader with these settings must serve once all nodes respond. A node of another cluster or history is not "back".
-fn needs_nobody(world: &World, settings: Settings) -> bool {
+/// Returns true if a leader with these settings must serve once all nodes respond. A node of another history is not "back". Nor is
+/// a neighbour's, but a list that never changes must outvote that one.
+fn needs_nobody(world: &World, settings: Settings, is_list_fixed: bool) -> bool {
+    let is_neighbour = |node: &Node| node.state.as_ref().is_some_and(|state| state.data_epoch == NEIGHBOUR);
     settings == world.last.0
         && world.in_effect.iter().all(|each| world.lost <= each.tolerated())
-        && world.nodes.iter().all(|node| node.accepts(&world.last.1))
+        && world.nodes.iter().all(|node| node.accepts(&world.last.1) || is_neighbour(node) && is_list_fixed)
 }

@@ -36,7 +36,7 @@ impl Set {
     }
 
     pub(super) fn len(self) -> usize {
-        self.0.count_ones() as usize
+        self.iter().count()
     }
 
     pub(super) fn iter(self) -> impl Iterator<Item = usize> {
