@@ -188,3 +188,11 @@ def test_a_transaction_that_writes_reads_a_large_value_and_is_applied_once(conne
     with Gateway(cluster.leader().url, None, (True, None)) as gateway, pytest.raises(OutcomeUnknown) as raised:
         connect([gateway.url]).txn(then=operations)
     assert (raised.value.idempotency_key, len(gateway.requests)) == (None, 2)
+
+
+def test_a_large_read_in_a_transaction_rules_out_an_attempt_without_a_response(connect, store, cluster, key):
+    url = cluster.leader().url
+    store.put(key, "x" * 100_000)
+    with Gateway(url, (False, None)) as gateway:
+        assert connect([gateway.url]).txn(then=[Get(key), Delete(key)]).reads[key].value == "x" * 100_000
+    assert http.post(url + gateway.requests[0], **gateway.copies[0]).status_code == 422

@@ -65,7 +65,9 @@ class Call:
 
     def round(self) -> Steps[Json | None]:
         """Asks each node that has no attempt in flight. Returns the body of a success."""
-        # A late response may have named a leader since the last round.
+        # A response may have come since the last round, and may have named a leader.
+        if self._in_flight and (body := (yield from self._wait(0))):
+            return body
         self._queue, asked = [*self._queue, *self._nodes.order], set[Node]()
         while self._queue and self._may_start():
             node = self._queue.pop(0)
@@ -182,7 +184,8 @@ class Call:
         # Another node may have the history, or the scheme. Another cluster checks the token before its own id.
         if status == 410 or code == "tls_required" or (status == 401 and node.cluster_id):
             return _Miss(error, is_lasting=True)
-        if status in (404, 422) or not (request.may_be_applied or (request.is_change and self._in_flight)):
+        is_open = request.may_be_applied or (request.is_change and self._in_flight)
+        if status in (404, 422) or not is_open or (code == "invalid_request" and request.ends_if_invalid):
             raise error
         self._rejection = error
         return _Miss(error, is_lasting=True)
@@ -192,7 +195,8 @@ class Call:
         request = self._request
         purged = next((miss.error for miss in self._misses.values() if miss.error.code == "purged"), None)
         if self._in_flight and now() < self._end():
-            return None if request.needs_history else purged
+            due_at = min(attempt.due_at for attempt in self._in_flight.values())
+            return purged if now() >= due_at + request.purged_grace else None
         self.close()
         if (error := purged or self._rejection) and not request.may_be_applied:
             return error

@@ -167,7 +167,9 @@ def update(
     update with nothing stored. `AsyncClient` also takes a coroutine function.
 
     Without `ttl` and `lease`, the key keeps its expiry or its lease; in the last second of a TTL, the call waits for
-    the expiry. A `timeout` covers all rounds. Without one, each request has that of the client.
+    the expiry. A missing key is created without a TTL.
+
+    A `timeout` covers all rounds. Without one, each request has that of the client.
     """
     end = None if timeout is None else session.deadline(timeout)
     backoff, keeps_expiry, has_waited = pauses(first=0.004), ttl is None and lease is None, False
@@ -179,6 +181,8 @@ def update(
             while _is_expiring(found) and now() < limit:
                 yield Wait(min(now() + 0.1, end or limit))
                 found = yield from _read(session, key, "session", session.deadline(_time_left(end)))
+        if keeps_expiry and found and not (session.reads_tell_leases or "leased" in found or _ttl(found)):
+            found["leased"] = yield from _is_leased(session, key, end or session.deadline())
         read_at, value = now(), function(decode_value(found))
         if inspect.isawaitable(value):
             value = yield Await(value)
@@ -196,6 +200,19 @@ def update(
             if end and again_at >= end:
                 raise
         yield Wait(again_at)
+
+
+def _is_leased(session: Session, key: str, deadline: float) -> Steps[bool]:
+    """A node of 0.3.0 tells that only in a listing. Older ones reject the question."""
+    request = Request("/data", {"prefix": key, "limit": 1, "expiry": True})
+    try:
+        listing = yield from session.read(request, "session", deadline)
+    except Rejected as error:
+        if error.code != "invalid_request":
+            raise
+        return False
+    session.reads_tell_leases = "history_id" in listing
+    return bool(listing["data"].get(key, {}).get("leased"))
 
 
 def _time_left(end: float | None) -> float | None:
@@ -216,6 +233,6 @@ def _expiry(found: Json, elapsed: float) -> tuple[float | None, str | None]:
         ttl = _ttl(found)
         return None if ttl is None else max(ttl - elapsed, _TTL_MIN_S), None
     if "lease" not in found:
-        message = f"{found['key']} has a lease that this token may not use, nothing was stored: give `ttl` or `lease`"
-        raise Rejected(message, code="forbidden")
+        message = f"{found['key']} has a lease that the node does not name, nothing was stored: give `ttl` or `lease`"
+        raise Rejected(message, code="invalid_request")
     return None, found["lease"]

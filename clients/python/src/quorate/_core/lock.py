@@ -130,13 +130,20 @@ class LockHold(Hold):
             sent_at = now()
             done = yield from self.session.send(self._request([self._held], self._write), self._deadline())
         else:
-            leave = [Delete(self._ticket.key)] if self._ticket.exists else []
+            leave = [Delete(self._ticket.key)] if self._ticket.exists and not self._ticket.problem else []
             request = self._request([HasVersion(self.name, 0)], self._write, *leave)
-            done = yield from self._creation.send(request, self._deadline())
+            try:
+                done = yield from self._creation.send(request, self._deadline())
+            except Rejected as error:
+                # A node before 0.4.0 denies the ticket to a token for some prefixes, but not the lock.
+                if not (leave and error.status in (400, 403)):
+                    raise
+                return self._ticket.give_up(error)
             sent_at = self._creation.sent_at
         self._is_written = done["succeeded"]
         if self._is_written:
-            self._ticket.exists = False
+            if not self._ticket.problem:
+                self._ticket.exists = False
             if now() < sent_at + self.ttl / 2:
                 self._token = done["results"][0]["version"]
                 self._renewed(sent_at)

@@ -33,8 +33,10 @@ class Request:
     waits_until: float | None = None
     # The history that the position of a long poll belongs to.
     history_id: str | None = None
-    # A 410 ends the caller's watch, so it is worth waiting for a silent node that may have the changes.
-    needs_history: bool = False
+    # After a 410, for how long it is worth waiting for a silent node that may have the changes.
+    purged_grace: float = 0
+    # A 400 ends the call even though another attempt may be applied. The caller settles that one.
+    ends_if_invalid: bool = False
     # The time for one node, if it is less than that of the session.
     patience: float = math.inf
     is_one_round: bool = False

@@ -32,6 +32,8 @@ class Session:
         self.timeout = timeout
         # A dead connection must leave time for a new one.
         self.patience = timeout / 3
+        # The nodes are of 0.4.0 or later, whose reads tell the lease of a key.
+        self.reads_tell_leases = False
         # The highest version that a response has shown.
         self.version = 0
         # Responses that have shown a state without its version, and how many of them `version` is known to cover.

@@ -79,6 +79,9 @@ class Ticket:
         self._creation.forget()
         self.exists = False
 
+    def give_up(self, error: Rejected) -> None:
+        self.problem, self.renew_at = str(error), math.inf
+
     def _change(self, when: list[Comparison], operation: Operation) -> Request:
         return Request("/txn", body=txn.encode(when, [operation]), is_change=True, patience=self._ttl / 6)
 
@@ -89,4 +92,4 @@ class Ticket:
         except Unavailable:
             raise
         except Rejected as error:
-            self.problem, self.renew_at = str(error), math.inf
+            self.give_up(error)

@@ -44,11 +44,20 @@ def txn(
     are_reads, deadline = [isinstance(operation, Get) for operation in then + otherwise], session.deadline(timeout)
     if idempotency_key is None and all(are_reads):
         return decode((yield from session.send(Request("/txn", query, body), deadline)))
+    keyed = Request("/txn", query, body, ends_if_invalid=idempotency_key is None and any(are_reads))
     try:
-        return decode((yield from session.change(Request("/txn", query, body), idempotency_key, deadline)))
+        return decode((yield from session.change(keyed, idempotency_key, deadline)))
     except Rejected as error:
-        if idempotency_key is not None or error.code != "invalid_request" or not any(are_reads):
+        if not (keyed.ends_if_invalid and error.code == "invalid_request"):
             raise
+    if keyed.may_be_applied:
+        # An empty transaction uses up the key, so that no silent node can apply the first attempt later.
+        try:
+            yield from session.change(Request("/txn", body=b"{}", may_be_applied=True), keyed.idempotency_key, deadline)
+        except Rejected:
+            # It was applied already, and its response is in the record.
+            keyed.ends_if_invalid = False
+            return decode((yield from session.send(keyed, deadline)))
     # Its reads may not fit into an idempotency record. If it is invalid for another reason, it is rejected again.
     request = Request("/txn", query, body, is_change=True, is_repeatable=False)
     return decode((yield from session.send(request, deadline)))

@@ -103,7 +103,9 @@ class Changes:
 
     def _poll(self, end: float, needs_history: bool) -> Steps[list[Event]]:
         query = {**self._keys, "from": self._position}
-        request = Request("/watch", query, history_id=self._history_id, needs_history=needs_history)
+        # A caller that cancels its polls might never sit out a wait for a frozen node.
+        grace = math.inf if needs_history else 0 if self._is_in_doubt else 1
+        request = Request("/watch", query, history_id=self._history_id, purged_grace=grace)
         # Only a poll that does not wait tells a frozen node from one without changes, before it is cancelled again.
         until, self._is_in_doubt = now() if self._is_in_doubt else end, True
         page = yield from long_poll(self._session, request, until, self._session.patience)
