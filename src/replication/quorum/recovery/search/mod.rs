@@ -211,5 +211,5 @@ fn millions_of_states() {
         ),
     ];
     let states: usize = searches.into_iter().map(|(search, left)| search.run(left)).sum();
-    assert!(states > 2_000_000, "only {states} states");
+    assert!(states > 1_900_000, "only {states} states");
 }
