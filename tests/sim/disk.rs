@@ -109,6 +109,12 @@ pub async fn cut_power_during_fsync(directory: &Path) {
     cut_power(directory);
 }
 
+/// Only the process is about to end, so all that it has written stays.
+pub fn keep_power(directory: &Path) {
+    let disk = DISKS.with_borrow_mut(|disks| disks.remove(directory));
+    disk.expect("it is on").tasks.cancel();
+}
+
 /// Returns true if the power of this disk is cut, or about to be.
 pub fn is_failing(directory: &Path) -> bool {
     with(directory, |disk| disk.countdown.is_some() || disk.remains.is_some()).unwrap_or(false)

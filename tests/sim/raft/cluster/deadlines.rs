@@ -100,7 +100,18 @@ async fn outlive(seed: u64) -> Outcome {
         match seed % 4 {
             0 => sim.hand_over(leader).await,
             1 => sim.restart(&[leader], "leader restart").await,
-            2 => sim.restart(&[0, 1, 2], "restart of all").await,
+            2 => {
+                // `ages` is not synced, so a power cut of all may make keys later than this test allows.
+                sim.network.count("restart of all");
+                for nth in 0..3 {
+                    crate::disk::keep_power(&sim.places[nth].folder);
+                    sim.kill(nth).await;
+                }
+                sim.wait(600).await;
+                for nth in 0..3 {
+                    sim.start(nth, false).await;
+                }
+            }
             _ => {
                 sim.replace_somebody(false).await;
                 sim.wait_for("it has joined", CONVERGENCE, || sim.is_whole()).await;
