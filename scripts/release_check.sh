@@ -26,6 +26,8 @@ passes() {
 
 part_upgrade() { scripts/upgrade_test.sh; }
 
+part_full() { scripts/test_full.sh; }
+
 part_simulation() {
   unset SIM_SEED
   # Only the random searches. The other tests are fixed scenarios of a few slow seeds, and 5,000 of each would take hours.
@@ -110,4 +112,4 @@ part_fuzz() {
 
 part_mutants() { passes 1 scripts/mutants.sh; }
 
-run_parts "upgrade simulation search torture soak prometheus openapi consul measure instructions image package cluster_soak crate fuzz mutants" "$@"
+run_parts "upgrade full simulation search torture soak prometheus openapi consul measure instructions image package cluster_soak crate fuzz mutants" "$@"

@@ -16,8 +16,8 @@ if [ ${#missing[@]} -gt 0 ]; then
   exit 2
 fi
 
-# Only these targets have sizes.
-FULL_SIZE=1 cargo test --locked --no-fail-fast --lib --test sim --test it
+# Only these targets have sizes. ONLY_IGNORED=1 is for a caller that has run them.
+[ -n "${ONLY_IGNORED:-}" ] || FULL_SIZE=1 cargo test --locked --no-fail-fast --lib --test sim --test it
 
 # Other tests are ignored too, and have scripts of their own.
 mapfile -t needy < <(grep -rhA1 '^#\[ignore = .*scripts/test_full.sh' tests/it | sed -nE 's/^(async )?fn (\w+).*/::\2/p')
