@@ -190,12 +190,13 @@ mod tests {
             now
         }
 
-        /// After the answer, a recovery quorum of the new W is enough.
+        /// After the answer, a recovery quorum of the new W is enough. While a follower has W = F on record, it is a majority too.
         fn check_losses(&self, write_quorum: usize) {
             let followers = self.recorded.len();
-            for left in
-                subsets(followers).filter(|left| left.len() >= recovery_quorum(followers, write_quorum))
-            {
+            let largest = |record: &RecordedQuorum| record.larger_quorum.unwrap_or(record.write_quorum);
+            let largest = self.recorded.iter().map(largest).fold(write_quorum, usize::max);
+            let needed = recovery_quorum(followers, write_quorum).max(recovery_quorum(followers, largest));
+            for left in subsets(followers).filter(|left| left.len() >= needed) {
                 assert!(
                     self.start(&left, write_quorum).is_some(),
                     "{left:?} are enough: {:?}",
