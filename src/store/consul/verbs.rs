@@ -179,10 +179,11 @@ impl Run<'_> {
                 return Err(OpError::Invalid("missing session".into()));
             }
             Verb::Lock => {
-                let id = SessionId::parse(session).map_err(OpError::Invalid)?;
                 // Clients look for these words.
-                let record = self.overlay.get(&id.key()).as_ref().and_then(Session::of);
-                let record = record.ok_or_else(|| OpError::Invalid(format!("invalid session \"{id}\"")))?;
+                let unknown = || OpError::Invalid(format!("invalid session {session:?}"));
+                let id = SessionId::parse(session).map_err(|_| unknown())?;
+                let record =
+                    self.overlay.get(&id.key()).as_ref().and_then(Session::of).ok_or_else(unknown)?;
                 self.visit(record.count_keys())?;
                 // A native write may have copied an envelope, and its session's end has not released that key.
                 let is_free = holder.is_none_or(|holder| self.overlay.get(&holder.key()).is_none());
@@ -199,11 +200,11 @@ impl Run<'_> {
                 self.set(op, held, None, locks);
             }
             Verb::Get | Verb::GetOrEmpty => {
-                require(held.is_some() || *verb == Verb::GetOrEmpty, key, "does not exist")?;
+                require(held.is_some() || *verb == Verb::GetOrEmpty, key, "doesn't exist")?;
                 self.results.push((key.clone(), held.unwrap_or_default()));
             }
             Verb::CheckIndex | Verb::CheckSession => {
-                require(held.is_some(), key, "does not exist")?;
+                require(held.is_some(), key, "doesn't exist")?;
                 match verb {
                     Verb::CheckIndex => require(has_index, key, "has another index")?,
                     _ => require(is_holder, key, "is not locked by this session")?,
