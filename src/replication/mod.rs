@@ -331,6 +331,14 @@ impl Replication {
         }
     }
 
+    /// The leader alone: see [`ClusterView::leader`].
+    pub(crate) fn leader_url(&self) -> Option<String> {
+        match self {
+            Replication::Quorum(quorum) => quorum.leader_url(),
+            Replication::Raft(raft) => raft.leader_url(),
+        }
+    }
+
     /// The role alone: see [`ClusterView::role`].
     pub(crate) fn role(&self) -> Role {
         match self {

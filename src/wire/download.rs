@@ -8,6 +8,9 @@ use reqwest::{Client, RequestBuilder, Response};
 
 use super::client::{CONNECT_TIMEOUT, Credentials, HttpResponse, RequestError, builder, chain};
 
+/// The time for which an unused connection is kept. It takes one of the other node's `MAX_CONNECTIONS`.
+const UNUSED_TIME_MAX: Duration = Duration::from_secs(15);
+
 /// An answer that is being read.
 pub(crate) struct Download(pub(super) Response);
 
@@ -57,7 +60,7 @@ impl Download {
 pub(super) fn client(credentials: &Credentials, idle_timeout: Duration) -> Result<Client, RequestError> {
     let client = builder(credentials).and_then(|builder| {
         let builder = builder.connect_timeout(CONNECT_TIMEOUT).read_timeout(idle_timeout);
-        builder.build().map_err(|error| error.to_string())
+        builder.pool_idle_timeout(UNUSED_TIME_MAX).build().map_err(|error| error.to_string())
     });
     client.map_err(RequestError::NotSent)
 }

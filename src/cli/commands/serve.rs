@@ -56,7 +56,7 @@ pub(crate) fn run(args: ServeArgs) -> Result<(), CliError> {
         "settings: {}; all others have their defaults (quorate serve --print-settings)",
         given.join(" ")
     );
-    descriptors::fit(&mut config.base);
+    descriptors::fit(&mut config);
     let result = run_node(config);
     if let Err(error) = &result {
         log.log_exit(error.message());

@@ -37,7 +37,7 @@ use live::Live;
 pub(super) use live::{Published, Restriction, STREAMS_MAX};
 use turns::Turns;
 
-/// Requests that are relayed at a time. Each takes a second connection, which `MAX_CONNECTIONS` does not count.
+/// Requests to `/api/nodes` that are relayed at a time. Each takes a second connection, which `MAX_CONNECTIONS` does not count.
 pub(super) const RELAYS_MAX: usize = 64;
 
 /// The parts of a node that the routes need.

@@ -429,6 +429,14 @@ impl Quorum {
         }
     }
 
+    /// The address of the leader, as far as this node knows.
+    pub(crate) fn leader_url(&self) -> Option<String> {
+        match &*self.0 {
+            Side::Leader(shared) => Some(shared.env.advertise.to_string()),
+            Side::Follower(node) => node.status().leader,
+        }
+    }
+
     /// The role of this node.
     pub(crate) fn role(&self) -> Role {
         match &*self.0 {

@@ -1,4 +1,7 @@
 //! Passes a request to the leader, because most programs know one address, and no client of Consul follows a 421.
+//!
+//! There is no queue, in which a renewal could wait behind the requests of other clients. A client's connection has one request at a time,
+//! so `MAX_CONNECTIONS` bounds the connections to the leader too.
 
 use std::time::Duration;
 
@@ -7,7 +10,7 @@ use axum::http::header::{
 };
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::Response;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::call::{Call, Early};
 use crate::http::codec::error::{ApiError, Code};
@@ -56,15 +59,9 @@ impl Call {
 
     async fn pass_on(&self) -> Result<Response, ApiError> {
         let Call { api, head, body, parameters } = self;
-        let leader = api.replication.status().leader.filter(|_| !head.headers.contains_key(RELAYED));
+        let leader = api.replication.leader_url().filter(|_| !head.headers.contains_key(RELAYED));
         let leader = leader.ok_or_else(|| {
             ApiError::unavailable(Reason::NoLeader, "No cluster leader is known: nothing was done, try again")
-        })?;
-        let permit = timeout(api.limits.write_timeout, api.relays.clone().acquire_owned()).await;
-        let permit = permit.ok().and_then(Result::ok).ok_or_else(|| {
-            let message =
-                "too many requests wait to be relayed: nothing was done; try again, or ask the leader";
-            ApiError::unavailable(Reason::Overloaded, message)
         })?;
         // An error quotes the URL, so the token stays out of it.
         let passed = parameters.0.iter().filter(|(name, _)| !matches!(&**name, "token" | "index" | "wait"));
@@ -91,7 +88,7 @@ impl Call {
             *api.consul_problem.lock() = Some((Instant::now() + PROBLEM_SHOWN, message.clone()));
             return Err(ApiError::new(Code::Internal, message));
         }
-        let mut response = Response::new(streamed(download, permit));
+        let mut response = Response::new(streamed(download, ()));
         (*response.status_mut(), *response.headers_mut()) = (status, only(&headers, &RESPONSE_HEADERS));
         Ok(response)
     }

@@ -221,6 +221,11 @@ impl Raft {
         self.0.watches.enter()
     }
 
+    /// The address of the leader, as far as this node knows.
+    pub(crate) fn leader_url(&self) -> Option<String> {
+        self.0.cluster.leader().map(|leader| leader.url)
+    }
+
     /// The role of this member in its term.
     pub(crate) fn role(&self) -> Role {
         role_in(self.0.cluster.core.metrics().borrow_watched().state)
