@@ -49,7 +49,7 @@ impl Store {
     }
 
     /// The first `limit` keys of clients that begin with `prefix`: never a node's own records, even if the prefix names them.
-    pub(super) fn listed_keys(&self, prefix: &str, limit: usize) -> Vec<Key> {
+    pub(crate) fn listed_keys(&self, prefix: &str, limit: usize) -> Vec<Key> {
         let _whole = self.between_groups();
         let scope = Scope::now(prefix, Scanned::Listed);
         let entries = self.scan(scope, None, limit, usize::MAX, &mut RequestCursor::default());

@@ -29,7 +29,7 @@ VALUES += [b"\xef\xbb\xbfx", b"\0\1\2" * 9, b"\xff\xfe", b"\xed\xa0\x80", b" x\r
 FLAGS = [0, 1, 42, 2**53 + 1, 2**64 - 1]
 BAD_NUMBERS = ["x", "-1", "1.5", "", str(2**64)]
 CONTENT_TYPES = ["application/json", "application/x-www-form-urlencoded", "text/plain; charset=utf-16", "image/png"]
-UNKNOWN_SESSION = "00000000-1111-2222-3333-444444444444"
+UNKNOWN_SESSIONS = ["00000000-1111-2222-3333-444444444444", "1" * 36]
 BAD_SESSIONS = ["nonsense", "z" * 36]
 # An index that no store has reached.
 FUTURE = 2**63
@@ -132,7 +132,9 @@ class Generator:
         if holder and self.chance(0.6):
             return Session(self.store.sessions.index(holder))
         count = len(self.store.sessions)
-        return Session(self.pick(range(count)[-3:])) if count and self.chance(0.93) else UNKNOWN_SESSION
+        if count and self.chance(0.93):
+            return Session(self.pick(range(count)[-3:]))
+        return self.pick(UNKNOWN_SESSIONS)
 
     def any_case(self, fields):
         case = self.pick([str, str, str, str.lower, str.upper])
@@ -252,5 +254,7 @@ class Generator:
                 Request("PUT", pick(["session/renew/", "session/destroy/"]), pick([session, ""]), is_malformed=True),
                 Request("GET", "session/info/", pick([session, ""]), is_malformed=True),
                 Request("GET", "session/node/"),
+                Request("GET", "kv/", pick([f"/{self.prefix}a", f"{self.prefix}/a//"]), pick([{}, {"keys": None}])),
+                Request("GET", "catalog/datacenters"),
             ]
         )

@@ -16,6 +16,7 @@ STATE = [Request("GET", "kv/", query={"recurse": None}), Request("GET", "session
 UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 # Error messages are ours, but for the words that clients look for.
 PROTOCOL = {500: re.compile("^invalid session|^Invalid Session TTL"), 413: re.compile("too large")}
+WHAT = re.compile("doesn't exist|^invalid session")
 
 
 def is_json(response):
@@ -90,6 +91,8 @@ class Store:
             headers["x-consul-lastcontact"] = "0"
         if is_json(response):
             body = self._json(request, response.json())
+        elif response.is_redirect:
+            body = response.headers["location"]
         elif status >= 400 and response.content:
             words = status in PROTOCOL and PROTOCOL[status].search(response.text)
             body = f"error: {words[0] if words else ''}"
@@ -123,7 +126,7 @@ class Store:
             return self._txn(body)
         if request.route == "session/create":
             return body | {"ID": self._session(body["ID"])}
-        if not isinstance(body, list):
+        if not isinstance(body, list) or request.route == "catalog/datacenters":
             return body
         if request.route == "kv/":
             return [self._entry(entry) if isinstance(entry, dict) else entry for entry in body]
@@ -144,7 +147,7 @@ class Store:
 
     def _txn(self, body):
         results = body["Results"] and [result | {"KV": self._entry(result["KV"])} for result in body["Results"]]
-        errors = body["Errors"] and [error | {"What": bool(error["What"])} for error in body["Errors"]]
+        errors = body["Errors"] and [error | {"What": WHAT.findall(error["What"])} for error in body["Errors"]]
         return body | {"Results": results, "Errors": errors}
 
 

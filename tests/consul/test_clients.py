@@ -1,6 +1,7 @@
 """The consul CLI and py-consul, at a node that does not lead."""
 
 import json
+import re
 from concurrent.futures import ThreadPoolExecutor
 
 import consul
@@ -114,6 +115,20 @@ def test_py_consul_finds_the_nodes(client, cluster, follower):
     assert client.agent.self()["Config"]["NodeName"] == follower.name
     assert client.status.leader() == cluster.leader().address
     assert cluster.leader().address in client.status.peers()
+
+
+def test_consul_info_names_the_leader(cli, cluster):
+    assert f"leader_addr = {cluster.leader().address}" in cli("info").decode()
+    assert cli("catalog", "datacenters") == b"dc1\n"
+
+
+def test_pretty_responses_are_laid_out_as_those_of_consul(reference, follower):
+    def texts(url):
+        written = [http.put(f"{url}/v1/kv/pretty/{key}?pretty", content=key) for key in "ab"]
+        read = [http.get(f"{url}/v1/kv/pretty/{query}pretty") for query in ("a?", "?keys&", "?recurse&")]
+        return [re.sub(r"\d+", "0", response.text) for response in written + read]
+
+    assert texts(follower.url) == texts(reference.url)
 
 
 def test_a_transaction_has_what_the_reference_is_too_old_for(client):

@@ -103,6 +103,12 @@ impl Gate {
     }
 
     async fn not_found(&self, request: Request) -> Response {
+        // A client of Consul would take a 404 for a missing key.
+        if self.api.consul_api
+            && let Some(response) = consul::redirect(request.method(), request.uri())
+        {
+            return response;
+        }
         let path = request.uri().path();
         let advice = match nearest(path, &self.patterns) {
             Some(right) => format!("the path is {right}"),
@@ -159,7 +165,8 @@ impl Gate {
             } else {
                 failure.message()
             };
-            let (status, trace_id) = (response.status().as_u16(), trace.map(TraceContext::id));
+            let (status, trace_id) =
+                (consul::sent_status(route, response.status()).as_u16(), trace.map(TraceContext::id));
             tracing::debug!(%method, route, status, error, reason, ?from, trace_id, "request failed: {message}");
         }
         let mut written = self.api.render(failure, route.starts_with("/v1/"));
@@ -186,8 +193,7 @@ impl Respond for Gate {
         if is_write(&method, &traffic.path) == Some(true) {
             api.observer.arrived(cycle);
         }
-        let is_consul = route.is_some_and(|route| route.is_consul);
-        if is_consul {
+        if route.is_some_and(|route| route.is_consul) {
             consul::adopt_token(&mut request);
         }
         let trace = trace_of(request.headers());
@@ -232,10 +238,7 @@ impl Respond for Gate {
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             api.traffic.count(traffic, &method, response.status(), at.elapsed());
         }
-        if is_consul {
-            // After the count, which tells a rejection from an unknown outcome.
-            *response.status_mut() = consul::status_of(response.status());
-        }
+        *response.status_mut() = consul::sent_status(&traffic.path, response.status());
         response
     }
 }

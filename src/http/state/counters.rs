@@ -8,6 +8,7 @@ use std::time::Duration;
 use axum::http::{Method, StatusCode};
 use parking_lot::Mutex;
 
+use crate::http::routes::consul::sent_status;
 use crate::observe::DurationBuckets;
 use crate::replication::reason::Reason;
 
@@ -86,9 +87,10 @@ impl Traffic {
         number.map_or(&self.other, |number| &self.routes[number])
     }
 
-    /// Counts a response, which began so long after the headers of its request had come.
+    /// Counts a response, which began so long after the headers of its request had come. `status` is the native one, which tells a
+    /// rejection from an unknown outcome.
     pub(crate) fn count(&self, route: &RouteTraffic, method: &Method, status: StatusCode, took: Duration) {
-        *route.by_status.lock().entry(status.as_u16()).or_default() += 1;
+        *route.by_status.lock().entry(sent_status(&route.path, status).as_u16()).or_default() += 1;
         route.durations.record(took);
         let OutcomeCounts { writes, reads, refused, unknown, unavailable } = &self.outcomes;
         let outcome = match (is_write(method, &route.path), status.as_u16()) {

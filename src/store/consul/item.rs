@@ -66,6 +66,13 @@ impl Item {
         Item { bytes, flags: flags.parse().unwrap_or_default(), session, locks, created, modified }
     }
 
+    /// Returns true if a key with this value would read as locked.
+    pub(crate) fn names_holder(json: &str) -> bool {
+        json.starts_with(r#"{"$"#)
+            && serde_json::from_str(json).is_ok_and(|Attributes { session, .. }| session.is_some())
+            && envelope::is_envelope(json)
+    }
+
     /// The value that stores it.
     pub(crate) fn to_value(&self) -> Value {
         let mut json = envelope::wrap(&self.bytes);

@@ -89,6 +89,7 @@ fn a_long_listing_is_streamed_whole() {
         (0..8).for_each(|nth| assert_eq!(done(node, &format!("PUT /v1/kv/k/{nth}"), &value), true));
         let entries = done(node, "GET /v1/kv/k?recurse", "");
         assert_eq!(Vec::from_iter(entries.as_array().unwrap().iter().map(text_of)), vec![value; 8]);
+        assert_eq!(done(node, "GET /v1/kv/k?recurse&pretty", ""), entries);
     });
 }
 

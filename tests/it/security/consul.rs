@@ -55,6 +55,7 @@ fn a_token_reaches_only_its_prefixes_and_its_sessions_and_is_never_logged() {
         }
         assert_eq!(app.done(node, &format!("PUT /v1/session/destroy/{own}"), ""), true);
         node.wait_for_log("audit: denied");
+        assert!(node.log().contains("status=403") && !node.log().contains("status=401"), "{}", node.log());
         secured.cluster.nodes.iter().for_each(|node| assert!(!node.log().contains(&token)));
     }
 }

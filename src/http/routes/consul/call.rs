@@ -4,17 +4,20 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::{FromRequest, Request};
-use axum::http::Uri;
 use axum::http::request::Parts;
+use axum::http::{Method, Uri};
 use axum::response::{IntoResponse, Response};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use serde_json::ser::{PrettyFormatter, Serializer};
 
 use super::not_supported;
 use crate::http::Api;
 use crate::http::codec::body::too_large;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::query::parse_number;
+use crate::http::codec::response::{json, write_json};
 use crate::http::extract::AnyBody;
 
 /// The only datacenter.
@@ -31,7 +34,7 @@ pub(super) struct Call {
 /// Why a handler does not run to its end.
 pub(super) enum Early {
     Failed(ApiError),
-    /// The leader has responded in its place.
+    /// The leader has responded in its place, or its client is redirected.
     Relayed(Box<Response>),
 }
 
@@ -51,47 +54,83 @@ impl IntoResponse for Early {
 }
 
 impl FromRequest<Arc<Api>> for Call {
-    type Rejection = ApiError;
+    type Rejection = Early;
 
-    async fn from_request(request: Request, api: &Arc<Api>) -> Result<Call, ApiError> {
+    async fn from_request(request: Request, api: &Arc<Api>) -> Result<Call, Early> {
         let AnyBody(head, body) = AnyBody::from_request(request, api).await?;
         // The other half is for the envelope and the session's record.
         let bytes_max = api.limits.max_body_bytes / 2;
         if body.len() > bytes_max {
-            return Err(too_large(bytes_max));
+            return Err(too_large(bytes_max).into());
         }
         let parameters = Parameters::of(&head.uri);
-        if let Some(other) = parameters.text("dc").filter(|name| *name != DATACENTER) {
-            let message = format!("No path to datacenter {other:?}: this one is {DATACENTER}");
-            return Err(ApiError::new(Code::Internal, message));
+        let headers = head.headers.iter().filter_map(|(name, value)| {
+            Some((name.as_str().strip_prefix("x-consul-")?, value.to_str().unwrap_or("?")))
+        });
+        let given = parameters.0.iter().map(|(name, value)| (&**name, &**value));
+        given.chain(headers).try_for_each(|(name, value)| check_scope(name, value))?;
+        let call = Call { api: api.clone(), head, body, parameters };
+        call.or_redirect().await?;
+        if call.head.method == Method::PUT {
+            call.spend_first_index().await?;
         }
-        check_tenancy([parameters.text("ns"), parameters.text("partition")])?;
-        Ok(Call { api: api.clone(), head, body, parameters })
+        Ok(call)
     }
 }
 
-/// Ignoring a namespace or a partition would mix their keys.
-pub(super) fn check_tenancy(names: [Option<&str>; 2]) -> Result<(), ApiError> {
-    let is_default = names.into_iter().flatten().all(|name| matches!(name, "" | "default"));
-    if is_default { Ok(()) } else { Err(not_supported("a namespace or partition")) }
+/// Checks a parameter, header or field. Ignoring a datacenter, a namespace or a partition would mix their keys.
+fn check_scope(name: &str, value: &str) -> Result<(), ApiError> {
+    match name {
+        "dc" | "datacenter" if !matches!(value, "" | DATACENTER) => Err(ApiError::new(
+            Code::Internal,
+            format!("No path to datacenter {value:?}: this one is {DATACENTER}"),
+        )),
+        "ns" | "namespace" | "partition" if !matches!(value, "" | "default") => {
+            Err(not_supported("a namespace or partition"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Appends JSON, which is indented if it `is_pretty`.
+pub(super) fn write_styled(bytes: &mut Vec<u8>, value: &impl Serialize, is_pretty: bool) {
+    if !is_pretty {
+        return write_json(bytes, value);
+    }
+    // Writing into a Vec does not fail.
+    let _ =
+        value.serialize(&mut Serializer::with_formatter(&mut *bytes, PrettyFormatter::with_indent(b"    ")));
+    bytes.push(b'\n');
 }
 
 impl Call {
+    /// A response with status 200.
+    pub(super) fn json(&self, body: &impl Serialize) -> Response {
+        let mut bytes = Vec::with_capacity(256);
+        write_styled(&mut bytes, body, self.parameters.has("pretty"));
+        json(bytes.into())
+    }
+
     /// The body, with the names of its fields in lower case. `null` is the default.
-    pub(super) fn fields<T: DeserializeOwned + Default>(&self) -> Result<T, String> {
+    pub(super) fn fields<T: DeserializeOwned + Default>(&self) -> Result<T, ApiError> {
         let json = self.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.body);
-        let fields = serde_json::from_slice(json).map(lower_case).and_then(serde_json::from_value);
-        fields.map(Option::unwrap_or_default).map_err(|error| format!("the body cannot be read: {error}"))
+        let unreadable = |error| format!("the body cannot be read: {error}");
+        let fields = normalized(serde_json::from_slice(json).map_err(unreadable)?)?;
+        Ok(serde_json::from_value::<Option<T>>(fields).map_err(unreadable)?.unwrap_or_default())
     }
 }
 
-fn lower_case(json: Value) -> Value {
+/// Puts the names of all fields into lower case, and checks their scope.
+fn normalized(json: Value) -> Result<Value, ApiError> {
+    let field = |(mut name, value): (String, Value)| {
+        name.make_ascii_lowercase();
+        check_scope(&name, value.as_str().unwrap_or_default())?;
+        Ok((name, normalized(value)?))
+    };
     match json {
-        Value::Array(elements) => elements.into_iter().map(lower_case).collect(),
-        Value::Object(fields) => {
-            fields.into_iter().map(|(name, value)| (name.to_ascii_lowercase(), lower_case(value))).collect()
-        }
-        other => other,
+        Value::Array(elements) => elements.into_iter().map(normalized).collect(),
+        Value::Object(fields) => fields.into_iter().map(field).collect(),
+        other => Ok(other),
     }
 }
 

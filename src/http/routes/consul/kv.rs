@@ -11,10 +11,11 @@ use base64::engine::general_purpose::STANDARD;
 use futures::{StreamExt, stream};
 use serde::Serialize;
 
-use super::call::{Call, Early};
+use super::call::{Call, Early, write_styled};
+use super::session::parse_id;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::query::decode_path;
-use crate::http::codec::response::{json, serialized, typed, write_json};
+use crate::http::codec::response::{json, typed};
 use crate::http::routes::data::list::{CHUNK_BYTES, Scan, cut_off};
 use crate::http::state::listing::ListingCut;
 use crate::replication::outcome::{Terms, TransactionRequest};
@@ -65,7 +66,7 @@ pub(super) async fn get(call: Call) -> Result<Response, Early> {
             return Ok((version, StatusCode::NOT_FOUND.into_response()));
         };
         if !call.parameters.has("raw") {
-            return Ok((item.modified, serialized(&[KeyView::new(&key, &item)], item.bytes.len() / 3 * 4)));
+            return Ok((item.modified, call.json(&[KeyView::new(&key, &item)])));
         }
         // The dashboard shares its origin, so no browser may run it.
         let mut response = typed(item.bytes.into(), "text/plain");
@@ -82,9 +83,10 @@ pub(super) async fn put(call: Call) -> Result<Response, Early> {
     let (verb, session) = match parameters.one_of(&["cas", "acquire", "release"])? {
         None => (Verb::Set, None),
         Some("cas") => (Verb::Cas, None),
-        Some("acquire") => {
-            (Verb::Lock, parameters.text("acquire").map(SessionId::parse).transpose()?.map(String::from))
-        }
+        Some("acquire") => (
+            Verb::Lock,
+            parameters.text("acquire").map(|id| parse_id(id).map(|_| id.to_owned())).transpose()?,
+        ),
         Some(_) => (Verb::Unlock, parameters.get("release").map(String::from)),
     };
     let (index, session) = (parameters.number("cas")?.unwrap_or_default(), session.unwrap_or_default());
@@ -99,7 +101,7 @@ pub(super) async fn delete(call: Call) -> Result<Response, Early> {
         let request =
             TransactionRequest { transaction: Transaction::delete_prefix(prefix).into(), quorum: None };
         call.api.replication.transact(request, Terms::default()).await?;
-        return Ok(serialized(&true, 0));
+        return Ok(call.json(&true));
     }
     let cas = call.parameters.number("cas")?;
     let verb = if cas.is_some() { Verb::DeleteCas } else { Verb::Delete };
@@ -109,11 +111,11 @@ pub(super) async fn delete(call: Call) -> Result<Response, Early> {
 async fn run_one(call: &Call, op: Op) -> Result<Response, Early> {
     match call.run(&[op]).await?.errors.pop() {
         Some((_, OpError::Invalid(problem))) => Err(ApiError::new(Code::Internal, problem).into()),
-        unmet => Ok(serialized(&unmet.is_none(), 0)),
+        unmet => Ok(call.json(&unmet.is_none())),
     }
 }
 
-fn prefix_of(call: &Call) -> Result<String, String> {
+pub(super) fn prefix_of(call: &Call) -> Result<String, String> {
     let prefix = decode_path(call.head.uri.path().strip_prefix("/v1/kv/").unwrap_or_default())?;
     // On the way to the leader, it would become another path.
     match prefix.split('/').any(|segment| matches!(segment, "." | "..")) {
@@ -135,8 +137,10 @@ async fn list(call: &Call) -> Result<Response, Early> {
         // Consul also takes it misspelt.
         let separator = parameters.get("separator").or(parameters.get("seperator")).unwrap_or_default();
         let names = parameters.has("keys").then(|| (asked.len(), separator.to_owned()));
+        let is_pretty = parameters.has("pretty");
         let may_be_empty = names.is_some() && asked.is_empty();
-        let (version, mut listing) = (scan.version, KeyListing { scan, names, last: None, is_done: false });
+        let (version, mut listing) =
+            (scan.version, KeyListing { scan, names, is_pretty, last: None, is_done: false });
         let first = listing.chunk().map_err(cut_off)?;
         let response = match listing.is_done {
             true if listing.last.is_none() && !may_be_empty => StatusCode::NOT_FOUND.into_response(),
@@ -159,6 +163,7 @@ struct KeyListing {
     scan: Scan,
     /// With `keys`: the length of the prefix, and the separator after which a name is cut.
     names: Option<(usize, String)>,
+    is_pretty: bool,
     /// The last key or name that was written.
     last: Option<Key>,
     is_done: bool,
@@ -167,10 +172,11 @@ struct KeyListing {
 impl KeyListing {
     fn chunk(&mut self) -> Result<Bytes, ListingCut> {
         let mut json = Vec::from_iter(self.last.is_none().then_some(b'['));
+        let closing: &[u8] = if self.is_pretty { b"\n]\n" } else { b"]" };
         while json.len() < CHUNK_BYTES {
             let Some(entry) = self.scan.next()? else {
                 self.is_done = true;
-                json.push(b']');
+                json.extend(closing);
                 break;
             };
             let Some(value) = entry.change.value().filter(|_| is_shown(&entry, "")) else { continue };
@@ -183,12 +189,17 @@ impl KeyListing {
                 Some(last) if last == name => continue,
                 last => json.extend(last.map(|_| b',')),
             }
+            // An array of one has the indentation of an element.
+            let start = json.len();
             match self.names {
-                Some(_) => write_json(&mut json, name),
+                Some(_) => write_styled(&mut json, &[name], self.is_pretty),
                 None => {
-                    write_json(&mut json, &KeyView::new(name, &Item::parse(value.as_str(), entry.version)))
+                    let view = KeyView::new(name, &Item::parse(value.as_str(), entry.version));
+                    write_styled(&mut json, &[view], self.is_pretty);
                 }
             }
+            json.truncate(json.len() - closing.len());
+            json.remove(start);
         }
         Ok(json.into())
     }

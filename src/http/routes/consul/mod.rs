@@ -5,6 +5,7 @@
 //! call.rs                            a request, read as leniently as Consul does
 //! read.rs                            consistency, and blocking queries
 //! write.rs                           plans a write until its comparisons hold
+//! slashes.rs                         redirects a path with doubled slashes
 //! relay.rs                           passes a request to the leader
 //! ```
 
@@ -14,6 +15,7 @@ mod kv;
 mod read;
 mod relay;
 mod session;
+mod slashes;
 mod txn;
 mod write;
 
@@ -23,12 +25,14 @@ use axum::Router;
 use axum::extract::Request;
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderValue, Method, StatusCode};
+use axum::response::Response;
 use axum::routing::{MethodRouter, any, get, put};
 
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::extract::NoBody;
 use call::Parameters;
+pub(crate) use slashes::redirect;
 
 /// Adds the routes, and their patterns with their methods.
 pub(crate) fn add_routes(
@@ -51,6 +55,7 @@ pub(crate) fn add_routes(
         ("/v1/session/list", reading(get(session::list))),
         ("/v1/session/node/{name}", reading(get(session::of_node))),
         ("/v1/agent/self", reading(get(agent::describe))),
+        ("/v1/catalog/datacenters", reading(get(agent::datacenters))),
         ("/v1/status/leader", reading(get(agent::leader))),
         ("/v1/status/peers", reading(get(agent::peers))),
         (
@@ -65,14 +70,14 @@ pub(crate) fn add_routes(
     router
 }
 
-async fn other(NoBody(head): NoBody) -> ApiError {
+async fn other(NoBody(head): NoBody) -> Result<Response, ApiError> {
     let path = head.uri.path();
     if path.ends_with('/')
         && matches!(path.strip_prefix("/v1/session/"), Some("renew/" | "destroy/" | "info/" | "node/"))
     {
-        return ApiError::invalid(format!("{path} needs a session's ID, or a node's name"));
+        return Err(ApiError::invalid(format!("{path} needs a session's ID, or a node's name")));
     }
-    not_supported(path)
+    redirect(&head.method, &head.uri).ok_or_else(|| not_supported(path))
 }
 
 fn not_supported(what: &str) -> ApiError {
@@ -93,11 +98,11 @@ pub(crate) fn adopt_token(request: &mut Request) {
     }
 }
 
-/// The status by which Consul's clients know an error. They retry after 500.
-pub(crate) fn status_of(native: StatusCode) -> StatusCode {
+/// The status that a client of this route gets. Those of Consul know fewer errors, and retry after 500.
+pub(crate) fn sent_status(route: &str, native: StatusCode) -> StatusCode {
     match native.as_u16() {
-        401 => StatusCode::FORBIDDEN,
-        421 | 503 | 504 => StatusCode::INTERNAL_SERVER_ERROR,
+        401 if route.starts_with("/v1/") => StatusCode::FORBIDDEN,
+        421 | 503 | 504 if route.starts_with("/v1/") => StatusCode::INTERNAL_SERVER_ERROR,
         _ => native,
     }
 }

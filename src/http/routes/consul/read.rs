@@ -10,6 +10,7 @@ use axum::response::Response;
 use futures::future::pending;
 use tokio::time::{Instant, sleep};
 
+use super::agent::contact;
 use super::call::{Call, Early};
 use super::relay::{INDEX, KNOWN_LEADER, LAST_CONTACT};
 use crate::http::codec::error::ApiError;
@@ -22,6 +23,8 @@ use crate::units::parse_go_duration;
 
 const WAIT_DEFAULT: Duration = Duration::from_mins(5);
 const WAIT_MAX: Duration = Duration::from_mins(10);
+/// The share by which a wait may be longer, so that clients which began together do not return together.
+const WAIT_JITTER: f64 = 1.0 / 16.0;
 /// The time that a blocking query takes at a node that cannot watch, so that its client does not spin.
 const UNWATCHED_PAUSE: Duration = Duration::from_secs(1);
 
@@ -41,10 +44,12 @@ impl Call {
         let is_of_key = matches!(filter, Filter::Key(_));
         let mut unchanged = index.filter(|index| *index > 0);
         if let Some(index) = unchanged {
+            let wait =
+                wait.unwrap_or(WAIT_DEFAULT).min(WAIT_MAX).mul_f64(1.0 + fastrand::f64() * WAIT_JITTER);
             tokio::select! {
                 biased;
                 changed = Box::pin(self.changed(filter, is_relevant, index)) => unchanged = changed.map(|()| None)?,
-                () = sleep(wait.unwrap_or(WAIT_DEFAULT).min(WAIT_MAX)) => {}
+                () = sleep(wait) => {}
                 () = self.api.tasks.stopping() => {}
                 () = self.client_has_left() => {}
             }
@@ -67,27 +72,30 @@ impl Call {
         open: impl Future<Output = Result<(Version, Response), ApiError>>,
     ) -> Result<Response, ApiError> {
         let replication = &self.api.replication;
-        let is_empty = replication.version() == 0;
-        let is_local = is_stale && !is_empty;
+        let is_local = is_stale && replication.version() > 0;
         if !is_local && replication.is_quorum_follower() {
             return self.relay().await;
         }
-        if is_empty {
-            // No index is 0, and 1 would hide the first write from a blocking query.
+        self.spend_first_index().await?;
+        let options = if is_local { ReadOptions::default() } else { replication.linearizable() };
+        let (index, mut response) = replication.list_with(options.into(), open).await?;
+        let (has_leader, silent_ms) =
+            is_local.then(|| contact(&self.api)).map_or((true, 0), |(leader, ms)| (leader.is_some(), ms));
+        response.headers_mut().insert(INDEX, index.into());
+        tell_contact(&mut response, has_leader, silent_ms);
+        Ok(response)
+    }
+
+    /// Gives version 1 of an empty store to a hidden key. Consul's clients know 1 as the index of an empty store, older than any key.
+    pub(super) async fn spend_first_index(&self) -> Result<(), ApiError> {
+        let replication = &self.api.replication;
+        if replication.version() == 0 && !replication.is_quorum_follower() {
             let (key, change) =
                 (format!("{PROBE_PREFIX}consul").into(), Change::put(Value::from_json_text("null")));
             let write = Write { key, change, quorum: None, if_version: None, is_traced: false };
             Box::pin(replication.write(write, None)).await?;
         }
-        let options = if is_local { ReadOptions::default() } else { replication.linearizable() };
-        let (index, mut response) = replication.list_with(options.into(), open).await?;
-        let (has_leader, silent_ms) = match is_local {
-            true => (replication.ready().is_ok(), replication.status().last_contact_ms.unwrap_or_default()),
-            false => (true, 0),
-        };
-        response.headers_mut().insert(INDEX, index.into());
-        tell_contact(&mut response, has_leader, silent_ms);
-        Ok(response)
+        Ok(())
     }
 
     /// Completes when something has changed after `index`, or when this node cannot tell.

@@ -9,7 +9,6 @@ use serde_json::{Value, json};
 
 use super::call::{Call, Early};
 use crate::http::codec::error::{ApiError, Code};
-use crate::http::codec::response::serialized;
 use crate::http::extract::Path;
 use crate::http::routes::data::lease::check_room;
 use crate::replication::outcome::Terms;
@@ -99,7 +98,7 @@ pub(super) async fn create(call: Call) -> Result<Response, Early> {
         Some(create) => Ok((create, ())),
     };
     call.commit(Vec::new(), plan).await?;
-    Ok(serialized(&json!({"ID": id}), 0))
+    Ok(call.json(&json!({"ID": id})))
 }
 
 /// Consul responds to these with 500, and clients look for the beginning of some.
@@ -156,17 +155,24 @@ fn session_of(call: &Call, fields: SessionFields) -> Result<Session, ApiError> {
     Ok(session)
 }
 
+/// Consul also looks for an ID whose hyphens are missing or misplaced. That becomes the nil UUID, which no session has.
+pub(super) fn parse_id(text: &str) -> Result<SessionId, String> {
+    let is_similar = text.len() == 36 && text.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
+    SessionId::parse(text)
+        .or_else(|problem| is_similar.then_some(SessionId { random: 0, number: 0 }).ok_or(problem))
+}
+
 fn own_session(call: &Call, id: &str) -> Result<SessionId, ApiError> {
-    let id = SessionId::parse(id)?;
+    let id = parse_id(id)?;
     call.api.caller().check_owner(id.number, "sessions").map(|()| id)
 }
 
-pub(super) async fn renew(Path(id): Path<String>, call: Call) -> Result<Response, Early> {
-    let id = own_session(&call, &id)?;
+pub(super) async fn renew(Path(text): Path<String>, call: Call) -> Result<Response, Early> {
+    let id = own_session(&call, &text)?;
     let (session, _) = call.commit(vec![id.key()], |store| Ok(Session::renew(id, store))).await?;
     let session =
-        session.ok_or_else(|| ApiError::new(Code::NotFound, format!("Session id '{id}' not found")))?;
-    Ok(serialized(&[view(id, session)], 0))
+        session.ok_or_else(|| ApiError::new(Code::NotFound, format!("Session id '{text}' not found")))?;
+    Ok(call.json(&[view(id, session)]))
 }
 
 pub(super) async fn destroy(Path(id): Path<String>, call: Call) -> Result<Response, Early> {
@@ -175,7 +181,7 @@ pub(super) async fn destroy(Path(id): Path<String>, call: Call) -> Result<Respon
     let replication = &call.api.replication;
     let transact = |request| replication.transact(request, Terms::default());
     end_session(end, &*replication.own_store()?, &call.api.limits, transact).await?;
-    Ok(serialized(&true, 0))
+    Ok(call.json(&true))
 }
 
 pub(super) async fn info(Path(id): Path<String>, call: Call) -> Result<Response, Early> {
@@ -184,7 +190,7 @@ pub(super) async fn info(Path(id): Path<String>, call: Call) -> Result<Response,
         let version = call.api.replication.version();
         let record = call.api.replication.own_store()?.get(&id.key()).filter(|held| !held.change.is_delete());
         let found = record.as_ref().and_then(Session::of).map(|session| view(id, session));
-        Ok((record.map_or(version, |record| record.version), serialized(&found.as_slice(), 0)))
+        Ok((record.map_or(version, |record| record.version), call.json(&found.as_slice())))
     };
     call.read(Filter::Key(id.key()), |_| true, open).await
 }
@@ -208,7 +214,7 @@ async fn sessions(call: &Call, node: Option<&str>) -> Result<Response, Early> {
             Some(view(own_id(&key)?, Session::of(&Versioned { version, change })?))
         });
         let views = views.filter(|view| node.is_none_or(|node| view.node.eq_ignore_ascii_case(node)));
-        Ok((version, serialized(&Vec::from_iter(views), 0)))
+        Ok((version, call.json(&Vec::from_iter(views))))
     };
     call.read(Filter::Prefix(SESSION_PREFIX.into()), |entry| own_id(&entry.key).is_some(), open).await
 }

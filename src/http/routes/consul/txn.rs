@@ -8,12 +8,11 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
-use super::call::{Call, Early, check_tenancy};
+use super::call::{Call, Early};
 use super::kv::KeyView;
 use super::not_supported;
 use super::read::tell_contact;
 use crate::http::codec::error::{ApiError, Code};
-use crate::http::codec::response::serialized;
 use crate::store::Key;
 use crate::store::consul::{Item, Op, OpError, Plan, Verb};
 
@@ -35,8 +34,11 @@ struct KeyFields {
     flags: Option<u64>,
     index: Option<u64>,
     session: Option<String>,
-    namespace: Option<String>,
-    partition: Option<String>,
+    /// [`Call::fields`] has checked these two.
+    #[serde(rename = "namespace")]
+    _namespace: Option<String>,
+    #[serde(rename = "partition")]
+    _partition: Option<String>,
 }
 
 pub(super) async fn transact(call: Call) -> Result<Response, Early> {
@@ -73,7 +75,7 @@ pub(super) async fn transact(call: Call) -> Result<Response, Early> {
             body[name] = value;
         }
     }
-    let mut response = serialized(&body, 0);
+    let mut response = call.json(&body);
     *response.status_mut() = status;
     if only_reads {
         tell_contact(&mut response, true, 0);
@@ -86,10 +88,9 @@ fn op_of(OpFields { kv, node, service, check }: OpFields) -> Result<Option<Op>, 
     if node.or(service).or(check).is_some() {
         return Err(not_supported("an operation on the catalog"));
     }
-    let Some(KeyFields { verb, key, value, flags, index, session, namespace, partition }) = kv else {
+    let Some(KeyFields { verb, key, value, flags, index, session, .. }) = kv else {
         return Ok(None);
     };
-    check_tenancy([namespace.as_deref(), partition.as_deref()])?;
     // The program base64 wraps its lines.
     let bytes = STANDARD.decode(value.unwrap_or_default().replace(['\r', '\n'], ""));
     Ok(Some(Op {

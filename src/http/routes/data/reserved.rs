@@ -7,6 +7,7 @@ use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::replication::outcome::WriteFailure;
 use crate::security::Role;
+use crate::store::consul::Item;
 use crate::store::{Change, LeaseId, RETRY_FLOOR, RetryKey, Store, Transaction, TransactionOp, is_reserved};
 
 /// Idempotency records and leases, which are the reserved keys that expire, cannot be read as keys.
@@ -29,11 +30,9 @@ pub(crate) fn check_change(
     retry: Option<&RetryKey>,
 ) -> Result<(), ApiError> {
     api.caller().check(Role::Write, key)?;
-    if !is_reserved(key) {
+    check_put(key, change)?;
+    if !change.is_delete() || !is_reserved(key) {
         return Ok(());
-    }
-    if !change.is_delete() {
-        return Err(rejection(key));
     }
     check_legacy(api, key, retry, |store| match store.get(key) {
         Some(held) if !held.change.is_delete() => rejection(key),
@@ -50,14 +49,24 @@ pub(crate) fn check_transaction(api: &Api, transaction: &Transaction) -> Result<
     caller.check_role(if stores { Role::Write } else { Role::Read })?;
     transaction.keys().try_for_each(|key| caller.check(Role::Read, key))?;
     for operation in transaction.then.iter().chain(&transaction.otherwise) {
-        if let TransactionOp::Change { key, change: Change::Put { .. } } = operation
-            && is_reserved(key)
-        {
-            return Err(rejection(key));
+        if let TransactionOp::Change { key, change } = operation {
+            check_put(key, change)?;
         }
     }
     let mut reserved = transaction.keys().filter(|key| is_reserved(key));
     reserved.try_for_each(|key| check_legacy(api, key, transaction.retry.as_ref(), |_| rejection(key)))
+}
+
+fn check_put(key: &str, change: &Change) -> Result<(), ApiError> {
+    match change.value() {
+        Some(_) if is_reserved(key) => Err(rejection(key)),
+        // Dropping the field instead would release a lock that the writer means to keep.
+        Some(value) if Item::names_holder(value.as_str()) => Err(ApiError::invalid(format!(
+            "the value of {key:?} has the field $session, which only a lock of Consul's API sets: write through /v1/kv to keep the \
+             lock, or leave the field out to release it; nothing was stored"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 fn check_legacy(

@@ -1,0 +1,128 @@
+//! Details of Consul's API that its clients count on.
+
+use serde_json::{Value, json};
+
+use crate::support::consul::{Consul, ask, done, index_of, session};
+use crate::support::processes::until;
+use crate::support::raw::exchange;
+
+/// Keeps out `/app/a` as a silent miss of `app/a`, and stored keys that no URL reaches.
+#[test]
+fn doubled_slashes_are_redirected_unless_they_name_stored_keys() {
+    Consul::in_both_modes(&[], |consul| {
+        let node = consul.follower();
+        done(node, "PUT /v1/kv/a/b", "clean");
+        for (line, status, location) in [
+            ("GET /v1/kv//a/b?raw", 301, Some("/v1/kv/a/b?raw")),
+            ("GET /v1/kv/a%20///?keys", 301, Some("/v1/kv/a%20/?keys")),
+            ("GET //v1/kv/a/b", 301, Some("/v1/kv/a/b")),
+            ("PUT /v1//session/create", 308, Some("/v1/session/create")),
+            ("PUT /v1/kv/a//b", 308, Some("/v1/kv/a/b")),
+            ("DELETE /v1/kv/a//b", 308, Some("/v1/kv/a/b")),
+            ("DELETE /v1/kv/a//?recurse", 400, None),
+        ] {
+            let response = ask(node, line, "");
+            assert_eq!((response.status, response.header("location")), (status, location), "{line}");
+        }
+        done(node, "PUT /v1/kv/a/%2Fb", "old");
+        done(node, "PUT /v1/kv/a//b", "new");
+        assert_eq!(ask(node, "GET /v1/kv/a//b?raw", "").body, "new");
+        assert_eq!(ask(node, "GET /v1/kv/a//", "").status, 301);
+        assert_eq!(done(node, "GET /v1/kv/a//?keys", ""), json!(["a//b"]));
+        done(node, "DELETE /v1/kv/a//?recurse", "");
+        assert_eq!(done(node, "GET /v1/kv/?keys", ""), json!(["a/b"]));
+    });
+}
+
+/// Keeps out one tenant that overwrites another.
+#[test]
+fn a_tenant_is_rejected_wherever_it_is_named() {
+    let consul = Consul::start("quorum", &[]);
+    let node = consul.follower();
+    for (name, parameter) in [("Namespace", "ns"), ("Partition", "partition")] {
+        for (tenant, status) in [("other", 501), ("default", 200), ("", 200)] {
+            for (line, headers, body) in [
+                (&*format!("PUT /v1/kv/k?{parameter}={tenant}"), "", Value::Null),
+                ("PUT /v1/kv/k", &*format!("X-Consul-{name}: {tenant}\r\n"), Value::Null),
+                ("PUT /v1/session/create", "", json!({name: tenant})),
+                ("PUT /v1/txn", "", json!([{"KV": {"Verb": "set", "Key": "k", name: tenant}}])),
+            ] {
+                assert_eq!(
+                    exchange(node.addr(), line, headers, body.to_string()).status,
+                    status,
+                    "{line} {headers} {body}"
+                );
+            }
+        }
+    }
+}
+
+/// Keeps out a first key that a client misses, because it waits from Consul's index of an empty store.
+#[test]
+fn the_first_key_is_newer_than_index_1() {
+    Consul::in_both_modes(&[], |consul| {
+        let node = consul.follower();
+        done(node, "PUT /v1/kv/k", "v");
+        assert_eq!(done(node, "PUT /v1/kv/k?cas=1", "w"), false);
+        let index = index_of(&ask(node, "GET /v1/kv/k?index=1", ""));
+        assert_eq!(node.get(&format!("/read?key=k&min_version={index}")).unwrap().ok()["version"], index);
+    });
+}
+
+/// Keeps out a holder that never took the lock.
+#[test]
+fn no_native_write_names_a_holder() {
+    let consul = Consul::start("quorum", &[]);
+    let node = &consul.cluster.nodes[0];
+    let id = session(node, "");
+    done(node, &format!("PUT /v1/kv/k?acquire={id}"), "held");
+    let held = done(node, "GET /v1/kv/k", "");
+    for (field, status) in [("$session", 400), (r"\u0024session", 400), ("$other", 200)] {
+        assert_eq!(done(node, "GET /v1/kv/k", ""), held);
+        let value = format!(r#"{{"$text" :"x","{field}":"{id}"}}"#);
+        let fields = format!(r#""key":"k","value": {value}"#);
+        for (line, body) in [
+            ("PUT /kv/k", format!(" {value}\n")),
+            ("POST /write", format!("{{{fields}}}")),
+            ("POST /api/command", format!(r#"{{"op":"write",{fields}}}"#)),
+            ("POST /txn", format!(r#"{{"then":[{{"op":"write",{fields}}}]}}"#)),
+        ] {
+            let response = exchange(node.addr(), line, "content-type: application/json\r\n", body);
+            assert!(
+                response.status == status && (status == 200 || response.body.contains("$session")),
+                "{line}: {response:?}"
+            );
+        }
+    }
+}
+
+/// Keeps out a node that is alone and names a leader, and metrics with a status that no client got.
+#[test]
+fn a_node_that_is_cut_off_knows_no_leader() {
+    for offset in [0, 1] {
+        Consul::in_both_modes(&[("WRITE_TIMEOUT", "500ms")], |consul| {
+            let survivor = (consul.leader() + offset) % 3;
+            let wait = |consul: &Consul, has_leader: bool| {
+                let node = &consul.cluster.nodes[survivor];
+                until("the node tells", || {
+                    let (read, leader) =
+                        (ask(node, "GET /v1/kv/k?stale", ""), done(node, "GET /v1/status/leader", ""));
+                    let is_told = node.health()["version"] != 0
+                        && read.header("x-consul-knownleader") == Some(&has_leader.to_string())
+                        && (leader != "") == has_leader
+                        && (has_leader || read.header("x-consul-lastcontact") != Some("0"));
+                    is_told.then_some(()).ok_or(format!("{read:?} {leader}"))
+                });
+            };
+            wait(consul, true);
+            consul.cluster.kill(&[(survivor + 1) % 3, (survivor + 2) % 3]);
+            wait(consul, false);
+            let node = &consul.cluster.nodes[survivor];
+            assert_eq!(ask(node, "PUT /v1/session/create", "").status, 500);
+            assert_eq!(
+                node.metric(r#"quorate_http_requests_total{route="/v1/session/create",code="500"}"#),
+                1.0
+            );
+        });
+    }
+}
