@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::TcpStream;
 
 use crate::support::consul::{Consul, done, session};
-use crate::support::processes::until;
+use crate::support::processes::{TOKEN, until};
 use crate::support::raw::exchange;
 
 /// Keeps out a limit on relayed requests that all clients share.
@@ -23,13 +23,11 @@ fn no_request_waits_for_those_of_other_clients() {
             (version() >= before + count).then_some(()).ok_or_else(String::new)
         })
     };
+    let headers = format!("content-type: application/json\r\nauthorization: Bearer {TOKEN}\r\n");
     // From here on, every write stays in flight.
     for follower in &consul.cluster.nodes[1..] {
         let line = format!("PUT /faults/{}", follower.health()["node_id"].as_str().unwrap());
-        assert_eq!(
-            exchange(leader.addr(), &line, "content-type: application/json\r\n", r#"{"cut":"both"}"#).status,
-            200
-        );
+        assert_eq!(exchange(leader.addr(), &line, &headers, r#"{"cut":"both"}"#).status, 200);
     }
     let _writers = Vec::from_iter((0..100).map(|nth| {
         let mut stream = TcpStream::connect(node.addr()).unwrap();
@@ -40,6 +38,6 @@ fn no_request_waits_for_those_of_other_clients() {
     std::thread::scope(|scope| {
         scope.spawn(|| done(node, &format!("PUT /v1/session/renew/{id}"), ""));
         reach(101);
-        assert_eq!(exchange(leader.addr(), "DELETE /faults", "", "").status, 200);
+        assert_eq!(exchange(leader.addr(), "DELETE /faults", &headers, "").status, 200);
     });
 }
