@@ -3,27 +3,12 @@
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::command::Guard;
+use crate::support::command::{Guard, quorate, run};
 use crate::support::processes::until;
-
-fn quorate(args: &[&str], env: &[(&str, &str)]) -> Command {
-    // Under nohup the program would inherit an ignored SIGHUP, and respect that.
-    let mut command = Command::new("/usr/bin/env");
-    command.args(["--default-signal=HUP", env!("CARGO_BIN_EXE_quorate")]);
-    command.args(args).env_clear().envs(env.iter().copied()).stdin(Stdio::null());
-    command
-}
-
-/// Runs it to its end.
-fn run(args: &[&str], env: &[(&str, &str)]) -> (i32, String, String) {
-    let Output { status, stdout, stderr } = quorate(args, env).output().unwrap();
-    let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    (status.code().unwrap_or(-1), text(stdout), text(stderr))
-}
 
 fn send(child: &Child, signal: Signal) {
     kill_process(Pid::from_raw(child.id().cast_signed()).unwrap(), signal).unwrap();

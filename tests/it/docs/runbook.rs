@@ -41,6 +41,7 @@ fn run(commands: &str, ports: &str) {
         "trap 'kill -9 $(jobs -p) 2> /dev/null || true' EXIT\n{}",
         commands.replace(ports, &free_ports())
     );
+    crate::support::signals::reset_for_children();
     let output = Command::new("timeout")
         .args(["200", "bash", "-euxc", &script])
         .current_dir(folder.path())

@@ -77,6 +77,7 @@ impl Tour {
 
     #[expect(clippy::disallowed_methods, reason = "where the tools are is no setting of the program")]
     pub(crate) fn shell(&self, command: &str) -> Command {
+        crate::support::signals::reset_for_children();
         let mut shell = Command::new("bash");
         let script = format!("{}{}", self.prelude, self.translate(command));
         shell.args(["-c", &script]).env_clear().stdin(Stdio::null());

@@ -13,6 +13,7 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The binary with an environment of its own: nothing of the test's shell gets in.
 pub(crate) fn quorate(args: &[&str], env: &[(&str, &str)]) -> Command {
+    super::signals::reset_for_children();
     let mut command = Command::new(PROGRAM);
     command.args(args).env_clear().envs(env.iter().copied()).stdin(Stdio::null());
     command

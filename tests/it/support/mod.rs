@@ -19,6 +19,7 @@ pub(crate) mod members;
 pub(crate) mod processes;
 pub(crate) mod proxy;
 pub(crate) mod raw;
+pub(crate) mod signals;
 #[path = "../../size.rs"]
 mod size;
 pub(crate) mod slow_links;

@@ -163,6 +163,7 @@ impl Process {
     /// Starts it with its log to `stderr`, which is kept only if it is a pipe made for it.
     pub(crate) fn start_with_log(&mut self, stderr: Stdio) {
         assert!(self.child.is_none(), "it runs already");
+        super::signals::reset_for_children();
         let mut command = match self.descriptors {
             None => Command::new(&self.program),
             Some(limit) => {

@@ -18,6 +18,7 @@ pub(crate) struct Terminal {
 
 impl Terminal {
     pub(crate) fn run(command: &mut Command, columns: u16) -> Terminal {
+        super::signals::reset_for_children();
         let pty =
             openpty(&Winsize { ws_row: 24, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 }, None).unwrap();
         let side = || pty.slave.try_clone().unwrap();

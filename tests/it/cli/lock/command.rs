@@ -95,6 +95,17 @@ fn signals_reach_the_command_as_they_are() {
     assert_eq!((end(holder).0, &*command_line(&child)), (129, ""));
 }
 
+/// Keeps out tests that fail under `nohup`, or in the background of a script.
+#[test]
+fn signals_reach_the_command_however_the_tests_were_started() {
+    crate::support::turns::take_one();
+    let mut tests = Command::new("sh");
+    tests.args(["-c", r#"trap '' HUP INT QUIT USR1; exec "$0" signals_reach_the_command_as_they_are"#]);
+    let output = tests.arg(std::env::current_exe().unwrap()).output().unwrap();
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && report.contains(" 1 passed"), "{report}");
+}
+
 /// Keeps out a zombie for each orphan of a long-running command.
 #[test]
 fn orphans_are_reaped_and_a_daemon_may_stay() {
