@@ -36,7 +36,7 @@ spec:
           readinessProbe:
             httpGet: null
             exec:
-              command: [quorate, health, --ready]
+              command: [quorate, health, --sync, 2s]
           # Whole directories: a file that is mounted with `subPath` is never updated.
           volumeMounts:
             - { name: tls, mountPath: /etc/quorate/tls, readOnly: true }

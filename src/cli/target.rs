@@ -84,7 +84,7 @@ impl Args for Target {
     }
 }
 
-fn parse_timeout(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_timeout(text: &str) -> Result<Duration, String> {
     match text.parse().map(Duration::from_secs).or_else(|_| parse_duration(text))? {
         Duration::ZERO => Err("it must be above 0".into()),
         timeout if timeout > TIMEOUT_MAX => Err("it must be at most 24h".into()),

@@ -4,6 +4,7 @@
 //! reports as down may be running but cut off.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use clap::Args;
 use futures::future::join_all;
@@ -11,7 +12,8 @@ use quorate_client::api::{Health, Recovery, Writes};
 
 use crate::cli::output::{printable, table};
 use crate::cli::target::{
-    BaseUrl, Effect, NodeRequest, QueryParams, Target, as_line, ask, not_understood, parse,
+    BaseUrl, Effect, NodeRequest, QueryParams, TIMEOUT_DEFAULT, Target, as_line, ask, not_understood, parse,
+    parse_timeout,
 };
 use crate::cli::{CliError, print};
 use crate::wire::{HttpClient, HttpResponse};
@@ -208,13 +210,22 @@ pub(crate) struct HealthArgs {
     /// Check whether the node can do its job now, not only whether it works
     #[arg(long)]
     ready: bool,
+    /// As --ready, but the node must also catch up with its leader within this time, such as 2s (1m at most)
+    #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
+    sync: Option<Duration>,
     #[command(flatten)]
     target: Target,
 }
 
-pub(crate) async fn health(args: HealthArgs) -> Result<(), CliError> {
+pub(crate) async fn health(mut args: HealthArgs) -> Result<(), CliError> {
+    let mut query = QueryParams::default();
+    if let Some(sync) = args.sync {
+        args.ready = true;
+        args.target.timeout.get_or_insert(sync + TIMEOUT_DEFAULT);
+        query = query.with("sync", Some(format!("{}ms", sync.as_millis())));
+    }
     let path = if args.ready { "/ready" } else { "/health" };
-    let answer = args.target.get(path, QueryParams::default()).await?;
+    let answer = args.target.get(path, query).await?;
     args.target.finish(&answer, Effect::Read, |answer| {
         let health: Health = serde_json::from_slice(&answer.body)?;
         let state = if args.ready {

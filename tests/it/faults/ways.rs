@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
+use crate::support::command::run;
 use crate::support::members::Members;
 use crate::support::processes::{Client, Cluster, Process, TIME_LIMIT, knob, say, until};
 use crate::support::slow_links::SlowLink;
@@ -308,4 +309,18 @@ fn a_node_can_be_waited_for_until_it_has_all() {
             assert_eq!(others[0].get(&format!("/ready?{wrong}")).unwrap().status, 400, "{wrong}");
         }
     }
+}
+
+/// Keeps out a probe command that passes although the node cannot show that it has caught up.
+#[test]
+fn health_with_sync_fails_at_a_node_that_is_only_ready() {
+    let mut cluster = Cluster::start(1, 1, &[]);
+    let url = cluster.nodes[1].url();
+    let health = |option| run(&["health", option, "--url", &url], &[]);
+    until("the follower has caught up", || match health("--sync=10s") {
+        (0, shown, _) if shown == "ready\n" => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    cluster.nodes[0].kill();
+    assert_eq!(["--ready", "--sync=1s", "--sync=2m"].map(|option| health(option).0), [0, 5, 2]);
 }
