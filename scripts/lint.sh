@@ -18,7 +18,7 @@ select_files() {
 
 part_shell() {
   need shellcheck
-  shellcheck .ci/run .cargo/rustc-wrapper scripts/*.sh scripts/*/*.sh contrib/debian/postinst contrib/debian/postrm tests/package/*.sh
+  shellcheck .ci/run .cargo/rustc-wrapper scripts/*.sh scripts/*/*.sh contrib/debian/postinst contrib/debian/postrm contrib/*/*.sh tests/package/*.sh
 }
 
 part_spelling() {

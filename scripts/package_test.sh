@@ -5,6 +5,7 @@
 #   service       install, run, upgrade and remove the package under systemd, in a clean Debian (tests/package/service.sh)
 #   kubernetes    contrib/kubernetes against the schemas, and its pods as plain containers (tests/package/manifests.py)
 #   overlay       contrib/kubernetes-tls, rendered, and its pods as processes (tests/package/manifests_tls.py)
+#   rollout       contrib/kubernetes/rollout.sh, with the controllers of two versions of Kubernetes (tests/package/rollout.py)
 #
 # Needs a local Docker engine, micromamba and user namespaces. It removes the containers, the network and the image that it makes.
 set -euo pipefail
@@ -76,5 +77,16 @@ part_overlay() {
   PATH=$prefix/bin:$PATH unshare --map-root-user --net --mount "$tools/bin/python" -B tests/package/manifests_tls.py "$scratch/quorate"
 }
 
+part_rollout() {
+  local version prefix
+  need ip iproute2
+  need openssl
+  for version in 1.30.3 1.34.3; do
+    prefix=$target/kubernetes-$version
+    [ -x "$prefix/bin/kubectl" ] || micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge kubernetes-{server,client}="$version" etcd
+    PATH=$prefix/bin:$PATH unshare --map-root-user --net python3 tests/package/rollout.py
+  done
+}
+
 scripts/release.sh
-run_parts "files service kubernetes overlay" "$@"
+run_parts "files service kubernetes overlay rollout" "$@"

@@ -1,4 +1,4 @@
-# A drain evicts one member at a time, so that a majority stays up.
+# A drain or rollout.sh evicts one member at a time, so that a majority stays up.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -9,6 +9,7 @@ spec:
   serviceName: quorate-peers
   replicas: 3
   # In order, the second pod would wait for the first to be ready, which needs the second.
+  # But a plain rolling update then stops a pod even while another is down: apply changes with rollout.sh.
   podManagementPolicy: Parallel
   minReadySeconds: 10
   selector:
