@@ -9,8 +9,8 @@ x-node: &node
   image: ${QUORATE_IMAGE:-quorate}
   build: .
   networks: [quorate]
-  # After a crash, not after a stop; and not for ever, for a wrong setting stays wrong.
-  restart: on-failure:10
+  # After a crash or a reboot of the machine, not after a stop.
+  restart: unless-stopped
   # A node that stops gives its open requests SHUTDOWN_TIMEOUT, 5 s.
   stop_grace_period: 10s
   # Whether the node works. Whether it can do its role, a leader without followers cannot, is not asked here: to make
