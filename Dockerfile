@@ -12,13 +12,18 @@ COPY benches/Cargo.toml benches/
 COPY clients/rust/Cargo.toml clients/rust/
 COPY fuzz/Cargo.toml fuzz/
 COPY tests/judge/Cargo.toml tests/judge/
+COPY tools/linux-only/Cargo.toml tools/linux-only/
 RUN mkdir src clients/rust/src \
     && echo '//! Empty.' | tee src/lib.rs clients/rust/src/lib.rs >src/main.rs \
     && echo 'fn main() {}' >>src/main.rs \
     && cargo build --release --locked \
     && cargo clean --release --package quorate --package quorate-client
 COPY . .
-RUN cargo build --release --locked --bin quorate && mkdir /build/empty && scripts/notices.sh >THIRD-PARTY-NOTICES
+# The script may have come through Windows, with CRLF and without its exec bit.
+RUN cargo build --release --locked --bin quorate \
+    && mkdir /build/empty \
+    && sed --in-place 's/\r$//' scripts/notices.sh \
+    && bash scripts/notices.sh >THIRD-PARTY-NOTICES
 
 FROM gcr.io/distroless/cc-debian12:nonroot
 LABEL org.opencontainers.image.title=quorate

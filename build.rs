@@ -1,5 +1,5 @@
-//! Tells the program which compiler built it, how, and from which commit, for the bench's report. Refuses to fail: what it
-//! cannot find out is left out.
+//! Stops a build for any system but Linux. Tells the program which compiler built it, how, and from which commit, for the bench's
+//! report: what it cannot find out is left out.
 
 use std::env;
 use std::path::Path;
@@ -10,6 +10,12 @@ const HISTORY: &str = ".git/logs/HEAD";
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
+    if env::var_os("CARGO_CFG_TARGET_OS").is_some_and(|system| system != "linux") {
+        println!(
+            "cargo::error=quorate runs only on Linux. On this system, start it in containers: run `docker compose up --build` in a clone. \
+             The client libraries in clients/ do not need Linux."
+        );
+    }
     let compiler = env::var_os("RUSTC").and_then(|rustc| output(Command::new(rustc).arg("--version")));
     if let Some(version) = compiler {
         println!("cargo::rustc-env=QUORATE_COMPILER={version}");
