@@ -3,6 +3,8 @@
 # It writes nothing outside cargo's target directory; scripts/fix.sh is the one that writes.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+# shellcheck source=scripts/lib/test_build.sh
+. scripts/lib/test_build.sh
 
 # A test that fails must not leave its seed behind in the tree.
 export PROPTEST_DISABLE_FAILURE_PERSISTENCE=true

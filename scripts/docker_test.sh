@@ -240,6 +240,26 @@ are_equal() {
   done
 }
 
+is_measured() {
+  local quorum
+  for quorum in 1 2 3 4 5; do grep -Eq "\"quorum\": ?$quorum\>" "$1/results.json" || return 1; done
+}
+
+# at NODE ARGUMENT…: as in_node, with QUORATE_TOKEN, and with its remarks in the log.
+at() { docker exec --env QUORATE_TOKEN "$(container "$1")" quorate "${@:2}" 2>>"$log"; }
+
+# exports_and_imports NODE: both commands work in its container, which is read-only and has no temporary directory.
+exports_and_imports() {
+  at "$1" put exported/key '[1]' >/dev/null || fail "no write before the export"
+  at "$1" export --prefix exported/ >"$work/export" || fail "export has failed in $1"
+  at "$1" put exported/key '[2]' >/dev/null || fail "no write after the export"
+  docker exec --interactive --env QUORATE_TOKEN "$(container "$1")" quorate import - <"$work/export" >>"$log" 2>&1 ||
+    fail "import has failed in $1"
+  at "$1" export --prefix exported/ | cmp - "$work/export" || fail "the import has not brought the value back"
+  grep -qF '"value":[1]' "$work/export" || fail "the export lacks the value"
+  ok "export and import work in the container of $1"
+}
+
 # restores NODE OTHER [OPTION…]: the documented backup and restore at NODE bring OTHER back to the state of the backup. OPTION: of compose.
 restores() {
   local node=$1 other=$2 compose
@@ -254,7 +274,6 @@ restores() {
     lines=${lines//docker compose down/$compose down}
     (cd "$work" && bash -e -c "${lines//docker compose/$compose \"\$@\"}" bash "$@") >>"$log" 2>&1
   }
-  at() { docker exec --env QUORATE_TOKEN "$(container "$1")" quorate "${@:2}" 2>>"$log"; }
   is_restored() { at "$other" data | cmp --silent - "$work/data.saved"; }
   at "$node" put saved 1 >/dev/null || fail "no write before the backup"
   documented 1 "$@" || fail "the documented backup has failed at $node"
@@ -284,9 +303,10 @@ for base in "${base_images[@]}"; do
 done
 ok "the images that the Dockerfile starts from are there"
 
+scripts/lib/windows_copy.sh "$work/sources"
 # By itself and with a name, so that its layers can be removed.
-run docker build --target build --tag "$build_image" . || fail "the program was not built"
-run docker build --tag "$image" . || fail "the image was not built"
+run docker build --target build --tag "$build_image" "$work/sources" || fail "the program was not built"
+run docker build --tag "$image" "$work/sources" || fail "the image was not built"
 
 bytes=$(docker image inspect --format '{{.Size}}' "$image")
 [ "$bytes" -lt 65000000 ] || fail "the image has $bytes bytes"
@@ -297,7 +317,7 @@ for setting in $settings; do
     *) fail "the image has a variable of the machine that made it: $setting" ;;
   esac
 done
-ok "the image is built, has $((bytes / 1000000)) MB, and nothing of this machine's settings"
+ok "the image is built from sources with CRLF and no exec bits, has $((bytes / 1000000)) MB, and nothing of this machine's settings"
 
 if [ "$only" = tls ]; then
   # shellcheck source=scripts/docker_test/tls.sh
@@ -374,6 +394,15 @@ restart follower1
 until_true 30 "all followers to be up" is_whole
 ok "nodes that are told to stop do so by themselves, in time"
 
+# As when the machine shuts down: the node exits with 0, and nobody has told the engine to stop it. `docker kill` would count as that.
+was_restarted() { [ "$(docker inspect --format '{{.RestartCount}} {{.State.Status}}' "$(container "$1")")" = "1 running" ]; }
+# The shell may end with the node, so its exit code says nothing.
+run docker run --rm --network none --pid "container:$(container follower3)" "$build_image" sh -c 'kill 1' || true
+until_true 30 "the engine to restart follower3" was_restarted follower3
+until_true 30 "follower3 to be ready" is_ready follower3
+until_true 30 "all followers to be up" is_whole
+ok "a node that exits cleanly, as before a reboot, is started again"
+
 # ---- another quorum ---------------------------------------------------------------------------------------------------
 
 containers >"$work/containers_before"
@@ -418,20 +447,19 @@ run scripts/lib/compose.sh down || fail "the cluster did not go down"
 run scripts/lib/compose.sh up --no-build --detach || fail "the cluster did not come up again"
 kept_after "down and up"
 
+exports_and_imports leader
 restores leader follower5
 until_true 30 "all followers to be up" is_whole
 
 # ---- the measurement --------------------------------------------------------------------------------------------------
 
-is_measured() {
-  local quorum
-  for quorum in 1 2 3 4 5; do grep -Eq "\"quorum\": ?$quorum\>" "$1/results.json" || return 1; done
-}
 run scripts/quorum_latency.sh "$work/there" --writes 200 --warmup 20 || fail "the composed cluster was not measured"
 is_measured "$work/there" || fail "not all five quorums were measured"
 [ -n "$(container leader)" ] || fail "the measurement has taken the cluster down"
 run scripts/lib/compose.sh down --volumes || fail "the cluster did not go down"
-run scripts/quorum_latency.sh "$work/own" --writes 200 --warmup 20 || fail "no cluster was started and measured"
+# This runs `up --build`, which would compile again from any other sources.
+QUORATE_COMPOSE=$work/sources/docker-compose.yml run scripts/quorum_latency.sh "$work/own" --writes 200 --warmup 20 ||
+  fail "no cluster was started and measured"
 is_measured "$work/own" || fail "not all five quorums were measured"
 [ -z "$(container leader)" ] || fail "the measurement has left its cluster behind"
 run scripts/lib/compose.sh down --volumes || fail "the volumes were not removed"

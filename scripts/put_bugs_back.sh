@@ -21,4 +21,4 @@ for wanted in "$@"; do
     exit 2
   fi
 done
-exec scripts/mutants.sh "${ids[@]}"
+exec bash scripts/mutants.sh "${ids[@]}"

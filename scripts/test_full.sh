@@ -2,6 +2,8 @@
 # The tests at full size: all seeds and repetitions, and the tests that need more than `cargo test` does.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+# shellcheck source=scripts/lib/test_build.sh
+. scripts/lib/test_build.sh
 
 missing=()
 for tool in curl jq openssl script setpriv setsid unshare mount; do

@@ -6,6 +6,8 @@
 # already hold them as quorate-COMMIT.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+# shellcheck source=scripts/lib/test_build.sh
+. scripts/lib/test_build.sh
 
 target="$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")"
 RELEASED_BINARIES="$(realpath --canonicalize-missing "${RELEASED_BINARIES:-$target/released}")"

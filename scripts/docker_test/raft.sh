@@ -158,4 +158,5 @@ ok "all five come back at other addresses, with their data"
 leader=$(leader_at n0)
 serves_the_host "$leader" "$(others "$leader" | sed -n 1p)" 5 --mode raft
 
+exports_and_imports n4
 restores n0 n4

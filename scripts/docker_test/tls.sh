@@ -21,6 +21,7 @@ scripts/quorum_latency.sh "$work/denied" >"$work/denied.log" 2>&1 && fail "the s
 grep -q "the report is in" "$work/denied.log" && fail "a report is announced that does not exist"
 QUORATE_TOKEN=$token run scripts/quorum_latency.sh "$work/secured" --writes 200 --warmup 20 --repeats 1 || fail "the secured cluster was not measured"
 is_measured "$work/secured" || fail "not all five quorums were measured over TLS"
+QUORATE_TOKEN=$token exports_and_imports leader
 QUORATE_TOKEN=$token restores leader follower5 "${secured[@]:1}"
 run "${secured[@]}" down --volumes || fail "the secured cluster did not go down"
 ok "docker-compose.tls.yml brings up a cluster with TLS and tokens"

@@ -3,7 +3,7 @@
 # scripts/lib/compose.sh up --build --detach. COMPOSE=docker-compose insists on that one, and
 # QUORATE_COMPOSE=docker-compose.raft.yml takes the cluster of raft mode.
 set -euo pipefail
-file=$(realpath "$(dirname "$0")/../../${QUORATE_COMPOSE:-docker-compose.yml}")
+file=$(cd "$(dirname "$0")/../.." >/dev/null && realpath "${QUORATE_COMPOSE:-docker-compose.yml}")
 
 if [ -z "${COMPOSE:-}" ]; then
   if docker compose version >/dev/null 2>&1; then

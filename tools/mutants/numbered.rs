@@ -25,7 +25,7 @@ fn the_script_selects_bugs_by_the_start_of_their_names() {
     let run = |args: &[&str]| {
         let path = format!("{}:/usr/bin:/bin", directory.path().display());
         let script = root().join("scripts/put_bugs_back.sh");
-        let output = Command::new(script).args(args).env("PATH", path).output().unwrap();
+        let output = Command::new("bash").arg(script).args(args).env("PATH", path).output().unwrap();
         (output.status.code().unwrap(), String::from_utf8(output.stdout).unwrap())
     };
     assert_eq!(run(&["03", "17"]), (0, "acks-are-counted-not-collected backlog-gap-ignored".into()));
