@@ -14,7 +14,9 @@ use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::store::{Ages, Deadlines, DueChange, Entry, RETRY_PREFIX, Store, Ttl, Version};
+use crate::store::{
+    Ages, Deadlines, DueChange, Entry, GraceReport, Graces, RETRY_PREFIX, Store, Ttl, Version,
+};
 
 /// The time after which a key that could not be deleted is due again.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
@@ -93,6 +95,11 @@ impl Expirations {
         self.0.deadlines.lock().ages().clone()
     }
 
+    /// What the next leader has to know of outages. Nothing while no key expires, because they are not followed then.
+    pub(crate) fn graces(&self) -> Option<GraceReport> {
+        self.has_keys().then(|| self.0.deadlines.lock().graces.report(Instant::now()))?
+    }
+
     /// Brings deadlines forward by what is known elsewhere of the versions up to `through`; those of leases only with `of_leases`.
     pub(crate) async fn learn(&self, ages: &Ages, through: Version, of_leases: bool) {
         let mut next = self.0.deadlines.lock().learn(ages, through, of_leases, Instant::now());
@@ -119,11 +126,11 @@ impl Expirations {
     }
 
     /// Makes the changes that are due with `write`, up to `deletes_max` at a time, while this node leads. Never ends.
-    /// When it begins to lead, leases are spared for at least `grace_min`.
+    /// `graces` is what is known of the outages so far.
     pub(crate) async fn run<Written: Future<Output = ()>>(
         self,
         leadership: impl Fn() -> Leadership,
-        grace_min: Duration,
+        graces: Graces,
         deletes_max: usize,
         write: impl Fn(DueChange) -> Written,
     ) {
@@ -136,10 +143,12 @@ impl Expirations {
             }
         };
         let mut in_flight = FuturesUnordered::new();
-        let (mut last, mut saw_leader_at) = (Leadership::Vacant, Instant::now());
+        let (mut last, mut saw_leader_at) = (Leadership::Vacant, graces.saw_leader_at);
+        deadlines.lock().graces = graces;
         loop {
             let (leadership, now) = (leadership(), Instant::now());
-            let (leads, outage) = (leadership == Leadership::Own, now - saw_leader_at);
+            let leads = leadership == Leadership::Own;
+            let outage = saw_leader_at.map_or(Ttl::MAX, |at| now - at);
             let has_ended_outage = match leadership {
                 // A leader that was frozen notices only that it has not looked for long.
                 Leadership::Own => last != Leadership::Own || outage > GRACE_MARGIN,
@@ -148,15 +157,16 @@ impl Expirations {
                 Leadership::Vacant => false,
             };
             if has_ended_outage {
-                let grace_min = if last == Leadership::Own { Duration::ZERO } else { grace_min };
-                deadlines.lock().spare_leases(now, grace_min.max(outage + GRACE_MARGIN));
+                deadlines.lock().graces.spare_leases(now, outage + GRACE_MARGIN);
             }
             last = leadership;
             saw_leader_at = match leadership {
-                Leadership::Own => now,
-                Leadership::Other(silent) => saw_leader_at.max(now - silent),
+                Leadership::Own => Some(now),
+                Leadership::Other(silent) => saw_leader_at.max(Some(now - silent)),
                 Leadership::Vacant => saw_leader_at,
             };
+            // After the grace period, so that no report has the end of an outage without it.
+            deadlines.lock().graces.saw_leader_at = saw_leader_at;
             if leads {
                 let mut deadlines = deadlines.lock();
                 let is_late = deadlines.next_at().is_some_and(|at| at + LATE <= now);
@@ -179,7 +189,7 @@ impl Expirations {
                 () = sleep_until(look_at), if !is_idle => {}
             }
             if is_idle {
-                saw_leader_at = Instant::now();
+                saw_leader_at = Some(Instant::now());
             }
         }
     }

@@ -15,7 +15,7 @@ use super::idempotency::key::{RETRY_FLOOR, floor, forgotten_by};
 use super::idempotency::record::RETRY_PREFIX;
 use super::lease::LEASE_PREFIX;
 use super::reserved::{RecordKind, record_of};
-use super::{Ages, Change, DeleteReason, Entry, Key, Store, Ttl, Version};
+use super::{Ages, Change, DeleteReason, Entry, Graces, Key, Store, Ttl, Version};
 
 /// Requests are remembered up to one part in that many longer than they have to be.
 const REQUESTS_SHARE: u32 = 64;
@@ -30,8 +30,8 @@ pub(crate) struct Deadlines {
     ages: Ages,
     /// Ages were learnt by which only the other keys were corrected.
     are_leases_uncorrected: bool,
-    /// The grace periods for leases that are not over: the start of each, and its length.
-    graces: Vec<(Instant, Duration)>,
+    /// They postpone the deadlines of leases.
+    pub graces: Graces,
     /// In the order of their versions. The times of later ones may be earlier, if `IDEMPOTENCY_TTL` has changed: they wait.
     requests: VecDeque<DueRequests>,
     /// The version of the floor, which forgets them.
@@ -205,18 +205,10 @@ impl Deadlines {
         Some(Correction { after: Bound::Excluded(last), ..from })
     }
 
-    /// Lets no lease end for this time, or for its TTL if that is shorter: its client could not keep it alive without a leader.
-    pub(crate) fn spare_leases(&mut self, now: Instant, time: Duration) {
-        // One that ends no later than the new one spares no lease for longer.
-        self.graces.retain(|(since, earlier)| *since + *earlier > now + time);
-        self.graces.push((now, time));
-    }
-
     /// The time until which a key is spared, if it is a lease. A session gets its whole life again, as in Consul.
     fn spared_until(&self, key: &str, ttl: Ttl) -> Option<Instant> {
-        let graces = self.graces.iter().filter(|_| key.starts_with(LEASE_PREFIX));
         let least = if key.starts_with(SESSION_PREFIX) { ttl.duration() } else { Duration::ZERO };
-        graces.map(|&(since, time)| since + time.clamp(least, ttl.duration())).max()
+        key.starts_with(LEASE_PREFIX).then(|| self.graces.end(least, ttl.duration()))?
     }
 
     /// The time at which the next key expires, or the next requests are forgotten.
@@ -344,9 +336,9 @@ mod tests {
         for entry in [renewal(2, 1), renewal(5, 2), renewal(20, 3), put(1, 4, Some(5))] {
             deadlines.note(&entry, start);
         }
-        deadlines.spare_leases(at(7), Duration::from_secs(4));
+        deadlines.graces.spare_leases(at(7), Duration::from_secs(4));
         // A change of the leader right after it does not cut that short.
-        deadlines.spare_leases(at(7), Duration::from_millis(500));
+        deadlines.graces.spare_leases(at(7), Duration::from_millis(500));
         assert_eq!(deadlines.left(&renewal(5, 2).key, at(7)), Some(Duration::from_secs(4)));
         for (second, due) in
             [(7, &[4][..]), (8, &[]), (9, &[1]), (10, &[]), (11, &[2]), (19, &[]), (20, &[3])]

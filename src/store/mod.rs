@@ -35,6 +35,7 @@ mod expiry;
 mod feed;
 mod footprint;
 mod format;
+mod graces;
 mod idempotency;
 #[cfg(test)]
 #[path = "../../tests/json_text.rs"]
@@ -62,6 +63,7 @@ pub(crate) use feed::Feed;
 pub use feed::{Purged, Recorded};
 pub(crate) use footprint::{Footprint, data_bytes, growth};
 pub(crate) use format::NewerFormat;
+pub(crate) use graces::{GraceReport, Graces};
 pub(crate) use idempotency::key::RETRY_FLOOR;
 pub use idempotency::key::RetryKey;
 pub(crate) use idempotency::record::{Companion, RETRY_PREFIX};

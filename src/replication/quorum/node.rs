@@ -62,7 +62,6 @@ impl Quorum {
         let shared = Arc::new(shared);
         shared.env.tasks.spawn_until_stopped("recovery", recovery::recover(shared.clone()));
         shared.env.tasks.spawn_until_stopped("watches", shared.watches.clone().dispatch());
-        shared.env.tasks.spawn_until_stopped("expiry", shared.clone().expire());
         shared.env.tasks.spawn_until_stopped("sweep", shared.clone().sweep_leftovers());
         let tasks = shared.env.tasks.clone();
         Quorum::start(Side::Leader(shared), &tasks)

@@ -203,7 +203,7 @@ fn a_session_lives_twice_its_ttl_and_as_long_again_after_an_outage() {
     let mut deadlines = Deadlines::of(&store, Ages::default(), start);
     assert_eq!(deadlines.left(&ONE.key(), start), Some(Duration::from_secs(20)));
     let later = start + Duration::from_secs(19);
-    deadlines.spare_leases(later, Duration::from_secs(1));
+    deadlines.graces.spare_leases(later, Duration::from_secs(1));
     assert_eq!(deadlines.left(&ONE.key(), later), Some(Duration::from_secs(20)));
     assert_eq!(store.footprint().data, 0);
 }

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::address::PeerUrl;
 use crate::mode::Durability;
 use crate::store::{
-    AgeReport, Change, Checksum, Companion, DeleteReason, Entry, Group, Key, Ttl, Value, Version, json_len,
+    AgeReport, Change, Checksum, Companion, DeleteReason, Entry, GraceReport, Group, Key, Ttl, Value,
+    Version, json_len,
 };
 use crate::wire::{Epoch, HeldState, Incarnation, Origin, Roster};
 
@@ -142,6 +143,9 @@ pub(crate) struct PromiseReply {
     /// Of the keys that expire in that state. Older versions do not send it.
     #[serde(default, skip_serializing_if = "AgeReport::is_empty")]
     pub ages: AgeReport,
+    /// From the last heartbeat, if that was of the epoch of that state. Older versions do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub graces: Option<GraceReport>,
 }
 
 /// The last complete state of a follower.
@@ -230,6 +234,9 @@ pub(crate) struct HeartbeatRequest {
     pub stable: Version,
     /// The leader serves: memberships of earlier epochs need no longer be honoured.
     pub serving: bool,
+    /// For the next leader. Older versions do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub graces: Option<GraceReport>,
 }
 
 /// The answer to `/heartbeat`.

@@ -193,12 +193,19 @@ fn a_follower_names_its_leader_even_at_the_limit() {
     }
 }
 
-/// Takes nodes away for longer than a lease lives. Afterwards it has its key and its whole life, and then expires.
-fn check_outage(cluster: &mut Cluster, lost: &[usize]) {
+/// Takes nodes away for longer than a lease lives. Afterwards it has its key and its whole life, and then expires. Returns true if a
+/// much longer lease has started over too.
+fn check_outage(cluster: &mut Cluster, lost: &[usize]) -> bool {
     const TTL: Duration = Duration::from_secs(2);
     let [long, lease] = ["1h", "2s"].map(|ttl| grant(&cluster.nodes[0], ttl));
     cluster.nodes[0].write(&format!("?lease={lease}"), "a", 1);
+    // It takes a round of heartbeats, which tell the followers that there is no outage.
+    cluster.nodes[0].get("/read?key=a&min_acks=all").unwrap().ok();
     cluster.kill(lost);
+    until("the outage is noticed", || match cluster.nodes[0].get("/ready") {
+        Ok(answer) if answer.status == 200 => Err(format!("{answer:?}")),
+        _ => Ok(()),
+    });
     std::thread::sleep(TTL);
     let returned = Instant::now();
     cluster.restart(lost);
@@ -209,24 +216,25 @@ fn check_outage(cluster: &mut Cluster, lost: &[usize]) {
     });
     assert!(returned.elapsed() >= TTL, "it has ended after {:?}", returned.elapsed());
     let left = leader.get(&format!("/lease?lease={long}")).unwrap().body["expires_in_ms"].as_u64().unwrap();
-    assert!(Duration::from_millis(left + 1) + returned.elapsed() >= Duration::from_secs(3_600), "{left} ms");
+    let has_started_over = Duration::from_millis(left + 1) + returned.elapsed() >= Duration::from_secs(3_600);
     wait_for_records(leader, 1);
+    has_started_over
 }
 
-/// Keeps out a leader that counts its own downtime against the leases.
+/// Keeps out a leader that counts its own downtime against the leases, and one that renews them all.
 #[test]
-fn a_restarted_leader_gives_every_lease_its_whole_life() {
-    check_outage(&mut Cluster::start(2, 2, &[]), &[0]);
+fn a_restarted_leader_spares_leases_for_the_outage() {
+    assert!(!check_outage(&mut Cluster::start(2, 2, &[]), &[0]));
 }
 
 #[test]
-fn a_leader_that_regains_its_quorum_gives_every_lease_its_whole_life() {
-    check_outage(&mut Cluster::start(2, 2, &[]), &[1]);
+fn a_leader_that_regains_its_quorum_spares_leases_for_the_outage() {
+    assert!(!check_outage(&mut Cluster::start(2, 2, &[]), &[1]));
 }
 
 #[test]
 fn leases_on_disk_outlive_the_loss_of_all_nodes() {
-    check_outage(&mut Durable::started(2, 2, &[("DURABILITY", "disk")]).cluster, &[2, 1, 0]);
+    assert!(check_outage(&mut Durable::started(2, 2, &[("DURABILITY", "disk")]).cluster, &[2, 1, 0]));
 }
 
 /// Keeps out a key that is attached while its lease ends, and stays for ever.

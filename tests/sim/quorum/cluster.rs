@@ -6,6 +6,7 @@
 mod budget;
 mod deadlines;
 mod disks;
+mod leases;
 mod overtaking;
 mod partial;
 mod swaps;

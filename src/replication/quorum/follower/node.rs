@@ -34,7 +34,7 @@ use crate::replication::status::Timing;
 use crate::replication::status::{ClusterView, Condition, ModeStatus, NodeState, NodeView, Role};
 use crate::replication::storage::StorageStatus;
 use crate::replication::watch::{WatchPlace, Watches};
-use crate::store::{PointInTimeView, Store, Version};
+use crate::store::{Graces, PointInTimeView, Store, Version};
 use crate::wire::{Addressee, Epoch, Incarnation, PeekReply, PeekRequest, PeerPath, Versions, call};
 
 /// A follower's pure state behind its lock, and the reads that wait on it.
@@ -59,6 +59,8 @@ struct FollowerCore {
     last_contact: Option<Instant>,
     /// The version up to which everything is final, according to the last heartbeat.
     stable: Version,
+    /// What that heartbeat said of outages, and its epoch.
+    graces: Option<(Epoch, Graces)>,
     /// A whole snapshot has replaced the store, and may not be on disk yet.
     is_replaced: bool,
     /// The epoch of a leader that was not told of a stale store.
@@ -81,6 +83,7 @@ impl FollowerNode {
                 follower,
                 last_contact: None,
                 stable: 0,
+                graces: None,
                 is_replaced: false,
                 hidden_from: None,
             }),

@@ -310,6 +310,7 @@ impl Follower {
             directory: self.directory,
             promised: self.promised,
             ages: AgeReport::default(),
+            graces: None,
             highest_version: self.complete.as_ref().map(Complete::highest_version),
             withholds: false,
             complete: self.complete.as_ref().map(|complete| CompleteState {

@@ -8,17 +8,15 @@ use crate::replication::expiry::{DELETES_MAX, Leadership};
 use crate::replication::outcome::{TransactionRequest, Write};
 use crate::replication::sessions::end_session;
 use crate::store::consul::{SessionEnd, SessionId};
-use crate::store::{Comparison, DueChange, Expected, Transaction, TransactionOp, Ttl, lease_of};
+use crate::store::{Comparison, DueChange, Expected, Graces, Transaction, TransactionOp, lease_of};
 
 impl Shared {
     /// Applies expiries while clients can write, and so keep their leases alive. Never ends.
-    pub(crate) async fn expire(self: Arc<Self>) {
+    pub(crate) async fn expire(self: Arc<Self>, graces: Graces) {
         let leadership = || if self.ready().is_ok() { Leadership::Own } else { Leadership::Vacant };
         // They leave most of the tail to clients.
         let deletes_max = (self.settings.limits.max_tail / 4).clamp(1, DELETES_MAX as u64) as usize;
-        // A leader that starts cannot know for how long there was none, and may have lost the last keep-alives.
-        let grace_min = Ttl::MAX;
-        self.expirations.clone().run(leadership, grace_min, deletes_max, |due| self.write_due(due)).await;
+        self.expirations.clone().run(leadership, graces, deletes_max, |due| self.write_due(due)).await;
     }
 
     /// Applies an expiry, unless its key was written again. One that is rejected is due again, and one whose outcome is unknown is stored here.

@@ -116,6 +116,7 @@ impl Link {
     }
 
     async fn heartbeat(&self, epoch: Epoch, to: Incarnation) -> Result<(), CallError> {
+        let graces = self.shared.expirations.graces();
         let (round, request) = {
             let core = self.shared.core.lock();
             let request = HeartbeatRequest {
@@ -125,6 +126,7 @@ impl Link {
                 floor: core.backlog.floor(),
                 stable: self.shared.final_version(&core),
                 serving: matches!(core.phase, Phase::Serving),
+                graces,
             };
             // Rounds asked for from here on are not confirmed by this heartbeat: it has left.
             (core.rounds, request)

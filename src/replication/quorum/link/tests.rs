@@ -12,6 +12,7 @@ fn promise(shared: &Shared, n: usize) -> PromiseReply {
     PromiseReply {
         directory: None,
         ages: AgeReport::default(),
+        graces: None,
         status: Success::Success,
         node_id: "f".into(),
         incarnation: incarnation(n),

@@ -33,8 +33,8 @@ use crate::replication::quorum::leader::{Adopted, LinkHandle, Phase, Shared};
 use crate::replication::quorum::progress::Progress;
 use crate::replication::quorum::tally::Tally;
 use crate::replication::quorum::{PossibleLoss, link};
-use crate::store::Ages;
 use crate::store::backup::Summary;
+use crate::store::{Ages, Graces};
 use crate::wire::{Epoch, Membership, Origin, Roster};
 
 /// Recovers, then starts the links.
@@ -58,6 +58,8 @@ struct Recovery<'a> {
     answers: Answers,
     /// What each of them knows of the keys that expire.
     ages: BTreeMap<PeerUrl, Ages>,
+    /// What they know of outages, from the leader whose data they hold.
+    graces: BTreeMap<PeerUrl, Option<Graces>>,
     outbids: u32,
     /// A page of a very large store takes long: the deadline of one is multiplied with this.
     pull_timeout_factor: u32,
@@ -79,6 +81,7 @@ impl<'a> Recovery<'a> {
             stages: BTreeMap::new(),
             answers: BTreeMap::new(),
             ages: BTreeMap::new(),
+            graces: BTreeMap::new(),
             outbids: 0,
             pull_timeout_factor: 1,
             promise_timeout_factor: 1,
@@ -231,6 +234,19 @@ impl<'a> Recovery<'a> {
         self.shared.env.tasks.cancel();
     }
 
+    /// The grace periods of the last leader, and the longest outage that its followers have seen. Nothing if keep-alives may be lost.
+    fn inherited_graces(&self, adoption: &Adoption) -> Graces {
+        if !self.shared.expirations.has_keys() {
+            return Graces::since(Instant::now());
+        }
+        if adoption.loss_accepted || adoption.memory_lost_above.is_some() {
+            return Graces::default();
+        }
+        let known =
+            adoption.base.iter().chain(&adoption.others).filter_map(|url| self.graces.get(url)?.clone());
+        known.min_by_key(|graces| graces.saw_leader_at).unwrap_or_default()
+    }
+
     /// Puts the first version in place, now that the store is filled, and starts the links.
     fn begin(self, adoption: &Adoption) {
         let shared = self.shared;
@@ -295,6 +311,10 @@ impl<'a> Recovery<'a> {
             "recovered: bringing the followers up to date"
         );
         if is_first {
+            shared
+                .env
+                .tasks
+                .spawn_until_stopped("expiry", shared.clone().expire(self.inherited_graces(adoption)));
             for index in 0..count {
                 link::start(shared, index);
             }

@@ -59,8 +59,8 @@ use crate::replication::raft::{Consensus, Environment};
 use crate::replication::sessions::end_session;
 use crate::replication::storage::{Database, Facts, Identity, OpenError, Opened};
 use crate::replication::watch::Watches;
-use crate::store::DueChange;
 use crate::store::consul::{SessionEnd, SessionId};
+use crate::store::{DueChange, Graces};
 use crate::tasks::Tasks;
 use crate::wire::Feature;
 
@@ -258,7 +258,7 @@ fn write_due(shared: &MemberShared) -> impl Future<Output = ()> + Send + 'static
         }
         _ => Leadership::Vacant,
     };
-    shared.expirations.clone().run(leadership, Duration::ZERO, DELETES_MAX, write)
+    shared.expirations.clone().run(leadership, Graces::since(Instant::now()), DELETES_MAX, write)
 }
 
 /// The contents of the folder.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate::mode::Durability;
 use quorate::replication::outcome::{TransactionRequest, Write};
 use quorate::store::{Change, Ttl, Value};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -12,7 +13,7 @@ use crate::network::Way;
 use crate::seeds::{self, Outcome};
 
 impl Sim {
-    fn calm(seed: u64, way: Way) -> Sim {
+    pub(super) fn calm(seed: u64, way: Way, disks: Option<Durability>) -> Sim {
         let sim = Sim::new(Plan {
             followers: 2,
             write_quorum: 1,
@@ -23,6 +24,7 @@ impl Sim {
             max_delay: Duration::from_millis(1),
             past_from: None,
             way,
+            disks,
             ..Plan::from_seed(seed)
         });
         sim.network.set_way(way);
@@ -30,7 +32,7 @@ impl Sim {
         sim
     }
 
-    async fn once_whole(&self) -> LeaderHandle {
+    pub(super) async fn once_whole(&self) -> LeaderHandle {
         let deadline = Instant::now() + CONVERGENCE;
         loop {
             assert!(Instant::now() < deadline, "the cluster is not whole");
@@ -41,14 +43,14 @@ impl Sim {
         }
     }
 
-    async fn end(self) -> Outcome {
+    pub(super) async fn end(self) -> Outcome {
         let counts = self.network.counts();
         self.stop().await;
         Outcome { counts, trace: Vec::new() }
     }
 }
 
-fn count_keys(leader: &LeaderHandle) -> usize {
+pub(super) fn count_keys(leader: &LeaderHandle) -> usize {
     leader.quorum.page("", None, usize::MAX).expect("it serves").entries.len()
 }
 
@@ -57,7 +59,7 @@ fn count_keys(leader: &LeaderHandle) -> usize {
 #[test]
 fn a_burst_of_quorum_keys_expires_within_a_second() {
     seeds::run(1, async {
-        let sim = Sim::calm(1, Way { round_trip: Duration::from_millis(20), bytes_per_second: 0 });
+        let sim = Sim::calm(1, Way { round_trip: Duration::from_millis(20), bytes_per_second: 0 }, None);
         let (leader, ttl) = (sim.once_whole().await, Duration::from_secs(3));
         let due_at = Instant::now() + ttl;
         let request = TransactionRequest { transaction: burst(ttl).into(), quorum: None };
@@ -75,7 +77,7 @@ fn a_burst_of_quorum_keys_expires_within_a_second() {
 #[test]
 fn the_time_left_outlives_every_node() {
     seeds::run(2, async {
-        let sim = Sim::calm(2, Way::default());
+        let sim = Sim::calm(2, Way::default(), None);
         let (mut leader, ttl) = (sim.once_whole().await, Duration::from_secs(60));
         let change = Change::Put { value: Value::from_json_text("1"), ttl: Ttl::new(ttl) };
         let due_at = Instant::now() + ttl;

@@ -9,7 +9,7 @@ use super::FollowerNode;
 use crate::observe::REPEATED;
 use crate::replication::hash_check::PeekOrHash;
 use crate::replication::status::diagnosis::wrong_mode;
-use crate::store::Version;
+use crate::store::{Graces, Version};
 use crate::tasks::spawn_background_thread;
 use crate::wire::{
     Header, HeartbeatReply, HeartbeatRequest, PeerPath, PromiseReply, PromiseRequest, Refusal, RefusalReason,
@@ -75,9 +75,12 @@ impl FollowerNode {
             PeerPath::Heartbeat => {
                 let request: HeartbeatRequest = parse_message(body)?;
                 let (header, stable) = (request.header, request.stable);
+                let graces =
+                    request.graces.as_ref().map(|report| (header.epoch, Graces::of(report, Instant::now())));
                 let reply =
                     self.accept((Message::Heartbeat, body), |follower| follower.heartbeat(request))?;
                 self.core.lock().stable = stable;
+                self.core.lock().graces = graces;
                 self.sync_terms().await?;
                 let stalled = self.disk.as_ref().and_then(FollowerDisk::stalled);
                 Ok(encode(&HeartbeatReply { synced_through: self.synced_through(header), stalled, ..reply }))
@@ -144,6 +147,10 @@ impl FollowerNode {
         if is_inquiry {
             return Ok(encode(&reply));
         }
+        // Another leader than that of the data may not have known that keep-alives were lost.
+        let data_epoch = reply.complete.as_ref().map(|state| state.data_epoch);
+        let graces = self.core.lock().graces.clone().filter(|(epoch, _)| Some(*epoch) == data_epoch);
+        reply.graces = graces.and_then(|(_, graces)| graces.report(Instant::now()));
         let ages = self.expirations.ages().report(Instant::now());
         self.sync_terms().await?;
         Ok(encode(&PromiseReply { ages, ..reply }))

@@ -123,7 +123,15 @@ fn replicate(
 }
 
 fn heartbeat(header: Header, floor: Version, serving: bool) -> HeartbeatRequest {
-    HeartbeatRequest { header, leader: url("leader"), membership: membership(2), floor, stable: 0, serving }
+    HeartbeatRequest {
+        header,
+        leader: url("leader"),
+        membership: membership(2),
+        floor,
+        stable: 0,
+        serving,
+        graces: None,
+    }
 }
 
 fn part(

@@ -10,7 +10,7 @@ use crate::address::PeerUrl;
 use crate::observe::REPEATED;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::status::diagnosis::{diagnose, diagnose_refusal, needs_operator};
-use crate::store::Ages;
+use crate::store::{Ages, Graces};
 use crate::wire::{Addressee, CallError, Epoch, PeerPath, PromiseReply, RefusalReason, call};
 
 /// Times that a leader that starts outbids a higher epoch before it takes itself for deposed.
@@ -67,6 +67,8 @@ impl<'a> Recovery<'a> {
                     progress.record_contact(Instant::now());
                 });
                 self.ages.insert(url.clone(), Ages::of(&reply.ages, Instant::now()));
+                self.graces
+                    .insert(url.clone(), reply.graces.map(|report| Graces::of(&report, Instant::now())));
                 let answer = PromiseResponse { incarnation, directory, complete: reply.complete, withholds };
                 if is_inquiry {
                     self.answers.insert(url.clone(), answer);

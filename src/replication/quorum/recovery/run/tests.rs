@@ -122,6 +122,7 @@ async fn a_recovering_leader_reports_its_followers() {
     let promise = |n| PromiseReply {
         directory: None,
         ages: AgeReport::default(),
+        graces: None,
         status: Success::Success,
         node_id: format!("f{n}"),
         incarnation: incarnation(n),
