@@ -43,6 +43,16 @@ pub(crate) enum Channel {
     Peer,
 }
 
+/// A connection without or with TLS.
+type Accepted = Either<TcpStream, Box<Secured>>;
+
+pub(crate) fn socket_of(accepted: &Accepted) -> &TcpStream {
+    match accepted {
+        Either::Left(socket) => socket,
+        Either::Right(secured) => secured.stream.get_ref().0,
+    }
+}
+
 /// The permits for handshakes.
 pub(super) struct Handshakes {
     all: Semaphore,
@@ -70,11 +80,7 @@ impl Handshakes {
 
 impl Security {
     /// Completes the handshake, if the connection begins with one. With TLS configured, this waits for the first byte without a limit.
-    pub(crate) async fn accept(
-        &self,
-        stream: TcpStream,
-        from: IpAddr,
-    ) -> io::Result<(impl AsyncRead + AsyncWrite + Unpin + Send + use<>, Channel)> {
+    pub(crate) async fn accept(&self, stream: TcpStream, from: IpAddr) -> io::Result<(Accepted, Channel)> {
         let mut first = [0];
         if !self.has_tls() || stream.peek(&mut first).await? == 0 || first != [HANDSHAKE_RECORD] {
             return Ok((Either::Left(stream), Channel::Plain));
@@ -137,7 +143,7 @@ impl Security {
 }
 
 /// A TLS connection. It breaks once the CA of its certificate is no longer trusted.
-struct Secured {
+pub(crate) struct Secured {
     stream: TlsStream<TcpStream>,
     channel: Channel,
     security: Security,

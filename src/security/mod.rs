@@ -36,8 +36,8 @@ use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
-pub(crate) use accept::Channel;
 use accept::Handshakes;
+pub(crate) use accept::{Channel, socket_of};
 pub(crate) use client::ClientTls;
 pub(crate) use issue::{CertificateDirectory, DAYS_DEFAULT, Holder};
 use reload::Reloaded;

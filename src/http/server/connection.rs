@@ -13,24 +13,22 @@ use axum::extract::Request;
 use axum::http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::{HeaderValue, StatusCode, Version};
 use axum::response::Response;
-use futures::{FutureExt, StreamExt, stream};
+use futures::FutureExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
-use super::guard::{Guard, GuardState};
+use super::departure::{Departure, limit_silence, may_wait};
+use super::guard::{Guard, GuardState, OnWait};
 use super::head::{HEAD_BYTES_MAX, InvalidHead};
 use super::idle::{ConnectionGuard, Crowd};
 use super::slots::Place;
 use super::timeouts::ConnectionWatch;
-use crate::security::{Channel, Security};
-
-/// The time in which a client that has left usually resets the connection after something was sent to it.
-const RESET_DELAY: Duration = Duration::from_millis(200);
+use crate::security::{Channel, Security, socket_of};
 
 /// The state of a connection. It lives as long as the socket, also after an upgrade.
 pub(crate) struct Connection {
@@ -77,16 +75,6 @@ pub(crate) struct Arrival {
     pub origin: Origin,
 }
 
-/// In the requests of Consul's API. A blocking query cannot send signs of life, so only this tells that its client has left.
-#[derive(Clone)]
-pub(crate) struct Departure(Arc<Connection>);
-
-impl Departure {
-    pub(crate) async fn wait(&self) {
-        self.0.guard.left().await;
-    }
-}
-
 impl AsRef<GuardState> for Connection {
     fn as_ref(&self) -> &GuardState {
         &self.guard
@@ -128,15 +116,19 @@ impl Connection {
             () = &mut stopping => return,
         };
         match accepted {
-            Ok((stream, channel)) => self.serve(stream, Origin { address, channel }, &*gate, stopping).await,
+            Ok((stream, channel)) => {
+                let on_wait = |stream: &_, header_timeout| limit_silence(socket_of(stream), header_timeout);
+                self.serve(stream, on_wait, Origin { address, channel }, &*gate, stopping).await
+            }
             Err(error) => tracing::debug!(%error, from = %address, "a TLS handshake has failed"),
         }
     }
 
     /// Serves the connection until it is closed or upgraded, or, once `stopping`, until its open request has a response.
-    pub(super) async fn serve(
+    pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         self: Arc<Self>,
-        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        stream: S,
+        on_wait: OnWait<S>,
         origin: Origin,
         gate: &impl Respond,
         stopping: impl Future<Output = ()>,
@@ -148,7 +140,7 @@ impl Connection {
             .max_buf_size(HEAD_BYTES_MAX + 1024)
             // A client may close its sending side once its request is sent (`nc` does), and still wants the response.
             .half_close(true)
-            .serve_connection(TokioIo::new(Guard::new(stream, self.clone())), service)
+            .serve_connection(TokioIo::new(Guard::new(stream, on_wait, self.clone())), service)
             .with_upgrades();
         let watch = &self.guard.watch;
         let mut stopping = pin!(stopping);
@@ -199,8 +191,8 @@ impl Connection {
             true => body::Body::empty(),
             false => body::Body::new(RequestBody { body, watch: watch.clone() }),
         });
-        if request.uri().path().starts_with("/v1/") {
-            request.extensions_mut().insert(Departure(self.clone()));
+        if may_wait(request.uri().path()) {
+            request.extensions_mut().insert(Departure(Some(self.clone())));
         }
         let (fault, first_of) = (self.guard.fault_of_next(), previous_at.is_none().then(|| self.clone()));
         let cycle = previous_at.map(|previous_at| at - previous_at);
@@ -230,25 +222,10 @@ impl Connection {
             // A quiet stream is not an idle connection.
             self.guard.watch.pin();
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-            return response.map(|events| self.clone().with_probes(events));
+            self.guard.begin_endless();
+            return response.map(|events| Departure(Some(self.clone())).probe(events, b":\n\n"));
         }
         response
-    }
-
-    /// Adds two comments to a stream of events when the client stops sending. It has left, or has only closed its sending side, as `nc`
-    /// does. If it has left, the second write fails, and its watch ends now and not at the next event.
-    fn with_probes(self: Arc<Self>, events: body::Body) -> body::Body {
-        let probes = stream::iter([Duration::ZERO, RESET_DELAY]).then(move |delay| {
-            let connection = self.clone();
-            async move {
-                connection.guard.ended().await;
-                sleep(delay).await;
-                Some(Ok(Bytes::from_static(b":\n\n")))
-            }
-        });
-        let events = events.into_data_stream().map(Some).chain(stream::iter([None]));
-        let until_end = stream::select(events, probes).scan((), |(), event| std::future::ready(event));
-        body::Body::from_stream(until_end)
     }
 }
 

@@ -31,7 +31,7 @@ pub(crate) async fn compare(bytes: &[u8], piece_bytes: usize) -> usize {
     let Some(slot) = Places::new(1, Crowd::default()).take() else { unreachable!("one is free") };
     let connection = Connection::new(slot, &Crowd::default(), Duration::from_secs(60));
     let responses = exchange(bytes, piece_bytes, |stream| {
-        connection.serve(stream, super::connection::Origin::UNKNOWN, &guarded, pending())
+        connection.serve(stream, |_, _| {}, super::connection::Origin::UNKNOWN, &guarded, pending())
     })
     .await;
     let mut statuses = responses.lines().filter(|line| line.starts_with("HTTP/1."));

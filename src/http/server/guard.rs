@@ -45,9 +45,9 @@ pub(super) struct GuardState {
     is_upgraded: AtomicBool,
     /// The response has no end, and the connection carries no further request.
     is_endless: AtomicBool,
-    /// A handler waits, and wants to know if the client leaves.
+    /// A handler or a response waits, and wants to know if the client leaves.
     is_waiting: AtomicBool,
-    /// Set when the client has stopped sending during such a response or wait.
+    /// Set when the client has stopped sending during such a wait.
     end: SetOnce<()>,
 }
 
@@ -70,10 +70,9 @@ impl GuardState {
         self.is_upgraded.store(true, Ordering::Release);
     }
 
-    /// Waits until the client stops sending. All that it sends from now on is discarded.
-    pub(super) async fn ended(&self) {
+    /// The response has no end. All that the client sends from now on is discarded.
+    pub(super) fn begin_endless(&self) {
         self.is_endless.store(true, Ordering::Relaxed);
-        self.end.wait().await;
     }
 
     /// Waits until the client stops sending, unless it begins its next request first.
@@ -90,9 +89,13 @@ impl GuardState {
     }
 }
 
+/// Called with the stream and `HEADER_TIMEOUT` when a client first waits on it.
+pub(super) type OnWait<S> = fn(&S, Duration);
+
 /// A stream whose requests are checked, and whose activity is told to its watch.
 pub(super) struct Guard<S, Owner> {
     stream: S,
+    on_wait: Option<OnWait<S>>,
     owner: Arc<Owner>,
     expected: StreamPart,
     /// Bytes that were read and not passed on yet.
@@ -114,9 +117,18 @@ enum StreamPart {
 }
 
 impl<S, Owner: AsRef<GuardState>> Guard<S, Owner> {
-    pub(super) fn new(stream: S, owner: Arc<Owner>) -> Guard<S, Owner> {
+    pub(super) fn new(stream: S, on_wait: OnWait<S>, owner: Arc<Owner>) -> Guard<S, Owner> {
         let (expected, kept) = (StreamPart::Head, Vec::new());
-        Guard { stream, owner, expected, kept, passable: 0, has_ended: false, linger: None }
+        Guard {
+            stream,
+            on_wait: Some(on_wait),
+            owner,
+            expected,
+            kept,
+            passable: 0,
+            has_ended: false,
+            linger: None,
+        }
     }
 
     fn state(&self) -> &GuardState {
@@ -280,6 +292,9 @@ impl<S: AsyncRead + Unpin, Owner: AsRef<GuardState>> Guard<S, Owner> {
 
     /// Returns true if the client has stopped sending after a request. Takes one byte of another at most, which cannot be a whole head.
     fn has_left(&mut self, context: &mut Context<'_>) -> bool {
+        if self.state().is_endless.load(Ordering::Relaxed) {
+            return self.poll_end(context).is_ready();
+        }
         if !self.has_ended && self.kept.is_empty() && matches!(self.expected, StreamPart::Head) {
             let mut byte = [0];
             let mut buffer = ReadBuf::new(&mut byte);
@@ -330,10 +345,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin, Owner: AsRef<GuardState>> AsyncWrite for
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         // `hyper` does not read during a response, but it flushes whenever it is polled.
-        if self.state().is_endless.load(Ordering::Relaxed) && self.poll_end(context).is_ready()
-            || self.state().is_waiting.load(Ordering::Relaxed) && self.has_left(context)
-        {
-            let _ = self.state().end.set(());
+        if self.state().is_waiting.load(Ordering::Relaxed) {
+            if let Some(on_wait) = self.on_wait.take() {
+                on_wait(&self.stream, self.state().watch.header_timeout);
+            }
+            if self.has_left(context) {
+                let _ = self.state().end.set(());
+            }
         }
         Pin::new(&mut self.stream).poll_flush(context)
     }

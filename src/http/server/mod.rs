@@ -7,6 +7,7 @@
 
 mod chunks;
 pub(crate) mod connection;
+pub(crate) mod departure;
 #[cfg(any(test, feature = "internals"))]
 pub(crate) mod differential;
 mod guard;

@@ -32,7 +32,7 @@ const HALF_REQUEST_GRACE: Duration = Duration::from_millis(500);
 
 /// The time limits of a connection. Shared by its parts, all of which run in one task, so the lock never blocks.
 pub(crate) struct ConnectionWatch {
-    header_timeout: Duration,
+    pub(super) header_timeout: Duration,
     phase: Mutex<ConnectionState>,
     /// It is to make room for others.
     is_asked_to_close: AtomicBool,

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod consul;
+mod departures;
 mod issuing;
 mod library;
 mod prefixes;
@@ -153,8 +154,8 @@ impl Caller {
         Caller { tls: self.tls.clone(), token: token.map(str::to_owned) }
     }
 
-    /// `request` is the method and the target, and perhaps lines of headers. Returns the status, and the body unread.
-    fn open(&self, addr: SocketAddr, request: &str, body: &str) -> io::Result<(u16, Rest)> {
+    /// `request` is the method and the target, and perhaps lines of headers. Returns the response unread.
+    fn send(&self, mut socket: TcpStream, request: &str, body: &str) -> io::Result<Rest> {
         let (line, headers) =
             request.split_once('\n').map_or((request, String::new()), |(a, b)| (a, format!("{b}\r\n")));
         let token =
@@ -164,7 +165,7 @@ impl Caller {
             "{line} HTTP/1.0\r\n{headers}{token}content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
             body.len()
         );
-        let mut socket = TcpStream::connect(addr)?;
+        let addr = socket.peer_addr()?;
         socket.set_read_timeout(Some(TIME_LIMIT))?;
         socket.set_nodelay(true)?;
         let stream: Box<dyn Read + Send> = match self.tls.clone() {
@@ -175,7 +176,12 @@ impl Caller {
                 stream.write_all(text.as_bytes()).map(|()| Box::new(stream))?
             }
         };
-        let (mut rest, mut head) = (BufReader::new(stream), String::new());
+        Ok(BufReader::new(stream))
+    }
+
+    /// Returns the status, and the body unread.
+    fn open(&self, addr: SocketAddr, request: &str, body: &str) -> io::Result<(u16, Rest)> {
+        let (mut rest, mut head) = (self.send(TcpStream::connect(addr)?, request, body)?, String::new());
         while !head.ends_with("\r\n\r\n") {
             if rest.read_line(&mut head)? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());

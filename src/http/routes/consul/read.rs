@@ -7,14 +7,13 @@ use std::time::Duration;
 
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
-use futures::future::pending;
 use tokio::time::{Instant, sleep};
 
 use super::agent::contact;
 use super::call::{Call, Early};
 use super::relay::{INDEX, KNOWN_LEADER, LAST_CONTACT};
 use crate::http::codec::error::ApiError;
-use crate::http::server::connection::Departure;
+use crate::http::server::departure::Departure;
 use crate::replication::outcome::{ReadOptions, Unavailable, Write};
 use crate::replication::reason::Reason;
 use crate::replication::watch::{Filter, Watched};
@@ -46,12 +45,13 @@ impl Call {
         if let Some(index) = unchanged {
             let wait =
                 wait.unwrap_or(WAIT_DEFAULT).min(WAIT_MAX).mul_f64(1.0 + fastrand::f64() * WAIT_JITTER);
+            let departure = Departure::of(&self.head);
             tokio::select! {
                 biased;
                 changed = Box::pin(self.changed(filter, is_relevant, index)) => unchanged = changed.map(|()| None)?,
                 () = sleep(wait) => {}
                 () = self.api.tasks.stopping() => {}
-                () = self.client_has_left() => {}
+                () = departure.wait() => {}
             }
         }
         let mut response = self.read_now(is_stale, open).await?;
@@ -140,13 +140,6 @@ impl Call {
         }
         sleep(UNWATCHED_PAUSE).await;
         Ok(())
-    }
-
-    async fn client_has_left(&self) {
-        match self.head.extensions.get::<Departure>() {
-            Some(departure) => departure.wait().await,
-            None => pending().await,
-        }
     }
 }
 

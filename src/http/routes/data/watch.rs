@@ -38,6 +38,7 @@ use crate::http::ids::{check_history, with_history};
 use crate::http::middleware::caller::Caller;
 use crate::http::openapi::errors::ServiceErrors;
 use crate::http::openapi::parameters::{HistoryId, HistoryIdHeader};
+use crate::http::server::departure::Departure;
 use crate::http::state::listing::{Listing, ListingCut};
 use crate::replication::Replication;
 use crate::replication::reason::Reason;
@@ -193,7 +194,7 @@ pub(crate) async fn watch(State(api): State<Arc<Api>>, head: Parts) -> Result<Re
         }
     }
     if let Some(ends) = ends {
-        return Ok(with_history(poll(&api, watch, ends).await?, history_id.as_deref()));
+        return Ok(with_history(poll(&api, watch, ends, Departure::of(&head)).await?, history_id.as_deref()));
     }
     let preamble = event_source::preamble(listing.is_none().then(|| watch.position()));
     let events = events(watch, listing.map(|listing| (listing, filter)));
@@ -293,10 +294,20 @@ fn not_final(version: Version) -> ApiError {
 }
 
 /// Waits for the next changes, and answers with them.
-async fn poll(api: &Arc<Api>, mut watch: Watch, ends: Instant) -> Result<Response, ApiError> {
-    Ok(match next_page(api, &mut watch, ends).await? {
+async fn poll(
+    api: &Arc<Api>,
+    mut watch: Watch,
+    ends: Instant,
+    departure: Departure,
+) -> Result<Response, ApiError> {
+    let page = tokio::select! {
+        biased;
+        page = next_page(api, &mut watch, ends) => page?,
+        () = departure.wait() => None,
+    };
+    Ok(match page {
         Some(page) => json(page.into()),
-        None => slow_answer(api.clone(), watch, ends),
+        None => slow_answer(api.clone(), watch, ends).map(|body| departure.probe(body, SIGN_OF_LIFE)),
     })
 }
 
@@ -319,8 +330,8 @@ async fn next_page(api: &Api, watch: &mut Watch, ends: Instant) -> Result<Option
     }
 }
 
-/// An answer that begins with white space, which JSON allows, until there is a change. Without signs of life nobody would notice that the
-/// client has left, and its connection and its watch would stay for the whole time.
+/// An answer that begins with white space, which JSON allows, until there is a change. That keeps proxies from timing out, and shows
+/// whether a client that has stopped sending has left.
 fn slow_answer(api: Arc<Api>, watch: Watch, ends: Instant) -> Response {
     let rest = stream::unfold(Some(watch), move |watch| {
         let api = api.clone();
