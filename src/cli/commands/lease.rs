@@ -89,13 +89,13 @@ pub(crate) async fn lease(args: LeaseArgs) -> Result<(), CliError> {
     match command {
         LeaseCommand::Grant { ttl, retry_key } => {
             let request = post("/lease", ("ttl", ttl))?.named(retry_key);
-            let (_, response) = target.send(&request).await?;
+            let (_, response) = target.send_to_leader(&request).await?;
             finish(&target, &response, Effect::Change, |granted| format!("{}\n", shown_key(&granted.lease)))
         }
         LeaseCommand::KeepAlive { lease, once } => keep_alive(target, lease, once).await,
         LeaseCommand::Revoke { lease, retry_key } => {
             let request = post("/lease/revoke", ("lease", lease.to_string()))?.named(retry_key);
-            let (_, response) = target.send(&request).await?;
+            let (_, response) = target.send_to_leader(&request).await?;
             finish(&target, &response, Effect::Change, |_| format!("revoked {lease} and deleted its keys\n"))
         }
         LeaseCommand::Show { lease } => {
@@ -153,7 +153,7 @@ async fn keep_alive(mut target: Target, lease: LeaseId, is_once: bool) -> Result
     let request = renewal(&lease.to_string())?;
     let show = |_| format!("renewed {lease} for {}\n", format_duration(ttl));
     if is_once {
-        let (_, response) = target.send(&request).await?;
+        let (_, response) = target.send_to_leader(&request).await?;
         return finish(&target, &response, Effect::Change, show);
     }
     target.timeout = Some(target.timeout.unwrap_or(TIMEOUT_DEFAULT.min(period)));
@@ -161,7 +161,7 @@ async fn keep_alive(mut target: Target, lease: LeaseId, is_once: bool) -> Result
     let renewing = async {
         // The first failure ends the command: it is more likely a mistake than an outage. Only this renewal is printed, because a
         // reader that stalls must not cost the lease.
-        let (url, response) = target.send(&request).await?;
+        let (url, response) = target.send_to_leader(&request).await?;
         finish(&target, &response, Effect::Change, show)?;
         target.prefer(&url);
         sleep_until(started + period).await;

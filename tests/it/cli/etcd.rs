@@ -95,3 +95,15 @@ fn a_lease_is_kept_alive_through_a_failover_until_it_is_revoked() {
     }
     assert_fails(urls, &["lease", "grant", "1ms"], 2, "from 1s");
 }
+
+#[test]
+fn lease_commands_go_on_from_a_follower_to_the_leader() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let url = &cluster.nodes[1].url();
+    let lease = printed(url, &["lease", "grant", "1h"]);
+    let lease = lease.trim_end();
+    let mut keeper = Watcher::start(quorate(&["lease", "keep-alive", lease], &[("QUORATE_URL", url)]));
+    assert_eq!(keeper.line(), printed(url, &["lease", "keep-alive", "--once", lease]));
+    printed(url, &["lease", "revoke", lease]);
+    assert_fails(url, &["lease", "keep-alive", lease], 3, "lease_not_found");
+}
