@@ -8,6 +8,7 @@ pub(crate) mod ls;
 use std::collections::BTreeMap;
 
 use clap::Args;
+use quorate_client::envelope;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -20,6 +21,7 @@ use crate::cli::target::{
 use crate::cli::{CliError, value};
 use crate::input::QuorumSize;
 use crate::mode::Durability;
+use crate::store::consul::bytes_of;
 use crate::wire::{DataItem, DataPage, Epoch, HttpResponse};
 
 /// Entries that `data` asks for at a time.
@@ -105,7 +107,21 @@ pub(crate) async fn put(args: PutArgs) -> Result<(), CliError> {
     let query = args.options.query().with("ttl", args.ttl.as_ref()).with("lease", args.lease.as_ref());
     let request = NodeRequest::post("/write", query, &body)?.named(args.options.retry_key);
     let (_, answer) = args.target.send(&request).await?;
-    args.target.finish(&answer, Effect::Change, |answer| written(answer, "stored"))
+    let printed = args.target.finish(&answer, Effect::Change, |answer| written(answer, "stored"));
+    printed.map_err(|error| match answer.status {
+        413 if !args.target.json => {
+            let (json, given) = (value.get(), bytes_of(value.get()).len());
+            let growth = match () {
+                () if args.binary => format!(", not {given}, because base64 or escapes add up to a third"),
+                () if args.text => format!(", not {given}, because of quotes and escapes"),
+                () => String::new(),
+            };
+            error.map(|message| {
+                format!("{message}\nAs JSON the value has {} bytes{growth}. It must fit into MAX_BODY_BYTES with its key.", json.len())
+            })
+        }
+        _ => error,
+    })
 }
 
 /// Arguments of `delete`.
@@ -225,7 +241,7 @@ impl ConsistencyOptions {
 pub(crate) struct GetArgs {
     /// The key
     key: String,
-    /// Print a value that is a JSON string as text, with nothing added
+    /// Print a JSON string, or bytes that are UTF-8, as text, with nothing added
     #[arg(long, conflicts_with = "json")]
     text: bool,
     /// Print the exact bytes that were stored, with nothing added. A JSON string is printed as text, and other JSON as it is
@@ -250,7 +266,7 @@ pub(crate) async fn get(args: GetArgs) -> Result<(), CliError> {
     if args.binary {
         let found: FoundFields =
             parse(&answer, Effect::Read).map_err(|error| args.consistency.advise(error, "get KEY"))?;
-        return emit_bytes(&crate::store::consul::bytes_of(found.value.get())).map(|_| ());
+        return emit_bytes(&bytes_of(found.value.get())).map(|_| ());
     }
     let mut is_no_text = false;
     let printed = args.target.finish(&answer, Effect::Read, |answer| {
@@ -258,14 +274,19 @@ pub(crate) async fn get(args: GetArgs) -> Result<(), CliError> {
         if !args.text {
             return Ok(format!("{}\n", found.value));
         }
-        Ok(serde_json::from_str::<String>(found.value.get()).unwrap_or_else(|_| {
+        let text = match envelope::unwrap(found.value.get()) {
+            Some(bytes) => String::from_utf8(bytes).ok(),
+            None => serde_json::from_str(found.value.get()).ok(),
+        };
+        Ok(text.unwrap_or_else(|| {
             is_no_text = true;
             String::new()
         }))
     });
     if is_no_text {
         return Err(CliError::Failed(
-            "the value is not a JSON string: print it without --text, or with --binary".into(),
+            "the value is not a JSON string, nor bytes in UTF-8: print it without --text, or with --binary"
+                .into(),
         ));
     }
     printed.map_err(|error| args.consistency.advise(error, "get KEY"))
@@ -306,7 +327,12 @@ pub(crate) async fn data(args: DataArgs) -> Result<(), CliError> {
             .with("after", after.as_ref())
     };
     if target.json {
-        let answer = target.get("/data", query(limit, &after)).await?;
+        // Without `expiry`, an import of this would make every key permanent. Nodes before 0.3.0 reject it.
+        let mut answer =
+            target.get("/data", query(limit, &after).with("expiry", (!keys_only).then_some(true))).await?;
+        if answer.status == 400 {
+            answer = target.get("/data", query(limit, &after)).await?;
+        }
         return target.finish(&answer, Effect::Read, |_| Ok(String::new()));
     }
     // Read in pages, so that a large store does not fill the memory here. Each page shows its own moment.
