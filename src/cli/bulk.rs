@@ -59,6 +59,29 @@ impl Session {
     pub(super) async fn call<T: DeserializeOwned>(&self, request: &NodeRequest<'_>) -> Result<T, CliError> {
         parse(&self.send(request).await?, request.effect())
     }
+
+    pub(super) async fn token(&self) -> Result<Token, CliError> {
+        match self.send(&NodeRequest::get("/api/whoami")).await? {
+            // A release without tokens.
+            response if response.status == 404 => Ok(Token::default()),
+            response => parse(&response, Effect::Read),
+        }
+    }
+}
+
+/// What the caller may do.
+#[derive(Clone, Default, Deserialize)]
+pub(super) struct Token {
+    pub role: Option<String>,
+    /// Empty for all keys.
+    pub prefixes: Vec<String>,
+}
+
+impl Token {
+    /// Whether it may use this key, or all keys with this prefix.
+    pub(super) fn covers(&self, key: &str) -> bool {
+        self.prefixes.is_empty() || self.prefixes.iter().any(|prefix| key.starts_with(prefix))
+    }
 }
 
 /// A change with an `Idempotency-Key` of its own.

@@ -13,6 +13,7 @@ mod logging;
 mod mode;
 mod output;
 mod process;
+mod scratch;
 mod target;
 mod value;
 
@@ -69,6 +70,9 @@ enum CliCommand {
     #[command(after_help = EXIT_CODES_SHORT)]
     Export(commands::export::ExportArgs),
     /// Import keys from an export, JSON, .env, Consul or etcd
+    ///
+    /// The whole file is checked before the first write. A key that a lock, a session or a lease holds is left alone, and so is one
+    /// that has its value already.
     #[command(after_help = EXIT_CODES_SHORT)]
     Import(commands::import::ImportArgs),
     /// Print the role, state, version and lag of each node

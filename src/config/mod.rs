@@ -38,8 +38,7 @@ pub(crate) use in_force::InForce;
 pub(crate) use memory::MemoryConfig;
 use raw::RawConfig;
 pub use raw::{SETTINGS, Setting};
-use system::available_memory;
-pub(crate) use system::memory_of_each;
+pub(crate) use system::{available_memory, memory_of_each};
 
 /// All settings of a node, checked. They are read once, and passed down from here.
 #[derive(Clone, Debug)]

@@ -10,7 +10,7 @@ use sysinfo::{MemoryRefreshKind, ProcessRefreshKind, ProcessesToUpdate, System};
 use super::memory::usable;
 
 /// The least of the RAM, the limits of this process's cgroup and its parents (v1 or v2), and its resource limits. Swap does not count.
-pub(super) fn available_memory() -> usize {
+pub(crate) fn available_memory() -> usize {
     static BYTES: LazyLock<usize> = LazyLock::new(|| {
         let mut system = System::new().ok();
         let (ram, cgroup) = (system.as_mut().and_then(ram), system.as_mut().and_then(cgroup_limit));

@@ -1,16 +1,18 @@
 //! `quorate export`: the keys of one moment, for `quorate import`.
 //!
 //! The listing goes to a temporary file first. So a slow reader of the output holds no view at the node, and a listing that is cut off
-//! prints nothing.
+//! prints nothing. Without a writable `TMPDIR` it is printed as it arrives, and then lacks its trailer if it is cut off.
 
-use std::fs::File;
-use std::io::{self, BufWriter, ErrorKind, Seek, Write};
+use std::io::{self, BufWriter, ErrorKind, Read, Seek, Write};
 
 use clap::Args;
 
 use crate::cli::CliError;
 use crate::cli::bulk::Session;
-use crate::cli::formats::{self, ExportWriter, Format, temporary_file, temporary_file_failed};
+use crate::cli::formats::{self, ExportWriter};
+use crate::cli::logging::flush_plain_lines;
+use crate::cli::output::remark;
+use crate::cli::scratch::Scratch;
 use crate::cli::target::{Effect, TIMEOUT_DEFAULT, Target, check_origin, not_answered, refused};
 use crate::wire::{Download, Downloaded};
 
@@ -24,56 +26,94 @@ pub(crate) struct ExportArgs {
 }
 
 pub(crate) async fn export(args: ExportArgs) -> Result<(), CliError> {
-    let listing = download(&args.prefix.unwrap_or_default(), &args.target).await?;
-    let written = ExportWriter::begin(BufWriter::new(io::stdout().lock())).and_then(|mut writer| {
-        let mut failure = None;
-        let read = formats::read(listing, Some(Format::Data), &mut |record| {
-            writer.write(&record).map_err(|error| failure.insert(error).to_string())
-        });
-        failure.map_or(Ok(()), Err)?;
-        match read {
-            Ok((_, notes)) => writer.finish().map(|()| Ok(notes)),
-            Err(problem) => Ok(Err(problem)),
+    let (prefix, session) = (args.prefix.unwrap_or_default(), Session::open(&args.target).await?);
+    let token = session.token().await?;
+    let download = start_listing(&session, &prefix, &args.target).await?;
+    // On a terminal, a remark must not land among the keys.
+    flush_plain_lines();
+    let count = match Scratch::on_disk() {
+        Ok(mut scratch) => {
+            copy(download, &mut scratch).await?;
+            scratch.file().rewind().map_err(failed)?;
+            print_export(scratch.file())?
         }
-    });
-    match written {
-        Ok(Ok(notes)) => notes.print(),
-        Ok(Err(problem)) => {
-            return Err(CliError::Failed(format!("cannot read the node's listing: {problem}")));
+        Err(_) => {
+            let (listing, pipe) = io::pipe().map_err(failed)?;
+            let printing = tokio::task::spawn_blocking(|| print_export(listing));
+            let copied = copy(download, pipe).await;
+            copied.and(printing.await.map_err(failed)?)?
         }
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => {}
-        Err(error) => return Err(CliError::Failed(format!("cannot write the output: {error}"))),
+    };
+    if !token.covers(&prefix) {
+        remark(&format!(
+            "the export is partial: the token sees only keys that begin with one of {:?}",
+            token.prefixes
+        ));
+    }
+    match count {
+        Some(0) if prefix.is_empty() => remark("the export is empty"),
+        Some(0) => remark(&format!("the export of the prefix {prefix:?} is empty")),
+        _ => {}
     }
     Ok(())
 }
 
-async fn download(prefix: &str, target: &Target) -> Result<File, CliError> {
-    let mut file = temporary_file().map_err(CliError::Failed)?;
-    let session = Session::open(target).await?;
+/// Returns the number of keys, unless the reader of the output has gone.
+fn print_export(listing: impl Read) -> Result<Option<u64>, CliError> {
+    let written = ExportWriter::begin(BufWriter::new(io::stdout().lock())).and_then(|mut writer| {
+        let mut failure = None;
+        let read = formats::read_listing(listing, &mut |record| {
+            writer.write(&record).map_err(|error| failure.insert(error).to_string())
+        });
+        failure.map_or(Ok(()), Err)?;
+        match read {
+            Ok(notes) => writer.finish().map(|count| Ok((count, notes))),
+            Err(problem) => Ok(Err(problem)),
+        }
+    });
+    match written {
+        Ok(Ok((count, notes))) => {
+            notes.print();
+            Ok(Some(count))
+        }
+        Ok(Err(problem)) => Err(failed(format!("cannot read the node's listing: {problem}"))),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(None),
+        Err(error) => Err(failed(format!("cannot write the output: {error}"))),
+    }
+}
+
+async fn start_listing(session: &Session, prefix: &str, target: &Target) -> Result<Download, CliError> {
     let (url, version) = (&session.url, session.version.to_string());
     let query = [("prefix", prefix), ("min_version", &version), ("expiry", "true")];
     let idle_timeout = target.timeout.unwrap_or(TIMEOUT_DEFAULT);
     let started = Download::start(&format!("{url}/data"), &query, &target.credentials()?, idle_timeout).await;
-    let mut download = match started.map_err(|error| not_answered(url, &error, Effect::Read))? {
-        Downloaded::Begun(download) => download,
+    match started.map_err(|error| not_answered(url, &error, Effect::Read))? {
+        Downloaded::Begun(download) => Ok(download),
         Downloaded::Refused(response) => {
-            return Err(match refused(&check_origin(url, response, Effect::Read)?, Effect::Read) {
+            Err(match refused(&check_origin(url, response, Effect::Read)?, Effect::Read) {
                 CliError::Usage(message) => CliError::Failed(format!(
                     "{message}\nA node of an older release cannot export. `quorate import` also reads a file of `quorate backup`."
                 )),
                 error => error,
-            });
+            })
         }
-    };
-    let cut_off = |error| {
-        CliError::Failed(format!(
-            "{url}: the listing was cut off ({error}), and nothing was written: try again"
-        ))
-    };
-    let failed = |error| CliError::Failed(temporary_file_failed(&error));
-    while let Some(chunk) = download.chunk().await.map_err(cut_off)? {
-        file.write_all(&chunk).map_err(failed)?;
     }
-    file.rewind().map_err(failed)?;
-    Ok(file)
+}
+
+async fn copy(mut download: Download, mut to: impl Write) -> Result<(), CliError> {
+    let cut_off = |error| {
+        failed(format!("the node's listing was cut off ({error}), so the export has failed: try again"))
+    };
+    while let Some(chunk) = download.chunk().await.map_err(cut_off)? {
+        match to.write_all(&chunk) {
+            // Its reader says why it has ended.
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => break,
+            written => written.map_err(failed)?,
+        }
+    }
+    Ok(())
+}
+
+fn failed(error: impl ToString) -> CliError {
+    CliError::Failed(error.to_string())
 }

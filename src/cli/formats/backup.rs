@@ -2,20 +2,19 @@
 
 use std::io::{self, BufReader, Read, Seek};
 
-use super::{Record, Sink, json_value, temporary_file, temporary_file_failed};
+use super::{Record, Sink, json_value};
+use crate::cli::scratch::Scratch;
 use crate::store::backup::BackupReader;
 use crate::store::{Change, Entry, Ties, is_shown};
 
 /// Reads it twice, because a key may sort before the record that ties it to its lease.
 pub(super) fn read(mut input: impl Read, sink: &mut Sink<'_>) -> Result<(), String> {
-    let mut copy = temporary_file()?;
-    io::copy(&mut input, &mut copy).map_err(|error| match error.kind() {
-        io::ErrorKind::StorageFull => temporary_file_failed(&error),
-        _ => error.to_string(),
-    })?;
-    let mut each_entry = |take: &mut dyn FnMut(Entry) -> Result<(), String>| {
-        copy.rewind().map_err(|error| temporary_file_failed(&error))?;
-        let mut reader = BackupReader::open(BufReader::new(&copy)).map_err(|error| error.to_string())?;
+    let mut copy = Scratch::new().map_err(|error| error.to_string())?;
+    io::copy(&mut input, &mut copy).map_err(|error| error.to_string())?;
+    let each_entry = |take: &mut dyn FnMut(Entry) -> Result<(), String>| {
+        copy.file().rewind().map_err(|error| error.to_string())?;
+        let mut reader =
+            BackupReader::open(BufReader::new(copy.file())).map_err(|error| error.to_string())?;
         while let Some(entry) = reader.next_entry().map_err(|error| error.to_string())? {
             take(entry)?;
         }

@@ -1,13 +1,27 @@
 //! A `.env` file: `NAME=VALUE`, with `export`, comments and quotes as shells and the dotenv libraries have them. Every value is a string.
 //!
+//! Where python-dotenv, Docker Compose and Node read a line differently, a note says what was done.
 //! `$NAME` stays as it is. That rules out the dotenv crates, which replace it from the environment of the process.
 
+use std::collections::BTreeSet;
 use std::io::{BufRead, Read};
 
 use super::{Record, Sink, string_value};
 
 /// More than any node takes. It keeps a quote that is never closed from filling the memory.
 const VALUE_BYTES_MAX: usize = 64 << 20;
+
+const NO_VALUE: &str = "left out, because the line has no value. Compose would take it from the environment";
+const COLON: &str = "NAME: VALUE is read as NAME=VALUE, as by Compose";
+const DOLLAR: &str = "$ is kept, and no variable is expanded";
+const HASH: &str = "a # without a space before it is kept, although Node begins a comment there";
+const BACKTICKS: &str = "the backticks are read as quotes, as by Node";
+const LONE_BACKTICK: &str = "the backtick is kept, although Node reads it as a quote";
+const ESCAPE: &str = "a backslash is read as an escape, although some parsers keep it";
+const BACKSLASH: &str = "a backslash is kept, although some parsers read it as an escape";
+
+/// Those of the notes above that apply to a value.
+type Choices = BTreeSet<&'static str>;
 
 pub(super) fn read(input: impl BufRead, sink: &mut Sink<'_>) -> Result<(), String> {
     let mut lines = Lines { input, number: 0 };
@@ -17,17 +31,31 @@ pub(super) fn read(input: impl BufRead, sink: &mut Sink<'_>) -> Result<(), Strin
         }
         let number = lines.number;
         let at_line = |problem: String| format!("{problem} at line {number}");
-        let (key, rest) = assignment(&line).ok_or_else(|| at_line("NAME=VALUE is expected".into()))?;
+        if let Some(key) = variable(&line) {
+            sink.note(NO_VALUE, key);
+            continue;
+        }
+        let (key, rest) = assignment(&line)
+            .or_else(|| with_colon(&line).inspect(|(key, _)| sink.note(COLON, key)))
+            .ok_or_else(|| at_line("NAME=VALUE is expected".into()))?;
+        let mut choices = Choices::new();
         let value = match rest.trim_start().split_at_checked(1) {
-            Some(("\"", rest)) => quoted('"', rest, &mut lines),
-            Some(("'", rest)) => quoted('\'', rest, &mut lines),
-            _ => Ok(without_comment(rest).trim_matches([' ', '\t']).to_owned()),
+            Some(("\"", rest)) => quoted('"', rest, &mut lines, &mut choices),
+            Some(("'", rest)) => quoted('\'', rest, &mut lines, &mut choices),
+            _ => Ok(unquoted(rest, &mut choices).to_owned()),
         };
+        choices.iter().for_each(|choice| sink.note(choice, key));
         let value = value.map_err(|problem| at_line(format!("{problem}, in the value of {key}")))?;
         sink.push(Record { key: key.to_owned(), value: string_value(&value)?, ttl: None })
             .map_err(at_line)?;
     }
     Ok(())
+}
+
+/// Whether the text begins like such a file. A lone word shows nothing, and `name: value` may as well be YAML, or `ERROR: text` a message.
+pub(super) fn begins(text: &str) -> bool {
+    let is_open = |line: &str| is_blank(line) || variable(line).is_some() || with_colon(line).is_some();
+    text.lines().find(|line| !is_open(line)).and_then(assignment).is_some()
 }
 
 pub(super) fn is_blank(line: &str) -> bool {
@@ -45,29 +73,77 @@ pub(super) fn assignment(line: &str) -> Option<(&str, &str)> {
     (!name.is_empty() && name.chars().all(is_name)).then_some((name, rest))
 }
 
+/// The name of a variable that stands alone. An indented one is more likely YAML, or the rest of a value.
+fn variable(text: &str) -> Option<&str> {
+    let name = without_comment(text.strip_prefix("export ").unwrap_or(text)).trim_end();
+    let is_name = name.starts_with(|c: char| c.is_alphabetic() || c == '_')
+        && name.chars().all(|c| c.is_alphanumeric() || "_.-".contains(c));
+    is_name.then_some(name)
+}
+
+/// The name, and what follows its `:`. Without a space after that, the line may be a URL.
+fn with_colon(line: &str) -> Option<(&str, &str)> {
+    let (name, rest) = line.split_once(':')?;
+    (rest.is_empty() || rest.starts_with([' ', '\t'])).then_some((variable(name)?, rest))
+}
+
+/// Whether some parser replaces a `$` before this text.
+fn is_expanded(rest: &str) -> bool {
+    rest.starts_with(|c: char| c.is_ascii_alphabetic() || "_{($".contains(c))
+}
+
+/// Backticks are quotes only around the whole value and within the line, because a password may begin with one.
+fn unquoted<'a>(text: &'a str, choices: &mut Choices) -> &'a str {
+    let value = match text.trim_start().strip_prefix('`').and_then(|rest| rest.split_once('`')) {
+        Some((value, rest)) if is_blank(rest) => {
+            choices.insert(BACKTICKS);
+            value
+        }
+        _ => {
+            let value = without_comment(text).trim_matches([' ', '\t']);
+            choices.extend(value.starts_with('`').then_some(LONE_BACKTICK));
+            choices.extend(value.contains('#').then_some(HASH));
+            choices.extend(value.ends_with('\\').then_some(BACKSLASH));
+            value
+        }
+    };
+    choices.extend(value.match_indices('$').any(|(at, _)| is_expanded(&value[at + 1..])).then_some(DOLLAR));
+    value
+}
+
 /// A `#` within a word, as in a colour or a URL, begins no comment.
 fn without_comment(text: &str) -> &str {
     let comment = text.match_indices('#').find(|(at, _)| text[..*at].ends_with([' ', '\t']));
     comment.map_or(text, |(at, _)| &text[..at])
 }
 
-/// Reads up to the closing quote, which may be on a later line. Only double quotes have escapes.
-fn quoted(quote: char, start: &str, lines: &mut Lines<impl BufRead>) -> Result<String, String> {
+/// Reads up to the closing quote, which may be on a later line.
+fn quoted(
+    quote: char,
+    start: &str,
+    lines: &mut Lines<impl BufRead>,
+    choices: &mut Choices,
+) -> Result<String, String> {
     let (mut value, mut line) = (String::new(), start.to_owned());
     while value.len() < VALUE_BYTES_MAX {
         let mut chars = line.chars();
         while let Some(c) = chars.next() {
-            match (c, chars.clone().next()) {
-                _ if c == quote && is_blank(chars.as_str()) => return Ok(value),
+            let rest = chars.as_str();
+            match c {
+                _ if c == quote && is_blank(rest) => return Ok(value),
                 _ if c == quote => return Err(format!("text follows the closing {quote}")),
-                ('\\', Some(next @ ('n' | 'r' | 't' | '"' | '\\' | '$'))) if quote == '"' => {
-                    chars.next();
-                    value.push(match next {
-                        'n' => '\n',
-                        'r' => '\r',
-                        't' => '\t',
-                        other => other,
-                    });
+                '\\' => {
+                    let (text, choice) = escape(quote, rest);
+                    if text.is_some() {
+                        chars.next();
+                    }
+                    value.push_str(text.unwrap_or("\\"));
+                    choices.extend(choice);
+                }
+                // python-dotenv expands `${NAME}` in single quotes too.
+                '$' if rest.starts_with('{') || (quote == '"' && is_expanded(rest)) => {
+                    value.push(c);
+                    choices.insert(DOLLAR);
                 }
                 _ => value.push(c),
             }
@@ -77,6 +153,23 @@ fn quoted(quote: char, start: &str, lines: &mut Lines<impl BufRead>) -> Result<S
         line = next;
     }
     Err(format!("the closing {quote} is missing"))
+}
+
+/// What a backslash and the first character of `rest` stand for, if they belong together, and the note on that.
+fn escape(quote: char, rest: &str) -> (Option<&str>, Option<&'static str>) {
+    let (next, after) = rest.split_at_checked(1).unwrap_or_default();
+    match (quote, next) {
+        ('"', "n") => (Some("\n"), None),
+        ('"', "r") => (Some("\r"), Some(ESCAPE)),
+        ('"', "t") => (Some("\t"), Some(ESCAPE)),
+        ('"', "\"" | "\\" | "$") => (Some(next), Some(ESCAPE)),
+        ('"', "a" | "b" | "f" | "v" | "'") => (None, Some(BACKSLASH)),
+        // The last quote of the line ends `'C:\dir\'`.
+        ('\'', "'") if is_blank(after) && !after.trim_end().ends_with('\'') => (None, Some(BACKSLASH)),
+        ('\'', "'") => (Some(next), Some(ESCAPE)),
+        ('\'', "\\") => (Some(r"\\"), Some(BACKSLASH)),
+        _ => (None, None),
+    }
 }
 
 struct Lines<R> {

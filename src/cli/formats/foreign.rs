@@ -14,10 +14,16 @@ use super::stream::{Fields, Objects, Within, each_text};
 use super::{Record, Sink, json_value, string_value};
 use crate::store::consul::Item;
 
+/// Only the rows of etcd have these fields.
+pub(super) const ETCD_FIELDS: [&str; 2] = ["create_revision", "mod_revision"];
+
 /// Also reads the response of `/v1/kv/?recurse`, which has the same fields in capitals, and sessions.
 pub(super) fn read_consul(input: impl Read, sink: &mut Sink<'_>) -> Result<(), String> {
     let mut take = |mut fields: Fields| {
         let key: String = fields.take("key", "a string")?.ok_or("an object has no \"key\"")?;
+        if ETCD_FIELDS.iter().any(|name| fields.0.contains_key(*name)) {
+            return Err("use --format etcd, which decodes the keys too: a row of etcd is".into());
+        }
         if !fields.0.contains_key("value") {
             return Err(format!("key {key:?}: it has no \"value\""));
         }
@@ -36,30 +42,44 @@ pub(super) fn read_consul(input: impl Read, sink: &mut Sink<'_>) -> Result<(), S
         };
         sink.push(Record { key, value, ttl: None })
     };
-    each_text(input, |parser| parser.deserialize_seq(Objects(&mut take)))
+    each_text(input, |parser| parser.deserialize_any(Objects(&mut take)))
 }
 
 /// etcd leaves out an empty value, so the output of `--keys-only` would empty every key. Such a file needs `--format`.
-pub(super) fn read_etcd(input: impl Read, is_chosen: bool, sink: &mut Sink<'_>) -> Result<(), String> {
+pub(super) fn read_etcd(
+    input: impl Read,
+    has_rows: bool,
+    is_chosen: bool,
+    sink: &mut Sink<'_>,
+) -> Result<(), String> {
     let (mut last, mut has_values, mut has_more) = (None, false, false);
     let mut take = |mut fields: Fields| {
         let key = fields.take_base64("key")?.ok_or("an object has no \"key\"")?;
-        let key = String::from_utf8(key)
-            .map_err(|error| format!("the key \"{}\" is not UTF-8", error.as_bytes().escape_ascii()))?;
+        let Ok(key) = str::from_utf8(&key).map(str::to_owned) else {
+            sink.notes.invalid.push(format!("key \"{}\": it is not UTF-8", key.escape_ascii()));
+            return Ok(());
+        };
         let bytes = fields.take_base64("value").map_err(|problem| format!("key {key:?}: {problem}"))?;
         has_values |= bytes.is_some();
         last = Some(key.clone());
         // The HTTP gateway quotes its numbers.
-        if fields.0.get("lease").is_some_and(|lease| lease.get().trim_matches('"') != "0") {
+        if fields.0.get("lease").is_some_and(|lease| !matches!(lease.get().trim_matches('"'), "0" | "null")) {
             sink.skip_leased(&key);
             return Ok(());
         }
         sink.push(Record { key, value: value_of(&bytes.unwrap_or_default())?, ttl: None })
     };
     each_text(input, |parser| {
+        if has_rows {
+            return parser.deserialize_any(Objects(&mut take));
+        }
         let others = parser.deserialize_map(Within("kvs", Objects(&mut take)))?;
         has_more = others.get("more").is_some_and(|more| more == true);
-        if others.contains_key("header") { Ok(()) } else { Err(Error::missing_field("header")) }
+        if others.contains_key("header") || others.contains_key("kvs") {
+            Ok(())
+        } else {
+            Err(Error::missing_field("kvs"))
+        }
     })?;
     match last {
         Some(_) if !has_values && !is_chosen => {

@@ -2,12 +2,11 @@
 
 use std::io::Read;
 
+use serde::Deserializer;
 use serde::de::Error;
-use serde::{Deserialize, Deserializer};
-use serde_json::value::RawValue;
 
-use super::lines::ttl_of;
-use super::stream::{Entries, Within, each_text};
+use super::lines::record_of;
+use super::stream::{Entries, Fields, Within, each_text};
 use super::{Record, Sink};
 
 /// Several objects in a row are more likely the rows of a table than keys, so they need `--format`.
@@ -26,25 +25,13 @@ pub(super) fn read_object(input: impl Read, is_chosen: bool, sink: &mut Sink<'_>
 }
 
 pub(super) fn read_listing(input: impl Read, sink: &mut Sink<'_>) -> Result<(), String> {
-    #[derive(Deserialize)]
-    struct Listed {
-        value: Box<RawValue>,
-        expires_in_ms: Option<u64>,
-        #[serde(default)]
-        leased: bool,
-    }
     each_text(input, |parser| {
-        let mut take = |key: String, Listed { value, expires_in_ms, leased }| {
-            if leased {
-                sink.skip_leased(&key);
-                return Ok(());
-            }
-            let ttl = expires_in_ms.map(|left_ms| ttl_of(left_ms.max(1))).transpose()?;
-            sink.push_own(Record { key, value, ttl })
+        let mut take = |key, fields| {
+            record_of(key, Fields(fields), sink)?.map_or(Ok(()), |record| sink.push_own(record))
         };
         let others = parser.deserialize_map(Within("data", Entries(&mut take)))?;
-        if !others.contains_key("count") {
-            return Err(Error::missing_field("count"));
+        if !others.contains_key("data") {
+            return Err(Error::missing_field("data"));
         }
         if let Some(next) = others.get("next").and_then(|next| next.as_str()) {
             sink.note("the listing was limited, and ends there", next);

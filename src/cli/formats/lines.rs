@@ -18,10 +18,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use quorate_client::envelope;
 use serde::Deserializer;
+use serde_json::value::RawValue;
 
-use super::stream::{Fields, Objects, each_text};
+use super::stream::{Fields, Objects, base64_in, each_text};
+use super::values::respelled_envelope;
 use super::{Record, Sink, json_value};
 use crate::store::Ttl;
+use crate::store::consul::bytes_of;
 
 /// The format of exports that this program writes and reads.
 const FORMAT: u64 = 1;
@@ -30,7 +33,11 @@ pub(super) const HEADER: &str = "quorate_export";
 /// A record has one of these.
 pub(super) const VALUE_FIELDS: [&str; 3] = ["value", "value_text", "value_base64"];
 /// What else it may have. A version means nothing in another cluster.
-pub(super) const OTHER_FIELDS: [&str; 4] = ["key", "ttl", "ttl_ms", "version"];
+pub(super) const OTHER_FIELDS: [&str; 7] =
+    ["key", "ttl", "ttl_ms", "version", "binary", "expires_in_ms", "leased"];
+
+pub(super) const BASE64_ADVICE: &str =
+    "--format consul decodes the values, --format etcd the keys too, and --format jsonl neither";
 
 /// Different names of ignored fields that are reported: a file may have any number.
 const IGNORED_NAMES_MAX: usize = 16;
@@ -64,9 +71,10 @@ impl<W: Write> ExportWriter<W> {
         output.write_all(b"}\n")
     }
 
-    pub(in crate::cli) fn finish(mut self) -> io::Result<()> {
+    /// Returns the number of keys.
+    pub(in crate::cli) fn finish(mut self) -> io::Result<u64> {
         writeln!(self.output, "{{\"count\":{}}}", self.count)?;
-        self.output.flush()
+        self.output.flush().map(|()| self.count)
     }
 }
 
@@ -99,12 +107,24 @@ pub(super) fn read_export(input: impl Read, sink: &mut Sink<'_>) -> Result<(), S
 }
 
 /// Passes over the header and the trailer of an export, so that one can be filtered.
-pub(super) fn read(input: impl Read, sink: &mut Sink<'_>) -> Result<(), String> {
-    let mut take = |mut fields: Fields| match Line::of(&mut fields)? {
-        Line::Record => read_record(fields, sink),
-        Line::Header | Line::Trailer(_) => Ok(()),
+pub(super) fn read(input: impl Read, is_chosen: bool, sink: &mut Sink<'_>) -> Result<(), String> {
+    // Many words are valid base64, but few decode to UTF-8 or end with padding.
+    let (mut may_be_base64, mut has_evidence) = (!is_chosen, false);
+    let mut take = |mut fields: Fields| {
+        let Line::Record = Line::of(&mut fields)? else { return Ok(()) };
+        let value = fields.0.get("value").filter(|_| may_be_base64);
+        match value.and_then(|value| base64_in(value.get().as_bytes())) {
+            Some(bytes) if bytes.is_empty() => {}
+            Some(bytes) => has_evidence |= bytes.len() % 3 > 0 || str::from_utf8(&bytes).is_ok(),
+            None => may_be_base64 &= value.is_some_and(|value| value.get() == "null"),
+        }
+        read_record(fields, sink)
     };
-    each_text(input, |parser| parser.deserialize_any(Objects(&mut take)))
+    each_text(input, |parser| parser.deserialize_any(Objects(&mut take)))?;
+    if may_be_base64 && has_evidence {
+        sink.notes.of_file.push(format!("the values look like base64, and are not decoded: {BASE64_ADVICE}"));
+    }
+    Ok(())
 }
 
 enum Line {
@@ -132,37 +152,65 @@ fn read_record(mut fields: Fields, sink: &mut Sink<'_>) -> Result<(), String> {
         Some(digits) if digits.bytes().all(|byte| byte.is_ascii_digit()) => digits.to_owned(),
         _ => fields.take("key", "a string")?.ok_or("an object has no \"key\"")?,
     };
-    let of_key = |problem: &str| format!("key {key:?}: {problem}");
-    let bytes = fields.take_base64("value_base64").map_err(|problem| of_key(&problem))?;
-    let text = fields.take("value_text", "a string").map_err(|problem| of_key(&problem))?;
-    let value = match (fields.0.remove("value"), text, bytes) {
-        (Some(value), None, None) => value,
-        (None, Some(json), None) => json_value(json).map_err(|problem| of_key(&problem))?,
-        (None, None, Some(bytes)) => json_value(envelope::wrap(&bytes))?,
-        (None, None, None) => return Err(of_key("it has no \"value\"")),
-        _ => return Err(of_key("it has more than one value")),
-    };
-    let ttl = read_ttl(&mut fields).map_err(|problem| of_key(&problem))?;
+    record_of(key, fields, sink)?.map_or(Ok(()), |record| sink.push(record))
+}
+
+/// Reads a row of an export or of a listing. `None` if it is left out.
+pub(super) fn record_of(
+    key: String,
+    mut fields: Fields,
+    sink: &mut Sink<'_>,
+) -> Result<Option<Record>, String> {
+    if fields.is_true("leased") {
+        sink.skip_leased(&key);
+        return Ok(None);
+    }
+    let of_key = |problem: String| format!("key {key:?}: {problem}");
+    let (value, ttl) = (read_value(&mut fields).map_err(of_key)?, read_ttl(&mut fields).map_err(of_key)?);
+    if fields.is_true("binary") && !envelope::is_envelope(value.get()) {
+        sink.note("the field \"binary\" is ignored: bytes belong into \"value_base64\"", &key);
+    }
     for name in fields.0.keys().filter(|name| !OTHER_FIELDS.contains(&name.as_str())) {
-        match sink.notes.0.len() < IGNORED_NAMES_MAX {
+        match sink.notes.of_keys.len() < IGNORED_NAMES_MAX {
             true => sink.note(&format!("the field {name:?} is ignored"), &key),
             false => sink.note("more fields are ignored", &key),
         }
     }
-    sink.push(Record { key, value, ttl })
+    Ok(Some(Record { key, value, ttl }))
+}
+
+fn read_value(fields: &mut Fields) -> Result<Box<RawValue>, String> {
+    let (bytes, text) = (fields.take_base64("value_base64")?, fields.take("value_text", "a string")?);
+    // `jq '{value, value_base64}'` gives null for the one that is missing.
+    let mut value = fields.0.remove("value").filter(|value| bytes.is_none() || value.get() != "null");
+    if (fields.is_true("binary") || bytes.is_some())
+        && let Some(envelope) = value.as_ref().and_then(|value| respelled_envelope(value.get()))
+    {
+        value = Some(json_value(envelope)?);
+    }
+    match (value, text, bytes) {
+        (Some(value), None, None) => Ok(value),
+        // Only `value` has Consul's attributes.
+        (Some(value), None, Some(bytes)) if bytes_of(value.get()) == bytes => Ok(value),
+        (None, Some(json), None) => json_value(json),
+        (None, None, Some(bytes)) => json_value(envelope::wrap(&bytes)),
+        (None, None, None) => Err("it has no \"value\"".into()),
+        _ => Err("it has more than one value".into()),
+    }
 }
 
 fn read_ttl(fields: &mut Fields) -> Result<Option<Ttl>, String> {
     let text = fields.take::<String>("ttl", "a string with a unit, such as \"30s\"")?;
+    let left_ms = fields.take::<u64>("expires_in_ms", "a whole number")?.map(|left_ms| left_ms.max(1));
     match (text, fields.take("ttl_ms", "a whole number")?) {
         (Some(_), Some(_)) => Err("it has both \"ttl\" and \"ttl_ms\"".into()),
         (Some(text), None) => Ttl::parse(&text).map(Some),
-        (None, ttl_ms) => ttl_ms.map(ttl_of).transpose(),
+        (None, ttl_ms) => ttl_ms.or(left_ms).map(ttl_of).transpose(),
     }
 }
 
 /// A key that has less than the shortest TTL left gets that.
-pub(super) fn ttl_of(ttl_ms: u64) -> Result<Ttl, String> {
+fn ttl_of(ttl_ms: u64) -> Result<Ttl, String> {
     let ttl = Ttl::new(Duration::from_millis(ttl_ms).max(Ttl::MIN)).filter(|_| ttl_ms > 0);
     ttl.ok_or_else(|| "\"ttl_ms\" must be above 0, and at most 30 days".into())
 }

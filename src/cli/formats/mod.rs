@@ -9,11 +9,13 @@ mod env;
 mod foreign;
 mod json;
 mod lines;
+mod notes;
 mod stream;
+mod terminal;
 #[cfg(test)]
 mod tests;
+mod values;
 
-use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
 use clap::ValueEnum;
@@ -21,11 +23,11 @@ use flate2::bufread::MultiGzDecoder;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::output::remark;
 use crate::input;
-use crate::store::consul::Item;
 use crate::store::{PROBE_PREFIX, Ttl, is_reserved};
 pub(super) use lines::ExportWriter;
+pub(super) use notes::Notes;
+pub(super) use values::{has_session, is_lock};
 
 /// Bytes at the start of the input that decide its format.
 const HEAD_BYTES: u64 = 64 << 10;
@@ -47,9 +49,9 @@ pub(super) enum Format {
     /// Lines of NAME=VALUE
     #[value(alias = "dotenv")]
     Env,
-    /// The output of `consul kv export`
+    /// The output of `consul kv export`, or rows of it
     Consul,
-    /// The output of `etcdctl get -w json`
+    /// The output of `etcdctl get -w json`, or rows of it
     Etcd,
 }
 
@@ -63,15 +65,25 @@ pub(super) struct Record {
 /// Takes the records of a file, and counts what it had that no record carries.
 pub(super) struct Sink<'a> {
     take: &'a mut dyn FnMut(Record) -> Result<(), String>,
+    /// The input has every TTL, and every value as it was stored.
+    is_exact: bool,
     notes: Notes,
 }
 
 impl Sink<'_> {
     fn push(&mut self, record: Record) -> Result<(), String> {
         let json = record.value.get();
-        if json.contains("$session") && Item::parse(json, 0).session.is_some() {
-            self.skip_leased(&record.key);
+        let envelope = if self.is_exact { None } else { values::respelled_envelope(json) };
+        let may_expire = record.ttl.is_some() || !self.is_exact;
+        if has_session(envelope.as_deref().unwrap_or(json)) || (may_expire && values::is_own_lock(json)) {
+            self.note("left out, because a lock cannot be copied", &record.key);
             return Ok(());
+        }
+        if envelope.is_some() {
+            self.note(
+                "stored as a JSON object. If it stands for bytes, its row needs \"binary\":true",
+                &record.key,
+            );
         }
         (self.take)(record)
     }
@@ -91,32 +103,25 @@ impl Sink<'_> {
     }
 
     fn note(&mut self, what: &str, key: &str) {
-        match self.notes.0.get_mut(what) {
-            Some((count, _)) => *count += 1,
-            None => _ = self.notes.0.insert(what.to_owned(), (1, key.to_owned())),
-        }
+        self.notes.add(what, key);
     }
 }
 
-/// What happened to some keys, to how many, and the first of them.
-#[derive(Debug, Default)]
-pub(super) struct Notes(BTreeMap<String, (u64, String)>);
-
-impl Notes {
-    pub(super) fn print(&self) {
-        for (what, (count, first)) in &self.0 {
-            remark(&match count {
-                1 => format!("the key {first:?}: {what}"),
-                _ => format!("{count} keys, the first {first:?}: {what}"),
-            });
-        }
-    }
+/// Reads a node's response to `/data?expiry=true`.
+pub(super) fn read_listing(
+    input: impl Read,
+    take: &mut dyn FnMut(Record) -> Result<(), String>,
+) -> Result<Notes, String> {
+    let mut sink = Sink { take, is_exact: true, notes: Notes::default() };
+    json::read_listing(BufReader::new(input), &mut sink).map(|()| sink.notes)
 }
 
-/// Reads all of `input`, which may be gzipped and in any encoding of [`input`]. Without a `format`, its start decides.
+/// Reads all of `input`, which may be gzipped and in any encoding of [`input`]. Without a `format`, its start decides, and
+/// its `name` only between YAML and `.env`.
 pub(super) fn read(
     input: impl Read,
     format: Option<Format>,
+    name: &str,
     take: &mut dyn FnMut(Record) -> Result<(), String>,
 ) -> Result<(Format, Notes), String> {
     let (head, rest) = decoded(input).map_err(|error| error.to_string())?;
@@ -125,19 +130,29 @@ pub(super) fn read(
         return Err("it is empty".into());
     }
     let is_chosen = format.is_some();
-    let format = format.map_or_else(|| detect::format_of(&head), Ok)?;
-    let input = BufReader::new(Cursor::new(head).chain(rest));
-    let mut sink = Sink { take, notes: Notes::default() };
+    let format = format.map_or_else(|| detect::format_of(&head, name), Ok)?;
+    let (whole, mut remarks) = (head.as_slice().chain(rest), 0);
+    let input: Box<dyn Read> = match format {
+        Format::Export | Format::Jsonl if terminal::has_export(&head) => {
+            Box::new(terminal::WithoutRemarks::new(BufReader::new(whole), &mut remarks))
+        }
+        _ => Box::new(whole),
+    };
+    let (input, is_exact) = (BufReader::new(input), matches!(format, Format::Export | Format::Backup));
+    let mut sink = Sink { take, is_exact, notes: Notes::default() };
     match format {
         Format::Export => lines::read_export(input, &mut sink),
         Format::Backup => backup::read(input, &mut sink),
         Format::Data => json::read_listing(input, &mut sink),
         Format::Json => json::read_object(input, is_chosen, &mut sink),
-        Format::Jsonl => lines::read(input, &mut sink),
+        Format::Jsonl => lines::read(input, is_chosen, &mut sink),
         Format::Env => env::read(input, &mut sink),
         Format::Consul => foreign::read_consul(input, &mut sink),
-        Format::Etcd => foreign::read_etcd(input, is_chosen, &mut sink),
+        Format::Etcd => foreign::read_etcd(input, detect::has_rows(&head), is_chosen, &mut sink),
     }?;
+    if remarks > 0 {
+        sink.notes.of_file.push(format!("lines of text before or after the export are ignored: {remarks}"));
+    }
     Ok((format, sink.notes))
 }
 
@@ -177,15 +192,4 @@ fn string_value(text: &str) -> Result<Box<RawValue>, String> {
 
 fn json_value(json: String) -> Result<Box<RawValue>, String> {
     RawValue::from_string(json).map_err(|error| format!("the value is not JSON ({error})"))
-}
-
-/// A temporary file without a name, so that it is gone however the command ends.
-pub(super) fn temporary_file() -> Result<std::fs::File, String> {
-    tempfile::tempfile().map_err(|error| temporary_file_failed(&error))
-}
-
-pub(super) fn temporary_file_failed(error: &io::Error) -> String {
-    format!(
-        "cannot use a temporary file ({error}): set TMPDIR to a writable directory with room for the data"
-    )
 }

@@ -7,7 +7,7 @@ use std::fmt;
 use std::io::Read;
 
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD_PAD_INDIFFERENT;
+use base64::engine::general_purpose::{STANDARD, STANDARD_PAD_INDIFFERENT};
 use serde::de::{self, DeserializeOwned, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::de::IoRead;
@@ -40,6 +40,11 @@ fn describe(error: &serde_json::Error) -> String {
     }
 }
 
+/// The bytes of a JSON string in padded base64, at the start of `json`.
+pub(super) fn base64_in(json: &[u8]) -> Option<Vec<u8>> {
+    STANDARD.decode(String::deserialize(&mut serde_json::Deserializer::from_slice(json)).ok()?).ok()
+}
+
 /// The fields of a small object, with their names in lower case.
 pub(super) struct Fields(pub BTreeMap<String, Box<RawValue>>);
 
@@ -48,6 +53,10 @@ impl Fields {
     pub(super) fn take<T: DeserializeOwned>(&mut self, name: &str, what: &str) -> Result<Option<T>, String> {
         let Some(raw) = self.0.remove(name) else { return Ok(None) };
         serde_json::from_str(raw.get()).map_err(|_| format!("\"{name}\" must be {what}"))
+    }
+
+    pub(super) fn is_true(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(|raw| raw.get() == "true")
     }
 
     pub(super) fn take_base64(&mut self, name: &str) -> Result<Option<Vec<u8>>, String> {
@@ -103,7 +112,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Entries<'_, T> {
     }
 }
 
-/// Visits the one large field of an object, and returns the others.
+/// Visits the one large field of an object, and returns the object with `null` in its place.
 pub(super) struct Within<V>(pub &'static str, pub V);
 
 impl<'de, V: Visitor<'de, Value = ()>> Visitor<'de> for Within<V> {
@@ -118,6 +127,7 @@ impl<'de, V: Visitor<'de, Value = ()>> Visitor<'de> for Within<V> {
         while let Some(name) = map.next_key::<String>()? {
             if name == self.0 {
                 map.next_value_seed(Seed(visitor.take().ok_or_else(|| de::Error::duplicate_field(self.0))?))?;
+                others.insert(name, serde_json::Value::Null);
             } else {
                 others.insert(name, map.next_value()?);
             }

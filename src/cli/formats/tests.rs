@@ -12,16 +12,12 @@ const BACKUP: &str = include_str!("../../../tests/fixtures/released/238556a/raft
 /// The format, a line for each record, and the notes.
 fn parsed(input: &[u8], format: Option<Format>) -> Result<(Format, Vec<String>, Vec<String>), String> {
     let mut lines = Vec::new();
-    let (format, notes) = read(input, format, &mut |Record { key, value, ttl }| {
+    let (format, notes) = read(input, format, "", &mut |Record { key, value, ttl }| {
         let ttl = ttl.map(|ttl| format!(" {}ms", ttl.duration().as_millis()));
         lines.push(format!("{key}={value}{}", ttl.unwrap_or_default()));
         Ok(())
     })?;
-    Ok((
-        format,
-        lines,
-        notes.0.into_iter().map(|(what, (count, first))| format!("{count} {first}: {what}")).collect(),
-    ))
+    Ok((format, lines, notes.lines().chain(notes.invalid.clone()).collect()))
 }
 
 #[track_caller]
@@ -53,7 +49,7 @@ fn an_export_of_format_1_is_read_and_written_as_it_is() {
     check(&EXPORT.repeat(2), Format::Export, &records.repeat(2));
     let mut output = Vec::new();
     let mut writer = ExportWriter::begin(&mut output).unwrap();
-    read(EXPORT.as_bytes(), None, &mut |record| writer.write(&record).map_err(|error| error.to_string()))
+    read(EXPORT.as_bytes(), None, "", &mut |record| writer.write(&record).map_err(|error| error.to_string()))
         .unwrap();
     writer.finish().unwrap();
     assert_eq!(String::from_utf8(output).unwrap(), EXPORT);
@@ -103,7 +99,7 @@ fn consul_and_etcd_give_strings_and_bytes() {
     );
     assert_eq!(notes, [""; 0]);
     let notes = check(ETCD, Format::Etcd, &[der, empty, json, name, port]);
-    assert_eq!(notes, ["1 app/leased: left out, because a lease cannot be copied"]);
+    assert_eq!(notes, ["the key \"app/leased\": left out, because a lease cannot be copied"]);
     check(r#"[{"LockIndex":0,"Key":"a","Flags":0,"Value":null}]"#, Format::Consul, &[r#"a="""#]);
     check(r#"{"header":{"cluster_id":1,"member_id":2,"revision":1}}"#, Format::Etcd, &[]);
 }
@@ -121,7 +117,7 @@ fn json_keeps_its_spelling_whatever_the_keys_are_called() {
     check(r#"{"value":null,"key":"a","ttl":"1m"}"#, Format::Jsonl, &["a=null 60000ms"]);
     check(r#"[{"Key":7,"Value":1.0,"ttl_ms":5}]"#, Format::Jsonl, &["7=1.0 1000ms"]);
     let rows = "{\"key\":\"a\",\"value\":1,\"by\":\"me\"}\n\n{\"key\":\"b\",\n\"value\":2}";
-    assert_eq!(check(rows, Format::Jsonl, &["a=1", "b=2"]), ["1 a: the field \"by\" is ignored"]);
+    assert_eq!(check(rows, Format::Jsonl, &["a=1", "b=2"]), ["the key \"a\": the field \"by\" is ignored"]);
     let large = format!("\"{}\"", "x".repeat(HEAD_BYTES as usize));
     check(&format!(r#"{{"value":{large},"key":"a"}}"#), Format::Jsonl, &[&format!("a={large}")]);
     let listing = r#"{"status":"success","node_id":"n","role":"leader","version":1,"data":{"a":{"value":1.0,"version":1}},"count":1}"#;
@@ -129,23 +125,122 @@ fn json_keeps_its_spelling_whatever_the_keys_are_called() {
 }
 
 #[test]
-fn the_values_of_an_env_file_stay_strings() {
-    for (line, value) in [
-        ("A=007", "007"),
-        ("# note\n\n export  A = true # why", "true"),
-        ("A=", ""),
-        ("A= # none", ""),
-        ("A=#fff", "#fff"),
-        ("A=http://h/?a=b#c", "http://h/?a=b#c"),
-        ("A=$HOME ${B} it's", "$HOME ${B} it's"),
-        (r"A=C:\new", r"C:\new"),
-        (r"A='a\n # b' # c", r"a\n # b"),
-        (r#"A=" a\n\"b\"\\ \d ""#, " a\n\"b\"\\ \\d "),
-        ("A=\"one\n\n# two\"", "one\n\n# two"),
-        (r#"A={"a": 1}"#, r#"{"a": 1}"#),
-        ("A=“é”", "“é”"),
+fn the_values_of_an_env_file_stay_strings_with_a_note_where_parsers_differ() {
+    for (line, value, note) in [
+        ("A=007", "007", ""),
+        ("# note\n\n export  A = true # why", "true", ""),
+        ("A=", "", ""),
+        ("A= # none", "", ""),
+        ("A=5$", "5$", ""),
+        (r"A=C:\new", r"C:\new", ""),
+        (r"A='a\n # $b' # c", r"a\n # $b", ""),
+        ("A=\"one\\n\n# two\"", "one\n\n# two", ""),
+        (r#"A={"a": 1}"#, r#"{"a": 1}"#, ""),
+        ("A=“é”", "“é”", ""),
+        (r#"A="\é""#, r"\é", ""),
+        ("A=#fff", "#fff", "a # without"),
+        ("A=http://h/?a=b#c", "http://h/?a=b#c", "a # without"),
+        ("A=$HOME it's", "$HOME it's", "$ is kept"),
+        ("A=\"${B}\"", "${B}", "$ is kept"),
+        ("A='${B}'", "${B}", "$ is kept"),
+        ("A=`room #4` # c", "room #4", "read as quotes"),
+        ("A=`x", "`x", "backtick is kept"),
+        (r#"A=" a\t\"b\"\\ \d \$B""#, " a\t\"b\"\\ \\d $B", "is read as an escape"),
+        (r"A='it\'s on'", "it's on", "is read as an escape"),
+        (r"A='\'a\' #1'", "'a' #1", "is read as an escape"),
+        (r"A='C:\dir\' # it's there", r"C:\dir\", "backslash is kept"),
+        (r"A='a\\'", r"a\\", "backslash is kept"),
+        ("B\nexport C # c\nA=1", "1", "\"B\", \"C\": left out"),
     ] {
-        check(line, Format::Env, &[&format!("A={}", serde_json::Value::from(value))]);
+        let notes = check(line, Format::Env, &[&format!("A={}", serde_json::Value::from(value))]);
+        assert!(
+            notes.len() == usize::from(!note.is_empty()) && notes.concat().contains(note),
+            "{line}: {notes:?}"
+        );
+    }
+    let notes = check("A: x=y # c\nB: 'b'\nC=c", Format::Env, &[r#"A="x=y""#, r#"B="b""#, r#"C="c""#]);
+    assert!(notes[0].contains(r#""A", "B": NAME: VALUE"#), "{notes:?}");
+    assert_eq!(read(&b"A: 1"[..], None, "app/.env", &mut |_| Ok(())).unwrap().0, Format::Env);
+}
+
+#[test]
+fn the_rows_of_a_dump_are_read_like_the_whole() {
+    let json = |text| serde_json::from_str::<serde_json::Value>(text).unwrap();
+    let rows = |array: &serde_json::Value| {
+        array.as_array().unwrap().iter().map(|row| format!("{row:#}\n")).collect()
+    };
+    let kvs = &json(ETCD)["kvs"];
+    for (whole, part) in [
+        (CONSUL, rows(&json(CONSUL))),
+        (ETCD, rows(kvs)),
+        (ETCD, format!("{kvs:#}")),
+        (ETCD, format!(r#"{{"kvs":{kvs},"count":6}}"#)),
+    ] {
+        assert_eq!(parsed(part.as_bytes(), None), parsed(whole.as_bytes(), None), "{part}");
+    }
+    assert!(parsed(kvs.to_string().as_bytes(), Some(Format::Consul)).unwrap_err().contains("--format etcd"));
+    check(r#"{"key":"a","flags":0,"value":"ODA4MA=="}"#, Format::Consul, &[r#"a="8080""#]);
+    let notes = check(r#"{"key":"a","value":"ODA4MA=="}"#, Format::Jsonl, &[r#"a="ODA4MA==""#]);
+    assert!(notes[0].contains("look like base64"), "{notes:?}");
+    assert_eq!(check(r#"{"key":"a","value":"test"}"#, Format::Jsonl, &[r#"a="test""#]), [""; 0]);
+    let notes = check(r#"{"kvs":[{"key":"/w==","value":"YQ=="}]}"#, Format::Etcd, &[]);
+    assert_eq!(notes, [r#"key "\xff": it is not UTF-8"#]);
+}
+
+#[test]
+fn the_row_of_a_listing_keeps_its_bytes_and_its_ttl_in_any_spelling() {
+    let (bytes, flagged) = (r#"a={"$base64" :"/w=="}"#, r#"a={"$text" :"x","$flags":"42","$created":7}"#);
+    for (row, record) in [
+        (r#""value": { "$base64": "/w==" }, "binary": true"#, bytes),
+        (r#""value_base64":"/w==","binary":true"#, bytes),
+        (r#""value":null,"value_base64":"/w==""#, bytes),
+        (r#""value":{"$created":7,"$flags":"42","$text":"x"},"value_base64":"eA==""#, flagged),
+        (r#""value":{"$base64":"/w=="}"#, r#"a={"$base64":"/w=="}"#),
+        (r#""value":null,"expires_in_ms":5000"#, "a=null 5000ms"),
+    ] {
+        check(&format!(r#"{{"data":{{"a":{{{row},"version":9}}}}}}"#), Format::Data, &[record]);
+        check(&format!(r#"{{"key":"a",{row}}}"#), Format::Jsonl, &[record]);
+    }
+    // `jq -S` moves the fields that mark a listing out of the head.
+    let rows = vec![r#""a":{"value":1,"version":1}"#; 3_000].join(",");
+    check(
+        &format!(r#"{{"count":3000,"data":{{{rows}}},"status":"success"}}"#),
+        Format::Data,
+        &vec!["a=1"; 3_000],
+    );
+}
+
+#[test]
+fn a_lock_is_left_out_but_other_data_with_a_holder_is_not() {
+    let lock = r#"{"holder":"h","id":"0123456789abcdef"}"#;
+    let session = r#"{"$text":"x","$session":"adf4238a-882b-9ddc-4a9d-5b6758e4159e"}"#;
+    let export =
+        |rest| format!("{{\"quorate_export\":1}}\n{{\"key\":\"a\",\"value\":{lock}{rest}}}\n{{\"count\":1}}");
+    for (input, format) in [
+        (export(",\"ttl_ms\":9000"), Format::Export),
+        (format!(r#"{{"data":{{"a":{{"value":{lock},"version":1}}}}}}"#), Format::Data),
+        (format!(r#"{{"a":{session}}}"#), Format::Json),
+        (format!(r#"{{"key":"a","value":{session},"binary":true}}"#), Format::Jsonl),
+        (r#"{"key":"a","value":1,"leased":true}"#.into(), Format::Jsonl),
+        (format!("a={lock}"), Format::Env),
+    ] {
+        assert!(check(&input, format, &[])[0].contains("cannot be copied"), "{input}");
+    }
+    check(&export(""), Format::Export, &[&format!("a={lock}")]);
+    check(r#"{"a":{"holder":"h","id":"7"}}"#, Format::Json, &[r#"a={"holder":"h","id":"7"}"#]);
+}
+
+#[test]
+fn remarks_around_an_export_are_ignored_but_no_data_is() {
+    let shown = format!("http://a:1 is not the leader\n{EXPORT}2 keys, the first \"a\": left out\n")
+        .replace('\n', "\r\n");
+    let (_, records, notes) = parsed(shown.as_bytes(), None).unwrap();
+    assert_eq!(records, parsed(EXPORT.as_bytes(), None).unwrap().1);
+    assert_eq!(notes, ["lines of text before or after the export are ignored: 2"]);
+    for damaged in
+        [format!("{EXPORT}A=1\n"), format!("{EXPORT}{{\"a\":1}}"), EXPORT.replacen('\n', "\ntext\n", 1)]
+    {
+        assert!(parsed(damaged.as_bytes(), None).is_err(), "{damaged}");
     }
 }
 
@@ -158,7 +253,16 @@ fn what_cannot_be_read_is_named() {
         (b"```json\n{}\n```", "Markdown fence"),
         (b"PK\x03\x04", "zip"),
         (b"\x01\x02\0\0\xed\xda", "not text"),
-        (b"A=1\nB\n", "NAME=VALUE is expected at line 2"),
+        (b"A=1\nB C\n", "NAME=VALUE is expected at line 2"),
+        (b"A=1\nB:\n  C: 2\n", "NAME=VALUE is expected at line 3"),
+        (b"A=1\nhttp://host\n", "NAME=VALUE is expected at line 2"),
+        (b"null\n", "format is unknown"),
+        (b"ERROR: denied\n", "format is unknown"),
+        (br#"{"status":"error","error":"forbidden","message":"no","node_id":"n"}"#, "error response: \"no\""),
+        (br#"{"error":"no","code":3,"message":"no"}"#, "error response"),
+        (br#"{"status":"success","node_id":"n","role":"leader","version":1,"count":1}"#, "no listing"),
+        (br#"{"a":{"value":1,"version":1}}"#, "of a listing"),
+        (br#"{"key":"a","value":"b","value_base64":"YQ=="}"#, "more than one value"),
         (b"A=1\nB=\"x\nC=2\n", "closing \" is missing, in the value of B at line 2"),
         (b"A='x'y", "text follows"),
         (b"A=1\nB=caf\xe9", "line 2 is not UTF-8"),
@@ -174,7 +278,6 @@ fn what_cannot_be_read_is_named() {
         (br#"{"key":"a","value_text":"{"}"#, "not JSON"),
         (br#"{"quorate_export":2}"#, "newer quorate"),
         (br#"{"header":{},"kvs":[{"key":"YQ=="}]}"#, "--keys-only"),
-        (br#"{"header":{},"kvs":[{"key":"/w==","value":"YQ=="}]}"#, r#""\xff" is not UTF-8"#),
     ] {
         let error = parsed(input, None).unwrap_err();
         assert!(error.contains(cause), "{}: {error}", input.escape_ascii());

@@ -24,7 +24,7 @@ use crate::support::proxy::{Mischief, Proxies};
 type Contents = BTreeMap<String, String>;
 
 /// Runs a command at `url` with this on its standard input.
-fn ask(url: &str, args: &[&str], input: &[u8]) -> (i32, Vec<u8>, String) {
+pub(super) fn ask(url: &str, args: &[&str], input: &[u8]) -> (i32, Vec<u8>, String) {
     let mut command = quorate(args, &[("QUORATE_URL", url), ("CLUSTER_TOKEN", TOKEN)]);
     let mut child =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -35,20 +35,20 @@ fn ask(url: &str, args: &[&str], input: &[u8]) -> (i32, Vec<u8>, String) {
 }
 
 #[track_caller]
-fn done(node: &Process, args: &[&str], input: &str) -> String {
+pub(super) fn done(node: &Process, args: &[&str], input: &str) -> String {
     let (code, stdout, stderr) = ask(&node.url(), args, input.as_bytes());
     assert_eq!(code, 0, "{args:?}: {stderr}");
     String::from_utf8(stdout).unwrap()
 }
 
 #[track_caller]
-fn fails(node: &Process, args: &[&str], input: &str, expected: (i32, &str)) {
+pub(super) fn fails(node: &Process, args: &[&str], input: &str, expected: (i32, &str)) {
     let (code, _, stderr) = ask(&node.url(), args, input.as_bytes());
     assert!(code == expected.0 && stderr.contains(expected.1), "{args:?}, not {expected:?}: {code} {stderr}");
 }
 
 /// What a leader holds.
-fn contents(leader: &Process) -> Contents {
+pub(super) fn contents(leader: &Process) -> Contents {
     #[derive(Deserialize)]
     struct Listing {
         data: BTreeMap<String, BTreeMap<String, Box<RawValue>>>,
@@ -57,19 +57,19 @@ fn contents(leader: &Process) -> Contents {
     listing.data.into_iter().map(|(key, entry)| (key, entry["value"].get().to_owned())).collect()
 }
 
-fn lines<'a>(records: impl IntoIterator<Item = (&'a String, &'a String)>) -> String {
+pub(super) fn lines<'a>(records: impl IntoIterator<Item = (&'a String, &'a String)>) -> String {
     records
         .into_iter()
         .map(|(key, value)| format!("{{\"key\":{},\"value\":{value}}}\n", json!(key)))
         .collect()
 }
 
-fn numbered(prefix: &str, count: usize) -> Contents {
+pub(super) fn numbered(prefix: &str, count: usize) -> Contents {
     (0..count).map(|n| (format!("{prefix}{n:04}"), n.to_string())).collect()
 }
 
 /// Calls `test` with the leader and a follower of each mode.
-fn in_both_modes(settings: &[(&str, &str)], test: impl Fn(&Process, &Process)) {
+pub(super) fn in_both_modes(settings: &[(&str, &str)], test: impl Fn(&Process, &Process)) {
     let cluster = Cluster::start(1, 1, settings);
     test(&cluster.nodes[0], &cluster.nodes[1]);
     drop(cluster);
@@ -99,7 +99,7 @@ fn an_export_and_a_backup_carry_every_value_and_ttl_to_the_other_mode_but_no_lea
     let before_ms = left_ms(source);
 
     let (code, export, stderr) = ask(&source.url(), &["export"], b"");
-    assert!(code == 0 && stderr.contains("2 keys, the first \"Leased\": left out"), "{stderr}");
+    assert!(code == 0 && stderr.contains("\"Leased\", \"leased\": left out"), "{stderr}");
     let (export, backup) = (String::from_utf8(export).unwrap(), done(source, &["backup", "-"], ""));
     for (file, format, ttl_ms_max) in [(export, "export", before_ms), (backup, "backup", 3_600_000)] {
         let cluster = Cluster::start(1, 1, &[]);
@@ -157,24 +157,28 @@ fn nothing_is_written_unless_the_whole_file_is_within_the_cluster_s_limits() {
         let mut good = numbered("k", 200);
         let (text, nested) =
             (|bytes| format!("\"{}\"", "x".repeat(bytes)), |depth| "[".repeat(depth) + &"]".repeat(depth));
-        for (key, value, cause) in [
+        let invalid = [
             ("k".repeat(33), "1".into(), "MAX_KEY_BYTES"),
             (String::new(), "1".into(), "the key is empty"),
             ("_quorate/lease/x".into(), "1".into(), "reserved"),
-            ("z".into(), text(4075), "MAX_BODY_BYTES is 4KiB at line 201"),
-            ("z".into(), nested(8), "MAX_JSON_DEPTH"),
-            ("z".into(), "1".repeat(31), "MAX_NUMBER_CHARS"),
+            ("w".into(), text(4095), "MAX_BODY_BYTES is 4KiB"),
+            ("x".into(), nested(9), "MAX_JSON_DEPTH"),
+            ("y".into(), "1".repeat(31), "MAX_NUMBER_CHARS"),
             ("z".into(), r#""\ud800""#.into(), "surrogate"),
-        ] {
-            fails(follower, &["import", "-"], &lines(good.iter().chain([(&key, &value)])), (2, cause));
-        }
-        assert_eq!(contents(leader), Contents::new());
+        ];
         // The most that `/write` takes, which is more than a transaction does.
         good.extend([("a".into(), text(4074)), ("k0100x".into(), nested(7))]);
-        for options in [&["import", "-", "--keep-existing"][..], &["import", "-"]] {
-            done(follower, options, &lines(&good));
-            assert_eq!(contents(leader), good);
+        let file = lines(&good) + &lines(invalid.iter().map(|(key, value, _)| (key, value)));
+        let (code, _, stderr) = ask(&follower.url(), &["import", "-"], file.as_bytes());
+        assert!(code == 2 && stderr.contains("--skip-invalid"), "{stderr}");
+        for (key, _, cause) in &invalid {
+            let is_named = |line: &str| line.starts_with(&format!("key {key:?}")) && line.contains(cause);
+            assert!(stderr.lines().any(is_named), "{key}: {stderr}");
         }
+        assert_eq!(contents(leader), Contents::new());
+        let summary = done(follower, &["import", "-", "--skip-invalid"], &file);
+        assert_eq!(summary, "imported 202 keys (format jsonl); 7 invalid and skipped\n");
+        assert_eq!(contents(leader), good);
     });
 }
 
@@ -211,6 +215,14 @@ fn a_token_with_prefixes_imports_exports_and_deletes_only_its_keys() {
     fails(node, &["import", "-", "--token", &reader, "--dry-run"], "app/a=1", (1, "the role read"));
     done(node, &["import", "-", "--token", &writer, "--prefix", "app/"], "b=2\nc=3");
     fails(node, &["delete", "--all", "--in-parts", "--token", &writer], "", (1, "forbidden"));
+    for (prefix, is_partial, is_empty) in [("", true, false), ("app/", false, false), ("app/x", false, true)]
+    {
+        let (code, _, stderr) = ask(&node.url(), &["export", "--token", &reader, "--prefix", prefix], b"");
+        assert_eq!(
+            (code, stderr.contains("is partial"), stderr.contains("is empty")),
+            (0, is_partial, is_empty)
+        );
+    }
     let records = "{\"key\":\"app/b\",\"value\":\"2\"}\n{\"key\":\"app/c\",\"value\":\"3\"}\n";
     assert_eq!(
         done(node, &["export", "--token", &reader], ""),
@@ -218,13 +230,17 @@ fn a_token_with_prefixes_imports_exports_and_deletes_only_its_keys() {
     );
 }
 
+pub(super) fn is_write(request: &[u8]) -> bool {
+    String::from_utf8_lossy(request).contains("idempotency-key")
+}
+
 /// Imports every key twice through a proxy before `node`, and calls `fault` while batches are in flight. Returns what must be stored.
 fn import_through_fault(cluster: &mut Cluster, node: usize, fault: impl FnOnce(&mut Cluster)) -> Contents {
     let (proxies, responses) = (Proxies::new(), AtomicUsize::new(0));
     let ((reached, is_reached), (resume, is_resumed)) = (channel(), channel::<()>());
     let is_resumed = Mutex::new(is_resumed);
-    let hold = move |_: &[u8], response| {
-        if responses.fetch_add(1, Ordering::Relaxed) == 10 {
+    let hold = move |request: &[u8], response| {
+        if is_write(request) && responses.fetch_add(1, Ordering::Relaxed) == 7 {
             reached.send(()).unwrap();
             let _ = is_resumed.lock().recv();
             // The write is stored, and its client does not hear of it.
@@ -300,7 +316,11 @@ fn scripts_get_keys_and_values_as_they_are() {
     for bytes in [&every_byte[..], b"\xff\xfea\0", "\u{feff}text\r\n".as_bytes(), b""] {
         assert_eq!(ask(&node.url(), &["put", "--binary", "dir/bytes", "-"], bytes).0, 0);
         assert_eq!(ask(&node.url(), &["get", "--binary", "dir/bytes"], b"").1, bytes);
+        let (code, text, _) = ask(&node.url(), &["get", "--text", "dir/bytes"], b"");
+        assert_eq!((code, &text[..]), str::from_utf8(bytes).map_or((1, &[][..]), |_| (0, bytes)));
     }
+    let why = "1200015 bytes, not 900000, because base64";
+    fails(node, &["put", "--binary", "large", "-"], &"\0".repeat(900_000), (1, why));
     for (json, printed) in [(r#""a\n""#, "a\n"), (r#"{"$base64":"AAEC"}"#, r#"{"$base64":"AAEC"}"#)] {
         done(node, &["put", "e", json], "");
         assert_eq!(done(node, &["get", "--binary", "e"], ""), printed);

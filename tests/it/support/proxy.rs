@@ -183,9 +183,9 @@ fn gateways_answer() -> String {
     format!("HTTP/1.1 {status}\r\ncontent-type: application/json\r\ncontent-length: {length}\r\n\r\n{body}")
 }
 
-/// A whole request or answer: its head, and a body of the length that the head says.
+/// A whole request or answer: its head, and a body of the length that the head says, or its chunks.
 async fn read_message(stream: &mut BufReader<TcpStream>) -> std::io::Result<Vec<u8>> {
-    let (mut message, mut length) = (Vec::new(), 0);
+    let (mut message, mut length, mut is_chunked) = (Vec::new(), 0, false);
     loop {
         let start = message.len();
         if stream.read_until(b'\n', &mut message).await? == 0 {
@@ -195,6 +195,7 @@ async fn read_message(stream: &mut BufReader<TcpStream>) -> std::io::Result<Vec<
         if let Some(value) = line.strip_prefix("content-length:") {
             length = value.trim().parse().map_err(std::io::Error::other)?;
         }
+        is_chunked |= line.starts_with("transfer-encoding: chunked");
         // As every proxy does that is not told to pass upgrades on.
         if line.starts_with("upgrade:") || line.starts_with("connection: upgrade") {
             message.truncate(start);
@@ -206,5 +207,8 @@ async fn read_message(stream: &mut BufReader<TcpStream>) -> std::io::Result<Vec<
     let start = message.len();
     message.resize(start + length, 0);
     stream.read_exact(&mut message[start..]).await?;
+    while is_chunked && !message.ends_with(b"\r\n0\r\n\r\n") {
+        message.push(stream.read_u8().await?);
+    }
     Ok(message)
 }

@@ -89,6 +89,13 @@ pub enum NodeRequest<'a> {
         body: Bytes,
         retry: Retry,
     },
+    /// `PUT /kv/{key}` with an idempotency key. It takes a larger and a deeper value than a body that has the key too.
+    Put {
+        key: &'a str,
+        query: QueryParams,
+        body: Bytes,
+        retry_key: String,
+    },
     /// The segments of the path are escaped when it is sent.
     Delete {
         path: &'a [&'a str],
@@ -123,12 +130,13 @@ impl<'a> NodeRequest<'a> {
     }
 
     pub(super) fn body_len(&self) -> usize {
-        if let NodeRequest::Post { body, .. } = self { body.len() } else { 0 }
+        if let NodeRequest::Post { body, .. } | NodeRequest::Put { body, .. } = self { body.len() } else { 0 }
     }
 
     pub(crate) fn retry_key(&self) -> Option<&str> {
         match self {
-            NodeRequest::Post { retry: Retry::Named(name), .. } => Some(name),
+            NodeRequest::Post { retry: Retry::Named(name), .. }
+            | NodeRequest::Put { retry_key: name, .. } => Some(name),
             _ => None,
         }
     }
@@ -136,7 +144,7 @@ impl<'a> NodeRequest<'a> {
     pub fn effect(&self) -> Effect {
         match self {
             NodeRequest::Get { .. } | NodeRequest::Post { retry: Retry::ReadOnly, .. } => Effect::Read,
-            NodeRequest::Post { .. } | NodeRequest::Delete { .. } => Effect::Change,
+            NodeRequest::Post { .. } | NodeRequest::Put { .. } | NodeRequest::Delete { .. } => Effect::Change,
         }
     }
 
@@ -146,6 +154,10 @@ impl<'a> NodeRequest<'a> {
             NodeRequest::Get { path, query } => transport.get(&format!("{url}{path}"), &query.pairs()).await,
             NodeRequest::Post { path, query, body, .. } => {
                 transport.post(&format!("{url}{path}"), &query.pairs(), body.clone(), self.retry_key()).await
+            }
+            NodeRequest::Put { key, query, body, retry_key } => {
+                let path: String = key.bytes().map(|byte| format!("%{byte:02X}")).collect();
+                transport.put(&format!("{url}/kv/{path}"), &query.pairs(), body.clone(), retry_key).await
             }
             NodeRequest::Delete { path } => transport.delete(url.as_str(), path).await,
         };

@@ -153,6 +153,19 @@ impl Transport {
         self.send(request.body(body)).await
     }
 
+    /// `body` is JSON.
+    pub(super) async fn put(
+        &self,
+        url: &str,
+        query: &[(&str, &str)],
+        body: Bytes,
+        idempotency_key: &str,
+    ) -> Result<Response, Failure> {
+        let request =
+            self.http().put(with_query(&self.url(url), query)?).header(CONTENT_TYPE, "application/json");
+        self.send(request.header("idempotency-key", idempotency_key).body(body)).await
+    }
+
     /// Each segment of `path` is escaped here, slashes included.
     pub(super) async fn delete(&self, url: &str, path: &[&str]) -> Result<Response, Failure> {
         let mut url = with_query(&self.url(url), &[])?;

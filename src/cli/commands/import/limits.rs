@@ -1,13 +1,12 @@
 //! What the cluster and the token allow, so that a key which a node would reject is found before the first write.
 
 use quorate_client::api::{Health, Store};
-use serde::Deserialize;
 
 use super::spool::BatchLimits;
 use crate::cli::CliError;
-use crate::cli::bulk::Session;
+use crate::cli::bulk::{Session, Token};
 use crate::cli::formats::Record;
-use crate::cli::target::{Effect, NodeRequest, parse};
+use crate::cli::target::NodeRequest;
 use crate::config::{SETTINGS, format_size, parse_size};
 use crate::http::{Bounds, check_key, parse_value};
 use crate::store::{is_reserved, json_len};
@@ -19,14 +18,15 @@ const BATCH_MAX: BatchLimits = BatchLimits { keys: 1024, bytes: 1 << 20 };
 const TRANSACTION: &str = r#"{"if":[],"then":[]}"#;
 /// A write in a transaction without its key and value, with the longest TTL.
 const OPERATION: &str = r#"{"op":"write","key":"","value":,"ttl":"2591999999ms"},"#;
-/// The comparison that keeps an existing key.
-const COMPARISON: &str = r#"{"key":"","exists":false},"#;
+/// The comparison that goes with each write, with the longest version.
+const COMPARISON: &str = r#"{"key":"","version":18446744073709551615},"#;
 /// The body of `/write`.
 const WRITE: &str = r#"{"key":"","value":}"#;
 
 /// Characters of a key that an error shows.
 const SHOWN_CHARS_MAX: usize = 80;
 
+#[derive(Clone)]
 pub(super) struct Limits {
     pub batch: BatchLimits,
     /// `None` if the node does not say.
@@ -34,25 +34,14 @@ pub(super) struct Limits {
     key_bytes: usize,
     body_bytes: usize,
     json: Bounds,
-    /// Of the token; empty for all keys.
-    prefixes: Vec<String>,
-    keeps_existing: bool,
+    token: Token,
 }
 
 impl Limits {
-    pub(super) async fn of(session: &Session, keeps_existing: bool) -> Result<Limits, CliError> {
-        #[derive(Default, Deserialize)]
-        struct Token {
-            role: Option<String>,
-            prefixes: Vec<String>,
-        }
+    pub(super) async fn of(session: &Session) -> Result<Limits, CliError> {
         let Health { shared_settings, store, .. } = session.call(&NodeRequest::get("/health")).await?;
         let shared_settings = shared_settings.unwrap_or_default();
-        let token: Token = match session.send(&NodeRequest::get("/api/whoami")).await? {
-            // A release without tokens.
-            response if response.status == 404 => Token::default(),
-            response => parse(&response, Effect::Read)?,
-        };
+        let token = session.token().await?;
         if token.role.as_deref() == Some("read") {
             return Err(CliError::Failed("the token has the role read, and an import needs write".into()));
         }
@@ -75,8 +64,7 @@ impl Limits {
                 depth_max: limit("MAX_JSON_DEPTH")?,
                 number_chars_max: limit("MAX_NUMBER_CHARS")?,
             },
-            prefixes: token.prefixes,
-            keeps_existing,
+            token,
         })
     }
 
@@ -92,24 +80,39 @@ impl Limits {
         if is_reserved(key) {
             return Err("the name is reserved for the store's own records".into());
         }
-        if !self.prefixes.is_empty() && !self.prefixes.iter().any(|prefix| key.starts_with(prefix)) {
-            return Err(format!("the token may use only keys that begin with one of {:?}", self.prefixes));
+        if !self.token.covers(key) {
+            return Err(format!(
+                "the token may use only keys that begin with one of {:?}",
+                self.token.prefixes
+            ));
         }
-        let key_bytes = json_len(key);
-        let alone_bytes = WRITE.len() + key_bytes + value.len();
-        if alone_bytes > self.body_bytes {
+        if value.len() > self.body_bytes {
             let limit = format_size(self.body_bytes);
-            return Err(format!("its write has {alone_bytes} bytes, and MAX_BODY_BYTES is {limit}"));
+            return Err(format!(
+                "as JSON its value has {} bytes, and MAX_BODY_BYTES is {limit}",
+                value.len()
+            ));
         }
-        // The body of a transaction has three levels around a value, and that of `/write` has one.
-        let bounds = Bounds { depth_max: self.json.depth_max.saturating_sub(3), ..self.json };
-        if self.json.depth_max < 3 || parse_value(value.as_bytes(), bounds).is_err() {
+        if matches!(key, "." | "..") && !self.fits_write(key, value) {
+            return Err("its value does not fit into /write, and its name not into a URL".into());
+        }
+        if !self.fits_below(3, value) {
             // Without the position in this text, which is none in the file.
             let without_place = |problem: String| problem.split(", at ").take(1).collect::<String>();
-            parse_value(format!("[{value}]").as_bytes(), self.json).map_err(without_place)?;
+            parse_value(value.as_bytes(), self.json).map_err(without_place)?;
             return Ok(self.batch.bytes);
         }
-        let comparison = if self.keeps_existing { COMPARISON.len() + key_bytes } else { 0 };
-        Ok(OPERATION.len() + key_bytes + value.len() + comparison)
+        Ok(OPERATION.len() + COMPARISON.len() + 2 * json_len(key) + value.len())
+    }
+
+    /// Whether `/write` takes it. Only `PUT /kv` takes the largest and the deepest values.
+    pub(super) fn fits_write(&self, key: &str, value: &str) -> bool {
+        WRITE.len() + json_len(key) + value.len() <= self.body_bytes && self.fits_below(1, value)
+    }
+
+    /// The body of a transaction has three levels around a value, and that of `/write` has one.
+    fn fits_below(&self, levels: usize, value: &str) -> bool {
+        let fits = |depth_max| parse_value(value.as_bytes(), Bounds { depth_max, ..self.json }).is_ok();
+        self.json.depth_max.checked_sub(levels).is_some_and(fits)
     }
 }

@@ -1,28 +1,43 @@
 //! `quorate import`: the keys of a file, into a running cluster.
 //!
 //! The input is read once. Each record is checked against the cluster's [`limits`], and put into a batch in a temporary file
-//! ([`spool`]). Only when all of it has passed are the batches sent ([`send`]). So a pipe works like a file, what is written is what was
-//! checked, and the memory holds a few batches.
+//! ([`spool`]). Only when all of it has passed is each batch compared with the cluster ([`plan`]) and sent ([`send`]). So a pipe works like
+//! a file, what is written is what was checked, and the memory holds a few batches.
 
+mod lifetimes;
 mod limits;
+mod plan;
 mod send;
 mod spool;
+mod tally;
 
+use std::cell::RefCell;
 use std::fs::File;
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
+use tokio::sync::oneshot;
 
+use self::lifetimes::Lifetimes;
 use self::limits::Limits;
+use self::plan::Planner;
 use self::send::Sender;
 use self::spool::{Spool, SpoolWriter};
+use self::tally::Tally;
 use super::kv::AckOptions;
-use crate::cli::CliError;
 use crate::cli::bulk::{Session, keys, progress};
 use crate::cli::formats::{self, Format};
 use crate::cli::output::{print, printable, remark};
+use crate::cli::process::signals::{StopSignals, die_of, ignored};
 use crate::cli::target::Target;
+use crate::cli::{CliError, print_error};
+
+/// Batches at a time: enough to hide the round trips and the fsyncs.
+const IN_FLIGHT_MAX: usize = 8;
+/// The time that the writes in flight get after Ctrl-C.
+const SETTLE_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub(crate) struct ImportArgs {
@@ -37,6 +52,9 @@ pub(crate) struct ImportArgs {
     /// Write only the keys that do not exist yet
     #[arg(long)]
     keep_existing: bool,
+    /// Leave out the keys that the cluster's limits or the token do not allow, instead of writing nothing
+    #[arg(long)]
+    skip_invalid: bool,
     /// Check the file and count the keys that exist, but write nothing
     #[arg(long)]
     dry_run: bool,
@@ -48,34 +66,79 @@ pub(crate) struct ImportArgs {
 
 pub(crate) async fn import(args: ImportArgs) -> Result<(), CliError> {
     let (name, input) = open(&args.file)?;
-    let session = Session::open(&args.target).await?;
-    let limits = Limits::of(&session, args.keep_existing).await?;
-    let (format, spool) = check(input, &args, &limits)
-        .map_err(|problem| CliError::Usage(printable(&format!("{name}: {problem}; nothing was written"))))?;
-    let sender = Sender { session: &session, acks: &args.acks, keeps_existing: args.keep_existing };
-    sender.check_room(&spool, limits.store).await?;
-    let (total, format_name) = (spool.keys, format.to_possible_value().unwrap_or_default());
-    let existing =
-        if args.dry_run { sender.count_existing(&spool).await? } else { sender.write(&spool).await? };
-    let kept = if args.keep_existing { existing } else { 0 };
-    if args.target.json {
-        let mut summary = serde_json::json!({"format": format, "dry_run": args.dry_run, "written": total - kept, "kept": kept});
-        if args.dry_run {
-            summary["existing"] = existing.into();
+    let (tally, ignored) = (RefCell::new(Tally::default()), ignored());
+    let mut signals = StopSignals::catch()?;
+    let mut work = Box::pin(run(&args, name, input, &tally));
+    let (signal_name, signal) = loop {
+        tokio::select! {
+            biased;
+            kind = signals.next_kind() => if !ignored.contains(&kind.1) { break kind },
+            format = &mut work => {
+                tally.borrow().notes.print();
+                return print(&tally.borrow().summary(format?, &args));
+            }
         }
-        return print(&format!("{summary}\n"));
-    }
-    let verb = if args.dry_run { "would import" } else { "imported" };
-    let others = match (args.keep_existing, args.dry_run) {
-        (true, true) => format!(", and keep {kept} existing"),
-        (true, false) => format!(", and kept {kept} existing"),
-        (false, true) => format!(", overwriting {existing}"),
-        (false, false) => String::new(),
     };
-    print(&format!("{verb} {} (format {}){others}\n", keys(total - kept), format_name.get_name()))
+    tally.borrow_mut().is_interrupted = true;
+    if tally.borrow().unconfirmed > 0 {
+        let _ = tokio::time::timeout(SETTLE_MAX, &mut work).await;
+    }
+    drop(work);
+    let tally = if args.dry_run { Tally::default() } else { tally.take() };
+    tally.notes.print();
+    print_error(&format!("interrupted by {signal_name}. {}", tally.state()));
+    Err(die_of(signal))
 }
 
-fn open(path: &Path) -> Result<(String, Box<dyn Read>), CliError> {
+async fn run(
+    args: &ImportArgs,
+    name: String,
+    input: impl Read + Send + 'static,
+    tally: &RefCell<Tally>,
+) -> Result<Format, CliError> {
+    let session = &Session::open(&args.target).await?;
+    let limits = Limits::of(session).await?;
+    let rejected =
+        |problem: String| CliError::Usage(printable(&format!("{name}: {problem}; nothing was written")));
+    let check = Check {
+        name: name.clone(),
+        format: args.format,
+        prefix: args.prefix.clone().unwrap_or_default(),
+        limits: limits.clone(),
+    };
+    // On a thread that nothing joins, so that a signal ends an import whose input is silent.
+    let (result, checked) = oneshot::channel();
+    std::thread::spawn(move || _ = result.send(check.run(input)));
+    let (format, spool, invalid) =
+        checked.await.map_err(|_| CliError::Failed("the check has panicked".into()))?.map_err(rejected)?;
+    if invalid > 0 && !args.skip_invalid {
+        return Err(rejected(format!(
+            "{} cannot be imported, and --skip-invalid imports the others",
+            keys(invalid)
+        )));
+    }
+    tally.borrow_mut().total = spool.keys;
+    tally.borrow_mut().skipped = invalid;
+    let mut lifetimes = Lifetimes::new(session);
+    if !args.keep_existing {
+        lifetimes.prepare(&spool).await?;
+    }
+    let planner =
+        Planner { session, acks: &args.acks, lifetimes, format, keeps_existing: args.keep_existing };
+    planner.check_room(&spool, limits.store).await?;
+    if args.dry_run {
+        let counted = planner.survey(&spool, |put, step| {
+            tally.borrow_mut().count(&put.key, &step);
+            Ok(())
+        });
+        counted.await?;
+    } else {
+        Sender { planner: &planner, limits: &limits, tally }.write(&spool).await?;
+    }
+    Ok(format)
+}
+
+fn open(path: &Path) -> Result<(String, Box<dyn Read + Send>), CliError> {
     if path == Path::new("-") {
         if io::stdin().is_terminal() {
             remark("reading the keys from the terminal; Ctrl-D ends them");
@@ -87,16 +150,34 @@ fn open(path: &Path) -> Result<(String, Box<dyn Read>), CliError> {
     Ok((name, Box::new(file)))
 }
 
-/// Reads all of the input into a spool.
-fn check(input: impl Read, args: &ImportArgs, limits: &Limits) -> Result<(Format, Spool), String> {
-    let (mut spool, bar) = (SpoolWriter::new(limits.batch)?, progress("checking", None));
-    let (format, notes) = formats::read(input, args.format, &mut |mut record| {
-        record.key.insert_str(0, args.prefix.as_deref().unwrap_or_default());
-        let bytes = limits.check(&record)?;
-        bar.inc(1);
-        spool.push(record, bytes)
-    })?;
-    drop(bar);
-    notes.print();
-    Ok((format, spool.finish()?))
+struct Check {
+    name: String,
+    format: Option<Format>,
+    prefix: String,
+    limits: Limits,
+}
+
+impl Check {
+    /// Reads all of the input into a spool. Lists the invalid keys, and returns their number.
+    fn run(&self, input: impl Read) -> Result<(Format, Spool, u64), String> {
+        let (mut spool, bar, mut invalid) =
+            (SpoolWriter::new(self.limits.batch)?, progress("checking", None), 0);
+        let mut reject = |problem: &String| {
+            invalid += 1;
+            // Remarks are dropped if there are too many.
+            let _ = bar.suspend(|| writeln!(io::stderr(), "{}", printable(problem)));
+        };
+        let (format, notes) = formats::read(input, self.format, &self.name, &mut |mut record| {
+            record.key.insert_str(0, &self.prefix);
+            bar.inc(1);
+            self.limits
+                .check(&record)
+                .inspect_err(&mut reject)
+                .map_or(Ok(()), |bytes| spool.push(record, bytes))
+        })?;
+        notes.invalid.iter().for_each(reject);
+        drop(bar);
+        notes.print();
+        Ok((format, spool.finish()?, invalid))
+    }
 }

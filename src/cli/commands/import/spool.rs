@@ -1,7 +1,6 @@
 //! The checked records of an import, in a temporary file, as batches that each fit into one request.
 
 use std::collections::HashMap;
-use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::FileExt;
 
@@ -9,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::cli::CliError;
-use crate::cli::formats::{Record, temporary_file, temporary_file_failed};
+use crate::cli::formats::Record;
+use crate::cli::scratch::Scratch;
 use crate::store::{Change, Ttl, Value, data_bytes};
 
 #[derive(Clone, Copy)]
@@ -31,12 +31,14 @@ pub(super) fn store_bytes(key: &str, json: &str, ttl: Option<Ttl>) -> usize {
 }
 
 pub(super) struct Spool {
-    file: File,
+    scratch: Scratch,
     /// Where each batch begins, and where the last one ends.
     offsets: Vec<u64>,
     /// A key that is in several batches counts in each.
     pub keys: u64,
     pub store_bytes: usize,
+    /// What all keys begin with.
+    pub prefix: Option<String>,
 }
 
 impl Spool {
@@ -44,9 +46,9 @@ impl Spool {
     pub(super) fn batches(&self) -> impl DoubleEndedIterator<Item = Result<Vec<Put>, CliError>> {
         self.offsets.windows(2).map(|range| {
             let mut bytes = vec![0; (range[1] - range[0]) as usize];
-            let read = self.file.read_exact_at(&mut bytes, range[0]);
+            let read = self.scratch.file().read_exact_at(&mut bytes, range[0]);
             read.and_then(|()| Ok(serde_json::from_slice(&bytes)?))
-                .map_err(|error| CliError::Failed(temporary_file_failed(&error)))
+                .map_err(|error| CliError::Failed(format!("cannot read the temporary file: {error}")))
         })
     }
 }
@@ -62,7 +64,8 @@ pub(super) struct SpoolWriter {
 
 impl SpoolWriter {
     pub(super) fn new(limits: BatchLimits) -> Result<SpoolWriter, String> {
-        let spool = Spool { file: temporary_file()?, offsets: vec![0], keys: 0, store_bytes: 0 };
+        let scratch = Scratch::new().map_err(|error| error.to_string())?;
+        let spool = Spool { scratch, offsets: vec![0], keys: 0, store_bytes: 0, prefix: None };
         Ok(SpoolWriter { spool, limits, batch: Vec::new(), batch_bytes: 0, indexes: HashMap::new() })
     }
 
@@ -72,6 +75,10 @@ impl SpoolWriter {
             self.end_batch()?;
         }
         self.batch_bytes += bytes;
+        let prefix = self.spool.prefix.get_or_insert_with(|| key.clone());
+        while !key.starts_with(prefix.as_str()) {
+            prefix.pop();
+        }
         let index = *self.indexes.entry(key.clone()).or_insert(self.batch.len());
         let put = Put { key, value, ttl };
         match self.batch.get_mut(index) {
@@ -87,7 +94,7 @@ impl SpoolWriter {
         }
         let (spool, bytes) =
             (&mut self.spool, serde_json::to_vec(&self.batch).map_err(|error| error.to_string())?);
-        spool.file.write_all(&bytes).map_err(|error| temporary_file_failed(&error))?;
+        spool.scratch.write_all(&bytes).map_err(|error| error.to_string())?;
         spool.offsets.push(spool.offsets.last().unwrap_or(&0) + bytes.len() as u64);
         spool.keys += self.batch.len() as u64;
         spool.store_bytes +=

@@ -1,0 +1,172 @@
+//! What an import does with each key, given what the cluster holds.
+
+use std::collections::HashSet;
+
+use ahash::RandomState;
+use futures::{StreamExt, TryStreamExt, stream};
+use quorate_client::api::Store;
+use serde::Deserialize;
+
+use super::IN_FLIGHT_MAX;
+use super::lifetimes::{Lifetime, Lifetimes};
+use super::spool::{Put, Spool, store_bytes};
+use crate::cli::CliError;
+use crate::cli::bulk::{Session, progress};
+use crate::cli::commands::kv::AckOptions;
+use crate::cli::formats::{Format, has_session, is_lock};
+use crate::cli::target::{Effect, NodeRequest, QueryParams, Retry, parse};
+use crate::config::format_size;
+use crate::store::consul::Item;
+use crate::store::{Comparison, Expected, Transaction, TransactionOp, Value, present};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    Write,
+    /// A write would change nothing, but wake the key's watchers.
+    Unchanged,
+    /// `--keep-existing`
+    Keep,
+    /// A write would take it from its lock's holder, its session or its lease.
+    Held,
+}
+
+pub(super) struct Step {
+    pub action: Action,
+    /// The action is right as long as the key is at this version; 0 if it does not exist.
+    pub version: u64,
+    /// What the key takes in the store now, assuming the TTL of the file.
+    held_bytes: usize,
+}
+
+/// The response of `/read`, or the result of a read in a transaction.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Found {
+    #[serde(deserialize_with = "present")]
+    value: Option<Value>,
+    version: u64,
+}
+
+pub(super) struct Planner<'a> {
+    pub session: &'a Session,
+    pub acks: &'a AckOptions,
+    pub lifetimes: Lifetimes<'a>,
+    pub format: Format,
+    pub keeps_existing: bool,
+}
+
+impl Planner<'_> {
+    pub(super) async fn plan(&self, batch: &[Put]) -> Result<Vec<Step>, CliError> {
+        let mut steps = Vec::new();
+        for (put, Found { value, version }) in batch.iter().zip(self.read(batch).await?) {
+            let json = value.as_ref().map(Value::as_str);
+            let action = match json {
+                None => Action::Write,
+                Some(_) if self.keeps_existing => Action::Keep,
+                Some(json) if has_session(json) => Action::Held,
+                Some(json) => match self.lifetimes.of(&put.key, version).await? {
+                    Lifetime::Leased => Action::Held,
+                    Lifetime::MayExpire if is_lock(json) => Action::Held,
+                    Lifetime::Permanent if put.ttl.is_none() && self.is_same(json, put.value.get()) => {
+                        Action::Unchanged
+                    }
+                    _ => Action::Write,
+                },
+            };
+            let held_bytes = json.map_or(0, |json| store_bytes(&put.key, json, put.ttl));
+            steps.push(Step { action, version, held_bytes });
+        }
+        Ok(steps)
+    }
+
+    /// A dump of Consul or etcd has bytes, and does not say how they are stored.
+    fn is_same(&self, held: &str, new: &str) -> bool {
+        let content = |json| {
+            let Item { bytes, flags, .. } = Item::parse(json, 0);
+            (bytes, flags)
+        };
+        held == new || (matches!(self.format, Format::Consul | Format::Etcd) && content(held) == content(new))
+    }
+
+    /// Linearizable, and with the acks of a write, for which it stands if a value is unchanged.
+    async fn read(&self, batch: &[Put]) -> Result<Vec<Found>, CliError> {
+        #[derive(Deserialize)]
+        struct Done {
+            version: u64,
+            results: Vec<Found>,
+        }
+        let transact = async |body: Transaction| {
+            self.session
+                .send(&NodeRequest::post("/txn", self.acks.query(), &body)?.retried(Retry::ReadOnly))
+                .await
+        };
+        let keys = || batch.iter().map(|put| put.key.as_str().into());
+        let then = keys().map(|key| TransactionOp::Read { key }).collect();
+        let response = transact(Transaction { then, ..Transaction::default() }).await?;
+        if response.status != 400 {
+            return Ok(parse::<Done>(&response, Effect::Read)?.results);
+        }
+        // The values are more than a transaction may read. Comparisons wait for the same writes.
+        let comparisons = keys().map(|key| Comparison { key, expected: Expected::Exists(true) }).collect();
+        let Done { version, .. } =
+            parse(&transact(Transaction { comparisons, ..Transaction::default() }).await?, Effect::Read)?;
+        let mut found = Vec::new();
+        for key in keys() {
+            let query = QueryParams::default().with("key", Some(key)).with("min_version", Some(version));
+            found.push(match self.session.send(&NodeRequest::Get { path: "/read", query }).await? {
+                response if response.status == 404 => Found::default(),
+                response => parse(&response, Effect::Read)?,
+            });
+        }
+        Ok(found)
+    }
+
+    /// Plans all keys, those of the last batch first.
+    pub(super) async fn survey(
+        &self,
+        spool: &Spool,
+        mut take: impl FnMut(&Put, Step) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        let bar = progress("comparing", Some(spool.keys));
+        let look_up = async |batch: Result<Vec<Put>, CliError>| {
+            let batch = batch?;
+            self.plan(&batch).await.map(|steps| (batch, steps))
+        };
+        let mut surveyed = stream::iter(spool.batches().rev()).map(look_up).buffered(IN_FLIGHT_MAX);
+        while let Some((batch, steps)) = surveyed.try_next().await? {
+            bar.inc(batch.len() as u64);
+            batch.iter().zip(steps).try_for_each(|(put, step)| take(put, step))?;
+        }
+        Ok(())
+    }
+
+    /// Fails if the keys would take the store beyond its limit.
+    pub(super) async fn check_room(&self, spool: &Spool, store: Option<Store>) -> Result<(), CliError> {
+        let Some(Store { bytes, max_bytes }) =
+            store.filter(|store| store.bytes + spool.store_bytes > store.max_bytes)
+        else {
+            return Ok(());
+        };
+        let full = || {
+            CliError::Unavailable(format!(
+                "the keys do not fit: they take up to {} bytes, the store holds {bytes}, and MAX_STORE_BYTES is {}\n\
+                 Nothing was written. Delete keys, or raise the limit on all nodes.",
+                spool.store_bytes,
+                format_size(max_bytes)
+            ))
+        };
+        // They may still fit if some exist, as after an interrupted import, or are in the file twice. The set of their hashes cannot
+        // outgrow the store, whose limit ends the survey.
+        let (mut seen, hasher, mut added, mut freed) = (HashSet::new(), RandomState::new(), 0, 0);
+        let limit = max_bytes.max(bytes);
+        let surveyed = self.survey(spool, |put, Step { action, held_bytes, .. }| {
+            if seen.insert(hasher.hash_one(&put.key)) && action == Action::Write {
+                added += store_bytes(&put.key, put.value.get(), put.ttl);
+                freed += held_bytes;
+            }
+            if added > limit { Err(full()) } else { Ok(()) }
+        });
+        surveyed.await?;
+        if bytes + added > limit + freed { Err(full()) } else { Ok(()) }
+    }
+}

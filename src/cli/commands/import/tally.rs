@@ -1,0 +1,90 @@
+//! What an import has done so far, and how it says so.
+
+use clap::ValueEnum;
+use serde_json::json;
+
+use super::ImportArgs;
+use super::plan::{Action, Step};
+use crate::cli::bulk::keys;
+use crate::cli::formats::{Format, Notes};
+
+/// Numbers of keys.
+#[derive(Default)]
+pub(super) struct Tally {
+    pub total: u64,
+    pub skipped: u64,
+    pub written: u64,
+    /// Sent, with an unknown outcome.
+    pub unconfirmed: u64,
+    /// Given up, because every compare-and-swap failed.
+    pub contended: u64,
+    overwritten: u64,
+    unchanged: u64,
+    kept: u64,
+    held: u64,
+    pub notes: Notes,
+    /// No more writes may be sent.
+    pub is_interrupted: bool,
+}
+
+impl Tally {
+    pub(super) fn count(&mut self, key: &str, step: &Step) {
+        match step.action {
+            Action::Write => {
+                self.written += 1;
+                self.overwritten += u64::from(step.version > 0);
+            }
+            Action::Unchanged => self.unchanged += 1,
+            Action::Keep => self.kept += 1,
+            Action::Held => {
+                self.held += 1;
+                self.notes
+                    .add("left alone, because a lock, a session or a lease holds it in the cluster", key);
+            }
+        }
+    }
+
+    /// For an import that ends early.
+    pub(super) fn state(&self) -> String {
+        let open = match self.unconfirmed {
+            0 if self.written == 0 => return "Nothing was written.".into(),
+            0 => String::new(),
+            count => format!(", and perhaps {count} more"),
+        };
+        format!(
+            "The import stopped after writing {} of {}{open}. It can be run again.",
+            self.written,
+            keys(self.total)
+        )
+    }
+
+    pub(super) fn summary(&self, format: Format, args: &ImportArgs) -> String {
+        let Tally { skipped, overwritten, unchanged, kept, held, .. } = *self;
+        let imported = self.written + unchanged;
+        if args.target.json {
+            let mut summary = json!({
+                "format": format, "dry_run": args.dry_run, "written": imported, "unchanged": unchanged,
+                "kept": kept, "held": held, "skipped": skipped,
+            });
+            if args.dry_run {
+                summary["existing"] = (overwritten + unchanged + kept + held).into();
+            }
+            return format!("{summary}\n");
+        }
+        let (verb, format) = (
+            if args.dry_run { "would import" } else { "imported" },
+            format.to_possible_value().unwrap_or_default(),
+        );
+        let mut line = format!("{verb} {} (format {})", keys(imported), format.get_name());
+        line.extend((unchanged > 0).then(|| format!(", {unchanged} of them unchanged")));
+        line += &match (args.keep_existing, args.dry_run) {
+            (true, true) => format!(", and keep {kept} existing"),
+            (true, false) => format!(", and kept {kept} existing"),
+            (false, true) => format!(", overwriting {overwritten}"),
+            (false, false) => String::new(),
+        };
+        line.extend((held > 0).then(|| format!("; {held} held and left alone")));
+        line.extend((skipped > 0).then(|| format!("; {skipped} invalid and skipped")));
+        line + "\n"
+    }
+}
