@@ -68,11 +68,16 @@ pub(super) struct Addresses {
     pub(super) first: Arc<AtomicUsize>,
 }
 
+/// Tells the error of a lookup from that of a connection.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Unresolved(pub(super) std::io::Error);
+
 impl Resolve for Addresses {
     fn resolve(&self, name: Name) -> Resolving {
         let (resolver, first) = (self.resolver.clone(), self.first.load(Ordering::Relaxed));
         Box::pin(async move {
-            let mut addresses = resolver.resolve(name.as_str()).await?;
+            let mut addresses = resolver.resolve(name.as_str()).await.map_err(Unresolved)?;
             let first = first % addresses.len();
             addresses.rotate_left(first);
             // reqwest adds the port of the URL.

@@ -30,6 +30,7 @@ mod client_urls;
 mod compatibility;
 mod data_page;
 mod download;
+mod error;
 mod messages;
 mod peers;
 mod relay;
@@ -38,7 +39,7 @@ mod transport;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, TryFutureExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -52,6 +53,8 @@ pub(crate) use compatibility::protocol::{BUILD_HEADER, Build, Feature};
 pub(crate) use compatibility::versions::Versions;
 pub(crate) use data_page::{DataItem, DataPage};
 pub(crate) use download::{Download, Downloaded};
+pub use error::CallError;
+pub(crate) use error::{Cause, CauseKind, NAME_TAKEN, NO_CLUSTER, PeerError, wrong_mode};
 pub(crate) use messages::compact::CompactWriter;
 pub(crate) use messages::identity::{Epoch, Incarnation};
 pub use messages::mark::{Addressee, MARK_HEADER, PeerMark, PeerResponse};
@@ -175,26 +178,6 @@ impl PeerPath {
     }
 }
 
-/// Why a call to a peer returned no usable answer.
-#[derive(Clone, Debug, thiserror::Error)]
-pub enum CallError {
-    /// There was no connection, or the peer has been silent for long. It has certainly not received the message.
-    #[error("not sent: {0}")]
-    NotSent(String),
-    /// No answer: the peer may or may not have received the message.
-    #[error("no response: {0}")]
-    NoResponse(String),
-    /// The peer answered that it did nothing with this copy of the message, and why.
-    #[error("rejected: {0}")]
-    Refused(Refusal),
-    /// The answer is not one this node understands.
-    #[error("the response cannot be parsed: {0}")]
-    Garbled(String),
-    /// Something else answered in the peer's place: the peer may or may not have received the message.
-    #[error("the response is not from the peer: {0}")]
-    NotThePeer(String),
-}
-
 /// Posts messages to peers and returns their answers.
 pub trait Transport: Send + Sync + 'static {
     /// Posts `body` (JSON) to `path` of `to` and returns the marked answer. Gives up after `deadline` with
@@ -208,6 +191,18 @@ pub trait Transport: Send + Sync + 'static {
         body: Payload,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerResponse, CallError>>;
+
+    /// The same with the causes that this transport can tell apart. Nodes call this one.
+    #[doc(hidden)]
+    fn post_typed(
+        &self,
+        to: &PeerUrl,
+        path: PeerPath,
+        body: Payload,
+        deadline: Duration,
+    ) -> BoxFuture<'static, Result<PeerResponse, PeerError>> {
+        Box::pin(self.post(to, path, body, deadline).err_into())
+    }
 
     /// What this transport learns about the versions of its peers. By default it learns nothing, and no peer is rejected.
     #[doc(hidden)]
@@ -224,7 +219,7 @@ pub(crate) async fn call<Request: Serialize, Reply: DeserializeOwned>(
     path: PeerPath,
     request: &Request,
     deadline: Duration,
-) -> Result<Reply, CallError> {
+) -> Result<Reply, PeerError> {
     call_timed(transport, to, addressee, path, request, |_| deadline).await
 }
 
@@ -236,11 +231,11 @@ pub(crate) async fn call_timed<Request: Serialize, Reply: DeserializeOwned>(
     path: PeerPath,
     request: &Request,
     time_for: impl FnOnce(usize) -> Duration,
-) -> Result<Reply, CallError> {
+) -> Result<Reply, PeerError> {
     let body = encode(request);
     let deadline = time_for(body.len());
-    let answer = transport.post(to, path, body.into(), deadline).await?.of(addressee)?;
-    decode(&answer).map_err(CallError::Garbled)
+    let answer = transport.post_typed(to, path, body.into(), deadline).await?.of(addressee)?;
+    decode(&answer).map_err(PeerError::Garbled)
 }
 
 /// Reads a message or reply.

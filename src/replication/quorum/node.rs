@@ -29,7 +29,6 @@ use crate::replication::outcome::{
 };
 use crate::replication::reason::Reason;
 use crate::replication::status::Timing;
-use crate::replication::status::diagnosis::wrong_mode;
 use crate::replication::status::{ClusterView, Role};
 use crate::replication::storage::StorageStatus;
 use crate::replication::watch::WatchPlace;
@@ -37,6 +36,7 @@ use crate::store::{Key, LeaseId, Store, Version};
 use crate::tasks::Tasks;
 use crate::wire::{
     Epoch, Feature, Incarnation, PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message,
+    wrong_mode,
 };
 
 /// A node of quorum mode. Cheap to clone.

@@ -3,83 +3,63 @@
 //! Both modes show it in `/health` and in the log. It knows the kinds of errors between nodes, but not what a mode does
 //! about them.
 
-use crate::wire::{CallError, Refusal, RefusalReason};
+use crate::wire::{Cause, CauseKind, PeerError, Refusal, RefusalReason};
 
-/// The beginning of the refusal of a message of the other mode.
-const RUNS_MODE: &str = "this node runs MODE=";
-/// A part of the refusal of a node that is about to join.
-pub(crate) const NO_CLUSTER: &str = "this node does not belong to a cluster yet";
-/// A part of the refusal of a node whose `NODE_ID` is in use.
-pub(crate) const NAME_TAKEN: &str = "has this name already";
 /// The problem of a member that is about to join.
 pub(crate) const NOT_JOINED: &str = "has not joined the cluster yet";
 /// Longest foreign text repeated in a diagnosis, in characters.
 const FOREIGN_TEXT_MAX: usize = 200;
 
-/// The text of the refusal of a message of the other mode.
-pub(crate) fn wrong_mode(own: &str, of_message: &str) -> String {
-    format!("{RUNS_MODE}{own}, the message is of MODE={of_message}")
-}
-
 /// Describes an error, and says what to do about it.
-pub(crate) fn diagnose(error: &CallError) -> String {
+pub(crate) fn diagnose(error: &PeerError) -> String {
     match error {
-        CallError::Refused(refusal) => diagnose_refusal(refusal),
+        PeerError::Refused(refusal) => diagnose_refusal(refusal),
         // A node of the other mode does not have the mark of the expected member.
-        CallError::NotThePeer(text) if text.contains(RUNS_MODE) => {
-            let message = text.find(RUNS_MODE).map_or("", |at| &text[at..]);
-            format!("is a node of another kind ({}): check the address", shortened(message))
+        PeerError::NotThePeer(Cause { kind: Some(CauseKind::WrongMode), text }) => {
+            format!("is a node of another kind ({}): check the address", shortened(text))
         }
-        CallError::NotThePeer(text) if text.contains(NO_CLUSTER) => NOT_JOINED.to_owned(),
-        CallError::NotThePeer(text) | CallError::Garbled(text) => format!(
+        PeerError::NotThePeer(Cause { kind: Some(CauseKind::NoCluster), .. }) => NOT_JOINED.to_owned(),
+        PeerError::NotThePeer(Cause { text, .. }) | PeerError::Garbled(text) => format!(
             "responds, but not as a node of this version ({}): check the address and the version of what runs there",
             shortened(text)
         ),
-        CallError::NotSent(text) if is_unresolved(text) => {
+        PeerError::NotSent(Cause { kind: Some(CauseKind::Unresolved), text }) => {
             format!("has a name that cannot be resolved ({}): check the address and the DNS", shortened(text))
         }
-        CallError::NotSent(text) if text.contains("refused") => {
+        PeerError::NotSent(Cause { kind: Some(CauseKind::ConnectionRefused), .. }) => {
             "cannot be reached (connection refused): is the node running?".to_owned()
         }
-        CallError::NotSent(text) => format!("cannot be reached: {}", shortened(text)),
-        CallError::NoResponse(text) => format!("does not respond: {}", shortened(text)),
+        PeerError::NotSent(Cause { text, .. }) => format!("cannot be reached: {}", shortened(text)),
+        PeerError::NoResponse(text) => format!("does not respond: {}", shortened(text)),
     }
 }
 
 /// Returns true if the cause lasts until an operator changes a setting, an address or the DNS. Otherwise the node may just not
 /// have started yet.
-pub(crate) fn needs_operator(error: &CallError) -> bool {
+pub(crate) fn needs_operator(error: &PeerError) -> bool {
     match error {
-        CallError::Refused(_) | CallError::NotThePeer(_) | CallError::Garbled(_) => true,
-        CallError::NotSent(text) => is_unresolved(text),
-        CallError::NoResponse(_) => false,
+        PeerError::Refused(_) | PeerError::NotThePeer(_) | PeerError::Garbled(_) => true,
+        PeerError::NotSent(cause) => cause.kind == Some(CauseKind::Unresolved),
+        PeerError::NoResponse(_) => false,
     }
-}
-
-fn is_unresolved(text: &str) -> bool {
-    text.contains("lookup address") || text.contains("resolve")
 }
 
 /// As [`diagnose`], for a refusal.
 pub(crate) fn diagnose_refusal(refusal: &Refusal) -> String {
     let message = shortened(&refusal.message);
-    match refusal.reason {
- _ if refusal.is_version_conflict() => format!("cannot be used: {}", refusal.message),
-        RefusalReason::Unauthorized if refusal.message.contains("PEER_TLS") => format!("says: {}", refusal.message),
-        RefusalReason::Unauthorized => {
+    match (refusal.reason, refusal.kind()) {
+        _ if refusal.is_version_conflict() => format!("cannot be used: {}", refusal.message),
+        (_, Some(CauseKind::PeerTls)) => format!("says: {}", refusal.message),
+        (RefusalReason::Unauthorized, _) => {
             "rejects this node's CLUSTER_TOKEN (401): give all nodes the same CLUSTER_TOKEN".to_owned()
         }
-        RefusalReason::NotFollower => {
+        (RefusalReason::NotFollower, _) => {
             "is a leader itself and rejects the messages of another: take it out of FOLLOWERS, or start it with ROLE=follower"
                 .to_owned()
         }
-        RefusalReason::InvalidRequest if refusal.message.starts_with(RUNS_MODE) => {
-            format!("is a node of another kind ({message}): check the address")
-        }
-        RefusalReason::InvalidRequest if refusal.message.contains(NAME_TAKEN) => {
-            format!("rejects this node's NODE_ID: {}", refusal.message)
-        }
-        RefusalReason::InvalidRequest => {
+        (_, Some(CauseKind::WrongMode)) => format!("is a node of another kind ({message}): check the address"),
+        (_, Some(CauseKind::NameTaken)) => format!("rejects this node's NODE_ID: {}", refusal.message),
+        (RefusalReason::InvalidRequest, _) => {
             format!("does not understand this node's messages ({message}): is it of another version?")
         }
         _ => format!("rejects this node's messages: {message}"),
@@ -96,35 +76,31 @@ fn shortened(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::wrong_mode;
 
-    fn refused(reason: RefusalReason, message: &str) -> CallError {
-        CallError::Refused(Refusal::new(reason, message))
+    fn refused(reason: RefusalReason, message: &str) -> PeerError {
+        PeerError::Refused(Refusal::new(reason, message))
     }
 
     #[test]
     fn each_cause_is_named_with_what_to_do() {
-        let lookup = "failed to lookup address information: Name or service not known";
+        let cause = |kind| Cause { kind: Some(kind), text: "x".into() };
         for (error, expected) in [
             (refused(RefusalReason::Unauthorized, "x"), "same CLUSTER_TOKEN"),
             (refused(RefusalReason::InvalidRequest, &wrong_mode("raft", "quorum")), "MODE=raft"),
             (refused(RefusalReason::InvalidRequest, "missing field"), "version"),
             (refused(RefusalReason::NotFollower, "x"), "FOLLOWERS"),
             (refused(RefusalReason::Other, "larger than 64 bytes"), "64 bytes"),
-            (CallError::Garbled("status 404".into()), "404"),
-            (
-                CallError::NotThePeer(format!(
-                    "the response comes from 7/: {}",
-                    wrong_mode("quorum", "raft")
-                )),
-                "is a node of another kind (this node runs MODE=quorum",
-            ),
-            (CallError::NotSent(lookup.into()), "DNS"),
-            (CallError::NotSent("Connection refused (os error 111)".into()), "is the node running"),
-            (CallError::NoResponse("nothing within 100ms".into()), "100ms"),
+            (PeerError::Garbled("status 404".into()), "404"),
+            (PeerError::NotThePeer(cause(CauseKind::WrongMode)), "is a node of another kind (x)"),
+            (PeerError::NotSent(cause(CauseKind::Unresolved)), "DNS"),
+            (PeerError::NotSent(cause(CauseKind::ConnectionRefused)), "is the node running"),
+            (PeerError::NotSent("no certificate for resolver-1".into()), "cannot be reached: no certificate"),
+            (PeerError::NoResponse("nothing within 100ms".into()), "100ms"),
         ] {
             let text = diagnose(&error);
             assert!(text.contains(expected), "{text}");
         }
-        assert!(diagnose(&CallError::Garbled("x".repeat(10_000))).len() < 1_000);
+        assert!(diagnose(&PeerError::Garbled("x".repeat(10_000))).len() < 1_000);
     }
 }

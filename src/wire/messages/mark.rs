@@ -10,7 +10,7 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 
-use crate::wire::{CallError, Refusal, RefusalReason};
+use crate::wire::{CallError, Cause, PeerError, Refusal, RefusalReason};
 
 /// The header of an answer that names its sender: `<node>/<cluster>`.
 pub const MARK_HEADER: &str = "quorate-peer";
@@ -108,13 +108,14 @@ impl PeerResponse {
     }
 
     /// The body of a success of the addressee.
-    pub(crate) fn of(self, addressee: Addressee<'_>) -> Result<Bytes, CallError> {
+    pub(crate) fn of(self, addressee: Addressee<'_>) -> Result<Bytes, PeerError> {
         match self.result {
             Ok(body) if addressee.takes_success(&self.mark) => Ok(body),
-            Err(refusal) if addressee.takes_refusal(&self.mark, &refusal) => Err(CallError::Refused(refusal)),
-            Ok(_) => Err(CallError::NotThePeer(format!("the response comes from {}", self.mark))),
+            Err(refusal) if addressee.takes_refusal(&self.mark, &refusal) => Err(PeerError::Refused(refusal)),
+            Ok(_) => Err(PeerError::NotThePeer(format!("the response comes from {}", self.mark).into())),
             Err(refusal) => {
-                Err(CallError::NotThePeer(format!("the response comes from {}: {refusal}", self.mark)))
+                let text = format!("{}; the response comes from {}", refusal.message, self.mark);
+                Err(PeerError::NotThePeer(Cause { kind: refusal.kind(), text }))
             }
         }
     }
@@ -158,17 +159,17 @@ mod tests {
     #[test]
     fn only_the_addressee_speaks_for_itself() {
         let member = Addressee::Member { node: 7, cluster: "c" };
-        let of = |status, mark, body, addressee| read(status, Some(mark), body).and_then(|a| a.of(addressee));
+        let of = |status, mark, body, addressee| read(status, Some(mark), body).unwrap().of(addressee);
         assert!(of(200, "7/c", b"{}", member).is_ok());
-        assert!(matches!(of(503, "7/c", REFUSED, member), Err(CallError::Refused(_))));
+        assert!(matches!(of(503, "7/c", REFUSED, member), Err(PeerError::Refused(_))));
         for other in ["8/c", "7/d", "7/"] {
-            assert!(matches!(of(200, other, b"{}", member), Err(CallError::NotThePeer(_))), "{other}");
-            assert!(matches!(of(503, other, REFUSED, member), Err(CallError::NotThePeer(_))), "{other}");
-            assert!(matches!(of(409, other, MOVED, member), Err(CallError::Refused(_))), "{other}");
+            assert!(matches!(of(200, other, b"{}", member), Err(PeerError::NotThePeer(_))), "{other}");
+            assert!(matches!(of(503, other, REFUSED, member), Err(PeerError::NotThePeer(_))), "{other}");
+            assert!(matches!(of(409, other, MOVED, member), Err(PeerError::Refused(_))), "{other}");
             assert!(of(200, other, b"{}", Addressee::Anyone).is_ok());
         }
         assert!(of(200, "7/", b"{}", Addressee::Node(7)).is_ok());
-        assert!(matches!(of(200, "8/", b"{}", Addressee::Node(7)), Err(CallError::NotThePeer(_))));
-        assert!(matches!(of(503, "8/", REFUSED, Addressee::Node(7)), Err(CallError::Refused(_))));
+        assert!(matches!(of(200, "8/", b"{}", Addressee::Node(7)), Err(PeerError::NotThePeer(_))));
+        assert!(matches!(of(503, "8/", REFUSED, Addressee::Node(7)), Err(PeerError::Refused(_))));
     }
 }

@@ -22,8 +22,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dashmap::DashMap;
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
 use parking_lot::Mutex;
 use reqwest::header::{CONNECTION, UPGRADE};
 use reqwest::{Client, RequestBuilder, StatusCode};
@@ -33,8 +33,8 @@ use super::Token;
 use super::client::{Addresses, CONNECT_TIMEOUT, Credentials, builder};
 use super::transport::stream::FRAME_BYTES_MAX;
 use super::{
-    ADDRESS_HEADER, BUILD_HEADER, Build, CallError, ClientUrls, MARK_HEADER, PART_HEADER, Part, Payload,
-    PeerPath, PeerResponse, PeerUrl, STREAM_PROTOCOL, Transport, Versions, transfer_time,
+    ADDRESS_HEADER, BUILD_HEADER, Build, CallError, Cause, ClientUrls, MARK_HEADER, PART_HEADER, Part,
+    Payload, PeerError, PeerPath, PeerResponse, PeerUrl, STREAM_PROTOCOL, Transport, Versions, transfer_time,
 };
 use crate::net::Resolver;
 use crate::security::Security;
@@ -98,7 +98,7 @@ struct Peer {
     part_bytes: AtomicUsize,
     backoff: Backoff,
     /// Why the last message failed, which is also why others are held back.
-    last_failure: Mutex<String>,
+    last_failure: Mutex<Cause>,
     negotiation: Negotiation,
     used_at: Mutex<Instant>,
 }
@@ -112,19 +112,15 @@ struct RawResponse {
 }
 
 /// Why an attempt has no response.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 enum Broken {
     /// Nothing listens at the address, or there is no such name.
-    #[error("{0}")]
-    Refused(String),
+    Refused(Cause),
     /// No connection was made, for another reason.
-    #[error("{0}")]
-    Unreachable(String),
+    Unreachable(Cause),
     /// The connection broke, or was of no use. Another attempt may succeed at once.
-    #[error("{0}")]
     Lost(String),
     /// What came is unusable.
-    #[error("{0}")]
     Invalid(String),
 }
 
@@ -192,6 +188,16 @@ impl Transport for HttpTransport {
         body: Payload,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
+        self.post_typed(to, path, body, deadline).err_into().boxed()
+    }
+
+    fn post_typed(
+        &self,
+        to: &PeerUrl,
+        path: PeerPath,
+        body: Payload,
+        deadline: Duration,
+    ) -> BoxFuture<'static, Result<PeerResponse, PeerError>> {
         let peer = self.peer(to);
         async move {
             let (begun, progress) = (Instant::now(), Arc::<Progress>::default());
@@ -200,7 +206,8 @@ impl Transport for HttpTransport {
             // A message that waited longer would have too little time left to succeed.
             if !peer.backoff.admit(is_optional, begun + deadline / 2).await {
                 let cause = peer.last_failure.lock();
-                return Err(CallError::NotSent(format!("earlier messages got no response: {cause}")));
+                let text = format!("earlier messages got no response: {cause}");
+                return Err(PeerError::NotSent(Cause { text, kind: cause.kind }));
             }
             peer.follow_name();
             let (address, responses) =
@@ -218,8 +225,8 @@ impl Transport for HttpTransport {
                 let extended =
                     deadline + connecting + transfer_time(progress.received.load(Ordering::Relaxed));
                 if extended <= allowed {
-                    let error = peer.give_up(&progress, format!("nothing within {allowed:?}"));
-                    if matches!(error, CallError::NotSent(_)) {
+                    let error = peer.give_up(&progress, format!("nothing within {allowed:?}").into());
+                    if matches!(error, PeerError::NotSent(_)) {
                         // The name's first address may be silent. Messages that fail together pass over it once.
                         peer.first_address.fetch_max(address + 1, Ordering::Relaxed);
                     } else if peer.responses.load(Ordering::Relaxed) == responses {
@@ -236,9 +243,9 @@ impl Transport for HttpTransport {
 
 impl Peer {
     /// The error of a message that is given up.
-    fn give_up(&self, progress: &Progress, cause: String) -> CallError {
+    fn give_up(&self, progress: &Progress, cause: Cause) -> PeerError {
         self.last_failure.lock().clone_from(&cause);
-        if progress.withdraw() { CallError::NotSent(cause) } else { CallError::NoResponse(cause) }
+        if progress.withdraw() { PeerError::NotSent(cause) } else { PeerError::NoResponse(cause.text) }
     }
 
     /// Another node may have the address that the name has lost, and would keep a connection alive by responding.
@@ -262,7 +269,7 @@ impl Peer {
         path: PeerPath,
         body: &Payload,
         progress: &Arc<Progress>,
-    ) -> Result<PeerResponse, CallError> {
+    ) -> Result<PeerResponse, PeerError> {
         if self.negotiation.needs_probe(path) {
             Box::pin(self.probe()).await?;
         }
@@ -271,11 +278,11 @@ impl Peer {
     }
 
     /// Succeeds if a compatible node responds. The error is that of the message which waits for this.
-    async fn probe(&self) -> Result<(), CallError> {
+    async fn probe(&self) -> Result<(), PeerError> {
         match self.exchange(PROBE.0, &Bytes::from_static(PROBE.1).into(), &Arc::default()).await {
             Ok(_) => Ok(()),
-            Err(error @ (CallError::Refused(_) | CallError::NotSent(_))) => Err(error),
-            Err(error) => Err(CallError::NotSent(format!("its version is not known ({error})"))),
+            Err(error @ (PeerError::Refused(_) | PeerError::NotSent(_))) => Err(error),
+            Err(error) => Err(PeerError::NotSent(format!("its version is not known ({error})").into())),
         }
     }
 
@@ -284,7 +291,7 @@ impl Peer {
         path: PeerPath,
         body: &Payload,
         progress: &Arc<Progress>,
-    ) -> Result<PeerResponse, CallError> {
+    ) -> Result<PeerResponse, PeerError> {
         let mut may_repeat = !path.is_repeated_by_sender();
         let broken = loop {
             match self.attempt(path, body, progress).await {
@@ -313,7 +320,11 @@ impl Peer {
             self.backoff.reset();
             self.streams.reset_offers();
         }
-        Err(self.give_up(progress, broken.to_string()))
+        let cause = match broken {
+            Broken::Refused(cause) | Broken::Unreachable(cause) => cause,
+            Broken::Lost(text) | Broken::Invalid(text) => text.into(),
+        };
+        Err(self.give_up(progress, cause))
     }
 
     async fn attempt(
@@ -343,7 +354,7 @@ impl Peer {
         if security.tries_tls(url) {
             match self.post((path, "https://"), body.clone(), fits_stream, progress).await {
                 // The peer has read nothing, so even a forwarded write may be sent again.
-                Err(Broken::Unreachable(cause)) if security.fall_back(url, &cause) => {}
+                Err(Broken::Unreachable(cause)) if security.fall_back(url, &cause.text) => {}
                 result => {
                     if result.is_ok() && security.end_fallback(url) {
                         self.streams.close();
@@ -432,9 +443,11 @@ impl Peer {
         let kept = &mut self.clients.lock()[usize::from(scheme == "https://")];
         let client = match kept {
             Some(client) => client,
-            None => {
-                kept.insert(self.settings.client(self.first_address.clone()).map_err(Broken::Unreachable)?)
-            }
+            None => kept.insert(
+                self.settings
+                    .client(self.first_address.clone())
+                    .map_err(|text| Broken::Unreachable(text.into()))?,
+            ),
         };
         let request = client.post([scheme, self.url.authority(), path.as_str()].concat());
         let request = request.header(ADDRESS_HEADER, &*self.settings.client_urls.header());

@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use super::RawResponse;
 use crate::mode::Mode;
-use crate::wire::{Build, CallError, Incarnation, PeerMark, PeerPath, PeerResponse, PeerUrl, Versions};
+use crate::wire::{Build, Incarnation, PeerError, PeerMark, PeerPath, PeerResponse, PeerUrl, Versions};
 
 static PROTOCOL_1: LazyLock<Arc<Build>> = LazyLock::new(|| Arc::new(Build::protocol_1()));
 static PROTOCOL_2: LazyLock<Arc<Build>> = LazyLock::new(|| Arc::new(Build::protocol_2()));
@@ -50,11 +50,11 @@ impl Negotiation {
     }
 
     /// Fails if this message must not be sent.
-    pub(super) fn admit(&self, path: PeerPath) -> Result<(), CallError> {
+    pub(super) fn admit(&self, path: PeerPath) -> Result<(), PeerError> {
         if is_harmless(path) {
             Ok(())
         } else {
-            self.versions.check_peer(&self.url).map_err(CallError::Refused)
+            self.versions.check_peer(&self.url).map_err(PeerError::Refused)
         }
     }
 
@@ -64,7 +64,7 @@ impl Negotiation {
     }
 
     /// Records the build that a response shows, and fails if it is incompatible.
-    pub(super) fn read(&self, path: PeerPath, response: RawResponse) -> Result<PeerResponse, CallError> {
+    pub(super) fn read(&self, path: PeerPath, response: RawResponse) -> Result<PeerResponse, PeerError> {
         let RawResponse { status, mut mark, build, body } = response;
         let build = match (&build, &mark) {
             (Some(build), _) => Some(build),
@@ -82,10 +82,10 @@ impl Negotiation {
         match checked {
             // The peer may have carried it out, which a rejection would deny.
             Some(Err(conflict)) if status == 200 && !is_harmless(path) => {
-                Err(CallError::Garbled(conflict.message))
+                Err(PeerError::Garbled(conflict.message))
             }
-            Some(Err(conflict)) => Err(CallError::Refused(conflict)),
-            _ => PeerResponse::read((200..300).contains(&status), status, mark.as_deref(), body),
+            Some(Err(conflict)) => Err(PeerError::Refused(conflict)),
+            _ => Ok(PeerResponse::read((200..300).contains(&status), status, mark.as_deref(), body)?),
         }
     }
 

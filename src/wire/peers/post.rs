@@ -11,7 +11,8 @@ use reqwest::{Body, RequestBuilder, Response};
 use tokio::time::Instant;
 
 use super::{Broken, RawResponse, TransportSettings};
-use crate::wire::{BUILD_HEADER, Build, MARK_HEADER, Versions};
+use crate::wire::client::Unresolved;
+use crate::wire::{BUILD_HEADER, Build, Cause, CauseKind, MARK_HEADER, Versions};
 
 /// The states of a message.
 const WAITING: u8 = 0;
@@ -94,13 +95,17 @@ pub(super) fn build_of(response: &Response, versions: &Versions) -> Result<Optio
 impl From<reqwest::Error> for Broken {
     fn from(error: reqwest::Error) -> Broken {
         let cause = root_cause(&error);
-        let kind = cause.downcast_ref().map(io::Error::kind);
-        match is_unsent(&error) {
-            true if matches!(kind, Some(io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound)) => {
-                Broken::Refused(cause.to_string())
+        let of_kind = |kind| Cause { kind: Some(kind), text: cause.to_string() };
+        match (cause.downcast_ref(), cause.downcast_ref().map(io::Error::kind)) {
+            _ if !is_unsent(&error) => Broken::Lost(cause.to_string()),
+            (Some(Unresolved(lookup)), _) if lookup.kind() == io::ErrorKind::NotFound => {
+                Broken::Refused(of_kind(CauseKind::Unresolved))
             }
-            true => Broken::Unreachable(cause.to_string()),
-            false => Broken::Lost(cause.to_string()),
+            (Some(_), _) => Broken::Unreachable(of_kind(CauseKind::Unresolved)),
+            (_, Some(io::ErrorKind::ConnectionRefused)) => {
+                Broken::Refused(of_kind(CauseKind::ConnectionRefused))
+            }
+            _ => Broken::Unreachable(cause.to_string().into()),
         }
     }
 }

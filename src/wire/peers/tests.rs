@@ -5,7 +5,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
 use crate::mode::Mode;
-use crate::wire::{Addressee, PeerMark, PeerStream};
+use crate::wire::{Addressee, CauseKind, PeerMark, PeerStream};
 
 fn settings() -> TransportSettings {
     let (versions, resolver) = (Versions::new(Mode::Quorum), Resolver::system());
@@ -68,7 +68,12 @@ async fn say_with(stream: &mut TcpStream, status: &str, headers: &str, body: &st
 async fn a_connection_is_kept_and_one_that_was_closed_is_replaced() {
     let (peer, transport) = (Played::listen().await, transport(Some("secret")));
     let post = |body: &'static str| {
-        transport.post(&peer.url, PeerPath::Replicate, Bytes::from_static(body.as_bytes()).into(), TIME_LIMIT)
+        transport.post_typed(
+            &peer.url,
+            PeerPath::Replicate,
+            Bytes::from_static(body.as_bytes()).into(),
+            TIME_LIMIT,
+        )
     };
     let played = async {
         let mut first = peer.accept().await;
@@ -96,8 +101,9 @@ async fn a_connection_is_kept_and_one_that_was_closed_is_replaced() {
 #[tokio::test]
 async fn what_is_no_answer_is_told_from_a_refusal() {
     let (peer, transport) = (Played::listen().await, transport(None));
-    let post =
-        |deadline| transport.post(&peer.url, PeerPath::Heartbeat, Bytes::from_static(b"x").into(), deadline);
+    let post = |deadline| {
+        transport.post_typed(&peer.url, PeerPath::Heartbeat, Bytes::from_static(b"x").into(), deadline)
+    };
     let played = async {
         let mut stream = peer.accept().await;
         hear(&mut stream, "x").await;
@@ -122,27 +128,35 @@ async fn what_is_no_answer_is_told_from_a_refusal() {
     let posted = async {
         let refused = post(TIME_LIMIT).await.unwrap().of(Addressee::Anyone).unwrap_err();
         assert!(
-            matches!(&refused, CallError::Refused(r) if r.reason == crate::wire::RefusalReason::Restarted),
+            matches!(&refused, PeerError::Refused(r) if r.reason == crate::wire::RefusalReason::Restarted),
             "{refused}"
         );
         let garbled = post(TIME_LIMIT).await.unwrap_err();
-        assert!(matches!(&garbled, CallError::Garbled(status) if status.contains("502")), "{garbled}");
+        assert!(matches!(&garbled, PeerError::Garbled(status) if status.contains("502")), "{garbled}");
         for status in ["504", "200"] {
             let foreign = post(TIME_LIMIT).await.unwrap_err();
-            assert!(matches!(&foreign, CallError::NotThePeer(what) if what.contains(status)), "{foreign}");
+            assert!(
+                matches!(&foreign, PeerError::NotThePeer(what) if what.text.contains(status)),
+                "{foreign}"
+            );
         }
         for (deadline, cause) in
             [(TIME_LIMIT, "more than 1000 bytes"), (Duration::from_millis(400), "nothing within")]
         {
             let error = post(deadline).await.unwrap_err();
-            assert!(matches!(&error, CallError::NoResponse(what) if what.contains(cause)), "{error}");
+            assert!(matches!(&error, PeerError::NoResponse(what) if what.contains(cause)), "{error}");
         }
     };
     tokio::join!(played, posted);
     drop(peer.listener);
-    let nobody =
-        transport.post(&peer.url, PeerPath::Heartbeat, Bytes::new().into(), TIME_LIMIT).await.unwrap_err();
-    assert!(matches!(&nobody, CallError::NotSent(reason) if reason.contains("refused")), "{nobody}");
+    let nobody = transport
+        .post_typed(&peer.url, PeerPath::Heartbeat, Bytes::new().into(), TIME_LIMIT)
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(&nobody, PeerError::NotSent(reason) if reason.kind == Some(CauseKind::ConnectionRefused)),
+        "{nobody}"
+    );
 }
 
 /// Every message may arrive more than once, so one that may have been lost with its connection is sent again; but not a
@@ -152,7 +166,7 @@ async fn a_message_that_may_have_arrived_is_sent_again_once() {
     for path in [PeerPath::RaftAppend, PeerPath::RaftWrite] {
         let (peer, transport) = (Played::listen().await, transport(None));
         let post = |body: &'static str| {
-            transport.post(&peer.url, path, Bytes::from_static(body.as_bytes()).into(), TIME_LIMIT)
+            transport.post_typed(&peer.url, path, Bytes::from_static(body.as_bytes()).into(), TIME_LIMIT)
         };
         let played = async {
             let mut stream = peer.accept().await;
@@ -173,7 +187,7 @@ async fn a_message_that_may_have_arrived_is_sent_again_once() {
         let posted = async {
             assert!(post("one").await.is_ok());
             let unknown = post("two").await.unwrap_err();
-            assert!(matches!(&unknown, CallError::NoResponse(_)), "{unknown}");
+            assert!(matches!(&unknown, PeerError::NoResponse(_)), "{unknown}");
             assert!(post("three").await.is_ok());
         };
         tokio::join!(played, posted);
@@ -185,7 +199,7 @@ async fn a_dead_idle_connection_is_noticed_before_a_write() {
     let (peer, transport) = (Played::listen().await, transport(None));
     let post = |body: &'static str| {
         let body = Bytes::from_static(body.as_bytes());
-        transport.post(&peer.url, PeerPath::RaftWrite, body.into(), TIME_LIMIT)
+        transport.post_typed(&peer.url, PeerPath::RaftWrite, body.into(), TIME_LIMIT)
     };
     let played = async {
         let mut stream = peer.accept().await;
@@ -222,17 +236,17 @@ async fn a_write_is_not_the_first_message_to_a_member_of_unknown_version() {
     };
     let write = Bytes::from_static(br#"{"key":"k"}"#);
     let (heard, result) =
-        tokio::join!(played, transport.post(&peer.url, PeerPath::RaftWrite, write.into(), TIME_LIMIT));
+        tokio::join!(played, transport.post_typed(&peer.url, PeerPath::RaftWrite, write.into(), TIME_LIMIT));
     assert!(heard.starts_with("POST /raft/hello "), "{heard}");
-    assert!(matches!(result, Err(CallError::Refused(refusal)) if refusal.message.contains("protocol 1")));
+    assert!(matches!(result, Err(PeerError::Refused(refusal)) if refusal.message.contains("protocol 1")));
 }
 
 const SWITCHING: &[u8] =
     b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: quorate-stream/1\r\n\r\n";
 
-async fn replicate(transport: &HttpTransport, url: &PeerUrl, body: &str) -> Result<Bytes, CallError> {
+async fn replicate(transport: &HttpTransport, url: &PeerUrl, body: &str) -> Result<Bytes, PeerError> {
     let body = Bytes::from(body.to_owned()).into();
-    transport.post(url, PeerPath::Replicate, body, TIME_LIMIT).await?.of(Addressee::Node(7))
+    transport.post_typed(url, PeerPath::Replicate, body, TIME_LIMIT).await?.of(Addressee::Node(7))
 }
 
 #[tokio::test]
@@ -257,7 +271,7 @@ async fn a_message_on_a_stream_that_breaks_is_posted_and_opens_the_next_one() {
             assert_eq!(replicate(&transport, &peer.url, body).await.unwrap(), body);
         }
         let refused = replicate(&transport, &peer.url, "three").await.unwrap_err();
-        assert!(matches!(&refused, CallError::Refused(refusal) if refusal.message == "anew"), "{refused}");
+        assert!(matches!(&refused, PeerError::Refused(refusal) if refusal.message == "anew"), "{refused}");
     };
     tokio::join!(played, posted);
 }
@@ -330,11 +344,16 @@ async fn a_name_is_reached_in_spite_of_a_slow_lookup_and_a_silent_first_address(
         }
     };
     let beat = || {
-        transport.post(&url, PeerPath::Heartbeat, Bytes::from_static(b"x").into(), Duration::from_millis(300))
+        transport.post_typed(
+            &url,
+            PeerPath::Heartbeat,
+            Bytes::from_static(b"x").into(),
+            Duration::from_millis(300),
+        )
     };
     let reached = async {
         let first = beat().await.unwrap_err();
-        assert!(matches!(first, CallError::NotSent(_)), "{first}");
+        assert!(matches!(first, PeerError::NotSent(_)), "{first}");
         while beat().await.is_err() {}
     };
     tokio::select! {
@@ -379,7 +398,7 @@ async fn connections_leave_an_address_that_has_passed_to_another_node() {
     let transport = HttpTransport::new(TransportSettings { resolver, ..settings() }).unwrap();
     let url = PeerUrl::parse(&format!("peer.test:{port}")).unwrap();
     let reach = async |path, node| {
-        let post = || transport.post(&url, path, Bytes::from_static(b"x").into(), TIME_LIMIT);
+        let post = || transport.post_typed(&url, path, Bytes::from_static(b"x").into(), TIME_LIMIT);
         while post().await.unwrap().mark.node != node {}
     };
     let moved = async {
@@ -405,7 +424,8 @@ async fn a_name_that_is_gone_keeps_the_connection_to_its_node_and_gives_a_strang
     let transport =
         HttpTransport::new(TransportSettings { resolver: resolver.clone(), ..settings() }).unwrap();
     let url = PeerUrl::parse(&peer.url.as_str().replace("127.0.0.1", "peer.test")).unwrap();
-    let beat = || transport.post(&url, PeerPath::Heartbeat, Bytes::from_static(b"x").into(), TIME_LIMIT);
+    let beat =
+        || transport.post_typed(&url, PeerPath::Heartbeat, Bytes::from_static(b"x").into(), TIME_LIMIT);
     let played = async {
         let mut connection = peer.accept().await;
         for headers in ["quorate-peer: 7/c\r\n", "quorate-peer: 7/c\r\n", "server: stranger\r\n"] {
@@ -424,9 +444,23 @@ async fn a_name_that_is_gone_keeps_the_connection_to_its_node_and_gives_a_strang
         while resolver.resolve("peer.test").await.is_ok() {}
         beat().await.unwrap();
         beat().await.unwrap_err();
-        assert!(matches!(beat().await, Err(CallError::NotSent(_))));
+        assert!(matches!(beat().await, Err(PeerError::NotSent(_))));
         is_listed.store(true, Ordering::Relaxed);
         beat().await.unwrap();
     };
     tokio::time::timeout(TIME_LIMIT * 6, futures::future::join(played, posted)).await.unwrap();
+}
+
+/// Keeps out a diagnosis that depends on the words of the system's resolver.
+#[tokio::test]
+async fn a_failed_lookup_is_known_by_its_type() {
+    for kind in [std::io::ErrorKind::NotFound, std::io::ErrorKind::Other] {
+        let resolver = Resolver::new(move |_| Err(std::io::Error::new(kind, "refused")));
+        let transport = HttpTransport::new(TransportSettings { resolver, ..settings() }).unwrap();
+        let error = replicate(&transport, &PeerUrl::parse("peer.test:1").unwrap(), "x").await.unwrap_err();
+        assert!(
+            matches!(error, PeerError::NotSent(Cause { kind: Some(CauseKind::Unresolved), .. })),
+            "{error:?}"
+        );
+    }
 }

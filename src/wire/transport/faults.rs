@@ -9,15 +9,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::units::format_duration;
-use crate::wire::{CallError, Payload, PeerPath, PeerResponse, PeerUrl, Transport, Versions};
+use crate::wire::{CallError, Payload, PeerError, PeerPath, PeerResponse, PeerUrl, Transport, Versions};
 
 /// The direction that is cut off.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -171,8 +171,18 @@ impl Transport for FaultyTransport {
         body: Payload,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
+        self.post_typed(to, path, body, deadline).err_into().boxed()
+    }
+
+    fn post_typed(
+        &self,
+        to: &PeerUrl,
+        path: PeerPath,
+        body: Payload,
+        deadline: Duration,
+    ) -> BoxFuture<'static, Result<PeerResponse, PeerError>> {
         let Some((fault, mut changed)) = self.faults.watched(to) else {
-            return self.inner.post(to, path, body, deadline);
+            return self.inner.post_typed(to, path, body, deadline);
         };
         let fate = fault.draw(&mut fastrand::Rng::new());
         let delay = if self.holds_back { fate.delay } else { Duration::ZERO };
@@ -186,12 +196,12 @@ impl Transport for FaultyTransport {
             // under way, and would not notice that the way is free again.
             if fate.is_lost {
                 let _ = timeout_at(gives_up_at, changed.changed()).await;
-                return Err(CallError::NoResponse("an injected fault dropped the message".into()));
+                return Err(PeerError::NoResponse("an injected fault dropped the message".into()));
             }
-            let answer = inner.post(&to, path, body, deadline).await;
+            let answer = inner.post_typed(&to, path, body, deadline).await;
             if fate.is_reply_lost {
                 let _ = timeout_at(gives_up_at, changed.changed()).await;
-                return Err(CallError::NoResponse("an injected fault dropped the response".into()));
+                return Err(PeerError::NoResponse("an injected fault dropped the response".into()));
             }
             answer
         }

@@ -14,7 +14,7 @@ use crate::replication::quorum::progress::Brought;
 use crate::replication::quorum::recovery::is_overlooked;
 use crate::replication::status::diagnosis::{diagnose, diagnose_refusal};
 use crate::wire::{
-    Addressee, CallError, Epoch, Header, HeartbeatReply, HeartbeatRequest, Incarnation, PeerPath,
+    Addressee, Epoch, Header, HeartbeatReply, HeartbeatRequest, Incarnation, PeerError, PeerPath,
     PromiseReply, RefusalReason,
 };
 
@@ -56,7 +56,7 @@ impl Link {
             // The first tick comes at once, before there is a heartbeat that could have been answered.
             if is_tick && !std::mem::take(&mut is_first) && !std::mem::take(&mut answered) {
                 // No answer arrived in a whole interval, not even to an earlier heartbeat.
-                let silent = || CallError::NoResponse("nothing within a heartbeat interval".into());
+                let silent = || PeerError::NoResponse("nothing within a heartbeat interval".into());
                 self.missed(&last_error.take().unwrap_or_else(silent));
             }
             // Read again for each heartbeat: a follower that has restarted must promise the epoch first.
@@ -87,7 +87,7 @@ impl Link {
         self.rpc_timeout() * 2
     }
 
-    fn missed(&self, error: &CallError) {
+    fn missed(&self, error: &PeerError) {
         let mut core = self.shared.core.lock();
         let progress = &mut core.progress[self.index];
         let is_down_now = progress.note_missed();
@@ -115,7 +115,7 @@ impl Link {
         self.shared.notify_reads();
     }
 
-    async fn heartbeat(&self, epoch: Epoch, to: Incarnation) -> Result<(), CallError> {
+    async fn heartbeat(&self, epoch: Epoch, to: Incarnation) -> Result<(), PeerError> {
         let graces = self.shared.expirations.graces();
         let (round, request) = {
             let core = self.shared.core.lock();
@@ -148,7 +148,7 @@ impl Link {
                 self.alive(to, round);
                 Ok(())
             }
-            Err(CallError::Refused(refusal)) => {
+            Err(PeerError::Refused(refusal)) => {
                 if !self.refused(to, &refusal) {
                     self.refuses(&mut self.shared.core.lock(), diagnose_refusal(&refusal));
                 }
@@ -158,7 +158,7 @@ impl Link {
         }
     }
 
-    async fn promise(&self, epoch: Epoch) -> Result<(), CallError> {
+    async fn promise(&self, epoch: Epoch) -> Result<(), PeerError> {
         let (origin, is_founding) = {
             let core = self.shared.core.lock();
             (core.disk_terms.origin, core.adopted.is_none() && matches!(core.phase, Phase::Recovering))
@@ -169,7 +169,7 @@ impl Link {
             .await;
         match reply {
             Ok(reply) => self.promised(&reply),
-            Err(CallError::Refused(refusal)) => match (refusal.reason, refusal.promised) {
+            Err(PeerError::Refused(refusal)) => match (refusal.reason, refusal.promised) {
                 // Two leaders that found a cluster on the same followers have different ids, and one must give way.
                 (reason, Some(promised))
                     if promised > epoch && (reason == RefusalReason::StaleEpoch || is_founding) =>

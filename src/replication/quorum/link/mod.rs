@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use super::leader::{Core, Phase, Shared};
 use super::progress::LinkState;
-use crate::wire::{Addressee, CallError, Incarnation, PeerPath, Refusal, RefusalReason, call};
+use crate::wire::{Addressee, Incarnation, PeerError, PeerPath, Refusal, RefusalReason, call};
 
 /// The longest wait before a message without an answer is sent again to a follower that is up.
 const RETRY_WAIT_MAX: Duration = Duration::from_millis(50);
@@ -122,7 +122,7 @@ impl Link {
         path: PeerPath,
         request: &Request,
         deadline: Duration,
-    ) -> Result<Reply, CallError> {
+    ) -> Result<Reply, PeerError> {
         call(&*self.shared.env.transport, &self.wake().url, addressee, path, request, deadline).await
     }
 }

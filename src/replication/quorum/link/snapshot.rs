@@ -17,7 +17,7 @@ use crate::replication::quorum::recovery::Addition;
 use crate::replication::status::diagnosis::{diagnose, diagnose_refusal};
 use crate::store::{Checksum, Entry, Key, Store, Version};
 use crate::wire::{
-    Addressee, CallError, CompactWriter, Header, HeldState, Membership, Pace, Payload, PeerPath,
+    Addressee, CompactWriter, Header, HeldState, Membership, Pace, Payload, PeerError, PeerPath,
     SnapshotPart, SnapshotReply, SnapshotRequest, decode, encode,
 };
 
@@ -208,15 +208,16 @@ impl Link {
             }
             let (url, sent_at, size) = (&self.wake().url, Instant::now(), body.len());
             let timeout = tried.timeout(self.rpc_timeout(), size);
-            let answer = self.shared.env.transport.post(url, PeerPath::Snapshot, body.clone(), timeout).await;
+            let answer =
+                self.shared.env.transport.post_typed(url, PeerPath::Snapshot, body.clone(), timeout).await;
             match answer
-                .and_then(|answer| decode::<SnapshotReply>(&answer.of(to)?).map_err(CallError::Garbled))
+                .and_then(|answer| decode::<SnapshotReply>(&answer.of(to)?).map_err(PeerError::Garbled))
             {
                 Ok(_) => {
                     pace.answered(size, sent_at.elapsed());
                     return Ok(());
                 }
-                Err(CallError::Refused(refusal)) => {
+                Err(PeerError::Refused(refusal)) => {
                     if !self.refused(sending.header.to, &refusal) {
                         self.snapshot_refused(&diagnose_refusal(&refusal));
                     }

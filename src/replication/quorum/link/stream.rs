@@ -20,7 +20,7 @@ use crate::replication::quorum::leader::Core;
 use crate::replication::status::diagnosis::diagnose;
 use crate::timer::Timer;
 use crate::wire::{
-    Addressee, CallError, CompactWriter, Header, Incarnation, Payload, PeerPath, ReplicateReply, decode,
+    Addressee, CompactWriter, Header, Incarnation, Payload, PeerError, PeerPath, ReplicateReply, decode,
 };
 
 /// A batch whose request has ended.
@@ -30,7 +30,7 @@ struct Exchange {
     timeout: Duration,
     sent_at: Instant,
     /// An error is large and rare, and an exchange is moved several times.
-    reply: Result<ReplicateReply, Box<CallError>>,
+    reply: Result<ReplicateReply, Box<PeerError>>,
 }
 
 impl Link {
@@ -142,10 +142,10 @@ impl Link {
         self.shared.env.observer.counted().batches.record(batch.versions.len());
         let body = std::mem::take(&mut batch.body);
         let (url, size, sent_at) = (&self.wake().url, body.len(), Instant::now());
-        let answer = self.shared.env.transport.post(url, PeerPath::Replicate, body, timeout).await;
+        let answer = self.shared.env.transport.post_typed(url, PeerPath::Replicate, body, timeout).await;
         let reply = answer
             .and_then(|answer| answer.of(Addressee::Node(batch.to.0)))
-            .and_then(|body| decode::<ReplicateReply>(&body).map_err(CallError::Garbled));
+            .and_then(|body| decode::<ReplicateReply>(&body).map_err(PeerError::Garbled));
         Exchange { batch, size, timeout, sent_at, reply: reply.map_err(Box::new) }
     }
 
@@ -177,7 +177,7 @@ impl Link {
             outbox.pace.timed_out(parts, size, Duration::ZERO);
         }
         let is_settled = match &error {
-            CallError::Refused(refusal) => self.refused(to, refusal),
+            PeerError::Refused(refusal) => self.refused(to, refusal),
             _ => false,
         };
         // Heartbeats detect a dead follower. This detects one that answers heartbeats but accepts no entries.
@@ -191,12 +191,12 @@ impl Link {
     }
 
     /// A batch for this start of the follower was not acknowledged.
-    fn entries_failed(&self, to: Incarnation, error: &CallError) {
+    fn entries_failed(&self, to: Incarnation, error: &PeerError) {
         let mut core = self.shared.core.lock();
         let progress = &mut core.progress[self.index];
         let is_meant = progress.incarnation() == Some(to);
         let problem = match error {
-            CallError::NoResponse(cause) => format!("does not acknowledge entries: {cause}"),
+            PeerError::NoResponse(cause) => format!("does not acknowledge entries: {cause}"),
             _ => format!("does not acknowledge entries, because it {}", diagnose(error)),
         };
         if is_meant && progress.entries_failed(problem.clone(), Instant::now(), self.rpc_timeout()) {

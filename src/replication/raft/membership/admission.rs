@@ -20,9 +20,8 @@ use crate::observe::REPEATED;
 use crate::replication::outcome::MemberView;
 use crate::replication::raft::network::addresses::Sender;
 use crate::replication::raft::network::message::{InviteReply, InviteRequest, JoinReply, JoinRequest};
-use crate::replication::status::diagnosis::{NAME_TAKEN, NO_CLUSTER};
 use crate::tasks::Tasks;
-use crate::wire::{Build, Refusal, RefusalReason};
+use crate::wire::{Build, NAME_TAKEN, NO_CLUSTER, Refusal, RefusalReason};
 
 /// Nodes that may wait to join. Further ones are not accepted, and ask again.
 pub(super) const JOIN_QUEUE_MAX: usize = 64;

@@ -38,7 +38,7 @@ use crate::replication::raft::network::message::{Introduction, Willing};
 use crate::replication::raft::network::peers::Peers;
 use crate::replication::raft::types::StorageId;
 use crate::replication::storage::Database;
-use crate::wire::CallError;
+use crate::wire::PeerError;
 
 /// The pause before a node that waits to restore a backup asks the others again.
 const GREETING_PAUSE: Duration = Duration::from_millis(200);
@@ -228,9 +228,9 @@ pub(crate) async fn form(cluster: &Cluster, database: &Database) -> Result<(), S
     Ok(())
 }
 
-fn reason(error: &CallError) -> String {
+fn reason(error: &PeerError) -> String {
     match error {
-        CallError::Refused(refusal) => refusal.message.clone(),
+        PeerError::Refused(refusal) => refusal.message.clone(),
         other => other.to_string(),
     }
 }

@@ -24,7 +24,7 @@ use crate::replication::raft::network::message::{JoinReply, JoinRequest};
 use crate::replication::raft::network::peers::StopReason;
 use crate::replication::status::diagnosis::diagnose;
 use crate::replication::storage::Database;
-use crate::wire::{CallError, PeerPath, RefusalReason};
+use crate::wire::{PeerError, PeerPath, RefusalReason};
 
 /// The pause between the requests of a node that wants to join.
 const JOIN_PAUSE: Duration = Duration::from_millis(200);
@@ -184,15 +184,15 @@ async fn ask_all(cluster: &Cluster, database: &Database, url: &str) -> Result<St
             Ok(AdmissionState::UnderWay) => return Ok(String::new()),
             Ok(AdmissionState::Queued) => return Ok("the leader admits other nodes first".to_owned()),
             Ok(AdmissionState::NoLeader) => Some("the cluster has no leader now".to_owned()),
-            Err(CallError::Refused(refusal)) if refusal.reason == RefusalReason::Removed => {
+            Err(PeerError::Refused(refusal)) if refusal.reason == RefusalReason::Removed => {
                 return Err(Removed);
             }
             // The leader has decided that, whatever the others would respond.
-            Err(CallError::Refused(refusal)) if refusal.message.contains(ABOUT_VOTER) => {
+            Err(PeerError::Refused(refusal)) if refusal.message.contains(ABOUT_VOTER) => {
                 return Ok(refusal.message);
             }
             // That node waits to join as well.
-            Err(CallError::Refused(refusal)) if refusal.reason == RefusalReason::Unavailable => outcome,
+            Err(PeerError::Refused(refusal)) if refusal.reason == RefusalReason::Unavailable => outcome,
             Err(error) => Some(format!("{other} {}", diagnose(&error))),
         };
     }
@@ -219,7 +219,7 @@ async fn request_admission(
     database: &Database,
     at: &str,
     url: &str,
-) -> Result<AdmissionState, CallError> {
+) -> Result<AdmissionState, PeerError> {
     let mut at = at.to_owned();
     // A node that does not lead names the leader. The leader may have changed meanwhile, and name another.
     for _ in 0..2 {
@@ -239,10 +239,10 @@ async fn request_admission(
         if cluster.peers.cluster_id().is_none() {
             // A release before 0.4.0 has not compared the names.
             cluster_name::check(request.cluster_name.as_deref(), reply.cluster_name.as_deref())
-                .map_err(CallError::Refused)?;
+                .map_err(PeerError::Refused)?;
             // On disk before the first message of the cluster is taken.
             let joined = database.join_cluster(&reply.cluster_id).await;
-            joined.map_err(|error| CallError::Garbled(error.to_string()))?;
+            joined.map_err(|error| PeerError::Garbled(error.to_string()))?;
             cluster.peers.set_cluster_id(&reply.cluster_id);
             tracing::info!("joining cluster {}", reply.cluster_id);
         }

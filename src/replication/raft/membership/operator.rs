@@ -13,7 +13,7 @@ use crate::replication::outcome::{MemberError, MemberView, Unavailable};
 use crate::replication::raft::cluster::voters::has_joined;
 use crate::replication::raft::network::message::{InviteReply, InviteRequest};
 use crate::replication::reason::Reason;
-use crate::wire::{CallError, PeerPath};
+use crate::wire::{PeerError, PeerPath};
 
 /// The time that the request to add a member waits until the node has a vote.
 const ADD_MEMBER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -82,7 +82,7 @@ async fn invite(cluster: &Cluster, url: &str, leader: String) -> Result<InviteRe
             Ok(reply) => return Ok(reply),
             Err(error) => error,
         };
-        let may_have_arrived = matches!(error, CallError::NoResponse(_));
+        let may_have_arrived = matches!(error, PeerError::NoResponse(_));
         may_join |= may_have_arrived;
         if may_have_arrived && Instant::now() < until && cluster.is_leader() {
             sleep(INVITE_RETRY_PAUSE).await;
@@ -92,13 +92,13 @@ async fn invite(cluster: &Cluster, url: &str, leader: String) -> Result<InviteRe
             _ if may_join => MemberError::Failed(format!(
                 "{url} was asked to join and has not responded ({error}): it may still join; `quorate members` shows whether it has"
             )),
-            CallError::NotSent(_) | CallError::NoResponse(_) => MemberError::Unavailable(Unavailable::new(
+            PeerError::NotSent(_) | PeerError::NoResponse(_) => MemberError::Unavailable(Unavailable::new(
                 Reason::Unreachable,
                 format!(
                     "{url} cannot be reached from the leader ({error}): is it running? Nothing was changed"
                 ),
             )),
-            CallError::Refused(_) | CallError::Garbled(_) | CallError::NotThePeer(_) => {
+            PeerError::Refused(_) | PeerError::Garbled(_) | PeerError::NotThePeer(_) => {
                 MemberError::Invalid(format!("{url} cannot be a member ({error}); nothing was changed"))
             }
         });

@@ -3,7 +3,7 @@
 use crate::replication::outcome::Unavailable;
 use crate::replication::raft::network::peers::{MembershipStatus, Peers};
 use crate::replication::reason::Reason;
-use crate::replication::status::diagnosis::NO_CLUSTER;
+use crate::wire::NO_CLUSTER;
 
 /// Refuses on a node that does not belong to a cluster, or was removed from it.
 pub(in super::super) fn check_status(peers: &Peers) -> Result<(), Unavailable> {

@@ -22,12 +22,12 @@ use crate::replication::outcome::millis;
 use crate::replication::raft::format::rpc::{AppendEntriesRequest, AppendEntriesResponse};
 use crate::replication::raft::storage::log::limited;
 use crate::replication::raft::types::{LogId, StorageId, Types, Vote};
-use crate::wire::{CallError, PeerPath};
+use crate::wire::{PeerError, PeerPath};
 
 /// An append that has ended.
 pub(super) struct Exchange {
     /// `None` if a muted leader has held it back.
-    result: Option<Result<AppendEntriesResponse, CallError>>,
+    result: Option<Result<AppendEntriesResponse, PeerError>>,
     vote: Vote,
     prev: Option<LogId>,
     /// The last entry that was sent.
@@ -45,8 +45,8 @@ pub(super) struct Exchange {
 }
 
 /// The error of a heartbeat or append that a muted leader holds back ([`super::mute`]).
-fn held_back() -> CallError {
-    CallError::NotSent("no majority responds to this leader".into())
+fn held_back() -> PeerError {
+    PeerError::NotSent("no majority responds to this leader".into())
 }
 
 /// Sends a heartbeat. Its response acknowledges no entries, because a member responds before its log is synced.
@@ -161,11 +161,11 @@ impl MemberLink {
     ) -> Result<raft::AppendEntriesResponse<Types>, RPCError<Types>> {
         let Exchange { vote, prev, last, count, sent, size, allowed, sent_at, ended_at, .. } = exchange;
         let result = exchange.result.ok_or_else(|| rpc_error(held_back()))?;
-        self.is_refused = matches!(result, Err(CallError::Refused(_) | CallError::NotThePeer(_)));
+        self.is_refused = matches!(result, Err(PeerError::Refused(_) | PeerError::NotThePeer(_)));
         match &result {
             Ok(_) => self.pace.answered(size, ended_at - sent_at),
             // If the connection broke earlier, the size was not the reason.
-            Err(CallError::NoResponse(_)) if ended_at - sent_at >= allowed => {
+            Err(PeerError::NoResponse(_)) if ended_at - sent_at >= allowed => {
                 self.pace.timed_out(sent, size, allowed);
             }
             Err(_) => {}

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 use crate::replication::raft::format::rpc::AppendEntriesResponse;
 use crate::replication::raft::types::StorageId;
-use crate::wire::CallError;
+use crate::wire::PeerError;
 
 /// The read rounds of this node as a leader, and the responses to them.
 #[derive(Default)]
@@ -47,7 +47,7 @@ impl Confirmations {
         &self,
         member: StorageId,
         (term, round): (u64, u64),
-        response: &Result<AppendEntriesResponse, CallError>,
+        response: &Result<AppendEntriesResponse, PeerError>,
     ) {
         // A conflict is about the log: the member has accepted the leader.
         if matches!(response, Err(_) | Ok(AppendEntriesResponse::HigherVote(_))) {

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::replication::flow::window::WINDOW_MESSAGES_MAX;
 use crate::replication::raft::format::rpc::AppendEntriesResponse;
-use crate::wire::CallError;
+use crate::wire::PeerError;
 
 /// Heartbeats to one member that are under way at a time; each has a connection of its own.
 const IN_FLIGHT_MAX: usize = 8;
@@ -28,7 +28,7 @@ const IN_FLIGHT_MAX: usize = 8;
 const FOR_READ: u64 = 0;
 
 /// The answer to a heartbeat.
-pub(crate) type HeartbeatResult = Result<AppendEntriesResponse, CallError>;
+pub(crate) type HeartbeatResult = Result<AppendEntriesResponse, PeerError>;
 
 /// An exchange: the heartbeat that it belongs to, how long it took, the answer.
 type Exchange = BoxFuture<'static, (u64, Duration, HeartbeatResult)>;
@@ -106,7 +106,7 @@ impl Heartbeats {
                 }
                 () = sleep_until(next_at), if next_at < give_up => {}
                 () = sleep_until(give_up) => {
-                    return Err(CallError::NoResponse(format!("no response to a heartbeat within {:?}", self.timeout)));
+                    return Err(PeerError::NoResponse(format!("no response to a heartbeat within {:?}", self.timeout)));
                 }
             }
         }
@@ -198,7 +198,7 @@ mod tests {
     async fn a_refused_connection_is_no_news_to_wait_for() {
         let mut heartbeats = Heartbeats::new(INTERVAL, Duration::from_secs(1));
         let begun = Instant::now();
-        let post = || futures::future::ready(Err(CallError::NotSent("refused".into()))).boxed();
+        let post = || futures::future::ready(Err(PeerError::NotSent("refused".into()))).boxed();
         assert!(heartbeats.send(post, |_| (), pending).await.is_err());
         assert_eq!(begun.elapsed(), Duration::ZERO);
     }

@@ -61,7 +61,7 @@ use super::snapshot::{Frames, SnapshotFile};
 use super::types::{Member, StorageId, Types, Vote};
 use crate::observe::REPEATED;
 use crate::replication::storage::disk::Disk;
-use crate::wire::{CallError, Pace, PeerPath, RefusalReason};
+use crate::wire::{Pace, PeerError, PeerPath, RefusalReason};
 use append::send_heartbeat;
 use heartbeat::Heartbeats;
 use message::{PartRecord, RaftSnapshotPart, SnapshotPartReply};
@@ -161,24 +161,24 @@ pub(super) struct MemberLink {
 }
 
 /// openraft retries an unreachable member after a pause, and a network error at once.
-fn rpc_error(error: CallError) -> RPCError<Types> {
+fn rpc_error(error: PeerError) -> RPCError<Types> {
     match error {
         // Without an answer openraft would retry at once and for ever; this error adds a pause.
-        CallError::NotSent(_)
-        | CallError::NoResponse(_)
-        | CallError::Refused(_)
-        | CallError::NotThePeer(_) => RPCError::Unreachable(Unreachable::new(&error)),
-        CallError::Garbled(_) => RPCError::Network(NetworkError::new(&error)),
+        PeerError::NotSent(_)
+        | PeerError::NoResponse(_)
+        | PeerError::Refused(_)
+        | PeerError::NotThePeer(_) => RPCError::Unreachable(Unreachable::new(&error)),
+        PeerError::Garbled(_) => RPCError::Network(NetworkError::new(&error)),
     }
 }
 
 /// Fails if another node is at the member's address. After a member's folder was emptied, the leader sends to both for a while, and
 /// would fill a slow link with entries and parts of snapshots that are refused.
-async fn check_addressee(peers: &Peers, to: StorageId, url: &str) -> Result<(), CallError> {
+async fn check_addressee(peers: &Peers, to: StorageId, url: &str) -> Result<(), PeerError> {
     let url = peers.addresses.find(to).map_or_else(|| url.to_owned(), |url| url.to_string());
     match peers.greet(&url, true).await {
         Ok(reply) if reply.from.storage_id != to => {
-            Err(CallError::NotThePeer(format!("member {} responds there", reply.from.storage_id)))
+            Err(PeerError::NotThePeer(format!("member {} responds there", reply.from.storage_id).into()))
         }
         _ => Ok(()),
     }
@@ -205,7 +205,7 @@ impl MemberLink {
         &self,
         part: &RaftSnapshotPart,
         pace: &mut Pace,
-    ) -> Result<SnapshotPartReply, CallError> {
+    ) -> Result<SnapshotPartReply, PeerError> {
         let round_trip = self.peers.round_trip(self.to).unwrap_or_default();
         // The known round trip is the shortest of the last ones, so a normal answer may take longer.
         let answer = self.append_timeout.max(round_trip * 2);
@@ -223,13 +223,13 @@ impl MemberLink {
                 Ok(_) => pace.answered(size, sent_at.elapsed()),
                 // The link may be too slow for a part of this size, which can no longer change. Parts
                 // are answered before they are synced.
-                Err(CallError::NoResponse(_)) if sent_at.elapsed() >= allowed => {
+                Err(PeerError::NoResponse(_)) if sent_at.elapsed() >= allowed => {
                     pace.timed_out(1, size, Duration::ZERO);
                 }
                 Err(_) => {}
             }
             // A refusal ends the transfer. After any other error the part may have arrived, and only its answer was lost.
-            let is_answered = matches!(result, Ok(_) | Err(CallError::Refused(_)));
+            let is_answered = matches!(result, Ok(_) | Err(PeerError::Refused(_)));
             if is_answered || (tries >= PART_TRIES && begun.elapsed() >= PART_RETRY_MIN) {
                 return result;
             }
@@ -242,12 +242,12 @@ impl MemberLink {
         &self,
         vote: Vote,
         file: SnapshotFile,
-    ) -> Result<SnapshotResponse<Types>, CallError> {
+    ) -> Result<SnapshotResponse<Types>, PeerError> {
         // It is this node's own file, and nothing the other member could mend.
         let unreadable = |error: io::Error| {
             tracing::error!(target: REPEATED, "the snapshot cannot be sent, and is written again: {error}");
             self.peers.outgoing.unreadable.notify_one();
-            CallError::NotSent(format!("this node cannot read its own snapshot: {error}"))
+            PeerError::NotSent(format!("this node cannot read its own snapshot: {error}").into())
         };
         check_addressee(&self.peers, self.to, &self.url).await?;
         let (sending, mut number) = (fastrand::u64(..), 0);
@@ -256,7 +256,7 @@ impl MemberLink {
         loop {
             // With the receiver, the wrong data could be that of a majority.
             if self.peers.hash_check.is_outvoted() {
-                return Err(CallError::NotSent("a majority contradicts this leader's data".to_owned()));
+                return Err(PeerError::NotSent("a majority contradicts this leader's data".into()));
             }
             let bytes_max = self.part_bytes_max;
             let read = move || {
@@ -274,7 +274,7 @@ impl MemberLink {
                 reply = self.send_part(&part, &mut pace).await;
             }
             // The receiver has checked the checksums, and cannot know whose disk is at fault.
-            if let Err(CallError::Refused(refusal)) = &reply
+            if let Err(PeerError::Refused(refusal)) = &reply
                 && is_last
                 && refusal.reason == RefusalReason::SnapshotDiscarded
             {
@@ -419,7 +419,7 @@ mod tests {
     use crate::replication::storage::testing::Folder;
     use crate::tasks::Tasks;
     use crate::wire::Payload;
-    use crate::wire::{PeerMark, PeerResponse, Transport, encode};
+    use crate::wire::{CallError, PeerMark, PeerResponse, Transport, encode};
 
     const ROUND_TRIP: Duration = Duration::from_millis(150);
 

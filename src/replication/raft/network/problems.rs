@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::replication::raft::types::StorageId;
 use crate::replication::status::diagnosis::diagnose;
-use crate::wire::CallError;
+use crate::wire::PeerError;
 
 /// The kind of a message, by the members that can answer it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +59,7 @@ impl Problems {
         &self,
         to: StorageId,
         sent: MessageKind,
-        result: &Result<T, CallError>,
+        result: &Result<T, PeerError>,
         down_after: Duration,
     ) {
         let now = Instant::now();
@@ -107,8 +107,8 @@ impl Problems {
 mod tests {
     use super::*;
 
-    fn failed() -> Result<(), CallError> {
-        Err(CallError::Garbled("status 413".into()))
+    fn failed() -> Result<(), PeerError> {
+        Err(PeerError::Garbled("status 413".into()))
     }
 
     const DOWN_AFTER: Duration = Duration::from_millis(250);

@@ -42,14 +42,13 @@ use crate::replication::outcome::{
 };
 use crate::replication::reason::Reason;
 use crate::replication::status::Timing;
-use crate::replication::status::diagnosis::wrong_mode;
 use crate::replication::status::{ClusterView, Role};
 use crate::replication::storage::CommitStats;
 use crate::replication::storage::StorageStatus;
 use crate::replication::storage::disk::{disk_space, folder_bytes, needed_bytes};
 use crate::replication::watch::WatchPlace;
 use crate::store::{Key, LeaseId, Store, Version};
-use crate::wire::{PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message};
+use crate::wire::{PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message, wrong_mode};
 use shared::MemberShared;
 use start::{StartError, start};
 use status::role_in;

@@ -28,7 +28,7 @@ use crate::replication::flow::window::{RoundTrips, Window};
 use crate::replication::outcome::{Found, MemberView, ReadError, Unavailable, check_read_quorum};
 use crate::replication::reason::Reason;
 use crate::tasks::Tasks;
-use crate::wire::{CallError, PeekRequest, PeerPath};
+use crate::wire::{PeekRequest, PeerError, PeerPath};
 use index::request_read_index;
 
 /// The pause before a round without an answer is tried again.
@@ -170,7 +170,7 @@ pub(super) async fn newest_of(
     let mut newest = peek(reader, key);
     let time_limit = deadline.saturating_duration_since(Instant::now());
     let request = PeekRequest { key: key.to_owned() };
-    let ask = async |to: MemberView| -> Result<RaftPeekReply, CallError> {
+    let ask = async |to: MemberView| -> Result<RaftPeekReply, PeerError> {
         cluster.peers.send(to.storage_id, &to.url, PeerPath::RaftPeek, &request, time_limit).await
     };
     let mut asking: FuturesUnordered<_> = match answered < wanted {

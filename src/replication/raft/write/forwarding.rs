@@ -15,7 +15,7 @@ use crate::replication::outcome::{Unavailable, WriteFailure, millis};
 use crate::replication::raft::cluster::{Cluster, Leader, poll_until};
 use crate::replication::raft::network::message::{ForwardedWrite, RaftWriteRequest, WriteReply, WriteResult};
 use crate::replication::reason::Reason;
-use crate::wire::{CallError, PeerPath, Refusal, RefusalReason};
+use crate::wire::{PeerError, PeerPath, Refusal, RefusalReason};
 
 /// The part of a write's time that a forwarding node reserves for the leader's answer, at most. The leader then answers
 /// in time with what it knows of the write.
@@ -34,7 +34,7 @@ pub(crate) struct Answered {
     attempt: u64,
     /// The sequences of the writes that were sent, in ascending order.
     sent: Vec<u64>,
-    reply: Result<WriteReply, CallError>,
+    reply: Result<WriteReply, PeerError>,
 }
 
 impl Answered {
@@ -148,15 +148,15 @@ fn take_answer(answered: Answered, batch: Vec<InFlight>, url: &str) -> Attempted
         }
         Ok(_) => Attempted::unknown(batch, "the leader's response could not be parsed".to_owned()),
         // It never got the message.
-        Err(CallError::NotSent(_)) => Attempted::nothing(batch),
-        Err(CallError::Refused(conflict)) if conflict.is_version_conflict() => {
+        Err(PeerError::NotSent(_)) => Attempted::nothing(batch),
+        Err(PeerError::Refused(conflict)) if conflict.is_version_conflict() => {
             let message = format!("nothing was stored: {}", conflict.message);
             let error = WriteFailure::Refused(Unavailable::new(Reason::NoLeader, message));
             Attempted::nothing(batch.into_iter().filter_map(|write| refuse(write, error.clone())).collect())
         }
         // It has refused every copy of the message, for what is in it. For another reason it may have refused a copy alone, which a
         // gateway sent when the answer to the first one was lost.
-        Err(CallError::Refused(Refusal {
+        Err(PeerError::Refused(Refusal {
             reason: RefusalReason::InvalidRequest | RefusalReason::Unauthorized,
             ..
         })) => Attempted::nothing(batch),

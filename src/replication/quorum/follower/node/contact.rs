@@ -5,7 +5,7 @@ use crate::replication::outcome::Unavailable;
 use crate::replication::reason::Reason;
 use crate::replication::watch::ContactMonitor;
 use crate::store::Version;
-use crate::wire::{Addressee, CallError, PeekReply, PeekRequest, PeerPath, RefusalReason, call};
+use crate::wire::{Addressee, PeekReply, PeekRequest, PeerError, PeerPath, RefusalReason, call};
 
 impl FollowerNode {
     /// Ends the watches whenever this follower is out of touch, until the node stops.
@@ -53,7 +53,7 @@ impl FollowerNode {
         let reply: Result<PeekReply, _> =
             call(transport, &leader, Addressee::Anyone, PeerPath::Peek, &request, time_limit).await;
         match reply {
-            Err(CallError::Refused(refusal)) if refusal.reason == RefusalReason::Unavailable => {
+            Err(PeerError::Refused(refusal)) if refusal.reason == RefusalReason::Unavailable => {
                 Err(Unavailable::new(Reason::FollowersDown, format!("its leader says: {}", refusal.message)))
             }
             // Replication works even if followers cannot connect to the leader, so watches must too.

@@ -8,12 +8,12 @@ use super::super::state::Follower;
 use super::FollowerNode;
 use crate::observe::REPEATED;
 use crate::replication::hash_check::PeekOrHash;
-use crate::replication::status::diagnosis::wrong_mode;
 use crate::store::{Graces, Version};
 use crate::tasks::spawn_background_thread;
 use crate::wire::{
     Header, HeartbeatReply, HeartbeatRequest, PeerPath, PromiseReply, PromiseRequest, Refusal, RefusalReason,
     ReplicateReply, ReplicateRequest, SnapshotPart, SnapshotRequest, Success, encode, parse_message,
+    wrong_mode,
 };
 
 impl FollowerNode {

@@ -11,7 +11,7 @@ use crate::observe::REPEATED;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::status::diagnosis::{diagnose, diagnose_refusal, needs_operator};
 use crate::store::{Ages, Graces};
-use crate::wire::{Addressee, CallError, Epoch, PeerPath, PromiseReply, RefusalReason, call};
+use crate::wire::{Addressee, Epoch, PeerError, PeerPath, PromiseReply, RefusalReason, call};
 
 /// Times that a leader that starts outbids a higher epoch before it takes itself for deposed.
 const OUTBIDS_MAX: u32 = 8;
@@ -19,7 +19,7 @@ const OUTBIDS_MAX: u32 = 8;
 const PROMISE_TIMEOUT_FACTOR_MAX: u32 = 4;
 
 /// A follower, the epoch that it was asked to promise ([`Epoch::ZERO`] in an inquiry), and its answer.
-type Asked = (PeerUrl, Epoch, Result<PromiseReply, CallError>);
+type Asked = (PeerUrl, Epoch, Result<PromiseReply, PeerError>);
 
 /// How far a starting leader is with one follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +79,7 @@ impl<'a> Recovery<'a> {
                 self.stages.insert(url, Stage::Promised);
                 return Ok(Vec::new());
             }
-            Err(CallError::Refused(refusal)) => match refusal.promised {
+            Err(PeerError::Refused(refusal)) => match refusal.promised {
                 // A node before 0.3.0, which says what it holds only with a promise.
                 Some(_) if is_inquiry && refusal.reason == RefusalReason::StaleEpoch => {
                     if self.may_ask_unseen(&url) {

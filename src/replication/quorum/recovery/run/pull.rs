@@ -17,7 +17,7 @@ use crate::address::PeerUrl;
 use crate::observe::REPEATED;
 use crate::store::{Store, Version};
 use crate::wire::{
-    Addressee, CallError, Header, Incarnation, PeerPath, PullReply, PullRequest, decode, encode,
+    Addressee, Header, Incarnation, PeerError, PeerPath, PullReply, PullRequest, decode, encode,
 };
 
 /// Tries of one page of a follower's store before that follower counts as gone.
@@ -35,7 +35,7 @@ impl Recovery<'_> {
         let pulls = adoption.base.iter().map(|base| (base, 0)).chain(above_base).map(async |(url, above)| {
             let Err(error) = self.pull_from(url, above, &lost).await else { return };
             match &error {
-                CallError::Refused(refusal) => {
+                PeerError::Refused(refusal) => {
                     tracing::warn!(target: REPEATED, follower = %url, problem = refusal.message, "pull rejected");
                 }
                 _ => tracing::debug!(follower = %url, %error, "pull failed"),
@@ -55,7 +55,7 @@ impl Recovery<'_> {
         url: &PeerUrl,
         above: Version,
         lost: &OnceLock<PeerUrl>,
-    ) -> Result<(), CallError> {
+    ) -> Result<(), PeerError> {
         let to = self.answers.get(url).map_or(Incarnation(0), |answer| answer.incarnation);
         let request = |after| PullRequest { header: Header { epoch: self.epoch, to }, above, after };
         // This needs no lock: the leader does not serve yet, so nobody else uses its store.
@@ -79,14 +79,18 @@ impl Recovery<'_> {
     }
 
     /// Asks for a page, and again if there is no answer: after giving up, the store would have to be read from its beginning.
-    async fn pull_page(&self, url: &PeerUrl, request: PullRequest) -> Result<Bytes, CallError> {
+    async fn pull_page(&self, url: &PeerUrl, request: PullRequest) -> Result<Bytes, PeerError> {
         let (body, mut tries) = (encode(&request), 1);
         loop {
             let deadline = self.shared.settings.limits.down_after() * self.pull_timeout_factor;
-            let answer =
-                self.shared.env.transport.post(url, PeerPath::Pull, body.clone().into(), deadline).await;
+            let answer = self
+                .shared
+                .env
+                .transport
+                .post_typed(url, PeerPath::Pull, body.clone().into(), deadline)
+                .await;
             match answer.and_then(|answer| answer.of(Addressee::Node(request.header.to.0))) {
-                Err(CallError::NoResponse(_)) if tries < PULL_TRIES => tries += 1,
+                Err(PeerError::NoResponse(_)) if tries < PULL_TRIES => tries += 1,
                 answer => return answer,
             }
         }
@@ -94,7 +98,7 @@ impl Recovery<'_> {
 }
 
 /// The key to continue after, as the page names it; `None` after the last page. Reads no further than to there.
-fn next_after(page: &[u8]) -> Result<Option<String>, CallError> {
+fn next_after(page: &[u8]) -> Result<Option<String>, PeerError> {
     struct NextPage(Option<Option<String>>);
 
     impl<'de> Visitor<'de> for &mut NextPage {
@@ -122,14 +126,14 @@ fn next_after(page: &[u8]) -> Result<Option<String>, CallError> {
     match (next.0, read) {
         (Some(next), _) => Ok(next),
         (None, Ok(())) => Ok(None),
-        (None, Err(error)) => Err(CallError::Garbled(error.to_string())),
+        (None, Err(error)) => Err(PeerError::Garbled(error.to_string())),
     }
 }
 
-async fn store_page(page: &[u8], store: &Store) -> Result<(), CallError> {
-    let reply: PullReply = decode(page).map_err(CallError::Garbled)?;
+async fn store_page(page: &[u8], store: &Store) -> Result<(), PeerError> {
+    let reply: PullReply = decode(page).map_err(PeerError::Garbled)?;
     for (nth, entry) in reply.entries.into_iter().enumerate() {
-        store.apply(&entry.try_into().map_err(CallError::Garbled)?);
+        store.apply(&entry.try_into().map_err(PeerError::Garbled)?);
         // The next page is larger than what the system keeps of it: unless it is read meanwhile, its follower has to wait.
         if nth % ENTRIES_AT_ONCE == 0 {
             yield_now().await;

@@ -12,8 +12,8 @@ use crate::replication::quorum::leader::tests::{incarnation, recovering, url};
 use crate::replication::status::NodeState;
 use crate::store::AgeReport;
 use crate::wire::{
-    CallError, Member, Payload, PeerPath, PeerResponse, PromiseReply, Refusal, RefusalReason, Success,
-    Transport,
+    CallError, Member, Payload, PeerError, PeerPath, PeerResponse, PromiseReply, Refusal, RefusalReason,
+    Success, Transport,
 };
 
 fn adoption(requirements: Vec<Membership>, loss_accepted: bool) -> Adoption {
@@ -133,10 +133,10 @@ async fn a_recovering_leader_reports_its_followers() {
     };
     let refused = |reason, promised| {
         let message = "no".to_owned();
-        Err(CallError::Refused(Refusal { reason, message, promised, incarnation: None }))
+        Err(PeerError::Refused(Refusal { reason, message, promised, incarnation: None }))
     };
     let higher = Epoch { number: epoch.number + 1, ..epoch };
-    let silence = || Err(CallError::NoResponse("deadline".into()));
+    let silence = || Err(PeerError::NoResponse("deadline".into()));
     for (n, answer) in [
         (0, Ok(promise(0))),
         (1, refused(RefusalReason::Unauthorized, None)),

@@ -11,7 +11,7 @@ use super::hello::older_copy;
 use super::{Peers, StopReason};
 use crate::address::PeerUrl;
 use crate::replication::raft::types::{LogId, StorageId};
-use crate::wire::{Addressee, Build, CallError, PeerPath, Refusal, RefusalReason, call_timed, parse_message};
+use crate::wire::{Addressee, Build, PeerError, PeerPath, Refusal, RefusalReason, call_timed, parse_message};
 
 /// URLs kept parsed: more than a cluster has members.
 const URLS_MAX: usize = 64;
@@ -26,7 +26,7 @@ impl Peers {
         path: PeerPath,
         body: Body,
         deadline: Duration,
-    ) -> Result<Reply, CallError> {
+    ) -> Result<Reply, PeerError> {
         self.send_timed(to, url, path, body, None, |_| deadline).await
     }
 
@@ -40,22 +40,22 @@ impl Peers {
         body: Body,
         acknowledged: Option<LogId>,
         time_for: impl FnOnce(usize) -> Duration,
-    ) -> Result<Reply, CallError> {
+    ) -> Result<Reply, PeerError> {
         if path == PeerPath::RaftAppend && self.outgoing.take_interruption(to) {
-            return Err(CallError::NotSent("it is too far behind, and gets a snapshot".to_owned()));
+            return Err(PeerError::NotSent("it is too far behind, and gets a snapshot".into()));
         }
         let cluster_id = self.cluster_id().unwrap_or_default();
         let header = RaftHeader { cluster_id, from: self.storage_id, to };
         let message = Message { header, sender: Some(self.at.clone()), acknowledged, body };
         let url = match self.addresses.find(to) {
             Some(url) => url,
-            None => self.parse_url(url).map_err(CallError::NotSent)?,
+            None => self.parse_url(url).map_err(|text| PeerError::NotSent(text.into()))?,
         };
         let addressee = Addressee::Member { node: to, cluster: &message.header.cluster_id };
         let reply = self.post(&url, addressee, path, &message, time_for).await;
         match &reply {
             Ok(_) => self.note_refusal(to, None),
-            Err(CallError::Refused(refusal)) => self.note_refusal(to, Some(refusal)),
+            Err(PeerError::Refused(refusal)) => self.note_refusal(to, Some(refusal)),
             // Without an answer it is unknown whether the member still refuses.
             Err(_) => {}
         }
@@ -69,8 +69,8 @@ impl Peers {
         path: PeerPath,
         request: &Request,
         deadline: Duration,
-    ) -> Result<Reply, CallError> {
-        let url = self.parse_url(url).map_err(CallError::NotSent)?;
+    ) -> Result<Reply, PeerError> {
+        let url = self.parse_url(url).map_err(|text| PeerError::NotSent(text.into()))?;
         self.post(&url, Addressee::Anyone, path, request, |_| deadline).await
     }
 
@@ -81,9 +81,9 @@ impl Peers {
         path: PeerPath,
         request: &Request,
         time_for: impl FnOnce(usize) -> Duration,
-    ) -> Result<Reply, CallError> {
+    ) -> Result<Reply, PeerError> {
         let reply = call_timed(&*self.transport, url, addressee, path, request, time_for).await;
-        if let Err(CallError::Refused(refusal)) = &reply
+        if let Err(PeerError::Refused(refusal)) = &reply
             && matches!(refusal.reason, RefusalReason::Superseded | RefusalReason::OlderCopy)
         {
             // An older copy counts its starts as well: after enough of them it could not be distinguished from the member.

@@ -5,7 +5,7 @@ use super::super::message::{HelloReply, HelloRequest, Introduction};
 use super::{Peers, StopReason};
 use crate::replication::outcome::millis;
 use crate::replication::raft::types::StorageId;
-use crate::wire::{CallError, PeerPath, Refusal, RefusalReason};
+use crate::wire::{PeerError, PeerPath, Refusal, RefusalReason};
 
 impl Peers {
     /// Returns how this node introduces itself.
@@ -25,7 +25,7 @@ impl Peers {
     }
 
     /// Introduces this node to the node at `url`, and returns that node's introduction.
-    pub(crate) async fn greet(&self, url: &str, is_probe: bool) -> Result<HelloReply, CallError> {
+    pub(crate) async fn greet(&self, url: &str, is_probe: bool) -> Result<HelloReply, PeerError> {
         let request = HelloRequest { from: self.introduction(), is_probe };
         self.call(url, PeerPath::RaftHello, &request, self.rpc_timeout).await
     }
