@@ -15,12 +15,12 @@ mod expiry;
 pub(crate) mod flow;
 pub(crate) mod hash_check;
 pub mod history;
+pub(crate) mod intents;
 pub(crate) mod measure;
 pub mod outcome;
 pub mod quorum;
 pub mod raft;
 pub mod reason;
-pub(crate) mod sessions;
 pub mod status;
 pub(crate) mod storage;
 pub mod watch;
@@ -31,7 +31,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::mode::Durability;
 use crate::observe::Acknowledgement;
 use crate::store::{Key, LeaseId, PointInTimeView, Store, Version};
 use crate::wire::{Epoch, PeerMark, PeerPath, Refusal, Versions};
@@ -40,8 +39,8 @@ use hash_check::HashCheck;
 use history::{LogError, LogPage, LogRange};
 use measure::rows::{NotLeading, RecordedRows};
 use outcome::{
-    Found, Guarantees, MemberError, MemberView, ReadError, ReadOptions, Terms, TransactionRequest,
-    Unavailable, Write, WriteFailure, Written,
+    Committed, Found, Guarantees, MemberError, MemberView, ReadError, ReadOptions, Request, Unavailable,
+    WriteFailure,
 };
 use reason::Reason;
 pub(crate) use status::verdict::{Evidence, LeaderReport, RestartAdvice, Writes, WritesState};
@@ -77,27 +76,11 @@ impl Replication {
         }
     }
 
-    /// Stores a write and waits for its quorum, with this durability or the default. Raft mode always waits for the disk.
-    pub(crate) async fn write(
-        &self,
-        write: Write,
-        durability: Option<Durability>,
-    ) -> Result<Written, WriteFailure> {
+    /// Carries out a change and waits for its quorum. Every change of the data enters here.
+    pub(crate) async fn submit(&self, request: Request) -> Result<Committed, WriteFailure> {
         match self {
-            Replication::Quorum(quorum) => quorum.commit_write(write, durability).await,
-            Replication::Raft(raft) => Box::pin(raft.commit_write(write)).await,
-        }
-    }
-
-    /// Carries out a transaction and waits for its quorum.
-    pub(crate) async fn transact(
-        &self,
-        request: TransactionRequest,
-        terms: Terms,
-    ) -> Result<Written, WriteFailure> {
-        match self {
-            Replication::Quorum(quorum) => quorum.commit_transaction(request, terms).await,
-            Replication::Raft(raft) => raft.commit_transaction(request).await,
+            Replication::Quorum(quorum) => quorum.submit(request).await,
+            Replication::Raft(raft) => Box::pin(raft.submit(request)).await,
         }
     }
 

@@ -9,10 +9,12 @@ use std::time::Duration;
 use super::reason::Reason;
 use crate::input::QuorumSize;
 use crate::mode::Durability;
+use crate::store::consul::Report;
 use crate::store::{
-    Change, Entry, Key, Transaction, TransactionError, TransactionOutcome, Value, Version, Versioned,
+    Action, Change, Entry, Key, Operation, TransactionError, TransactionOutcome, Value, Version, Versioned,
 };
-pub use released::{MemberInfo, WriteError};
+pub(crate) use released::released;
+pub use released::{MemberInfo, TransactionRequest, WriteError};
 
 /// A write or delete, as a client asked for it.
 #[derive(Clone, Debug)]
@@ -51,37 +53,52 @@ impl Written {
     }
 }
 
-/// A transaction, as a client asked for it.
+/// A change, already checked against the limits, and how its client wants it carried out.
 #[derive(Clone, Debug)]
-pub struct TransactionRequest {
-    /// The transaction, already checked against the limits.
-    pub transaction: Arc<Transaction>,
-    /// The quorum for this transaction alone; `None` means `WRITE_QUORUM`, and `u64::MAX` all followers.
+pub(crate) struct Request {
+    pub action: Action,
+    /// See [`Write::quorum`].
     pub quorum: Option<u64>,
-}
-
-/// How a client wants a transaction carried out, besides its quorum.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Terms {
     /// `None` is the leader's default. Raft mode always waits for the disk.
     pub durability: Option<Durability>,
     /// See [`Write::is_traced`].
     pub is_traced: bool,
 }
 
-impl Terms {
-    pub(crate) fn of(durability: Option<Durability>) -> Terms {
-        Terms { durability, is_traced: false }
+impl Request {
+    /// With the cluster's defaults.
+    pub(crate) fn new(action: impl Into<Action>) -> Request {
+        Request { action: action.into(), quorum: None, durability: None, is_traced: false }
     }
 }
 
-impl TransactionRequest {
-    /// Why it was refused before anybody looked up whether it had been carried out already. An earlier attempt of a request that may be
-    /// sent again may be stored, so nobody can say that it is not.
-    pub(crate) fn refused_unseen(&self, unavailable: Unavailable) -> WriteFailure {
-        match self.transaction.retry {
-            Some(_) => WriteFailure::Undecided { message: unavailable.message },
-            None => WriteFailure::Refused(unavailable),
+impl Write {
+    pub(crate) fn into_request(self, durability: Option<Durability>) -> Request {
+        let Write { key, change, quorum, if_version, is_traced } = self;
+        Request {
+            action: Action::Write(Operation { key, change, if_version }),
+            quorum,
+            durability,
+            is_traced,
+        }
+    }
+}
+
+/// A request that its quorum holds.
+#[derive(Debug)]
+pub(crate) struct Committed {
+    pub written: Written,
+    /// On operations of Consul's API. It is not replicated, so a raft member that had to send them again may not get it.
+    pub report: Option<Box<Report>>,
+}
+
+impl WriteFailure {
+    /// A rejection before anybody has looked up whether the request was carried out already. An earlier attempt of an idempotent one may
+    /// be stored, so nobody can say that it is not.
+    pub(crate) fn unseen(unavailable: Unavailable, is_idempotent: bool) -> WriteFailure {
+        match is_idempotent {
+            true => WriteFailure::Undecided { message: unavailable.message },
+            false => WriteFailure::Refused(unavailable),
         }
     }
 }

@@ -3,7 +3,7 @@
 //! `MAX_STORE_BYTES` limits the live keys alone. Tombstones are bounded by the backlog, and only further writes retire them: if they
 //! counted, a store that was emptied could stay full. Idempotency records have a limit of their own, so that a delete may have one.
 
-use super::consul::{SESSION_BYTES_MAX, is_record_name};
+use super::consul::{SESSION_BYTES_MAX, is_record_name, named_holder};
 use super::lease::LEASE_PREFIX;
 use super::{Change, Entry, RETRY_PREFIX, Store, Versioned};
 
@@ -60,6 +60,7 @@ pub(crate) fn data_bytes(key: &str, change: &Change) -> usize {
             let index = match ttl {
                 Some(_) => TTL_BYTES,
                 None if key.starts_with(LEASE_PREFIX) => INDEX_BYTES,
+                None if named_holder(change).is_some() => key_bytes(key),
                 None => 0,
             };
             key_bytes(key) + text_bytes(value.as_str()) + index

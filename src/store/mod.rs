@@ -77,10 +77,12 @@ pub(crate) use reserved::{Ties, is_legacy_name, is_reserved, is_shown};
 pub(crate) use state_hash::HashProgress;
 use state_hash::Hashing;
 pub(crate) use txn::Decided;
+pub(crate) use txn::action::{Action, Operation};
+pub(crate) use txn::draft::Draft;
 pub(crate) use txn::json_equality::Skips;
 pub(crate) use txn::leased::{ClientTransaction, OpLeases};
 pub use txn::outcome::{TransactionError, TransactionOutcome, TransactionResult};
-pub(crate) use txn::resolution::GroupLimits;
+pub(crate) use txn::resolution::{GroupLimits, Intent};
 pub use txn::{Comparison, Expected, Transaction, TransactionOp};
 pub(crate) use view::{PointInTimeView, ViewBudget, ViewError};
 
@@ -112,6 +114,8 @@ struct Index {
     requests: Requests,
     /// The ties between keys and leases.
     ties: BTreeMap<Version, Key>,
+    /// The locks of Consul's API.
+    holders: consul::Holders,
     /// The hash of the state that is being computed. Its scan shares the index with readers.
     hashing: Mutex<Hashing>,
     /// The leases, sessions and lock delays among `expiring`.
@@ -221,6 +225,7 @@ impl Store {
         index.bytes += view::stored_size(&entry.key, &entry.change);
         index.bytes -= replaced.as_ref().map_or(0, |old| view::stored_size(&entry.key, &old.change));
         index.footprint.replace(&entry.key, replaced.as_ref().map(|old| &old.change), Some(&entry.change));
+        index.holders.replace(entry, replaced.as_ref().map(|old| &old.change));
         let (was_tombstone, did_expire) = replaced
             .as_ref()
             .map_or((false, false), |old| (old.change.is_delete(), old.change.ttl().is_some()));
@@ -236,6 +241,7 @@ impl Store {
             }
             if matches!(record, Some(RecordKind::Lease | RecordKind::Consul)) {
                 index.lease_count = index.lease_count + usize::from(ttl.is_some()) - usize::from(did_expire);
+                index.holders.note_record(entry);
             }
             if let Some(old) = replaced.filter(|_| was_tombstone) {
                 index.tombstones.remove(&old.version);

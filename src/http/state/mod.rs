@@ -5,7 +5,6 @@ pub(crate) mod counters;
 mod leader_view;
 pub(crate) mod listing;
 mod live;
-mod turns;
 
 use std::net::SocketAddr;
 use std::ops::Deref;
@@ -35,7 +34,6 @@ use leader_view::LeaderView;
 use listing::Listings;
 use live::Live;
 pub(super) use live::{Published, Restriction, STREAMS_MAX};
-use turns::Turns;
 
 /// Requests to `/api/nodes` that are relayed at a time. Each takes a second connection, which `MAX_CONNECTIONS` does not count.
 pub(super) const RELAYS_MAX: usize = 64;
@@ -92,8 +90,6 @@ pub(crate) struct Api {
     /// The long listings that are read.
     pub(super) listings: Listings,
     pub(super) bodies: BodyBudget,
-    /// For the writes of Consul's API.
-    pub(super) turns: Turns,
     /// Why that API does not work here, and until when that is shown.
     pub(super) consul_problem: Mutex<Option<(Instant, String)>>,
     /// Messages of peers that arrive in parts.
@@ -121,7 +117,6 @@ impl Api {
             relays: Arc::new(Semaphore::new(RELAYS_MAX)),
             listings: Listings::new(&setup.limits),
             bodies: BodyBudget::new(setup.memory.bodies_bytes(), &setup.limits),
-            turns: Turns::new(setup.consul_api),
             consul_problem: Mutex::default(),
             parts: Mutex::default(),
             storage_readings: Arc::new(Semaphore::new(1)),

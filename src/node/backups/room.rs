@@ -101,9 +101,9 @@ mod tests {
         let value = Value::from_json_text(&format!("\"{}\"", "x".repeat(VALUE_BYTES as usize)));
         let write = || {
             let change = Some(value.clone()).into();
-            node.write(
-                Write { key: "k".into(), change, quorum: None, if_version: None, is_traced: false },
-                None,
+            node.submit(
+                Write { key: "k".into(), change, quorum: None, if_version: None, is_traced: false }
+                    .into_request(None),
             )
         };
         // Before the first backup, so that all have one size.

@@ -98,7 +98,7 @@ impl Load {
             let key = format!("{PROBE_PREFIX}load/{}", number % KEYS).into();
             let change = Change::put(Value::from_json_text(&number.to_string()));
             let write = Write { key, change, quorum, if_version: None, is_traced: false };
-            let failure = replication.write(write, None).await.err();
+            let failure = replication.submit(write.into_request(None)).await.err();
             let mut state = load.0.lock();
             match failure {
                 None => {}

@@ -93,7 +93,7 @@ impl Replication {
         let (key, arrived_at): (Key, _) = (format!("{PROBE_PREFIX}{follower}").into(), Instant::now());
         let change = Change::put(Value::from_json_text("null"));
         let write = Write { key: key.clone(), change, quorum, if_version: None, is_traced: true };
-        let written = self.write(write, None).await?;
+        let written = self.submit(write.into_request(None)).await?.written;
         let answered_at = Instant::now();
         let write = AnsweredWrite { version: written.version, key, arrived_at, answered_at };
         let peek = |follower, key| self.peek_at(follower, key);

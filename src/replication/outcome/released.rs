@@ -1,8 +1,10 @@
 //! The released forms of outcomes, which can take no further variant or field.
 
-use super::{MemberView, Unavailable, WriteFailure};
+use std::sync::Arc;
+
+use super::{Committed, MemberView, Request, Unavailable, WriteFailure, Written};
 use crate::replication::reason::Reason;
-use crate::store::{TransactionError, Version};
+use crate::store::{Action, Transaction, TransactionError, Version};
 
 /// Why a write was not answered with success. Only [`WriteError::Unknown`], [`WriteError::TooFew`] and
 /// [`WriteError::Undecided`] may have been stored.
@@ -106,4 +108,24 @@ impl MemberView {
         let MemberView { storage_id, node_id, url, is_voter, is_leader, .. } = self;
         MemberInfo { storage_id, node_id, url, is_voter, is_leader }
     }
+}
+
+/// A transaction, as a client asked for it.
+#[derive(Clone, Debug)]
+pub struct TransactionRequest {
+    /// The transaction, already checked against the limits.
+    pub transaction: Arc<Transaction>,
+    /// The quorum for this transaction alone; `None` means `WRITE_QUORUM`, and `u64::MAX` all followers.
+    pub quorum: Option<u64>,
+}
+
+impl TransactionRequest {
+    pub(crate) fn into_request(self) -> Request {
+        Request { quorum: self.quorum, ..Request::new(Action::Transaction(self.transaction)) }
+    }
+}
+
+/// The result of a request as the released methods return it.
+pub(crate) fn released(result: Result<Committed, WriteFailure>) -> Result<Written, WriteError> {
+    result.map(|committed| committed.written).map_err(WriteFailure::released)
 }

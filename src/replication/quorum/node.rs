@@ -25,14 +25,14 @@ use crate::replication::hash_check::{HashCheck, PeekOrHash, Replica, compare_sta
 use crate::replication::history::{LogError, LogPage, LogRange};
 use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::outcome::{
-    Found, Page, ReadError, ReadOptions, Terms, TransactionRequest, Unavailable, Write, WriteFailure, Written,
+    Committed, Found, Page, ReadError, ReadOptions, Request, Unavailable, Write, WriteFailure,
 };
 use crate::replication::reason::Reason;
 use crate::replication::status::Timing;
 use crate::replication::status::{ClusterView, Role};
 use crate::replication::storage::StorageStatus;
 use crate::replication::watch::WatchPlace;
-use crate::store::{Key, LeaseId, Store, Version};
+use crate::store::{Action, Key, LeaseId, Operation, Store, Version};
 use crate::tasks::Tasks;
 use crate::wire::{
     Epoch, Feature, Incarnation, PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message,
@@ -226,34 +226,22 @@ impl Quorum {
         }
     }
 
-    /// Stores a write and waits for its quorum, with this durability or the leader's default.
-    pub(crate) async fn commit_write(
-        &self,
-        write: Write,
-        durability: Option<Durability>,
-    ) -> Result<Written, WriteFailure> {
-        match &*self.0 {
-            Side::Leader(shared) => {
-                shared.enable(Feature::of_change(&write.key, &write.change))?;
-                shared.write(write, shared.durability_of(durability).await).await
-            }
-            Side::Follower(node) => Err(WriteFailure::NotLeader { leader: node.leader_url() }),
-        }
-    }
-
-    /// Carries out a transaction and waits for its quorum.
-    pub(crate) async fn commit_transaction(
-        &self,
-        request: TransactionRequest,
-        terms: Terms,
-    ) -> Result<Written, WriteFailure> {
-        match &*self.0 {
-            Side::Leader(shared) => {
-                shared.enable_for(&request)?;
-                shared.transact(request, shared.durability_of(terms.durability).await, terms.is_traced).await
-            }
-            Side::Follower(node) => Err(WriteFailure::NotLeader { leader: node.leader_url() }),
-        }
+    /// Carries out a change and waits for its quorum.
+    pub(crate) async fn submit(&self, request: Request) -> Result<Committed, WriteFailure> {
+        let shared = match &*self.0 {
+            Side::Leader(shared) => shared,
+            Side::Follower(node) => return Err(WriteFailure::NotLeader { leader: node.leader_url() }),
+        };
+        let durability = shared.durability_of(request.durability).await;
+        let Request {
+            action: Action::Write(Operation { key, change, if_version }), quorum, is_traced, ..
+        } = request
+        else {
+            return Box::pin(shared.transact(request, durability)).await;
+        };
+        shared.enable(Feature::of_change(&key, &change))?;
+        let written = shared.write(Write { key, change, quorum, if_version, is_traced }, durability).await?;
+        Ok(Committed { written, report: None })
     }
 
     /// Reads a key from this node's store.

@@ -7,14 +7,20 @@
 use std::fmt::Write;
 
 use quorate_client::envelope;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::SessionId;
-use crate::store::{Value, Version, Versioned};
+use crate::store::{Change, Value, Version, Versioned};
+
+/// The last field of a locked key's envelope, up to the ID.
+const HOLDER_FIELD: &str = r#","$session":""#;
+/// The length of that ID.
+const ID_BYTES: usize = 36;
 
 /// What a key holds. An index is 0 while it stands for a version that is not assigned yet.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Item {
+    #[serde(with = "in_base64")]
     pub bytes: Vec<u8>,
     pub flags: u64,
     /// The holder of its lock.
@@ -86,12 +92,29 @@ impl Item {
                 let _ = write!(json, r#","${name}":{number}"#);
             }
         }
-        json += &self.session.map_or_else(|| "}".to_owned(), held_ending);
+        json += &self.session.map_or_else(|| "}".to_owned(), |id| format!(r#"{HOLDER_FIELD}{id}"}}"#));
         Value::from_json_text(&json)
     }
 }
 
-/// The end of every value that this session holds. It tells so without parsing the value.
-pub(super) fn held_ending(session: SessionId) -> String {
-    format!(r#","$session":"{session}"}}"#)
+/// The holder that the end of a value names. Every write asks, so it does not check that the value is an envelope.
+#[inline]
+pub(in crate::store) fn named_holder(change: &Change) -> Option<SessionId> {
+    let json = change.value()?.as_str().strip_suffix("\"}")?;
+    let (rest, id) = json.split_at_checked(json.len().checked_sub(ID_BYTES)?)?;
+    rest.ends_with(HOLDER_FIELD).then(|| SessionId::parse(id).ok())?
+}
+
+/// Bytes in a message between nodes.
+pub(super) mod in_base64 {
+    use base64::prelude::{BASE64_STANDARD, Engine};
+    use serde::{Deserialize, Deserializer, Serializer, de};
+
+    pub(crate) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&BASE64_STANDARD.encode(bytes))
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+        BASE64_STANDARD.decode(String::deserialize(deserializer)?).map_err(de::Error::custom)
+    }
 }

@@ -17,7 +17,7 @@ const DELAY_PREFIX: &str = "_quorate/lease/delay/";
 pub(crate) const SESSION_BYTES_MAX: usize = 2 << 10;
 
 /// Names a session. Its text has the form of a UUID.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub(crate) struct SessionId {
     pub random: u64,

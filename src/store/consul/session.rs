@@ -1,34 +1,37 @@
 //! Sessions: their record, their renewal and their end. PURE.
 //!
-//! The record lists the keys that its session may hold. Taking a lock compares the record, and rewrites it for a key that is not listed.
-//! The end compares the record and every listed key. So of a concurrent lock and end one is planned again, and no key stays with a
-//! session that has ended.
+//! An end finds the session's keys in the store's index (`holders`). Release 0.3.0 has none, and needs them listed in the record: that is
+//! format 1. Each new lock rewrites the list, so a session with many keys changes to format 2, which lists none.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::item::held_ending;
 use super::names::delay_key;
 use super::overlay::Overlay;
-use super::{Item, SESSION_PREFIX, SessionId};
+use super::{Item, SESSION_PREFIX, SessionId, named_holder};
 use crate::store::{
-    Change, Key, Store, Transaction, TransactionOp, TransactionOutcome, Ttl, Value, Version, Versioned,
-    json_len,
+    Change, Comparison, Draft, Expected, GroupLimits, Key, Store, Transaction, TransactionOp,
+    TransactionOutcome, Ttl, Value, Version, Versioned, json_len,
 };
 use crate::units::parse_go_duration;
 
-/// The format of the record.
-const SESSION_FORMAT: u32 = 1;
+/// The formats of the record.
+const LISTED: u32 = 1;
+const UNLISTED: u32 = 2;
+/// The keys that a record lists, at most, once all nodes read format 2.
+const LISTED_KEYS_MAX: usize = 16;
+/// Until then their names may take one part in this many of `MAX_BODY_BYTES`, so that the record fits next to any value.
+const LISTED_KEYS_SHARE: usize = 8;
 /// A longer lock delay counts as this one.
 const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
 /// Clients send this to mean no lock delay, because their libraries take 0 for the default.
 const NO_LOCK_DELAY: Duration = Duration::from_millis(1);
 /// Keys that one step of an end releases, at most.
 const RELEASED_AT_ONCE: usize = 4_096;
-/// What a released key adds to a transaction beside its value and four times its name: two comparisons and two changes.
-const RELEASE_OVERHEAD_BYTES: usize = 320;
+/// What a released key adds to a transaction beside its value and twice its name: its change, and its lock delay.
+const RELEASE_OVERHEAD_BYTES: usize = 192;
 
 /// What the end of a session does to the keys that it holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,7 +58,7 @@ pub(crate) struct Session {
     /// The version of its first record, which stores 0.
     pub created: Version,
     keys: BTreeSet<Key>,
-    /// It has ended, and the rest of `keys` is still to be released.
+    /// It has ended, and some of its keys are still to be released.
     has_ended: bool,
 }
 
@@ -68,9 +71,17 @@ impl Session {
     fn parse(Versioned { version, change }: &Versioned) -> Option<Session> {
         // Without a TTL it is a legacy key.
         let Change::Put { value, ttl: Some(_) } = change else { return None };
-        let session: Session = serde_json::from_str(value.as_str()).ok()?;
-        let created = if session.created == 0 { *version } else { session.created };
-        (session.format == SESSION_FORMAT).then_some(Session { created, ..session })
+        Session::read(value, *version)
+    }
+
+    fn read(record: &Value, version: Version) -> Option<Session> {
+        let session: Session = serde_json::from_str(record.as_str()).ok()?;
+        let created = if session.created == 0 { version } else { session.created };
+        matches!(session.format, LISTED | UNLISTED).then_some(Session { created, ..session })
+    }
+
+    pub(super) fn is_unlisted(record: &Value) -> bool {
+        record.as_str().starts_with(r#"{"format":2,"#)
     }
 
     /// Twice its TTL, as in Consul. Patroni counts on that: it asks for half of the time for which it believes to lead.
@@ -79,30 +90,37 @@ impl Session {
     }
 
     /// Writes the record, so that its whole life begins again.
-    fn write(self, id: SessionId, overlay: &mut Overlay<'_>) {
+    fn record(&self) -> Change {
         let ttl = if self.has_ended { Ttl::new(Ttl::MIN) } else { self.life().or(Ttl::new(Ttl::MAX)) };
         // Strings and numbers always serialize.
-        let json = serde_json::to_string(&Session { format: SESSION_FORMAT, ..self }).unwrap_or_default();
-        overlay.changes.insert(id.key(), Change::Put { value: Value::from_json_text(&json), ttl });
+        Change::Put { value: Value::from_json_text(&serde_json::to_string(self).unwrap_or_default()), ttl }
     }
 
-    /// Creates it. `None` if the ID is taken.
-    pub(crate) fn create(self, id: SessionId, store: &Store) -> Option<Transaction> {
-        let mut overlay = Overlay::new(store);
-        overlay.get(&id.key()).is_none().then(|| {
-            self.write(id, &mut overlay);
-            overlay.into_transaction()
-        })
-    }
-
-    /// Renews a session, if it exists.
-    pub(crate) fn renew(id: SessionId, store: &Store) -> (Transaction, Option<Session>) {
-        let mut overlay = Overlay::new(store);
-        let session = overlay.get(&id.key()).as_ref().and_then(Session::of);
-        if let Some(session) = session.clone() {
-            session.write(id, &mut overlay);
+    /// Creates it. Does not succeed if the ID is taken.
+    pub(crate) fn create(self, id: SessionId) -> Transaction {
+        let change = Session { format: LISTED, ..self }.record();
+        Transaction {
+            comparisons: vec![Comparison { key: id.key(), expected: Expected::Version(0) }],
+            then: vec![TransactionOp::Change { key: id.key(), change }],
+            ..Transaction::default()
         }
-        (overlay.into_transaction(), session)
+    }
+
+    pub(in crate::store) fn renew(id: SessionId, draft: &Draft<'_>) -> Transaction {
+        let key = id.key();
+        let Some(session) = draft.get(&key).as_ref().and_then(Session::of) else {
+            return Transaction::failing();
+        };
+        let then = vec![
+            TransactionOp::Change { key: key.clone(), change: session.record() },
+            TransactionOp::Read { key },
+        ];
+        Transaction { then, ..Transaction::default() }
+    }
+
+    /// The session in the outcome of its renewal, if it existed.
+    pub(crate) fn renewed(outcome: &TransactionOutcome) -> Option<Session> {
+        Session::read(outcome.results.last()?.value.as_ref()?, outcome.version)
     }
 
     /// The number of keys that it lists.
@@ -110,29 +128,30 @@ impl Session {
         self.keys.len()
     }
 
-    /// Lists a key that it has locked, and drops those that it no longer holds. Returns false if their names exceed `bytes_max`.
+    /// Lists a key that it has locked, and drops those that it no longer holds. Fails if the list is too long.
     pub(super) fn hold(
         mut self,
         id: SessionId,
         key: &Key,
         overlay: &mut Overlay<'_>,
-        bytes_max: usize,
-    ) -> bool {
-        if self.keys.contains(key) {
-            return true;
+        limits: GroupLimits<'_>,
+    ) -> Result<(), String> {
+        if self.format == UNLISTED || self.keys.contains(key) {
+            return Ok(());
         }
-        let ending = held_ending(id);
-        let is_held = |held: Option<Versioned>| {
-            held.is_some_and(|held| {
-                held.change.value().is_some_and(|value| value.as_str().ends_with(&ending))
-            })
-        };
-        // Only a key that is dropped needs a comparison.
-        self.keys.retain(|key| is_held(overlay.store.get(key)) || is_held(overlay.get(key)));
+        self.keys.retain(|key| overlay.get(key).is_some_and(|held| named_holder(&held.change) == Some(id)));
         self.keys.insert(key.clone());
+        let bytes_max = limits.body_bytes / LISTED_KEYS_SHARE;
         let fits = self.keys.iter().map(|key| json_len(key) + 3).sum::<usize>() <= bytes_max;
-        self.write(id, overlay);
-        fits
+        if (self.keys.len() > LISTED_KEYS_MAX || !fits) && (limits.enable_unlisted)() {
+            (self.format, self.keys) = (UNLISTED, BTreeSet::new());
+        } else if !fits {
+            return Err(format!(
+                "the names of a session's keys may have {bytes_max} bytes until every node has responded as 0.4.0 or later"
+            ));
+        }
+        overlay.changes.insert(id.key(), self.record());
+        Ok(())
     }
 
     /// Releases or deletes a key if it still holds it, and starts the key's lock delay.
@@ -144,7 +163,7 @@ impl Session {
         };
         overlay.changes.insert(key.clone(), change);
         let (delay, record) = (Duration::from_nanos(self.lock_delay_ns), delay_key(key));
-        if delay > NO_LOCK_DELAY && !overlay.store.holds_legacy(&record) {
+        if delay > NO_LOCK_DELAY && !overlay.draft.store.holds_legacy(&record) {
             let ttl = Ttl::new(delay.clamp(Ttl::MIN, LOCK_DELAY_MAX));
             overlay.changes.insert(record, Change::Put { value: Value::from_json_text("true"), ttl });
         }
@@ -152,6 +171,11 @@ impl Session {
 }
 
 impl Store {
+    /// Returns true if there is a session of format 2.
+    pub(crate) fn has_unlisted_sessions(&self) -> bool {
+        self.index.read().holders.has_unlisted()
+    }
+
     /// Returns true if there is the record of a session.
     pub(crate) fn has_sessions(&self) -> bool {
         let index = self.index.read();
@@ -164,7 +188,7 @@ impl Store {
 }
 
 /// The end of a session, which takes several steps if its keys do not fit into one transaction.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SessionEnd {
     pub id: SessionId,
     /// The version of the record whose TTL is over. `None` if a client destroys the session.
@@ -172,9 +196,9 @@ pub(crate) struct SessionEnd {
 }
 
 impl SessionEnd {
-    /// The next step, within about `bytes_max` and `versions_max`. Its last operation reads the record.
-    pub(crate) fn step(self, store: &Store, bytes_max: usize, versions_max: usize) -> Transaction {
-        let (SessionEnd { id, expired }, mut overlay) = (self, Overlay::new(store));
+    /// The next step. Its last operation reads the record.
+    pub(in crate::store) fn step(self, draft: &Draft<'_>, limits: GroupLimits<'_>) -> Transaction {
+        let (SessionEnd { id, expired }, mut overlay) = (self, Overlay::new(draft));
         let record = overlay.get(&id.key());
         let is_renewed = expired.is_some() && expired != record.as_ref().map(|record| record.version);
         match record.as_ref().and_then(Session::parse) {
@@ -182,27 +206,25 @@ impl SessionEnd {
             Some(session) if !session.has_ended && is_renewed => {}
             // No TTL of a record is endless.
             Some(session) if !session.has_ended && expired.is_some() && session.life().is_none() => {
-                session.write(id, &mut overlay);
+                overlay.changes.insert(id.key(), session.record());
             }
-            Some(mut session) => {
+            Some(session) => {
                 let size = |held: Option<Versioned>| {
                     held.and_then(|held| held.change.into_value()).map_or(0, |value| value.as_str().len())
                 };
                 let mut bytes = size(record);
                 // A key takes two versions, and half of the tail is left to other writes.
-                for nth in 0..(versions_max / 4).clamp(1, RELEASED_AT_ONCE) {
-                    let Some(key) = session.keys.first().cloned() else { break };
-                    bytes += size(overlay.get(&key)) + 4 * json_len(&key) + RELEASE_OVERHEAD_BYTES;
-                    if nth > 0 && bytes > bytes_max {
+                let count_max = (limits.keys / 4).clamp(1, RELEASED_AT_ONCE);
+                let mut rest = Change::DELETE;
+                for (nth, key) in draft.held_by(id, count_max + 1).iter().enumerate() {
+                    bytes += size(overlay.get(key)) + 2 * json_len(key) + RELEASE_OVERHEAD_BYTES;
+                    if nth == count_max || (nth > 0 && bytes > limits.body_bytes) {
+                        rest = Session { has_ended: true, ..session }.record();
                         break;
                     }
-                    session.keys.pop_first();
-                    session.release(id, &key, &mut overlay);
+                    session.release(id, key, &mut overlay);
                 }
-                match session.keys.is_empty() {
-                    true => drop(overlay.changes.insert(id.key(), Change::DELETE)),
-                    false => Session { has_ended: true, ..session }.write(id, &mut overlay),
-                }
+                overlay.changes.insert(id.key(), rest);
             }
         }
         let mut step = Transaction { reads_versions: true, ..overlay.into_transaction() };
@@ -212,7 +234,6 @@ impl SessionEnd {
 
     /// Returns true if a step had nothing to do, or has deleted the record.
     pub(crate) fn is_over(step: &TransactionOutcome) -> bool {
-        step.succeeded
-            && matches!(&*step.results, [.., record] if record.version == 0 || step.results.len() == 1)
+        matches!(&*step.results, [.., record] if record.version == 0 || step.results.len() == 1)
     }
 }

@@ -4,15 +4,15 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::store::{
-    Ages, Change, Deadlines, Entry, GroupLimits, Key, Store, Transaction, TransactionOp, TransactionOutcome,
-    Ttl, Value,
+    Ages, Change, Deadlines, Draft, Entry, GroupLimits, Intent, Key, Store, Transaction, TransactionOp,
+    TransactionOutcome, Ttl, Value,
 };
 
-const LIMITS: GroupLimits = GroupLimits { bytes: 16 << 10, keys: 64 };
+const LIMITS: GroupLimits =
+    GroupLimits { body_bytes: 16 << 10, bytes: 16 << 10, keys: 64, enable_unlisted: &|| true };
 const ONE: SessionId = SessionId { random: 1, number: 1 };
 
-fn commit(store: &Store, transaction: &Transaction) -> TransactionOutcome {
-    let resolved = transaction.resolve(store, LIMITS).unwrap();
+fn commit(store: &Store, resolved: &Transaction) -> TransactionOutcome {
     assert!(resolved.size_bytes() <= LIMITS.bytes && resolved.then.len() <= LIMITS.keys);
     let decided =
         resolved.decide(store.highest_version(), &store.skips, |key| store.get(key), |_| None).unwrap();
@@ -20,12 +20,22 @@ fn commit(store: &Store, transaction: &Transaction) -> TransactionOutcome {
     decided.outcome
 }
 
-fn run(store: &Store, ops: &[Op]) -> Plan {
-    let mut plan = Plan::new(ops, store, LIMITS.bytes).unwrap();
-    let outcome = commit(store, &plan.transaction);
-    assert!(outcome.succeeded);
-    plan.settle(&outcome);
-    plan
+fn draft(store: &Store) -> Draft<'_> {
+    Draft::new(store, store.highest_version())
+}
+
+fn run(store: &Store, ops: &[Op]) -> Report {
+    run_within(store, ops, LIMITS)
+}
+
+fn run_within(store: &Store, ops: &[Op], limits: GroupLimits) -> Report {
+    let (transaction, report) = plan(ops, &draft(store), limits);
+    assert_eq!(commit(store, &transaction).succeeded, report.errors.is_empty());
+    report
+}
+
+fn renew(store: &Store) -> Option<Session> {
+    Session::renewed(&commit(store, &Session::renew(ONE, &draft(store))))
 }
 
 fn op(verb: Verb, key: &str) -> Op {
@@ -44,16 +54,21 @@ fn with_session(ttl: &str, behavior: Behavior, lock_delay: Duration) -> Store {
     let (store, mut session) = (Store::new(), Session::default());
     (session.ttl, session.behavior, session.lock_delay_ns) =
         (ttl.into(), behavior, lock_delay.as_nanos() as u64);
-    commit(&store, &session.create(ONE, &store).unwrap());
+    commit(&store, &session.create(ONE));
     store
 }
 
 fn end(store: &Store, expired: Option<u64>) -> bool {
-    SessionEnd::is_over(&commit(store, &Transaction::end_session(SessionEnd { id: ONE, expired })))
+    SessionEnd::is_over(&commit(store, &SessionEnd { id: ONE, expired }.step(&draft(store), LIMITS)))
 }
 
 #[test]
-fn the_records_of_format_1_are_read_and_written_alike() {
+fn the_records_of_each_format_are_read_and_written_alike() {
+    check_records(include_str!("../../../tests/fixtures/formats/consul-1.jsonl"), false);
+    check_records(include_str!("../../../tests/fixtures/formats/consul-2.jsonl"), true);
+}
+
+fn check_records(lines: &str, is_unlisted: bool) {
     #[derive(serde::Deserialize)]
     struct Line {
         key: Key,
@@ -62,7 +77,7 @@ fn the_records_of_format_1_are_read_and_written_alike() {
         value: Value,
     }
     let store = Store::new();
-    for line in include_str!("../../../tests/fixtures/formats/consul-1.jsonl").lines() {
+    for line in lines.lines() {
         let Line { key, version, ttl, value } = serde_json::from_str(line).unwrap();
         store.apply(&Entry {
             key,
@@ -79,13 +94,15 @@ fn the_records_of_format_1_are_read_and_written_alike() {
     }
     let record = store.get(&ONE.key()).unwrap().change;
     assert_eq!(
-        Session::renew(ONE, &store).0.then,
+        Session::renew(ONE, &draft(&store)).then[..1],
         [TransactionOp::Change { key: ONE.key(), change: record }]
     );
+    assert_eq!(store.has_unlisted_sessions(), is_unlisted);
     assert_eq!((store.count_listed(), store.count_leases()), (2, 2));
     assert!(matches!(*run(&store, &[op(Verb::Lock, "old")]).errors, [(0, OpError::Unmet(_))]));
     assert!(end(&store, None));
     assert_eq!(item(&store, "leader"), Some(Item { session: None, modified: 13, ..leader }));
+    assert!(!store.has_unlisted_sessions());
 }
 
 #[test]
@@ -123,7 +140,7 @@ fn a_large_session_ends_in_steps_and_takes_no_lock_meanwhile() {
         }
         let expired = Some(store.get(&ONE.key()).unwrap().version);
         assert!(!end(&store, expired));
-        assert!(Session::renew(ONE, &store).1.is_none());
+        assert!(renew(&store).is_none());
         assert!(matches!(*run(&store, &[op(Verb::Lock, "other")]).errors, [(0, OpError::Invalid(_))]));
         assert!((0..keys.len()).any(|_| end(&store, expired)));
         let left = (behavior == Behavior::Release).then_some((None, bytes));
@@ -135,21 +152,41 @@ fn a_large_session_ends_in_steps_and_takes_no_lock_meanwhile() {
 }
 
 #[test]
-fn the_list_of_held_keys_drops_released_ones_and_has_a_limit() {
+fn the_list_of_held_keys_drops_released_ones_and_has_a_limit_among_older_nodes() {
     let store = with_session("", Behavior::Release, Duration::ZERO);
     let key = |nth: usize| format!("{nth:0500}");
     for nth in 0..20 {
         assert_eq!(run(&store, &[op(Verb::Lock, &key(nth)), op(Verb::Unlock, &key(nth))]).errors, []);
     }
     assert_eq!(run(&store, &[0, 1, 2, 3].map(|nth| op(Verb::Lock, &key(nth)))).errors, []);
-    assert!(Plan::new(&[op(Verb::Lock, &key(4))], &store, LIMITS.bytes).is_err());
+    let (fifth, among_older) =
+        ([op(Verb::Lock, &key(4))], GroupLimits { enable_unlisted: &|| false, ..LIMITS });
+    assert!(matches!(*run_within(&store, &fifth, among_older).errors, [(0, OpError::TooLarge(_))]));
+    assert!(!store.has_unlisted_sessions());
+    assert_eq!(run(&store, &fifth).errors, []);
+    assert!(store.has_unlisted_sessions());
+}
+
+#[test]
+fn a_lock_of_a_large_session_writes_its_key_alone_and_a_native_write_frees_it() {
+    let store = with_session("", Behavior::Delete, Duration::ZERO);
+    for nth in 0..200 {
+        let before = store.highest_version();
+        assert_eq!(run(&store, &[op(Verb::Lock, &nth.to_string())]).errors, []);
+        assert_eq!(store.highest_version() - before, if nth <= 16 { 2 } else { 1 });
+    }
+    // It ends like an envelope of a holder, and is none.
+    let change = Change::put(Value::from_json_text(&format!(r#"{{"a":1,"$session":"{ONE}"}}"#)));
+    store.apply(&Entry { key: "7".into(), version: store.highest_version() + 1, change });
+    assert!((0..20).any(|_| end(&store, None)));
+    assert_eq!(store.listed_keys("", 9), ["7"]);
 }
 
 #[test]
 fn a_copied_envelope_holds_no_lock_once_its_session_has_ended() {
     let (store, other) =
         (with_session("", Behavior::Release, Duration::ZERO), SessionId { random: 2, number: 2 });
-    commit(&store, &Session::default().create(other, &store).unwrap());
+    commit(&store, &Session::default().create(other));
     run(&store, &[op(Verb::Lock, "k")]);
     store.apply(&Entry {
         key: "copy".into(),
@@ -164,28 +201,29 @@ fn a_copied_envelope_holds_no_lock_once_its_session_has_ended() {
 
 #[test]
 fn the_work_of_a_plan_and_the_size_of_a_record_are_accounted_for() {
-    let (store, bytes_max) = (with_session("", Behavior::Release, Duration::ZERO), 1 << 20);
+    let store = with_session("", Behavior::Release, Duration::ZERO);
+    let limits = GroupLimits { body_bytes: 1 << 20, bytes: 8 << 20, ..LIMITS };
     for version in 2..1_002 {
         let change = Change::put(Value::from_json_text("1"));
         store.apply(&Entry { key: version.to_string().into(), version, change });
     }
-    let trees = |count| Plan::new(&vec![op(Verb::DeleteTree, ""); count], &store, bytes_max);
-    assert!(trees(2).is_ok() && trees(128).is_err());
-    let large = Op { bytes: vec![b'x'; 200_000], ..op(Verb::Set, "large") };
-    assert!(
-        Plan::new(&[vec![large], vec![op(Verb::Get, "large"); 127]].concat(), &store, bytes_max).is_err()
-    );
+    let fits =
+        |ops: &[Op]| !matches!(*plan(ops, &draft(&store), limits).1.errors, [(_, OpError::TooLarge(_))]);
+    assert!(fits(&vec![op(Verb::DeleteTree, ""); 2]) && !fits(&vec![op(Verb::DeleteTree, ""); 128]));
+    let large = |bytes| Op { bytes: vec![b'x'; bytes], ..op(Verb::Set, "large") };
+    assert!(!fits(&[vec![large(200_000)], vec![op(Verb::Get, "large"); 127]].concat()));
+    assert!(!fits(&[large(1 << 20)]));
 
-    let locks =
-        Plan::new(&[0, 1, 2, 3].map(|nth| op(Verb::Lock, &format!("{nth:01000}"))), &store, bytes_max);
-    let Some(TransactionOp::Change { key, change }) = locks.unwrap().transaction.then.pop() else { panic!() };
+    let (mut locks, _) =
+        plan(&[0, 1, 2, 3].map(|nth| op(Verb::Lock, &format!("{nth:01000}"))), &draft(&store), limits);
+    let Some(TransactionOp::Change { key, change }) = locks.then.pop() else { panic!() };
     assert!(key == ONE.key() && crate::store::data_bytes(&key, &change) > 1_900);
 }
 
 #[test]
 fn only_a_session_with_a_ttl_that_was_not_renewed_expires() {
     let store = with_session("10s", Behavior::Release, Duration::ZERO);
-    commit(&store, &Session::renew(ONE, &store).0);
+    assert!(renew(&store).is_some_and(|session| session.created == 1));
     assert!(end(&store, Some(1)) && session(&store, ONE).is_some_and(|session| session.created == 1));
     assert!(end(&store, Some(2)) && session(&store, ONE).is_none());
 
@@ -208,59 +246,61 @@ fn a_session_lives_twice_its_ttl_and_as_long_again_after_an_outage() {
     assert_eq!(store.footprint().data, 0);
 }
 
-/// Plans are made, wait for a random time while others are committed, and are then committed themselves.
+/// Shows G21.
 #[test]
-fn a_stale_plan_that_succeeds_does_what_a_fresh_one_would() {
+fn intents_that_share_a_commit_do_what_they_would_do_one_by_one() {
     use Verb::*;
     let verbs =
         [Set, Cas, Lock, Lock, Lock, Unlock, Get, GetTree, CheckSession, CheckNotExists, Delete, DeleteTree];
-    let seeds = crate::size::size(15_u64, 300);
-    let (keys, mut stale_successes) = (["a", "a/1", "a/2", "b"], 0);
-    for seed in 0..seeds {
+    let keys = ["a", "a/1", "a/2", "b"];
+    for seed in 0..crate::size::size(15_u64, 150) {
         let (mut rng, store) = (fastrand::Rng::with_seed(seed), Store::new());
         let mut ids = [0, 1].map(|number| SessionId { random: 0, number });
-        let mut waiting = Vec::new();
-        for _ in 0..200 {
-            let id = &mut ids[rng.usize(..2)];
-            if session(&store, *id).is_none() {
+        for _ in 0..20 {
+            for id in ids.iter_mut().filter(|id| session(&store, **id).is_none()) {
                 id.random += 1;
-                commit(&store, &Session::default().create(*id, &store).unwrap());
+                commit(&store, &Session::default().create(*id));
             }
-            let mut random_op = |_| Op {
-                bytes: vec![rng.u8(..2)],
-                session: (*id).into(),
-                ..op(rng.choice(verbs).unwrap(), rng.choice(keys).unwrap())
-            };
-            let ops = Vec::from_iter((0..1 + seed % 3).map(&mut random_op));
-            waiting.push(match rng.u8(..8) {
-                0 => (SessionEnd { id: *id, expired: None }.step(&store, LIMITS.bytes, LIMITS.keys), None),
-                _ => {
-                    let plan = Plan::new(&ops, &store, LIMITS.bytes).unwrap();
-                    (plan.transaction.clone(), Some((ops, plan, store.highest_version())))
-                }
-            });
-            if waiting.len() < 4 {
-                continue;
-            }
-            let (transaction, planned) = waiting.swap_remove(rng.usize(..4));
-            let before = store.highest_version();
-            let fresh = planned.as_ref().map(|(ops, ..)| Plan::new(ops, &store, LIMITS.bytes).unwrap());
-            if commit(&store, &transaction).succeeded
-                && let Some(((_, stale, planned_at), fresh)) = planned.zip(fresh)
-            {
-                stale_successes += usize::from(planned_at < before);
-                // A record may list keys that are no longer held.
-                let effect = |plan: Plan| {
-                    let changes =
-                        plan.transaction.then.into_iter().filter(|change| keys.contains(&&**change.key()));
-                    (Vec::from_iter(changes), plan.results, plan.errors)
+            let (mut shared, mut batch) = (draft(&store), Vec::new());
+            for _ in 0..10 {
+                let (id, kind) = (ids[rng.usize(..2)], rng.u8(..16));
+                let random_op = |_| Op {
+                    bytes: vec![rng.u8(..2)],
+                    session: id.into(),
+                    index: shared.version() - rng.u64(..2),
+                    ..op(rng.choice(verbs).unwrap(), rng.choice(keys).unwrap())
                 };
-                assert_eq!(effect(stale), effect(fresh), "seed {seed}");
+                let intent = match kind {
+                    0 => Intent::EndSession(SessionEnd { id, expired: None }),
+                    1 => Intent::RenewSession(id),
+                    2 => Intent::DeletePrefix { prefix: "a/".into(), retry: None },
+                    _ => Intent::Consul((0..1 + seed % 3).map(random_op).collect()),
+                };
+                let resolved = intent.resolve(&shared, LIMITS).unwrap();
+                let decided =
+                    resolved.0.decide(shared.version(), &store.skips, |key| shared.get(key), |_| None);
+                decided.unwrap().entries.into_iter().for_each(|entry| shared.apply(entry));
+                batch.push((intent, resolved));
             }
-            for holder in keys.iter().filter_map(|key| item(&store, key)?.session) {
-                assert!(session(&store, holder).is_some(), "seed {seed}: a key stays with an ended session");
+            for (intent, resolved) in batch {
+                assert_eq!(intent.resolve(&draft(&store), LIMITS).unwrap(), resolved, "seed {seed}");
+                commit(&store, &resolved.0);
+                if let Some((key, told)) = resolved.1.and_then(|mut report| report.results.pop())
+                    && let Some(stored) = item(&store, &key)
+                {
+                    assert_eq!(
+                        (told.created, told.modified),
+                        (stored.created, stored.modified),
+                        "seed {seed}"
+                    );
+                }
+                for holder in keys.iter().filter_map(|key| item(&store, key)?.session) {
+                    assert!(
+                        session(&store, holder).is_some(),
+                        "seed {seed}: a key stays with an ended session"
+                    );
+                }
             }
         }
     }
-    assert!(stale_successes as u64 > 10 * seeds, "{stale_successes}");
 }

@@ -2,22 +2,23 @@
 
 use std::collections::BTreeSet;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
+use super::item::in_base64;
 use super::names::delay_key;
 use super::overlay::Overlay;
 use super::{Item, Session, SessionId};
 use crate::store::txn::resolution::PREFIX_KEYS_MAX;
 use crate::store::{
-    Change, Key, Store, Transaction, TransactionOp, TransactionOutcome, Version, is_reserved,
+    Change, Draft, GroupLimits, Key, Transaction, TransactionOp, Version, is_reserved, json_len,
 };
 
 /// The values that a transaction reads may be this many times `MAX_BODY_BYTES`.
 const READ_BODIES_MAX: usize = 16;
-/// The names of a session's keys may take one part in this many of `MAX_BODY_BYTES`, so that its record fits next to any value.
-const HELD_KEYS_SHARE: usize = 8;
+/// Bytes of the JSON of an operation or of its result, beside its key, bytes and session, at most.
+const OP_OVERHEAD_BYTES: usize = 208;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Verb {
     Set,
@@ -51,10 +52,12 @@ impl Verb {
 }
 
 /// An operation. Each verb takes some of the fields.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(crate) struct Op {
     pub verb: Verb,
     pub key: Key,
+    #[serde(with = "in_base64")]
     pub bytes: Vec<u8>,
     pub flags: u64,
     pub index: Version,
@@ -62,8 +65,20 @@ pub(crate) struct Op {
     pub session: String,
 }
 
+impl Op {
+    /// Bytes of its JSON, at most.
+    pub(crate) fn size_bytes(&self) -> usize {
+        size_bytes(&self.key, &self.bytes) + json_len(&self.session)
+    }
+}
+
+fn size_bytes(text: &str, bytes: &[u8]) -> usize {
+    json_len(text) + bytes.len().div_ceil(3) * 4 + OP_OVERHEAD_BYTES
+}
+
 /// Why an operation fails its transaction.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum OpError {
     /// Its condition does not hold: a PUT or DELETE returns `false`.
     Unmet(String),
@@ -73,61 +88,34 @@ pub(crate) enum OpError {
     TooLarge(String),
 }
 
-/// What operations do to a store, and what their client is told if the transaction's comparisons hold.
-#[derive(Debug)]
-pub(crate) struct Plan {
-    /// Without changes if there are errors.
-    pub transaction: Transaction,
+/// What the client of operations is told: their results, or else their errors.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Report {
     pub results: Vec<(Key, Item)>,
     /// Each with the position of its operation.
     pub errors: Vec<(usize, OpError)>,
 }
 
-impl Plan {
-    /// Fails if the transaction exceeds `bytes_max`, or another limit that follows from it.
-    pub(crate) fn new(ops: &[Op], store: &Store, bytes_max: usize) -> Result<Plan, String> {
-        let overlay = Overlay::new(store);
-        let (trees, results) = Default::default();
-        let mut run = Run { overlay, bytes_max, trees, results, read_bytes: 0, visited_keys: 0 };
-        // As in Consul, these errors come before all others, and alone.
-        let mut errors = run.each(ops, Run::admit)?;
-        if errors.is_empty() {
-            errors = run.each(ops, Run::apply)?;
-        }
-        let Run { mut overlay, trees, results, .. } = run;
-        if !errors.is_empty() {
-            overlay.changes.clear();
-        }
-        let transaction = overlay.into_transaction().counting(trees);
-        match transaction.size_bytes() {
-            bytes if bytes > bytes_max => {
-                Err(format!("the transaction needs {bytes} bytes, more than MAX_BODY_BYTES ({bytes_max})"))
-            }
-            _ => Ok(Plan { transaction, results, errors }),
-        }
+impl Report {
+    /// Bytes of its JSON, at most.
+    pub(crate) fn size_bytes(&self) -> usize {
+        use OpError::{Invalid, TooLarge, Unmet};
+        let errors =
+            self.errors.iter().map(|(_, Unmet(what) | Invalid(what) | TooLarge(what))| size_bytes(what, &[]));
+        self.results.iter().map(|(key, item)| size_bytes(key, &item.bytes)).chain(errors).sum()
     }
+}
 
-    /// Gives the results the indexes that their keys have got.
-    pub(crate) fn settle(&mut self, outcome: &TransactionOutcome) {
-        for (key, item) in &mut self.results {
-            let Ok(at) = self.transaction.then.binary_search_by_key(&&*key, TransactionOp::key) else {
-                continue;
-            };
-            // A key that was created and deleted again got none.
-            let assigned =
-                outcome.results.get(at).map(|result| result.version).filter(|version| *version > 0);
-            for index in [&mut item.created, &mut item.modified].into_iter().filter(|index| **index == 0) {
-                *index = assigned.unwrap_or(outcome.version.max(1));
-            }
-        }
-    }
+/// What operations do as the next change of `draft`.
+pub(crate) fn plan(ops: &[Op], draft: &Draft<'_>, limits: GroupLimits<'_>) -> (Transaction, Report) {
+    let run =
+        Run { overlay: Overlay::new(draft), limits, results: Vec::new(), read_bytes: 0, visited_keys: 0 };
+    run.all(ops).unwrap_or_else(|errors| (Transaction::failing(), Report { results: Vec::new(), errors }))
 }
 
 struct Run<'a> {
     overlay: Overlay<'a>,
-    bytes_max: usize,
-    /// The prefixes that were listed, each with the number of its stored keys.
-    trees: Vec<(String, usize)>,
+    limits: GroupLimits<'a>,
     results: Vec<(Key, Item)>,
     /// These two bound the time of a plan, which must not cost a leader its heartbeats.
     read_bytes: usize,
@@ -135,19 +123,40 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
+    fn all(mut self, ops: &[Op]) -> Result<(Transaction, Report), Vec<(usize, OpError)>> {
+        // As in Consul, these errors come before all others, and alone.
+        self.each(ops, Run::admit)?;
+        self.each(ops, Run::apply)?;
+        let Run { overlay, limits, mut results, .. } = self;
+        let planned = Vec::from_iter(results.iter_mut().filter(|(key, _)| overlay.changes.contains_key(key)));
+        let (last, transaction) = (overlay.draft.version(), overlay.into_transaction());
+        within(transaction.size_bytes(), limits.bytes, "the transaction")
+            .map_err(|error| vec![(0, error)])?;
+
+        for (key, item) in planned {
+            let at = transaction.then.binary_search_by_key(&&*key, TransactionOp::key);
+            // A key that was created and deleted again gets no version.
+            let assigned = (last + at.map_or(transaction.then.len(), |at| at + 1) as u64).max(1);
+            for index in [&mut item.created, &mut item.modified].into_iter().filter(|index| **index == 0) {
+                *index = assigned;
+            }
+        }
+        Ok((transaction, Report { results, errors: Vec::new() }))
+    }
+
     fn each(
         &mut self,
         ops: &[Op],
         step: fn(&mut Self, &Op) -> Result<(), OpError>,
-    ) -> Result<Vec<(usize, OpError)>, String> {
+    ) -> Result<(), Vec<(usize, OpError)>> {
         let mut errors = Vec::new();
         for (at, op) in ops.iter().enumerate() {
             match step(self, op) {
-                Err(OpError::TooLarge(problem)) => return Err(problem),
+                Err(error @ OpError::TooLarge(_)) => return Err(vec![(at, error)]),
                 result => errors.extend(result.err().map(|error| (at, error))),
             }
         }
-        Ok(errors)
+        if errors.is_empty() { Ok(()) } else { Err(errors) }
     }
 
     fn admit(&mut self, Op { verb, key, .. }: &Op) -> Result<(), OpError> {
@@ -162,7 +171,6 @@ impl Run<'_> {
 
     fn apply(&mut self, op: &Op) -> Result<(), OpError> {
         let Op { verb, key, index, session, .. } = op;
-        // A delete reads nothing, so it cannot conflict.
         let held = if verb.is_of_tree() || *verb == Verb::Delete { None } else { self.item(key)? };
         let holder = held.as_ref().and_then(|held| held.session);
         let is_holder = holder.map(String::from).unwrap_or_default().eq_ignore_ascii_case(session);
@@ -173,7 +181,7 @@ impl Run<'_> {
                 let is_expected = has_index || (*index == 0 && held.is_none());
                 require(*verb == Verb::Set || is_expected, key, "has another index")?;
                 // Consul keeps the holder, and resets its count.
-                self.set(op, held, holder, 0);
+                self.set(op, held, holder, 0)?;
             }
             Verb::Lock | Verb::Unlock if session.is_empty() => {
                 return Err(OpError::Invalid("missing session".into()));
@@ -188,16 +196,12 @@ impl Run<'_> {
                 // A native write may have copied an envelope, and its session's end has not released that key.
                 let is_free = holder.is_none_or(|holder| self.overlay.get(&holder.key()).is_none());
                 require(is_holder || is_free, key, "is locked by another session")?;
-                let names_max = self.bytes_max / HELD_KEYS_SHARE;
-                if !record.hold(id, key, &mut self.overlay, names_max) {
-                    let problem = format!("the names of a session's keys may have {names_max} bytes");
-                    return Err(OpError::TooLarge(problem));
-                }
-                self.set(op, held, Some(id), locks.saturating_add(u64::from(!is_holder)));
+                record.hold(id, key, &mut self.overlay, self.limits).map_err(OpError::TooLarge)?;
+                self.set(op, held, Some(id), locks.saturating_add(u64::from(!is_holder)))?;
             }
             Verb::Unlock => {
                 require(is_holder, key, "is not locked by this session")?;
-                self.set(op, held, None, locks);
+                self.set(op, held, None, locks)?;
             }
             Verb::Get | Verb::GetOrEmpty => {
                 require(held.is_some() || *verb == Verb::GetOrEmpty, key, "doesn't exist")?;
@@ -232,22 +236,37 @@ impl Run<'_> {
     }
 
     /// A write that changes nothing keeps the key's index, and wakes nobody.
-    fn set(&mut self, op: &Op, held: Option<Item>, session: Option<SessionId>, locks: u64) {
+    fn set(
+        &mut self,
+        op: &Op,
+        held: Option<Item>,
+        session: Option<SessionId>,
+        locks: u64,
+    ) -> Result<(), OpError> {
         let (created, modified) = held.as_ref().map_or((0, 0), |held| (held.created, held.modified));
         let mut item = Item { bytes: op.bytes.clone(), flags: op.flags, session, locks, created, modified };
         if held.as_ref() != Some(&item) {
-            self.overlay.changes.insert(op.key.clone(), Change::put(item.to_value()));
+            let value = item.to_value();
+            within(
+                json_len(&op.key) + value.as_str().len() + OP_OVERHEAD_BYTES,
+                self.limits.body_bytes,
+                "the stored value",
+            )?;
+            self.overlay.changes.insert(op.key.clone(), Change::put(value));
             item.modified = 0;
         }
         self.results.push((op.key.clone(), Item { bytes: Vec::new(), ..item }));
+        Ok(())
     }
 
     fn item(&mut self, key: &Key) -> Result<Option<Item>, OpError> {
-        let (item, bytes_max) = (self.overlay.item(key), self.bytes_max.saturating_mul(READ_BODIES_MAX));
+        let item = self.overlay.item(key);
         self.read_bytes += item.as_ref().map_or(0, |item| item.bytes.len());
-        if self.read_bytes > bytes_max {
-            return Err(OpError::TooLarge(format!("the transaction reads more than {bytes_max} bytes")));
-        }
+        within(
+            self.read_bytes,
+            self.limits.body_bytes.saturating_mul(READ_BODIES_MAX),
+            "what the transaction reads",
+        )?;
         Ok(item)
     }
 
@@ -261,17 +280,22 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// The stored and planned keys with a prefix. If all stored ones are unchanged and their number is too, none was added.
+    /// The stored and planned keys with a prefix.
     fn tree(&mut self, prefix: &Key) -> Result<BTreeSet<Key>, OpError> {
-        let mut keys = self.overlay.store.listed_keys(prefix, PREFIX_KEYS_MAX + 1);
+        let keys = self.overlay.draft.listed_keys(prefix, PREFIX_KEYS_MAX + 1);
         let planned = self.overlay.changes.range(prefix.clone()..).map(|(key, _)| key);
         let planned = planned.take_while(|key| key.starts_with(&**prefix)).filter(|key| !is_reserved(key));
         let planned = Vec::from_iter(planned.cloned());
         self.visit(keys.len() + planned.len())?;
-        keys.retain(|key| self.overlay.stored(key).is_some());
-        self.trees.push((prefix.to_string(), keys.len()));
         Ok(keys.into_iter().chain(planned).collect())
     }
+}
+
+fn within(bytes: usize, bytes_max: usize, what: &str) -> Result<(), OpError> {
+    let error = || {
+        OpError::TooLarge(format!("{what} has more than the {bytes_max} bytes that MAX_BODY_BYTES allows"))
+    };
+    if bytes <= bytes_max { Ok(()) } else { Err(error()) }
 }
 
 fn require(holds: bool, key: &str, otherwise: &str) -> Result<(), OpError> {

@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::resolution::Intent;
 use super::{Comparison, Expected, OpName, Transaction, TransactionOp, WireTransactionOp};
-use crate::store::{Change, LeaseId, RetryKey, TransactionOutcome, TransactionResult, Value};
+use crate::store::{Action, Change, LeaseId, RetryKey, TransactionOutcome, TransactionResult, Value};
 
 /// The body of `POST /txn`.
 #[derive(Deserialize)]
@@ -85,7 +85,7 @@ impl OpLeases {
     }
 
     /// The transaction that attaches the keys as well. `None` if no write has a lease.
-    pub(crate) fn attach(&self, transaction: &Transaction) -> Option<Transaction> {
+    pub(crate) fn attach(&self, transaction: &Transaction) -> Option<Action> {
         let leases = Some(self.distinct()).filter(|leases| !leases.is_empty())?;
         let with_ties = |branch: &[TransactionOp], leases: &[Option<LeaseId>]| {
             let mut operations = Vec::new();
@@ -106,12 +106,11 @@ impl OpLeases {
         attached.otherwise.extend(leases.iter().map(|lease| TransactionOp::Read { key: lease.key() }));
         if transaction.otherwise.iter().any(|operation| operation.changed_key().is_some()) {
             // A comparison of the lease would make those changes when it has ended.
-            attached.comparisons.insert(0, Intent::RequireLeases(leases.len()).into());
-        } else {
-            let exists = |lease: &LeaseId| Comparison { key: lease.key(), expected: Expected::Exists(true) };
-            attached.comparisons.extend(leases.iter().map(exists));
+            return Some(Intent::RequireLeases(leases.len(), attached).into());
         }
-        Some(attached)
+        let exists = |lease: &LeaseId| Comparison { key: lease.key(), expected: Expected::Exists(true) };
+        attached.comparisons.extend(leases.iter().map(exists));
+        Some(attached.into())
     }
 
     /// The results of the client's own operations, or a lease that has ended.

@@ -3,9 +3,11 @@
 //! [`Transaction::decide`] says what a transaction does to a store. Whoever orders the writes calls it and applies the entries that it
 //! returns as one group ([`Store::begin_group`](super::Store::begin_group)), so that nobody sees a part of them.
 //!
-//! `outcome` is its result, and `json_equality` compares values for its conditions. `leased` and `resolution` express
-//! writes with a lease and prefix deletes as transactions.
+//! `outcome` is its result, and `json_equality` compares values for its conditions. An `action` is any change that can be asked for.
+//! `leased` and `resolution` express those as transactions that are none, the latter on a `draft` of the store.
 
+pub(crate) mod action;
+pub(crate) mod draft;
 pub(crate) mod json_equality;
 pub(crate) mod leased;
 pub(crate) mod outcome;

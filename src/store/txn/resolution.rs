@@ -1,114 +1,100 @@
 //! Requests that no transaction expresses, and that the leader *resolves* into one. PURE.
 //!
-//! A prefix delete becomes the deletes of the keys that exist. A transaction with leases and changes in `else` has three outcomes, and
-//! is reduced to two. The leader resolves against exactly the state to which the result is applied, so logs, snapshots and followers
-//! see ordinary transactions only.
-//!
-//! Until then the request travels as a [`Transaction`], whose first comparison is of the empty key, which no client can name, with
-//! its [`Intent`] as the value.
+//! The leader resolves against exactly the state to which the result is applied. So no request conflicts with another, and logs, snapshots
+//! and followers see ordinary transactions only.
 
 use serde::{Deserialize, Serialize};
 
-use super::{Comparison, Expected, Transaction, TransactionOp};
-use crate::store::consul::SessionEnd;
-use crate::store::{Change, Key, Store, Value, json_len};
+use super::{Comparison, Expected, PART_OVERHEAD_BYTES, Transaction, TransactionOp};
+use crate::store::consul::{self, Op, Report, Session, SessionEnd, SessionId};
+use crate::store::{Change, Draft, Key, RetryKey, json_len};
 
 /// Keys of one prefix delete, at most. Every node applies them without a pause, which must not cost a leader its heartbeats.
 pub(in crate::store) const PREFIX_KEYS_MAX: usize = 32_768;
 
 /// Bytes that a deleted key adds to a message beside its name, at most: its entry, and its result in an idempotency record.
 const DELETE_OVERHEAD_BYTES: usize = 82;
+/// Those of the result alone. The record is a value, and so must fit into `MAX_BODY_BYTES`.
+const DELETE_RESULT_BYTES: usize = 32;
 
-/// What the leader has to decide.
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Intent {
-    /// Delete the keys that begin with this.
-    DeletePrefix(String),
-    /// Change nothing unless the leases exist that this many operations at the end of `otherwise` read.
-    RequireLeases(usize),
-    /// Fail unless each of these prefixes has that many keys.
-    CountKeys(Vec<(String, usize)>),
-    /// Take the next step of a session's end.
+/// What the leader has to decide. Its JSON is what a raft member forwards.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub(crate) enum Intent {
+    /// Deletes the keys of clients that begin with `prefix`. Its outcome has one result for each.
+    DeletePrefix { prefix: String, retry: Option<RetryKey> },
+    /// Changes nothing unless the leases exist that this many operations at the end of `otherwise` read. That is a third outcome, next to
+    /// the two branches.
+    RequireLeases(usize, Transaction),
+    /// Fails unless each of these prefixes has that many keys. Only members of 0.3.0 ask for it.
+    CountKeys(Vec<(String, usize)>, Transaction),
+    /// Operations of Consul's API. Its transaction succeeds if all of them do.
+    Consul(Vec<Op>),
+    /// See [`Session::renewed`].
+    RenewSession(SessionId),
+    /// The next step of a session's end.
     EndSession(SessionEnd),
 }
 
-impl From<Intent> for Comparison {
-    fn from(intent: Intent) -> Comparison {
-        // Strings and numbers always serialize.
-        let text = serde_json::to_string(&intent).unwrap_or_default();
-        Comparison { key: "".into(), expected: Expected::Value(Value::from_json_text(&text)) }
-    }
-}
-
-/// The size of the group that a prefix delete may become.
+/// What a resolved transaction has to stay within.
 #[derive(Clone, Copy)]
-pub(crate) struct GroupLimits {
-    /// `MAX_BODY_BYTES`: a message between nodes has room for a batch and one request of that size.
+pub(crate) struct GroupLimits<'a> {
+    /// `MAX_BODY_BYTES`
+    pub body_bytes: usize,
+    /// Its size in a message between nodes.
     pub bytes: usize,
-    /// The keys that `MAX_TAIL` allows, in quorum mode.
+    /// The versions that `MAX_TAIL` allows, in quorum mode.
     pub keys: usize,
+    /// Brings sessions of format 2 into use. Returns false while a node cannot read them.
+    pub enable_unlisted: &'a dyn Fn() -> bool,
 }
 
-impl Transaction {
-    /// Deletes the keys of clients that begin with `prefix`. Its outcome has one result for each.
-    pub(crate) fn delete_prefix(prefix: String) -> Transaction {
-        Transaction { comparisons: vec![Intent::DeletePrefix(prefix).into()], ..Transaction::default() }
-    }
-
-    /// The same, on the condition that each prefix has that many keys of clients.
-    pub(in crate::store) fn counting(mut self, prefixes: Vec<(String, usize)>) -> Transaction {
-        if !prefixes.is_empty() {
-            self.comparisons.insert(0, Intent::CountKeys(prefixes).into());
-        }
-        self
-    }
-
-    /// The next step of a session's end.
-    pub(crate) fn end_session(end: SessionEnd) -> Transaction {
-        Transaction { comparisons: vec![Intent::EndSession(end).into()], ..Transaction::default() }
-    }
-
-    fn intent(&self) -> Option<Intent> {
-        match self.comparisons.first()? {
-            Comparison { key, expected: Expected::Value(intent) } if key.is_empty() => {
-                serde_json::from_str(intent.as_str()).ok()
+impl Intent {
+    /// Its client may send it again.
+    pub(crate) fn retry(&self) -> Option<&RetryKey> {
+        match self {
+            Intent::DeletePrefix { retry, .. } => retry.as_ref(),
+            Intent::RequireLeases(_, transaction) | Intent::CountKeys(_, transaction) => {
+                transaction.retry.as_ref()
             }
-            _ => None,
+            Intent::Consul(_) | Intent::RenewSession(_) | Intent::EndSession(_) => None,
         }
     }
 
-    /// Returns true if it must be resolved before it is decided or stored.
-    pub(crate) fn is_unresolved(&self) -> bool {
-        self.intent().is_some()
-    }
-
-    /// The transaction that does what this one asks for, if it is the next change of `store`. Fails if that is too large.
-    pub(crate) fn resolve(&self, store: &Store, limits: GroupLimits) -> Result<Transaction, String> {
-        let mut resolved = self.clone();
-        let Some(intent) = self.intent() else { return Ok(resolved) };
-        resolved.comparisons.remove(0);
-        match intent {
-            // A retry gets its remembered outcome, however many keys there are by now.
-            Intent::DeletePrefix(_) if self.retry.as_ref().is_some_and(|retry| store.remembers(retry)) => {}
-            Intent::DeletePrefix(prefix) => {
-                let delete = |key| TransactionOp::Change { key, change: Change::DELETE };
-                resolved.then = keys_to_delete(store, &prefix, limits)?.into_iter().map(delete).collect();
-            }
-            Intent::CountKeys(prefixes) => {
-                if prefixes.iter().any(|(prefix, count)| store.listed_keys(prefix, count + 1).len() != *count)
-                {
-                    // No key is empty.
-                    resolved
-                        .comparisons
-                        .push(Comparison { key: "".into(), expected: Expected::Exists(true) });
+    /// Bytes of its JSON, about.
+    pub(crate) fn size_bytes(&self) -> usize {
+        PART_OVERHEAD_BYTES
+            + match self {
+                Intent::DeletePrefix { prefix, retry } => {
+                    json_len(prefix) + retry.as_ref().map_or(0, RetryKey::size_bytes)
                 }
+                Intent::RequireLeases(_, transaction) | Intent::CountKeys(_, transaction) => {
+                    transaction.size_bytes()
+                }
+                Intent::Consul(ops) => ops.iter().map(Op::size_bytes).sum(),
+                Intent::RenewSession(_) | Intent::EndSession(_) => 0,
             }
-            Intent::EndSession(end) => resolved = end.step(store, limits.bytes, limits.keys),
-            Intent::RequireLeases(count) => {
-                let mut leases = self.otherwise.iter().rev().take(count).map(TransactionOp::key);
-                let has_ended = |key: &&Key| store.get(key).is_none_or(|held| held.change.is_delete());
-                if let Some(ended) = leases.find(has_ended) {
+    }
+
+    /// The transaction that does what is asked for if it is the next change of `draft`, and the report on operations of Consul's API. Fails
+    /// if a prefix is too large.
+    pub(crate) fn resolve(
+        &self,
+        draft: &Draft<'_>,
+        limits: GroupLimits<'_>,
+    ) -> Result<(Transaction, Option<Box<Report>>), String> {
+        let transaction = match self {
+            Intent::DeletePrefix { prefix, retry } => {
+                // A retry gets its remembered outcome, however many keys there are by now.
+                let is_replayed = retry.as_ref().is_some_and(|retry| draft.store.remembers(retry));
+                let keys = if is_replayed { Vec::new() } else { keys_to_delete(draft, prefix, limits)? };
+                let then = keys.into_iter().map(|key| TransactionOp::Change { key, change: Change::DELETE });
+                Transaction { then: then.collect(), retry: retry.clone(), ..Transaction::default() }
+            }
+            Intent::RequireLeases(count, transaction) => {
+                let mut resolved = transaction.clone();
+                let mut leases = transaction.otherwise.iter().rev().take(*count).map(TransactionOp::key);
+                if let Some(ended) = leases.find(|key| draft.get(key).is_none()) {
                     resolved
                         .comparisons
                         .push(Comparison { key: ended.clone(), expected: Expected::Exists(true) });
@@ -116,15 +102,36 @@ impl Transaction {
                     let changes = resolved.otherwise.iter_mut().filter(|op| op.changed_key().is_some());
                     changes.for_each(|change| *change = TransactionOp::Read { key: ended.clone() });
                 }
+                resolved
             }
-        }
-        Ok(resolved)
+            Intent::CountKeys(prefixes, transaction) => {
+                let holds = |(prefix, count): &(String, usize)| {
+                    draft.listed_keys(prefix, count.saturating_add(1)).len() == *count
+                };
+                if prefixes.iter().all(holds) { transaction.clone() } else { Transaction::failing() }
+            }
+            Intent::Consul(ops) => {
+                let (transaction, report) = consul::plan(ops, draft, limits);
+                return Ok((transaction, Some(report.into())));
+            }
+            Intent::RenewSession(id) => Session::renew(*id, draft),
+            Intent::EndSession(end) => end.step(draft, limits),
+        };
+        Ok((transaction, None))
     }
 }
 
-fn keys_to_delete(store: &Store, prefix: &str, limits: GroupLimits) -> Result<Vec<Key>, String> {
-    let count_max = (limits.bytes / DELETE_OVERHEAD_BYTES).min(limits.keys).min(PREFIX_KEYS_MAX);
-    let keys = store.listed_keys(prefix, count_max + 1);
+impl Transaction {
+    /// Changes nothing, and does not succeed: no key is empty.
+    pub(in crate::store) fn failing() -> Transaction {
+        let never = Comparison { key: "".into(), expected: Expected::Exists(true) };
+        Transaction { comparisons: vec![never], ..Transaction::default() }
+    }
+}
+
+fn keys_to_delete(draft: &Draft<'_>, prefix: &str, limits: GroupLimits<'_>) -> Result<Vec<Key>, String> {
+    let count_max = (limits.body_bytes / DELETE_RESULT_BYTES).min(limits.keys).min(PREFIX_KEYS_MAX);
+    let keys = draft.listed_keys(prefix, count_max + 1);
     let mut bytes = 0;
     let is_within = |key: &&Key| {
         bytes += json_len(key) + DELETE_OVERHEAD_BYTES;
@@ -137,7 +144,7 @@ fn keys_to_delete(store: &Store, prefix: &str, limits: GroupLimits) -> Result<Ve
     let limit = match fitting {
         PREFIX_KEYS_MAX => "that one request may delete",
         _ if fitting == limits.keys => "that MAX_TAIL allows in one request",
-        _ => "that fit into MAX_BODY_BYTES",
+        _ => "that MAX_BODY_BYTES allows in one request",
     };
     Err(format!(
         "the prefix {prefix:?} has more than the {fitting} keys {limit}: nothing was deleted; delete longer prefixes, one at a time"
@@ -147,9 +154,14 @@ fn keys_to_delete(store: &Store, prefix: &str, limits: GroupLimits) -> Result<Ve
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::{Entry, LeaseId, RetryKey, TransactionOutcome, TransactionResult, Ttl};
+    use crate::store::{Entry, LeaseId, Store, TransactionOutcome, TransactionResult, Ttl, Value};
 
-    const UNLIMITED: GroupLimits = GroupLimits { bytes: usize::MAX, keys: usize::MAX };
+    const UNLIMITED: GroupLimits = GroupLimits {
+        bytes: usize::MAX,
+        keys: usize::MAX,
+        body_bytes: usize::MAX,
+        enable_unlisted: &|| true,
+    };
 
     fn store_of(keys: impl IntoIterator<Item = Key>) -> Store {
         let store = Store::new();
@@ -160,8 +172,8 @@ mod tests {
     }
 
     fn deleted(store: &Store, prefix: &str, limits: GroupLimits) -> Result<Vec<String>, String> {
-        let resolved = Transaction::delete_prefix(prefix.into()).resolve(store, limits)?;
-        assert!(resolved.comparisons.is_empty() && !resolved.is_unresolved());
+        let intent = Intent::DeletePrefix { prefix: prefix.into(), retry: None };
+        let (resolved, _) = intent.resolve(&Draft::new(store, 0), limits)?;
         Ok(resolved.keys().map(ToString::to_string).collect())
     }
 
@@ -182,10 +194,15 @@ mod tests {
     fn each_limit_is_exact_and_is_named() {
         let store = store_of((0..=PREFIX_KEYS_MAX).map(|nth| format!("{nth:05}").into()));
         let bytes = 10 * (5 + DELETE_OVERHEAD_BYTES);
-        assert_eq!(deleted(&store, "0000", GroupLimits { bytes, keys: 10 }).unwrap().len(), 10);
+        assert_eq!(deleted(&store, "0000", GroupLimits { bytes, keys: 10, ..UNLIMITED }).unwrap().len(), 10);
         for (prefix, limits, expected) in [
-            ("0000", GroupLimits { bytes: bytes - 1, keys: 10 }, "9 keys that fit into MAX_BODY_BYTES"),
-            ("0000", GroupLimits { bytes, keys: 9 }, "9 keys that MAX_TAIL"),
+            ("0000", GroupLimits { bytes: bytes - 1, keys: 10, ..UNLIMITED }, "9 keys that MAX_BODY_BYTES"),
+            (
+                "0000",
+                GroupLimits { body_bytes: 10 * DELETE_RESULT_BYTES - 1, ..UNLIMITED },
+                "9 keys that MAX_BODY_BYTES",
+            ),
+            ("0000", GroupLimits { bytes, keys: 9, ..UNLIMITED }, "9 keys that MAX_TAIL"),
             ("", UNLIMITED, "32768 keys that one request"),
         ] {
             let error = deleted(&store, prefix, limits).unwrap_err();
@@ -198,10 +215,10 @@ mod tests {
     #[test]
     fn a_repeat_keeps_the_number_of_keys() {
         let retry = Some(RetryKey::new("once", &[], Ttl::parse("10m").unwrap(), 9));
-        let request = Transaction { retry, ..Transaction::delete_prefix("a".into()) };
+        let request = Intent::DeletePrefix { prefix: "a".into(), retry };
         let results = [1, 2].map(|version| TransactionResult { version, value: None }).to_vec();
         let first = TransactionOutcome { succeeded: true, version: 2, results, is_replayed: false };
-        let again = request.resolve(&Store::new(), UNLIMITED).unwrap();
+        let (again, _) = request.resolve(&Draft::new(&Store::new(), 0), UNLIMITED).unwrap();
         assert_eq!(again.with_values(&first, |_| None), Some(first));
     }
 }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::mode::Mode;
 use crate::store::consul::SESSION_PREFIX;
-use crate::store::{Change, Transaction, TransactionOp, is_legacy_name};
+use crate::store::{Change, Store, Transaction, TransactionOp, is_legacy_name};
 
 /// The header that names the sender's build.
 pub(crate) const BUILD_HEADER: &str = "quorate-build";
@@ -42,6 +42,10 @@ pub(crate) enum Feature {
     Replicas,
     /// Without it, a leader would delete the record of an expired session, and keep its locks for ever.
     Sessions,
+    /// Without it, a raft leader cannot read a forwarded write of Consul's API. Only the leader needs it.
+    Intents,
+    /// Without it, a leader would not know a session of format 2, and keep its locks for ever.
+    UnlistedSessions,
 }
 
 impl Feature {
@@ -59,6 +63,8 @@ impl Feature {
         Feature::Resolution,
         Feature::Replicas,
         Feature::Sessions,
+        Feature::Intents,
+        Feature::UnlistedSessions,
     ];
 
     /// Returns true if a node of protocol 2 lacks it.
@@ -78,6 +84,17 @@ impl Feature {
             Feature::Resolution => "resolution",
             Feature::Replicas => "replicas",
             Feature::Sessions => "sessions",
+            Feature::Intents => "intents",
+            Feature::UnlistedSessions => "unlisted_sessions",
+        }
+    }
+
+    /// The features that the sessions in a store need.
+    pub(crate) fn of_sessions(store: &Store) -> &'static [Feature] {
+        match store.has_sessions() {
+            true if store.has_unlisted_sessions() => &[Feature::Sessions, Feature::UnlistedSessions],
+            true => &[Feature::Sessions],
+            false => &[],
         }
     }
 

@@ -283,6 +283,51 @@ fn raft_mode_is_upgraded_from_238556a_and_rolled_back() {
     check_raft_mode("238556a");
 }
 
+/// Each node ends a session that another one has filled, whichever of them are upgraded.
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn consuls_api_works_at_every_step_from_d15c8fc9_and_back() {
+    let use_api = |cluster: &Cluster, locks: usize| {
+        for (node, other) in cluster.nodes.iter().zip(cluster.nodes.iter().cycle().skip(1)) {
+            let id = session(node, r#"{"Behavior":"delete","LockDelay":"1ms"}"#);
+            for nth in 0..locks {
+                assert_eq!(done(node, &format!("PUT /v1/kv/locks/{nth}?acquire={id}"), ""), true);
+            }
+            assert_eq!(done(other, &format!("PUT /v1/session/renew/{id}"), "")[0]["ID"], id);
+            assert_eq!(done(other, "PUT /v1/kv/locks/0?cas=0", ""), false);
+            done(other, "PUT /v1/txn", r#"[{"KV":{"Verb":"delete-tree","Key":"locks/0"}}]"#);
+            assert_eq!(done(other, "DELETE /v1/kv/locks/2?recurse", ""), true);
+            assert_eq!(done(node, "GET /v1/kv/locks/?keys", "").as_array().unwrap().len(), locks - 2);
+            assert_eq!(done(other, &format!("PUT /v1/session/destroy/{id}"), ""), true);
+            assert_eq!(ask(node, "GET /v1/kv/locks/?keys", "").status, 404);
+        }
+    };
+    let check = |cluster: &mut Cluster, order: &[usize]| {
+        let old = released("d15c8fc9");
+        for (round, program) in [&*old, PROGRAM, &*old].into_iter().enumerate() {
+            for node in order {
+                cluster.nodes[*node].set("CONSUL_API", "1");
+                replace(&mut cluster.nodes[*node], program);
+                cluster.nodes.iter().for_each(Process::wait_ready);
+                cluster.wait_whole(0);
+                if round > 0 {
+                    // A larger session would bring a feature into use that bars the way back.
+                    use_api(
+                        cluster,
+                        if cluster.nodes.iter().any(|node| node.program == old) { 20 } else { 16 },
+                    );
+                }
+            }
+        }
+    };
+    for is_leader_first in [true, false] {
+        check(&mut quorum_cluster("d15c8fc9"), &order(4, 0, is_leader_first));
+        let mut members = raft_cluster("d15c8fc9");
+        let order = order(3, members.leader(), is_leader_first);
+        check(&mut members, &order);
+    }
+}
+
 /// That release ignores the name, and would admit the node.
 #[test]
 #[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]

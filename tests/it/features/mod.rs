@@ -8,6 +8,7 @@ pub(crate) mod backup_retention;
 mod client_urls;
 mod cluster_name;
 mod consul;
+mod consul_contention;
 mod consul_quirks;
 mod consul_relay;
 pub(crate) mod durability;

@@ -13,7 +13,7 @@ use super::leases::wait_for_records;
 use crate::support::load::SetOnDrop;
 use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, TIME_LIMIT, until};
-use crate::support::raw::send_with_key;
+use crate::support::raw::{exchange, send_with_key};
 
 fn ok(node: &Process, target: &str, body: &Value) -> Value {
     let response = node.post(target, body).unwrap();
@@ -128,7 +128,7 @@ fn check_leased_keys(node: &Process) {
     assert_eq!(node.get(&format!("/lease?lease={lease}")).unwrap().body["keys"], json!([]));
 }
 
-/// The most keys of 7 bytes that the default `MAX_BODY_BYTES` allows.
+/// The most keys of 7 bytes that fit into one message under [`TIGHT`].
 const LARGEST: usize = (1 << 20) / (7 + 82);
 /// The least that holds a batch and one request, and a store that those keys nearly fill.
 const TIGHT: &[(&str, &str)] = &[
@@ -144,7 +144,9 @@ fn check_largest(cluster: &Cluster, writer: usize) -> Value {
     let node = &cluster.nodes[writer];
     write_all(node, &(0..=LARGEST).map(|nth| format!("k/{nth:05}")).collect::<Vec<_>>());
     let rejected = send_with_key(node, "POST", "/delete_prefix", "largest", r#"{"prefix":"k/"}"#);
-    let advice = format!("more than the {LARGEST} keys that fit into MAX_BODY_BYTES: nothing was deleted");
+    let advice = format!(
+        "more than the {LARGEST} keys that MAX_BODY_BYTES allows in one request: nothing was deleted"
+    );
     assert!(rejected.status == 400 && rejected.body.contains(&advice), "{rejected:?}");
     ok(node, "/delete", &json!({"key": "k/00000"}));
     let fill = |(nth, bytes): (usize, usize)| {
@@ -318,11 +320,16 @@ fn a_write_that_timed_out_before_the_delete_is_deleted() {
     let leader = members.leader();
     let (node, follower) = (&members.nodes[leader], &members.nodes[1 - leader]);
     write_all(node, &["p/applied"]);
+    // From now on the leader needs no blank entry, unless it loses track.
+    ok(node, "/delete_prefix", &json!({"prefix": "other/"}));
     follower.freeze();
     assert_eq!(node.post("/write", &json!({"key": "p/late", "value": 1})).unwrap().status, 504);
     let log_end = || node.get("/api/logs").unwrap().body["next"].as_u64().unwrap();
     let (before, addr) = (log_end(), node.addr());
-    let deleting = thread::spawn(move || retried(addr, "/delete_prefix", "once", &json!({"prefix": "p/"})));
+    let deleting = thread::spawn(move || {
+        exchange(addr, "POST /delete_prefix", "content-type: application/json\r\n", r#"{"prefix":"p/"}"#)
+            .json()
+    });
     until("the leader has begun with it", || (log_end() > before).then_some(()).ok_or_else(String::new));
     follower.thaw();
     assert_eq!(deleting.join().unwrap()["deleted"], 2);

@@ -18,11 +18,10 @@ use crate::http::codec::query::decode_path;
 use crate::http::codec::response::{json, typed};
 use crate::http::routes::data::list::{CHUNK_BYTES, Scan, cut_off};
 use crate::http::state::listing::ListingCut;
-use crate::replication::outcome::{Terms, TransactionRequest};
 use crate::replication::watch::Filter;
 use crate::security::Role;
 use crate::store::consul::{Item, Op, OpError, SessionId, Verb};
-use crate::store::{Entry, Key, Transaction, Version, is_shown};
+use crate::store::{Entry, Intent, Key, Version, is_shown};
 
 /// A key as Consul shows it.
 #[derive(Serialize)]
@@ -97,10 +96,7 @@ pub(super) async fn delete(call: Call) -> Result<Response, Early> {
     if call.parameters.one_of(&["recurse", "cas"])? == Some("recurse") {
         let prefix = prefix_of(&call)?;
         call.check_key(Role::Write, &prefix, true)?;
-        call.or_at_leader().await?;
-        let request =
-            TransactionRequest { transaction: Transaction::delete_prefix(prefix).into(), quorum: None };
-        call.api.replication.transact(request, Terms::default()).await?;
+        call.submit(Intent::DeletePrefix { prefix, retry: None }).await?;
         return Ok(call.json(&true));
     }
     let cas = call.parameters.number("cas")?;
@@ -109,9 +105,10 @@ pub(super) async fn delete(call: Call) -> Result<Response, Early> {
 }
 
 async fn run_one(call: &Call, op: Op) -> Result<Response, Early> {
-    match call.run(&[op]).await?.errors.pop() {
+    let (succeeded, report) = call.run(vec![op]).await?;
+    match report.unwrap_or_default().errors.pop() {
         Some((_, OpError::Invalid(problem))) => Err(ApiError::new(Code::Internal, problem).into()),
-        unmet => Ok(call.json(&unmet.is_none())),
+        _ => Ok(call.json(&succeeded)),
     }
 }
 

@@ -4,7 +4,7 @@
 //! kv.rs txn.rs session.rs agent.rs   the handlers
 //! call.rs                            a request, read as leniently as Consul does
 //! read.rs                            consistency, and blocking queries
-//! write.rs                           plans a write until its comparisons hold
+//! write.rs                           submits a change
 //! slashes.rs                         redirects a path with doubled slashes
 //! relay.rs                           passes a request to the leader
 //! ```

@@ -93,7 +93,7 @@ impl Call {
             let (key, change) =
                 (format!("{PROBE_PREFIX}consul").into(), Change::put(Value::from_json_text("null")));
             let write = Write { key, change, quorum: None, if_version: None, is_traced: false };
-            Box::pin(replication.write(write, None)).await?;
+            Box::pin(replication.submit(write.into_request(None))).await?;
         }
         Ok(())
     }

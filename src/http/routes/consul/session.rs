@@ -11,11 +11,10 @@ use super::call::{Call, Early};
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::extract::Path;
 use crate::http::routes::data::lease::check_room;
-use crate::replication::outcome::Terms;
-use crate::replication::sessions::end_session;
+use crate::replication::intents::end_session;
 use crate::replication::watch::Filter;
 use crate::store::consul::{Behavior, SESSION_BYTES_MAX, SESSION_PREFIX, Session, SessionEnd, SessionId};
-use crate::store::{Entry, Store, Version, Versioned};
+use crate::store::{Entry, Intent, Version, Versioned};
 use crate::units::parse_go_duration;
 
 const TTLS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(24);
@@ -89,15 +88,14 @@ pub(super) async fn create(call: Call) -> Result<Response, Early> {
     check_room(&call.api, None)?;
     let id =
         SessionId { random: fastrand::u64(..), number: call.api.caller().lease_number(fastrand::u64(..)) };
-    let plan = |store: &Store| match session.clone().create(id, store) {
-        None => Err(rejected("another session has the same ID: try again".into())),
-        Some(create) if create.size_bytes() > SESSION_BYTES_MAX => Err(ApiError::new(
-            Code::TooLarge,
-            format!("a session's fields may have {SESSION_BYTES_MAX} bytes"),
-        )),
-        Some(create) => Ok((create, ())),
-    };
-    call.commit(Vec::new(), plan).await?;
+    let create = session.create(id);
+    if create.size_bytes() > SESSION_BYTES_MAX {
+        let message = format!("a session's fields may have {SESSION_BYTES_MAX} bytes");
+        return Err(ApiError::new(Code::TooLarge, message).into());
+    }
+    if !call.submit(create).await?.written.transaction.is_some_and(|outcome| outcome.succeeded) {
+        return Err(rejected("another session has the same ID: try again".into()).into());
+    }
     Ok(call.json(&json!({"ID": id})))
 }
 
@@ -169,18 +167,15 @@ fn own_session(call: &Call, id: &str) -> Result<SessionId, ApiError> {
 
 pub(super) async fn renew(Path(text): Path<String>, call: Call) -> Result<Response, Early> {
     let id = own_session(&call, &text)?;
-    let (session, _) = call.commit(vec![id.key()], |store| Ok(Session::renew(id, store))).await?;
-    let session =
-        session.ok_or_else(|| ApiError::new(Code::NotFound, format!("Session id '{text}' not found")))?;
+    let outcome = call.submit(Intent::RenewSession(id)).await?.written.transaction;
+    let unknown = || ApiError::new(Code::NotFound, format!("Session id '{text}' not found"));
+    let session = outcome.as_deref().and_then(Session::renewed).ok_or_else(unknown)?;
     Ok(call.json(&[view(id, session)]))
 }
 
 pub(super) async fn destroy(Path(id): Path<String>, call: Call) -> Result<Response, Early> {
     let end = SessionEnd { id: own_session(&call, &id)?, expired: None };
-    call.or_at_leader().await?;
-    let replication = &call.api.replication;
-    let transact = |request| replication.transact(request, Terms::default());
-    end_session(end, &*replication.own_store()?, &call.api.limits, transact).await?;
+    call.or_relayed(end_session(end, |request| call.api.replication.submit(request)).await).await?;
     Ok(call.json(&true))
 }
 

@@ -14,7 +14,7 @@ use super::not_supported;
 use super::read::tell_contact;
 use crate::http::codec::error::{ApiError, Code};
 use crate::store::Key;
-use crate::store::consul::{Item, Op, OpError, Plan, Verb};
+use crate::store::consul::{Item, Op, OpError, Report, Verb};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -49,7 +49,15 @@ pub(super) async fn transact(call: Call) -> Result<Response, Early> {
     }
     let ops =
         fields.into_iter().filter_map(|fields| op_of(fields).transpose()).collect::<Result<Vec<_>, _>>()?;
-    let Plan { results, errors, .. } = call.run(&ops).await?;
+    let only_reads = !ops.iter().any(|op| op.verb.writes());
+    let (succeeded, report) = call.run(ops).await?;
+    let Report { results, errors } = report.ok_or_else(|| {
+        let outcome = if succeeded { "is stored" } else { "has failed, and nothing was stored" };
+        ApiError::new(
+            Code::Internal,
+            format!("the transaction {outcome}; its results were lost with the leader's response"),
+        )
+    })?;
     let result = |(key, item): &(Key, Item)| json!({"KV": KeyView::new(key, item)});
     let error = |(at, OpError::Unmet(what) | OpError::Invalid(what) | OpError::TooLarge(what)): &(
         usize,
@@ -64,7 +72,6 @@ pub(super) async fn transact(call: Call) -> Result<Response, Early> {
             json!({"Results": null, "Errors": Vec::from_iter(errors.iter().map(error))}),
         ),
     };
-    let only_reads = !ops.iter().any(|op| op.verb.writes());
     if only_reads {
         for (name, value) in [
             ("Index", json!(0)),

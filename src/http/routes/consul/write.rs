@@ -1,21 +1,13 @@
-//! Plans a write on this node's copy, and submits it, until its comparisons hold.
-
-use std::sync::Arc;
-
-use tokio::time::{Instant, timeout_at};
+//! Checks operations against their caller's token, and submits them.
 
 use super::call::{Call, Early};
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::routes::data::reserved;
-use crate::replication::outcome::{ReadError, ReadOptions, Terms, TransactionRequest};
-use crate::replication::reason::Reason;
-use crate::replication::status::Role;
+use crate::replication::intents::group_limits;
+use crate::replication::outcome::{Committed, Request, WriteFailure};
 use crate::security::Role as TokenRole;
-use crate::store::consul::{Op, Plan, SessionId, Verb};
-use crate::store::{Key, PROBE_PREFIX, Store, Transaction, TransactionOutcome, Version, is_reserved};
-
-/// After this many conflicts a raft member relays the request: writers nearer to the leader would win every time.
-const CONFLICTS_MAX: usize = 2;
+use crate::store::consul::{Op, OpError, Report, SessionId, Verb, plan};
+use crate::store::{Action, Draft, Intent, PROBE_PREFIX, is_reserved};
 
 impl Call {
     /// Checks that the caller may use this key, or all keys with this prefix.
@@ -30,88 +22,60 @@ impl Call {
         }
     }
 
-    /// Carries out operations atomically. The plan has their results, or their errors.
-    pub(super) async fn run(&self, ops: &[Op]) -> Result<Plan, Early> {
-        let mut written = Vec::new();
-        for Op { verb, key, session, .. } in ops {
+    /// Carries out operations atomically. Returns whether all have succeeded, and their report unless it was lost.
+    pub(super) async fn run(&self, ops: Vec<Op>) -> Result<(bool, Option<Report>), Early> {
+        for Op { verb, key, session, .. } in &ops {
             self.check_key(
                 if verb.writes() { TokenRole::Write } else { TokenRole::Read },
                 key,
                 verb.is_of_tree(),
             )?;
-            written.extend(verb.writes().then(|| key.clone()));
             if matches!(verb, Verb::Lock | Verb::Unlock)
                 && let Ok(id) = SessionId::parse(session)
             {
                 self.api.caller().check_owner(id.number, "sessions")?;
-                written.extend((*verb == Verb::Lock).then(|| id.key()));
             }
         }
-        let plan = |store: &Store| {
-            let plan = Plan::new(ops, store, self.api.limits.max_body_bytes)
-                .map_err(|problem| ApiError::new(Code::TooLarge, format!("{problem}; nothing was stored")))?;
-            Ok::<_, ApiError>((plan.transaction.clone(), plan))
+        let (succeeded, report) = match self.read_only(&ops).await? {
+            Some(report) => (report.errors.is_empty(), Some(report)),
+            None => {
+                let Committed { written, report } = self.submit(Intent::Consul(ops)).await?;
+                (written.transaction.is_some_and(|outcome| outcome.succeeded), report.map(|report| *report))
+            }
         };
-        if written.is_empty() {
-            self.or_at_leader().await?;
-            let replication = &self.api.replication;
-            // Reads need no commit, and so cannot conflict, unless another thread has applied a write during the plan.
-            let read = async {
-                let store = replication.own_store()?;
-                let (version, (_, plan)) = (store.highest_version(), plan(&store)?);
-                Ok::<_, ApiError>((store.highest_version() == version).then_some(plan))
-            };
-            if let Some(plan) = replication.list_with(replication.linearizable().into(), read).await? {
-                return Ok(plan);
-            }
+        if let Some((_, OpError::TooLarge(problem))) =
+            report.as_ref().and_then(|report| report.errors.first())
+        {
+            return Err(ApiError::new(Code::TooLarge, format!("{problem}; nothing was stored")).into());
         }
-        let (mut plan, outcome) = self.commit(written, plan).await?;
-        plan.settle(&outcome);
-        Ok(plan)
+        Ok((succeeded, report))
     }
 
-    /// Returns what `plan` has said along with the transaction that succeeded. It waits for other writers of `keys` at this node, and after a
-    /// conflict for those of all keys that it has compared.
-    pub(super) async fn commit<T>(
-        &self,
-        mut keys: Vec<Key>,
-        plan: impl Fn(&Store) -> Result<(Transaction, T), ApiError>,
-    ) -> Result<(T, Arc<TransactionOutcome>), Early> {
+    /// Operations that only read need no commit, unless another thread applies a write meanwhile.
+    async fn read_only(&self, ops: &[Op]) -> Result<Option<Report>, Early> {
+        if ops.iter().any(|op| op.verb.writes()) {
+            return Ok(None);
+        }
         self.or_at_leader().await?;
         let replication = &self.api.replication;
-        let deadline = Instant::now() + self.api.limits.write_timeout;
-        let (mut conflicts, mut needed) = (0, 0);
-        while Instant::now() < deadline {
-            if conflicts >= CONFLICTS_MAX && replication.role() != Role::Leader && self.relayed_by().is_none()
-            {
-                return Err(Early::Relayed(self.relay().await?.into()));
-            }
-            let Ok(mut turns) = timeout_at(deadline, self.api.turns.take(&keys)).await else { break };
-            self.reach(turns.iter().fold(needed, |needed, turn| needed.max(**turn))).await?;
-            let (transaction, said) = plan(&*replication.own_store()?)?;
-            let transaction = Arc::new(transaction);
-            let request = TransactionRequest { transaction: transaction.clone(), quorum: None };
-            let outcome = replication.transact(request, Terms::default()).await?.transaction;
-            let outcome =
-                outcome.ok_or_else(|| ApiError::new(Code::Internal, "the leader has reported no outcome"))?;
-            turns.iter_mut().for_each(|turn| **turn = outcome.version);
-            if outcome.succeeded {
-                return Ok((said, outcome));
-            }
-            (conflicts, needed, keys) =
-                (conflicts + 1, outcome.version, transaction.keys().cloned().collect());
-        }
-        let message =
-            "other writes have changed its keys for all of WRITE_TIMEOUT: nothing was stored, try again";
-        Err(ApiError::unavailable(Reason::Overloaded, message).into())
+        let read = async {
+            let store = replication.own_store()?;
+            let draft = Draft::new(&store, store.highest_version());
+            let (_, report) = plan(ops, &draft, group_limits(&self.api.limits, &|| false));
+            Ok::<_, ApiError>((store.highest_version() == draft.version()).then_some(report))
+        };
+        Ok(replication.list_with(replication.linearizable().into(), read).await?)
     }
 
-    /// Waits until this node has applied a version.
-    async fn reach(&self, version: Version) -> Result<(), ReadError> {
-        if self.api.replication.version() >= version {
-            return Ok(());
+    pub(super) async fn submit(&self, action: impl Into<Action>) -> Result<Committed, Early> {
+        self.or_relayed(self.api.replication.submit(Request::new(action)).await).await
+    }
+
+    /// Ends the handler with the leader's response if only that can take the change.
+    pub(super) async fn or_relayed<T>(&self, result: Result<T, WriteFailure>) -> Result<T, Early> {
+        match result {
+            Err(WriteFailure::NotLeader { .. }) => Err(Early::Relayed(self.relay().await?.into())),
+            result => Ok(result?),
         }
-        let options = ReadOptions { min_version: Some(version), ..ReadOptions::default() };
-        self.api.replication.list_with(options.into(), async { Ok(()) }).await
     }
 }

@@ -17,9 +17,9 @@ use crate::http::codec::response::{DoneBy, SuccessStatus, mark_replayed, seriali
 use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{CommitErrors, LeaderErrors};
 use crate::http::openapi::parameters::{IdempotencyKey, WithDurability, WriteQuorum};
-use crate::replication::outcome::{Terms, TransactionRequest};
+use crate::replication::outcome::Request;
 use crate::security::Role;
-use crate::store::Transaction;
+use crate::store::Intent;
 
 /// The keys to delete: a `prefix`, or `all`.
 #[derive(Deserialize, ToSchema)]
@@ -63,13 +63,13 @@ pub(crate) async fn delete_prefix(
     JsonBody(head, body): JsonBody,
 ) -> Result<Response, ApiError> {
     let query = Query::parse(head.uri.query(), &["quorum", "durability"])?;
-    let (quorum, terms) = (query.quorum("quorum")?, Terms::of(query.durability()?));
+    let (quorum, durability) = (query.quorum("quorum")?, query.durability()?);
     conditions::check_absent(&head.headers)?;
     let prefix = checked_prefix(json::object(&body, api.bounds())?, api.limits.max_key_bytes)?;
     api.caller().check(Role::Write, &prefix)?;
     let retry = retry_key(&api, &head, &body)?.map(|retry| *retry);
-    let transaction = Transaction { retry, ..Transaction::delete_prefix(prefix.clone()) }.into();
-    let written = transact_once(&api, TransactionRequest { transaction, quorum }, terms).await?;
+    let intent = Intent::DeletePrefix { prefix: prefix.clone(), retry };
+    let written = transact_once(&api, Request { quorum, durability, ..Request::new(intent) }).await?;
     let Some(outcome) = written.transaction.as_deref().filter(|outcome| outcome.succeeded) else {
         return Err(ApiError::new(Code::Internal, "the leader has not reported the outcome of the delete"));
     };

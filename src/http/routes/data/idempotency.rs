@@ -8,7 +8,7 @@ use super::reserved::check_retry;
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::media_type::is_released_text;
-use crate::replication::outcome::{Terms, TransactionRequest, Written};
+use crate::replication::outcome::{Request, Written};
 use crate::store::{RetryKey, Ttl};
 
 /// The header with a client's name for its request.
@@ -62,13 +62,9 @@ pub(crate) fn retry_key_of(
 }
 
 /// Carries out a transaction. Of one with an idempotency key, an error advises to send it again.
-pub(crate) async fn transact_once(
-    api: &Api,
-    request: TransactionRequest,
-    terms: Terms,
-) -> Result<Written, ApiError> {
-    let is_repeatable = request.transaction.retry.is_some();
-    let result = api.replication.transact(request, terms).await;
+pub(crate) async fn transact_once(api: &Api, request: Request) -> Result<Written, ApiError> {
+    let is_repeatable = request.action.retry().is_some();
+    let result = api.replication.submit(request).await.map(|committed| committed.written);
     result.map_err(|error| ApiError::from_write(error, is_repeatable))
 }
 

@@ -20,7 +20,8 @@ use crate::http::codec::response::{DoneBy, SuccessStatus, mark_replayed, seriali
 use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaderErrors, LeaseErrors, ServiceErrors};
 use crate::http::openapi::parameters::{IdempotencyKey, WithDurability};
-use crate::replication::outcome::{Terms, TransactionRequest, Unavailable, Written};
+use crate::mode::Durability;
+use crate::replication::outcome::{Request, Unavailable, WriteFailure, Written};
 use crate::replication::reason::Reason;
 use crate::store::{Key, LeaseId, RetryKey, Transaction, Ttl};
 
@@ -80,15 +81,13 @@ impl LeaseResponse<'_> {
         (status = 504, description = "`quorum_timeout`: it may have begun, and then ends by itself"),
     ))]
 pub(crate) async fn grant(State(api): State<Arc<Api>>, request: JsonBody) -> Result<Response, ApiError> {
-    let (NewLeaseRequest { ttl }, retry, terms) = parse_request(&api, request)?;
+    let (NewLeaseRequest { ttl }, retry, durability) = parse_request(&api, request)?;
     let lease = LeaseId::new(Ttl::parse(&ttl)?, api.caller().lease_number(fastrand::u64(..)));
+    let is_repeatable = retry.is_some();
     let has_room = check_room(&api, retry.as_ref());
-    let request = transaction_request(lease.grant(), retry);
-    if let Err(unavailable) = has_room {
-        let is_repeatable = request.transaction.retry.is_some();
-        return Err(ApiError::from_write(request.refused_unseen(unavailable), is_repeatable));
-    }
-    let written = transact_once(&api, request, terms).await?;
+    has_room
+        .map_err(|full| ApiError::from_write(WriteFailure::unseen(full, is_repeatable), is_repeatable))?;
+    let written = transact_once(&api, transaction_request(lease.grant(), retry, durability)).await?;
     let granted = written.transaction.as_deref().and_then(LeaseId::granted).ok_or_else(|| {
         ApiError::new(Code::Internal, "another lease has the same name: try again; nothing was stored")
     })?;
@@ -104,10 +103,10 @@ pub(crate) async fn grant(State(api): State<Arc<Api>>, request: JsonBody) -> Res
         (status = 504, description = "`quorum_timeout`: its time may have begun again"),
     ))]
 pub(crate) async fn keep_alive(State(api): State<Arc<Api>>, request: JsonBody) -> Result<Response, ApiError> {
-    let (LeaseRequest { lease }, retry, terms) = parse_request(&api, request)?;
+    let (LeaseRequest { lease }, retry, durability) = parse_request(&api, request)?;
     let lease = parse_lease(&lease)?;
     check_lease(&api, lease)?;
-    let written = transact_once(&api, transaction_request(lease.renewal(true), retry), terms).await?;
+    let written = transact_once(&api, transaction_request(lease.renewal(true), retry, durability)).await?;
     match &written.transaction {
         Some(outcome) if !outcome.succeeded => {
             Err(ApiError::no_such_lease(lease).replayed(outcome.is_replayed))
@@ -125,10 +124,10 @@ pub(crate) async fn keep_alive(State(api): State<Arc<Api>>, request: JsonBody) -
         (status = 504, description = "`quorum_timeout`: it may have ended"),
     ))]
 pub(crate) async fn revoke(State(api): State<Arc<Api>>, request: JsonBody) -> Result<Response, ApiError> {
-    let (LeaseRequest { lease }, retry, terms) = parse_request(&api, request)?;
+    let (LeaseRequest { lease }, retry, durability) = parse_request(&api, request)?;
     let lease = parse_lease(&lease)?;
     check_lease(&api, lease)?;
-    let written = transact_once(&api, transaction_request(lease.revocation(), retry), terms).await?;
+    let written = transact_once(&api, transaction_request(lease.revocation(), retry, durability)).await?;
     match &written.transaction {
         Some(outcome) if outcome.results.iter().all(|result| result.version == 0) => {
             Err(ApiError::no_such_lease(lease).replayed(outcome.is_replayed))
@@ -188,20 +187,24 @@ pub(crate) fn check_room(api: &Api, retry: Option<&RetryKey>) -> Result<(), Unav
     Err(Unavailable::new(Reason::Overloaded, message))
 }
 
-fn transaction_request(transaction: Transaction, retry: Option<RetryKey>) -> TransactionRequest {
-    TransactionRequest { transaction: Transaction { retry, ..transaction }.into(), quorum: None }
+fn transaction_request(
+    transaction: Transaction,
+    retry: Option<RetryKey>,
+    durability: Option<Durability>,
+) -> Request {
+    Request { durability, ..Request::new(Transaction { retry, ..transaction }) }
 }
 
 /// A request's body, what makes it safe to send again, and its durability.
 fn parse_request<T: DeserializeOwned>(
     api: &Api,
     JsonBody(head, body): JsonBody,
-) -> Result<(T, Option<RetryKey>, Terms), ApiError> {
+) -> Result<(T, Option<RetryKey>, Option<Durability>), ApiError> {
     let durability = Query::parse(head.uri.query(), &["durability"])?.durability()?;
     conditions::check_absent(&head.headers)?;
     let parsed = parse_strings(&body, api.bounds())?;
     let retry = retry_key(api, &head, &body)?;
-    Ok((parsed, retry.map(|retry| *retry), Terms::of(durability)))
+    Ok((parsed, retry.map(|retry| *retry), durability))
 }
 
 fn answer(api: &Api, lease: LeaseId, written: &Written) -> Response {

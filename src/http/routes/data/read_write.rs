@@ -192,7 +192,7 @@ pub(crate) async fn store(
     let write = Write { key: key.clone(), change, quorum, if_version, is_traced };
     let traced_since = is_traced.then(Instant::now);
     let written = match (&retry, lease) {
-        (None, None) if !must_exist => api.replication.write(write, durability).await?,
+        (None, None) if !must_exist => api.replication.submit(write.into_request(durability)).await?.written,
         _ => Box::pin(write_in_transaction(api, write, durability, retry, lease, must_exist)).await?,
     };
     let ms = |duration: Duration| duration.as_micros() as f64 / 1e3;

@@ -20,8 +20,10 @@ use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaderErrors, LeaseErrors};
 use crate::http::openapi::parameters::{IdempotencyKey, WithDurability, WriteQuorum};
 use crate::mode::Durability;
-use crate::replication::outcome::{Terms, TransactionRequest, Write, WriteFailure, Written};
-use crate::store::{Comparison, Expected, LeaseId, RetryKey, Transaction, TransactionOp, TransactionResult};
+use crate::replication::outcome::{Request, Write, WriteFailure, Written};
+use crate::store::{
+    Action, Comparison, Expected, LeaseId, RetryKey, Transaction, TransactionOp, TransactionResult,
+};
 
 /// Compare, write, delete and read several keys in one step: all of it happens, or nothing. `then` is carried out if every comparison
 /// in `if` holds, else `else`.
@@ -49,7 +51,7 @@ pub(crate) async fn transact(
         check_lease(&api, lease).map(|()| lease)
     })?;
     let transaction = Arc::new(transaction);
-    let stored = leases.attach(&transaction).map_or_else(|| transaction.clone(), Arc::new);
+    let stored = leases.attach(&transaction).unwrap_or_else(|| Action::Transaction(transaction.clone()));
     // A message between nodes has room for one body, and a tie repeats its key.
     let tie_bytes = stored.size_bytes() - transaction.size_bytes();
     if tie_bytes > 0 && body.len() + tie_bytes > limits.max_body_bytes {
@@ -60,8 +62,8 @@ pub(crate) async fn transact(
             ),
         ));
     }
-    let request = TransactionRequest { transaction: stored, quorum: query.quorum("quorum")? };
-    let written = transact_once(&api, request, Terms::of(query.durability()?)).await?;
+    let (quorum, durability) = (query.quorum("quorum")?, query.durability()?);
+    let written = transact_once(&api, Request { quorum, durability, ..Request::new(stored) }).await?;
     let Some(outcome) = &written.transaction else {
         return Err(ApiError::new(
             Code::Internal,
@@ -115,8 +117,8 @@ pub(crate) async fn write_in_transaction(
         }
         None => transaction.then.push(TransactionOp::Change { key, change }),
     }
-    let request = TransactionRequest { transaction: transaction.into(), quorum };
-    let written = transact_once(api, request, Terms { durability, is_traced }).await?;
+    let written =
+        transact_once(api, Request { action: transaction.into(), quorum, durability, is_traced }).await?;
     let Some(outcome) = written.transaction.as_deref().filter(|outcome| !outcome.succeeded) else {
         return Ok(written);
     };

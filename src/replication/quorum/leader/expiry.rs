@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::Shared;
 use crate::mode::Durability;
 use crate::replication::expiry::{DELETES_MAX, Leadership};
-use crate::replication::outcome::{TransactionRequest, Write};
-use crate::replication::sessions::end_session;
+use crate::replication::intents::end_session;
+use crate::replication::outcome::{Request, Write};
 use crate::store::consul::{SessionEnd, SessionId};
 use crate::store::{Comparison, DueChange, Expected, Graces, Transaction, TransactionOp, lease_of};
 
@@ -23,9 +23,8 @@ impl Shared {
     /// Nobody is told of it, so it waits for no disk.
     pub(super) async fn write_due(&self, DueChange { key, change, if_version }: DueChange) {
         if let Some(id) = SessionId::of_key(&key) {
-            let (end, limits) = (SessionEnd { id, expired: Some(if_version) }, &self.settings.limits);
-            let transact = |request| self.transact(request, Durability::Memory, false);
-            let _ = Box::pin(end_session(end, &self.store, limits, transact)).await;
+            let end = SessionEnd { id, expired: Some(if_version) };
+            let _ = Box::pin(end_session(end, |request| self.transact(request, Durability::Memory))).await;
             return;
         }
         if lease_of(&key).is_none() {
@@ -36,12 +35,7 @@ impl Shared {
         // Only a transaction takes the keys along.
         let comparisons = vec![Comparison { key: key.clone(), expected: Expected::Version(if_version) }];
         let then = vec![TransactionOp::Change { key, change }];
-        let transaction = Transaction { comparisons, then, ..Transaction::default() }.into();
-        let _ = Box::pin(self.transact(
-            TransactionRequest { transaction, quorum: None },
-            Durability::Memory,
-            false,
-        ))
-        .await;
+        let request = Request::new(Transaction { comparisons, then, ..Transaction::default() });
+        let _ = Box::pin(self.transact(request, Durability::Memory)).await;
     }
 }

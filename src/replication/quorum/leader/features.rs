@@ -1,8 +1,9 @@
 //! Keeps the leader from using a feature that a follower would misread.
 
 use super::Shared;
-use crate::replication::outcome::{TransactionRequest, Unavailable, WriteFailure};
+use crate::replication::outcome::{Unavailable, WriteFailure};
 use crate::replication::reason::Reason;
+use crate::store::Transaction;
 use crate::wire::Feature;
 
 impl Shared {
@@ -17,15 +18,15 @@ impl Shared {
         enabled.map_err(|message| Unavailable::new(Reason::FollowersDown, message))
     }
 
-    /// The same for a transaction, of which an earlier leader may have stored an attempt.
-    pub(crate) fn enable_for(&self, request: &TransactionRequest) -> Result<(), WriteFailure> {
-        let transaction = &request.transaction;
-        self.enable(&Feature::of_transaction(transaction)).map_err(|unavailable| {
+    /// The same under the lock for a transaction, of which an earlier leader may have stored an attempt.
+    pub(super) fn enable_for(&self, transaction: &Transaction) -> Result<(), WriteFailure> {
+        let features = Feature::of_transaction(transaction);
+        if self.versions.are_in_use(&features) {
+            return Ok(());
+        }
+        self.versions.enable(&features, &self.membership.followers).map_err(|message| {
             let is_repeat = transaction.retry.as_ref().is_some_and(|retry| self.store.remembers(retry));
-            match unavailable.reason {
-                Reason::FollowersDown if !is_repeat => WriteFailure::Refused(unavailable),
-                _ => request.refused_unseen(unavailable),
-            }
+            WriteFailure::unseen(Unavailable::new(Reason::FollowersDown, message), is_repeat)
         })
     }
 
@@ -35,8 +36,6 @@ impl Shared {
         if !self.expirations.is_empty() {
             self.versions.inherit(&[Feature::Ttl, Feature::Idempotency]);
         }
-        if self.store.has_sessions() {
-            self.versions.inherit(&[Feature::Sessions]);
-        }
+        self.versions.inherit(Feature::of_sessions(&self.store));
     }
 }

@@ -7,14 +7,18 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::Shared;
 use super::wait::Waited;
 use super::write::{GroupOptions, Stored, json_bytes};
+use super::{Core, Shared};
 use crate::mode::Durability;
-use crate::replication::outcome::{TransactionRequest, Unavailable, WriteFailure, Written};
+use crate::replication::intents::group_limits;
+use crate::replication::outcome::{Committed, Request, Unavailable, WriteFailure, Written};
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::reason::Reason;
-use crate::store::{Companion, Decided, Entry, GroupLimits, Transaction, TransactionOutcome};
+use crate::store::consul::Report;
+use crate::store::{
+    Action, Companion, Decided, Draft, Entry, GroupLimits, Intent, Transaction, TransactionOutcome,
+};
 use crate::wire::Feature;
 
 /// The result of a transaction at the leader.
@@ -40,15 +44,28 @@ impl Shared {
     /// Carries out a transaction, and waits for its quorum.
     pub(crate) async fn transact(
         &self,
-        request: TransactionRequest,
+        request: Request,
         durability: Durability,
-        is_traced: bool,
-    ) -> Result<Written, WriteFailure> {
+    ) -> Result<Committed, WriteFailure> {
         let started = Instant::now();
         let deadline = started + self.settings.limits.write_timeout;
         self.check_quorum(request.quorum)?;
-        let CarriedOut { outcome, quorum, kind } =
-            self.carry_out(&request, durability, is_traced, started)?;
+        let (CarriedOut { outcome, quorum, kind }, report) = {
+            let mut core = self.core.lock();
+            let is_idempotent = request.action.retry().is_some();
+            self.check_serving(&core).map_err(|refused| WriteFailure::unseen(refused, is_idempotent))?;
+            let resolved;
+            let (transaction, report) = match &request.action {
+                Action::Transaction(transaction) => (&**transaction, None),
+                Action::Intent(intent) => {
+                    let report;
+                    (resolved, report) = self.resolve(&core, intent)?;
+                    (&resolved, report)
+                }
+                Action::Write(_) => unreachable!("the write of one key is no transaction"),
+            };
+            (self.carry_out(&mut core, transaction, &request, durability, started)?, report)
+        };
         let written = match kind {
             // The followers that hold what it has written hold what it depends on as well.
             CarriedOutKind::Stored(stored) => self.replicated(stored, deadline).await?,
@@ -79,19 +96,19 @@ impl Shared {
                 });
             }
         };
-        Ok(Written { transaction: Some(Arc::new(outcome)), ..written })
+        Ok(Committed { written: Written { transaction: Some(Arc::new(outcome)), ..written }, report })
     }
 
     /// Makes all changes of a transaction at the leader, under the lock.
     fn carry_out(
         &self,
-        request: &TransactionRequest,
+        core: &mut Core,
+        transaction: &Transaction,
+        request: &Request,
         durability: Durability,
-        is_traced: bool,
         now: Instant,
     ) -> Result<CarriedOut, WriteFailure> {
-        let mut core = self.core.lock();
-        self.check_serving(&core).map_err(|refused| request.refused_unseen(refused))?;
+        self.enable_for(transaction)?;
         let quorum = self.quorum_of(request.quorum);
         let (mut depends_on, forgotten) = (Vec::new(), self.store.forgotten_through());
         let held = |key: &str| {
@@ -99,26 +116,24 @@ impl Shared {
             depends_on.push(Dependency::new(held.as_ref(), forgotten));
             held
         };
-        let resolved = self.resolve(&request.transaction)?;
-        let transaction = resolved.as_ref().unwrap_or(&request.transaction);
         let decided =
             transaction.decide(core.version, &self.store.skips, held, |max| self.surplus_requests(max));
         let Decided { mut outcome, bookkeeping, mut entries, companion } = decided?;
         if outcome.is_replayed {
             return Ok(CarriedOut { outcome, quorum, kind: CarriedOutKind::Replayed { depends_on } });
         }
-        if resolved.is_some() {
-            // It depends on the absence of every other key with the prefix, which any earlier delete may have caused.
+        if matches!(request.action, Action::Intent(_)) {
+            // Any earlier write may have decided it, if only by deleting a key with its prefix.
             depends_on = vec![Dependency::Absence(core.version)];
         }
-        if let Some(dependency) = self.end_lease(&core, &mut entries) {
+        if let Some(dependency) = self.end_lease(core, &mut entries) {
             depends_on.push(dependency);
             outcome.version = core.version + (bookkeeping.len() + entries.len()) as u64;
         }
         let count = bookkeeping.len() + entries.len();
         if count == 0 {
-            self.check_disks(&core, quorum, durability).map_err(WriteFailure::Refused)?;
-            let round = self.ask_confirmation(&mut core);
+            self.check_disks(core, quorum, durability).map_err(WriteFailure::Refused)?;
+            let round = self.ask_confirmation(core);
             let kind = CarriedOutKind::ReadOnly { depends_on, round };
             return Ok(CarriedOut { outcome, quorum, kind });
         }
@@ -132,36 +147,35 @@ impl Shared {
         let entries: Vec<Entry> = bookkeeping.into_iter().chain(entries).collect();
         let bytes =
             entries.iter().map(json_bytes).chain(companion.iter().map(Companion::json_bytes_max)).sum();
-        self.check_admission(&core, (count, bytes), quorum, durability).map_err(WriteFailure::Refused)?;
+        self.check_admission(core, (count, bytes), quorum, durability).map_err(WriteFailure::Refused)?;
         if let Err(full) = self.check_capacity(&entries) {
-            if request.transaction.retry.is_none() {
+            if transaction.retry.is_none() {
                 return Err(full);
             }
-            let round = self.ask_confirmation(&mut core);
+            let round = self.ask_confirmation(core);
             return Ok(CarriedOut { outcome, quorum, kind: CarriedOutKind::Full { full, round } });
         }
-        depends_on.extend(entries.iter().filter_map(|entry| self.overwritten_record(&core, &entry.key)));
-        let depends_on = self.missing_somewhere(&core, &depends_on);
-        let options = GroupOptions { quorum, durability, depends_on, companion, is_traced };
-        let stored = self.append(&mut core, entries, options, now);
+        depends_on.extend(entries.iter().filter_map(|entry| self.overwritten_record(core, &entry.key)));
+        let depends_on = self.missing_somewhere(core, &depends_on);
+        let options =
+            GroupOptions { quorum, durability, depends_on, companion, is_traced: request.is_traced };
+        let stored = self.append(core, entries, options, now);
         assert_eq!(stored.version, outcome.version, "Q9: a transaction has other versions than were decided");
         Ok(CarriedOut { outcome, quorum, kind: CarriedOutKind::Stored(stored) })
     }
 
-    /// The deletes that a prefix delete consists of; `None` for any other transaction. To be called under the lock.
-    fn resolve(&self, transaction: &Transaction) -> Result<Option<Transaction>, WriteFailure> {
-        if !transaction.is_unresolved() {
-            return Ok(None);
-        }
+    fn resolve(
+        &self,
+        core: &Core,
+        intent: &Intent,
+    ) -> Result<(Transaction, Option<Box<Report>>), WriteFailure> {
         let limits = &self.settings.limits;
         // An idempotency record takes a version, and so may the floor that makes room for it.
-        let keys = (limits.max_tail as usize).saturating_sub(if transaction.retry.is_some() { 2 } else { 0 });
-        let resolved = transaction.resolve(&self.store, GroupLimits { bytes: limits.max_body_bytes, keys });
-        let resolved = resolved.map_err(WriteFailure::Invalid)?;
-        // There may be legacy keys among them.
-        let enabled = self.versions.enable(&Feature::of_transaction(&resolved), &self.membership.followers);
-        enabled.map_err(|message| WriteFailure::Refused(Unavailable::new(Reason::FollowersDown, message)))?;
-        Ok(Some(resolved))
+        let keys = (limits.max_tail as usize).saturating_sub(if intent.retry().is_some() { 2 } else { 0 });
+        let enable_unlisted =
+            || self.versions.enable(&[Feature::UnlistedSessions], &self.membership.followers).is_ok();
+        let limits = GroupLimits { keys, ..group_limits(limits, &enable_unlisted) };
+        intent.resolve(&Draft::new(&self.store, core.version), limits).map_err(WriteFailure::Invalid)
     }
 }
 

@@ -221,6 +221,8 @@ impl Outbox {
     ) -> Option<Batch> {
         let (mut versions, mut sampled, mut bytes) = (Vec::new(), Vec::new(), 0);
         let mut groups = Vec::new();
+        // What the follower will hold with that many of `versions`. Most batches never need it.
+        let mut with_batch = None;
         // Compared before a group is added, so that one larger than a whole batch can leave too.
         while bytes < self.pace.batch_bytes() {
             let Some(Due { version, delayed_until }) = self.schedule.pop_due(now) else { break };
@@ -233,10 +235,12 @@ impl Outbox {
             if group.first != version {
                 continue;
             }
-            let is_there = |dependency: &Dependency| match dependency {
-                // Backwards, because most depend on one of the newest.
-                Dependency::Version(version) if versions.iter().rev().any(|taken| taken == version) => true,
-                _ => dependency.is_within(progress.held()),
+            let is_there = |dependency: &Dependency| {
+                let (held, counted) = with_batch.get_or_insert_with(|| (progress.held().clone(), 0));
+                for taken in &versions[std::mem::replace(counted, versions.len())..] {
+                    held.insert(*taken);
+                }
+                dependency.is_within(held)
             };
             if !depends_on.iter().all(is_there) {
                 self.held_back.push(Due { version, delayed_until });
@@ -363,8 +367,10 @@ mod tests {
                             prop_assert_eq!(&batch.versions[begin..begin + whole.len()], &whole[..], "split");
                             prop_assert!(!progress.held().contains(*version), "{version} is held already");
                             for dependency in &backlog.get(*version).unwrap().depends_on {
-                                let is_before = matches!(dependency, Dependency::Version(other) if batch.versions[..place].contains(other));
-                                prop_assert!(is_before || dependency.is_within(progress.held()), "{version} without {dependency}");
+                                let (Dependency::Version(last) | Dependency::Absence(last)) = *dependency;
+                                let first = if matches!(dependency, Dependency::Absence(_)) { progress.held().through() + 1 } else { last };
+                                let is_there = |needed| progress.held().contains(needed) || batch.versions[..place].contains(&needed);
+                                prop_assert!((first..=last).all(is_there), "{version} without {dependency}");
                             }
                             let waited = now - stored_at[*version as usize];
                             prop_assert!(has_failed || snapshots > 1 || waited >= max / 10, "{version} left early");

@@ -3,7 +3,7 @@
 use super::Quorum;
 use crate::config::MemoryConfig;
 use crate::mode::Durability;
-use crate::replication::outcome::{Terms, TransactionRequest, Write, WriteError, WriteFailure, Written};
+use crate::replication::outcome::{Request, TransactionRequest, Write, WriteError, Written, released};
 use crate::replication::quorum::{Environment, LeaderSettings};
 use crate::replication::status::ClusterStatus;
 use crate::store::{RetryKey, Transaction};
@@ -29,7 +29,7 @@ impl Quorum {
 
     /// Stores a write and waits for its quorum.
     pub async fn write(&self, write: Write) -> Result<Written, WriteError> {
-        self.commit_write(write, self.1).await.map_err(WriteFailure::released)
+        released(self.submit(write.into_request(self.1)).await)
     }
 
     /// Stores a value for a request that may be sent again. Gives back a delete or a compare-and-swap, which takes a transaction.
@@ -41,16 +41,14 @@ impl Quorum {
         if write.if_version.is_some() || write.change.is_delete() {
             return Err(write);
         }
-        let transaction = Transaction::write_once(write.key, write.change, retry.clone()).into();
-        let terms = Terms { durability: self.1, is_traced: write.is_traced };
-        let written =
-            self.commit_transaction(TransactionRequest { transaction, quorum: write.quorum }, terms).await;
-        Ok(written.map_err(WriteFailure::released))
+        let Write { key, change, quorum, is_traced, .. } = write;
+        let action = Transaction::write_once(key, change, retry.clone()).into();
+        Ok(released(self.submit(Request { action, quorum, durability: self.1, is_traced }).await))
     }
 
     /// Carries out a transaction and waits for its quorum.
     pub async fn transact(&self, request: TransactionRequest) -> Result<Written, WriteError> {
-        self.commit_transaction(request, Terms::of(self.1)).await.map_err(WriteFailure::released)
+        released(self.submit(Request { durability: self.1, ..request.into_request() }).await)
     }
 
     /// The cluster as this node sees it.

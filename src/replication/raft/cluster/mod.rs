@@ -5,6 +5,7 @@
 //!
 //! `voters` reads the voters from those metrics, and `timing` checks the settings against the measured round trips and syncs.
 
+pub(crate) mod barrier;
 pub(crate) mod timing;
 pub(crate) mod voters;
 
@@ -53,6 +54,8 @@ pub(super) struct Cluster {
     pub peers: Arc<Peers>,
     /// The log on disk.
     pub database: Arc<Database>,
+    /// Whoever appends to the log takes a turn here.
+    pub appends: barrier::Appends,
     /// The term in which this leader last counted its followers, and when it first did so in that term.
     leads: Mutex<Option<(u64, Instant)>>,
     /// This member must never stand for election again.
@@ -99,6 +102,7 @@ impl Cluster {
             peers,
             database,
             leads: Mutex::default(),
+            appends: barrier::Appends::default(),
             is_barred: AtomicBool::new(false),
             leader_changes: AtomicU64::new(0),
             leader_doubted: Notify::new(),

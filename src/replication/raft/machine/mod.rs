@@ -54,7 +54,7 @@ pub(crate) struct Machine {
     version: Version,
     last_applied: Option<LogId>,
     membership: StoredMembership,
-    dedup: Dedup,
+    dedup: Arc<Mutex<Dedup>>,
     snapshots: SnapshotStore,
     /// The log's database, which a snapshot waits for before it takes its place.
     database: Option<Arc<Database>>,
@@ -77,7 +77,7 @@ impl Machine {
             version: 0,
             last_applied: None,
             membership: StoredMembership::default(),
-            dedup: Dedup::default(),
+            dedup: Arc::default(),
             snapshots: SnapshotStore::open(directory)?,
             database: None,
             recent: Arc::default(),
@@ -150,6 +150,7 @@ impl Machine {
             store: self.store.clone(),
             applied: self.applied.subscribe(),
             recent: self.recent.clone(),
+            dedup: self.dedup.clone(),
             turn: self.turn.clone(),
         }
     }
@@ -173,7 +174,7 @@ impl Machine {
             // Also when nothing was written: a repeat must get the same answer, even if the condition would hold by
             // then.
             if let Some((id, _)) = id.filter(|_| is_new) {
-                self.dedup.remember(id, remembered(&outcome));
+                self.dedup.lock().remember(id, remembered(&outcome));
             }
             outcomes.push(outcome);
         }
@@ -191,7 +192,7 @@ impl Machine {
         // This is the membership at this place in the log, so that every member judges the write alike.
         let membership = &self.membership;
         let is_member = |node| membership.membership().get_node(&node).is_some();
-        match self.dedup.judge(id, settled, is_member) {
+        match self.dedup.lock().judge(id, settled, is_member) {
             Verdict::New => None,
             Verdict::Repeated(outcome) => Some(repeated(outcome, proposal, store)),
             Verdict::Dropped => Some(Outcome::Dropped),
@@ -360,7 +361,7 @@ impl RaftStateMachine<Types> for Machine {
                 EntryPayload::Normal(command) => self.apply_command(&command).await,
                 EntryPayload::Membership(membership) => {
                     // Every member forgets a removed origin at this place in the log, so all of them drop its late repeats alike.
-                    self.dedup.retain_members(|node| membership.get_node(&node).is_some());
+                    self.dedup.lock().retain_members(|node| membership.get_node(&node).is_some());
                     self.membership = StoredMembership::new(Some(entry.log_id), membership);
                     Default::default()
                 }
@@ -387,7 +388,7 @@ impl RaftStateMachine<Types> for Machine {
             disk: self.disk.clone(),
             meta: SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() },
             version: self.version,
-            dedup: self.dedup.clone(),
+            dedup: self.dedup.lock().clone(),
             view,
             throttle: Throttle::on(self.log_growth.clone()),
         }
@@ -417,7 +418,7 @@ impl RaftStateMachine<Types> for Machine {
         *self.store.write() = Arc::new(contents.store);
         self.version = contents.head.version;
         self.watches.replace(self.watches.new_feed(self.version));
-        self.dedup = contents.dedup;
+        *self.dedup.lock() = contents.dedup;
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         // This comes last, because a reader that sees the new position reads the store at once.

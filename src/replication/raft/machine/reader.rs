@@ -7,6 +7,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::outcomes::RecentOutcomes;
 use crate::replication::history::OpOutcome;
+use crate::replication::raft::types::dedup::Dedup;
 use crate::replication::raft::types::runtime;
 use crate::store::{Group, PointInTimeView, Store, Version};
 
@@ -25,6 +26,7 @@ pub(crate) struct Reader {
     pub(super) store: Arc<RwLock<Arc<Store>>>,
     pub(super) applied: runtime::WatchReceiver<Applied>,
     pub(super) recent: Arc<Mutex<RecentOutcomes>>,
+    pub(super) dedup: Arc<Mutex<Dedup>>,
     pub(super) turn: Arc<Mutex<Version>>,
 }
 
@@ -61,6 +63,11 @@ impl Reader {
     /// The same for a write or delete, which may be in the log as a transaction.
     pub(crate) fn write_outcome(&self, index: u64, place: usize) -> (OpOutcome, Option<Group>) {
         self.recent.lock().of_write(index, place)
+    }
+
+    /// The writes that would count as repeats now.
+    pub(crate) fn dedup(&self) -> Dedup {
+        self.dedup.lock().clone()
     }
 
     /// Waits until `is_enough`.

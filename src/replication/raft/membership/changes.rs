@@ -148,10 +148,12 @@ async fn change(
         let Some(changes) = wanted(&members) else { return Ok(()) };
         let same_members = Precondition::LastMembershipLogId { last_membership_log_id: *members.log_id() };
         let same_term = same_term.ok_or("this node no longer leads")?;
-        let changed = timeout_at(
-            deadline,
-            cluster.core.change_membership_if(changes, retain, [same_term, same_members]),
-        )
+        let changed = timeout_at(deadline, async {
+            // The state machine drops the writes of a node that it has removed.
+            let _turn = cluster.appends.shared_turn().await;
+            cluster.appends.lose_track();
+            cluster.core.change_membership_if(changes, retain, [same_term, same_members]).await
+        })
         .await;
         match changed.map_err(|_| format!("it is not committed within {CHANGE_TIMEOUT:?}"))? {
             Ok(_) => return Ok(()),

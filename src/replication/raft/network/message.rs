@@ -9,11 +9,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::addresses::{KnownAddress, Sender, Start};
-use crate::replication::outcome::{Unavailable, WriteFailure, Written};
+use crate::replication::outcome::{Committed, Unavailable, WriteFailure, Written};
 use crate::replication::raft::format::values;
 use crate::replication::raft::types::proposal::Proposal;
 use crate::replication::raft::types::{LogId, Member, StorageId, Vote};
 use crate::replication::reason::Reason;
+use crate::store::consul::Report;
 use crate::store::{TransactionOutcome, Value, Version};
 use crate::wire::TraceContext;
 
@@ -146,6 +147,9 @@ pub(crate) enum WriteResult {
         /// The outcome, if it was a transaction.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         transaction: Option<Arc<TransactionOutcome>>,
+        /// See [`Committed::report`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        report: Option<Box<Report>>,
     },
     /// See [`WriteFailure::Invalid`].
     Invalid(String),
@@ -180,11 +184,11 @@ pub(crate) enum WriteResult {
     Forgotten(String),
 }
 
-impl From<Result<Written, WriteFailure>> for WriteResult {
-    fn from(result: Result<Written, WriteFailure>) -> WriteResult {
+impl From<Result<Committed, WriteFailure>> for WriteResult {
+    fn from(result: Result<Committed, WriteFailure>) -> WriteResult {
         match result {
-            Ok(Written { version, acks, quorum, transaction, .. }) => {
-                WriteResult::Written { version, acks, quorum, transaction }
+            Ok(Committed { written: Written { version, acks, quorum, transaction, .. }, report }) => {
+                WriteResult::Written { version, acks, quorum, transaction, report }
             }
             Err(WriteFailure::Invalid(message)) => WriteResult::Invalid(message),
             Err(WriteFailure::NotLeader { .. }) => WriteResult::NotLeader,
@@ -226,10 +230,12 @@ impl WriteResult {
     }
 
     /// The result as the node `leader` gave it.
-    pub(crate) fn into_result(self, leader: &str) -> Result<Written, WriteFailure> {
+    pub(crate) fn into_result(self, leader: &str) -> Result<Committed, WriteFailure> {
         Err(match self {
-            WriteResult::Written { version, acks, quorum, transaction } => {
-                return Ok(Written { version, acks, quorum, done_by: Some(leader.to_owned()), transaction });
+            WriteResult::Written { version, acks, quorum, transaction, report } => {
+                let written =
+                    Written { version, acks, quorum, done_by: Some(leader.to_owned()), transaction };
+                return Ok(Committed { written, report });
             }
             WriteResult::Invalid(message) => WriteFailure::Invalid(message),
             WriteResult::NotLeader => WriteFailure::NotLeader { leader: None },
@@ -433,9 +439,13 @@ mod tests {
         let written =
             Written { version: 9, acks: 2, quorum: 1, done_by: Some("n1".into()), transaction: None };
         for result in errors.into_iter().map(Err).chain([Ok(written)]) {
-            let json = serde_json::to_string(&WriteResult::from(result.clone())).unwrap();
+            let committed = result.clone().map(|written| Committed { written, report: None });
+            let json = serde_json::to_string(&WriteResult::from(committed)).unwrap();
             assert_eq!(
-                serde_json::from_str::<WriteResult>(&json).unwrap().into_result("n1"),
+                serde_json::from_str::<WriteResult>(&json)
+                    .unwrap()
+                    .into_result("n1")
+                    .map(|done| done.written),
                 result,
                 "{json}"
             );

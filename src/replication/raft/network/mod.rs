@@ -24,6 +24,7 @@
 pub(crate) mod addresses;
 mod append;
 pub(crate) mod confirmations;
+pub(crate) mod forwarded;
 pub(crate) mod heartbeat;
 pub(crate) mod lease;
 pub mod message;

@@ -23,10 +23,10 @@ use super::background::snapshot_repair;
 use super::format::unknown::explain_refusal;
 use super::membership::transfer::{step_down, transfer_to};
 use super::membership::{add_member, check_complete, remove_member};
-use super::network::message::{RaftWriteRequest, ReadIndexReply, ReadIndexRequest};
+use super::network::forwarded::ForwardedBatch;
+use super::network::message::{ReadIndexReply, ReadIndexRequest};
 use super::read::barrier::check_current;
 use super::read::{Proof, newest_of, peek};
-use super::types::proposal::{Operation, Proposal};
 use super::types::settings::{Joining, Settings};
 use super::write::sampling::{peek_at, probe_reads, recorded_rows};
 use crate::config::MemoryConfig;
@@ -37,8 +37,8 @@ use crate::replication::capacity::MemoryUse;
 use crate::replication::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
 use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::outcome::{
-    Found, MemberError, MemberView, Page, ReadError, ReadOptions, TransactionRequest, Unavailable, Write,
-    WriteFailure, Written,
+    Committed, Found, MemberError, MemberView, Page, ReadError, ReadOptions, Request, Unavailable,
+    WriteFailure,
 };
 use crate::replication::reason::Reason;
 use crate::replication::status::Timing;
@@ -47,7 +47,7 @@ use crate::replication::storage::CommitStats;
 use crate::replication::storage::StorageStatus;
 use crate::replication::storage::disk::{disk_space, folder_bytes, needed_bytes};
 use crate::replication::watch::WatchPlace;
-use crate::store::{Key, LeaseId, Store, Version};
+use crate::store::{Action, Key, LeaseId, Store, Version};
 use crate::wire::{PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message, wrong_mode};
 use shared::MemberShared;
 use start::{StartError, start};
@@ -82,40 +82,25 @@ impl Raft {
         MemoryUse { store, watch_history, watches: self.0.watches.count(), log: self.0.log.cache_bytes() }
     }
 
-    /// Carries out a write, here or at the leader.
-    pub(crate) async fn commit_write(&self, write: Write) -> Result<Written, WriteFailure> {
-        let shared = &*self.0;
+    /// Carries out a change, here or at the leader.
+    pub(crate) async fn submit(&self, request: Request) -> Result<Committed, WriteFailure> {
+        let MemberShared { cluster, writes, .. } = &*self.0;
+        let (is_idempotent, is_write) =
+            (request.action.retry().is_some(), matches!(request.action, Action::Write(_)));
+        // What was done before is looked up when the log is applied.
+        let unseen = |unavailable| WriteFailure::unseen(unavailable, is_idempotent);
         // A learner that is removed may come back under the same id, and what it has sent before would count as new.
-        check_complete(&shared.cluster.peers).map_err(WriteFailure::Refused)?;
-        shared.cluster.check_directory().map_err(WriteFailure::Refused)?;
-        let Write { key, change, quorum, if_version, is_traced } = write;
-        let deadline = Instant::now() + shared.cluster.settings.limits.write_timeout;
-        let operation = Operation { key, change, if_version };
-        let written = shared.writes.write(operation.into(), quorum, deadline, is_traced).await?;
-        let peers = &shared.cluster.peers;
-        // This write is newer than all that the node had shown before it was started.
-        if !peers.is_current() && self.version() >= written.version {
-            peers.set_current();
-        }
-        Ok(written)
-    }
-
-    /// Carries out a transaction, here or at the leader.
-    pub(crate) async fn commit_transaction(
-        &self,
-        request: TransactionRequest,
-    ) -> Result<Written, WriteFailure> {
-        let shared = &*self.0;
-        check_complete(&shared.cluster.peers).map_err(|refused| request.refused_unseen(refused))?;
-        shared.cluster.check_directory().map_err(|refused| request.refused_unseen(refused))?;
-        let deadline = Instant::now() + shared.cluster.settings.limits.write_timeout;
-        let proposal = Proposal::Transaction(request.transaction.clone());
-        let result = shared.writes.write(proposal, request.quorum, deadline, false).await;
-        result.map_err(|error| match error {
-            // What was done before is looked up when the log is applied.
-            WriteFailure::Refused(unavailable) => request.refused_unseen(unavailable),
+        check_complete(&cluster.peers).map_err(unseen)?;
+        cluster.check_directory().map_err(unseen)?;
+        let committed = writes.submit(request).await.map_err(|error| match error {
+            WriteFailure::Refused(unavailable) => unseen(unavailable),
             error => error,
-        })
+        })?;
+        // This write is newer than all that the node had shown before it was started.
+        if is_write && !cluster.peers.is_current() && self.version() >= committed.written.version {
+            cluster.peers.set_current();
+        }
+        Ok(committed)
     }
 
     /// Reads a key from this node's store.
@@ -402,8 +387,7 @@ impl Raft {
             PeerPath::RaftTransfer => shared.receiver.transfer(&body).await,
             PeerPath::RaftSnapshot => shared.receiver.snapshot(&body).await,
             PeerPath::RaftWrite => {
-                let request: RaftWriteRequest =
-                    shared.cluster.peers.receive(&body).map_err(explain_refusal)?;
+                let request: ForwardedBatch = shared.cluster.peers.receive(&body).map_err(explain_refusal)?;
                 // The outcomes would come from its own state. The sender tries again at the next leader.
                 self.hash_check().check_trusted_by_peers()?;
                 Ok(encode(&shared.writes.forwarded(request).await))

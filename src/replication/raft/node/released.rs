@@ -4,7 +4,7 @@ use super::Raft;
 use super::start::StartError;
 use crate::config::MemoryConfig;
 use crate::replication::outcome::{
-    MemberInfo, MemberView, TransactionRequest, Write, WriteError, WriteFailure, Written,
+    MemberInfo, MemberView, TransactionRequest, Write, WriteError, Written, released,
 };
 use crate::replication::raft::Environment;
 use crate::replication::raft::types::settings::{Joining, Settings};
@@ -18,12 +18,12 @@ impl Raft {
 
     /// Carries out a write, here or at the leader.
     pub async fn write(&self, write: Write) -> Result<Written, WriteError> {
-        self.commit_write(write).await.map_err(WriteFailure::released)
+        released(self.submit(write.into_request(None)).await)
     }
 
     /// Carries out a transaction, here or at the leader.
     pub async fn transact(&self, request: TransactionRequest) -> Result<Written, WriteError> {
-        self.commit_transaction(request).await.map_err(WriteFailure::released)
+        released(self.submit(request.into_request()).await)
     }
 
     /// The cluster as this member sees it.

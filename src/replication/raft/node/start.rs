@@ -23,7 +23,8 @@ use crate::config::Synchronous;
 use crate::replication::backup::Restore;
 use crate::replication::expiry::{DELETES_MAX, Leadership};
 use crate::replication::flow::waiting::WaitingReads;
-use crate::replication::outcome::TransactionRequest;
+use crate::replication::intents::end_session;
+use crate::replication::outcome::Request;
 use crate::replication::outcome::millis;
 use crate::replication::raft::background::compaction;
 use crate::replication::raft::background::disk_watch::watch_disk;
@@ -50,17 +51,16 @@ use crate::replication::raft::recovery::restore::{Founder, restore};
 use crate::replication::raft::recovery::verify::{check_snapshot, drop_conflicting_tail};
 use crate::replication::raft::storage::log::{Log, MESSAGE_ENTRIES_MAX};
 use crate::replication::raft::storage::open;
-use crate::replication::raft::types::proposal::{Operation, Proposal};
+use crate::replication::raft::types::proposal::Operation;
 use crate::replication::raft::types::settings::{Joining, Settings};
 use crate::replication::raft::types::{Member, STORAGE_ID_MAX, StorageId};
 use crate::replication::raft::write::Writes;
 use crate::replication::raft::write::capacity::Capacity;
 use crate::replication::raft::{Consensus, Environment};
-use crate::replication::sessions::end_session;
 use crate::replication::storage::{Database, Facts, Identity, OpenError, Opened};
 use crate::replication::watch::Watches;
 use crate::store::consul::{SessionEnd, SessionId};
-use crate::store::{DueChange, Graces};
+use crate::store::{Action, DueChange, Graces};
 use crate::tasks::Tasks;
 use crate::wire::Feature;
 
@@ -224,23 +224,17 @@ pub(crate) async fn start(
 /// Makes the changes that time makes necessary, while this member leads.
 fn write_due(shared: &MemberShared) -> impl Future<Output = ()> + Send + 'static {
     let (cluster, writes) = (shared.cluster.clone(), shared.writes.clone());
-    let write_timeout = cluster.settings.limits.write_timeout;
-    let (reader, of_sessions) = (shared.reader.clone(), cluster.clone());
     let write = move |DueChange { key, change, if_version }| {
-        let (writes, reader, cluster) = (writes.clone(), reader.clone(), of_sessions.clone());
+        let writes = writes.clone();
         async move {
             if let Some(id) = SessionId::of_key(&key) {
-                let transact = |request: TransactionRequest| {
-                    let proposal = Proposal::Transaction(request.transaction);
-                    writes.write(proposal, None, Instant::now() + write_timeout, false)
-                };
                 let end = SessionEnd { id, expired: Some(if_version) };
-                let _ = Box::pin(end_session(end, &reader.store(), &cluster.settings.limits, transact)).await;
+                let _ = Box::pin(end_session(end, |request| writes.submit(request))).await;
                 return;
             }
             let operation = Operation { key, change, if_version: Some(if_version) };
             // One that is refused is tried again, and one whose outcome is unknown as well: its condition fails if it was done.
-            let _ = writes.write(operation.into(), None, Instant::now() + write_timeout, false).await;
+            let _ = writes.submit(Request::new(Action::Write(operation))).await;
         }
     };
     let reader = shared.reader.clone();
@@ -250,10 +244,7 @@ fn write_due(shared: &MemberShared) -> impl Future<Output = ()> + Send + 'static
         }
         Some(_) if cluster.check_quorum().is_ok() => {
             // Otherwise an older member would have their renewals rejected while their time runs.
-            let versions = &cluster.peers.versions;
-            if !versions.are_in_use(&[Feature::Sessions]) && reader.store().has_sessions() {
-                versions.inherit(&[Feature::Sessions]);
-            }
+            cluster.peers.versions.inherit(Feature::of_sessions(&reader.store()));
             Leadership::Own
         }
         _ => Leadership::Vacant,

@@ -34,7 +34,7 @@ async fn a_late_answer_counts_although_the_write_was_sent_again() {
         messages += 1;
         let count = message.body::<RaftWriteRequest>().writes.len();
         let result = |_| match messages {
-            1 => WriteResult::Written { version: 7, acks: 1, quorum: 1, transaction: None },
+            1 => WriteResult::Written { version: 7, acks: 1, quorum: 1, transaction: None, report: None },
             _ => WriteResult::Undecided("the answer to a copy".into()),
         };
         Some(encode(&WriteReply { node_id: "n2".into(), results: (0..count).map(result).collect() }))

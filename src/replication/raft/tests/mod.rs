@@ -9,6 +9,7 @@ mod elections;
 mod forwarding;
 mod heartbeats;
 mod identity;
+mod intents;
 mod lease;
 #[cfg(test)]
 mod openraft_suite;

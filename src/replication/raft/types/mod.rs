@@ -350,7 +350,8 @@ mod tests {
             let proposals: Vec<Proposal> = writes.map(Proposal::from).chain(transactions).collect();
             for proposal in &proposals {
                 let json = serde_json::to_string(proposal).unwrap();
-                prop_assert!(json.len() <= proposal.size_bytes(), "{} > {}", json.len(), proposal.size_bytes());
+                let size = proposal::size_bytes(&proposal.clone().into_action());
+                prop_assert!(json.len() <= size, "{} > {size}", json.len());
             }
             let command = Command::of(proposals.clone(), Vec::new());
             let back = parse_command(command_text(&EntryPayload::Normal(command))).unwrap();

@@ -4,22 +4,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::store::{Change, DeleteReason, Key, RetryKey, Transaction, Ttl, Value, Version, json_len};
+pub(crate) use crate::store::Operation;
+use crate::store::{Action, Change, DeleteReason, Intent, Key, RetryKey, Transaction, Ttl, Value, Version};
 
 /// Bytes of a proposal's JSON beside its keys and values, at most, with its identity and its part of a forwarding
 /// message.
 const PROPOSAL_OVERHEAD_BYTES: usize = 256;
-
-/// A client's operation on one key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Operation {
-    /// The key.
-    pub key: Key,
-    /// The change.
-    pub change: Change,
-    /// Only if the key's version is this one when it is applied (0: the key must not exist).
-    pub if_version: Option<Version>,
-}
 
 /// A client's request to the log: a write of one key, or a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,29 +67,26 @@ impl From<Operation> for Proposal {
 }
 
 impl Proposal {
-    /// Bytes of its JSON, at most: a batch of proposals must fit into a message.
-    pub(crate) fn size_bytes(&self) -> usize {
-        PROPOSAL_OVERHEAD_BYTES
-            + match self {
-                Proposal::Write(Operation { key, change, .. }) => {
-                    json_len(key) + change.value().map_or(0, |value| value.as_str().len())
-                }
-                Proposal::Transaction(transaction) => transaction.size_bytes(),
-            }
-    }
-
-    /// Returns true if the leader must resolve it before it appends it.
-    pub(crate) fn is_unresolved(&self) -> bool {
-        matches!(self, Proposal::Transaction(transaction) if transaction.is_unresolved())
-    }
-
-    /// A key that it is about, for people.
-    pub(crate) fn first_key(&self) -> Option<&Key> {
-        match self {
-            Proposal::Write(operation) => Some(&operation.key),
-            Proposal::Transaction(transaction) => transaction.keys().next(),
+    /// Fails for an intent, which the log cannot hold.
+    pub(crate) fn of(action: &Action) -> Result<Proposal, &Arc<Intent>> {
+        match action {
+            Action::Write(operation) => Ok(Proposal::Write(operation.clone())),
+            Action::Transaction(transaction) => Ok(Proposal::Transaction(transaction.clone())),
+            Action::Intent(intent) => Err(intent),
         }
     }
+
+    pub(crate) fn into_action(self) -> Action {
+        match self {
+            Proposal::Write(operation) => Action::Write(operation),
+            Proposal::Transaction(transaction) => Action::Transaction(transaction),
+        }
+    }
+}
+
+/// Bytes of an action in the log or on its way to the leader, at most: a batch must fit into a message.
+pub(crate) fn size_bytes(action: &Action) -> usize {
+    PROPOSAL_OVERHEAD_BYTES + action.size_bytes()
 }
 
 impl WireProposal {

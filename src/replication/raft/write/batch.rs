@@ -3,13 +3,15 @@
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::replication::outcome::{Unavailable, WriteFailure, Written};
+use crate::replication::outcome::{Committed, Unavailable, WriteFailure};
 use crate::replication::raft::cluster::LEADER_POLL_INTERVAL;
 use crate::replication::raft::cluster::voters::RequiredAcks;
 use crate::replication::raft::network::message::WriteResult;
-use crate::replication::raft::types::proposal::Proposal;
+use crate::replication::raft::types::proposal::size_bytes;
 use crate::replication::raft::types::{Outcome, WriteId};
 use crate::replication::reason::Reason;
+use crate::store::Action;
+use crate::store::consul::Report;
 use crate::wire::TraceContext;
 
 /// Writes in one entry of the log, at most.
@@ -17,7 +19,7 @@ pub(crate) const BATCH_WRITES_MAX: usize = 2048;
 
 /// A write that waits for its outcome.
 pub(crate) struct Pending {
-    pub proposal: Proposal,
+    pub action: Action,
     pub quorum: Option<u64>,
     /// The time at which it reached this node.
     pub arrived_at: Instant,
@@ -32,6 +34,16 @@ pub(crate) struct Pending {
     pub reply: oneshot::Sender<Sent>,
 }
 
+impl Pending {
+    pub(crate) fn size_bytes(&self) -> usize {
+        size_bytes(&self.action)
+    }
+
+    pub(crate) fn is_intent(&self) -> bool {
+        matches!(self.action, Action::Intent(_))
+    }
+}
+
 /// The outcome of a write that left.
 pub(crate) type Sent = Result<Delivered, Failed>;
 
@@ -39,9 +51,9 @@ pub(crate) type Sent = Result<Delivered, Failed>;
 pub(crate) enum Delivered {
     /// This node led, and applied it as part of this entry. Its quorum was fixed before it was appended, because the
     /// members may have changed since.
-    Applied { index: u64, outcome: Outcome, quorum: RequiredAcks },
+    Applied { index: u64, outcome: Outcome, quorum: RequiredAcks, report: Option<Box<Report>> },
     /// Another one led, and has answered.
-    Elsewhere(Written),
+    Elsewhere(Committed),
 }
 
 /// Why a write was not done, or is not known to be.
@@ -82,7 +94,7 @@ impl InFlight {
     }
 
     pub(crate) fn size_bytes(&self) -> usize {
-        self.pending.proposal.size_bytes()
+        self.pending.size_bytes()
     }
 }
 

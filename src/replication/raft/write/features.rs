@@ -4,16 +4,18 @@ use super::batch::{InFlight, refuse};
 use crate::address::PeerUrl;
 use crate::replication::outcome::{Unavailable, WriteFailure};
 use crate::replication::raft::cluster::Cluster;
+use crate::replication::raft::network::forwarded::feature_of;
 use crate::replication::raft::types::proposal::Proposal;
 use crate::replication::reason::Reason;
+use crate::store::Action;
 use crate::wire::Feature;
 
-fn needed_by(proposal: &Proposal) -> Vec<Feature> {
-    match proposal {
-        Proposal::Write(operation) => Feature::of_change(&operation.key, &operation.change).to_vec(),
+fn needed_by(action: &Action) -> Vec<Feature> {
+    match action {
+        Action::Write(operation) => Feature::of_change(&operation.key, &operation.change).to_vec(),
+        Action::Transaction(transaction) => Feature::of_transaction(transaction),
         // Only on its way to the leader: what that appends is resolved, and needs no such feature of the others.
-        Proposal::Transaction(transaction) if transaction.is_unresolved() => vec![Feature::Resolution],
-        Proposal::Transaction(transaction) => Feature::of_transaction(transaction),
+        Action::Intent(intent) => vec![feature_of(intent)],
     }
 }
 
@@ -25,21 +27,32 @@ pub(crate) async fn fit_for_leader(
     batch: Vec<InFlight>,
 ) -> (Vec<InFlight>, Vec<InFlight>) {
     let is_new =
-        |write: &InFlight| needed_by(&write.pending.proposal).into_iter().any(Feature::is_after_protocol_2);
-    if !batch.iter().any(is_new) {
+        |write: &InFlight| needed_by(&write.pending.action).into_iter().any(Feature::is_after_protocol_2);
+    let known = || cluster.peers.versions.of(&PeerUrl::parse(url).ok()?);
+    // A leader without `intents` rejects the whole message, and its response names its build. So there is no need to ask first.
+    let is_safe = || {
+        batch.iter().any(|write| needed_by(&write.pending.action) == [Feature::Intents])
+            && known().is_some_and(|build| build.lacks(&[Feature::Intents]).is_none())
+    };
+    if !batch.iter().any(is_new) || is_safe() {
         return (batch, Vec::new());
     }
     // A follower learns the leader's build only from a response.
     let greeted = cluster.peers.greet(url, true).await.ok();
-    let Some(build) = greeted.and_then(|_| cluster.peers.versions.of(&PeerUrl::parse(url).ok()?)) else {
+    let Some(build) = greeted.and_then(|_| known()) else {
         return batch.into_iter().partition(|write| !is_new(write));
     };
     let (mut fit, mut held) = (Vec::new(), Vec::new());
     for write in batch {
-        let Some(feature) = build.lacks(&needed_by(&write.pending.proposal)) else {
+        let Some(feature) = build.lacks(&needed_by(&write.pending.action)) else {
             fit.push(write);
             continue;
         };
+        if feature == Feature::Intents {
+            // It takes such a request from a client, though.
+            held.extend(refuse(write, WriteFailure::NotLeader { leader: Some(url.to_owned()) }));
+            continue;
+        }
         let nodes = if feature == Feature::Resolution { "the leader" } else { "every node" };
         let message = format!(
             "this request needs the feature `{}` on {nodes}, but {url} runs {build}: nothing was stored; upgrade that node and try again",
@@ -52,7 +65,13 @@ pub(crate) async fn fit_for_leader(
 
 /// Brings the features of a proposal into use. Fails if a voter or a learner lacks one.
 pub(crate) fn enable_for(cluster: &Cluster, proposal: &Proposal) -> Result<(), WriteFailure> {
-    let features = &needed_by(proposal);
+    match proposal {
+        Proposal::Write(operation) => enable(cluster, Feature::of_change(&operation.key, &operation.change)),
+        Proposal::Transaction(transaction) => enable(cluster, &Feature::of_transaction(transaction)),
+    }
+}
+
+pub(crate) fn enable(cluster: &Cluster, features: &[Feature]) -> Result<(), WriteFailure> {
     let peers = &cluster.peers;
     if peers.versions.are_in_use(features) {
         return Ok(());

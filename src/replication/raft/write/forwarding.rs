@@ -13,7 +13,8 @@ use super::batch::{Attempted, InFlight, Pending, refuse};
 use super::origin::Origin;
 use crate::replication::outcome::{Unavailable, WriteFailure, millis};
 use crate::replication::raft::cluster::{Cluster, Leader, poll_until};
-use crate::replication::raft::network::message::{ForwardedWrite, RaftWriteRequest, WriteReply, WriteResult};
+use crate::replication::raft::network::forwarded::{ForwardedAction, ForwardedBatch};
+use crate::replication::raft::network::message::{WriteReply, WriteResult};
 use crate::replication::reason::Reason;
 use crate::wire::{PeerError, PeerPath, Refusal, RefusalReason};
 
@@ -86,10 +87,15 @@ pub(crate) async fn forward(
     let writes = batch.iter().map(|write| {
         let sequence = Some(write.id.sequence).filter(|sequence| expected != Some(*sequence));
         expected = Some(write.id.sequence + 1);
-        let Pending { proposal, quorum, trace, .. } = &write.pending;
-        ForwardedWrite { operation: proposal.clone(), quorum: *quorum, sequence, traceparent: trace.clone() }
+        let Pending { action, quorum, trace, .. } = &write.pending;
+        ForwardedAction {
+            quorum: *quorum,
+            sequence,
+            traceparent: trace.clone(),
+            ..ForwardedAction::new(action)
+        }
     });
-    let request = RaftWriteRequest {
+    let request = ForwardedBatch {
         writes: writes.collect(),
         // At most a quarter is reserved: shortly before the deadline, the full reserve would leave the leader no time.
         time_limit_ms: millis(remaining.saturating_sub(FORWARD_REPLY_RESERVE_MAX.min(remaining / 4))),

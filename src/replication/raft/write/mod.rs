@@ -10,7 +10,7 @@
 //! with the load. Long links have more places ([`Window`]). `delivery.rs` describes how a batch gets to the leader, and what happens when its outcome is unknown.
 //!
 //! `batch` tracks the writes of one batch, `forwarding` sends it to the leader, and `origin` gives each write its identity. At the
-//! leader, `capacity` and `features` reject what must not be appended, `resolution` turns prefix deletes into transactions, and
+//! leader, `proposing` makes entries of it, `capacity` and `features` reject what must not be appended, and
 //! `sampling` records writes for predictions.
 
 pub(crate) mod batch;
@@ -19,7 +19,7 @@ pub(crate) mod delivery;
 pub(crate) mod features;
 pub(crate) mod forwarding;
 pub(crate) mod origin;
-pub(crate) mod resolution;
+pub(crate) mod proposing;
 pub(crate) mod sampling;
 
 use std::sync::Arc;
@@ -35,12 +35,12 @@ use tokio::time::{Instant, timeout_at};
 
 use super::cluster::Cluster;
 use super::cluster::voters::RequiredAcks;
-use super::network::message::{RaftWriteRequest, WriteReply, WriteResult};
-use super::types::proposal::Proposal;
+use super::network::forwarded::ForwardedBatch;
+use super::network::message::{WriteReply, WriteResult};
 use super::types::{Outcome, WriteId};
 use crate::replication::flow::coalesce::coalesce;
 use crate::replication::flow::window::{RoundTrips, Window};
-use crate::replication::outcome::{Unavailable, WriteFailure, Written};
+use crate::replication::outcome::{Committed, Request, Unavailable, WriteFailure, Written};
 use crate::replication::reason::Reason;
 use crate::tasks::Tasks;
 use crate::wire::TraceContext;
@@ -48,7 +48,6 @@ use batch::{BATCH_WRITES_MAX, Delivered, Failed, Pending, undecided};
 use capacity::{Capacity, growth_max};
 use delivery::deliver;
 use origin::{Attempts, Origin};
-use resolution::Resolver;
 
 /// Writes that wait to leave, at most.
 pub(super) const WRITE_QUEUE_MAX: usize = 16_384;
@@ -84,7 +83,6 @@ impl Writes {
         let batches = Batches {
             cluster: cluster.clone(),
             origin,
-            resolver: Arc::new(Resolver::new(capacity.reader.clone())),
             capacity: Arc::new(capacity),
             waiting,
             bytes_max: batch_bytes_max,
@@ -93,29 +91,22 @@ impl Writes {
         Writes { cluster, queue, attempts: Arc::new(Mutex::new(Attempts::since(last_term))) }
     }
 
-    /// Carries out a write or a transaction, here or at the leader, and waits for its quorum until `deadline`.
-    pub(super) async fn write(
-        &self,
-        proposal: Proposal,
-        quorum: Option<u64>,
-        deadline: Instant,
-        is_traced: bool,
-    ) -> Result<Written, WriteFailure> {
-        self.enqueue(proposal, quorum, deadline, None, is_traced).await.map_err(|failed| failed.error)
+    /// Carries out a change, here or at the leader, and waits for its quorum within `WRITE_TIMEOUT`.
+    pub(super) async fn submit(&self, request: Request) -> Result<Committed, WriteFailure> {
+        let deadline = Instant::now() + self.cluster.settings.limits.write_timeout;
+        self.enqueue(request, deadline, None).await.map_err(|failed| failed.error)
     }
 
     async fn enqueue(
         &self,
-        proposal: Proposal,
-        quorum: Option<u64>,
+        Request { action, quorum, is_traced, .. }: Request,
         deadline: Instant,
         forwarded: Option<(WriteId, u64)>,
-        is_traced: bool,
-    ) -> Result<Written, Failed> {
+    ) -> Result<Committed, Failed> {
         let (reply, answer) = oneshot::channel();
         let arrived_at = Instant::now();
         let trace = TraceContext::current();
-        let pending = Pending { proposal, quorum, arrived_at, deadline, is_traced, forwarded, trace, reply };
+        let pending = Pending { action, quorum, arrived_at, deadline, is_traced, forwarded, trace, reply };
         // A full queue refuses at once: nothing is stored yet, so the client can safely try again.
         self.queue.try_send(pending).map_err(|refused| match refused {
             TrySendError::Full(_) => overloaded(),
@@ -123,9 +114,9 @@ impl Writes {
         })?;
         match timeout_at(deadline, answer).await {
             Ok(Ok(sent)) => match sent? {
-                Delivered::Elsewhere(written) => Ok(written),
-                Delivered::Applied { index, outcome, quorum } => {
-                    self.finish(index, outcome, quorum, deadline).await
+                Delivered::Elsewhere(committed) => Ok(committed),
+                Delivered::Applied { index, outcome, quorum, report } => {
+                    Ok(Committed { written: self.finish(index, outcome, quorum, deadline).await?, report })
                 }
             },
             // The reply was dropped together with its batch, which may have been appended by then.
@@ -169,8 +160,8 @@ impl Writes {
 
     /// Carries out writes that another node forwards, as the leader of the term in the message. A duplicate message is
     /// never carried out, because its client may have been told that nothing was stored.
-    pub(super) async fn forwarded(&self, request: RaftWriteRequest) -> WriteReply {
-        let RaftWriteRequest { writes, time_limit_ms, origin } = request;
+    pub(super) async fn forwarded(&self, request: ForwardedBatch) -> WriteReply {
+        let ForwardedBatch { writes, time_limit_ms, origin } = request;
         let time_limit = Duration::from_millis(time_limit_ms).min(self.cluster.settings.limits.write_timeout);
         let deadline = Instant::now() + time_limit;
         let node_id = self.cluster.settings.node_id.clone();
@@ -183,14 +174,15 @@ impl Writes {
             return WriteReply { node_id, results: writes.iter().map(|_| WriteResult::NotLeader).collect() };
         }
         let mut next = 0;
-        let results = writes.into_iter().map(|write| {
+        let results = writes.into_iter().map(|mut write| {
             let sequence = write.sequence.unwrap_or(next);
             next = sequence + 1;
             let id = WriteId { origin: origin.storage_id, start: origin.start, sequence };
             async move {
-                let forwarded = Some((id, origin.settled));
-                let result = self.enqueue(write.operation, write.quorum, deadline, forwarded, false).await;
-                if let (Some(trace), Err(Failed { error, .. })) = (&write.traceparent, &result) {
+                let Some(action) = write.take_action() else { return WriteResult::Invalid("a write needs one operation or intent".to_owned()) };
+let request = Request { quorum: write.quorum, ..Request::new(action) };
+let result = self.enqueue(request, deadline, Some((id, origin.settled))).await;
+if let (Some(trace), Err(Failed { error, .. })) = (&write.traceparent, &result) {
                     tracing::debug!(trace_id = trace.id(), from = %id.origin, %error, "forwarded write failed");
                 }
                 match result {
@@ -211,8 +203,10 @@ impl Writes {
 fn fit_into_a_reply(results: &mut [WriteResult], bytes_max: usize) {
     let mut bytes = 0;
     for result in results {
-        if let WriteResult::Written { transaction: Some(outcome), .. } = result {
-            let added = outcome.read_bytes() + outcome.results.len() * RESULT_BYTES_MAX;
+        if let WriteResult::Written { transaction: Some(outcome), report, .. } = result {
+            let added = outcome.read_bytes()
+                + outcome.results.len() * RESULT_BYTES_MAX
+                + report.as_ref().map_or(0, |report| report.size_bytes());
             if bytes > 0 && bytes + added > bytes_max {
                 *result = WriteResult::Undecided("its outcome did not fit into the response".to_owned());
             } else {
@@ -227,7 +221,6 @@ struct Batches {
     cluster: Arc<Cluster>,
     origin: Arc<Origin>,
     capacity: Arc<Capacity>,
-    resolver: Arc<Resolver>,
     waiting: mpsc::Receiver<Pending>,
     bytes_max: usize,
 }
@@ -240,9 +233,12 @@ struct BatchesInFlight {
     round_trips: RoundTrips,
     /// The bytes that they may add to the store.
     growth: usize,
+    /// Those with intents.
+    resolving: usize,
 }
 
 struct SentBatch {
+    has_intents: bool,
     bytes: usize,
     growth: usize,
     at: Instant,
@@ -253,6 +249,7 @@ impl BatchesInFlight {
         self.window.close(batch.bytes);
         self.round_trips.record(batch.at.elapsed());
         self.growth -= batch.growth;
+        self.resolving -= usize::from(batch.has_intents);
     }
 }
 
@@ -270,7 +267,7 @@ impl Batches {
                 let mut bytes = 0;
                 let fits = |pending: &&Pending| {
                     let is_within = bytes < self.bytes_max;
-                    bytes += pending.proposal.size_bytes();
+                    bytes += pending.size_bytes();
                     is_within
                 };
                 let count = patient_waiting.iter().take(BATCH_WRITES_MAX).take_while(fits).count();
@@ -280,6 +277,8 @@ impl Batches {
             let is_leader = self.cluster.is_leader();
             // Without room, the state machine could forget an outcome that this node still waits for.
             let has_room = self.origin.has_room();
+            // Behind a barrier, batches would wait for their turns one by one. In the queue their writes come to share an entry.
+            let has_room = has_room && !(is_leader && in_flight.resolving > 0);
             let BatchesInFlight { deliveries, window, round_trips, .. } = &mut in_flight;
             let next_write = async {
                 match is_leader {
@@ -321,8 +320,8 @@ impl Batches {
         in_flight: &mut BatchesInFlight,
         patient: &mut FuturesUnordered<BoxFuture<'static, ()>>,
     ) {
-        let bytes = batch.iter().map(|pending| pending.proposal.size_bytes()).sum();
-        let growth = batch.iter().map(|pending| growth_max(&pending.proposal)).sum();
+        let bytes = batch.iter().map(Pending::size_bytes).sum();
+        let growth = batch.iter().map(|pending| growth_max(&pending.action)).sum();
         // Near the limit, a batch is rehearsed on a store that must hold the batches before it.
         let may_overflow = |growth| !self.capacity.has_room_for(growth);
         while !in_flight.deliveries.is_empty()
@@ -332,30 +331,30 @@ impl Batches {
             tokio::select! {
                 biased;
                 Some(ended) = in_flight.deliveries.next() => in_flight.settle(&ended),
-                // One from before the election may hold the resolver's turn, which the others wait for.
+                // One from before the election may hold a turn to append, which the others wait for.
                 Some(()) = patient.next() => {}
             }
         }
         in_flight.window.open(bytes);
         in_flight.growth += growth;
-        let sent = SentBatch { bytes, growth, at: Instant::now() };
+        let has_intents = batch.iter().any(Pending::is_intent);
+        in_flight.resolving += usize::from(has_intents);
+        let sent = SentBatch { has_intents, bytes, growth, at: Instant::now() };
         in_flight.deliveries.push(self.deliver(batch).map(|()| sent).boxed());
     }
 
     fn deliver(&self, batch: Vec<Pending>) -> BoxFuture<'static, ()> {
-        let (capacity, resolver) = (self.capacity.clone(), self.resolver.clone());
-        Box::pin(deliver(self.cluster.clone(), self.origin.clone(), capacity, resolver, batch))
+        Box::pin(deliver(self.cluster.clone(), self.origin.clone(), self.capacity.clone(), batch))
     }
 
     /// Takes the waiting writes, up to the limits.
     fn fill(&mut self, first: Pending) -> Vec<Pending> {
-        let size = |pending: &Pending| pending.proposal.size_bytes();
-        let (mut bytes, mut batch) = (size(&first), vec![first]);
+        let (mut bytes, mut batch) = (first.size_bytes(), vec![first]);
         while batch.len() < BATCH_WRITES_MAX
             && bytes < self.bytes_max
             && let Ok(next) = self.waiting.try_recv()
         {
-            bytes += size(&next);
+            bytes += next.size_bytes();
             batch.push(next);
         }
         // A client whose time is over has been told that the outcome is unknown, so its write may be dropped.

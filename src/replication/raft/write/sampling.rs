@@ -15,7 +15,7 @@ use crate::replication::raft::network::message::RaftPeekReply;
 use crate::replication::raft::network::samples::RowFollower;
 use crate::replication::raft::types::Outcome;
 use crate::replication::status::{NodeState, Role};
-use crate::store::{Key, Version};
+use crate::store::{Action, Key, Operation, Version};
 use crate::timer::{ExactTimers, Timers};
 use crate::wire::{PeekRequest, PeerPath};
 
@@ -44,7 +44,8 @@ pub(crate) fn record_rows(
 ) {
     let (rows, committed_at) = (&cluster.peers.rows, Instant::now());
     for ((write, quorum), outcome) in writes.iter().zip(quorums).zip(outcomes) {
-        let (Outcome::Done(version), Some(key)) = (outcome, write.pending.proposal.first_key()) else {
+        let (Outcome::Done(version), Action::Write(Operation { key, .. })) = (outcome, &write.pending.action)
+        else {
             continue;
         };
         let write = &write.pending;
@@ -55,7 +56,7 @@ pub(crate) fn record_rows(
         let row = NewRow {
             version: *version,
             key: key.clone(),
-            bytes: write.proposal.size_bytes(),
+            bytes: write.size_bytes(),
             arrived_at: write.arrived_at,
             quorum: quorum.followers,
             timeout: cluster.settings.limits.write_timeout,

@@ -1,7 +1,7 @@
 //! The end of a lease, against the writes that race with it.
 
 use super::*;
-use crate::replication::outcome::TransactionRequest;
+use crate::replication::outcome::Request;
 use crate::store::Transaction;
 
 /// A leader with a lease that has these keys, all on every follower. A group deletes a quarter of `max_tail` of them.
@@ -29,8 +29,8 @@ fn ack_all(shared: &Shared) {
 /// Returns true if it has stored something, which all followers hold then.
 fn transact(shared: &Shared, transaction: Transaction) -> bool {
     let before = shared.core.lock().version;
-    let request = TransactionRequest { transaction: transaction.into(), quorum: None };
-    let _ = shared.transact(request, Durability::Memory, false).now_or_never();
+    let request = Request::new(transaction);
+    let _ = shared.transact(request, Durability::Memory).now_or_never();
     ack_all(shared);
     shared.core.lock().version > before
 }

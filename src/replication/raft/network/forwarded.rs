@@ -1,0 +1,139 @@
+//! `POST /raft/write`: the actions that a member sends to its leader. Pure.
+//!
+//! Releases up to 0.3.0 have no field for an [`Intent`]. They send it as the value of a transaction's first comparison, of the empty key,
+//! which no client can name. The native routes still do so, and thereby work with those leaders. That form ends in this file.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::message::BatchOrigin;
+use crate::replication::raft::types::proposal::Proposal;
+use crate::store::consul::SessionEnd;
+use crate::store::{Action, Comparison, Expected, Intent, Transaction, Value};
+use crate::wire::{Feature, TraceContext};
+
+/// A [`RaftWriteRequest`](super::message::RaftWriteRequest) that may have intents.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ForwardedBatch {
+    pub writes: Vec<ForwardedAction>,
+    #[serde(rename = "patience_ms")]
+    pub time_limit_ms: u64,
+    pub origin: BatchOrigin,
+}
+
+/// A [`ForwardedWrite`](super::message::ForwardedWrite) with either an operation or an intent.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ForwardedAction {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub operation: Option<Proposal>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub intent: Option<Arc<Intent>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quorum: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sequence: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub traceparent: Option<TraceContext>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum ReleasedIntent {
+    DeletePrefix(String),
+    RequireLeases(usize),
+    CountKeys(Vec<(String, usize)>),
+    EndSession(SessionEnd),
+}
+
+impl ForwardedAction {
+    pub(crate) fn new(action: &Action) -> ForwardedAction {
+        let released = |intent| encode(intent).map(|transaction| Proposal::Transaction(transaction.into()));
+        let (operation, intent) = match Proposal::of(action).or_else(|intent| released(intent).ok_or(intent))
+        {
+            Ok(proposal) => (Some(proposal), None),
+            Err(intent) => (None, Some(intent.clone())),
+        };
+        ForwardedAction { operation, intent, ..ForwardedAction::default() }
+    }
+
+    /// `None` unless it has exactly one.
+    pub(crate) fn take_action(&mut self) -> Option<Action> {
+        let action =
+            self.operation.take().map(Proposal::into_action).xor(self.intent.take().map(Action::Intent))?;
+        let Action::Transaction(transaction) = &action else { return Some(action) };
+        Some(decode(transaction).map_or(action, Action::from))
+    }
+}
+
+/// What a leader needs to read an intent.
+pub(crate) fn feature_of(intent: &Intent) -> Feature {
+    if encode(intent).is_some() { Feature::Resolution } else { Feature::Intents }
+}
+
+fn encode(intent: &Intent) -> Option<Transaction> {
+    let (released, mut transaction) = match intent {
+        Intent::DeletePrefix { prefix, retry } => (
+            ReleasedIntent::DeletePrefix(prefix.clone()),
+            Transaction { retry: retry.clone(), ..Transaction::default() },
+        ),
+        Intent::RequireLeases(count, transaction) => {
+            (ReleasedIntent::RequireLeases(*count), transaction.clone())
+        }
+        _ => return None,
+    };
+    let expected = Expected::Value(Value::from_json_text(&serde_json::to_string(&released).ok()?));
+    transaction.comparisons.insert(0, Comparison { key: "".into(), expected });
+    Some(transaction)
+}
+
+fn decode(transaction: &Transaction) -> Option<Intent> {
+    let (first, others) = transaction.comparisons.split_first().filter(|(first, _)| first.key.is_empty())?;
+    let Expected::Value(released) = &first.expected else { return None };
+    let rest = Transaction { comparisons: others.to_vec(), ..transaction.clone() };
+    Some(match serde_json::from_str(released.as_str()).ok()? {
+        ReleasedIntent::DeletePrefix(prefix) => Intent::DeletePrefix { prefix, retry: rest.retry },
+        ReleasedIntent::RequireLeases(count) => Intent::RequireLeases(count, rest),
+        ReleasedIntent::CountKeys(prefixes) => Intent::CountKeys(prefixes, rest),
+        ReleasedIntent::EndSession(end) => Intent::EndSession(end),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::consul::SessionId;
+
+    #[test]
+    fn the_intents_of_released_members_are_read_and_those_of_native_routes_are_sent_alike() {
+        let end = SessionEnd { id: SessionId { random: 0, number: 1 }, expired: Some(7) };
+        for (value, intent, is_sent_alike) in [
+            (r#"{"delete_prefix":"a/"}"#, Intent::DeletePrefix { prefix: "a/".into(), retry: None }, true),
+            (r#"{"require_leases":2}"#, Intent::RequireLeases(2, Transaction::default()), true),
+            (
+                r#"{"count_keys":[["a",3]]}"#,
+                Intent::CountKeys(vec![("a".into(), 3)], Transaction::default()),
+                false,
+            ),
+            (
+                r#"{"end_session":{"id":"00000000-0000-0000-0000-000000000001","expired":7}}"#,
+                Intent::EndSession(end),
+                false,
+            ),
+        ] {
+            let released =
+                r#"{"operation":{"op":"txn","txn":{"if":[{"key":"","value":_}]}}}"#.replace('_', value);
+            let action = Action::from(intent);
+            let sent = serde_json::to_string(&ForwardedAction::new(&action)).unwrap();
+            assert_eq!(sent == released, is_sent_alike, "{sent}");
+            for json in [released, sent] {
+                assert_eq!(
+                    serde_json::from_str::<ForwardedAction>(&json).unwrap().take_action().unwrap(),
+                    action
+                );
+            }
+        }
+    }
+}

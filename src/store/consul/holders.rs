@@ -1,0 +1,47 @@
+//! The keys that each session holds. PURE.
+//!
+//! A locked key's value names its holder, so this index follows from the data. It is neither stored nor replicated, and a native write or
+//! delete of a locked key leaves nothing behind.
+
+use std::collections::BTreeSet;
+
+use super::{Item, Session, SessionId, named_holder};
+use crate::store::{Change, Entry, Key};
+
+#[derive(Default)]
+pub(in crate::store) struct Holders {
+    held: BTreeSet<(SessionId, Key)>,
+    /// The records of the sessions that cannot end without this index.
+    unlisted: BTreeSet<Key>,
+}
+
+impl Holders {
+    /// Records that an entry has replaced `old`.
+    pub(in crate::store) fn replace(&mut self, Entry { key, change, .. }: &Entry, old: Option<&Change>) {
+        if let Some(id) = old.and_then(named_holder) {
+            self.held.remove(&(id, key.clone()));
+        }
+        if let Some(id) = named_holder(change).and_then(|_| Item::parse(change.value()?.as_str(), 0).session)
+        {
+            self.held.insert((id, key.clone()));
+        }
+    }
+
+    /// The same for a node's own record.
+    pub(in crate::store) fn note_record(&mut self, Entry { key, change, .. }: &Entry) {
+        match change.value().is_some_and(Session::is_unlisted) {
+            true => self.unlisted.insert(key.clone()),
+            false => self.unlisted.remove(key),
+        };
+    }
+
+    pub(super) fn has_unlisted(&self) -> bool {
+        !self.unlisted.is_empty()
+    }
+
+    pub(in crate::store) fn keys(&self, id: SessionId) -> impl Iterator<Item = Key> {
+        self.held
+            .range((id, Key::new())..)
+            .map_while(move |(holder, key)| (*holder == id).then(|| key.clone()))
+    }
+}

@@ -1,0 +1,59 @@
+//! Every change that can be asked of a store. PURE.
+
+use std::sync::Arc;
+
+use crate::store::{Change, Intent, Key, RetryKey, Transaction, Version, json_len};
+
+/// A change of a store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    Write(Operation),
+    Transaction(Arc<Transaction>),
+    /// Becomes a transaction at the leader.
+    Intent(Arc<Intent>),
+}
+
+/// A client's operation on one key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Operation {
+    /// The key.
+    pub key: Key,
+    /// The change.
+    pub change: Change,
+    /// Only if the key's version is this one when it is applied (0: the key must not exist).
+    pub if_version: Option<Version>,
+}
+
+impl Action {
+    /// Its client may send it again.
+    pub(crate) fn retry(&self) -> Option<&RetryKey> {
+        match self {
+            Action::Write(_) => None,
+            Action::Transaction(transaction) => transaction.retry.as_ref(),
+            Action::Intent(intent) => intent.retry(),
+        }
+    }
+
+    /// Bytes of its JSON, without a constant for the message that carries it.
+    pub(crate) fn size_bytes(&self) -> usize {
+        match self {
+            Action::Write(Operation { key, change, .. }) => {
+                json_len(key) + change.value().map_or(0, |value| value.as_str().len())
+            }
+            Action::Transaction(transaction) => transaction.size_bytes(),
+            Action::Intent(intent) => intent.size_bytes(),
+        }
+    }
+}
+
+impl From<Transaction> for Action {
+    fn from(transaction: Transaction) -> Action {
+        Action::Transaction(transaction.into())
+    }
+}
+
+impl From<Intent> for Action {
+    fn from(intent: Intent) -> Action {
+        Action::Intent(intent.into())
+    }
+}

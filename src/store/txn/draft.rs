@@ -1,0 +1,61 @@
+//! A store as it will be once some decided entries are applied. PURE.
+//!
+//! A raft leader decides the writes of one log entry on it, one after the other. A quorum-mode leader applies each write at once, so its
+//! draft is the bare store.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::store::collections::btree::Listed;
+use crate::store::consul::{SessionId, named_holder};
+use crate::store::{Entry, Key, Store, Version, Versioned};
+
+pub(crate) struct Draft<'a> {
+    pub store: &'a Store,
+    version: Version,
+    changed: BTreeMap<Key, Versioned>,
+}
+
+impl Draft<'_> {
+    /// A store in which `version` is the last one given.
+    pub(crate) fn new(store: &Store, version: Version) -> Draft<'_> {
+        Draft { store, version, changed: BTreeMap::new() }
+    }
+
+    pub(crate) fn version(&self) -> Version {
+        self.version
+    }
+
+    pub(crate) fn apply(&mut self, Entry { key, version, change }: Entry) {
+        self.version = version;
+        self.changed.insert(key, Versioned { version, change });
+    }
+
+    /// The live value of a key.
+    pub(crate) fn get(&self, key: &str) -> Option<Versioned> {
+        self.changed.get(key).cloned().or_else(|| self.store.get(key)).filter(|held| !held.change.is_delete())
+    }
+
+    /// The first `limit` keys of clients that begin with `prefix`.
+    pub(in crate::store) fn listed_keys(&self, prefix: &str, limit: usize) -> Vec<Key> {
+        let stored = self.store.listed_keys(prefix, limit.saturating_add(self.changed.len()));
+        self.updated(stored, limit, |key, held| key.starts_with(prefix) && held.is_listed(key))
+    }
+
+    /// The first `limit` keys that a session holds.
+    pub(in crate::store) fn held_by(&self, id: SessionId, limit: usize) -> Vec<Key> {
+        let stored = self.store.index.read().holders.keys(id).take(limit + self.changed.len()).collect();
+        self.updated(stored, limit, |_, held| named_holder(&held.change) == Some(id))
+    }
+
+    fn updated(
+        &self,
+        stored: Vec<Key>,
+        limit: usize,
+        is_wanted: impl Fn(&Key, &Versioned) -> bool,
+    ) -> Vec<Key> {
+        let unchanged = stored.into_iter().filter(|key| !self.changed.contains_key(key));
+        let changed = self.changed.iter().filter(|(key, held)| is_wanted(key, held));
+        let keys: BTreeSet<Key> = unchanged.chain(changed.map(|(key, _)| key.clone())).collect();
+        keys.into_iter().take(limit).collect()
+    }
+}
