@@ -1,7 +1,7 @@
 //! Sessions: their record, their renewal and their end. PURE.
 //!
-//! An end finds the session's keys in the store's index (`holders`). Release 0.3.0 has none, and needs them listed in the record: that is
-//! format 1. Each new lock rewrites the list, so a session with many keys changes to format 2, which lists none.
+//! A record of format 1 lists the keys that its session may hold, which is all that release 0.3.0 reads. Each new lock rewrites the list, so a
+//! session with many keys changes to format 2. That lists none, and its end finds them in the store's index (`holders`).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -208,7 +208,7 @@ impl SessionEnd {
             Some(session) if !session.has_ended && expired.is_some() && session.life().is_none() => {
                 overlay.changes.insert(id.key(), session.record());
             }
-            Some(session) => {
+            Some(mut session) => {
                 let size = |held: Option<Versioned>| {
                     held.and_then(|held| held.change.into_value()).map_or(0, |value| value.as_str().len())
                 };
@@ -216,12 +216,18 @@ impl SessionEnd {
                 // A key takes two versions, and half of the tail is left to other writes.
                 let count_max = (limits.keys / 4).clamp(1, RELEASED_AT_ONCE);
                 let mut rest = Change::DELETE;
-                for (nth, key) in draft.held_by(id, count_max + 1).iter().enumerate() {
+                // Under 0.3.0 a native write could copy an envelope, and such a copy is not the session's to delete.
+                let keys = match session.format {
+                    LISTED => session.keys.iter().cloned().collect(),
+                    _ => draft.held_by(id, count_max + 1),
+                };
+                for (nth, key) in keys.iter().enumerate() {
                     bytes += size(overlay.get(key)) + 2 * json_len(key) + RELEASE_OVERHEAD_BYTES;
                     if nth == count_max || (nth > 0 && bytes > limits.body_bytes) {
                         rest = Session { has_ended: true, ..session }.record();
                         break;
                     }
+                    session.keys.remove(key);
                     session.release(id, key, &mut overlay);
                 }
                 overlay.changes.insert(id.key(), rest);

@@ -292,9 +292,7 @@ impl Run<'_> {
 }
 
 fn within(bytes: usize, bytes_max: usize, what: &str) -> Result<(), OpError> {
-    let error = || {
-        OpError::TooLarge(format!("{what} has more than the {bytes_max} bytes that MAX_BODY_BYTES allows"))
-    };
+    let error = || OpError::TooLarge(format!("{what} has more than {bytes_max} bytes: see MAX_BODY_BYTES"));
     if bytes <= bytes_max { Ok(()) } else { Err(error()) }
 }
 

@@ -144,7 +144,7 @@ fn keys_to_delete(draft: &Draft<'_>, prefix: &str, limits: GroupLimits<'_>) -> R
     let limit = match fitting {
         PREFIX_KEYS_MAX => "that one request may delete",
         _ if fitting == limits.keys => "that MAX_TAIL allows in one request",
-        _ => "that MAX_BODY_BYTES allows in one request",
+        _ => "that fit into MAX_BODY_BYTES, BACKLOG_MAX_BYTES and MAX_PEER_BODY_BYTES",
     };
     Err(format!(
         "the prefix {prefix:?} has more than the {fitting} keys {limit}: nothing was deleted; delete longer prefixes, one at a time"
@@ -196,11 +196,15 @@ mod tests {
         let bytes = 10 * (5 + DELETE_OVERHEAD_BYTES);
         assert_eq!(deleted(&store, "0000", GroupLimits { bytes, keys: 10, ..UNLIMITED }).unwrap().len(), 10);
         for (prefix, limits, expected) in [
-            ("0000", GroupLimits { bytes: bytes - 1, keys: 10, ..UNLIMITED }, "9 keys that MAX_BODY_BYTES"),
+            (
+                "0000",
+                GroupLimits { bytes: bytes - 1, keys: 10, ..UNLIMITED },
+                "9 keys that fit into MAX_BODY_BYTES",
+            ),
             (
                 "0000",
                 GroupLimits { body_bytes: 10 * DELETE_RESULT_BYTES - 1, ..UNLIMITED },
-                "9 keys that MAX_BODY_BYTES",
+                "9 keys that fit into MAX_BODY_BYTES",
             ),
             ("0000", GroupLimits { bytes, keys: 9, ..UNLIMITED }, "9 keys that MAX_TAIL"),
             ("", UNLIMITED, "32768 keys that one request"),

@@ -144,9 +144,7 @@ fn check_largest(cluster: &Cluster, writer: usize) -> Value {
     let node = &cluster.nodes[writer];
     write_all(node, &(0..=LARGEST).map(|nth| format!("k/{nth:05}")).collect::<Vec<_>>());
     let rejected = send_with_key(node, "POST", "/delete_prefix", "largest", r#"{"prefix":"k/"}"#);
-    let advice = format!(
-        "more than the {LARGEST} keys that MAX_BODY_BYTES allows in one request: nothing was deleted"
-    );
+    let advice = format!("more than the {LARGEST} keys that fit into MAX_BODY_BYTES");
     assert!(rejected.status == 400 && rejected.body.contains(&advice), "{rejected:?}");
     ok(node, "/delete", &json!({"key": "k/00000"}));
     let fill = |(nth, bytes): (usize, usize)| {

@@ -105,10 +105,9 @@ pub(super) async fn delete(call: Call) -> Result<Response, Early> {
 }
 
 async fn run_one(call: &Call, op: Op) -> Result<Response, Early> {
-    let (succeeded, report) = call.run(vec![op]).await?;
-    match report.unwrap_or_default().errors.pop() {
+    match call.run(vec![op]).await?.unwrap_or_default().errors.pop() {
         Some((_, OpError::Invalid(problem))) => Err(ApiError::new(Code::Internal, problem).into()),
-        _ => Ok(call.json(&succeeded)),
+        unmet => Ok(call.json(&unmet.is_none())),
     }
 }
 

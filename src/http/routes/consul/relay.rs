@@ -71,7 +71,7 @@ impl Call {
         let mut headers = only(&head.headers, &REQUEST_HEADERS);
         let name = HeaderValue::from_bytes(api.node_id.as_bytes());
         headers.insert(RELAYED, name.unwrap_or(HeaderValue::from_static("-")));
-        // The last attempt of a write may begin at the end of its time.
+        // The leader may read first, and take a second commit.
         let time = api.limits.read_timeout + api.limits.write_timeout * 2 + TIMEOUT_MARGIN;
         let sent =
             api.relay.pass_on(head.method.clone(), (&leader, &target), headers, body.clone(), time).await;

@@ -50,14 +50,9 @@ pub(super) async fn transact(call: Call) -> Result<Response, Early> {
     let ops =
         fields.into_iter().filter_map(|fields| op_of(fields).transpose()).collect::<Result<Vec<_>, _>>()?;
     let only_reads = !ops.iter().any(|op| op.verb.writes());
-    let (succeeded, report) = call.run(ops).await?;
-    let Report { results, errors } = report.ok_or_else(|| {
-        let outcome = if succeeded { "is stored" } else { "has failed, and nothing was stored" };
-        ApiError::new(
-            Code::Internal,
-            format!("the transaction {outcome}; its results were lost with the leader's response"),
-        )
-    })?;
+    let lost = "the transaction has succeeded, but its results were lost with the leader's response";
+    let Report { results, errors } =
+        call.run(ops).await?.ok_or_else(|| ApiError::new(Code::Internal, lost))?;
     let result = |(key, item): &(Key, Item)| json!({"KV": KeyView::new(key, item)});
     let error = |(at, OpError::Unmet(what) | OpError::Invalid(what) | OpError::TooLarge(what)): &(
         usize,

@@ -22,8 +22,8 @@ impl Call {
         }
     }
 
-    /// Carries out operations atomically. Returns whether all have succeeded, and their report unless it was lost.
-    pub(super) async fn run(&self, ops: Vec<Op>) -> Result<(bool, Option<Report>), Early> {
+    /// Carries out operations atomically. `None` if all have succeeded, but their report was lost.
+    pub(super) async fn run(&self, ops: Vec<Op>) -> Result<Option<Report>, Early> {
         for Op { verb, key, session, .. } in &ops {
             self.check_key(
                 if verb.writes() { TokenRole::Write } else { TokenRole::Read },
@@ -36,19 +36,25 @@ impl Call {
                 self.api.caller().check_owner(id.number, "sessions")?;
             }
         }
-        let (succeeded, report) = match self.read_only(&ops).await? {
-            Some(report) => (report.errors.is_empty(), Some(report)),
-            None => {
-                let Committed { written, report } = self.submit(Intent::Consul(ops)).await?;
-                (written.transaction.is_some_and(|outcome| outcome.succeeded), report.map(|report| *report))
-            }
+        let report = match self.read_only(&ops).await? {
+            Some(report) => report,
+            None => match self.submit(Intent::Consul(ops)).await? {
+                Committed { report: Some(report), .. } => *report,
+                Committed { written, .. }
+                    if written.transaction.as_ref().is_some_and(|outcome| outcome.succeeded) =>
+                {
+                    return Ok(None);
+                }
+                _ => {
+                    let message = "the leader's response was lost: nothing was stored, try again";
+                    return Err(ApiError::new(Code::Internal, message).into());
+                }
+            },
         };
-        if let Some((_, OpError::TooLarge(problem))) =
-            report.as_ref().and_then(|report| report.errors.first())
-        {
+        if let Some((_, OpError::TooLarge(problem))) = report.errors.first() {
             return Err(ApiError::new(Code::TooLarge, format!("{problem}; nothing was stored")).into());
         }
-        Ok((succeeded, report))
+        Ok(Some(report))
     }
 
     /// Operations that only read need no commit, unless another thread applies a write meanwhile.

@@ -13,6 +13,7 @@
 //!                           └─────── send_again ──────┘
 //! ```
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -80,8 +81,8 @@ pub(super) struct Outbox {
     /// The session of the link that the rest belongs to; see [`Progress::session`].
     session: u64,
     schedule: Schedule,
-    /// Due, but the follower lacks what they depend on.
-    held_back: Vec<Due>,
+    /// Due, but the follower lacks what they depend on: by the version that is missing, and their own.
+    held_back: BTreeMap<(Version, Version), Due>,
     /// The next version to take in.
     cursor: Version,
     /// Versions up to this one were assigned before the session began. The follower catches up with them without a delay.
@@ -105,7 +106,7 @@ impl Outbox {
             // No link is ever in this session, so the first call begins one.
             session: u64::MAX,
             schedule: Schedule::default(),
-            held_back: Vec::new(),
+            held_back: BTreeMap::new(),
             cursor: 0,
             overdue_through: 0,
             last_batch_was_shared: false,
@@ -134,7 +135,7 @@ impl Outbox {
             return Next::NeedsSnapshot;
         }
         self.take_in(progress, backlog, delays);
-        self.reconsider();
+        self.reconsider(0, Version::MAX);
         if self.schedule.is_due(now) && self.last_batch_was_shared && !self.has_coalesced {
             // A busy leader has unread requests in its sockets that could share this batch. Without this pause, batches
             // shrink and each write costs more, the faster the followers answer. A lone write does not wait.
@@ -203,9 +204,14 @@ impl Outbox {
         }
     }
 
-    /// The follower may hold by now what these depend on.
-    fn reconsider(&mut self) {
-        for Due { version, delayed_until } in self.held_back.drain(..) {
+    /// The follower may hold the versions from `first` to `last` by now.
+    fn reconsider(&mut self, first: Version, last: Version) {
+        if self.held_back.is_empty() {
+            return;
+        }
+        for (_, Due { version, delayed_until }) in
+            self.held_back.extract_if((first, 0)..=(last, Version::MAX), |_, _| true)
+        {
             self.schedule.add(version, delayed_until);
         }
     }
@@ -235,15 +241,20 @@ impl Outbox {
             if group.first != version {
                 continue;
             }
-            let is_there = |dependency: &Dependency| {
+            let missing = |dependency: &Dependency| {
                 let (held, counted) = with_batch.get_or_insert_with(|| (progress.held().clone(), 0));
                 for taken in &versions[std::mem::replace(counted, versions.len())..] {
                     held.insert(*taken);
                 }
-                dependency.is_within(held)
+                (!dependency.is_within(held)).then(|| match *dependency {
+                    Dependency::Version(needed) => needed,
+                    // The newest, so that a chain is reconsidered link by link.
+                    Dependency::Absence(through) if !held.contains(through) => through,
+                    Dependency::Absence(_) => held.through() + 1,
+                })
             };
-            if !depends_on.iter().all(is_there) {
-                self.held_back.push(Due { version, delayed_until });
+            if let Some(needed) = depends_on.iter().find_map(missing) {
+                self.held_back.insert((needed, version), Due { version, delayed_until });
                 continue;
             }
             if delayed_until.is_some() {
@@ -261,7 +272,7 @@ impl Outbox {
                 bytes += entry.bytes + 1;
                 versions.push(version);
             }
-            self.reconsider();
+            self.reconsider(group.first, group.last);
         }
         // The callers add the number and the body.
         Some(Batch {

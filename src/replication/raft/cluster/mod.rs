@@ -338,8 +338,14 @@ impl Cluster {
     /// The addresses of the other members that must have a feature before it is used. Read replicas are left out, because one that is
     /// down must block no write. One that lacks a feature in use is incompatible, and gets no entries.
     pub(super) fn urls_of_voters_and_joiners(&self) -> Vec<PeerUrl> {
-        let counts = |id: StorageId| id != self.peers.storage_id && !self.is_replica(id);
-        let others = self.members().into_iter().filter(|member| counts(member.storage_id));
+        self.urls_of_others(|member| !self.is_replica(member.storage_id))
+    }
+
+    pub(super) fn urls_of_others(&self, counts: impl Fn(&MemberView) -> bool) -> Vec<PeerUrl> {
+        let others = self
+            .members()
+            .into_iter()
+            .filter(|member| member.storage_id != self.peers.storage_id && counts(member));
         let url = |member: MemberView| {
             self.peers.addresses.find(member.storage_id).or_else(|| PeerUrl::parse(&member.url).ok())
         };

@@ -70,7 +70,10 @@ impl ForwardedAction {
 
 /// What a leader needs to read an intent.
 pub(crate) fn feature_of(intent: &Intent) -> Feature {
-    if encode(intent).is_some() { Feature::Resolution } else { Feature::Intents }
+    match intent {
+        Intent::DeletePrefix { .. } | Intent::RequireLeases(..) => Feature::Resolution,
+        _ => Feature::Intents,
+    }
 }
 
 fn encode(intent: &Intent) -> Option<Transaction> {

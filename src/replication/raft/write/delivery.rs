@@ -37,7 +37,6 @@ pub(crate) async fn deliver(
     cluster: Arc<Cluster>,
     origin: Arc<Origin>,
     capacity: Arc<Capacity>,
-
     batch: Vec<Pending>,
 ) {
     let own = batch.iter().filter(|pending| pending.forwarded.is_none()).count();

@@ -65,13 +65,10 @@ pub(crate) async fn fit_for_leader(
 
 /// Brings the features of a proposal into use. Fails if a voter or a learner lacks one.
 pub(crate) fn enable_for(cluster: &Cluster, proposal: &Proposal) -> Result<(), WriteFailure> {
-    match proposal {
-        Proposal::Write(operation) => enable(cluster, Feature::of_change(&operation.key, &operation.change)),
-        Proposal::Transaction(transaction) => enable(cluster, &Feature::of_transaction(transaction)),
-    }
-}
-
-pub(crate) fn enable(cluster: &Cluster, features: &[Feature]) -> Result<(), WriteFailure> {
+    let features = match proposal {
+        Proposal::Write(operation) => Feature::of_change(&operation.key, &operation.change),
+        Proposal::Transaction(transaction) => &Feature::of_transaction(transaction),
+    };
     let peers = &cluster.peers;
     if peers.versions.are_in_use(features) {
         return Ok(());
@@ -79,4 +76,10 @@ pub(crate) fn enable(cluster: &Cluster, features: &[Feature]) -> Result<(), Writ
     let urls = cluster.urls_of_voters_and_joiners();
     let enabled = peers.versions.enable(features, &urls);
     enabled.map_err(|message| WriteFailure::Refused(Unavailable::new(Reason::FollowersDown, message)))
+}
+
+/// Sessions work without it, so a read replica that lacks it counts too.
+pub(crate) fn enable_unlisted(cluster: &Cluster) -> bool {
+    let (versions, feature) = (&cluster.peers.versions, &[Feature::UnlistedSessions]);
+    versions.enable(feature, &cluster.urls_of_others(|_| true)).is_ok()
 }

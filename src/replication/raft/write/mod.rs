@@ -179,10 +179,12 @@ impl Writes {
             next = sequence + 1;
             let id = WriteId { origin: origin.storage_id, start: origin.start, sequence };
             async move {
-                let Some(action) = write.take_action() else { return WriteResult::Invalid("a write needs one operation or intent".to_owned()) };
-let request = Request { quorum: write.quorum, ..Request::new(action) };
-let result = self.enqueue(request, deadline, Some((id, origin.settled))).await;
-if let (Some(trace), Err(Failed { error, .. })) = (&write.traceparent, &result) {
+                let Some(action) = write.take_action() else {
+                    return WriteResult::Invalid("a write needs one operation or intent".to_owned());
+                };
+                let request = Request { quorum: write.quorum, ..Request::new(action) };
+                let result = self.enqueue(request, deadline, Some((id, origin.settled))).await;
+                if let (Some(trace), Err(Failed { error, .. })) = (&write.traceparent, &result) {
                     tracing::debug!(trace_id = trace.id(), from = %id.origin, %error, "forwarded write failed");
                 }
                 match result {

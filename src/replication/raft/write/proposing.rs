@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::batch::{Attempted, Delivered, InFlight, refuse, undecided};
 use super::capacity::Capacity;
-use super::features::{enable, enable_for};
+use super::features::{enable_for, enable_unlisted};
 use super::origin::Origin;
 use super::sampling::record_rows;
 use crate::replication::intents::group_limits;
@@ -27,7 +27,6 @@ use crate::replication::raft::types::{Command, Identified, LogId, Outcome, Types
 use crate::replication::reason::Reason;
 use crate::store::consul::Report;
 use crate::store::{Action, Draft, Version};
-use crate::wire::Feature;
 
 /// The time for which intents are resolved before other tasks, and so heartbeats, get their turn.
 const RESOLVED_AT_ONCE: Duration = Duration::from_millis(2);
@@ -40,10 +39,9 @@ pub(crate) async fn propose(
     leader: &Leader,
     mut batch: Vec<InFlight>,
 ) -> Attempted {
-    batch.sort_by_key(|write| !write.pending.is_intent());
+    batch.sort_by_key(|write| (is_alone(write), !write.pending.is_intent()));
     // "Too many keys" would be false of an idempotent request that a later leader has carried out.
-    let mut intents = batch.iter().take_while(|write| write.pending.is_intent());
-    let must_confirm = intents.any(|write| write.pending.action.retry().is_some());
+    let must_confirm = batch.last().is_some_and(is_alone);
     let attempted = Attempted::nothing(Vec::new());
     let mut proposer =
         Proposer { cluster, origin, capacity, leader, must_confirm, waiting: batch, attempted };
@@ -53,6 +51,11 @@ pub(crate) async fn propose(
     proposer.attempted.left.append(&mut proposer.waiting);
     proposer.attempted.left.sort_by_key(|write| write.id.sequence);
     proposer.attempted
+}
+
+/// An idempotent intent is an entry of its own: no rehearsal knows the versions that its record takes.
+fn is_alone(write: &InFlight) -> bool {
+    write.pending.is_intent() && write.pending.action.retry().is_some()
 }
 
 struct Proposer<'a> {
@@ -151,7 +154,8 @@ impl Proposer<'_> {
         let own_settled = self.origin.settled();
         let (mut bytes, mut resumed_at) = (0, None);
         let mut waiting = std::mem::take(&mut self.waiting).into_iter();
-        for write in &mut waiting {
+        let sharing = waiting.as_slice().partition_point(|write| !is_alone(write)).max(1);
+        for write in waiting.by_ref().take(sharing) {
             let (id, pending) = (write.id, &write.pending);
             let settled = if pending.forwarded.is_some() { write.settled } else { own_settled };
             let mut verdict = None;
@@ -186,22 +190,19 @@ impl Proposer<'_> {
                     continue;
                 }
             };
-            let mut is_last = false;
             if let Some(dedup) = &mut dedup {
                 if verdict == Some(Verdict::New) {
                     // Any outcome makes a second copy in this entry a repeat.
                     dedup.remember(id, Outcome::Dropped);
                 }
                 admitted.reports.push(report.filter(|_| is_rehearsed).zip(Some(rehearsal.draft.version())));
-                // Intents may have outgrown the batch. And no rehearsal knows the versions that an idempotency record takes.
                 bytes += size_bytes(&proposal.clone().into_action());
-                is_last = bytes >= cluster.settings.limits.batch_max_bytes
-                    || (pending.is_intent() && pending.action.retry().is_some());
             }
             admitted.proposals.push(Identified { proposal, id, settled });
             admitted.quorums.push(quorum);
             admitted.writes.push(write);
-            if is_last {
+            // Intents may have outgrown the batch.
+            if bytes >= cluster.settings.limits.batch_max_bytes {
                 break;
             }
         }
@@ -230,7 +231,7 @@ fn resolve(
     draft: &Draft<'_>,
 ) -> Result<(Proposal, Option<Box<Report>>), WriteFailure> {
     Proposal::of(action).map(|proposal| (proposal, None)).or_else(|intent| {
-        let enable_unlisted = || enable(cluster, &[Feature::UnlistedSessions]).is_ok();
+        let enable_unlisted = || enable_unlisted(cluster);
         let resolved = intent.resolve(draft, group_limits(&cluster.settings.limits, &enable_unlisted));
         let (transaction, report) = resolved.map_err(WriteFailure::Invalid)?;
         Ok((Proposal::Transaction(transaction.into()), report))
