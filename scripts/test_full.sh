@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 . scripts/lib/test_build.sh
 
 missing=()
-for tool in curl jq openssl script setpriv setsid unshare mount; do
+for tool in curl ip jq node openssl script setpriv setsid unshare mount; do
   command -v "$tool" >/dev/null || missing+=("$tool")
 done
 if command -v unshare >/dev/null && ! unshare --map-root-user --mount --pid --fork true 2>/dev/null; then
@@ -14,7 +14,7 @@ if command -v unshare >/dev/null && ! unshare --map-root-user --mount --pid --fo
 fi
 if [ ${#missing[@]} -gt 0 ]; then
   printf 'missing: %s\n' "${missing[@]}" >&2
-  echo "On Debian the tools are in the packages curl, jq, openssl, bsdutils, util-linux and mount." >&2
+  echo "On Debian the tools are in the packages curl, iproute2, jq, nodejs, openssl, bsdutils, util-linux and mount." >&2
   exit 2
 fi
 

@@ -78,6 +78,7 @@ pub(crate) use state_hash::HashProgress;
 use state_hash::Hashing;
 pub(crate) use txn::Decided;
 pub(crate) use txn::action::{Action, Operation};
+pub(crate) use txn::bytes::value_or_bytes;
 pub(crate) use txn::draft::Draft;
 pub(crate) use txn::json_equality::Skips;
 pub(crate) use txn::leased::{ClientTransaction, OpLeases};

@@ -40,9 +40,11 @@ pub(crate) struct WriteBody<'a> {
     /// Not empty, at most `MAX_KEY_BYTES` bytes.
     #[schema(example = "k")]
     pub(crate) key: Cow<'a, str>,
-    /// Any JSON; it is kept and given back as the exact text that was sent.
-    #[schema(value_type = serde_json::Value)]
+    /// Any JSON; it is kept and given back as the exact text that was sent. A write needs this or `value_base64`.
+    #[schema(value_type = Option<serde_json::Value>)]
     pub(crate) value: Option<&'a RawValue>,
+    /// Bytes, in place of `value`.
+    pub(crate) value_base64: Option<Cow<'a, str>>,
     /// The error for the first other field that must not be ignored.
     #[schema(ignore)]
     misplaced: Option<String>,
@@ -69,18 +71,27 @@ impl<'de> Visitor<'de> for WriteBodyVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<WriteBody<'de>, A::Error> {
-        let (mut key, mut value, mut misplaced) = (None, None, None);
+        let (mut key, mut value, mut value_base64, mut misplaced) = (None, None, None, None);
         while let Some(Text(name)) = fields.next_key()? {
             match &*name {
                 "key" if key.is_some() => return Err(de::Error::duplicate_field("key")),
                 "value" if value.is_some() => return Err(de::Error::duplicate_field("value")),
                 "key" => key = Some(fields.next_value::<Text<'_>>()?.0),
                 "value" => value = Some(fields.next_value()?),
+                "value_base64" if value_base64.is_some() => {
+                    return Err(de::Error::duplicate_field("value_base64"));
+                }
+                "value_base64" => value_base64 = fields.next_value::<Option<Text<'_>>>()?.map(|text| text.0),
                 _ if fields.next_value::<Option<IgnoredAny>>()?.is_none() => {}
                 other => misplaced = misplaced.or_else(|| check_field(other).err()),
             }
         }
-        Ok(WriteBody { key: key.ok_or_else(|| de::Error::missing_field("key"))?, value, misplaced })
+        Ok(WriteBody {
+            key: key.ok_or_else(|| de::Error::missing_field("key"))?,
+            value,
+            value_base64,
+            misplaced,
+        })
     }
 }
 
@@ -150,17 +161,17 @@ pub(crate) fn parse_op(body: &[u8], bounds: Bounds) -> Result<CommandOp, String>
     object::<CommandBody>(body, bounds).map(|command| command.op)
 }
 
-/// Reads the body of `/txn`.
+/// Reads the body of `/txn`, into the parts of [`ClientTransaction::split`].
 pub(crate) fn parse_transaction(
     body: &[u8],
     key_bytes_max: usize,
     ops_max: usize,
     bounds: Bounds,
-) -> Result<(Transaction, OpLeases<String>), String> {
+) -> Result<(Transaction, OpLeases<String>, Vec<usize>), String> {
     // It has two members more, which only nodes set.
     let transaction: ClientTransaction =
         object(body, bounds).map_err(|error| error.replace(", `retry`, `reads_versions`", ""))?;
-    let (transaction, leases) = transaction.split();
+    let (transaction, leases, of_bytes) = transaction.split();
     if transaction.retry.is_some() {
         return Err("unknown field `retry`: send the header idempotency-key".into());
     }
@@ -169,7 +180,7 @@ pub(crate) fn parse_transaction(
     }
     transaction.check(ops_max)?;
     transaction.keys().try_for_each(|key| check_key(key, key_bytes_max))?;
-    Ok((transaction, leases))
+    Ok((transaction, leases, of_bytes))
 }
 
 /// An epoch to give up.

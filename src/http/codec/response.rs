@@ -6,11 +6,14 @@ use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderName, HeaderValue};
 use axum::response::Response;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use quorate_client::envelope;
 use serde::{Serialize, Serializer};
 use serde_json::ser::Formatter;
 use utoipa::ToSchema;
 
+use super::query::Query;
 use crate::store::Value;
 
 /// Marks an answer as that of an earlier request.
@@ -61,9 +64,43 @@ impl Serialize for Raw<'_> {
     }
 }
 
-/// The field `binary` of a value that is read: `true` for an envelope of bytes, and else left out.
-pub(crate) fn binary(value: Option<&Value>) -> Option<bool> {
-    value.is_some_and(|value| envelope::is_envelope(value.as_str())).then_some(true)
+/// How a response shows values that are bytes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum BytesAs {
+    /// As they are stored, in `value`.
+    Envelope,
+    /// In `value_base64`.
+    Base64,
+}
+
+/// The fields of a value that is read. Responses copy them, because flattening costs every read.
+pub(crate) struct Shown<'a> {
+    pub value: Option<Raw<'a>>,
+    pub value_base64: Option<String>,
+    /// `true` if `value` is an envelope, and else left out.
+    pub binary: Option<bool>,
+}
+
+impl BytesAs {
+    /// From the parameter `base64`.
+    pub(crate) fn of(query: &Query<'_>) -> Result<BytesAs, String> {
+        Ok(if query.flag("base64")? { BytesAs::Base64 } else { BytesAs::Envelope })
+    }
+
+    /// The field `value_base64`, if it takes the place of `value`.
+    pub(crate) fn base64(self, value: &Value) -> Option<String> {
+        match self {
+            BytesAs::Envelope => None,
+            BytesAs::Base64 => envelope::unwrap(value.as_str()).map(|bytes| STANDARD.encode(bytes)),
+        }
+    }
+
+    pub(crate) fn show(self, value: Option<&Value>) -> Shown<'_> {
+        let value_base64 = value.and_then(|value| self.base64(value));
+        let value = value.filter(|_| value_base64.is_none());
+        let binary = value.is_some_and(|value| envelope::is_envelope(value.as_str())).then_some(true);
+        Shown { value: value.map(Raw), value_base64, binary }
+    }
 }
 
 /// Compact JSON in which bytes, for which JSON has no type, stand for text that is JSON already.

@@ -44,6 +44,8 @@ parameters! {
     /// read began (in quorum mode min_acks asks for that); or `lease`: the same with one round trip less, if the members' clocks
     /// run at the same rate
     Consistency(Query, "consistency", String);
+    /// `true`: the response has bytes in `value_base64` instead of `value`
+    Base64(Query, "base64", bool);
     /// 410 unless the node has this history: `history_id` of the response that this request continues
     HistoryId(Query, "history_id", String);
     /// As `history_id`; releases before 0.4.0 ignore it

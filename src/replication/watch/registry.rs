@@ -45,13 +45,13 @@ impl Filter {
 pub struct ChangeBatch {
     /// The changes.
     pub changes: Vec<Recorded>,
-    encoded: OnceLock<Bytes>,
+    encoded: [OnceLock<Bytes>; 2],
 }
 
 impl ChangeBatch {
     /// Of at least one change.
     pub(crate) fn new(changes: Vec<Recorded>) -> ChangeBatch {
-        ChangeBatch { changes, encoded: OnceLock::new() }
+        ChangeBatch { changes, encoded: Default::default() }
     }
 
     /// The last version in it.
@@ -59,9 +59,9 @@ impl ChangeBatch {
         self.changes.last().map_or(0, |change| change.entry.version)
     }
 
-    /// The text that `encode` makes of the changes. Whoever asks first makes it for all others, so all must want the same.
-    pub(crate) fn encoded(&self, encode: impl FnOnce(&[Recorded]) -> Bytes) -> Bytes {
-        self.encoded.get_or_init(|| encode(&self.changes)).clone()
+    /// The text that `encode` makes of the changes. Whoever asks first makes it for all others with the same `has_base64`.
+    pub(crate) fn encoded(&self, has_base64: bool, encode: impl FnOnce(&[Recorded]) -> Bytes) -> Bytes {
+        self.encoded[usize::from(has_base64)].get_or_init(|| encode(&self.changes)).clone()
     }
 
     pub(super) fn size_bytes(&self) -> usize {

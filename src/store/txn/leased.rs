@@ -5,6 +5,7 @@
 
 use serde::Deserialize;
 
+use super::bytes::{ClientComparison, value_or_bytes};
 use super::resolution::Intent;
 use super::{Comparison, Expected, OpName, Transaction, TransactionOp, WireTransactionOp};
 use crate::store::{Action, Change, LeaseId, RetryKey, TransactionOutcome, TransactionResult, Value};
@@ -14,7 +15,7 @@ use crate::store::{Action, Change, LeaseId, RetryKey, TransactionOutcome, Transa
 #[serde(deny_unknown_fields)]
 pub(crate) struct ClientTransaction {
     #[serde(default, rename = "if")]
-    comparisons: Vec<Comparison>,
+    comparisons: Vec<ClientComparison>,
     #[serde(default)]
     then: Vec<ClientOp>,
     #[serde(default, rename = "else")]
@@ -42,18 +43,23 @@ impl TryFrom<WireTransactionOp> for ClientOp {
                 "the write of key {key:?} has a `ttl` and a `lease`, which exclude each other"
             ));
         }
+        if let Some(text) = wire.value_base64.take() {
+            wire.value = value_or_bytes(wire.value, Some(&text))?;
+        }
         Ok(ClientOp(wire.try_into()?, lease))
     }
 }
 
 impl ClientTransaction {
-    /// The transaction without its leases, and those as the client has written them.
-    pub(crate) fn split(self) -> (Transaction, OpLeases<String>) {
+    /// The transaction without its leases, those as the client has written them, and the positions of its comparisons of bytes.
+    pub(crate) fn split(self) -> (Transaction, OpLeases<String>, Vec<usize>) {
         let ClientTransaction { comparisons, then, otherwise, retry, reads_versions } = self;
         let split = |branch: Vec<ClientOp>| branch.into_iter().map(|ClientOp(op, lease)| (op, lease)).unzip();
         let ((then, of_then), (otherwise, of_otherwise)) = (split(then), split(otherwise));
+        let of_bytes = (0..comparisons.len()).filter(|at| comparisons[*at].is_of_bytes).collect();
+        let comparisons = comparisons.into_iter().map(|asked| asked.comparison).collect();
         let transaction = Transaction { comparisons, then, otherwise, retry, reads_versions };
-        (transaction, OpLeases { then: of_then, otherwise: of_otherwise })
+        (transaction, OpLeases { then: of_then, otherwise: of_otherwise }, of_bytes)
     }
 }
 

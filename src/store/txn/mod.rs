@@ -7,6 +7,7 @@
 //! `leased` and `resolution` express those as transactions that are none, the latter on a `draft` of the store.
 
 pub(crate) mod action;
+pub(crate) mod bytes;
 pub(crate) mod draft;
 pub(crate) mod json_equality;
 pub(crate) mod leased;
@@ -325,7 +326,7 @@ impl TransactionOp {
     }
 }
 
-/// A comparison as JSON: a key, and exactly one of `version`, `exists` and `value`.
+/// A comparison as JSON: a key, and exactly one of `version`, `exists`, `value` and `value_base64`.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = ComparisonRequest)]
@@ -341,19 +342,26 @@ struct WireComparison {
     /// The key has a value that says the same. Numbers are compared by their text.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "super::present")]
     value: Option<Value>,
+    /// The key has these bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
 }
 
 impl TryFrom<WireComparison> for Comparison {
     type Error = String;
 
     fn try_from(wire: WireComparison) -> Result<Comparison, String> {
+        if wire.value_base64.is_some() {
+            // Only a client's request has one (see `bytes`). In a log it would be of a newer format.
+            return Err("unknown field `value_base64`".into());
+        }
         let expected = match (wire.version, wire.exists, wire.value) {
             (Some(version), None, None) => Expected::Version(version),
             (None, Some(exists), None) => Expected::Exists(exists),
             (None, None, Some(value)) => Expected::Value(value),
             _ => {
                 return Err(format!(
-                    "the comparison of key {:?} needs exactly one of `version`, `exists` and `value`",
+                    "the comparison of key {:?} needs exactly one of `version`, `exists`, `value` and `value_base64`",
                     wire.key
                 ));
             }
@@ -364,7 +372,13 @@ impl TryFrom<WireComparison> for Comparison {
 
 impl From<Comparison> for WireComparison {
     fn from(comparison: Comparison) -> WireComparison {
-        let mut wire = WireComparison { key: comparison.key, version: None, exists: None, value: None };
+        let mut wire = WireComparison {
+            key: comparison.key,
+            version: None,
+            exists: None,
+            value: None,
+            value_base64: None,
+        };
         match comparison.expected {
             Expected::Version(version) => wire.version = Some(version),
             Expected::Exists(exists) => wire.exists = Some(exists),
@@ -387,6 +401,9 @@ struct WireTransactionOp {
     /// Of a `write`: any JSON.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "super::present")]
     value: Option<Value>,
+    /// Of a `write`: bytes, in place of `value`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
     /// Of a `write`: the key is deleted after that time, such as `30s`, unless it is written again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(example = "30s")]
@@ -408,9 +425,9 @@ impl TryFrom<WireTransactionOp> for TransactionOp {
     type Error = String;
 
     fn try_from(wire: WireTransactionOp) -> Result<TransactionOp, String> {
-        let WireTransactionOp { op, key, value, ttl, lease: None } = wire else {
+        let WireTransactionOp { op, key, value, value_base64: None, ttl, lease: None } = wire else {
             // Only a client's request has one (see `leased`). In a log it would be of a newer format.
-            return Err("unknown field `lease`".into());
+            return Err("unknown field `lease` or `value_base64`".into());
         };
         let ttl = ttl.map(|ttl| Ttl::parse(&ttl)).transpose()?;
         match (op, value) {
@@ -420,9 +437,9 @@ impl TryFrom<WireTransactionOp> for TransactionOp {
             (OpName::Write, None) => {
                 Err(format!("the write of key {key:?} needs a `value`; null is one too"))
             }
-            (_, Some(_)) => {
-                Err(format!("the operation on key {key:?} takes no `value`: only a write has one"))
-            }
+            (_, Some(_)) => Err(format!(
+                "the operation on key {key:?} takes no `value` or `value_base64`: only a write has one"
+            )),
             (_, None) if ttl.is_some() => {
                 Err(format!("the operation on key {key:?} takes no `ttl`: only a write has one"))
             }
@@ -438,11 +455,23 @@ impl From<TransactionOp> for WireTransactionOp {
             TransactionOp::Change { key, change } => {
                 let op = if change.is_delete() { OpName::Delete } else { OpName::Write };
                 let ttl = change.ttl().map(|ttl| ttl.to_string());
-                WireTransactionOp { op, key, value: change.into_value(), ttl, lease: None }
+                WireTransactionOp {
+                    op,
+                    key,
+                    value: change.into_value(),
+                    value_base64: None,
+                    ttl,
+                    lease: None,
+                }
             }
-            TransactionOp::Read { key } => {
-                WireTransactionOp { op: OpName::Read, key, value: None, ttl: None, lease: None }
-            }
+            TransactionOp::Read { key } => WireTransactionOp {
+                op: OpName::Read,
+                key,
+                value: None,
+                value_base64: None,
+                ttl: None,
+                lease: None,
+            },
         }
     }
 }

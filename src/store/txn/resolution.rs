@@ -3,6 +3,8 @@
 //! The leader resolves against exactly the state to which the result is applied. So no request conflicts with another, and logs, snapshots
 //! and followers see ordinary transactions only.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use super::{Comparison, Expected, PART_OVERHEAD_BYTES, Transaction, TransactionOp};
@@ -26,6 +28,8 @@ pub(crate) enum Intent {
     /// Changes nothing unless the leases exist that this many operations at the end of `otherwise` read. That is a third outcome, next to
     /// the two branches.
     RequireLeases(usize, Transaction),
+    /// The comparisons at these positions of the resolved transaction are of bytes.
+    CompareBytes(Vec<usize>, Arc<Intent>),
     /// Fails unless each of these prefixes has that many keys. Only members of 0.3.0 ask for it.
     CountKeys(Vec<(String, usize)>, Transaction),
     /// Operations of Consul's API. Its transaction succeeds if all of them do.
@@ -54,6 +58,7 @@ impl Intent {
     pub(crate) fn retry(&self) -> Option<&RetryKey> {
         match self {
             Intent::DeletePrefix { retry, .. } => retry.as_ref(),
+            Intent::CompareBytes(_, intent) => intent.retry(),
             Intent::RequireLeases(_, transaction) | Intent::CountKeys(_, transaction) => {
                 transaction.retry.as_ref()
             }
@@ -71,6 +76,7 @@ impl Intent {
                 Intent::RequireLeases(_, transaction) | Intent::CountKeys(_, transaction) => {
                     transaction.size_bytes()
                 }
+                Intent::CompareBytes(_, intent) => intent.size_bytes(),
                 Intent::Consul(ops) => ops.iter().map(Op::size_bytes).sum(),
                 Intent::RenewSession(_) | Intent::EndSession(_) => 0,
             }
@@ -103,6 +109,9 @@ impl Intent {
                     changes.for_each(|change| *change = TransactionOp::Read { key: ended.clone() });
                 }
                 resolved
+            }
+            Intent::CompareBytes(positions, intent) => {
+                intent.resolve(draft, limits)?.0.decide_bytes(positions, draft)
             }
             Intent::CountKeys(prefixes, transaction) => {
                 let holds = |(prefix, count): &(String, usize)| {

@@ -42,7 +42,7 @@ pub(crate) enum Feature {
     Replicas,
     /// Without it, a leader would delete the record of an expired session, and keep its locks for ever.
     Sessions,
-    /// Without it, a raft leader cannot read a forwarded write of Consul's API. Only the leader needs it.
+    /// Without it, a raft leader cannot read a forwarded write of Consul's API, or comparison of bytes. Only the leader needs it.
     Intents,
     /// Without it, a leader would not know a session of format 2, and keep its locks for ever.
     UnlistedSessions,

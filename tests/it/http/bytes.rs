@@ -1,9 +1,9 @@
 //! Values that are bytes, in both modes.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::features::leases::in_both_modes;
 use crate::support::processes::{Process, TIME_LIMIT};
@@ -104,5 +104,109 @@ fn bytes_have_conditions_retries_and_a_limit() {
         assert!(untyped.status == 400 && untyped.body.contains("application/octet-stream"), "{untyped:?}");
         assert_eq!(exchange(node.addr(), "POST /write", BYTES, r#"{"key":"k","value":1}"#).status, 415);
         assert_eq!(get_bytes(leader, "/kv/k", "").1, fitting);
+    });
+}
+
+/// The data of the events of a watch, which is open when this returns.
+fn watch(node: &Process, query: &str) -> impl Iterator<Item = Value> + use<> {
+    let mut stream = TcpStream::connect(node.addr()).unwrap();
+    stream.set_read_timeout(Some(TIME_LIMIT)).unwrap();
+    write!(stream, "GET /watch?{query} HTTP/1.0\r\n\r\n").unwrap();
+    let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
+    assert!(lines.next().unwrap().contains("200"));
+    lines.filter_map(|line| serde_json::from_str(line.strip_prefix("data: ")?).ok())
+}
+
+/// Keeps out a route on which bytes need their envelope, and watches that share the text of an event although only one asked for base64.
+#[test]
+fn every_route_takes_base64_and_gives_it_to_those_who_ask() {
+    in_both_modes(&[], |cluster, leader, other| {
+        let (leader, node) = (&cluster.nodes[leader], &cluster.nodes[other]);
+        let get = |target: &str| leader.get(target).unwrap().ok();
+        let post = |target: &str, body: &Value| leader.post(target, body).unwrap().ok();
+        let (mut plain, mut asking) = (watch(leader, "key=k"), watch(leader, "key=k&base64=true"));
+        let read = json!({"op": "read", "key": "k"});
+        for (route, field, sent, bytes) in [
+            ("/write", "value_base64", json!("AAH/"), &b"\0\x01\xff"[..]),
+            ("/api/command", "value_base64", json!("YWJj"), b"abc"),
+            ("/txn", "value_base64", json!(""), b""),
+            ("/write", "value", json!({"$text": "abc"}), br#"{"$text":"abc"}"#),
+        ] {
+            let write = json!({"op": "write", "key": "k", field: sent});
+            let body = if route == "/txn" { json!({"then": [write]}) } else { write };
+            let written = node.post(route, &body).unwrap().ok();
+            let before = written["version"].as_u64().unwrap() - 1;
+            assert_eq!(get_bytes(leader, "/kv/k", "").1, bytes);
+            let mut responses = vec![
+                get("/read?key=k&base64=true"),
+                post("/api/command?base64=true", &read),
+                get("/data?base64=true")["data"]["k"].take(),
+                get(&format!("/watch?from={before}&wait=30s&base64=true"))["events"][0].take(),
+                asking.next().unwrap(),
+                watch(leader, "initial=true&base64=true").next().unwrap(),
+            ];
+            if route != "/txn" {
+                let log = get("/api/logs?base64=true");
+                assert_eq!(log["entries"].as_array().unwrap().last().unwrap()[field], sent);
+                responses.push(written);
+            }
+            responses.push(post("/txn?base64=true", &json!({"then": [read]}))["results"][0].take());
+            for shown in responses {
+                let fields =
+                    ["value", "value_base64", "binary"].into_iter().filter(|name| shown.get(name).is_some());
+                assert_eq!((Vec::from_iter(fields), &shown[field]), (vec![field], &sent), "{shown}");
+            }
+            for shown in [plain.next().unwrap(), get("/read?key=k"), get("/data")["data"]["k"].take()] {
+                assert!(shown["value"].is_object() && shown.get("value_base64").is_none(), "{shown}");
+            }
+        }
+        let version = get("/read?key=k")["version"].take();
+        for (route, body) in [
+            ("/write", json!({"key": "k", "value_base64": "no base64"})),
+            ("/write", json!({"key": "k", "value_base64": null})),
+            ("/write", json!({"key": "k", "value_base64": "", "value": null})),
+            ("/txn", json!({"then": [{"op": "write", "key": "k", "value_base64": "A"}]})),
+            ("/txn", json!({"then": [{"op": "write", "key": "k", "value_base64": "", "value": 1}]})),
+            ("/txn", json!({"then": [{"op": "delete", "key": "k", "value_base64": ""}]})),
+            ("/txn", json!({"if": [{"key": "k", "value_base64": "", "exists": true}]})),
+        ] {
+            let (status, text) = node.text("POST", route, Some(&body.to_string()));
+            assert!(status == 400 && text.contains("value_base64"), "{body}: {text}");
+        }
+        assert_eq!(get("/read?key=k")["version"], version);
+        assert_eq!(put(node, "/kv/k?base64=true", BYTES, b"abc").json()["value_base64"], "YWJj");
+    });
+}
+
+/// Keeps out a comparison of envelopes as JSON, which misses the bytes of Consul's keys, and takes a lookalike for bytes.
+#[test]
+fn a_comparison_of_base64_holds_for_those_bytes_and_nothing_else() {
+    in_both_modes(&[], |cluster, _, other| {
+        let node = &cluster.nodes[other];
+        let lease = node.post("/lease", &json!({"ttl": "1h"})).unwrap().ok()["lease"].take();
+        let compare = |lease: &Value| {
+            let write = |key: &str| json!([{"op": "write", "key": key, "value_base64": "", "lease": lease}]);
+            let comparisons =
+                json!([{"key": "absent", "exists": false}, {"key": "k", "value_base64": "YWJj"}]);
+            node.post("/txn", &json!({"if": comparisons, "then": write("yes"), "else": write("no")})).unwrap()
+        };
+        assert_eq!(compare(&Value::Null).ok()["succeeded"], false);
+        for (stored, holds) in [
+            (r#"{"$text" :"abc"}"#, true),
+            (r#"{"$base64" :"YWJj"}"#, true),
+            (r#"{"$text" :"abc","$flags":"42","$created":1}"#, true),
+            (r#"{"$text" :"abd"}"#, false),
+            (r#"{"$text":"abc"}"#, false),
+            (r#""abc""#, false),
+        ] {
+            assert_eq!(put(node, "/kv/k", JSON, stored.as_bytes()).status, 200);
+            for lease in [&Value::Null, &lease] {
+                assert_eq!(compare(lease).ok()["succeeded"], holds, "{stored}");
+            }
+        }
+        node.post("/lease/revoke", &json!({"lease": lease})).unwrap().ok();
+        assert_eq!(compare(&lease).body["error"], "lease_not_found");
+        let absent = json!({"if": [{"key": "no", "exists": false}]});
+        assert_eq!(node.post("/txn", &absent).unwrap().ok()["succeeded"], true);
     });
 }

@@ -67,8 +67,7 @@ fn a_closed_connection_frees_its_slot_before_any_keep_alive() {
 fn a_vanished_client_frees_its_slot_and_a_quiet_one_keeps_it() {
     // A packet filter on a TCP socket needs privileges, which the test has in a network of its own.
     if text_knob("OWN_NETWORK").is_none() {
-        let script =
-            r#"PATH=$PATH:/usr/sbin ip link set lo up && OWN_NETWORK=1 exec "$0" --ignored --exact "$1""#;
+        let script = r#"ip link set lo up && OWN_NETWORK=1 exec "$0" --ignored --exact "$1""#;
         let mut again = Command::new("unshare");
         again.args(["--map-root-user", "--net", "sh", "-c", script]).arg(std::env::current_exe().unwrap());
         let output = again.arg(std::thread::current().name().unwrap()).output().unwrap();

@@ -18,11 +18,13 @@ use super::read_write::parse_read_options;
 use crate::http::Api;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
-use crate::http::codec::response::{Raw, SuccessStatus, binary, json, serialized, write_json};
+use crate::http::codec::response::{BytesAs, Raw, Shown, SuccessStatus, json, serialized, write_json};
 use crate::http::ids::{check_history, with_history};
 use crate::http::middleware::caller::Caller;
 use crate::http::openapi::errors::InputErrors;
-use crate::http::openapi::parameters::{Consistency, HistoryId, HistoryIdHeader, MinAcks, MinVersion};
+use crate::http::openapi::parameters::{
+    Base64, Consistency, HistoryId, HistoryIdHeader, MinAcks, MinVersion,
+};
 use crate::http::state::listing::{Listing, ListingCut, PAGE_BYTES};
 use crate::replication::Replication;
 use crate::replication::outcome::{Guarantees, millis};
@@ -46,6 +48,7 @@ const PARAMETERS: &[&str] = &[
     "keys_only",
     "count_only",
     "expiry",
+    "base64",
     "min_acks",
     "min_version",
     "consistency",
@@ -83,6 +86,9 @@ struct DataEntry<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<serde_json::Value>)]
     value: Option<Raw<'a>>,
+    /// With `base64`: bytes, in place of `value`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
     /// `true` if `value` is an envelope of bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     binary: Option<bool>,
@@ -104,7 +110,7 @@ struct DataEntry<'a> {
         ("keys_only" = Option<bool>, Query, description = "Without the values"),
         ("count_only" = Option<bool>, Query, description = "Only how many there are, without `data`"),
         ("expiry" = Option<bool>, Query, description = "With `expires_in_ms` and `leased`, for the keys that have them"),
-        MinAcks, MinVersion, Consistency, HistoryId, HistoryIdHeader,
+        MinAcks, MinVersion, Consistency, HistoryId, HistoryIdHeader, Base64,
     ),
     responses(
         (status = 200, description = "The entries as they were at one moment", body = DataResponse,
@@ -121,6 +127,7 @@ pub(crate) async fn data(State(api): State<Arc<Api>>, head: Parts) -> Result<Res
     // Before any wait too: a `min_version` of another history may never be reached.
     check_history(api.replication.history_id().as_deref(), &head.headers, &query)?;
     let (has_values, is_count) = (!query.flag("keys_only")?, query.flag("count_only")?);
+    let bytes_as = BytesAs::of(&query)?;
     if is_count {
         return count(&api, &head.headers, &query, options).await;
     }
@@ -145,7 +152,7 @@ pub(crate) async fn data(State(api): State<Arc<Api>>, head: Parts) -> Result<Res
         write_json(&mut buffer, history_id);
     }
     buffer.extend_from_slice(br#","data":{"#);
-    let answer = DataStream { scan, last: None, left: limit, has_values, count: 0, buffer };
+    let answer = DataStream { scan, last: None, left: limit, has_values, bytes_as, count: 0, buffer };
     let body = Body::from_stream(stream::unfold(Some(answer), |answer| async {
         let mut answer = answer?;
         match answer.fill() {
@@ -334,6 +341,7 @@ struct DataStream {
     left: u64,
     /// Values are sent too.
     has_values: bool,
+    bytes_as: BytesAs,
     /// Entries written.
     count: u64,
     buffer: Vec<u8>,
@@ -367,11 +375,11 @@ impl DataStream {
         }
         write_json(&mut self.buffer, &*entry.key);
         self.buffer.push(b':');
-        let value = self.has_values.then_some(value);
-        let (binary, version, expiry) = (binary(value), entry.version, self.scan.expiry.as_ref());
+        let Shown { value, value_base64, binary } = self.bytes_as.show(self.has_values.then_some(value));
+        let (version, expiry) = (entry.version, self.scan.expiry.as_ref());
         let expires_in_ms = expiry.and_then(|expiry| expiry.time_left(&entry));
         let leased = expiry.is_some_and(|expiry| expiry.ties.holds(&entry)).then_some(true);
-        let listed = DataEntry { value: value.map(Raw), binary, version, expires_in_ms, leased };
+        let listed = DataEntry { value, value_base64, binary, version, expires_in_ms, leased };
         write_json(&mut self.buffer, &listed);
         self.count += 1;
         self.left -= 1;

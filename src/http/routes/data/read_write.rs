@@ -22,19 +22,19 @@ use crate::http::codec::json;
 use crate::http::codec::json::{CommandOp, RecoverRequest, WriteBody};
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{
-    DoneBy, DoneResponse, Raw, SuccessStatus, binary, done, mark_replayed, serialized,
+    BytesAs, DoneBy, DoneResponse, Raw, Shown, SuccessStatus, done, mark_replayed, serialized,
 };
 use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{BodyErrors, DeleteErrors, ReadErrors, TokenErrors, WriteErrors};
 use crate::http::openapi::parameters::{
-    Consistency, IdempotencyKey, IfMatch, IfNoneMatch, IfVersion, MinAcks, MinVersion, ReadQuorum, Trace,
-    WithDurability, WithLease, WithTtl, WriteQuorum,
+    Base64, Consistency, IdempotencyKey, IfMatch, IfNoneMatch, IfVersion, MinAcks, MinVersion, ReadQuorum,
+    Trace, WithDurability, WithLease, WithTtl, WriteQuorum,
 };
 use crate::mode::Durability;
 use crate::observe::Acknowledgement;
 use crate::replication::Replication;
 use crate::replication::outcome::{Found, Guarantees, ReadOptions, Write, millis};
-use crate::store::{Change, Expected, Key, RetryKey, Ttl, Value, Version};
+use crate::store::{Change, Expected, Key, RetryKey, Ttl, Value, Version, value_or_bytes};
 
 /// A write that its quorum holds.
 #[derive(Serialize, ToSchema)]
@@ -42,8 +42,12 @@ pub(crate) struct WriteResponse<'a> {
     status: SuccessStatus,
     key: &'a str,
     /// As it was sent.
-    #[schema(value_type = serde_json::Value)]
-    value: Raw<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<serde_json::Value>)]
+    value: Option<Raw<'a>>,
+    /// With `base64`, or if it was sent so: bytes, in place of `value`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
     #[serde(flatten)]
     #[schema(inline)]
     stored: Stored<'a>,
@@ -87,7 +91,7 @@ struct AckResponse {
 
 /// Store a value; answered once the quorum of followers holds it.
 #[utoipa::path(post, path = "/write", tag = "store", request_body = WriteBody,
-    params(WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability),
+    params(WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability, Base64),
     responses((status = 200, description = "On the leader and on the quorum", body = WriteResponse), WriteErrors))]
 pub(crate) async fn write(
     State(api): State<Arc<Api>>,
@@ -125,12 +129,15 @@ pub(crate) struct WriteParameters {
     is_traced: bool,
     ttl: Option<Ttl>,
     lease: Option<Box<str>>,
+    bytes_as: BytesAs,
 }
 
 impl WriteParameters {
     pub(crate) fn parse(Parts { uri, headers, .. }: &Parts) -> Result<WriteParameters, ApiError> {
-        let query =
-            Query::parse(uri.query(), &["quorum", "if_version", "trace", "ttl", "lease", "durability"])?;
+        let query = Query::parse(
+            uri.query(),
+            &["quorum", "if_version", "trace", "ttl", "lease", "durability", "base64"],
+        )?;
         if query.text("ttl").is_some() && query.text("lease").is_some() {
             return Err(ApiError::invalid("ttl and lease exclude each other: a lease has a time of its own"));
         }
@@ -143,6 +150,7 @@ impl WriteParameters {
             is_traced: query.flag("trace")?,
             ttl: query.text("ttl").map(Ttl::parse).transpose()?,
             lease: query.text("lease").map(Box::from),
+            bytes_as: BytesAs::of(&query)?,
         })
     }
 }
@@ -157,16 +165,20 @@ pub(crate) struct KeyChange {
 
 impl KeyChange {
     fn of_body(api: &Api, head: &Parts, body: &[u8], op: CommandOp) -> Result<KeyChange, ApiError> {
-        let (retry, options) = (retry_key(api, head, body)?, WriteParameters::parse(head)?);
+        let (retry, mut options) = (retry_key(api, head, body)?, WriteParameters::parse(head)?);
         let parsed = WriteBody::parse(body, api.limits.max_key_bytes, api.bounds())?;
-        let value = match parsed.value {
+        if parsed.value_base64.is_some() {
+            options.bytes_as = BytesAs::Base64;
+        }
+        let value = parsed.value.map(|value| Value::from_json_text(value.get()));
+        let value = match value_or_bytes(value, parsed.value_base64.as_deref()) {
             _ if op == CommandOp::Delete => None,
-            Some(value) => Some(Value::from_json_text(value.get())),
-            None => {
+            Ok(None) => {
                 return Err(ApiError::invalid(
-                    "missing field `value`: send {\"key\":…,\"value\":<any JSON>}; null is a value too",
+                    "missing field `value`: send {\"key\":…,\"value\":<any JSON>}; null is a value too, and bytes go into `value_base64`",
                 ));
             }
+            value => value?,
         };
         Ok(KeyChange { key: parsed.key.into(), value, options, retry })
     }
@@ -176,7 +188,8 @@ pub(crate) async fn store(
     api: &Api,
     KeyChange { key, value, options, retry }: KeyChange,
 ) -> Result<Response, ApiError> {
-    let WriteParameters { quorum, durability, if_version, must_exist, is_traced, ttl, lease } = options;
+    let WriteParameters { quorum, durability, if_version, must_exist, is_traced, ttl, lease, bytes_as } =
+        options;
     let lease = lease.map(|text| parse_lease(&text)).transpose()?;
     if let Some(lease) = lease {
         check_lease(api, lease)?;
@@ -212,7 +225,11 @@ pub(crate) async fn store(
     let (status, key) = (SuccessStatus::Success, &*key);
     let size = key.len() + value.as_ref().map_or(0, |value| value.as_str().len());
     let mut response = match &value {
-        Some(value) => serialized(&WriteResponse { status, key, value: Raw(value), stored }, size),
+        Some(value) => {
+            let value_base64 = bytes_as.base64(value);
+            let value = value_base64.is_none().then_some(Raw(value));
+            serialized(&WriteResponse { status, key, value, value_base64, stored }, size)
+        }
         None => serialized(&DeleteResponse { status, key, stored }, size),
     };
     mark_replayed(&mut response, written.transaction.is_some_and(|outcome| outcome.is_replayed));
@@ -225,8 +242,12 @@ struct ReadResponse<'a> {
     status: SuccessStatus,
     key: &'a str,
     /// As it was sent.
-    #[schema(value_type = serde_json::Value)]
-    value: Raw<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<serde_json::Value>)]
+    value: Option<Raw<'a>>,
+    /// With `base64`: bytes, in place of `value`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
     /// `true` if `value` is an envelope of bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     binary: Option<bool>,
@@ -245,10 +266,10 @@ struct ReadResponse<'a> {
 
 /// Read a key: this node's own copy, or with the guarantees asked for.
 #[utoipa::path(get, path = "/read", tag = "store",
-    params(("key" = String, Query, description = "The key"), ReadQuorum, MinAcks, MinVersion, Consistency),
+    params(("key" = String, Query, description = "The key"), ReadQuorum, MinAcks, MinVersion, Consistency, Base64),
     responses((status = 200, description = "The value", body = ReadResponse), ReadErrors))]
 pub(crate) async fn read(State(api): State<Arc<Api>>, request: Request) -> Result<Response, ApiError> {
-    let known = &["key", "quorum", "min_acks", "min_version", "consistency"];
+    let known = &["key", "quorum", "min_acks", "min_version", "consistency", "base64"];
     let query = Query::parse(request.uri().query(), known)?;
     let key = query.text("key").ok_or_else(|| ApiError::invalid("missing query parameter: /read?key=…"))?;
     json::check_key(key, api.limits.max_key_bytes)?;
@@ -258,13 +279,16 @@ pub(crate) async fn read(State(api): State<Arc<Api>>, request: Request) -> Resul
 /// Reads a key, with the guarantees that the query asks for.
 async fn look_up(api: &Api, key: &str, query: &Query<'_>) -> Result<Response, ApiError> {
     check_read(api, key)?;
+    let bytes_as = BytesAs::of(query)?;
     let found = api.replication.read(key, parse_read_options(api, query)?).await?;
     let lease = api.replication.lease_at(key, found.version);
+    let Shown { value, value_base64, binary } = bytes_as.show(Some(&found.value));
     let response = ReadResponse {
         status: SuccessStatus::Success,
         key,
-        value: Raw(&found.value),
-        binary: binary(Some(&found.value)),
+        value,
+        value_base64,
+        binary,
         version: found.version,
         expires_in_ms: time_left(api, key, &found),
         leased: lease.map(|_| true),
@@ -319,6 +343,8 @@ struct CommandRequest {
     key: String,
     /// The value to write: any JSON.
     value: Option<serde_json::Value>,
+    /// Bytes, in place of `value`.
+    value_base64: Option<String>,
 }
 
 /// The answer of /write, /delete or /read.
@@ -329,6 +355,8 @@ struct CommandResponse {
     key: String,
     /// Of a write or a read: as it was sent.
     value: Option<serde_json::Value>,
+    /// With `base64`, or if it was sent so: bytes, in place of `value`.
+    value_base64: Option<String>,
     /// Of a read: `true` if `value` is an envelope of bytes.
     binary: Option<bool>,
     version: u64,
@@ -346,7 +374,7 @@ struct CommandResponse {
 #[utoipa::path(post, path = "/api/command", operation_id = "command", tag = "store", request_body = CommandRequest,
     params(
         ("quorum" = Option<u64>, Query, minimum = 1, description = "As for /write, /delete or /read"),
-        IfVersion, MinAcks, MinVersion, Consistency, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability,
+        IfVersion, MinAcks, MinVersion, Consistency, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability, Base64,
     ),
     responses(
         (status = 200, description = "As /write, /delete or /read respond", body = CommandResponse),
@@ -368,8 +396,10 @@ pub(crate) async fn command(
         }
         CommandOp::Read => {
             retry_key(&api, &head, &body)?;
-            let query =
-                Query::parse(head.uri.query(), &["quorum", "min_acks", "min_version", "consistency"])?;
+            let query = Query::parse(
+                head.uri.query(),
+                &["quorum", "min_acks", "min_version", "consistency", "base64"],
+            )?;
             let parsed = WriteBody::parse(&body, api.limits.max_key_bytes, api.bounds())?;
             look_up(&api, &parsed.key, &query).await
         }

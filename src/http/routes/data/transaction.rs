@@ -15,10 +15,10 @@ use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::parse_transaction;
 use crate::http::codec::query::Query;
-use crate::http::codec::response::{DoneBy, Raw, SuccessStatus, binary, mark_replayed, serialized};
+use crate::http::codec::response::{BytesAs, DoneBy, Raw, Shown, SuccessStatus, mark_replayed, serialized};
 use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaderErrors, LeaseErrors};
-use crate::http::openapi::parameters::{IdempotencyKey, WithDurability, WriteQuorum};
+use crate::http::openapi::parameters::{Base64, IdempotencyKey, WithDurability, WriteQuorum};
 use crate::mode::Durability;
 use crate::replication::outcome::{Request, Write, WriteFailure, Written};
 use crate::store::{
@@ -28,7 +28,7 @@ use crate::store::{
 /// Compare, write, delete and read several keys in one step: all of it happens, or nothing. `then` is carried out if every comparison
 /// in `if` holds, else `else`.
 #[utoipa::path(post, path = "/txn", operation_id = "transact", tag = "store", request_body = Transaction,
-    params(WriteQuorum, IdempotencyKey, WithDurability),
+    params(WriteQuorum, IdempotencyKey, WithDurability, Base64),
     responses(
         (status = 200, description = "One of the branches was carried out, and is on the quorum", body = TransactionResponse),
         CommitErrors, LeaderErrors, GrowthErrors, LeaseErrors,
@@ -38,10 +38,11 @@ pub(crate) async fn transact(
     State(api): State<Arc<Api>>,
     JsonBody(head, body): JsonBody,
 ) -> Result<Response, ApiError> {
-    let query = Query::parse(head.uri.query(), &["quorum", "durability"])?;
+    let query = Query::parse(head.uri.query(), &["quorum", "durability", "base64"])?;
+    let bytes_as = BytesAs::of(&query)?;
     conditions::check_absent(&head.headers)?;
     let limits = &api.limits;
-    let (mut transaction, leases) =
+    let (mut transaction, leases, of_bytes) =
         parse_transaction(&body, limits.max_key_bytes, limits.txn_ops_max, api.bounds())?;
     transaction.retry = retry_key(&api, &head, &body)?.map(|retry| *retry);
     transaction.reads_versions = false;
@@ -63,7 +64,9 @@ pub(crate) async fn transact(
         ));
     }
     let (quorum, durability) = (query.quorum("quorum")?, query.durability()?);
-    let written = transact_once(&api, Request { quorum, durability, ..Request::new(stored) }).await?;
+    let written =
+        transact_once(&api, Request { quorum, durability, ..Request::new(stored.comparing_bytes(of_bytes)) })
+            .await?;
     let Some(outcome) = &written.transaction else {
         return Err(ApiError::new(
             Code::Internal,
@@ -77,7 +80,7 @@ pub(crate) async fn transact(
         status: SuccessStatus::Success,
         succeeded: outcome.succeeded,
         version: outcome.version,
-        results: branch.map(OpResult::from).collect(),
+        results: branch.map(|(operation, result)| OpResult::new(operation, result, bytes_as)).collect(),
         acks: written.acks,
         quorum: written.quorum,
         done_by: DoneBy::new(&api.node_id, written.done_by.as_deref()),
@@ -161,6 +164,9 @@ struct OpResult<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<serde_json::Value>)]
     value: Option<Raw<'a>>,
+    /// With `base64`: bytes, in place of `value`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
     /// `true` if `value` is an envelope of bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     binary: Option<bool>,
@@ -172,14 +178,16 @@ struct OpResult<'a> {
     found: Option<bool>,
 }
 
-impl<'a> From<(&'a TransactionOp, &'a TransactionResult)> for OpResult<'a> {
-    fn from((operation, result): (&'a TransactionOp, &'a TransactionResult)) -> OpResult<'a> {
+impl<'a> OpResult<'a> {
+    fn new(operation: &'a TransactionOp, result: &'a TransactionResult, bytes_as: BytesAs) -> OpResult<'a> {
+        let Shown { value, value_base64, binary } = bytes_as.show(result.value.as_ref());
         let version = (result.version > 0).then_some(result.version);
         OpResult {
             op: operation.name(),
             key: operation.key(),
-            value: result.value.as_ref().map(Raw),
-            binary: binary(result.value.as_ref()),
+            value,
+            value_base64,
+            binary,
             version,
             found: version.is_none().then_some(false),
         }

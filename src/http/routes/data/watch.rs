@@ -33,11 +33,10 @@ use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::check_key;
 use crate::http::codec::query::Query;
-use crate::http::codec::response::{Raw, SuccessStatus, binary, json, write_json};
+use crate::http::codec::response::{BytesAs, Raw, Shown, SuccessStatus, json, write_json};
 use crate::http::ids::{check_history, with_history};
-use crate::http::middleware::caller::Caller;
 use crate::http::openapi::errors::ServiceErrors;
-use crate::http::openapi::parameters::{HistoryId, HistoryIdHeader};
+use crate::http::openapi::parameters::{Base64, HistoryId, HistoryIdHeader};
 use crate::http::server::departure::Departure;
 use crate::http::state::listing::{Listing, ListingCut};
 use crate::replication::Replication;
@@ -93,6 +92,9 @@ struct EventData<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<serde_json::Value>)]
     value: Option<Raw<'a>>,
+    /// With `base64`: bytes, in place of `value`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
     /// `true` if `value` is an envelope of bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     binary: Option<bool>,
@@ -107,11 +109,12 @@ struct EventData<'a> {
 }
 
 impl WatchEvent<'_> {
-    fn new(entry: &Entry, group: Option<Group>) -> WatchEvent<'_> {
-        let (event, value, reason) = match &entry.change {
-            Change::Put { value, .. } => ("put", Some(Raw(value)), None),
-            Change::Delete { reason: DeleteReason::Deleted } => ("delete", None, Some("deleted")),
-            Change::Delete { reason: DeleteReason::Expired } => ("delete", None, Some("expired")),
+    fn new(entry: &Entry, group: Option<Group>, bytes_as: BytesAs) -> WatchEvent<'_> {
+        let Shown { value, value_base64, binary } = bytes_as.show(entry.change.value());
+        let (event, reason) = match &entry.change {
+            Change::Put { .. } => ("put", None),
+            Change::Delete { reason: DeleteReason::Deleted } => ("delete", Some("deleted")),
+            Change::Delete { reason: DeleteReason::Expired } => ("delete", Some("expired")),
         };
         let group = group.filter(|group| !group.is_single());
         WatchEvent {
@@ -119,7 +122,8 @@ impl WatchEvent<'_> {
             data: EventData {
                 key: &entry.key,
                 value,
-                binary: binary(entry.change.value()),
+                value_base64,
+                binary,
                 version: entry.version,
                 group,
                 reason,
@@ -139,7 +143,7 @@ impl WatchEvent<'_> {
         ("wait" = Option<String>, Query, description =
             "One response instead of a stream: as soon as there is a change, or after this time, such as 30s (at most 10m)"),
         ("last-event-id" = Option<u64>, Header, description = "As `from`, and wins over it: what browsers send when they come back"),
-        HistoryId, HistoryIdHeader,
+        HistoryId, HistoryIdHeader, Base64,
     ),
     responses(
         (status = 200, description =
@@ -150,7 +154,11 @@ impl WatchEvent<'_> {
         (status = 410, description = "`purged`, with `first`: the changes after that version are not kept any more, or it is of another history"),
     ))]
 pub(crate) async fn watch(State(api): State<Arc<Api>>, head: Parts) -> Result<Response, ApiError> {
-    let query = Query::parse(head.uri.query(), &["key", "prefix", "from", "initial", "wait", "history_id"])?;
+    let query = Query::parse(
+        head.uri.query(),
+        &["key", "prefix", "from", "initial", "wait", "history_id", "base64"],
+    )?;
+    let bytes_as = BytesAs::of(&query)?;
     let WatchRequest { filter, after, is_initial, wait } =
         WatchRequest::parse(&query, &head.headers, api.limits.max_key_bytes)?;
     let (filter, caller) = visible::narrow(filter, api.caller())?;
@@ -177,6 +185,7 @@ pub(crate) async fn watch(State(api): State<Arc<Api>>, head: Parts) -> Result<Re
         place.open(filter.clone(), listing.as_ref().map(Listing::at).or(after))?,
         caller,
         history_id.clone(),
+        bytes_as,
     );
     // From here on, the watch ends with its history.
     if api.replication.history_id() != history_id {
@@ -350,7 +359,10 @@ fn slow_answer(api: Arc<Api>, watch: Watch, ends: Instant) -> Response {
 }
 
 fn page_text(api: &Api, watch: &mut Watch, changes: &[Recorded]) -> Bytes {
-    let events = changes.iter().map(|change| WatchEvent::new(&change.entry, Some(change.group))).collect();
+    let events = changes
+        .iter()
+        .map(|change| WatchEvent::new(&change.entry, Some(change.group), watch.bytes_as))
+        .collect();
     let (status, version) = (SuccessStatus::Success, watch.position());
     let mut text = Vec::with_capacity(changes.iter().map(|change| change.entry.size_bytes()).sum());
     let history_id = watch.history_id.as_deref();
@@ -362,18 +374,17 @@ fn page_text(api: &Api, watch: &mut Watch, changes: &[Recorded]) -> Bytes {
 async fn initial_events(
     listing: &Listing,
     filter: &Filter,
-    caller: &Caller,
+    watch: &Watch,
 ) -> Result<(Bytes, bool), ListingCut> {
     let mut text = Vec::new();
     loop {
         let page = listing.next_page()?;
         // A key comes before all others that begin with it.
         let is_last = page.is_empty() || matches!(filter, Filter::Key(_));
-        for entry in page
-            .iter()
-            .filter(|entry| !entry.change.is_delete() && filter.matches(entry) && caller.sees(&entry.key))
-        {
-            write_event(&mut text, entry, None);
+        for entry in page.iter().filter(|entry| {
+            !entry.change.is_delete() && filter.matches(entry) && watch.caller.sees(&entry.key)
+        }) {
+            write_event(&mut text, entry, None, watch.bytes_as);
         }
         if is_last {
             let at = listing.at();
@@ -393,14 +404,18 @@ fn events(watch: Watch, initial: Option<(Listing, Filter)>) -> impl Stream<Item 
     stream::unfold(Some((watch, initial)), |state| async {
         let (mut watch, initial) = state?;
         if let Some((listing, filter)) = &initial {
-            return Some(match initial_events(listing, filter, &watch.caller).await {
+            return Some(match initial_events(listing, filter, &watch).await {
                 Ok((text, is_last)) => (text, Some((watch, initial.filter(|_| !is_last)))),
                 // No change may follow: the reader begins again only as long as it has no id.
                 Err(_) => (lagged(0).into(), None),
             });
         }
         match timeout(KEEP_ALIVE, watch.next()).await {
-            Ok(Watched::Changes(batch)) => Some((batch.encoded(encode), Some((watch, None)))),
+            Ok(Watched::Changes(batch)) => {
+                let text = batch
+                    .encoded(watch.bytes_as == BytesAs::Base64, |changes| encode(changes, watch.bytes_as));
+                Some((text, Some((watch, None))))
+            }
             Ok(Watched::Lagged) => Some((last_event(&mut watch).into(), None)),
             // With an id: a watch of a key that rarely changes would otherwise come back with one that is too old.
             Err(_) => {
@@ -422,19 +437,19 @@ fn lagged(last: Version) -> String {
     format!("event: lagged\ndata: {{\"last\":{last}}}\n\n")
 }
 
-fn encode(changes: &[Recorded]) -> Bytes {
+fn encode(changes: &[Recorded], bytes_as: BytesAs) -> Bytes {
     let mut text = Vec::with_capacity(changes.iter().map(|change| change.entry.size_bytes()).sum());
-    changes.iter().for_each(|change| write_event(&mut text, &change.entry, Some(change.group)));
+    changes.iter().for_each(|change| write_event(&mut text, &change.entry, Some(change.group), bytes_as));
     text.into()
 }
 
 /// Appends an event in the form of the standard, which has no line breaks within a line of data. What was there when the stream began
 /// has no id and no group.
-fn write_event(text: &mut Vec<u8>, change: &Entry, group: Option<Group>) {
+fn write_event(text: &mut Vec<u8>, change: &Entry, group: Option<Group>, bytes_as: BytesAs) {
     if group.is_some() {
         text.extend_from_slice(format!("id: {}\n", change.version).as_bytes());
     }
-    let WatchEvent { event, data } = WatchEvent::new(change, group);
+    let WatchEvent { event, data } = WatchEvent::new(change, group, bytes_as);
     text.extend_from_slice(b"event: ");
     text.extend_from_slice(event.as_bytes());
     text.extend_from_slice(b"\ndata: ");
@@ -459,8 +474,10 @@ mod tests {
         let value = Some(Value::from_json_text("[\n1,\r\n2\r]"));
         let put = Entry { key: "a\n".into(), version: 7, change: value.into() };
         let delete = Entry { key: "b".into(), version: 8, change: Change::DELETE };
-        let text =
-            encode(&[put, delete].map(|entry| Recorded { group: Group::single(entry.version), entry }));
+        let text = encode(
+            &[put, delete].map(|entry| Recorded { group: Group::single(entry.version), entry }),
+            BytesAs::Envelope,
+        );
         let expected = "id: 7\nevent: put\ndata: {\"key\":\"a\\n\",\"value\":[\ndata: 1,\ndata: 2\ndata: ],\"version\":7}\n\n\
                         id: 8\nevent: delete\ndata: {\"key\":\"b\",\"version\":8,\"reason\":\"deleted\"}\n\n";
         assert_eq!(text, expected);
@@ -469,7 +486,8 @@ mod tests {
     #[test]
     fn changes_of_one_transaction_name_their_group() {
         let delete = Entry { key: "b".into(), version: 8, change: Change::DELETE };
-        let text = encode(&[Recorded { entry: delete, group: Group { first: 7, last: 8 } }]);
+        let text =
+            encode(&[Recorded { entry: delete, group: Group { first: 7, last: 8 } }], BytesAs::Envelope);
         let expected = "id: 8\nevent: delete\ndata: {\"key\":\"b\",\"version\":8,\"group\":[7,8],\"reason\":\"deleted\"}\n\n";
         assert_eq!(text, expected);
     }

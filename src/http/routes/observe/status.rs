@@ -19,10 +19,11 @@ use crate::http::Api;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
 use crate::http::codec::relay::relay;
-use crate::http::codec::response::{serialized, write_json};
+use crate::http::codec::response::{BytesAs, serialized, write_json};
 use crate::http::extract::Path;
 use crate::http::middleware::caller::Caller;
 use crate::http::openapi::errors::InputErrors;
+use crate::http::openapi::parameters::Base64;
 use crate::replication::RestartAdvice;
 use crate::replication::history::{LogLine, LogOp, LogPage, LogRange, OpOutcome, TermOrEpoch};
 use crate::replication::reason::Reason;
@@ -334,6 +335,9 @@ pub(crate) struct LineResponse {
     key: Option<String>,
     #[schema(value_type = Option<serde_json::Value>)]
     value: Option<Value>,
+    /// With `base64`: the bytes of a `write`, whose `value` is then null.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
     /// None if it was refused, is not applied yet, or this node does not know any more.
     version: Option<u64>,
     /// The first and the last version that were given in one step with this one: those of a transaction, or of a lease that ended.
@@ -378,6 +382,11 @@ impl LineResponse {
     /// Returns true if `caller` may use every key that the line names.
     pub(super) fn is_visible(&self, caller: &Caller) -> bool {
         !caller.is_restricted() || self.keys.iter().all(|key| caller.sees(key))
+    }
+
+    fn showing(self, bytes_as: BytesAs) -> LineResponse {
+        let value_base64 = self.value.as_ref().and_then(|value| bytes_as.base64(value));
+        LineResponse { value: self.value.filter(|_| value_base64.is_none()), value_base64, ..self }
     }
 
     /// The line without its value, which may be large.
@@ -427,6 +436,7 @@ impl From<LogLine> for LineResponse {
             op,
             key,
             value,
+            value_base64: None,
             version,
             group,
             committed: is_committed,
@@ -443,6 +453,7 @@ impl From<LogLine> for LineResponse {
         ("from" = Option<u64>, Query, description = "From this index on; the newest if it is not given"),
         ("limit" = Option<u64>, Query, minimum = 1, maximum = 10000, description =
             "At most that many lines, 1000 if it is not given. An atomic change is never split, so there may be more"),
+        Base64,
     ),
     responses(
         (status = 200, description = "A part of the log; also shorter than asked for where values are large", body = LogsResponse),
@@ -452,7 +463,8 @@ impl From<LogLine> for LineResponse {
         (status = 500, description = "`internal`: the log cannot be read"),
     ))]
 pub(crate) async fn logs(State(api): State<Arc<Api>>, uri: Uri) -> Result<Response, ApiError> {
-    let query = Query::parse(uri.query(), &["from", "limit"])?;
+    let query = Query::parse(uri.query(), &["from", "limit", "base64"])?;
+    let bytes_as = BytesAs::of(&query)?;
     let lines_max = match query.number("limit", 1)?.map(usize::try_from) {
         None => LOG_LINES_DEFAULT,
         Some(Ok(limit)) if limit <= LOG_LINES_MAX => limit,
@@ -471,7 +483,12 @@ pub(crate) async fn logs(State(api): State<Arc<Api>>, uri: Uri) -> Result<Respon
         first,
         last: end.checked_sub(1).filter(|last| *last >= first),
         next,
-        entries: lines.into_iter().map(LineResponse::from).filter(|line| line.is_visible(&caller)).collect(),
+        entries: lines
+            .into_iter()
+            .map(LineResponse::from)
+            .filter(|line| line.is_visible(&caller))
+            .map(|line| line.showing(bytes_as))
+            .collect(),
     };
     Ok(serialized(&answer, 4096))
 }

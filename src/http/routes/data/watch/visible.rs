@@ -4,6 +4,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use crate::http::codec::error::ApiError;
+use crate::http::codec::response::BytesAs;
 use crate::http::middleware::caller::Caller;
 use crate::replication::watch::{self, ChangeBatch, Filter, Watched};
 use crate::security::Role;
@@ -25,11 +26,17 @@ pub(super) struct Watch {
     pub caller: Caller,
     /// The history of all its changes.
     pub history_id: Option<String>,
+    pub bytes_as: BytesAs,
 }
 
 impl Watch {
-    pub(super) fn new(all: watch::Watch, caller: Caller, history_id: Option<String>) -> Watch {
-        Watch { all, caller, history_id }
+    pub(super) fn new(
+        all: watch::Watch,
+        caller: Caller,
+        history_id: Option<String>,
+        bytes_as: BytesAs,
+    ) -> Watch {
+        Watch { all, caller, history_id, bytes_as }
     }
 
     /// Cancel safe.
