@@ -17,7 +17,6 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-use super::connection::Connection;
 use super::guard::GuardState;
 use crate::observe::REPEATED;
 
@@ -29,7 +28,7 @@ const SILENT_TIMEOUTS_MAX: u32 = 3;
 
 /// Tells a handler that its client has stopped sending. Only the requests that [`may_wait`] have one that ever does.
 #[derive(Clone, Default)]
-pub(crate) struct Departure(pub(super) Option<Arc<Connection>>);
+pub(crate) struct Departure(pub(super) Option<Arc<dyn AsRef<GuardState> + Send + Sync>>);
 
 pub(super) fn may_wait(path: &str) -> bool {
     path == "/watch" || path.starts_with("/v1/")
