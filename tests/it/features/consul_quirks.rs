@@ -27,8 +27,14 @@ fn doubled_slashes_are_redirected_unless_they_name_stored_keys() {
         done(node, "PUT /v1/kv/a/%2Fb", "old");
         done(node, "PUT /v1/kv/a//b", "new");
         assert_eq!(ask(node, "GET /v1/kv/a//b?raw", "").body, "new");
-        assert_eq!(ask(node, "GET /v1/kv/a//", "").status, 301);
-        assert_eq!(done(node, "GET /v1/kv/a//?keys", ""), json!(["a//b"]));
+        done(node, "PUT /v1/kv/a//c", "in the same tree");
+        assert_eq!(done(node, "GET /v1/kv/a//?keys", ""), json!(["a//b", "a//c"]));
+        done(node, "PUT /v1/kv/%2Fold/k", "");
+        assert_eq!(
+            ["old/new", "a/b"].map(|key| ask(node, &format!("GET /v1/kv//{key}"), "").status),
+            [404, 301]
+        );
+        done(node, "DELETE /v1/kv//old/k", "");
         done(node, "DELETE /v1/kv/a//?recurse", "");
         assert_eq!(done(node, "GET /v1/kv/?keys", ""), json!(["a/b"]));
     });

@@ -1,6 +1,7 @@
 //! Doubled slashes in a path. Consul redirects to the path without them, and programs count on that when they write `/app/a` for `app/a`.
 //!
-//! Keys may have such slashes too, and Go's client cannot escape one. So a path that names stored keys is taken as it is.
+//! Keys may have such slashes too, and Go's client cannot escape one. So a path into a tree of such keys is taken as it is: by every
+//! method, or a program would not list what it has written.
 
 use axum::http::header::LOCATION;
 use axum::http::{Method, StatusCode, Uri};
@@ -40,7 +41,7 @@ impl Call {
 
     async fn names_stored_keys(&self) -> Result<bool, ApiError> {
         let (Call { api, head, parameters, .. }, name) = (self, prefix_of(self)?);
-        // A caller learns nothing about the keys of others.
+        // A caller learns nothing about the trees of others.
         if !api.caller().sees(&name) {
             return Ok(false);
         }
@@ -48,13 +49,8 @@ impl Call {
         if !(is_read && parameters.has("stale")) {
             api.replication.catch_up(Instant::now() + api.limits.read_timeout).await?;
         }
-        let is_prefix =
-            (is_read && parameters.has("keys")) || (head.method != Method::PUT && parameters.has("recurse"));
-        Ok(api
-            .replication
-            .own_store()?
-            .listed_keys(&name, 1)
-            .first()
-            .is_some_and(|first| is_prefix || *first == *name))
+        let first_segment = name.match_indices('/').nth(1).map_or(name.len(), |(at, _)| at + 1);
+        let tree = &name[..name.rfind("//").map_or(first_segment, |at| at + 2)];
+        Ok(!api.replication.own_store()?.listed_keys(tree, 1).is_empty())
     }
 }
