@@ -62,13 +62,19 @@ impl Departure {
 }
 
 /// Has the kernel break the connection if its client vanishes. That also hits one that leaves its receive buffer full for as long, so
-/// it is not for all connections: a watch can resume, and a download cannot.
-pub(super) fn limit_silence(socket: &TcpStream, header_timeout: Duration) {
+/// `None` lifts it again: a watch can resume, and a download cannot.
+pub(super) fn limit_silence(socket: &TcpStream, header_timeout: Option<Duration>) {
     // Keep-alives are set in whole seconds. They are sent only while no data is in flight, and the user timeout covers both cases.
-    let (socket, interval) = (SockRef::from(socket), header_timeout.max(Duration::from_secs(1)));
-    let set = socket
-        .set_tcp_keepalive(&TcpKeepalive::new().with_time(interval).with_interval(interval))
-        .and_then(|()| socket.set_tcp_user_timeout(Some(interval * SILENT_TIMEOUTS_MAX)));
+    let (socket, interval) =
+        (SockRef::from(socket), header_timeout.map(|time| time.max(Duration::from_secs(1))));
+    let set = match interval {
+        Some(interval) => {
+            socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(interval).with_interval(interval))
+        }
+        None => socket.set_keepalive(false),
+    };
+    let set = set
+        .and_then(|()| socket.set_tcp_user_timeout(interval.map(|interval| interval * SILENT_TIMEOUTS_MAX)));
     if let Err(error) = set {
         tracing::warn!(target: REPEATED, %error, "cannot set TCP timeouts: a client that vanishes keeps its slot for minutes");
     }

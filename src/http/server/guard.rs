@@ -89,13 +89,14 @@ impl GuardState {
     }
 }
 
-/// Called with the stream and `HEADER_TIMEOUT` when a client first waits on it.
-pub(super) type OnWait<S> = fn(&S, Duration);
+/// Called with the stream and `HEADER_TIMEOUT` when a client begins to wait on it, and without that when it no longer does.
+pub(super) type OnWait<S> = fn(&S, Option<Duration>);
 
 /// A stream whose requests are checked, and whose activity is told to its watch.
 pub(super) struct Guard<S, Owner> {
     stream: S,
-    on_wait: Option<OnWait<S>>,
+    on_wait: OnWait<S>,
+    was_waiting: bool,
     owner: Arc<Owner>,
     expected: StreamPart,
     /// Bytes that were read and not passed on yet.
@@ -121,7 +122,8 @@ impl<S, Owner: AsRef<GuardState>> Guard<S, Owner> {
         let (expected, kept) = (StreamPart::Head, Vec::new());
         Guard {
             stream,
-            on_wait: Some(on_wait),
+            on_wait,
+            was_waiting: false,
             owner,
             expected,
             kept,
@@ -345,13 +347,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin, Owner: AsRef<GuardState>> AsyncWrite for
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         // `hyper` does not read during a response, but it flushes whenever it is polled.
-        if self.state().is_waiting.load(Ordering::Relaxed) {
-            if let Some(on_wait) = self.on_wait.take() {
-                on_wait(&self.stream, self.state().watch.header_timeout);
-            }
-            if self.has_left(context) {
-                let _ = self.state().end.set(());
-            }
+        let is_waiting = self.state().is_waiting.load(Ordering::Relaxed);
+        if std::mem::replace(&mut self.was_waiting, is_waiting) != is_waiting {
+            (self.on_wait)(&self.stream, is_waiting.then_some(self.state().watch.header_timeout));
+        }
+        if is_waiting && self.has_left(context) {
+            let _ = self.state().end.set(());
         }
         Pin::new(&mut self.stream).poll_flush(context)
     }
