@@ -79,11 +79,11 @@ use state_hash::Hashing;
 pub(crate) use txn::Decided;
 pub(crate) use txn::action::{Action, Operation};
 pub(crate) use txn::bytes::value_or_bytes;
-pub(crate) use txn::draft::Draft;
+pub(crate) use txn::draft::{Draft, GroupLimits};
 pub(crate) use txn::json_equality::Skips;
 pub(crate) use txn::leased::{ClientTransaction, OpLeases};
 pub use txn::outcome::{TransactionError, TransactionOutcome, TransactionResult};
-pub(crate) use txn::resolution::{GroupLimits, Intent};
+pub(crate) use txn::resolution::Intent;
 pub use txn::{Comparison, Expected, Transaction, TransactionOp};
 pub(crate) use view::{PointInTimeView, ViewBudget, ViewError};
 

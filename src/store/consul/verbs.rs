@@ -8,7 +8,7 @@ use super::item::in_base64;
 use super::names::delay_key;
 use super::overlay::Overlay;
 use super::{Item, Session, SessionId};
-use crate::store::txn::resolution::PREFIX_KEYS_MAX;
+use crate::store::txn::draft::PREFIX_KEYS_MAX;
 use crate::store::{
     Change, Draft, GroupLimits, Key, Transaction, TransactionOp, Version, is_reserved, json_len,
 };

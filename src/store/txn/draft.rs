@@ -9,6 +9,22 @@ use crate::store::collections::btree::Listed;
 use crate::store::consul::{SessionId, named_holder};
 use crate::store::{Entry, Key, Store, Version, Versioned};
 
+/// Keys of one prefix delete, at most. Every node applies them without a pause, which must not cost a leader its heartbeats.
+pub(in crate::store) const PREFIX_KEYS_MAX: usize = 32_768;
+
+/// What a transaction that is resolved on a draft has to stay within.
+#[derive(Clone, Copy)]
+pub(crate) struct GroupLimits<'a> {
+    /// `MAX_BODY_BYTES`
+    pub body_bytes: usize,
+    /// Its size in a message between nodes.
+    pub bytes: usize,
+    /// The versions that `MAX_TAIL` allows, in quorum mode.
+    pub keys: usize,
+    /// Brings sessions of format 2 into use. Returns false while a node cannot read them.
+    pub enable_unlisted: &'a dyn Fn() -> bool,
+}
+
 pub(crate) struct Draft<'a> {
     pub store: &'a Store,
     version: Version,

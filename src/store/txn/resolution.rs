@@ -7,12 +7,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::draft::{GroupLimits, PREFIX_KEYS_MAX};
 use super::{Comparison, Expected, PART_OVERHEAD_BYTES, Transaction, TransactionOp};
 use crate::store::consul::{self, Op, Report, Session, SessionEnd, SessionId};
 use crate::store::{Change, Draft, Key, RetryKey, json_len};
-
-/// Keys of one prefix delete, at most. Every node applies them without a pause, which must not cost a leader its heartbeats.
-pub(in crate::store) const PREFIX_KEYS_MAX: usize = 32_768;
 
 /// Bytes that a deleted key adds to a message beside its name, at most: its entry, and its result in an idempotency record.
 const DELETE_OVERHEAD_BYTES: usize = 82;
@@ -38,19 +36,6 @@ pub(crate) enum Intent {
     RenewSession(SessionId),
     /// The next step of a session's end.
     EndSession(SessionEnd),
-}
-
-/// What a resolved transaction has to stay within.
-#[derive(Clone, Copy)]
-pub(crate) struct GroupLimits<'a> {
-    /// `MAX_BODY_BYTES`
-    pub body_bytes: usize,
-    /// Its size in a message between nodes.
-    pub bytes: usize,
-    /// The versions that `MAX_TAIL` allows, in quorum mode.
-    pub keys: usize,
-    /// Brings sessions of format 2 into use. Returns false while a node cannot read them.
-    pub enable_unlisted: &'a dyn Fn() -> bool,
 }
 
 impl Intent {

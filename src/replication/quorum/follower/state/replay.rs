@@ -31,7 +31,7 @@ pub(crate) enum Record {
     /// A promise that changed something.
     Promise(PromiseRequest),
     /// A heartbeat that changed something.
-    Heartbeat(HeartbeatRequest),
+    Heartbeat(Box<HeartbeatRequest>),
     /// Entries.
     Replicate(ReplicateRequest),
     /// A part of a snapshot.
@@ -193,7 +193,7 @@ impl Replay {
             Record::Discard {} => self.follower.stage = None,
             Record::Ages(ages) => self.ages = ages,
             Record::Promise(request) => drop(self.follower.promise(request)?),
-            Record::Heartbeat(request) => drop(self.addressed(request.header).heartbeat(request)?),
+            Record::Heartbeat(request) => drop(self.addressed(request.header).heartbeat(*request)?),
             Record::Replicate(request) => drop(self.addressed(request.header).replicate(request, now)?),
             Record::Snapshot(request) => {
                 // The ages so far may be of another history.
