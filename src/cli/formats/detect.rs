@@ -4,7 +4,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::foreign::ETCD_FIELDS;
 use super::lines::{BASE64_ADVICE, HEADER, OTHER_FIELDS, VALUE_FIELDS};
-use super::stream::base64_in;
+use super::stream::{base64_in, shows_base64};
 use super::{Format, env, terminal};
 
 /// What a row of Consul may have.
@@ -49,18 +49,26 @@ fn of_object(start: &Start<'_>) -> Result<Format, String> {
     let is_error = start.has(&["error", "message"])
         && (start.json("status").starts_with(b"\"error\"")
             || (start.has(&["code"]) && start.has_only(&["error", "message", "code"])));
+    let is_response = start.has(&["status", "node_id"])
+        && (start.json("status").starts_with(b"\"success\"") || start.has(&["role", "version"]));
+    let has_only_kvs =
+        start.has_only(&["kvs", "count", "more"]) && matches!(start.json("kvs"), [b'[' | b'n', ..]);
     // An empty response of etcd has nothing but its header.
     let is_etcd = start.has(&["header", "kvs"])
         || start.inner("header").has(&["cluster_id", "revision"])
-        || (start.inner("kvs").has(&["key"]) && start.has_only(&["kvs", "count", "more"]));
+        || (has_only_kvs && start.inner("kvs").is_etcd_row());
     match () {
         () if start.has(&[HEADER]) => Ok(Format::Export),
         () if start.has(&["backup", "node_id", "created_unix_ms"]) => Ok(Format::Backup),
         () if start.has(&["status", "node_id", "role", "data"]) => Ok(Format::Data),
         // As jq leaves it when it picks or sorts the fields.
-        () if start.has_only(&["count", "data"]) && start.inner("data").is_listed() => Ok(Format::Data),
+        () if start.has_only(&["count", "data"]) && start.inner("data").is_listed() => Err(format!("it may be a listing, which needs --format data. {ADVICE}")),
         () if is_etcd || start.is_etcd_row() => Ok(Format::Etcd),
-        () if start.is_consul_row() => Ok(Format::Consul),
+        () if has_only_kvs => Err(format!("it may be a dump of etcd, which is empty or needs --format etcd. {ADVICE}")),
+() if start.is_consul_row() => match base64_in(start.json("value")) {
+Some(bytes) if shows_base64(&bytes) => Ok(Format::Consul),
+_ => Err(format!("its values may be base64: {BASE64_ADVICE}")),
+},
         () if is_error => Err(format!(
             "it is an error response: {:?}. {ADVICE}",
             next::<String>(&mut start.json("message")).unwrap_or_default()
@@ -70,11 +78,11 @@ fn of_object(start: &Start<'_>) -> Result<Format, String> {
             "its object has \"key\", \"value\" and other fields: add --format jsonl if it is one key, or --format json if every field is a key"
                 .into(),
         ),
-        () if start.has(&["node_id"]) && start.json("status").starts_with(b"\"success\"") => {
+        () if is_response => {
             Err(format!("it is a node's response, but no listing. {ADVICE}"))
         }
         () if start.is_listed() => {
-            Err(format!("it looks like the \"data\" of a listing: import it as {{\"data\": …}}. {ADVICE}"))
+            Err(format!("it looks like the \"data\" of a listing: import the whole listing, with its values. {ADVICE}"))
         }
         () => Ok(Format::Json),
     }
@@ -176,13 +184,12 @@ impl<'a> Start<'a> {
             && (self.is_cut_off || value.starts_with(b"null") || base64_in(value).is_some())
     }
 
-    /// Whether each field is a row of a listing.
+    /// Whether each field is a row of a listing, which has no value after `--keys-only`. The first must be whole.
     fn is_listed(&self) -> bool {
         let is_row = |(index, (_, json)): (usize, &(String, &[u8]))| {
             let (row, is_partial) = (Start::of(json), self.is_cut_off && index + 1 == self.fields.len());
             row.has_only_record_fields()
-                && (row.has_any(&VALUE_FIELDS) || (is_partial && index > 0))
-                && (next::<u64>(&mut row.json("version")).is_some() || is_partial)
+                && if is_partial { index > 0 } else { next::<u64>(&mut row.json("version")).is_some() }
         };
         !self.fields.is_empty() && self.fields.iter().enumerate().all(is_row)
     }

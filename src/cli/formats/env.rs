@@ -3,7 +3,7 @@
 //! Where python-dotenv, Docker Compose and Node read a line differently, a note says what was done.
 //! `$NAME` stays as it is. That rules out the dotenv crates, which replace it from the environment of the process.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io::{BufRead, Read};
 
 use super::{Record, Sink, string_value};
@@ -11,7 +11,7 @@ use super::{Record, Sink, string_value};
 /// More than any node takes. It keeps a quote that is never closed from filling the memory.
 const VALUE_BYTES_MAX: usize = 64 << 20;
 
-const NO_VALUE: &str = "left out, because the line has no value. Compose would take it from the environment";
+const NO_VALUE: &str = "lines without a value, which Compose would take from the environment, are left out";
 const COLON: &str = "NAME: VALUE is read as NAME=VALUE, as by Compose";
 const DOLLAR: &str = "$ is kept, and no variable is expanded";
 const HASH: &str = "a # without a space before it is kept, although Node begins a comment there";
@@ -24,15 +24,17 @@ const BACKSLASH: &str = "a backslash is kept, although some parsers read it as a
 type Choices = BTreeSet<&'static str>;
 
 pub(super) fn read(input: impl BufRead, sink: &mut Sink<'_>) -> Result<(), String> {
-    let mut lines = Lines { input, number: 0 };
+    let mut lines = Lines { input, number: 0, ahead: VecDeque::new() };
+    // A lone word may be part of a secret, so only its line is reported.
+    let (mut lone_lines, mut has_values) = (Vec::new(), false);
     while let Some(line) = lines.next()? {
         if is_blank(&line) {
             continue;
         }
         let number = lines.number;
         let at_line = |problem: String| format!("{problem} at line {number}");
-        if let Some(key) = variable(&line) {
-            sink.note(NO_VALUE, key);
+        if variable(&line).is_some() {
+            lone_lines.push(number.to_string());
             continue;
         }
         let (key, rest) = assignment(&line)
@@ -42,14 +44,32 @@ pub(super) fn read(input: impl BufRead, sink: &mut Sink<'_>) -> Result<(), Strin
         let value = match rest.trim_start().split_at_checked(1) {
             Some(("\"", rest)) => quoted('"', rest, &mut lines, &mut choices),
             Some(("'", rest)) => quoted('\'', rest, &mut lines, &mut choices),
+            _ if is_continued_pem(rest, &mut lines)? => Err("several lines need quotes".into()),
             _ => Ok(unquoted(rest, &mut choices).to_owned()),
         };
         choices.iter().for_each(|choice| sink.note(choice, key));
         let value = value.map_err(|problem| at_line(format!("{problem}, in the value of {key}")))?;
         sink.push(Record { key: key.to_owned(), value: string_value(&value)?, ttl: None })
             .map_err(at_line)?;
+        has_values = true;
+    }
+    if !lone_lines.is_empty() {
+        if !has_values {
+            return Err("no line has NAME=VALUE".into());
+        }
+        sink.notes.left_out += lone_lines.len();
+        sink.notes.of_file.push(format!("{NO_VALUE}: {}", lone_lines.join(", ")));
     }
     Ok(())
+}
+
+/// Its further lines would pass for names, and its padding for an assignment.
+fn is_continued_pem(text: &str, lines: &mut Lines<impl BufRead>) -> Result<bool, String> {
+    if !without_comment(text).contains("-----BEGIN") || text.contains("-----END") {
+        return Ok(false);
+    }
+    let is_body = |line: &str| assignment(line.trim_end().trim_end_matches('=')).is_none();
+    lines.look_ahead(|line| (!is_blank(line)).then(|| is_body(line)))
 }
 
 /// Whether the text begins like such a file. A lone word shows nothing, and `name: value` may as well be YAML, or `ERROR: text` a message.
@@ -132,6 +152,10 @@ fn quoted(
             match c {
                 _ if c == quote && is_blank(rest) => return Ok(value),
                 _ if c == quote => return Err(format!("text follows the closing {quote}")),
+                '\\' if quote == '\'' && is_last_backslash(rest, choices.contains(ESCAPE), lines)? => {
+                    value.push(c);
+                    choices.insert(BACKSLASH);
+                }
                 '\\' => {
                     let (text, choice) = escape(quote, rest);
                     if text.is_some() {
@@ -155,17 +179,28 @@ fn quoted(
     Err(format!("the closing {quote} is missing"))
 }
 
+/// Whether the backslash before `rest` ends a value, as in `'C:\dir\'`. It does unless the next bare quote can close the value. A quote in
+/// a comment or an assignment can only if the value `has_escapes` already.
+fn is_last_backslash(rest: &str, has_escapes: bool, lines: &mut Lines<impl BufRead>) -> Result<bool, String> {
+    let Some(after) = rest.strip_prefix('\'').filter(|after| is_blank(after)) else { return Ok(false) };
+    let closes = |line: &str| {
+        let bare = line.replace(r"\\", "_").replace(r"\'", "_");
+        let (_, tail) = bare.split_once('\'')?;
+        let stands_alone = is_blank(line) || assignment(line).is_some();
+        Some(is_blank(tail) && (has_escapes || !stands_alone))
+    };
+    Ok(!closes(after).map_or_else(|| lines.look_ahead(closes), Ok)?)
+}
+
 /// What a backslash and the first character of `rest` stand for, if they belong together, and the note on that.
 fn escape(quote: char, rest: &str) -> (Option<&str>, Option<&'static str>) {
-    let (next, after) = rest.split_at_checked(1).unwrap_or_default();
+    let next = rest.get(..1).unwrap_or_default();
     match (quote, next) {
         ('"', "n") => (Some("\n"), None),
         ('"', "r") => (Some("\r"), Some(ESCAPE)),
         ('"', "t") => (Some("\t"), Some(ESCAPE)),
         ('"', "\"" | "\\" | "$") => (Some(next), Some(ESCAPE)),
         ('"', "a" | "b" | "f" | "v" | "'") => (None, Some(BACKSLASH)),
-        // The last quote of the line ends `'C:\dir\'`.
-        ('\'', "'") if is_blank(after) && !after.trim_end().ends_with('\'') => (None, Some(BACKSLASH)),
         ('\'', "'") => (Some(next), Some(ESCAPE)),
         ('\'', "\\") => (Some(r"\\"), Some(BACKSLASH)),
         _ => (None, None),
@@ -174,27 +209,50 @@ fn escape(quote: char, rest: &str) -> (Option<&str>, Option<&'static str>) {
 
 struct Lines<R> {
     input: R,
-    /// Of the line that was read last.
-    number: u64,
+    /// Of the line that was taken last.
+    number: usize,
+    /// Read, but not taken yet.
+    ahead: VecDeque<String>,
 }
 
 impl<R: BufRead> Lines<R> {
     fn next(&mut self) -> Result<Option<String>, String> {
-        let mut line = Vec::new();
+        let line = match self.ahead.pop_front() {
+            None => self.read()?,
+            line => line,
+        };
+        self.number += 1;
+        Ok(line)
+    }
+
+    /// The first verdict on one of the coming lines, or `false`.
+    fn look_ahead(&mut self, judge: impl Fn(&str) -> Option<bool>) -> Result<bool, String> {
+        let (mut verdict, mut bytes) = (self.ahead.iter().find_map(|line| judge(line)), 0);
+        while verdict.is_none()
+            && bytes < VALUE_BYTES_MAX
+            && let Some(line) = self.read()?
+        {
+            verdict = judge(&line);
+            bytes += line.len() + size_of::<String>();
+            self.ahead.push_back(line);
+        }
+        Ok(verdict == Some(true))
+    }
+
+    fn read(&mut self) -> Result<Option<String>, String> {
+        let (mut line, number) = (Vec::new(), self.number + self.ahead.len() + 1);
         let mut input = self.input.by_ref().take(VALUE_BYTES_MAX as u64);
         match input.read_until(b'\n', &mut line).map_err(|error| error.to_string())? {
             0 => return Ok(None),
-            VALUE_BYTES_MAX => return Err(format!("line {} is too long", self.number + 1)),
-            _ => self.number += 1,
+            VALUE_BYTES_MAX => return Err(format!("line {number} is too long")),
+            _ => {}
         }
         let line = String::from_utf8(line)
-            .map_err(|_| format!("line {} is not UTF-8: save the file as UTF-8", self.number))?;
+            .map_err(|_| format!("line {number} is not UTF-8: save the file as UTF-8"))?;
         // Files that were joined have a byte order mark each.
         let line = line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
         match line.contains('\r') {
-            true => {
-                Err(format!("line {} has a CR without an LF: save the file with LF or CRLF", self.number))
-            }
+            true => Err(format!("line {number} has a CR without an LF: save the file with LF or CRLF")),
             false => Ok(Some(line.to_owned())),
         }
     }

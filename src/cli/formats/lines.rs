@@ -20,7 +20,7 @@ use quorate_client::envelope;
 use serde::Deserializer;
 use serde_json::value::RawValue;
 
-use super::stream::{Fields, Objects, base64_in, each_text};
+use super::stream::{Fields, Objects, base64_in, each_text, shows_base64};
 use super::values::respelled_envelope;
 use super::{Record, Sink, json_value};
 use crate::store::Ttl;
@@ -108,14 +108,12 @@ pub(super) fn read_export(input: impl Read, sink: &mut Sink<'_>) -> Result<(), S
 
 /// Passes over the header and the trailer of an export, so that one can be filtered.
 pub(super) fn read(input: impl Read, is_chosen: bool, sink: &mut Sink<'_>) -> Result<(), String> {
-    // Many words are valid base64, but few decode to UTF-8 or end with padding.
     let (mut may_be_base64, mut has_evidence) = (!is_chosen, false);
     let mut take = |mut fields: Fields| {
         let Line::Record = Line::of(&mut fields)? else { return Ok(()) };
         let value = fields.0.get("value").filter(|_| may_be_base64);
         match value.and_then(|value| base64_in(value.get().as_bytes())) {
-            Some(bytes) if bytes.is_empty() => {}
-            Some(bytes) => has_evidence |= bytes.len() % 3 > 0 || str::from_utf8(&bytes).is_ok(),
+            Some(bytes) => has_evidence |= shows_base64(&bytes),
             None => may_be_base64 &= value.is_some_and(|value| value.get() == "null"),
         }
         read_record(fields, sink)

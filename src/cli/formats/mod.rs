@@ -74,9 +74,10 @@ impl Sink<'_> {
     fn push(&mut self, record: Record) -> Result<(), String> {
         let json = record.value.get();
         let envelope = if self.is_exact { None } else { values::respelled_envelope(json) };
-        let may_expire = record.ttl.is_some() || !self.is_exact;
-        if has_session(envelope.as_deref().unwrap_or(json)) || (may_expire && values::is_own_lock(json)) {
-            self.note("left out, because a lock cannot be copied", &record.key);
+        if has_session(envelope.as_deref().unwrap_or(json))
+            || (record.ttl.is_some() && values::is_own_lock(json))
+        {
+            self.notes.leave_out("a lock cannot be copied", &record.key);
             return Ok(());
         }
         if envelope.is_some() {
@@ -91,7 +92,7 @@ impl Sink<'_> {
     /// For a key of a quorate cluster, which may be one that no client can write.
     fn push_own(&mut self, record: Record) -> Result<(), String> {
         if is_reserved(&record.key) || record.key.starts_with(PROBE_PREFIX) {
-            self.note("left out, because the name is reserved", &record.key);
+            self.notes.leave_out("the name is reserved", &record.key);
             return Ok(());
         }
         self.push(record)
@@ -99,7 +100,15 @@ impl Sink<'_> {
 
     /// Without its lease, the lock or the registration of a dead program would stay for ever.
     fn skip_leased(&mut self, key: &str) {
-        self.note("left out, because a lease cannot be copied", key);
+        self.notes.leave_out("a lease cannot be copied", key);
+    }
+
+    /// For the value of a lock, in a file that does not say which keys expire.
+    fn skip_possible_lock(&mut self, key: &str) {
+        self.notes.leave_out(
+            "it may be a lock, which cannot be copied. `quorate export` tells locks from data",
+            key,
+        );
     }
 
     fn note(&mut self, what: &str, key: &str) {

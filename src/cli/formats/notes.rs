@@ -1,10 +1,11 @@
 //! What the user must know about some keys, grouped so that a large file makes few lines.
 
 use std::collections::BTreeMap;
+use std::io::{self, Write};
 
-use crate::cli::output::remark;
+use crate::cli::output::printable;
 
-/// Keys that a line lists.
+/// Keys that a line lists, if they are written.
 const LISTED_MAX: usize = 20;
 
 #[derive(Debug, Default)]
@@ -14,13 +15,28 @@ pub(in crate::cli) struct Notes {
     pub(super) of_file: Vec<String>,
     /// A line for each key that no record can carry.
     pub invalid: Vec<String>,
+    /// Keys of the file that are not copied.
+    pub left_out: usize,
 }
 
 impl Notes {
-    pub(in crate::cli) fn add(&mut self, what: &str, key: &str) {
+    pub(super) fn add(&mut self, what: &str, key: &str) {
+        self.list(what, key, LISTED_MAX);
+    }
+
+    pub(in crate::cli) fn add_unwritten(&mut self, what: &str, key: &str) {
+        self.list(what, key, usize::MAX);
+    }
+
+    pub(super) fn leave_out(&mut self, reason: &str, key: &str) {
+        self.left_out += 1;
+        self.add_unwritten(&format!("left out, because {reason}"), key);
+    }
+
+    fn list(&mut self, what: &str, key: &str, listed_max: usize) {
         let (count, listed) = self.of_keys.entry(what.to_owned()).or_default();
         *count += 1;
-        if listed.len() < LISTED_MAX {
+        if listed.len() < listed_max {
             listed.push(format!("{key:?}"));
         }
     }
@@ -28,13 +44,14 @@ impl Notes {
     pub(super) fn lines(&self) -> impl Iterator<Item = String> {
         let of_keys = self.of_keys.iter().map(|(what, (count, listed))| match (*count, listed.join(", ")) {
             (1, key) => format!("the key {key}: {what}"),
-            (..=LISTED_MAX, keys) => format!("the keys {keys}: {what}"),
+            (_, keys) if *count == listed.len() => format!("the keys {keys}: {what}"),
             (_, keys) => format!("the keys {keys} and {} more: {what}", count - LISTED_MAX),
         });
         of_keys.chain(self.of_file.iter().cloned())
     }
 
     pub(in crate::cli) fn print(&self) {
-        self.lines().for_each(|line| remark(&line));
+        // A remark may be dropped if its reader is slow.
+        self.lines().for_each(|line| _ = writeln!(io::stderr(), "{}", printable(&line)));
     }
 }

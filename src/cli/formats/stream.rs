@@ -45,6 +45,11 @@ pub(super) fn base64_in(json: &[u8]) -> Option<Vec<u8>> {
     STANDARD.decode(String::deserialize(&mut serde_json::Deserializer::from_slice(json)).ok()?).ok()
 }
 
+/// Whether these decoded bytes were meant as base64. Many words are valid base64, but few decode to UTF-8 or end with padding.
+pub(super) fn shows_base64(bytes: &[u8]) -> bool {
+    !bytes.len().is_multiple_of(3) || str::from_utf8(bytes).is_ok_and(|text| !text.is_empty())
+}
+
 /// The fields of a small object, with their names in lower case.
 pub(super) struct Fields(pub BTreeMap<String, Box<RawValue>>);
 

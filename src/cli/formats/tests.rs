@@ -20,6 +20,10 @@ fn parsed(input: &[u8], format: Option<Format>) -> Result<(Format, Vec<String>, 
     Ok((format, lines, notes.lines().chain(notes.invalid.clone()).collect()))
 }
 
+fn listing(rows: &str) -> String {
+    format!(r#"{{"status":"success","node_id":"n","role":"leader","data":{{{rows}}}}}"#)
+}
+
 #[track_caller]
 fn check(input: &str, format: Format, records: &[&str]) -> Vec<String> {
     let (detected, lines, notes) = parsed(input.as_bytes(), None).unwrap();
@@ -120,8 +124,11 @@ fn json_keeps_its_spelling_whatever_the_keys_are_called() {
     assert_eq!(check(rows, Format::Jsonl, &["a=1", "b=2"]), ["the key \"a\": the field \"by\" is ignored"]);
     let large = format!("\"{}\"", "x".repeat(HEAD_BYTES as usize));
     check(&format!(r#"{{"value":{large},"key":"a"}}"#), Format::Jsonl, &[&format!("a={large}")]);
-    let listing = r#"{"status":"success","node_id":"n","role":"leader","version":1,"data":{"a":{"value":1.0,"version":1}},"count":1}"#;
-    check(listing, Format::Data, &["a=1.0"]);
+    let cert = format!(r#"{{"value":{large}}}"#);
+    check(&format!(r#"{{"cert":{cert},"b":1}}"#), Format::Json, &[&format!("cert={cert}"), "b=1"]);
+    let data = format!(r#"{{"cert":{cert}}}"#);
+    check(&format!(r#"{{"data":{data},"b":1}}"#), Format::Json, &[&format!("data={data}"), "b=1"]);
+    check(&listing(r#""a":{"value":1.0,"version":1}"#), Format::Data, &["a=1.0"]);
 }
 
 #[test]
@@ -150,7 +157,11 @@ fn the_values_of_an_env_file_stay_strings_with_a_note_where_parsers_differ() {
         (r"A='\'a\' #1'", "'a' #1", "is read as an escape"),
         (r"A='C:\dir\' # it's there", r"C:\dir\", "backslash is kept"),
         (r"A='a\\'", r"a\\", "backslash is kept"),
-        ("B\nexport C # c\nA=1", "1", "\"B\", \"C\": left out"),
+        ("B\nexport C # c\nA=1", "1", "left out: 1, 2"),
+        ("A='say \\'hi\\'\nsecond'", "say 'hi'\nsecond", "is read as an escape"),
+        ("A='\\'hi\\'\n\nb=c'", "'hi'\n\nb=c", "is read as an escape"),
+        ("A='5\\'\ntall'", "5'\ntall", "is read as an escape"),
+        (r"A='C:\dir\' # it's 'x'", r"C:\dir\", "backslash is kept"),
     ] {
         let notes = check(line, Format::Env, &[&format!("A={}", serde_json::Value::from(value))]);
         assert!(
@@ -158,6 +169,9 @@ fn the_values_of_an_env_file_stay_strings_with_a_note_where_parsers_differ() {
             "{line}: {notes:?}"
         );
     }
+    check("A='C:\\'\nB=1\nC='#f'", Format::Env, &[r#"A="C:\\""#, r#"B="1""#, "C=\"#f\""]);
+    check("A=-----BEGIN\nB=1", Format::Env, &[r#"A="-----BEGIN""#, r#"B="1""#]);
+    assert!(parsed(b"Unauthorized\n", Some(Format::Env)).unwrap_err().contains("no line has"));
     let notes = check("A: x=y # c\nB: 'b'\nC=c", Format::Env, &[r#"A="x=y""#, r#"B="b""#, r#"C="c""#]);
     assert!(notes[0].contains(r#""A", "B": NAME: VALUE"#), "{notes:?}");
     assert_eq!(read(&b"A: 1"[..], None, "app/.env", &mut |_| Ok(())).unwrap().0, Format::Env);
@@ -183,7 +197,7 @@ fn the_rows_of_a_dump_are_read_like_the_whole() {
     let notes = check(r#"{"key":"a","value":"ODA4MA=="}"#, Format::Jsonl, &[r#"a="ODA4MA==""#]);
     assert!(notes[0].contains("look like base64"), "{notes:?}");
     assert_eq!(check(r#"{"key":"a","value":"test"}"#, Format::Jsonl, &[r#"a="test""#]), [""; 0]);
-    let notes = check(r#"{"kvs":[{"key":"/w==","value":"YQ=="}]}"#, Format::Etcd, &[]);
+    let notes = check(r#"{"kvs":[{"key":"/w==","mod_revision":1,"value":"YQ=="}]}"#, Format::Etcd, &[]);
     assert_eq!(notes, [r#"key "\xff": it is not UTF-8"#]);
 }
 
@@ -198,16 +212,14 @@ fn the_row_of_a_listing_keeps_its_bytes_and_its_ttl_in_any_spelling() {
         (r#""value":{"$base64":"/w=="}"#, r#"a={"$base64":"/w=="}"#),
         (r#""value":null,"expires_in_ms":5000"#, "a=null 5000ms"),
     ] {
-        check(&format!(r#"{{"data":{{"a":{{{row},"version":9}}}}}}"#), Format::Data, &[record]);
+        check(&listing(&format!(r#""a":{{{row},"version":9}}"#)), Format::Data, &[record]);
         check(&format!(r#"{{"key":"a",{row}}}"#), Format::Jsonl, &[record]);
     }
     // `jq -S` moves the fields that mark a listing out of the head.
     let rows = vec![r#""a":{"value":1,"version":1}"#; 3_000].join(",");
-    check(
-        &format!(r#"{{"count":3000,"data":{{{rows}}},"status":"success"}}"#),
-        Format::Data,
-        &vec!["a=1"; 3_000],
-    );
+    let sorted = format!(r#"{{"count":3000,"data":{{{rows}}},"status":"success"}}"#);
+    assert!(parsed(sorted.as_bytes(), None).unwrap_err().contains("--format data"));
+    assert_eq!(parsed(sorted.as_bytes(), Some(Format::Data)).unwrap().1.len(), 3_000);
 }
 
 #[test]
@@ -218,16 +230,35 @@ fn a_lock_is_left_out_but_other_data_with_a_holder_is_not() {
         |rest| format!("{{\"quorate_export\":1}}\n{{\"key\":\"a\",\"value\":{lock}{rest}}}\n{{\"count\":1}}");
     for (input, format) in [
         (export(",\"ttl_ms\":9000"), Format::Export),
-        (format!(r#"{{"data":{{"a":{{"value":{lock},"version":1}}}}}}"#), Format::Data),
+        (listing(&format!(r#""a":{{"value":{lock},"version":1}}"#)), Format::Data),
         (format!(r#"{{"a":{session}}}"#), Format::Json),
         (format!(r#"{{"key":"a","value":{session},"binary":true}}"#), Format::Jsonl),
         (r#"{"key":"a","value":1,"leased":true}"#.into(), Format::Jsonl),
-        (format!("a={lock}"), Format::Env),
+        (
+            r#"[{"key":"a","flags":0,"value":"eyJob2xkZXIiOiJoIiwiaWQiOiIwMTIzNDU2Nzg5YWJjZGVmIn0="}]"#
+                .into(),
+            Format::Consul,
+        ),
     ] {
         assert!(check(&input, format, &[])[0].contains("cannot be copied"), "{input}");
     }
-    check(&export(""), Format::Export, &[&format!("a={lock}")]);
-    check(r#"{"a":{"holder":"h","id":"7"}}"#, Format::Json, &[r#"a={"holder":"h","id":"7"}"#]);
+    let rows = format!(r#""a":{{"value":{lock}}},"b":{{"value":{lock},"expires_in_ms":5}}"#);
+    for (input, format) in [
+        (export(""), Format::Export),
+        (listing(&rows), Format::Data),
+        (format!(r#"{{"a":{lock}}}"#), Format::Json),
+        (format!(r#"{{"key":"a","value":{lock}}}"#), Format::Jsonl),
+    ] {
+        check(&input, format, &[&format!("a={lock}")]);
+    }
+    check(
+        &listing(r#""a":{"value":{"holder":"h","id":"7"}}"#),
+        Format::Data,
+        &[r#"a={"holder":"h","id":"7"}"#],
+    );
+    let leased = r#"{"key":"a","value":1,"leased":true}"#.repeat(30);
+    let (_, notes) = read(leased.as_bytes(), None, "", &mut |_| Ok(())).unwrap();
+    assert_eq!((notes.left_out, String::from_iter(notes.lines()).matches("\"a\"").count()), (30, 30));
 }
 
 #[test]
@@ -262,6 +293,14 @@ fn what_cannot_be_read_is_named() {
         (br#"{"error":"no","code":3,"message":"no"}"#, "error response"),
         (br#"{"status":"success","node_id":"n","role":"leader","version":1,"count":1}"#, "no listing"),
         (br#"{"a":{"value":1,"version":1}}"#, "of a listing"),
+        (br#"{"a":{"version":1}}"#, "of a listing"),
+        (br#"{"data":{"theme":{"value":"dark","version":2}}}"#, "--format data"),
+        (br#"{"status":"healthy","node_id":"n","version":1,"role":"leader"}"#, "no listing"),
+        (br#"{"kvs":null,"count":null}"#, "dump of etcd"),
+        (br#"{"kvs":[],"count":0}"#, "dump of etcd"),
+        (br#"{"key":"a","flags":1,"value":"test"}"#, "may be base64"),
+        (b"KEY=-----BEGIN\nMIIBabc\nQUJD==", "need quotes, in the value of KEY at line 1"),
+        (b"A='C:\\'\nB C\nD=1", "expected at line 2"),
         (br#"{"key":"a","value":"b","value_base64":"YQ=="}"#, "more than one value"),
         (b"A=1\nB=\"x\nC=2\n", "closing \" is missing, in the value of B at line 2"),
         (b"A='x'y", "text follows"),

@@ -105,7 +105,10 @@ fn an_export_and_a_backup_carry_every_value_and_ttl_to_the_other_mode_but_no_lea
         let cluster = Cluster::start(1, 1, &[]);
         assert_eq!(
             done(&cluster.nodes[1], &["import", "-"], &file),
-            format!("imported 302 keys (format {format})\n")
+            format!(
+                "imported 302 keys (format {format}){}\n",
+                if format == "backup" { "; 2 left out" } else { "" }
+            )
         );
         assert_eq!(contents(&cluster.nodes[0]), expected);
         // Not more than its TTL, apart from the rounding of a deadline.

@@ -39,6 +39,7 @@ fn a_held_key_is_neither_overwritten_nor_copied() {
         for dump in [&["export"][..], &["backup", "-"], &["data", "--json"]] {
             let summary = done(follower, &["import", "-", "--prefix", "copy/"], &done(leader, dump, ""));
             assert!(summary.starts_with("imported 0 keys"), "{dump:?}: {summary}");
+            assert_eq!(summary.ends_with(" left out\n"), dump[0] != "export", "{summary}");
         }
         // A large import finds the leases in another way.
         for others in [0, 600] {

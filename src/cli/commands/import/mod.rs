@@ -109,7 +109,7 @@ async fn run(
     // On a thread that nothing joins, so that a signal ends an import whose input is silent.
     let (result, checked) = oneshot::channel();
     std::thread::spawn(move || _ = result.send(check.run(input)));
-    let (format, spool, invalid) =
+    let (format, spool, invalid, left_out) =
         checked.await.map_err(|_| CliError::Failed("the check has panicked".into()))?.map_err(rejected)?;
     if invalid > 0 && !args.skip_invalid {
         return Err(rejected(format!(
@@ -119,6 +119,7 @@ async fn run(
     }
     tally.borrow_mut().total = spool.keys;
     tally.borrow_mut().skipped = invalid;
+    tally.borrow_mut().left_out = left_out;
     let mut lifetimes = Lifetimes::new(session);
     if !args.keep_existing {
         lifetimes.prepare(&spool).await?;
@@ -158,8 +159,8 @@ struct Check {
 }
 
 impl Check {
-    /// Reads all of the input into a spool. Lists the invalid keys, and returns their number.
-    fn run(&self, input: impl Read) -> Result<(Format, Spool, u64), String> {
+    /// Reads all of the input into a spool. Lists the invalid keys, and returns their number and that of the keys left out.
+    fn run(&self, input: impl Read) -> Result<(Format, Spool, u64, usize), String> {
         let (mut spool, bar, mut invalid) =
             (SpoolWriter::new(self.limits.batch)?, progress("checking", None), 0);
         let mut reject = |problem: &String| {
@@ -178,6 +179,6 @@ impl Check {
         notes.invalid.iter().for_each(reject);
         drop(bar);
         notes.print();
-        Ok((format, spool.finish()?, invalid))
+        Ok((format, spool.finish()?, invalid, notes.left_out))
     }
 }

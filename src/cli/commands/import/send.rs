@@ -110,7 +110,9 @@ impl Sender<'_> {
                 [put] if tries >= TRIES_MAX => {
                     let mut tally = self.tally.borrow_mut();
                     tally.contended += 1;
-                    tally.notes.add("not written, because another client keeps changing it", &put.key);
+                    tally
+                        .notes
+                        .add_unwritten("not written, because another client keeps changing it", &put.key);
                 }
                 [_] => parts.push((first, tries + 1)),
                 _ => parts.extend([(first.split_off(first.len() / 2), tries), (first, tries)]),

@@ -13,6 +13,7 @@ use crate::cli::formats::{Format, Notes};
 pub(super) struct Tally {
     pub total: u64,
     pub skipped: u64,
+    pub left_out: usize,
     pub written: u64,
     /// Sent, with an unknown outcome.
     pub unconfirmed: u64,
@@ -38,8 +39,10 @@ impl Tally {
             Action::Keep => self.kept += 1,
             Action::Held => {
                 self.held += 1;
-                self.notes
-                    .add("left alone, because a lock, a session or a lease holds it in the cluster", key);
+                self.notes.add_unwritten(
+                    "left alone, because a lock, a session or a lease holds it in the cluster",
+                    key,
+                );
             }
         }
     }
@@ -59,12 +62,12 @@ impl Tally {
     }
 
     pub(super) fn summary(&self, format: Format, args: &ImportArgs) -> String {
-        let Tally { skipped, overwritten, unchanged, kept, held, .. } = *self;
+        let Tally { skipped, left_out, overwritten, unchanged, kept, held, .. } = *self;
         let imported = self.written + unchanged;
         if args.target.json {
             let mut summary = json!({
                 "format": format, "dry_run": args.dry_run, "written": imported, "unchanged": unchanged,
-                "kept": kept, "held": held, "skipped": skipped,
+                "kept": kept, "held": held, "skipped": skipped, "left_out": left_out,
             });
             if args.dry_run {
                 summary["existing"] = (overwritten + unchanged + kept + held).into();
@@ -84,6 +87,7 @@ impl Tally {
             (false, false) => String::new(),
         };
         line.extend((held > 0).then(|| format!("; {held} held and left alone")));
+        line.extend((left_out > 0).then(|| format!("; {left_out} left out")));
         line.extend((skipped > 0).then(|| format!("; {skipped} invalid and skipped")));
         line + "\n"
     }
