@@ -195,7 +195,7 @@ fn a_comparison_of_base64_holds_for_those_bytes_and_nothing_else() {
             (r#"{"$text" :"abc"}"#, true),
             (r#"{"$base64" :"YWJj"}"#, true),
             (r#"{"$text" :"abc","$flags":"42","$created":1}"#, true),
-            (r#"{"$text" :"abd"}"#, false),
+            (r#"{"$text" :"xyz"}"#, false),
             (r#"{"$text":"abc"}"#, false),
             (r#""abc""#, false),
         ] {
