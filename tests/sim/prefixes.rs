@@ -28,7 +28,7 @@ pub async fn try_delete<F: Future<Output = Option<Arc<TransactionOutcome>>>>(
     };
     let expires_at = Instant::now() + ttl;
     let are_written = transact(write(&keys[..2])).await.is_some();
-    // The form of `store/txn/resolution.rs`, whose constructor is not public.
+    // The form of `store/txn/released.rs`, because intents are not public.
     let intent = Expected::Value(Value::from_json_text(&format!(r#"{{"delete_prefix":"{prefix}"}}"#)));
     let delete = Transaction {
         comparisons: vec![Comparison { key: "".into(), expected: intent }],

@@ -121,7 +121,7 @@ pub struct TransactionRequest {
 
 impl TransactionRequest {
     pub(crate) fn into_request(self) -> Request {
-        Request { quorum: self.quorum, ..Request::new(Action::Transaction(self.transaction)) }
+        Request { quorum: self.quorum, ..Request::new(Action::Transaction(self.transaction).decoded()) }
     }
 }
 

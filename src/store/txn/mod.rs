@@ -12,6 +12,7 @@ pub(crate) mod draft;
 pub(crate) mod json_equality;
 pub(crate) mod leased;
 pub(crate) mod outcome;
+mod released;
 pub(crate) mod resolution;
 
 use std::collections::BTreeMap;

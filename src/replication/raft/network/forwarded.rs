@@ -1,7 +1,6 @@
 //! `POST /raft/write`: the actions that a member sends to its leader. Pure.
 //!
-//! Releases up to 0.3.0 have no field for an [`Intent`]. They send it as the value of a transaction's first comparison, of the empty key,
-//! which no client can name. The native routes still do so, and thereby work with those leaders. That form ends in this file.
+//! The intents of native routes travel in their released form (`store/txn/released.rs`), and so work with older leaders.
 
 use std::sync::Arc;
 
@@ -9,8 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::message::BatchOrigin;
 use crate::replication::raft::types::proposal::Proposal;
-use crate::store::consul::SessionEnd;
-use crate::store::{Action, Comparison, Expected, Intent, Transaction, Value};
+use crate::store::{Action, Intent};
 use crate::wire::{Feature, TraceContext};
 
 /// A [`RaftWriteRequest`](super::message::RaftWriteRequest) that may have intents.
@@ -39,18 +37,10 @@ pub(crate) struct ForwardedAction {
     pub traceparent: Option<TraceContext>,
 }
 
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum ReleasedIntent {
-    DeletePrefix(String),
-    RequireLeases(usize),
-    CountKeys(Vec<(String, usize)>),
-    EndSession(SessionEnd),
-}
-
 impl ForwardedAction {
     pub(crate) fn new(action: &Action) -> ForwardedAction {
-        let released = |intent| encode(intent).map(|transaction| Proposal::Transaction(transaction.into()));
+        let released =
+            |intent: &Intent| intent.released().map(|transaction| Proposal::Transaction(transaction.into()));
         let (operation, intent) = match Proposal::of(action).or_else(|intent| released(intent).ok_or(intent))
         {
             Ok(proposal) => (Some(proposal), None),
@@ -61,10 +51,8 @@ impl ForwardedAction {
 
     /// `None` unless it has exactly one.
     pub(crate) fn take_action(&mut self) -> Option<Action> {
-        let action =
-            self.operation.take().map(Proposal::into_action).xor(self.intent.take().map(Action::Intent))?;
-        let Action::Transaction(transaction) = &action else { return Some(action) };
-        Some(decode(transaction).map_or(action, Action::from))
+        let operation = self.operation.take().map(|proposal| proposal.into_action().decoded());
+        operation.xor(self.intent.take().map(Action::Intent))
     }
 }
 
@@ -76,38 +64,11 @@ pub(crate) fn feature_of(intent: &Intent) -> Feature {
     }
 }
 
-fn encode(intent: &Intent) -> Option<Transaction> {
-    let (released, mut transaction) = match intent {
-        Intent::DeletePrefix { prefix, retry } => (
-            ReleasedIntent::DeletePrefix(prefix.clone()),
-            Transaction { retry: retry.clone(), ..Transaction::default() },
-        ),
-        Intent::RequireLeases(count, transaction) => {
-            (ReleasedIntent::RequireLeases(*count), transaction.clone())
-        }
-        _ => return None,
-    };
-    let expected = Expected::Value(Value::from_json_text(&serde_json::to_string(&released).ok()?));
-    transaction.comparisons.insert(0, Comparison { key: "".into(), expected });
-    Some(transaction)
-}
-
-fn decode(transaction: &Transaction) -> Option<Intent> {
-    let (first, others) = transaction.comparisons.split_first().filter(|(first, _)| first.key.is_empty())?;
-    let Expected::Value(released) = &first.expected else { return None };
-    let rest = Transaction { comparisons: others.to_vec(), ..transaction.clone() };
-    Some(match serde_json::from_str(released.as_str()).ok()? {
-        ReleasedIntent::DeletePrefix(prefix) => Intent::DeletePrefix { prefix, retry: rest.retry },
-        ReleasedIntent::RequireLeases(count) => Intent::RequireLeases(count, rest),
-        ReleasedIntent::CountKeys(prefixes) => Intent::CountKeys(prefixes, rest),
-        ReleasedIntent::EndSession(end) => Intent::EndSession(end),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::consul::SessionId;
+    use crate::store::Transaction;
+    use crate::store::consul::{SessionEnd, SessionId};
 
     #[test]
     fn the_intents_of_released_members_are_read_and_those_of_native_routes_are_sent_alike() {

@@ -74,8 +74,8 @@ struct Admitted {
     writes: Vec<InFlight>,
     proposals: Vec<Identified>,
     quorums: Vec<RequiredAcks>,
-    /// Of intents alone: its report, and the version that the rehearsal has reached with it.
-    reports: Vec<Option<(Box<Report>, Version)>>,
+    /// Of intents whose rehearsal is exact: its report, and the version that the rehearsal has reached with it.
+    reports: Vec<Option<(Option<Box<Report>>, Version)>>,
 }
 
 impl Proposer<'_> {
@@ -128,9 +128,11 @@ impl Proposer<'_> {
         counted.commits.record(proposed_at.elapsed());
         record_rows(cluster, index, &writes, &quorums, &outcomes);
         for ((write, quorum), outcome) in writes.into_iter().zip(quorums).zip(outcomes) {
-            let report = reports.next().flatten().map(|(report, version)| {
-                let is_as_rehearsed =
-                    matches!(&outcome, Outcome::Transaction(done) if done.version == version);
+            let report = reports.next().flatten().and_then(|(report, version)| {
+                let is_as_rehearsed = match &outcome {
+                    Outcome::Transaction(done) => done.version == version,
+                    other => matches!(other, Outcome::Refused(_)),
+                };
                 assert!(
                     is_as_rehearsed,
                     "G21: an intent was resolved on another state than it was applied to"
@@ -195,7 +197,8 @@ impl Proposer<'_> {
                     // Any outcome makes a second copy in this entry a repeat.
                     dedup.remember(id, Outcome::Dropped);
                 }
-                admitted.reports.push(report.filter(|_| is_rehearsed).zip(Some(rehearsal.draft.version())));
+                let is_exact = verdict == Some(Verdict::New) && !is_alone(&write);
+                admitted.reports.push(is_exact.then(|| (report, rehearsal.draft.version())));
                 bytes += size_bytes(&proposal.clone().into_action());
             }
             admitted.proposals.push(Identified { proposal, id, settled });
