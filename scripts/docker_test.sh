@@ -309,7 +309,8 @@ run docker build --target build --tag "$build_image" "$work/sources" || fail "th
 run docker build --tag "$image" "$work/sources" || fail "the image was not built"
 
 bytes=$(docker image inspect --format '{{.Size}}' "$image")
-[ "$bytes" -lt 65000000 ] || fail "the image has $bytes bytes"
+# The limit keeps build tools and sources out, and has room for the unoptimised program of CI.
+[ "$bytes" -lt 70000000 ] || fail "the image has $bytes bytes"
 settings=$(docker image inspect --format '{{range .Config.Env}}{{println .}}{{end}}' "$image" | sed 's/=.*//' | xargs)
 for setting in $settings; do
   case $setting in
