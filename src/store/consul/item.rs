@@ -99,7 +99,7 @@ impl Item {
 
 /// The holder that the end of a value names. Every write asks, so it does not check that the value is an envelope.
 #[inline]
-pub(in crate::store) fn named_holder(change: &Change) -> Option<SessionId> {
+pub(crate) fn named_holder(change: &Change) -> Option<SessionId> {
     let json = change.value()?.as_str().strip_suffix("\"}")?;
     let (rest, id) = json.split_at_checked(json.len().checked_sub(ID_BYTES)?)?;
     rest.ends_with(HOLDER_FIELD).then(|| SessionId::parse(id).ok())?

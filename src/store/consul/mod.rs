@@ -16,8 +16,7 @@ mod tests;
 mod verbs;
 
 pub(super) use holders::Holders;
-pub(super) use item::named_holder;
-pub(crate) use item::{Item, bytes_of};
+pub(crate) use item::{Item, bytes_of, named_holder};
 pub(super) use names::is_record_name;
 pub(crate) use names::{SESSION_BYTES_MAX, SESSION_PREFIX, SessionId};
 pub(crate) use session::{Behavior, Session, SessionEnd};

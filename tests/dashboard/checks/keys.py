@@ -151,8 +151,10 @@ def a_locked_key_shows_its_text_and_holder_and_no_lease(page: Page, cluster: Clu
     create = Request(f"{cluster.nodes[0].url}/v1/session/create", b'{"Name":"<b>patroni</b>"}', method="PUT")
     with urlopen(create, timeout=10) as created:
         session = json.load(created)["ID"]
-    attributes = f'"$flags":"42","$session":"{session}","$locks":1,"$created":7'
-    leader = put(page, "lock/leader", f'{{"$text" :"pg0",{attributes}}}')
+    acquire = Request(f"{cluster.nodes[0].url}/v1/kv/lock/leader?flags=42&acquire={session}", b"pg0", method="PUT")
+    with urlopen(acquire, timeout=10), urlopen(f"{cluster.nodes[0].url}/v1/kv/lock/leader", timeout=10) as read:
+        leader = json.load(read)[0]["ModifyIndex"]
+    attributes = f'"$flags":"42","$locks":1,"$session":"{session}"'
     state = put(page, "lock/state", '{"$base64" :"eyJhIjoiYiJ9","$session":"gone"}')
     records = {
         "_quorate/lease/delay/lock/leader": {"version": leader - 1},

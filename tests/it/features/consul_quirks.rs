@@ -102,6 +102,25 @@ fn no_native_write_names_a_holder() {
     }
 }
 
+#[test]
+fn a_native_compare_and_swap_keeps_a_holder_and_names_no_other() {
+    Consul::in_both_modes(&[], |consul| {
+        let node = &consul.cluster.nodes[consul.leader()];
+        let (id, other) = (session(node, ""), session(node, ""));
+        done(node, &format!("PUT /v1/kv/k?acquire={id}"), "held");
+        let held = done(node, "GET /v1/kv/k", "")[0]["ModifyIndex"].as_u64().unwrap();
+        for (holder, version, status) in
+            [(&other, held, 400), (&id, 0, 400), (&id, 1 << 40, 400), (&id, held, 200), (&other, held, 412)]
+        {
+            let body = format!(r#"{{"key":"k","value":{{"$text" :"x","$session":"{holder}"}}}}"#);
+            let line = format!("POST /write?if_version={version}");
+            let response = exchange(node.addr(), &line, "content-type: application/json\r\n", body);
+            assert_eq!(response.status, status, "{line}: {response:?}");
+        }
+        assert_eq!(done(node, "GET /v1/kv/k", "")[0]["Session"], id);
+    });
+}
+
 /// Keeps out a node that is alone and names a leader, and metrics with a status that no client got.
 #[test]
 fn a_node_that_is_cut_off_knows_no_leader() {

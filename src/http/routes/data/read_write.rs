@@ -201,7 +201,7 @@ pub(crate) async fn store(
         }
         None => Change::DELETE,
     };
-    check_change(api, &key, &change, retry.as_deref())?;
+    check_change(api, &key, &change, if_version, retry.as_deref())?;
     let write = Write { key: key.clone(), change, quorum, if_version, is_traced };
     let traced_since = is_traced.then(Instant::now);
     let written = match (&retry, lease) {

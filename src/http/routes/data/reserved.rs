@@ -7,8 +7,10 @@ use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::replication::outcome::WriteFailure;
 use crate::security::Role;
-use crate::store::consul::Item;
-use crate::store::{Change, LeaseId, RETRY_FLOOR, RetryKey, Store, Transaction, TransactionOp, is_reserved};
+use crate::store::consul::{Item, named_holder};
+use crate::store::{
+    Change, LeaseId, RETRY_FLOOR, RetryKey, Store, Transaction, TransactionOp, Version, is_reserved,
+};
 
 /// Idempotency records and leases, which are the reserved keys that expire, cannot be read as keys.
 pub(crate) fn check_read(api: &Api, key: &str) -> Result<(), ApiError> {
@@ -27,10 +29,11 @@ pub(crate) fn check_change(
     api: &Api,
     key: &str,
     change: &Change,
+    if_version: Option<Version>,
     retry: Option<&RetryKey>,
 ) -> Result<(), ApiError> {
     api.caller().check(Role::Write, key)?;
-    check_put(key, change)?;
+    check_put(key, change, || if_version.is_some_and(|version| keeps_holder(api, key, change, version)))?;
     if !change.is_delete() || !is_reserved(key) {
         return Ok(());
     }
@@ -50,21 +53,31 @@ pub(crate) fn check_transaction(api: &Api, transaction: &Transaction) -> Result<
     transaction.keys().try_for_each(|key| caller.check(Role::Read, key))?;
     for operation in transaction.then.iter().chain(&transaction.otherwise) {
         if let TransactionOp::Change { key, change } = operation {
-            check_put(key, change)?;
+            check_put(key, change, || false)?;
         }
     }
     let mut reserved = transaction.keys().filter(|key| is_reserved(key));
     reserved.try_for_each(|key| check_legacy(api, key, transaction.retry.as_ref(), |_| rejection(key)))
 }
 
-fn check_put(key: &str, change: &Change) -> Result<(), ApiError> {
+/// Returns true if a compare-and-swap names the holder that its key has at `version`, or is certain to fail.
+fn keeps_holder(api: &Api, key: &str, change: &Change, version: Version) -> bool {
+    let is_applied = (1..=api.replication.version()).contains(&version);
+    let (Some(holder), Ok(store)) = (named_holder(change), api.replication.own_store()) else { return false };
+    let replaced = store.get(key).filter(|held| held.version == version);
+    is_applied && replaced.is_none_or(|held| Item::of(&held).is_some_and(|item| item.session == Some(holder)))
+}
+
+fn check_put(key: &str, change: &Change, keeps_holder: impl Fn() -> bool) -> Result<(), ApiError> {
     match change.value() {
         Some(_) if is_reserved(key) => Err(rejection(key)),
         // Dropping the field instead would release a lock that the writer means to keep.
-        Some(value) if Item::names_holder(value.as_str()) => Err(ApiError::invalid(format!(
-            "the value of {key:?} has the field $session, which only a lock of Consul's API sets: write through /v1/kv to keep the \
+        Some(value) if Item::names_holder(value.as_str()) && !keeps_holder() => {
+            Err(ApiError::invalid(format!(
+                "the value of {key:?} has the field $session, which only a lock of Consul's API sets: write through /v1/kv to keep the \
              lock, or leave the field out to release it; nothing was stored"
-        ))),
+            )))
+        }
         _ => Ok(()),
     }
 }
