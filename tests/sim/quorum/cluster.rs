@@ -1169,6 +1169,11 @@ impl Sim {
             if_version: None,
             is_traced: false,
         };
+        // Keys have gone on expiring, and their deletes in flight can fill a small backlog.
+        while leader.quorum.status().followers().any(|follower| follower.lag != Some(0)) {
+            assert!(Instant::now() < deadline, "the last expiries are not replicated");
+            sleep(Duration::from_millis(1)).await;
+        }
         let written = leader.quorum.write(write).await;
         assert!(written.is_ok(), "a whole cluster does not take a write: {written:?}");
         while leader.quorum.page(expiry::PREFIX, None, 1).map_or(true, |page| !page.entries.is_empty()) {
