@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The lints that compile nothing: scripts/lint.sh [PART…]. The parts are listed in the last line.
-# Installs pinned tools into the target directory: biome with micromamba, the others with pip.
+# Installs pinned tools into the target directory, with micromamba and pip.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/lib/parts.sh
@@ -44,11 +44,10 @@ part_python() {
 }
 
 part_javascript() {
-  local version=2.4.10
-  local prefix=$target/biome-$version
-  [ -x "$prefix/bin/biome" ] || micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge "biome=$version"
   select_files '*.js' '*.mjs' '*.cjs' '*.ts' '*.mts'
-  "$prefix/bin/biome" ci --error-on-warnings biome.json "${files[@]}"
+  conda_run biome 2.4.10 ci --error-on-warnings biome.json "${files[@]}"
 }
 
-run_parts "shell spelling dependencies python javascript" "$@"
+part_book() { scripts/book.sh; }
+
+run_parts "shell spelling dependencies python javascript book" "$@"

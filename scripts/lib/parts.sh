@@ -26,6 +26,13 @@ wheel() {
   "$tools/bin/pip" install --quiet --disable-pip-version-check "$@"
 }
 
+# conda_run PROGRAM VERSION ARGUMENT…: runs a program of conda-forge, which it installs into the target directory first.
+conda_run() {
+  local prefix=$target/$1-$2
+  [ -x "$prefix/bin/$1" ] || micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge "$1=$2" </dev/null
+  "$prefix/bin/$1" "${@:3}"
+}
+
 need_docker() {
   docker info >/dev/null
   docker compose version >/dev/null 2>&1 || need docker-compose

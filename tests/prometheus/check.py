@@ -130,16 +130,6 @@ def the_runbook_says_what_to_do_about_each_alert(prometheus, clusters):
     assert rows and sorted(rows) == sorted(re.findall(r"alert: (\w+)", RULES.read_text())), rows
 
 
-@check
-def alerts_point_to_headings_that_exist(prometheus, clusters):
-    links = set(re.findall(r"(docs/[\w/-]+\.md)(?:#([\w-]+))?", RULES.read_text()))
-    for path, anchor in links:
-        headings = re.findall(r"^#+ (.*)", Path(path).read_text(), re.MULTILINE)
-        anchors = [re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings]
-        assert not anchor or anchor in anchors, f"{path}#{anchor}"
-    assert links
-
-
 # ---- Clusters that are well
 
 @check
