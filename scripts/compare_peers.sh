@@ -3,7 +3,8 @@
 # replicate; raft mode with etcd, both with fsync.
 #
 #   scripts/compare_peers.sh                         all rows of both modes, three times: about twenty minutes
-#   scripts/compare_peers.sh page --markdown docs/bench.md   every figure of that page
+#   scripts/compare_peers.sh page --markdown docs/bench.md   every figure of that page: about ten minutes
+#   scripts/compare_peers.sh page --rows elections --against BINARY   one section, and another build's figures
 #   scripts/compare_peers.sh compare                 quorum mode alone
 #   scripts/compare_peers.sh raft                    raft mode alone
 #   scripts/compare_peers.sh growth|scale            one half of scripts/how_cost_grows.sh

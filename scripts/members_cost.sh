@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Measures what voters and replicas cost a raft cluster's writes, and prints the table of docs/scaling.md: 64 writers of
-# `quorate bench` at the leader of a new cluster on loopback. The sizes take turns, three times, which takes about a minute.
+# Measures what voters and replicas cost a raft cluster's writes, with 64 writers of
+# `quorate bench` at the leader of a new cluster on loopback. The sizes take turns, seven times, which takes about a minute.
+# The second table, which docs/scaling.md shows, divides each run by that of the first size in the same turn: median (min–max).
 #
 #   scripts/members_cost.sh             3, 5 and 7 voters, and 3 voters with 2 replicas
 #   scripts/members_cost.sh 3+0 3+4     other sizes, as VOTERS+REPLICAS
@@ -67,7 +68,7 @@ measure() {
     start_node "$run/n$nth" PEERS="$leader" VOTER=$((nth < $1))
   done
   await has_members "$leader" "$1" "$2"
-  "$program" bench --mode raft --leader "$leader" --quorums $(($1 / 2)) --writers 64 --duration 2s --warmup 1000 --repeats 1 \
+  "$program" bench --mode raft --leader "$leader" --quorums $(($1 / 2)) --writers 64 --duration 1s --warmup 1000 --repeats 1 \
     --json "$run/bench.json" >/dev/null
   # A node that ignores VOTER would be promoted by now.
   await has_members "$leader" "$1" "$2"
@@ -77,7 +78,7 @@ measure() {
   rm -r "$run"
 }
 
-for _ in 1 2 3; do
+for _ in {1..7}; do
   for size in "$@"; do measure "${size%+*}" "${size#*+}"; done
 done
 
@@ -85,5 +86,11 @@ jq --slurp --raw-output '
   def grouped: round | tostring | gsub("(?<digit>\\d)(?=(\\d{3})+$)"; "\(.digit),");
   def cell(figure): map(figure) | sort | "\(.[length / 2 | floor] | grouped) (\(first | grouped)–\(last | grouped))";
   "| voters | replicas | writes/s | p50 µs | p99 µs |", "|---|---|---:|---:|---:|",
-  (group_by(.size | reverse)[] | "| \(.[0].size[0]) | \(.[0].size[1]) | \(cell(.writes_per_s)) | \(cell(.p50_us)) | \(cell(.p99_us)) |")
+  (group_by(.size | reverse)[] | "| \(.[0].size[0]) | \(.[0].size[1]) | \(cell(.writes_per_s)) | \(cell(.p50_us)) | \(cell(.p99_us)) |"),
+  "", "| voters | replicas | relative writes/s |", "|---|---|---:|",
+  (.[0].size as $first | map(select(.size == $first).writes_per_s) as $base
+    | map(select(.size != $first)) | group_by(.size | reverse)[] | .[0].size as [$voters, $replicas]
+    | [range($base | length) as $turn | .[$turn].writes_per_s / $base[$turn] * 100 | round / 100] | sort
+    | (if first <= 1 and last >= 1 then ", no clear difference" else "" end) as $verdict
+    | "| \($voters) | \($replicas) | \(.[length / 2 | floor]) (\(first)–\(last))\($verdict) |")
 ' "$work/figures"

@@ -4,5 +4,6 @@
 #
 #   scripts/prediction_truth.sh                              prints the table
 #   scripts/prediction_truth.sh --markdown FILE              and puts it into that file
-#   scripts/prediction_truth.sh --delays 2 --repetitions 1   fewer settings, each once: about a minute and a half
+#   scripts/prediction_truth.sh --delays 2 --repetitions 1   fewer settings, each once: about three minutes
+#   scripts/prediction_truth.sh --rows disks                 only the predictions for durability=disk: about a minute
 exec "$(dirname "$0")/measure.sh" truth "$@"

@@ -50,7 +50,7 @@ use quorate::bench::report::numbers::figure;
 
 use peers::{Cluster, Peer, Programs};
 use report::{FOREIGN_CORES_MAX, Line};
-use rows::{Figures, Operation, Row, Work};
+use rows::{Disks, Figures, Operation, Row, Work};
 use scale::{Scale, System};
 
 /// Files that a process may have open, if the system allows it: a client or a watch is one here and one in the leader.
@@ -72,7 +72,7 @@ enum Mode {
     Growth,
     /// Raft mode compared with etcd, with fsync
     Raft,
-    /// Raft mode when leaders are killed, nodes catch up, and under a minute of load
+    /// Raft mode when leaders are killed or frozen, nodes catch up, and under load on a quiet and a busy machine
     Failover,
     /// What is predicted for every quorum, compared with what a cluster with that quorum does
     Truth,
@@ -88,10 +88,11 @@ enum Mode {
 #[derive(Clone, Parser)]
 struct Args {
     mode: Mode,
-    /// Systems to measure, where a row has them
+    /// Systems to measure, where a row has them (page: quorate,valkey,raft,etcd-grpc)
     #[arg(long, value_delimiter = ',', default_value = "quorate,valkey,bare,plain,raft,etcd,etcd-grpc")]
+    #[arg(default_value_if("mode", "page", "quorate,valkey,raft,etcd-grpc"))]
     peers: Vec<Peer>,
-    /// Rows, or groups of rows (`write`, `clients`), or sections of the page; all unless given. --list names them
+    /// Rows, or groups of rows (`write`, `clients`), or sections of page, failover and truth; all unless given. --list names them
     #[arg(long, value_delimiter = ',')]
     rows: Vec<String>,
     /// Names the rows and ends
@@ -100,17 +101,17 @@ struct Args {
     /// Truth: settings of the delays, at most 10
     #[arg(long, default_value_t = 10)]
     delays: usize,
-    /// Scale and page: the number of keys
+    /// Scale and page: the number of keys. The page also has five times as many
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     keys: u64,
-    /// How often everything is measured
-    #[arg(long, default_value_t = 3)]
+    /// How often everything is measured (page: 7, but memory and predictions twice at most)
+    #[arg(long, default_value_t = 3, default_value_if("mode", "page", "7"))]
     repetitions: usize,
-    /// Measured time of each (page: 1.5)
-    #[arg(long, default_value_t = 3.0, default_value_if("mode", "page", "1.5"))]
+    /// Measured time of each (page: 1)
+    #[arg(long, default_value_t = 3.0, default_value_if("mode", "page", "1"))]
     seconds: f64,
-    /// Unmeasured time at the start of each (page: 0.5)
-    #[arg(long, default_value_t = 1.0, default_value_if("mode", "page", "0.5"))]
+    /// Unmeasured time at the start of each (page: 0.3)
+    #[arg(long, default_value_t = 1.0, default_value_if("mode", "page", "0.3"))]
     warm_up: f64,
     /// Where the lines of JSON go, target/MODE.jsonl unless given
     #[arg(long)]
@@ -133,7 +134,7 @@ struct Args {
     /// The etcd server
     #[arg(long, env = "ETCD_BIN", default_value = "etcd")]
     etcd: PathBuf,
-    /// A second binary of this project: both are measured in turn, and a table compares them
+    /// A second binary of this project: both are measured in turn. Page, failover and truth only print its figures
     #[arg(long)]
     against: Option<PathBuf>,
     /// A setting for its nodes, such as WORKER_THREADS=2
@@ -165,11 +166,8 @@ fn run(args: &Args) -> Result<(), String> {
     let machine = machine(&programs, &args.peers);
     let (mode, all) = match args.mode {
         Mode::Page => return page::measure(args, &programs),
-        Mode::Failover => return publish(args, "failover", &failover::measure(&programs, commit, &machine)?),
-        Mode::Truth => {
-            let text = truth::measure(&programs, args.delays, args.repetitions, commit, &machine)?;
-            return publish(args, "truth", &text);
-        }
+        Mode::Failover => return measure_sections(args, "failover", &failover::SECTIONS, &machine),
+        Mode::Truth => return measure_sections(args, "truth", &truth::SECTIONS, &machine),
         Mode::Watches => {
             return publish(args, "watches", &watches::measure(&programs, &args.peers, commit, &machine)?);
         }
@@ -205,6 +203,56 @@ fn run(args: &Args) -> Result<(), String> {
         }
     }
     if failed > 0 { Err(format!("{failed} measurements failed")) } else { Ok(()) }
+}
+
+/// Measures one section of a report, and returns its Markdown.
+type Section = fn(&Args, &Programs) -> Result<String, String>;
+
+/// The sections that `--rows` asks for. `--list` prints their names, and asks for none.
+fn wanted<'a>(args: &Args, all: &[(&'a str, Section)]) -> Result<Vec<(&'a str, Section)>, String> {
+    let names: Vec<&str> = all.iter().map(|(name, _)| *name).collect();
+    if args.list {
+        println!("{}", names.join("\n"));
+        return Ok(Vec::new());
+    }
+    if let Some(unknown) = args.rows.iter().find(|row| !names.contains(&row.as_str())) {
+        return Err(format!("there is no section {unknown:?}: --rows takes {}", names.join(", ")));
+    }
+    let is_wanted = |name: &str| args.rows.is_empty() || args.rows.iter().any(|row| row == name);
+    Ok(all.iter().copied().filter(|(name, _)| is_wanted(name)).collect())
+}
+
+/// The arguments that measure the binary of `--against` alone.
+fn other_build(args: &Args) -> Option<Args> {
+    let (quorate, commit) = (Some(args.against.clone()?), OTHER_BUILD.to_owned());
+    let peers = args.peers.iter().copied().filter(|peer| peer.is_own()).collect();
+    Some(Args { quorate, commit, peers, against: None, markdown: None, ..args.clone() })
+}
+
+/// Measures a section, prints it, and returns it. A failure is added to `failed`, because the other sections are still worth measuring.
+fn measure_section(args: &Args, name: &str, section: Section, failed: &mut Vec<String>) -> String {
+    let (begun, title) = (Instant::now(), format!("{name} ({})", args.commit));
+    let text = programs(args).and_then(|programs| section(args, &programs)).unwrap_or_else(|error| {
+        eprintln!("{title} FAILED: {error}");
+        failed.push(title.clone());
+        "The measurement failed.\n".to_owned()
+    });
+    println!("\n{title}, {:.0} s:\n\n{text}", begun.elapsed().as_secs_f64());
+    text
+}
+
+/// Measures a report that consists of sections, and saves it after each.
+fn measure_sections(args: &Args, mode: &str, all: &[(&str, Section)], machine: &str) -> Result<(), String> {
+    let (mut text, mut failed) = (format!("Commit {}; {machine}.\n", args.commit), Vec::new());
+    print!("{text}");
+    for (name, section) in wanted(args, all)? {
+        text += &format!("\n{}", measure_section(args, name, section, &mut failed));
+        save(args, mode, &text)?;
+        if let Some(other) = other_build(args) {
+            measure_section(&other, name, section, &mut failed);
+        }
+    }
+    if failed.is_empty() { Ok(()) } else { Err(format!("failed: {}", failed.join(", "))) }
 }
 
 fn read_lines(path: &Path) -> Result<Vec<Line>, String> {
@@ -255,6 +303,11 @@ fn measure_promises(
 /// Prints a report, and puts it into the paper.
 fn publish(args: &Args, mode: &str, text: &str) -> Result<(), String> {
     println!("\n{text}");
+    save(args, mode, text)
+}
+
+/// Puts a report into the file of `--markdown`, if there is one.
+fn save(args: &Args, mode: &str, text: &str) -> Result<(), String> {
     let Some(path) = &args.markdown else { return Ok(()) };
     let file = |error: String| format!("{}: {error}", path.display());
     let paper = fs::read_to_string(path).map_err(|error| file(error.to_string()))?;
@@ -270,6 +323,7 @@ fn programs(args: &Args) -> Result<Programs, String> {
         plain: folder.join("plain"),
         valkey: args.valkey.clone(),
         etcd: args.etcd.clone(),
+        etcd_flags: &[],
         data: folder.to_owned(),
         settings: args.settings.clone(),
     })
@@ -395,9 +449,14 @@ fn measure(peer: Peer, work: &Work, programs: &Programs, args: &Args) -> Result<
         |get: fn(&Clocks) -> Duration| (get(&after) - get(&before)).as_secs_f64() * 1e6 / operations as f64;
     let own = (after.nodes + after.process) - (before.nodes + before.process);
     let wall = (after.at - before.at).as_secs_f64();
+    let per_second = match work.disks {
+        // Once the load ends, Valkey's last `WAITAOF`s wait up to a second. So the requests then in flight and their time do not count.
+        Disks::Synced => operations.saturating_sub(work.clients as u64) as f64 / args.seconds,
+        _ => operations as f64 / seen.elapsed.as_secs_f64(),
+    };
     Ok(Figures {
         operations,
-        per_second: operations as f64 / seen.elapsed.as_secs_f64(),
+        per_second,
         p50_us: latency.p50_us,
         p99_us: latency.p99_us,
         errors: seen.errors.count(),
@@ -472,7 +531,11 @@ mod tests {
         assert!(Args::try_parse_from(["measure", "compare", "--peers", "zookeeper"]).is_err());
         let page = Args::try_parse_from(["measure", "page", "--peers", "redis,etcd-grpc"]).unwrap();
         assert_eq!(page.peers, [Peer::Redis, Peer::EtcdGrpc]);
-        assert_eq!([args.seconds, page.seconds], [3.0, 1.5]);
+        assert_eq!([args.seconds, page.seconds], [3.0, 1.0]);
+        let page =
+            Args::try_parse_from(["measure", "page", "--against", "old", "--markdown", "a.md"]).unwrap();
+        assert_eq!(page.peers, [Peer::Quorate, Peer::Valkey, Peer::Raft, Peer::EtcdGrpc]);
+        assert_eq!(other_build(&page).unwrap().peers, [Peer::Quorate, Peer::Raft]);
     }
 
     #[test]

@@ -1,24 +1,23 @@
 //! Every figure of docs/bench.md, from one build in one run.
 //!
-//! The page never mixes runs: it is written once, at the end, and a section whose measurement failed says so in place of its table.
+//! Each section is saved as soon as it is measured, and one that failed says so in place of its table. The figures of `--against` are only printed.
 
 use std::fs;
 use std::path::Path;
 use std::process::Stdio;
-use std::time::Instant;
 
 use quorate::bench::report::numbers::{figure as number, thousands};
 use quorate::bench::report::table::markdown;
 use serde::Deserialize;
 
 use crate::peers::{self, Peer, Programs};
-use crate::report::{self, by_system, with_spread};
-use crate::rows::{self, Disks, Row};
+use crate::report::{self, Line, by_system, with_spread};
+use crate::rows::{self, Disks, Row, Work};
 use crate::scale::{self, Footprint};
-use crate::{Args, failover, truth, watches};
+use crate::{Args, OTHER_BUILD, Section, failover, truth, watches};
 
-/// Leaders that are killed for each repetition: the random election timeout takes more samples than the other figures.
-const KILLS_PER_REPETITION: usize = 5;
+/// Runs of memory and predictions, at most. They take long, and need no pairs.
+const LONG_RUNS_MAX: usize = 2;
 /// The chart of `quorate bench` that the page shows.
 const CHART: &str = "latency.svg";
 /// Names in `rows::compare` and `rows::raft`, and their titles on the page.
@@ -31,31 +30,31 @@ const DISK_ROWS: &[(&str, &str)] = &[
 const RAFT_ROWS: &[(&str, &str)] =
     &[("write-1-3", "1 writer"), ("write-64-3", "64 writers"), ("linear-leader", "64 readers")];
 
-/// Measures one section, and returns its Markdown.
-type Section = fn(&Args, &Programs) -> Result<String, String>;
-
 /// The sections, by the names in their marks.
-const SECTIONS: [(&str, Section); 8] = [
+const SECTIONS: [(&str, Section); 10] = [
     ("setup", setup),
     ("quorums", quorums),
     ("quorum mode", |args, _| compare(args, rows::compare(), QUORUM_ROWS)),
     ("disks", |args, _| compare(args, rows::compare(), DISK_ROWS)),
     ("raft mode", |args, _| compare(args, rows::raft(), RAFT_ROWS)),
-    ("elections", |args, programs| failover::table(programs, KILLS_PER_REPETITION * args.repetitions)),
+    ("elections", |args, programs| failover::table(programs, &args.peers, args.repetitions * 3 / 2)),
     ("memory", memory),
-    ("predictions", |args, programs| truth::summary(programs, args.repetitions)),
+    ("more keys", more_keys),
+    ("predictions", |args, programs| truth::summary(programs, args.repetitions.min(LONG_RUNS_MAX))),
+    ("disk predictions", |_, programs| truth::disk_table(programs, 1)),
 ];
+/// The sections that are repeated with the binary of `--against`. In those of throughput, it takes turns with the other systems.
+const OF_BOTH_BUILDS: [&str; 4] = ["elections", "memory", "more keys", "disk predictions"];
 
 /// Prints all sections, and writes them into the file of `--markdown`.
 pub(super) fn measure(args: &Args, programs: &Programs) -> Result<(), String> {
-    if args.against.is_some() || args.list || args.append || args.report_only {
-        return Err("page takes none of --against, --list, --append and --report-only".to_owned());
+    if args.append || args.report_only {
+        return Err("page takes neither --append nor --report-only".to_owned());
     }
-    let names = SECTIONS.map(|(name, _)| name);
-    if let Some(unknown) = args.rows.iter().find(|row| !names.contains(&row.as_str())) {
-        return Err(format!("the page has no section {unknown:?}: --rows takes {}", names.join(", ")));
+    let sections = crate::wanted(args, &SECTIONS)?;
+    if sections.is_empty() {
+        return Ok(());
     }
-    let is_wanted = |name: &str| args.rows.is_empty() || args.rows.iter().any(|row| row == name);
     let args = &Args { rows: Vec::new(), ..args.clone() };
     // What would fail minutes later fails now.
     for peer in args.peers.iter().chain([&Peer::Quorate]) {
@@ -69,21 +68,13 @@ pub(super) fn measure(args: &Args, programs: &Programs) -> Result<(), String> {
     }
     args.markdown.as_deref().map(read).transpose()?;
 
-    let (mut sections, mut failed) = (Vec::new(), Vec::new());
-    for (name, section) in SECTIONS.into_iter().filter(|(name, _)| is_wanted(name)) {
-        let begun = Instant::now();
-        let text = section(args, programs).unwrap_or_else(|error| {
-            eprintln!("{name} FAILED: {error}");
-            failed.push(name);
-            "The measurement failed.\n".to_owned()
-        });
-        println!("\n{name} ({:.0} s):\n\n{text}", begun.elapsed().as_secs_f64());
-        sections.push((name, unpadded(&text)));
-    }
-    if let Some(path) = &args.markdown {
-        let put = |page: String, (name, text): &(&str, String)| report::put_into(&page, name, text);
-        let page = sections.iter().try_fold(read(path)?, put)?;
-        fs::write(path, page).map_err(|error| format!("{}: {error}", path.display()))?;
+    let mut failed = Vec::new();
+    for (name, section) in sections {
+        let text = crate::measure_section(args, name, section, &mut failed);
+        crate::save(args, name, &unpadded(&text))?;
+        if let Some(other) = crate::other_build(args).filter(|_| OF_BOTH_BUILDS.contains(&name)) {
+            crate::measure_section(&other, name, section, &mut failed);
+        }
     }
     if failed.is_empty() { Ok(()) } else { Err(format!("failed: {}", failed.join(", "))) }
 }
@@ -105,8 +96,7 @@ fn setup(args: &Args, programs: &Programs) -> Result<String, String> {
     let Args { commit, repetitions, seconds, warm_up, .. } = args;
     let version = programs.version(Peer::Quorate).ok_or("quorate reports no version")?;
     let settings: String = args.settings.iter().map(|(name, value)| format!(", `{name}={value}`")).collect();
-    let unoptimised =
-        if cfg!(debug_assertions) { " **The load and the baselines are debug builds.**" } else { "" };
+    let unoptimised = if cfg!(debug_assertions) { " **The load generator is a debug build.**" } else { "" };
     Ok(format!(
         "quorate {version}, commit {commit}{settings}; {}.\n\
          Median (min–max) of {repetitions} runs; a load runs for {seconds} s after a warm-up of {warm_up} s.{unoptimised}\n",
@@ -180,40 +170,69 @@ fn compare(args: &Args, all: Vec<Row>, chosen: &[(&str, &str)]) -> Result<String
     let out = args.out.clone().unwrap_or_else(|| "target/page.jsonl".into());
     // Each table has a file of its own.
     let out = out.with_extension(format!("{}.jsonl", rows[0].name));
-    match crate::measure_all(args, &rows, &out)? {
-        0 => Ok(report::summary(&rows, &crate::read_lines(&out)?)),
-        failed => Err(format!("{failed} measurements failed")),
+    let failed = crate::measure_all(args, &rows, &out)?;
+    let (other, lines): (Vec<Line>, Vec<Line>) =
+        crate::read_lines(&out)?.into_iter().partition(|line| line.commit == OTHER_BUILD);
+    if !other.is_empty() {
+        println!("\nThis build ÷ the {OTHER_BUILD}:\n{}", report::ratios(&rows, &lines, &other));
     }
+    let text = report::summary(&rows, &lines);
+    if failed == 0 { Ok(text) } else { Err(format!("{failed} measurements failed. The others:\n{text}")) }
 }
 
-/// Many keys and idle watches. etcd has no column: filling it takes longer than all the other systems together.
-fn memory(args: &Args, programs: &Programs) -> Result<String, String> {
-    let peers = [Peer::Quorate, Peer::Valkey, Peer::Redis, Peer::Raft].map(|peer| (peer, Disks::None));
-    let mut columns = Vec::new();
-    for (peer, disks) in peers
+/// The systems whose memory is measured. Not etcd: filling it takes longer than all the others together.
+fn in_memory(args: &Args) -> impl Iterator<Item = Peer> {
+    [Peer::Quorate, Peer::Valkey, Peer::Redis, Peer::Raft]
         .into_iter()
-        .chain([(Peer::Quorate, Disks::Background)])
-        .filter(|(peer, _)| args.peers.contains(peer))
-    {
+        .filter(|peer| args.peers.contains(peer))
+}
+
+/// Many keys and idle watches.
+fn memory(args: &Args, programs: &Programs) -> Result<String, String> {
+    let with_disks = args.peers.contains(&Peer::Quorate).then_some((Peer::Quorate, Disks::Background));
+    let mut columns = Vec::new();
+    for (peer, disks) in in_memory(args).map(|peer| (peer, Disks::None)).chain(with_disks) {
         let mut runs = Vec::new();
-        for repetition in 1..=args.repetitions {
-            let Footprint { leader_megabytes, follower_megabytes, restart_seconds } =
-                scale::footprint(peer, disks, args.keys, programs)
-                    .map_err(|error| format!("{peer}: {error}"))?;
-            let watches = (peer.is_own() && disks == Disks::None)
-                .then(|| watches::idle_megabytes(peer, programs))
-                .transpose()?;
-            let figures = [Some(leader_megabytes), Some(follower_megabytes), restart_seconds, watches];
-            eprintln!("{repetition} {peer:<9} {figures:.2?}");
-            runs.push(figures);
+        for _ in 0..args.repetitions.min(LONG_RUNS_MAX) {
+            let [leader, follower, restart] =
+                footprint(peer, Work { keys: args.keys, disks, ..Work::usual(peer) }, programs)?;
+            let watch =
+                (peer.is_own() && disks == Disks::None).then(|| watches::idle_kilobytes(peer, programs));
+            runs.push([leader, follower, restart, watch.transpose()?]);
         }
         let name = if disks == Disks::None { peer.to_string() } else { format!("{peer} with disks") };
         columns.push((name, (0..4).map(|nth| with_spread(runs.iter().filter_map(|run| run[nth]))).collect()));
     }
-    let keys = thousands(args.keys as f64);
-    let [leader, follower, restart] =
-        ["leader, MB", "follower, MB", "restart, s"].map(|name| format!("{keys} keys: {name}"));
-    Ok(by_system(&[&leader, &follower, &restart, "10,000 idle watches, MB"], &columns))
+    let [leader, follower, restart] = footprint_titles(args.keys);
+    Ok(by_system(&[&leader, &follower, &restart, "an idle watch, kB"], &columns))
+}
+
+/// Five times as many keys: once, and on three nodes, which fill sooner and fit into a smaller machine than six.
+fn more_keys(args: &Args, programs: &Programs) -> Result<String, String> {
+    let (keys, mut columns) = (5 * args.keys, Vec::new());
+    for peer in in_memory(args) {
+        let figures = footprint(
+            peer,
+            Work { keys, followers: 2, quorum: (peer != Peer::Raft).then_some(2), ..rows::BASE },
+            programs,
+        )?;
+        columns.push((peer, figures.map(|figure| with_spread(figure.into_iter())).to_vec()));
+    }
+    let [leader, follower, restart] = footprint_titles(keys);
+    Ok(by_system(&[&leader, &follower, &restart], &columns))
+}
+
+/// The figures of [`footprint_titles`].
+fn footprint(peer: Peer, work: Work, programs: &Programs) -> Result<[Option<f64>; 3], String> {
+    let Footprint { leader_megabytes, follower_megabytes, restart_seconds } =
+        scale::footprint(peer, work, programs).map_err(|error| format!("{peer}: {error}"))?;
+    eprintln!("{peer:<9} leader {leader_megabytes:.0} MB, follower {follower_megabytes:.0} MB");
+    Ok([Some(leader_megabytes), Some(follower_megabytes), restart_seconds])
+}
+
+fn footprint_titles(keys: u64) -> [String; 3] {
+    ["leader, MB", "follower, MB", "restart, s"]
+        .map(|name| format!("{} keys: {name}", thousands(keys as f64)))
 }
 
 #[cfg(test)]

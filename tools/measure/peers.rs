@@ -14,6 +14,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
+use nix::sys::signal::{self, Signal};
+use nix::sys::wait::{WaitPidFlag, waitpid};
+use nix::unistd::Pid;
 use quorate::bench::cost;
 use serde::{Deserialize, Serialize};
 
@@ -57,7 +60,7 @@ impl Peer {
     }
 
     /// Whether it is etcd, through either protocol.
-    fn is_etcd(self) -> bool {
+    pub(super) fn is_etcd(self) -> bool {
         matches!(self, Peer::Etcd | Peer::EtcdGrpc)
     }
 
@@ -89,6 +92,7 @@ pub(super) struct Programs {
     pub plain: PathBuf,
     pub valkey: PathBuf,
     pub etcd: PathBuf,
+    pub etcd_flags: &'static [&'static str],
     /// Where folders for nodes' data are made: on a disk, not in memory.
     pub data: PathBuf,
     pub settings: Vec<(String, String)>,
@@ -134,7 +138,8 @@ pub(super) struct Cluster {
     /// What starts each of them.
     commands: Vec<Command>,
     slow: Option<SlowLink>,
-    folder: PathBuf,
+    /// Holds the data of all nodes.
+    pub folder: PathBuf,
 }
 
 impl Cluster {
@@ -186,7 +191,8 @@ impl Cluster {
                 }
                 Peer::Raft => raft(&mut command, nth, &addresses, &cluster.folder, programs),
                 Peer::Etcd | Peer::EtcdGrpc => {
-                    etcd(command.arg(&programs.etcd), nth, *address, &peer_ports, &cluster.folder)
+                    command.arg(&programs.etcd).args(programs.etcd_flags);
+                    etcd(&mut command, nth, *address, &peer_ports, &cluster.folder)
                 }
                 Peer::Bare | Peer::Plain => {
                     command.arg(&programs.plain).args(["--port", &address.port().to_string()]);
@@ -215,7 +221,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    fn wait_until_ready(&mut self) -> Result<(), String> {
+    /// Waits until every node is ready.
+    pub(super) fn wait_until_ready(&mut self) -> Result<(), String> {
         let end = Instant::now() + READY_MAX;
         let (peer, replicas) = (self.peer, self.nodes.len() - 1);
         for (nth, (address, child)) in self.nodes.iter_mut().enumerate() {
@@ -273,6 +280,19 @@ impl Cluster {
     /// The address of a node.
     pub(super) fn address(&self, nth: usize) -> SocketAddr {
         self.nodes[nth].0
+    }
+
+    /// Kills a node, which closes its connections.
+    pub(super) fn kill(&mut self, nth: usize) {
+        kill(&mut self.nodes[nth].1);
+    }
+
+    /// Stops all threads of a node. Its connections stay open, and are silent.
+    pub(super) fn freeze(&self, nth: usize) -> Result<(), String> {
+        let pid = Pid::from_raw(self.nodes[nth].1.id() as i32);
+        let stopped =
+            signal::kill(pid, Signal::SIGSTOP).and_then(|()| waitpid(pid, Some(WaitPidFlag::WUNTRACED)));
+        stopped.map(drop).map_err(|error| format!("cannot freeze node {nth}: {error}"))
     }
 
     /// Kills these nodes, and then starts them again. They need not be ready yet.
@@ -348,13 +368,7 @@ fn quorate(
     command.envs(programs.settings.iter().map(|(name, value)| (name, value)));
 }
 
-pub(super) fn raft(
-    command: &mut Command,
-    nth: usize,
-    addresses: &[SocketAddr],
-    folder: &Path,
-    programs: &Programs,
-) {
+fn raft(command: &mut Command, nth: usize, addresses: &[SocketAddr], folder: &Path, programs: &Programs) {
     command.arg(&programs.quorate).arg("serve");
     command.env("MODE", "raft").env("LOG", "warn");
     command.env("PORT", addresses[nth].port().to_string()).env("NODE_ID", format!("n{nth}"));
@@ -386,7 +400,7 @@ fn redis(command: &mut Command, nth: usize, port: u16, leader_port: u16) {
 }
 
 /// Addresses of the system's choice. All are held until the last is found, so that they differ.
-pub(super) fn free_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
+fn free_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
     let held: Vec<TcpListener> =
         (0..count).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).collect::<Result<_, _>>()?;
     held.iter().map(TcpListener::local_addr).collect()

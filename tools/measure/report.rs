@@ -2,7 +2,7 @@
 //!
 //! Owns what a line of the file holds, and the choice of the lines that count. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write};
 
 use quorate::bench::report::numbers::{figure as number, spread};
@@ -55,9 +55,10 @@ fn medians(all: &[&Figures]) -> Figures {
     }
 }
 
-/// `median (min–max)` of some values, or a dash without any.
+/// `median (min–max)` of some values: one number if they agree, and a dash without any.
 pub(super) fn with_spread(values: impl Iterator<Item = f64>) -> String {
     match spread(values) {
+        Some([median, min, max]) if number(min) == number(max) => number(median),
         Some([median, min, max]) => format!("{} ({}–{})", number(median), number(min), number(max)),
         None => "–".to_owned(),
     }
@@ -123,8 +124,10 @@ pub(super) fn compare_builds(rows: &[Row], lines: &[Line], other: &[Line]) -> St
     if table.len() > 1 { format!("\n{}", markdown(&table)) } else { String::new() }
 }
 
-/// The table of the benchmark page: fewer figures than [`report`] has, each with its spread.
+/// The tables of the benchmark page: fewer figures than [`report`] has, each with its spread, and their [`ratios`].
 pub(super) fn summary(rows: &[Row], lines: &[Line]) -> String {
+    let theirs: Vec<Line> = lines.iter().filter(|line| !line.peer.is_own()).cloned().collect();
+    let ratios = ratios(rows, lines, &theirs);
     let head = ["work", "system", "operations/s", "p50 µs", "p99 µs", "CPU µs"];
     let mut table = vec![head.map(str::to_owned).to_vec()];
     let lines: Vec<&Line> = lines.iter().collect();
@@ -144,8 +147,44 @@ pub(super) fn summary(rows: &[Row], lines: &[Line]) -> String {
         ]);
     }
     let errors: u64 = lines.iter().map(|line| line.figures.errors).sum();
-    let (table, disturbed) = (markdown(&table), disturbed(&lines));
-    format!("{table}\nFailed requests: {errors}. Disturbed runs: {disturbed} of {}.\n", lines.len())
+    let mut text = markdown(&table) + &ratios;
+    if errors > 0 {
+        let _ = writeln!(text, "\nFailed requests: {errors}.");
+    }
+    if let disturbed @ 1.. = disturbed(&lines) {
+        let _ = writeln!(text, "\nDisturbed runs: {disturbed} of {}.", lines.len());
+    }
+    text
+}
+
+/// A table of our figures divided by theirs. Each ratio is of two runs of the same repetition, which met the machine at the same speed.
+pub(super) fn ratios(rows: &[Row], ours: &[Line], theirs: &[Line]) -> String {
+    let mut table = vec![["work", "ratio", "operations/s", "p50", "CPU"].map(str::to_owned).to_vec()];
+    for (row, peer) in rows.iter().flat_map(|row| row.peers.iter().map(move |peer| (row, *peer))) {
+        let Some(&own) = row.peers.iter().find(|peer| peer.is_own()) else { continue };
+        let (ours, theirs) = (by_repetition(ours, row, own), by_repetition(theirs, row, peer));
+        let pairs = ours.iter().filter_map(|(repetition, ours)| Some([*ours, *theirs.get(repetition)?]));
+        let (quiet, disturbed): (Vec<[&Figures; 2]>, Vec<_>) =
+            pairs.partition(|pair| pair.iter().all(|run| run.foreign_cores <= FOREIGN_CORES_MAX));
+        let (pairs, mark) = if quiet.is_empty() { (disturbed, "*") } else { (quiet, "") };
+        let cell = |get: fn(&Figures) -> f64| {
+            let [median, min, max] = spread(pairs.iter().map(|[ours, theirs]| get(ours) / get(theirs)))?;
+            let verdict = if (min..=max).contains(&1.0) { ", no clear difference" } else { "" };
+            Some(format!("{median:.2} ({min:.2}–{max:.2}){verdict}"))
+        };
+        if let [Some(rate), Some(p50), Some(cpu)] =
+            [cell(|f| f.per_second), cell(|f| f.p50_us), cell(|f| f.nodes_cpu_us)]
+        {
+            table.push(vec![row.title.clone(), format!("{own} ÷ {peer}{mark}"), rate, p50, cpu]);
+        }
+    }
+    if table.len() > 1 { format!("\n{}", markdown(&table)) } else { String::new() }
+}
+
+/// The last run of each repetition: one before it was disturbed.
+fn by_repetition<'a>(lines: &'a [Line], row: &Row, peer: Peer) -> BTreeMap<usize, &'a Figures> {
+    let own = lines.iter().filter(|line| line.row == row.name && line.peer == peer);
+    own.map(|line| (line.repetition, &line.figures)).collect()
 }
 
 fn disturbed(lines: &[&Line]) -> usize {
@@ -242,8 +281,24 @@ mod tests {
 
         let text = summary(&compare(), &lines);
         assert!(text.contains("| quorate | 200,000 (100,000–300,000) |"), "{text}");
-        assert!(text.contains("| redis*  | 200,000 (200,000–200,000) |"), "{text}");
-        assert!(text.ends_with("Failed requests: 0. Disturbed runs: 2 of 5.\n"), "{text}");
+        assert!(text.contains("| redis*  |"), "{text}");
+        assert!(text.ends_with("|\n\nDisturbed runs: 2 of 5.\n"), "{text}");
+        assert!(summary(&compare(), &lines[..3]).ends_with("|\n"));
+    }
+
+    #[test]
+    fn ratios_are_taken_within_each_repetition() {
+        let runs = |peer, rates: [f64; 3]| -> Vec<Line> {
+            let run =
+                |repetition: usize| Line { repetition, ..line("write-16", peer, rates[repetition], 0.0) };
+            (0..3).map(run).collect()
+        };
+        let ours = runs(Peer::Quorate, [110.0, 240.0, 390.0]);
+        let table = |rates| ratios(&compare(), &ours, &runs(Peer::Valkey, rates));
+        // The ranges of the rates overlap, but every pair has the same winner.
+        assert!(table([100.0, 200.0, 300.0]).contains(" 1.20 (1.10–1.30) |"));
+        assert!(table([220.0, 200.0, 300.0]).contains(" 1.20 (0.50–1.30), no clear difference |"));
+        assert_eq!(ratios(&compare(), &ours, &[]), "");
     }
 
     #[test]

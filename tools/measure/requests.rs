@@ -70,6 +70,7 @@ fn etcd_sizes(work: &Work, workload: &Workload) -> (usize, usize) {
 /// For nodes of `quorate` and all who speak like them.
 fn quorate(work: &Work, workload: &Workload, host: &str) -> RequestTemplate {
     let option = match work.operation {
+        Operation::Write if work.disks == Disks::Synced => return disk_write(work, workload, host),
         Operation::Write => return RequestTemplate::write(workload, host, work.quorum),
         Operation::Put => return put(work, workload, host, "x-request"),
         Operation::RetryablePut => return put(work, workload, host, "idempotency-key"),
@@ -79,6 +80,14 @@ fn quorate(work: &Work, workload: &Workload, host: &str) -> RequestTemplate {
     };
     let end = format!("{option} HTTP/1.1\r\nhost: {host}\r\n\r\n");
     RequestTemplate::new(&format!("GET /read?key={KEY_PREFIX}"), workload.key_digits(), &end, 0, "")
+}
+
+/// `POST /write` with `durability=disk`, whatever the leader's default is.
+fn disk_write(work: &Work, workload: &Workload, host: &str) -> RequestTemplate {
+    let path = format!("/write?durability=disk{}", quorum_query(work).replace('?', "&"));
+    let before_key = format!("{{\"key\":\"{KEY_PREFIX}");
+    RequestTemplate::new(&before_key, workload.key_digits(), "\",\"value\":\"", work.value_bytes, "\"}")
+        .posted_to(host, &path)
 }
 
 /// `PUT /kv/{key}` with this header, whose value never repeats, and always the same body.

@@ -206,21 +206,19 @@ pub(super) struct Footprint {
 }
 
 /// Fills a new cluster in batches, lets it settle, reads its memory, and restarts it.
-pub(super) fn footprint(
-    peer: Peer,
-    disks: Disks,
-    keys: u64,
-    programs: &Programs,
-) -> Result<Footprint, String> {
-    let work = Work { keys, value_bytes: VALUE_BYTES, disks, ..Work::usual(peer) };
+pub(super) fn footprint(peer: Peer, work: Work, programs: &Programs) -> Result<Footprint, String> {
+    let work = Work { value_bytes: VALUE_BYTES, ..work };
     let mut cluster = Cluster::start(peer, &work, programs)?;
     fill(peer, &work, cluster.leader)?;
     seconds_until(Instant::now(), || is_idle(&cluster))?;
     let follower = usize::from(cluster.address(0) == cluster.leader);
     let (leader_megabytes, follower_megabytes) =
         (cluster.leader_megabytes()?, cluster.megabytes(follower, Memory::Now)?);
-    let killed =
-        Vec::from_iter(if peer.is_durable() || disks != Disks::None { 0..=work.followers } else { 0..=0 });
+    let killed = Vec::from_iter(if peer.is_durable() || work.disks != Disks::None {
+        0..=work.followers
+    } else {
+        0..=0
+    });
     let restart_seconds = peer.is_own().then(|| restart(peer, &work, &mut cluster, &killed)).transpose()?;
     Ok(Footprint { leader_megabytes, follower_megabytes, restart_seconds })
 }
@@ -291,6 +289,7 @@ fn fill(peer: Peer, work: &Work, leader: SocketAddr) -> Result<(), String> {
     })
 }
 
-fn is_acknowledged(node: SocketAddr, (path, body): &(&str, String)) -> bool {
+/// Posts a write, and returns whether it succeeded.
+pub(super) fn is_acknowledged(node: SocketAddr, (path, body): &(&str, String)) -> bool {
     send(node, "POST", path, body).is_ok_and(|answer| answer.starts_with("HTTP/1.1 200"))
 }

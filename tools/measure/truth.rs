@@ -13,6 +13,8 @@
 //!
 //! *Clients.* Closed-loop clients write at quorum 3, the leader predicts `client_p50_ms`, and the same clients measure it at each quorum.
 //!
+//! *Disks.* Closed-loop clients write with `durability=memory`, the leader predicts `disk[]`, and they then write with `disk` at each quorum.
+//!
 //! *What-if.* One follower is supposed to be slow, and really made slow in every other turn.
 
 use std::sync::Arc;
@@ -26,8 +28,8 @@ use quorate::observe::rows::{Row, decode};
 use serde_json::{Value, json};
 
 use crate::peers::{self, Cluster, Peer, Programs};
-use crate::requests;
-use crate::rows::{BASE, DELAY, Work};
+use crate::rows::{BASE, DELAY, Disks, Work};
+use crate::{Section, requests};
 
 /// The quorum at which predictions are made.
 const QUORUM: usize = 3;
@@ -62,6 +64,16 @@ const SLOW: (&str, u64, u64) = ("follower3", 5, 9);
 const CLIENTS: [usize; 4] = [1, 4, 16, 64];
 const CLIENT_QUORUMS: [usize; 3] = [1, QUORUM, 5];
 
+/// The closed-loop clients with which `disk[]` is checked.
+const DISK_CLIENTS: [usize; 2] = [1, 16];
+
+/// The parts of `scripts/prediction_truth.sh`, by their names for `--rows`.
+pub(super) const SECTIONS: [(&str, Section); 3] = [
+    ("quorums", |args, programs| quorum_table(programs, args.delays, args.repetitions)),
+    ("clients", |args, programs| client_table(programs, args.repetitions)),
+    ("disks", |args, programs| disk_table(programs, args.repetitions)),
+];
+
 /// How many checks there were, and how many held.
 #[derive(Clone, Copy, Default)]
 struct Tally {
@@ -86,13 +98,7 @@ impl Tally {
 }
 
 /// Runs all settings, or the first `settings_max` of them, each so many times, and returns the report.
-pub(super) fn measure(
-    programs: &Programs,
-    settings_max: usize,
-    repetitions: usize,
-    commit: &str,
-    machine: &str,
-) -> Result<String, String> {
+fn quorum_table(programs: &Programs, settings_max: usize, repetitions: usize) -> Result<String, String> {
     let head = [
         "load and delays",
         "latency checks",
@@ -123,11 +129,7 @@ pub(super) fn measure(
         all_stale.add(stale);
     }
     rows.push(line("all", all, all_again, all_stale));
-    let report = format!(
-        "Commit {commit}; {machine}.\n\n{}\n{}",
-        markdown(&rows),
-        client_table(programs, repetitions)?
-    );
+    let report = markdown(&rows);
     // No machine is so restless: then the predictions are wrong.
     if 4 * all.close < all.checks || 4 * all_stale.in_band < all_stale.checks {
         return Err(format!("less than a quarter of the predictions hold:\n{report}"));
@@ -170,6 +172,80 @@ fn client_table(programs: &Programs, repetitions: usize) -> Result<String, Strin
         rows.push(std::iter::once(clients.to_string()).chain(cells).collect());
     }
     Ok(markdown(&rows))
+}
+
+/// A table of `disk[]` and of what clients measure afterwards. Each repetition has new clusters, which have seen no `disk` write.
+pub(super) fn disk_table(programs: &Programs, repetitions: usize) -> Result<String, String> {
+    let head =
+        ["clients", "quorum", "source", "predicted p50 (band), ms", "measured, ms", "error", "in the band"];
+    let (mut rows, mut tally) = (vec![head.map(str::to_owned).to_vec()], Tally::default());
+    for clients in DISK_CLIENTS.repeat(repetitions) {
+        let work = Work { clients, has_delay: true, disks: Disks::Background, ..BASE };
+        let cluster = Cluster::start(Peer::Quorate, &work, programs)?;
+        closed_p50_ms(&cluster, &work, 10)?;
+        let prediction = prediction_of(&cluster)?;
+        for quorum in 1..=work.followers {
+            let on_disk = Work { quorum: Some(quorum), disks: Disks::Synced, ..work };
+            let real = closed_p50_ms(&cluster, &on_disk, 2)?;
+            let mut entries = prediction["disk"].as_array().into_iter().flatten();
+            let entry = entries.find(|entry| entry["quorum"] == quorum).unwrap_or(&Value::Null);
+            let cells = check_disk(entry, real, &mut tally);
+            rows.push([clients.to_string(), quorum.to_string()].into_iter().chain(cells).collect());
+        }
+    }
+    let Tally { checks, in_band, close } = tally;
+    Ok(format!(
+        "{}\nWithin 15 %: {close} of {checks}. In the band: {in_band} of {checks}.\n",
+        markdown(&rows)
+    ))
+}
+
+/// Counts the check of one entry of `disk[]`, and returns its cells. A missing prediction counts as a wrong one.
+fn check_disk(entry: &Value, real: f64, tally: &mut Tally) -> [String; 5] {
+    let band = &entry["client_p50_ms"];
+    // 0.3.0 has only the latency at the leader.
+    let predicted = entry.get("client_p50_ms").map_or(&entry["p50_ms"], |band| &band["value"]).as_f64();
+    let error = predicted.map(|predicted| 100.0 * (predicted / real - 1.0));
+    let band = band["low"].as_f64().map(|low| (low, band["high"].as_f64().unwrap_or(f64::INFINITY)));
+    let is_in_band = band.map(|(low, high)| (low..=high).contains(&real));
+    let is_close = error.is_some_and(|error| error.abs() <= 15.0);
+    tally.add(Tally { checks: 1, in_band: u32::from(is_in_band == Some(true)), close: u32::from(is_close) });
+    let band = band.map_or(String::new(), |(low, high)| format!(" ({low:.2}–{high:.2})"));
+    let cells = [
+        entry["source"].as_str().map(str::to_owned),
+        predicted.map(|predicted| format!("{predicted:.2}{band}")),
+        Some(format!("{real:.2}")),
+        error.map(|error| format!("{error:+.0} %")),
+        is_in_band.map(|is_in| if is_in { "yes" } else { "no" }.to_owned()),
+    ];
+    cells.map(|cell| cell.unwrap_or_else(|| "–".to_owned()))
+}
+
+/// The median latency of a closed loop that runs for so many turns.
+fn closed_p50_ms(cluster: &Cluster, work: &Work, turns: u32) -> Result<f64, String> {
+    let mut load = requests::load(Peer::Quorate, work, &[cluster.leader])?;
+    let seen = load.run(LoadPhase::closed(RunLength::Duration(TURN * turns)), &LoadWatch::default())?;
+    let latency =
+        seen.latency.summary().ok_or_else(|| format!("no success: {:?}", seen.errors.describe()))?;
+    Ok(latency.p50_us / 1e3)
+}
+
+fn prediction_of(cluster: &Cluster) -> Result<Value, String> {
+    serde_json::from_str(&ask(cluster, "GET", "/predict", "")?).map_err(|error| error.to_string())
+}
+
+/// The body of an answer with status 200.
+fn ask(cluster: &Cluster, method: &str, path: &str, body: &str) -> Result<String, String> {
+    // HTTP/1.0: a body without a length ends with the connection, and does not come in chunks.
+    let length = body.len();
+    let request = format!(
+        "{method} {path} HTTP/1.0\r\ncontent-type: application/json\r\ncontent-length: {length}\r\n\r\n{body}"
+    );
+    let answer = peers::ask(cluster.leader, &request).map_err(|error| format!("{method} {path}: {error}"))?;
+    match answer.split_once("\r\n\r\n") {
+        Some((head, body)) if head.split(' ').nth(1) == Some("200") => Ok(body.to_owned()),
+        _ => Err(format!("{method} {path}: {answer}")),
+    }
 }
 
 fn line(name: &str, latency: Tally, again: Tally, stale: Tally) -> Vec<String> {
@@ -232,16 +308,12 @@ impl Run {
 
     /// For each of [`CLIENT_QUORUMS`]: the median of a closed loop in milliseconds, as predicted and as measured afterwards.
     fn check_clients(&self) -> Result<Vec<[f64; 2]>, String> {
-        let mut load = requests::load(Peer::Quorate, &self.work, &[self.cluster.leader])?;
-        let mut p50_ms = |quorum: usize, turns: u32| {
+        let p50_ms = |quorum: usize, turns: u32| {
             self.change(&json!({ "write_quorum": quorum }))?;
-            let seen =
-                load.run(LoadPhase::closed(RunLength::Duration(TURN * turns)), &LoadWatch::default())?;
-            seen.latency.summary().map(|latency| latency.p50_us / 1e3).ok_or("no write succeeded".to_owned())
+            closed_p50_ms(&self.cluster, &self.work, turns)
         };
         p50_ms(QUORUM, 4)?;
-        let prediction: Value =
-            serde_json::from_str(&self.ask("GET", "/predict", "")?).map_err(|error| error.to_string())?;
+        let prediction = prediction_of(&self.cluster)?;
         let check = |quorum: usize| {
             let predicted = prediction["quorums"][quorum - 1]["client_p50_ms"]["value"].as_f64();
             Ok([predicted.ok_or_else(|| format!("no client_p50_ms in {prediction}"))?, p50_ms(quorum, 2)?])
@@ -258,31 +330,16 @@ impl Run {
         let phase = LoadPhase { rate: Some(self.rate), ..LoadPhase::closed(RunLength::Duration(TURN)) };
         let mut load = requests::load(Peer::Quorate, &self.work, &[self.cluster.leader])?;
         for (method, path, body) in ways.iter().cycle().take(turns.ceil() as usize) {
-            self.ask(method, path, body)?;
+            ask(&self.cluster, method, path, body)?;
             load.run(phase, &LoadWatch::default())?;
         }
-        let mut rows = decode(&self.ask("GET", "/predict/rows", "")?)?;
+        let mut rows = decode(&ask(&self.cluster, "GET", "/predict/rows", "")?)?;
         rows.sort_unstable_by_key(|row| row.version);
         Ok(rows)
     }
 
     fn change(&self, body: &Value) -> Result<(), String> {
-        self.ask("PUT", "/config", &body.to_string()).map(drop)
-    }
-
-    /// The body of an answer with status 200.
-    fn ask(&self, method: &str, path: &str, body: &str) -> Result<String, String> {
-        // HTTP/1.0: a body without a length ends with the connection, and does not come in chunks.
-        let length = body.len();
-        let request = format!(
-            "{method} {path} HTTP/1.0\r\ncontent-type: application/json\r\ncontent-length: {length}\r\n\r\n{body}"
-        );
-        let answer =
-            peers::ask(self.cluster.leader, &request).map_err(|error| format!("{method} {path}: {error}"))?;
-        match answer.split_once("\r\n\r\n") {
-            Some((head, body)) if head.split(' ').nth(1) == Some("200") => Ok(body.to_owned()),
-            _ => Err(format!("{method} {path}: {answer}")),
-        }
+        ask(&self.cluster, "PUT", "/config", &body.to_string()).map(drop)
     }
 
     /// Supposes that a follower is slow, makes it so, and compares all quorums.
@@ -292,7 +349,7 @@ impl Run {
         let path = format!("/faults/{follower}");
         let fault = json!({"delay_min": format!("{min}ms"), "delay_max": format!("{max}ms")}).to_string();
         let turns = self.load([("PUT", path.clone(), fault), ("DELETE", path, String::new())])?;
-        self.ask("DELETE", "/faults", "")?;
+        ask(&self.cluster, "DELETE", "/faults", "")?;
         let is_fast = |row: &Row| row.followers.iter().all(|times| times.delay_us < min * 1_000);
         let (fast, slow) = in_turns(&turns, is_fast);
         let (fast, slow) = (fast.concat(), slow.concat());
@@ -373,6 +430,18 @@ fn staleness(rows: &[Arc<Row>], real: &Prediction, quorum: usize, what_if: &[Wha
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_disk_check_takes_the_band_or_an_older_median_and_counts_a_missing_one() {
+        let mut tally = Tally::default();
+        let mut check = |entry: Value| check_disk(&entry, 2.0, &mut tally).join("|");
+        let band = json!({"value": 2.5, "low": 1.5, "high": 3.0});
+        let entry = json!({"source": "estimated", "p50_ms": 2.0, "client_p50_ms": band});
+        assert_eq!(check(entry), "estimated|2.50 (1.50–3.00)|2.00|+25 %|yes");
+        assert_eq!(check(json!({"p50_ms": 1.8})), "–|1.80|2.00|-10 %|–");
+        assert_eq!(check(json!({"p50_ms": 2.0, "client_p50_ms": null})), "–|–|2.00|–|–");
+        assert_eq!((tally.checks, tally.in_band, tally.close), (3, 1, 1));
+    }
 
     #[test]
     fn a_check_compares_both_bands() {

@@ -79,10 +79,10 @@ fn with_room(programs: &Programs) -> Programs {
     programs
 }
 
-/// The megabytes that [`IDLE`] watches add to the leader of a new cluster.
-pub(super) fn idle_megabytes(peer: Peer, programs: &Programs) -> Result<f64, String> {
+/// The kilobytes that each of [`IDLE`] watches adds to the leader of a new cluster.
+pub(super) fn idle_kilobytes(peer: Peer, programs: &Programs) -> Result<f64, String> {
     let cluster = Cluster::start(peer, &Work::usual(peer), &with_room(programs))?;
-    open_idle(peer, &cluster).map(|(_, megabytes)| megabytes)
+    open_idle(peer, &cluster).map(|(_, megabytes)| megabytes * 1e3 / IDLE as f64)
 }
 
 /// Opens [`IDLE`] watches at the leader. Returns them, and the megabytes that they add to it.
