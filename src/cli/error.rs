@@ -3,16 +3,16 @@
 //! A kind says what is known about the cluster, not which line of code failed: after "unavailable" a script may send
 //! the same write again, after "unknown outcome" it must check first. `main` gives each kind its exit code.
 
-/// The exit codes as `--help` and the README have them.
+/// The exit codes as `--help` and docs/cli.md have them.
 pub const EXIT_CODES: &str = "\
 Exit codes:
   0  success
   1  failure: the node rejected the request, or the output cannot be written
   2  usage: the arguments, the settings or the request are invalid
-  3  no such key, or no such member
-  4  condition failed: --if-version, or a comparison of a transaction
+  3  no such key, member or token; for `lease`, no such lease
+  4  condition failed: --if-version, a comparison of a transaction, or a lock still held after --wait
   5  unavailable, store full, or not the leader: nothing was stored
-  6  unknown outcome: the change may have been made, or may still be made
+  6  unknown outcome: the change may have been made, or may still be made; for `lock`, the lock was lost
   7  no connection, or no response to a request that changes nothing";
 
 /// The same on one line, for each command that talks to a node.

@@ -3,20 +3,7 @@
 use clap::{Arg, Command, CommandFactory};
 use quorate::cli::{Cli, EXIT_CODES};
 
-use crate::files::{read, root};
-
-const PAGE: &str = "docs/cli.md";
-const UPDATE: &str = "UPDATE_DOCS=1 cargo test --test architecture cli_reference";
-const FOOTER: &str = "previous: [Recipes](recipes.md) · next: [Settings](settings.md) · [contents](../README.md#documentation)";
-
-/// Plain text as Markdown. What is between backticks stays.
-fn escaped(text: &str) -> String {
-    let escape = |(nth, part): (usize, &str)| match nth % 2 {
-        0 => part.replace('<', "\\<").replace('*', "\\*"),
-        _ => part.to_owned(),
-    };
-    Vec::from_iter(text.split('`').enumerate().map(escape)).join("`")
-}
+use crate::generated::{UPDATE, assert_current, escaped};
 
 fn row(arg: &Arg) -> String {
     let mut meaning = arg.get_long_help().or(arg.get_help()).map(ToString::to_string).unwrap_or_default();
@@ -119,17 +106,14 @@ fn reference() -> String {
          `quorate help COMMAND` and `quorate man COMMAND` print the same text.\n\n\
          | purpose | commands |\n|---|---|\n{index}\n\
          ## Client options\n\nThe commands that send requests to a cluster share these.\n\n{}\
-         ## Exit codes\n\n```text\n{}\n```\n\n{sections}---\n\n{FOOTER}\n",
+         ## Exit codes\n\n```text\n{}\n```\n\n{}\n",
         table(&common),
         EXIT_CODES.trim_start_matches("Exit codes:\n"),
+        sections.trim_end(),
     )
 }
 
 #[test]
 fn the_reference_matches_the_command_line() {
-    let reference = reference();
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        std::fs::write(root().join(PAGE), &reference).unwrap();
-    }
-    assert!(read(PAGE) == reference, "{PAGE} is outdated: run `{UPDATE}`");
+    assert_current("docs/cli.md", &reference());
 }
