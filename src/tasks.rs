@@ -2,6 +2,47 @@
 //!
 //! A node's tasks stop in two steps: [`Tasks::cancel`] notifies all of them, [`Tasks::join`] waits until they have ended,
 //! and aborts those that have not by the deadline. A task that panics stops its node: half a node is worse than none.
+//!
+//! | connection task | works on |
+//! |---|---|
+//! | `accept` | the listener, and the slots of `MAX_CONNECTIONS` |
+//! | `connection`, one each | its socket and its requests; at a stop it finishes the open one |
+//! | `peer stream`, one each | an upgraded connection of another node, one message at a time |
+//! | `live events` | the status, sampled writes and log, while `/api/events` has readers |
+//! | `leader's status` | one request of a follower for its leader's verdict |
+//! | `load` | the writes of `/api/load` |
+//! | `security files` | the files of TLS and tokens, four times a second |
+//! | `store warnings` | the size of the store, once a second |
+//! | `backups` | a view of the store, and the files in `BACKUP_DIR` |
+//!
+//! | replication task | mode | works on |
+//! |---|---|---|
+//! | `watches`, `watch contact` | both | the feed of changes and the mailboxes of watches; the second ends them on an isolated node |
+//! | `hash check` | both | the store, page by page; the file `outvoted`; at the leader, the other nodes |
+//! | `expiry`, `probe reads` | both | the deadlines of keys, and reads at followers, while the node leads |
+//! | `recovery` | quorum | the leader's state before any other task; it ends when it has started the links |
+//! | `link`, `link heartbeat`, `link snapshot`, `link sync` | quorum | one follower each, until the leader is deposed |
+//! | `quorum change`, `probe writes` | quorum | a change of W by `PUT /config`; the writes of `PROBE_WRITES` |
+//! | `raft` | raft | ends last, shuts openraft down and closes the database; stops the node if either fails |
+//! | `write batches`, `read rounds` | raft | their queues, openraft and the leader |
+//! | `join`, `joins` | raft | this node's request to join, until it is removed; the leader's queue of such requests, and the removal of replaced members |
+//! | `introductions`, `addresses` | raft | the address book, from greetings and from the membership |
+//! | `restart` | raft | the read barrier after a start |
+//! | `mute`, `takeover` | raft | partial partitions |
+//! | `snapshot installation` | raft | a snapshot whose last part has arrived |
+//! | `timing` | raft | compares round trips and syncs with the settings, until it has warned |
+//! | `ages`, `compaction`, `disk watch`, `event log`, `slow elections`, `snapshot repair` | raft | see `src/replication/raft/background/mod.rs` |
+//!
+//! openraft starts its own tasks: its core, the state machine's worker, timers, and for each member one for replication and one
+//! for heartbeats. reqwest starts one for each of its connections.
+//!
+//! A quorum-mode follower has only `watches`, `watch contact` and `hash check`, with a disk also `disk` for its journal and
+//! checkpoints, and otherwise acts in the requests that it receives.
+//!
+//! Blocking work has threads: `database` owns the SQLite connection and the high-water mark, `log` writes the log, `storage`
+//! inspects the data directory for `/metrics`, `resolver` looks a name up, `old store` drops a follower's replaced store, and
+//! each backup has a thread `backup`. The commands `cluster` and `bench` stop their child processes themselves, and the load
+//! generator has its own thread and no runtime.
 
 use std::future::{Future, poll_fn};
 use std::io;
