@@ -24,6 +24,7 @@ passes() {
   grep -q "^test result: ok\. $1 passed" "$target/release_check.log"
 }
 
+# Rolling upgrades from each release under load, in both modes and orders, and the rollbacks.
 part_upgrade() { scripts/upgrade_test.sh; }
 
 part_full() { scripts/test_full.sh; }
@@ -35,8 +36,10 @@ part_simulation() {
     passes 4 cargo test --locked --release --test sim -- keep_every_promise no_directory_that_returns
 }
 
+# All short lives of a quorum-mode cluster, at the largest bounds.
 part_search() { passes 1 cargo test --locked --release --lib millions_of_states -- --ignored --nocapture; }
 
+# Real processes that are killed and frozen under load.
 part_torture() {
   passes 1 scripts/torture.sh
   passes 1 scripts/torture_raft.sh
@@ -44,19 +47,23 @@ part_torture() {
   POWER_CUTS=200 passes 1 cargo test --locked --release --test it power_cuts_under_16_writers
 }
 
+# The leader's memory over a million writes.
 part_soak() { passes 1 scripts/soak.sh; }
 
+# The files in contrib, with a real Prometheus.
 part_prometheus() {
   need_program
   scripts/prometheus_test.sh
 }
 
+# /openapi.json, with schemathesis and a generated client.
 part_openapi() {
   need pip3 python3-pip
   need_program
   scripts/api_test.sh
 }
 
+# Fresh random requests compared with a real Consul, and the programs of docs/consul.md. Needs user namespaces.
 part_consul() {
   need_program
   FULL_SIZE=1 CONSUL_SEED=${CONSUL_SEED:-$SRANDOM} scripts/consul_test.sh
@@ -76,6 +83,7 @@ part_measure() {
   "${measure[@]}" page --peers quorate,bare,plain,raft --keys 10000
 }
 
+# The leader's instructions per read and write stay within their budgets.
 part_instructions() {
   need valgrind
   need_program
@@ -88,11 +96,13 @@ part_image() {
   scripts/docker_test.sh
 }
 
+# The Debian package under systemd, the tarball, their licence notices, and the Kubernetes manifests with their rollout.
 part_package() {
   need_program
   scripts/package_test.sh
 }
 
+# A secured raft cluster with read replicas, run from the package under load, delay and faults.
 # Takes the package from QUORATE_DEB, or builds it.
 part_cluster_soak() {
   if [ -z "${QUORATE_DEB:-}" ]; then
@@ -103,13 +113,16 @@ part_cluster_soak() {
   env --unset QUORATE_BIN QUORATE_DEB="$QUORATE_DEB" scripts/cluster_soak.sh
 }
 
+# quorate-client as packaged, with the oldest dependencies that it allows, and without aws-lc.
 part_crate() { scripts/crate_test.sh; }
 
+# Turn what it finds into a test.
 part_fuzz() {
   need g++
   scripts/fuzz.sh "${FUZZ_SECONDS:-60}"
 }
 
+# A test catches every known bug.
 part_mutants() { passes 1 scripts/mutants.sh; }
 
 run_parts "upgrade full simulation search torture soak prometheus openapi consul measure instructions image package cluster_soak crate fuzz mutants" "$@"
