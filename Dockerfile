@@ -7,6 +7,7 @@ LABEL org.opencontainers.image.title=quorate
 WORKDIR /build
 # The dependencies first, under an empty program: this layer is made anew only when the manifest or the lock changes.
 COPY Cargo.toml Cargo.lock ./
+COPY .cargo/config.toml .cargo/
 # Cargo reads the manifest of every workspace member, even of those that it does not build.
 COPY benches/Cargo.toml benches/
 COPY clients/rust/Cargo.toml clients/rust/

@@ -53,6 +53,7 @@ use std::task::{Poll, Waker};
 use std::thread;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use rustix::process::setpriority_process;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -115,19 +116,15 @@ impl Tasks {
 
     /// Starts a task. It should end soon after [`Tasks::stopping`]; if it panics, the whole group is told to stop.
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        self.spawn_until(self.abort.clone(), name, task);
+        self.spawn_until(self.abort.clone(), name, Box::pin(task));
     }
 
-    fn spawn_until(
-        &self,
-        end: Arc<Signal>,
-        name: &'static str,
-        work: impl Future<Output = ()> + Send + 'static,
-    ) {
+    /// The box lets all tasks share one copy of tokio's code. Without it, a task would also hold room for its future twice.
+    fn spawn_until(&self, end: Arc<Signal>, name: &'static str, work: BoxFuture<'static, ()>) {
         let stop = self.stop.clone();
         self.tracker.spawn(async move {
             let fuse = PanicFuse { name, stop };
-            futures::future::select(pin!(end.wait()), pin!(work)).await;
+            futures::future::select(pin!(end.wait()), work).await;
             drop(fuse);
         });
     }
@@ -138,7 +135,7 @@ impl Tasks {
         name: &'static str,
         work: impl Future<Output = ()> + Send + 'static,
     ) {
-        self.spawn_until(self.stop.clone(), name, work);
+        self.spawn_until(self.stop.clone(), name, Box::pin(work));
     }
 
     /// Returns true if the group has been told to stop.

@@ -212,7 +212,8 @@ fn block_on(command: impl Future<Output = Result<(), CliError>>) -> Result<(), C
         .enable_all()
         .build()
         .map_err(|error| CliError::Failed(format!("cannot start the runtime: {error}")))?;
-    runtime.block_on(command)
+    // In a box, so that tokio's scheduler is not compiled again for each command.
+    runtime.block_on(futures::FutureExt::boxed_local(command))
 }
 
 #[cfg(test)]

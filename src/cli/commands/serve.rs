@@ -166,7 +166,7 @@ fn not_started(error: &StartFailure) -> CliError {
     }
 }
 
-/// Memory in pages of the usual size. The allocator asks for huge ones, and the first touch of each can take milliseconds,
+/// Memory in pages of the usual size. The kernel may hand out huge ones unasked, and the first touch of each can take milliseconds,
 /// in which nobody is answered: while a leader's backlog fills up, they double the p99 of 256 clients. With a million keys they would
 /// save about 12 % of CPU time.
 #[cfg(target_os = "linux")]

@@ -41,7 +41,11 @@ impl Disk {
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         match self {
-            Disk::Threads => tokio::task::spawn_blocking(work).await.map_err(io::Error::other).flatten(),
+            Disk::Threads => {
+                // In a box, so that tokio's code is not compiled again for each closure.
+                let work: Box<dyn FnOnce() -> io::Result<T> + Send> = Box::new(work);
+                tokio::task::spawn_blocking(work).await.map_err(io::Error::other).flatten()
+            }
             Disk::Simulated(disk) => {
                 sleep((disk.latency)()).await;
                 if disk.tasks.is_stopping() { Err(io::Error::other("crashed")) } else { work() }

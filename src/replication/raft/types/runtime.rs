@@ -44,7 +44,8 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(future)
+        // In a box, so that tokio's code is not compiled again for each future.
+        TokioRuntime::spawn(futures::FutureExt::boxed(future))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
