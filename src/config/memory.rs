@@ -68,7 +68,7 @@ impl MemoryConfig {
         lower(MAX_CONNECTIONS, &mut limits.max_connections, self.memory_bytes / CONNECTION_BYTES);
         if let RoleConfig::Member(member) = role {
             lower(UNSYNCED_MAX_BYTES, &mut member.unsynced_max_bytes, buffer);
-            // Half of it is the log's cache, which holds each entry both as text and parsed.
+            // A quarter of it is the log's cache, which holds each entry both as text and parsed.
             let mut between = member.snapshot_every_bytes as usize;
             lower(SNAPSHOT_EVERY_BYTES, &mut between, buffer);
             member.snapshot_every_bytes = between as u64;

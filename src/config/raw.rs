@@ -94,7 +94,7 @@ settings! {
         voter VOTER = "1", "1", "raft mode: 0 makes this node a read replica, which never votes or leads; fixed once it has joined. A replica needs PEERS, and excludes BOOTSTRAP and RESTORE_FROM";
         synchronous SYNCHRONOUS = "full", "full", "raft mode: fsync at every commit (full), occasionally (normal) or never (off); the last two may lose acknowledged writes in a power cut";
         snapshot_every SNAPSHOT_EVERY = "10000", "10000", "raft mode: entries of the log between snapshots";
-        snapshot_every_bytes SNAPSHOT_EVERY_BYTES = "64MiB", "64MiB", "bytes of the raft log between snapshots, if they come first, but at least the size of the last snapshot. Half of it, at most 64MiB, stays in memory. In quorum mode: bytes of a follower's journal between checkpoints, but at least half a checkpoint";
+        snapshot_every_bytes SNAPSHOT_EVERY_BYTES = "64MiB", "64MiB", "bytes of the raft log between snapshots, if they come first, but at least the size of the last snapshot. A quarter of it, at most 64MiB, stays in memory. In quorum mode: bytes of a follower's journal between checkpoints, but at least half a checkpoint";
         unsynced_max_bytes UNSYNCED_MAX_BYTES = "64MiB", "64MiB", "raft mode: bytes of entries that may wait for the leader's disk before writes get 503";
     }
 

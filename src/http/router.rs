@@ -48,7 +48,7 @@ pub(crate) fn router(setup: ApiSetup) -> Gate {
         routes = consul::add_routes(routes, &mut described);
     }
     let api = Arc::new(Api::new(setup, &Vec::from_iter(described.iter().map(|(path, _)| path.clone()))));
-    let document = openapi::text(&openapi);
+    let document = openapi::text(openapi);
     let router = routes.route("/openapi.json", get(move || async move { json(document.clone().into()) }));
     Gate::new(api.clone(), router.with_state(api), described)
 }

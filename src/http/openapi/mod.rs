@@ -54,8 +54,7 @@ pub(super) fn add_common_errors(openapi: &mut OpenApi) {
 }
 
 /// The document as clients get it.
-pub(super) fn text(openapi: &OpenApi) -> Bytes {
-    let mut document = openapi.clone();
+pub(super) fn text(mut document: OpenApi) -> Bytes {
     // OpenAPI has no word for a parameter that may hold slashes: its description says so.
     for (path, item) in std::mem::take(&mut document.paths.paths) {
         document.paths.paths.insert(path.replace("{*", "{"), item);

@@ -45,11 +45,11 @@ pub(crate) struct Lookup {
 }
 
 impl Settings {
-    /// Bytes of the newest entries of the log that stay in memory: half of what comes between snapshots, within limits.
+    /// Bytes of the newest entries of the log that stay in memory: a quarter of what comes between snapshots, within limits.
     pub(crate) fn log_cache_bytes(&self) -> usize {
         let batches = self.limits.batch_max_bytes.saturating_mul(2);
-        let half = usize::try_from(self.member.snapshot_every_bytes / 2).unwrap_or(usize::MAX);
-        half.min(LOG_CACHE_BYTES_MAX).max(batches)
+        let quarter = usize::try_from(self.member.snapshot_every_bytes / 4).unwrap_or(usize::MAX);
+        quarter.min(LOG_CACHE_BYTES_MAX).max(batches)
     }
 
     /// The time for the answer to a message, beside the time for its bytes. A member counts as down sooner
