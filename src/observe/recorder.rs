@@ -147,6 +147,29 @@ struct OpenRow {
     serving: FollowerBits,
 }
 
+impl OpenRow {
+    fn acked(&mut self, ack: &Ack, delay: Duration) {
+        let since = |at: Instant| micros(at.saturating_duration_since(self.arrived_at));
+        let times = &mut self.row.followers[ack.follower];
+        if times.ack_us.is_none() {
+            times.delay_us = micros(delay);
+            times.sent_us = Some(since(ack.sent_at));
+            times.ack_us = Some(since(ack.acked_at));
+            times.batch = Some(ack.batch);
+        }
+    }
+
+    fn visible(&mut self, follower: usize, from: Instant, until: Instant) {
+        if self.row.followers[follower].ack_us.is_none() {
+            return;
+        }
+        let since = |at: Instant| micros(at.saturating_duration_since(self.arrived_at));
+        let until_us = since(until);
+        self.row.followers[follower].visible_us = Some([since(from).min(until_us), until_us]);
+        self.awaited &= !(1 << follower);
+    }
+}
+
 /// The rows of a leader: the newest settled ones, and those that are still open.
 #[derive(Debug)]
 pub(crate) struct RowRecorder {
@@ -181,10 +204,11 @@ impl AckTimes {
         }
         for times in &row.followers {
             let Some(ack_us) = times.ack_us else { continue };
-            if !self.by_follower.contains_key(&times.node_id) {
-                self.by_follower.insert(times.node_id.clone(), DurationBuckets::default());
+            let took = Duration::from_micros(ack_us);
+            match self.by_follower.get(&times.node_id) {
+                Some(buckets) => buckets.record(took),
+                None => self.by_follower.entry(times.node_id.clone()).or_default().record(took),
             }
-            self.by_follower[&times.node_id].record(Duration::from_micros(ack_us));
         }
     }
 }
@@ -248,37 +272,29 @@ impl RowRecorder {
     /// Records that a follower has acknowledged a message.
     pub(crate) fn delivered(&mut self, delivery: &Delivery) {
         let Delivery { ack, applied_in, entries } = delivery;
+        // It cannot be read before it has arrived and was applied, nor after the acknowledgement has come back.
+        let applied_at = ack.sent_at + *applied_in;
         for entry in entries {
-            self.acked(entry.version, ack, entry.delay);
-            // It cannot be read before it has arrived and was applied, nor after the acknowledgement has come back.
-            self.visible(entry.version, ack.follower, ack.sent_at + *applied_in, ack.acked_at);
+            if let Some(open) = self.awaiting(entry.version, ack.follower, ack.acked_at) {
+                open.acked(ack, entry.delay);
+                open.visible(ack.follower, applied_at, ack.acked_at);
+            }
         }
     }
 
     /// Records that a follower has acknowledged an entry, which left after this delay. Only the first acknowledgement counts.
     pub(crate) fn acked(&mut self, version: u64, ack: &Ack, delay: Duration) {
-        let Some(open) = self.awaiting(version, ack.follower, ack.acked_at) else { return };
-        let since = |at: Instant| micros(at.saturating_duration_since(open.arrived_at));
-        let times = &mut open.row.followers[ack.follower];
-        if times.ack_us.is_none() {
-            times.delay_us = micros(delay);
-            times.sent_us = Some(since(ack.sent_at));
-            times.ack_us = Some(since(ack.acked_at));
-            times.batch = Some(ack.batch);
+        if let Some(open) = self.awaiting(version, ack.follower, ack.acked_at) {
+            open.acked(ack, delay);
         }
     }
 
     /// Records between which instants an entry that a follower has acknowledged became readable there. Nothing more is
     /// expected of it then.
     pub(crate) fn visible(&mut self, version: u64, follower: usize, from: Instant, until: Instant) {
-        let Some(open) = self.awaiting(version, follower, until) else { return };
-        if open.row.followers[follower].ack_us.is_none() {
-            return;
+        if let Some(open) = self.awaiting(version, follower, until) {
+            open.visible(follower, from, until);
         }
-        let since = |at: Instant| micros(at.saturating_duration_since(open.arrived_at));
-        let until_us = since(until);
-        open.row.followers[follower].visible_us = Some([since(from).min(until_us), until_us]);
-        open.awaited &= !(1 << follower);
     }
 
     /// The open row of a write, if it still waits for this follower at that time.

@@ -35,7 +35,8 @@ impl FromStr for PeerMark {
     type Err = String;
 
     fn from_str(text: &str) -> Result<PeerMark, String> {
-        let (node, cluster) = text.split_once('/').ok_or("a mark is written node/cluster")?;
+        let slash = memchr::memchr(b'/', text.as_bytes()).ok_or("a mark is written node/cluster")?;
+        let (node, cluster) = (&text[..slash], &text[slash + 1..]);
         let node = node.parse().map_err(|error| format!("node {node:?} of the mark: {error}"))?;
         Ok(PeerMark { node, cluster: cluster.to_owned() })
     }

@@ -123,6 +123,9 @@ impl Shared {
     /// The dependency that keeps an unconditional write of `key` from overtaking an idempotent one that can still be lost. If only the
     /// later write survived this leader, a retry of the earlier one would be stored again, on top of it.
     pub(super) fn overwritten_record(&self, core: &Core, key: &str) -> Option<Dependency> {
+        if core.backlog.last_idempotent() == 0 {
+            return None;
+        }
         // A power cut takes what is only in memory.
         let stable = self.stable(core).min(self.kept(core));
         // Spares the lookup of the key while no idempotent request is in flight.

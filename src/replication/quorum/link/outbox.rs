@@ -136,7 +136,10 @@ impl Outbox {
         }
         self.take_in(progress, backlog, delays);
         self.reconsider(0, Version::MAX);
-        if self.schedule.is_due(now) && self.last_batch_was_shared && !self.has_coalesced {
+        if !self.schedule.is_due(now) {
+            return self.idle(backlog);
+        }
+        if self.last_batch_was_shared && !self.has_coalesced {
             // A busy leader has unread requests in its sockets that could share this batch. Without this pause, batches
             // shrink and each write costs more, the faster the followers answer. A lone write does not wait.
             self.has_coalesced = true;
@@ -146,17 +149,22 @@ impl Outbox {
             return Next::NeedsSnapshot;
         };
         if batch.versions.is_empty() {
-            return match self.schedule.next_at() {
-                _ if self.cursor < backlog.next() && self.schedule.has_room(SCHEDULE_MAX) => Next::Again,
-                Some(at) => Next::WaitUntil(at),
-                None => Next::Wait,
-            };
+            return self.idle(backlog);
         }
         self.last_batch_was_shared = batch.versions.len() > 1;
         self.has_coalesced = false;
         self.batches += 1;
         batch.number = self.batches;
         Next::Send(batch)
+    }
+
+    /// The next step if nothing is due.
+    fn idle(&self, backlog: &Backlog) -> Next {
+        match self.schedule.next_at() {
+            _ if self.cursor < backlog.next() && self.schedule.has_room(SCHEDULE_MAX) => Next::Again,
+            Some(at) => Next::WaitUntil(at),
+            None => Next::Wait,
+        }
     }
 
     /// Returns true if no later session has begun.

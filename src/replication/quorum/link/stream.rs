@@ -51,7 +51,7 @@ impl Link {
             };
             let exchange: Exchange = tokio::select! {
                 biased;
-                Some(exchange) = in_flight.next() => exchange,
+                Some(exchange) = in_flight.next(), if !in_flight.is_empty() => exchange,
                 batch = next_batch => {
                     let Some(batch) = batch else { return };
                     let answer = match in_flight.is_empty() {
@@ -65,15 +65,16 @@ impl Link {
                 }
             };
             window.close(exchange.size);
+            let ended_at = Instant::now();
             if exchange.reply.is_ok() {
-                round_trips.record(exchange.sent_at.elapsed());
+                round_trips.record(ended_at - exchange.sent_at);
                 (retry_wait, retry_at) = (Duration::ZERO, None);
             } else {
                 // A lost message is sent again soon, but a follower that refuses must not keep the leader busy.
                 retry_wait = (retry_wait * 2).clamp(Duration::from_millis(1), RETRY_WAIT_MAX);
-                retry_at = Some(Instant::now() + retry_wait);
+                retry_at = Some(ended_at + retry_wait);
             }
-            self.report(exchange, &mut outbox);
+            self.report(exchange, ended_at, &mut outbox);
         }
     }
 
@@ -150,16 +151,15 @@ impl Link {
     }
 
     /// Reports the answer to a batch. If it was not acknowledged, its entries are in the outbox again.
-    fn report(&self, exchange: Exchange, outbox: &mut Outbox) {
+    fn report(&self, exchange: Exchange, ended_at: Instant, outbox: &mut Outbox) {
         let Exchange { batch, size, timeout, sent_at, reply } = exchange;
         let parts = batch.parts();
         let Batch { to, session, versions, sampled, number, .. } = *batch;
         let error = match reply {
             Ok(reply) => {
-                let acked_at = Instant::now();
-                outbox.pace.answered(size, acked_at - sent_at);
+                outbox.pace.answered(size, ended_at - sent_at);
                 let applied_in = Duration::from_micros(reply.applied_in_us.unwrap_or(0));
-                let ack = Ack { follower: self.index, batch: number, sent_at, acked_at };
+                let ack = Ack { follower: self.index, batch: number, sent_at, acked_at: ended_at };
                 let delivery =
                     (!sampled.is_empty()).then_some(Delivery { ack, applied_in, entries: sampled });
                 // These versions, not `applied_through`: entries overtake one another, so the follower may hold them above
@@ -173,7 +173,7 @@ impl Link {
         tracing::debug!(link = self.index, %error, "a batch was not acknowledged");
         // Only a time-out says something about the speed of the link. Other errors come at once. A follower answers from
         // memory.
-        if sent_at.elapsed() >= timeout {
+        if ended_at - sent_at >= timeout {
             outbox.pace.timed_out(parts, size, Duration::ZERO);
         }
         let is_settled = match &error {
