@@ -6,6 +6,7 @@
 //! ```
 
 mod buckets;
+pub(crate) mod fsyncs;
 mod histogram;
 pub mod predict;
 mod recorder;

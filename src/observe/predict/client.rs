@@ -38,11 +38,13 @@ pub(super) struct ClientLoad {
     /// Outside the leader, without think time.
     outside_us: f64,
     /// The same if it is judged by the queues inside alone.
-    estimated_outside_us: f64,
+    pub estimated_outside_us: f64,
     /// The part of a client's latency that is spent behind other writes.
     queued_us: f64,
     /// `None` if writes do not follow each other on their connections: then the throughput does not depend on the latency.
     cycle_us: Option<f64>,
+    /// The throughput.
+    per_us: f64,
 }
 
 impl ClientLoad {
@@ -76,12 +78,18 @@ impl ClientLoad {
         };
         let queued_us =
             (waited_us + (outside_us - ROUND_TRIP_US).max(0.0)) * behind_others(at_leader_us + outside_us);
-        Some(ClientLoad { at_leader_us, outside_us, estimated_outside_us, queued_us, cycle_us })
+        Some(ClientLoad { at_leader_us, outside_us, estimated_outside_us, queued_us, cycle_us, per_us })
     }
 
     /// Returns true if queues are most of a client's latency. A lower quorum then fills them, and gains little.
     pub(super) fn is_saturated(&self) -> bool {
         self.queued_us > (self.at_leader_us + self.outside_us) / 2.0
+    }
+
+    /// The chance that another client has written within this time before a write.
+    pub(super) fn chance_of_others(&self, within_us: f64) -> f64 {
+        let connections = self.cycle_us.map_or(f64::INFINITY, |cycle_us| self.per_us * cycle_us);
+        (1.0 - 1.0 / connections).max(0.0) * (self.per_us * within_us).min(1.0)
     }
 
     /// A client's median with a quorum that has this one at the leader. The band adds to that of sampling what the leader cannot
@@ -135,7 +143,7 @@ fn writes_per_us(rows: &[Arc<Row>]) -> f64 {
     rates.get(rates.len() / 2).copied().unwrap_or(0.0)
 }
 
-fn quantile(times_us: impl Iterator<Item = u64>, level: f64) -> Option<f64> {
+pub(super) fn quantile(times_us: impl Iterator<Item = u64>, level: f64) -> Option<f64> {
     let mut sorted_us: Vec<u64> = times_us.collect();
     sorted_us.sort_unstable();
     (!sorted_us.is_empty()).then(|| at_rank(&sorted_us, level) as f64)

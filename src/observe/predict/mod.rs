@@ -28,6 +28,7 @@
 mod bands;
 mod calibration;
 mod client;
+mod disk;
 mod figures;
 mod outlook;
 mod recommend;
@@ -51,6 +52,7 @@ use utoipa::ToSchema;
 
 pub use bands::{LatencyBand, ShareBand};
 pub use calibration::{Calibration, Coverage, Measured, MeasuredStaleness};
+pub(crate) use disk::DiskLatency;
 pub(crate) use outlook::{Outlook, outlook};
 pub use recommend::{Candidate, Recommendation, Slo, recommend};
 pub(crate) use staleness::expected_of_probe;

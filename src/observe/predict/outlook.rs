@@ -8,8 +8,10 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::client::ClientLoad;
+use super::disk::{self, DiskLatency};
 use super::window::RowWindow;
 use super::{Calibration, LatencyBand, Prediction, Question, QuorumPrediction, WhatIf, as_texts, predict_in};
+use crate::observe::fsyncs::TimedWrite;
 use crate::observe::rows::Row;
 
 /// What every quorum would cost and buy.
@@ -49,6 +51,15 @@ pub(crate) struct Outlook {
     #[serde(rename = "if", skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     #[schema(value_type = Vec<String>)]
     what_if: Vec<WhatIf>,
+    #[serde(skip)]
+    load: Option<ClientLoad>,
+}
+
+impl Outlook {
+    /// What the same clients would see with `durability=disk`.
+    pub(crate) fn with_disks(&self, timed: &[TimedWrite]) -> Vec<DiskLatency> {
+        disk::latencies(timed, self.load)
+    }
 }
 
 /// The costs of one quorum, and its benefits.
@@ -103,5 +114,6 @@ pub(crate) fn outlook(rows: &[Arc<Row>], cycles_us: Option<&[Option<u64>]>, ques
         message,
         note,
         what_if,
+        load,
     }
 }

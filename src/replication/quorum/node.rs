@@ -19,6 +19,7 @@ use super::{DiskSettings, DurabilityStatus, Environment, LeaderSettings, Possibl
 use crate::config::{Limits, MemoryConfig};
 use crate::mode::{Durability, Mode};
 use crate::observe::Acknowledgement;
+use crate::observe::fsyncs::TimedWrite;
 use crate::replication::backup::{Lineage, Viewed};
 use crate::replication::capacity::MemoryUse;
 use crate::replication::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
@@ -202,10 +203,10 @@ impl Quorum {
         }
     }
 
-    /// See [`Shared::sync_times`]. A follower has none.
-    pub(crate) fn sync_times(&self) -> Vec<Vec<Duration>> {
+    /// See [`Shared::timed_writes`]. A follower has none.
+    pub(crate) fn timed_writes(&self) -> Vec<TimedWrite> {
         match &*self.0 {
-            Side::Leader(shared) => shared.sync_times(),
+            Side::Leader(shared) => shared.timed_writes(),
             Side::Follower(_) => Vec::new(),
         }
     }

@@ -1,27 +1,14 @@
-//! The syncs that the leader wants from its followers, the requests that wait for them, and how long they take. PURE.
+//! The syncs that the leader wants from its followers, and the requests that wait for them. PURE.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
-
-use tokio::time::Instant;
 
 use crate::store::Version;
 
 /// Versions that are remembered as wanted. A follower that lags by more is asked for the oldest of them.
 const WANTED_MAX: usize = 4_096;
-/// Writes whose syncs are timed.
-const TIMED_MAX: usize = 128;
 
 /// Names a request that waits.
 pub(crate) type Ticket = (Version, u64);
-
-/// A write whose sync is timed at every follower.
-struct Timed {
-    version: Version,
-    stored_at: Instant,
-    /// The times until the first, second, … follower had synced it.
-    synced_after: Vec<Duration>,
-}
 
 /// The leader's demands on its followers' disks.
 pub(crate) struct Syncs<Waiter> {
@@ -30,13 +17,12 @@ pub(crate) struct Syncs<Waiter> {
     /// With the number of followers that each waits for.
     waiting: BTreeMap<Ticket, (usize, Waiter)>,
     tickets: u64,
-    timed: VecDeque<Timed>,
 }
 
 impl<Waiter> Syncs<Waiter> {
     /// Nothing is wanted.
     pub(crate) fn new() -> Syncs<Waiter> {
-        Syncs { wanted: VecDeque::new(), waiting: BTreeMap::new(), tickets: 0, timed: VecDeque::new() }
+        Syncs { wanted: VecDeque::new(), waiting: BTreeMap::new(), tickets: 0 }
     }
 
     /// Asks for a sync of everything up to `version`. Returns false if that of a later one covers it.
@@ -70,12 +56,7 @@ impl<Waiter> Syncs<Waiter> {
 
     /// Passes the waiters whose quorum is reached to `release`, with the number of followers. `synced` is what each follower that counts
     /// has synced.
-    pub(crate) fn release(
-        &mut self,
-        synced: &[Version],
-        now: Instant,
-        mut release: impl FnMut(Waiter, usize),
-    ) {
+    pub(crate) fn release(&mut self, synced: &[Version], mut release: impl FnMut(Waiter, usize)) {
         let count = |version| synced.iter().filter(|synced| **synced >= version).count();
         let newest = synced.iter().copied().max().unwrap_or(0);
         let is_reached =
@@ -83,30 +64,6 @@ impl<Waiter> Syncs<Waiter> {
         for ((version, _), (_, waiter)) in self.waiting.extract_if(..=(newest, u64::MAX), is_reached) {
             release(waiter, count(version));
         }
-        for timed in self.timed.iter_mut().rev().take_while(|timed| timed.synced_after.len() < synced.len()) {
-            let ranks = count(timed.version).max(timed.synced_after.len());
-            timed.synced_after.resize(ranks, now - timed.stored_at);
-        }
-    }
-
-    /// Times the syncs of a write, unless the last one that was timed is younger than `interval`. Returns true if it does.
-    pub(crate) fn time(&mut self, version: Version, now: Instant, interval: Duration) -> bool {
-        if self.timed.back().is_some_and(|last| now < last.stored_at + interval) {
-            return false;
-        }
-        if self.timed.len() == TIMED_MAX {
-            self.timed.pop_front();
-        }
-        self.timed.push_back(Timed { version, stored_at: now, synced_after: Vec::new() });
-        true
-    }
-
-    /// The times until `quorum` followers had synced the writes that were timed, ascending.
-    pub(crate) fn times(&self, quorum: usize) -> Vec<Duration> {
-        let mut times: Vec<_> =
-            self.timed.iter().filter_map(|timed| timed.synced_after.get(quorum - 1).copied()).collect();
-        times.sort_unstable();
-        times
     }
 }
 
@@ -117,7 +74,7 @@ mod tests {
     /// Shows Q21.
     #[test]
     fn a_waiter_is_released_once_its_own_quorum_has_synced_its_version() {
-        let (mut syncs, now) = (Syncs::new(), Instant::now());
+        let mut syncs = Syncs::new();
         for (version, quorum, name) in [(5, 1, 'a'), (5, 3, 'b'), (7, 2, 'c')] {
             syncs.wait(version, quorum, name);
         }
@@ -125,7 +82,7 @@ mod tests {
         syncs.cancel(gone);
         let mut released = |synced: &[Version]| {
             let mut all = Vec::new();
-            syncs.release(synced, now, |name, acks| all.push((name, acks)));
+            syncs.release(synced, |name, acks| all.push((name, acks)));
             all
         };
         assert_eq!(released(&[4, 4, 4]), []);
@@ -138,14 +95,5 @@ mod tests {
         let mut syncs = Syncs::<()>::new();
         assert_eq!([3, 8, 5].map(|version| syncs.want(version)), [true, true, false]);
         assert_eq!([0, 3, 8].map(|synced| syncs.next_wanted(synced)), [Some(3), Some(8), None]);
-    }
-
-    #[test]
-    fn each_quorum_gets_the_time_of_its_last_follower() {
-        let (mut syncs, start, ms) = (Syncs::<()>::new(), Instant::now(), Duration::from_millis);
-        assert!(syncs.time(1, start, ms(5)) && !syncs.time(2, start + ms(1), ms(5)));
-        syncs.release(&[1, 0, 0], start + ms(2), |(), _| {});
-        syncs.release(&[1, 2, 0], start + ms(7), |(), _| {});
-        assert_eq!([1, 2, 3].map(|quorum| syncs.times(quorum)), [vec![ms(2)], vec![ms(7)], vec![]]);
     }
 }

@@ -1,16 +1,10 @@
-//! What `/health` and `/predict` say about the disks of quorum mode.
-
-use std::time::Duration;
+//! What `/health` says about the disks of quorum mode.
 
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::replication::quorum::{LeaderDurability, PossibleLoss};
 use crate::wire::{Epoch, Membership};
-
-/// Writes that a median needs, and that a 95th percentile needs.
-const MEDIAN_WRITES_MIN: usize = 5;
-const P95_WRITES_MIN: usize = 40;
 
 /// The followers' disks, as the leader sees them.
 #[derive(Serialize, ToSchema)]
@@ -90,33 +84,5 @@ impl From<(Epoch, Box<Membership>)> for LeaderSettingsResponse {
             revision: terms.revision,
             cluster: terms.disk.origin.cluster.map(|cluster| cluster.to_string()),
         }
-    }
-}
-
-/// The latency at the leader of a `disk` write with this quorum, under the present load.
-#[derive(Serialize, ToSchema)]
-pub(super) struct DiskLatencyResponse {
-    quorum: usize,
-    /// The recent writes whose syncs were timed.
-    writes: usize,
-    p50_ms: f64,
-    /// `null` with too few writes.
-    p95_ms: Option<f64>,
-}
-
-impl DiskLatencyResponse {
-    /// For each quorum that has enough `times`, which ascend.
-    pub(super) fn of(times: &[Vec<Duration>]) -> Vec<DiskLatencyResponse> {
-        let response = |(quorum, times): (usize, &Vec<Duration>)| {
-            let writes = times.len();
-            let ms = |percent: usize| times[(writes * percent).div_ceil(100) - 1].as_micros() as f64 / 1e3;
-            (writes >= MEDIAN_WRITES_MIN).then(|| DiskLatencyResponse {
-                quorum,
-                writes,
-                p50_ms: ms(50),
-                p95_ms: (writes >= P95_WRITES_MIN).then(|| ms(95)),
-            })
-        };
-        (1..).zip(times).filter_map(response).collect()
     }
 }

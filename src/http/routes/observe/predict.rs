@@ -14,7 +14,6 @@ use futures::stream;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::durability::DiskLatencyResponse;
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::query::Query;
@@ -22,7 +21,9 @@ use crate::http::codec::relay::relay;
 use crate::http::codec::response::{SuccessStatus, serialized, typed};
 use crate::http::extract::NoBody;
 use crate::http::openapi::errors::PredictErrors;
-use crate::observe::predict::{Outlook, Question, Recommendation, Slo, WhatIf, outlook, recommend as choose};
+use crate::observe::predict::{
+    DiskLatency, Outlook, Question, Recommendation, Slo, WhatIf, outlook, recommend as choose,
+};
 use crate::observe::rows::encode_with_cycle;
 use crate::replication::Replication;
 use crate::replication::measure::rows::{NotLeading, RecordedRows};
@@ -51,7 +52,7 @@ pub(crate) struct PredictionResponse {
     content: Outlook,
     /// Quorum mode: the latency with `durability=disk`, for the quorums that the followers' disks can reach. `quorums` is with `memory`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    disk: Vec<DiskLatencyResponse>,
+    disk: Vec<DiskLatency>,
 }
 
 impl PredictionResponse {
@@ -138,15 +139,18 @@ async fn prediction(
     question: Question,
 ) -> Result<PredictionResponse, ApiError> {
     // Syncs are not timed by key or by link.
-    let disk = match &api.replication {
+    let timed = match &api.replication {
         Replication::Quorum(quorum) if question.prefix.is_none() && question.what_if.is_empty() => {
-            DiskLatencyResponse::of(&quorum.sync_times())
+            quorum.timed_writes()
         }
         _ => Vec::new(),
     };
-    aside(move || (outlook(&recorded.rows, Some(&recorded.cycles_us), &question), recorded))
-        .await
-        .map(|(content, recorded)| PredictionResponse { source: Source::new(api, &recorded), content, disk })
+    let source = Source::new(api, &recorded);
+    aside(move || {
+        let content = outlook(&recorded.rows, Some(&recorded.cycles_us), &question);
+        PredictionResponse { source, disk: content.with_disks(&timed), content }
+    })
+    .await
 }
 
 /// Computes on a thread of its own.

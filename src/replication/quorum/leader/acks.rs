@@ -43,7 +43,8 @@ impl Shared {
         }
         let was_up = progress.is_up();
         progress.entries_accepted();
-        self.note_answer(core, link, was_up);
+        self.note_answer(core, link, was_up, now);
+        self.time_held(core, now);
         self.advance_watches(core);
         self.notify_reads();
     }
@@ -57,14 +58,14 @@ impl Shared {
         if core.progress[link].held().through() >= core.version {
             core.progress[link].entries_accepted();
         }
-        self.note_answer(core, link, was_up);
+        self.note_answer(core, link, was_up, Instant::now());
     }
 
-    fn note_answer(&self, core: &mut Core, link: usize, was_up: bool) {
+    fn note_answer(&self, core: &mut Core, link: usize, was_up: bool, now: Instant) {
         let progress = &mut core.progress[link];
         let was_reachable = progress.is_reachable();
         progress.alive();
-        progress.record_contact(Instant::now());
+        progress.record_contact(now);
         let is_up_again = !was_up && progress.is_up();
         if !was_reachable || is_up_again {
             let link = &self.links()[link];

@@ -1,7 +1,6 @@
 //! The leader's side of `durability`: it asks followers for syncs, and lets requests wait for them.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -9,6 +8,7 @@ use tokio::time::{Instant, timeout_at};
 use super::wait::Waited;
 use super::{Core, Shared};
 use crate::mode::Durability;
+use crate::observe::fsyncs::TimedWrite;
 use crate::replication::outcome::Unavailable;
 use crate::replication::quorum::LeaderDurability;
 use crate::replication::quorum::progress::Progress;
@@ -18,10 +18,6 @@ use crate::replication::reason::Reason;
 use crate::store::{Group, Version};
 use crate::wire::Incarnation;
 
-/// The least time between two `memory` writes whose syncs are timed. Each costs every follower a request and an early sync.
-const TIMED_MEMORY_INTERVAL: Duration = Duration::from_millis(100);
-/// The same for `disk` writes, which cost nothing more.
-const TIMED_DISK_INTERVAL: Duration = Duration::from_millis(10);
 /// Syncs that are asked for within `MAX_TAIL` versions, so that a short tail does not wait for the followers' own pace.
 const SYNCS_PER_TAIL: u64 = 4;
 
@@ -143,12 +139,18 @@ impl Shared {
         now: Instant,
     ) {
         let is_disk = durability == Durability::Disk;
-        let interval = if is_disk { TIMED_DISK_INTERVAL } else { TIMED_MEMORY_INTERVAL };
-        let is_timed = is_sampled && self.disks_up(core) > 0 && core.syncs.time(group.last, now, interval);
+        let is_timed = is_sampled && core.fsyncs.begin(group.last, !is_disk, self.disks_up(core), now);
         let step = (self.settings.limits.max_tail / SYNCS_PER_TAIL).max(1);
         if is_disk || is_timed || (group.first - 1) / step < group.last / step {
             self.want_sync(core, group.last);
         }
+    }
+
+    /// Lets the trial in flight know which of the followers with a disk hold it.
+    pub(super) fn time_held(&self, core: &mut Core, now: Instant) {
+        let members = core.progress.iter().take(self.follower_count());
+        let disks = members.filter(|progress| progress.is_complete() && progress.directory().is_some());
+        core.fsyncs.held(disks.map(|progress| progress.held().through()), now);
     }
 
     /// Records what `link`'s follower reports as synced.
@@ -188,7 +190,8 @@ impl Shared {
     pub(super) fn release_synced(&self, core: &mut Core) {
         let synced = self.synced_versions(core);
         // A client that has disconnected needs no response.
-        core.syncs.release(&synced, Instant::now(), |waiter, acks| _ = waiter.send(acks));
+        core.syncs.release(&synced, |waiter, acks| _ = waiter.send(acks));
+        core.fsyncs.synced(synced, Instant::now());
     }
 
     /// Waits until `quorum` followers have synced every version up to `version`. Either way it returns how many have.
@@ -231,9 +234,9 @@ impl Shared {
         }
     }
 
-    /// For each quorum from 1 on, the times from storing recent writes until that many followers had synced them, ascending.
-    pub(crate) fn sync_times(&self) -> Vec<Vec<Duration>> {
+    /// The recent writes whose fsyncs were timed.
+    pub(crate) fn timed_writes(&self) -> Vec<TimedWrite> {
         let core = self.core.lock();
-        (1..=self.disks_up(&core)).map(|quorum| core.syncs.times(quorum)).collect()
+        core.fsyncs.writes(self.disks_up(&core))
     }
 }

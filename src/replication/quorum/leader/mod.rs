@@ -39,6 +39,7 @@ use crate::address::PeerUrl;
 use crate::config::{FOLLOWERS_MAX, MemoryConfig};
 use crate::mode::{Durability, Mode};
 use crate::observe::Sampler;
+use crate::observe::fsyncs::FsyncTimer;
 use crate::replication::expiry::Expirations;
 use crate::replication::flow::waiting::WaitingReads;
 use crate::replication::hash_check::HashCheck;
@@ -71,6 +72,8 @@ pub(super) struct Core {
     pub(super) backlog: Backlog,
     pub(super) tally: Tally<oneshot::Sender<usize>>,
     pub(super) syncs: Syncs<oneshot::Sender<usize>>,
+    /// How long those syncs take.
+    fsyncs: FsyncTimer,
     /// What followers record about disks.
     pub(super) disk_terms: DiskTerms,
     /// The round from which on heartbeats say that there are `memory` writes, if the default is `disk`.
@@ -222,6 +225,7 @@ impl Shared {
             backlog: Backlog::new(1, settings.limits.backlog_max_bytes),
             tally: Tally::new(1, settings.tally_slots()),
             syncs: Syncs::new(),
+            fsyncs: FsyncTimer::default(),
             disk_terms: membership.disk,
             memory_round: None,
             possible_loss: None,

@@ -1,0 +1,81 @@
+//! The latency of each quorum with `durability=disk`. PURE.
+//!
+//! While clients write with `disk`, it is measured. Otherwise it is estimated from [trials](crate::observe::fsyncs), which differ from
+//! real writes in two ways. They compete with `memory` writes at a rate that `disk` writes would not reach, so only the quicker ones
+//! show what an fsync takes. And they find the disk idle, where a real write may first wait for the fsync of others.
+
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::bands::{LatencyBand, round_ms};
+use super::client::{ClientLoad, quantile};
+use crate::observe::fsyncs::TimedWrite;
+
+/// Writes that a median needs, and that a 95th percentile needs.
+const MEDIAN_WRITES_MIN: usize = 5;
+const P95_WRITES_MIN: usize = 40;
+/// The share of trials that count as undisturbed.
+const UNDISTURBED_SHARE: f64 = 0.25;
+
+/// The latency of a `disk` write with this quorum.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = DiskLatencyResponse)]
+pub(crate) struct DiskLatency {
+    quorum: usize,
+    /// `measured` from `disk` writes, or `estimated` from trial fsyncs of `memory` writes.
+    #[schema(required = false)]
+    source: &'static str,
+    /// The recent writes whose fsyncs were timed.
+    writes: usize,
+    /// The median at the leader.
+    p50_ms: f64,
+    /// `null` with too few writes.
+    p95_ms: Option<f64>,
+    /// The median at a client next to the leader, if all clients wrote with `disk` and this quorum. Its band is the range that the
+    /// model leaves open, not a confidence interval. `null` with too few recorded writes.
+    client_p50_ms: Option<LatencyBand>,
+}
+
+/// The latency of each quorum that enough of the `timed` writes have reached.
+pub(super) fn latencies(timed: &[TimedWrite], load: Option<ClientLoad>) -> Vec<DiskLatency> {
+    let are_trials = timed.iter().filter(|write| write.is_trial).count() * 2 > timed.len();
+    let of_quorum = |rank: usize| {
+        let alike = timed.iter().filter(|write| write.is_trial == are_trials);
+        // The response to an fsync may overtake the acknowledgement.
+        let times_us = Vec::from_iter(alike.filter_map(|write| {
+            let synced_us = *write.synced_us.get(rank)?;
+            Some((write.held_us.get(rank).map_or(synced_us, |held_us| synced_us.min(*held_us)), synced_us))
+        }));
+        let total_us = |level: f64| quantile(times_us.iter().map(|(_, synced_us)| *synced_us), level);
+        let [low_us, p50_us, high_us] = match are_trials {
+            true => estimate(&times_us, load)?,
+            false => [total_us(0.25)?, total_us(0.5)?, total_us(0.75)?],
+        };
+        let p95_us = p50_us + total_us(0.95)? - total_us(0.5)?;
+        let ms = |us: f64| round_ms(us.round() as u64);
+        (times_us.len() >= MEDIAN_WRITES_MIN).then(|| DiskLatency {
+            quorum: rank + 1,
+            source: if are_trials { "estimated" } else { "measured" },
+            writes: times_us.len(),
+            p50_ms: ms(p50_us),
+            p95_ms: (times_us.len() >= P95_WRITES_MIN).then(|| ms(p95_us)),
+            // Not by the cycle, of which the wait for a disk would count as time outside.
+            client_p50_ms: load.map(|load| load.estimated_outside_us).map(|outside_us| LatencyBand {
+                value: ms(p50_us + outside_us),
+                low: ms(low_us),
+                high: Some(ms(high_us + outside_us)),
+            }),
+        })
+    };
+    (0..).map_while(of_quorum).collect()
+}
+
+/// The lowest, the likely and the highest median at the leader, from the times until trials were held and on disk.
+fn estimate(times_us: &[(u64, u64)], load: Option<ClientLoad>) -> Option<[f64; 3]> {
+    let held_us = quantile(times_us.iter().map(|(held_us, _)| *held_us), 0.5)?;
+    let with_fsync = |level: f64| {
+        let fsync_us = quantile(times_us.iter().map(|(held_us, synced_us)| synced_us - held_us), level)?;
+        Some(held_us + fsync_us * (1.0 + load.map_or(0.0, |load| load.chance_of_others(fsync_us))))
+    };
+    Some([with_fsync(0.0)?, with_fsync(UNDISTURBED_SHARE)?, with_fsync(0.75)?])
+}
