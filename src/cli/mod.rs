@@ -67,12 +67,18 @@ enum CliCommand {
     #[command(after_help = EXIT_CODES_SHORT)]
     Ls(commands::kv::ls::LsArgs),
     /// Export a consistent snapshot of the keys as JSON Lines
+    ///
+    /// It has every write that was acknowledged before it, and in quorum mode may include unacknowledged ones. Locks, leased keys,
+    /// reserved keys and keys outside the token's prefixes are left out, and standard error says so. The data waits in TMPDIR until
+    /// it is complete, if that is writable.
+    ///
+    /// The lines are in key order. `value` is verbatim, `value_base64` has bytes, `value_text` has JSON with line breaks as a string,
+    /// and `ttl_ms` is the time that was left. The last line has the count, so after adding or removing lines, import the file with
+    /// --format jsonl.
     #[command(after_help = EXIT_CODES_SHORT)]
     Export(commands::export::ExportArgs),
     /// Import keys from an export, JSON, .env, Consul or etcd
-    ///
-    /// The whole file is checked before the first write. A key that a lock, a session or a lease holds is left alone, and so is one
-    /// that has its value already.
+    #[command(long_about = include_str!("commands/import/help.txt").trim_end())]
     #[command(after_help = EXIT_CODES_SHORT)]
     Import(commands::import::ImportArgs),
     /// Print the role, state, version and lag of each node
@@ -85,12 +91,11 @@ enum CliCommand {
     #[command(after_help = EXIT_CODES_SHORT)]
     Health(commands::status::HealthArgs),
     /// Check a cluster for risks, and print what to do
-    ///
-    /// The checks cover availability, durability, capacity, configuration and security. The worst come first. In a pipe, each
-    /// check is one line.
+    #[command(long_about = include_str!("commands/doctor/help.txt").trim_end())]
     #[command(after_help = commands::doctor::DOCTOR_EXIT_CODES)]
     Doctor(commands::doctor::DoctorArgs),
     /// Save a consistent snapshot to a file, or verify one
+    #[command(long_about = include_str!("commands/backup/help.txt").trim_end())]
     #[command(after_help = EXIT_CODES_SHORT)]
     Backup(commands::backup::BackupArgs),
     /// Force recovery after losing quorum

@@ -1,4 +1,4 @@
-//! The checks: each is a function of the survey. `docs/operations.md` lists their thresholds, which are those of the Prometheus alerts
+//! The checks: each is a function of the survey. `../help.txt` lists their thresholds, which are those of the Prometheus alerts
 //! where there is one.
 
 mod availability;
