@@ -36,7 +36,7 @@ groups:
           summary: "Cluster {{ $labels.cluster }} refuses writes: too few followers are up"
           description: >-
             A write needs more followers than are up. `quorate status` names those that are down: restart them. If their data is
-            lost, see docs/operations.md#lost-quorum-raft-mode.
+            lost, see docs/operations.md#replace, or in raft mode docs/operations.md#lost-quorum-raft-mode.
 
       # The second line is for nodes of version 0.1.0, which lack the first metric.
       - alert: QuorateWritesRefused
@@ -48,8 +48,8 @@ groups:
         annotations:
           summary: "Cluster {{ $labels.cluster }} refuses {{ $value | humanize }} writes per second"
           description: >-
-            None of them was stored. The label `reason` of quorate_refusals_total says why; docs/http-api.md explains each reason.
-            If nodes are lost, see docs/operations.md#replace.
+            None of them was stored. The label `reason` of quorate_refusals_total says why. Look it up in
+            docs/troubleshooting.md#writes-fail-what-now.
 
       - alert: QuorateStoreFull
         expr: sum by (job, cluster) (rate(quorate_writes_store_full_total[2m])) > 0
@@ -88,7 +88,8 @@ groups:
           summary: "Cluster {{ $labels.cluster }} does not confirm all writes in time"
           description: >-
             {{ $value | humanize }} writes per second were answered with 504: they may be stored or not. Followers are slow or were
-            just lost; quorate_follower_ack_seconds shows which. To replace one, see docs/operations.md#replace.
+            just lost; quorate_follower_ack_seconds shows which. Clients should retry with the same Idempotency-Key.
+            To replace a follower, see docs/operations.md#replace.
 
       - alert: QuorateNodeDown
         expr: up{job="quorate"} == 0
@@ -118,7 +119,7 @@ groups:
         annotations:
           summary: "Follower {{ $labels.follower }} of cluster {{ $labels.cluster }} does not count for writes"
           description: >-
-            The leader does not reach it, or it has not caught up. `quorate status` says why. To replace it, see
+            The leader does not reach it, it has another token, or it is catching up. `quorate status` says why. To replace it, see
             docs/operations.md#replace.
 
       - alert: QuorateFollowerLagging
@@ -153,7 +154,7 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the reads in cluster {{ $labels.cluster }} are stale 50 ms after a write"
           description: >-
             Followers get writes late. quorate_follower_ack_seconds shows which, and `quorate predict` what a larger WRITE_QUORUM would
-            change. What clients can do: docs/operations.md#alerts.
+            change. Clients can send min_version: docs/troubleshooting.md#reads-return-old-values.
 
       - alert: QuorateElections
         expr: max by (job, cluster) (changes(quorate_raft_term[15m])) > 3
@@ -161,8 +162,8 @@ groups:
         annotations:
           summary: "Cluster {{ $labels.cluster }} had {{ $value }} elections in 15 minutes"
           description: >-
-            Writes wait during each of them. Members are overloaded, or ELECTION_TIMEOUT_MIN is too short for the network:
-            docs/timing.md#slow-links.
+            Writes wait during each of them. Members are overloaded, or ELECTION_TIMEOUT_MIN is too short for the network. Run fewer
+            programs on those machines, or use longer timeouts: docs/timing.md#slow-links.
 
       - alert: QuorateCommitsSlow
         expr: |
@@ -185,7 +186,7 @@ groups:
         annotations:
           summary: "Member {{ $labels.instance }} of cluster {{ $labels.cluster }} stores entries slowly: p99 is {{ $value | humanizeDuration }}"
           description: >-
-            Its disk takes long to sync, or is used by others as well. docs/timing.md has the settings for slow disks. To move the member
+            Its disk takes long to sync, so move other programs off it. docs/timing.md has the settings for slow disks. To move the member
             to another disk, see docs/operations.md#replace.
 
       - alert: QuorateDiskFull
@@ -228,4 +229,4 @@ groups:
           summary: "Cluster {{ $labels.cluster }} has not been backed up for {{ $value | humanizeDuration }}"
           description: >-
             `backup` in the /health of {{ $labels.instance }} says why the last attempt failed. Until that is repaired, save a backup by
-            hand: docs/operations.md#back-up.
+            hand: docs/backup.md#take-a-backup.

@@ -124,13 +124,11 @@ def each_alert_fires_when_it_should(prometheus, clusters):
 
 
 @check
-def the_runbook_says_what_to_do_about_each_alert(prometheus, clusters):
-    section = Path("docs/operations.md").read_text().split("\n## Alerts\n")[1]
-    rows = re.findall(r"^\| `(\w+)`", section, re.MULTILINE)
-    assert rows and sorted(rows) == sorted(re.findall(r"alert: (\w+)", RULES.read_text())), rows
+def each_alert_has_advice_that_leads_to_the_manual(prometheus, clusters):
+    alerts = RULES.read_text().split("- alert: ")[1:]
+    without = [alert.split()[0] for alert in alerts if not re.search(r"description: >-(\n {12}.*)*docs/[\w-]+\.md#", alert)]
+    assert alerts and not without, without
 
-
-# ---- Clusters that are well
 
 @check
 def metrics_follow_the_conventions(prometheus, clusters):
