@@ -268,7 +268,7 @@ restores() {
   # documented N: that block of commands in the section. Only `down` goes without the options.
   documented() {
     local lines
-    lines=$(sed -n '/^### Back up and restore$/,/^## /p' docs/deployment.md | awk -v n="$1" '/^```/ { fence++; next } fence == 2 * n - 1')
+    lines=$(sed -n '/^## With docker compose$/,/^## /p' docs/backup.md | awk -v n="$1" '/^```/ { fence++; next } fence == 2 * n - 1')
     shift
     lines=${lines// leader / $node }
     lines=${lines//docker compose down/$compose down}

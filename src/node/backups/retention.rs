@@ -3,6 +3,10 @@
 //! A backup is pruned only if the cluster is known to descend from it. Versions cannot show that: a cluster that starts empty reuses
 //! them, and overtakes the old ones in time. So a node classifies the files once, when it has started, and keeps the result in the
 //! directory ([`Record`]), where later starts and other nodes find it. Without that file fewer backups are recognized as the cluster's own.
+//!
+//! These are therefore never pruned: backups of another history, unless they are of version 0; in quorum mode, those from before a leader
+//! that left no record, as it had another `BACKUP_DIR` or died while it started; the `RESTORE_FROM` file; files whose first line is
+//! unreadable; and all files while the record is damaged or of a newer format.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,4 +1,4 @@
-//! The shell of docs/operations.md, block by block as it stands there, but for the ports.
+//! The commands of docs/operations.md, backup.md and troubleshooting.md, which `runbook/scenarios.sh` follows on real nodes.
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
@@ -7,7 +7,6 @@ use std::process::Command;
 
 use parking_lot::Mutex;
 
-use super::tour::blocks;
 use crate::support::files::Folder;
 use crate::support::processes::PROGRAM;
 use crate::support::{size, turns};
@@ -24,26 +23,15 @@ pub(crate) fn free_ports() -> String {
         .to_string()
 }
 
-/// The title and the commands of each procedure in the runbook of a mode.
-fn procedures(mode: &str) -> Vec<(&'static str, String)> {
-    let (_, rest) =
-        include_str!("../../../docs/operations.md").split_once(&format!("\n## {mode}\n")).unwrap();
-    let sections = rest.split("\n## ").next().unwrap().split("\n### ").skip(1);
-    let commands = |section| blocks(section).into_iter().map(|block| block.text).collect();
-    sections.map(|section| (section.lines().next().unwrap(), commands(section))).collect()
-}
-
-/// Runs commands whose ports begin with `ports`.
-fn run(commands: &str, ports: &str) {
+/// Runs these steps of the script, in order.
+fn run(steps: &str) {
     turns::take_one();
     let folder = Folder::new();
-    let script = format!(
-        "trap 'kill -9 $(jobs -p) 2> /dev/null || true' EXIT\n{}",
-        commands.replace(ports, &free_ports())
-    );
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/docs/runbook/scenarios.sh");
     crate::support::signals::reset_for_children();
     let output = Command::new("timeout")
-        .args(["200", "bash", "-euxc", &script])
+        .args(["200", "bash", script, &free_ports()])
+        .args(steps.split(' '))
         .current_dir(folder.path())
         .env_clear()
         .env("PATH", format!("{}:/usr/bin:/bin", Path::new(PROGRAM).parent().unwrap().display()))
@@ -60,67 +48,65 @@ fn run(commands: &str, ports: &str) {
     );
 }
 
-/// What must hold after each procedure of quorum mode, beside that the data is there and writes work.
-const OUTCOMES: [(&str, &str); 11] = [
-    ("Start (quorum mode)", "shows 'needs 2 of 3 followers; 3 are up'"),
-    ("Turn disks on", "shows 'up with a disk: 3. Writes wait for the disks'"),
-    ("Grow", "shows 'needs 3 of 5 followers; 5 are up'"),
-    ("Shrink", "shows 'needs 2 of 3 followers; 3 are up'"),
-    ("Back up and restore (quorum mode)", "grep 'the cluster begins with a backup' 8000.log"),
-    ("Replace", "quorate get greeting --url http://127.0.0.1:8006"),
-    ("Lost followers (quorum mode)", "grep greeting survivor.backup"),
-    ("Split brain (quorum mode)", ""),
-    ("Lost leader (quorum mode)", "shows 'Writes wait for the disks'"),
-    ("Move to raft mode", "shows 'needs 2 of 3 members'"),
-    ("Clean up (quorum mode)", ""),
-];
-
-/// Runs these procedures on a cluster that was started and given disks.
-fn run_quorum_mode(chosen: &[&str]) {
-    let procedures = procedures("Quorum mode");
-    assert_eq!(Vec::from_iter(procedures.iter().map(|(title, _)| *title)), OUTCOMES.map(|(title, _)| title));
-    let mut script =
-        "shows() { until quorate status | tr '\\n' ' ' | grep -F \"$1\"; do sleep 0.1; done; }\n".to_owned();
-    for (nth, ((title, commands), (_, outcome))) in procedures.iter().zip(OUTCOMES).enumerate() {
-        if outcome.is_empty() {
-            script += commands;
-        } else if nth < 2 || chosen.contains(title) {
-            let is_kept = format!("test \"$(quorate get greeting)\" = '\"hello\"'\nquorate put step{nth} 1");
-            script += &format!("{commands}{outcome}\n{is_kept}\n");
-        }
-    }
-    run(&script, "800");
+#[test]
+fn every_block_of_the_pages_is_followed() {
+    run("no_block_is_left_out");
 }
 
 #[test]
 fn a_cluster_gets_disks_grows_and_shrinks() {
-    run_quorum_mode(&["Grow", "Shrink"]);
+    run("quorum grow_and_shrink");
 }
 
 #[test]
-fn a_cluster_is_restored_and_a_follower_replaced() {
-    run_quorum_mode(&["Back up and restore (quorum mode)", "Replace"]);
+fn a_quorum_cluster_is_restored() {
+    run("quorum quorum_restore");
+}
+
+#[test]
+fn a_follower_is_replaced() {
+    run("quorum quorum_replace");
 }
 
 #[test]
 fn a_cluster_goes_on_without_lost_followers() {
-    run_quorum_mode(&["Lost followers (quorum mode)"]);
+    run("quorum lost_followers");
 }
 
 #[test]
 fn a_lost_leader_is_replaced() {
-    run_quorum_mode(&["Lost leader (quorum mode)"]);
+    run("quorum lost_leader");
 }
 
 #[test]
 fn a_cluster_moves_to_raft_mode() {
-    // At full size, after all other procedures.
-    run_quorum_mode(size(&["Move to raft mode"], &OUTCOMES.map(|(title, _)| title)));
+    run(size(
+        "quorum move_to_raft",
+        "quorum grow_and_shrink quorum_restore quorum_replace lost_followers lost_leader move_to_raft",
+    ));
 }
 
 #[test]
-fn the_runbook_of_raft_mode_works_word_for_word() {
-    let procedures = procedures("Raft mode");
-    assert!(procedures.len() >= 6, "{procedures:?}");
-    run(&procedures.into_iter().map(|(_, commands)| commands).collect::<String>(), "900");
+fn a_raft_cluster_is_restored() {
+    run("raft raft_restore");
+}
+
+#[test]
+fn a_raft_member_is_replaced() {
+    run("raft raft_replace");
+}
+
+#[test]
+fn a_raft_cluster_grows_and_recovers_from_a_lost_quorum() {
+    run(size("raft raft_lost_quorum", "raft raft_replace raft_restore raft_lost_quorum"));
+}
+
+#[test]
+fn a_scheduled_backup_is_found_and_restored() {
+    run("single_node scheduled_restore");
+}
+
+#[test]
+fn troubleshooting_shows_the_causes() {
+    run("raft troubleshoot");
 }

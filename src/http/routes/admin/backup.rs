@@ -24,7 +24,7 @@ use crate::replication::backup::Backup;
 use crate::replication::backup::freshness::confirm_fresh;
 use crate::tasks::spawn_background_thread;
 
-/// One state of this node's store, as a file: see docs/operations.md, "Back up".
+/// One state of this node's store, as a file: see docs/backup.md.
 #[utoipa::path(get, path = "/backup", tag = "cluster", security((), ("cluster_token" = [])),
     params(("fresh" = Option<bool>, Query, description =
         "`true`: it has every write that was acknowledged before the request, or is rejected. Otherwise it is this node's own copy, which may be stale"),
