@@ -2,7 +2,7 @@
 import { clamp, ms } from "../core/numbers.js";
 
 /**
- * A `flight` event: a row of docs/predict.md.
+ * A `flight` event: a row of `/predict/rows`.
  * @typedef {{followers: Array<Record<string, any>>} & Record<string, any>} Flight
  */
 /**

@@ -40,7 +40,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Rows that are written at a time.
 const ROWS_PER_CHUNK: usize = 256;
 
-/// The cost and the guarantees of every quorum. docs/predict.md describes all of it.
+/// The cost and the guarantees of every quorum. docs/predict.md explains them.
 #[derive(Serialize, ToSchema)]
 #[schema(as = PredictResponse)]
 pub(crate) struct PredictionResponse {
@@ -224,10 +224,25 @@ pub(crate) async fn recommend(
 }
 
 /// The rows that predictions are made from, for whoever wants to check them.
+///
+/// Each row is one write; above 1,000 writes per second, only the share `sampled` is recorded. Times are microseconds since its arrival, on the leader's clock.
+/// `GET /predict/rows?version=N` returns one write's row, once every follower has acknowledged it or timed out. `?trace=true` exempts a write from sampling.
+///
+/// | field | meaning |
+/// |---|---|
+/// | `version`, `key`, `bytes`, `mode` | the write |
+/// | `arrived_us` | its arrival, since the first recorded write |
+/// | `quorum`, `timeout_us`, `answered_us` | what the client waited for, how long at most, and when it got its response (`null`: not in time) |
+/// | `commit_us` | raft mode: when a majority had it on disk |
+/// | `followers[].delay_us`, `sent_us`, `ack_us` | the injected delay, the departure and the acknowledgement (`null`: not within `WRITE_TIMEOUT`) |
+/// | `followers[].visible_us` | the earliest and the latest instant from which a read there sees it |
+/// | `followers[].batch` | the number of the message |
+/// | `probes` | reads that tested its visibility |
+/// | `format`, `cycle_us` | 2, and the cycle of the connection that wrote last (`null`: it was new, or another row has it). Rows without them give no `client_p50_ms` |
 #[utoipa::path(get, path = "/predict/rows", operation_id = "predict_rows", tag = "predict",
     params(("version" = Option<u64>, Query, description = "Only the row of this write, once it is complete")),
     responses(
-        (status = 200, description = "A row a line, oldest first: see docs/predict.md", content_type = "application/x-ndjson", body = String),
+        (status = 200, description = "A row a line, oldest first", content_type = "application/x-ndjson", body = String),
         PredictErrors,
     ))]
 pub(crate) async fn rows(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Result<Response, ApiError> {
