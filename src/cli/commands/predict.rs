@@ -2,21 +2,34 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use serde::Deserialize;
 
 use crate::cli::output::table;
 use crate::cli::target::{Effect, QueryParams, Target};
 use crate::cli::{CliError, print};
 use crate::input;
-use crate::observe::predict::{Question, ROWS_MIN, WhatIf, outlook};
+use crate::observe::predict::{Needs, Question, ROWS_MIN, WhatIf, advise, outlook};
 use crate::observe::rows::{decode, decode_cycles};
 
 /// The rows to predict from, and the reads and writes to predict for.
 #[derive(Args)]
+#[command(group(ArgGroup::new("failures").multiple(true).conflicts_with_all(["follower", "prefix", "what_if"])))]
 pub(crate) struct PredictArgs {
     /// Rows as `GET /predict/rows` sends them; - reads standard input [default: ask the node]
     file: Option<PathBuf>,
+    /// Recommend a quorum with which an acknowledged write survives this many failures
+    #[arg(long, value_name = "N", group = "failures")]
+    survive: Option<u64>,
+    /// Recommend a quorum with which this many failures do not stop writes
+    #[arg(long, value_name = "N", group = "failures")]
+    tolerate: Option<u64>,
+    /// The recommended quorum's highest p99 latency at the leader, in milliseconds
+    #[arg(long, value_name = "MS", requires = "failures", value_parser = |text: &str| number_up_to(text, 3.6e6))]
+    p99_ms: Option<f64>,
+    /// The recommended quorum's highest share of stale reads at the first time of --t-ms, from 0 to 1
+    #[arg(long, value_name = "SHARE", requires = "failures", value_parser = |text: &str| number_up_to(text, 1.0))]
+    max_stale: Option<f64>,
     /// The number of followers that a read queries
     #[arg(long, default_value_t = 1)]
     r: usize,
@@ -34,6 +47,17 @@ pub(crate) struct PredictArgs {
     what_if: Vec<WhatIf>,
     #[command(flatten)]
     target: Target,
+}
+
+fn number_up_to(text: &str, max: f64) -> Result<f64, String> {
+    let number = text.parse().ok().filter(|number| (0.0..=max).contains(number));
+    number.ok_or_else(|| format!("expected a number from 0 to {max}"))
+}
+
+#[derive(Deserialize)]
+struct AdviceFields {
+    why: String,
+    write_quorum: u64,
 }
 
 /// The fields of an answer that the table needs.
@@ -83,14 +107,17 @@ struct StaleFields {
 
 /// Prints a table, or with `--json` what `/predict` answers.
 pub(crate) async fn run(args: PredictArgs) -> Result<(), CliError> {
+    if args.survive.or(args.tolerate).is_some() {
+        return recommend(args).await;
+    }
     let Some(file) = &args.file else {
         let times: Vec<String> = args.t_ms.iter().map(f64::to_string).collect();
         let query = QueryParams::default()
             .with("r", Some(args.r))
             .with("t_ms", (!times.is_empty()).then(|| times.join(",")))
             .with("follower", args.follower)
-            .with("prefix", args.prefix);
-        let query = args.what_if.iter().fold(query, |query, what_if| query.with("if", Some(what_if)));
+            .with("prefix", args.prefix)
+            .with_each("if", &args.what_if);
         let answer = args.target.get("/predict", query).await?;
         return args.target.finish(&answer, Effect::Read, |answer| describe(&answer.body));
     };
@@ -111,6 +138,42 @@ pub(crate) async fn run(args: PredictArgs) -> Result<(), CliError> {
         true => print(&format!("{prediction}\n")),
         false => print(&describe(prediction.as_bytes()).map_err(failed)?),
     }
+}
+
+/// Prints the advice, or with `--json` what `/predict/recommend` returns.
+async fn recommend(args: PredictArgs) -> Result<(), CliError> {
+    let needs = Needs {
+        survive: args.survive.unwrap_or(0),
+        tolerate: args.tolerate.unwrap_or(0),
+        p99_ms: args.p99_ms,
+        max_stale: args.max_stale,
+        t_ms: args.t_ms.first().copied().unwrap_or(0.0),
+        r: args.r,
+    };
+    let Some(file) = &args.file else {
+        let query = QueryParams::default()
+            .with("survive", Some(needs.survive))
+            .with("tolerate", Some(needs.tolerate))
+            .with("p99_ms", needs.p99_ms)
+            .with("max_stale", needs.max_stale)
+            .with("t_ms", Some(needs.t_ms))
+            .with("r", Some(needs.r));
+        let response = args.target.get("/predict/recommend", query).await?;
+        return args.target.finish(&response, Effect::Read, |response| {
+            let AdviceFields { why, write_quorum } = serde_json::from_slice(&response.body)?;
+            Ok(format!("{why}\nThis cluster runs with quorum {write_quorum}.\n"))
+        });
+    };
+    let wrong = |error: String| CliError::Usage(format!("{}: {error}", file.display()));
+    let rows = decode(&read(file).map_err(|error| wrong(error.to_string()))?).map_err(wrong)?;
+    let newest =
+        rows.last().ok_or_else(|| wrong("it has no rows, so the cluster's size is unknown".to_owned()))?;
+    let advice = advise(&rows, &needs, newest.mode, newest.followers.len());
+    let text = match args.target.json {
+        true => serde_json::to_string(&advice).map_err(|error| CliError::Failed(error.to_string()))?,
+        false => advice.choice.why,
+    };
+    print(&format!("{text}\n"))
 }
 
 fn read(file: &Path) -> std::io::Result<String> {

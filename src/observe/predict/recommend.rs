@@ -1,7 +1,9 @@
 //! The choice of a quorum for given limits on latency and staleness. PURE.
 //!
 //! A larger quorum is slower, and leaves fewer reads stale. The best choice is the smallest one that is within both limits.
-//! Both figures come from the same rows, by [`predict`].
+//! Both figures come from the same rows, by [`predict`]. `needs` chooses by failures first.
+
+pub(super) mod needs;
 
 use std::sync::Arc;
 

@@ -2,10 +2,11 @@
 //!
 //! It is bounded in rate, keys and time, and its keys are hidden from listings like those of the probes. Writes leave on a schedule,
 //! not when the one before is done: writes that share a message count as one in a prediction. They take turns among the
-//! quorums, so that each prediction has a measurement.
+//! quorums, so that each prediction has a measurement. Some are read back from a follower at once: the usual probes are too few to measure
+//! the staleness of every quorum.
 
 use std::future::ready;
-use std::iter::repeat_with;
+use std::iter::repeat;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,10 +14,11 @@ use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
+use crate::observe::Observer;
 use crate::replication::Replication;
 use crate::replication::outcome::{Write, WriteFailure};
 use crate::replication::status::{ClusterView, NodeState, Role};
-use crate::store::{Change, PROBE_PREFIX, Value};
+use crate::store::{Change, Key, PROBE_PREFIX, Value};
 use crate::tasks::Tasks;
 
 /// Enough for a prediction within a second or two.
@@ -24,6 +26,8 @@ pub(crate) const WRITES_PER_S: u32 = 250;
 /// The time after which it ends by itself.
 const DURATION: Duration = Duration::from_mins(5);
 const KEYS: u64 = 64;
+/// The writes of one round in this many are read back.
+const READ_EVERY: usize = 5;
 /// A slow cluster gets fewer writes, and no queue of them.
 const IN_FLIGHT_MAX: usize = 32;
 
@@ -58,6 +62,14 @@ fn next_round(status: &ClusterView) -> Vec<Option<u64>> {
     }
 }
 
+/// The follower at which the writes of a round are read back, if they are: each that is up in turn.
+fn reader(status: &ClusterView, round: usize) -> Option<Arc<str>> {
+    let up = status.followers().filter(|node| node.role == Role::Follower && node.state == NodeState::Up);
+    let names: Vec<&str> = up.map(|node| node.node_id.as_deref().unwrap_or(&node.url)).collect();
+    let turn = (round / READ_EVERY).checked_rem(names.len())?;
+    round.is_multiple_of(READ_EVERY).then(|| names[turn].into())
+}
+
 impl Load {
     /// The current run, or the last one.
     pub(crate) fn state(&self) -> LoadState {
@@ -65,11 +77,14 @@ impl Load {
     }
 
     /// Starts it, or gives it its full time again.
-    pub(crate) fn start(&self, replication: &Replication, tasks: &Tasks) {
+    pub(crate) fn start(&self, replication: &Replication, observer: &Observer, tasks: &Tasks) {
         let mut state = self.0.lock();
         if state.ends_at.is_none() {
             *state = LoadState { run: state.run + 1, acknowledged: 0, failed: 0, ..*state };
-            tasks.spawn_until_stopped("load", self.clone().run(state.run, replication.clone()));
+            tasks.spawn_until_stopped(
+                "load",
+                self.clone().run(state.run, replication.clone(), observer.clone()),
+            );
         }
         state.ends_at = Some(Instant::now() + DURATION);
     }
@@ -89,16 +104,21 @@ impl Load {
         state.ends_at.is_some()
     }
 
-    async fn run(self, run: u64, replication: Replication) {
+    async fn run(self, run: u64, replication: Replication, observer: Observer) {
         let period = Duration::from_secs(1) / WRITES_PER_S;
         let mut ticks = interval_at(Instant::now() + period, period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let (load, replication) = (&self, &replication);
-        let write = |number: u64, quorum: Option<u64>| async move {
-            let key = format!("{PROBE_PREFIX}load/{}", number % KEYS).into();
+        let (load, replication, observer) = (&self, &replication, &observer);
+        let write = |number: u64, quorum: Option<u64>, reader: Option<Arc<str>>| async move {
+            let key: Key = format!("{PROBE_PREFIX}load/{}", number % KEYS).into();
             let change = Change::put(Value::from_json_text(&number.to_string()));
-            let write = Write { key, change, quorum, if_version: None, is_traced: false };
-            let failure = replication.submit(write.into_request(None)).await.err();
+            let write = Write { key: key.clone(), change, quorum, if_version: None, is_traced: false };
+            let arrived_at = Instant::now();
+            let outcome = replication.submit(write.into_request(None)).await.map(|done| done.written.version);
+            if let (Ok(version), Some(follower)) = (&outcome, reader) {
+                replication.read_back(observer, key, *version, arrived_at, follower).await;
+            }
+            let failure = outcome.err();
             let mut state = load.0.lock();
             match failure {
                 None => {}
@@ -114,11 +134,16 @@ impl Load {
                 state.failed += u64::from(failure.is_some());
             }
         };
-        let quorums = repeat_with(|| next_round(&replication.status())).flatten();
+        let quorums = (0..).flat_map(|round| {
+            let status = replication.status();
+            next_round(&status).into_iter().zip(repeat(reader(&status, round)))
+        });
         stream::poll_fn(|context| ticks.poll_tick(context).map(Some))
             .take_while(|_| ready(load.continues(run, replication.role() == Role::Leader)))
             .zip(stream::iter((0..).zip(quorums)))
-            .for_each_concurrent(IN_FLIGHT_MAX, |(_, (number, quorum))| write(number, quorum))
+            .for_each_concurrent(IN_FLIGHT_MAX, |(_, (number, (quorum, reader)))| {
+                write(number, quorum, reader)
+            })
             .await;
     }
 }
@@ -135,6 +160,16 @@ mod tests {
         assert_eq!(next_round(&led(2, &[Up, CatchingUp, Up])), [Some(1), Some(2)]);
         assert_eq!(next_round(&led(2, &[Up, Down, Down])), [None]);
         assert_eq!(next_round(&led(0, &[])), [None]);
+    }
+
+    #[test]
+    fn reads_take_turns_among_the_followers_that_are_up() {
+        use NodeState::{Down, Up};
+        let status = led(1, &[Up, Down, Up]);
+        let names: Vec<_> = status.followers().map(|node| node.url.as_str()).collect();
+        let readers: Vec<_> = (0..3 * READ_EVERY).filter_map(|round| reader(&status, round)).collect();
+        assert_eq!(readers, [names[0], names[2], names[0]].map(Arc::<str>::from));
+        assert_eq!(reader(&led(1, &[Down]), 0), None);
     }
 
     #[tokio::test(start_paused = true)]

@@ -81,6 +81,20 @@ async fn read_after<Peek: Future<Output = Option<Version>>>(
 }
 
 impl Replication {
+    /// Reads a write that has just been acknowledged at `follower`, and adds the result to its row.
+    pub(super) async fn read_back(
+        &self,
+        observer: &Observer,
+        key: Key,
+        version: Version,
+        arrived_at: Instant,
+        follower: Arc<str>,
+    ) {
+        let write = AnsweredWrite { version, key, arrived_at, answered_at: Instant::now() };
+        let peek = |follower, key| self.peek_at(follower, key);
+        read_after(observer, &mut *ExactTimers.timer(), write, Duration::ZERO, follower, peek).await;
+    }
+
     /// Writes a key of the probes, waits for `quorum` followers, and reads it at `follower` that long after the answer. The read is
     /// `None` if that follower does not answer.
     pub(crate) async fn probe(

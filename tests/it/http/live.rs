@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use crate::support::command::run;
 use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, TIME_LIMIT, until};
 use crate::support::turns;
@@ -50,6 +51,9 @@ fn predictions_offline_have_the_digits_of_the_server() {
     });
     let query = "/predict?r=2&t_ms=0,1.5&if=nobody:down";
     assert!(get(&cluster.nodes[0], query)["message"].as_str().unwrap().contains("nobody"));
+    let url = cluster.nodes[0].url();
+    let supposed = run(&["predict", "--url", &url, "--json", "--if", "a:down", "--if", "b:down"], &[]).1;
+    assert!(supposed.contains(r#""if":["a:down","b:down"]"#), "{supposed}");
     // The acknowledgements of the last write may still be under way.
     let (rows, mut served) = until("the last row is settled", || {
         let rows = cluster.nodes[0].text("GET", "/predict/rows", None).1;
@@ -77,6 +81,30 @@ fn predictions_offline_have_the_digits_of_the_server() {
     assert_eq!(offline, served);
     let p50 = |name: &str| served["quorums"][1][name]["value"].as_f64().unwrap();
     assert!(p50("client_p50_ms") >= p50("p50_ms") && served["saturated"] == false, "{served}");
+}
+
+#[test]
+fn advice_by_failures_needs_no_writes_and_ignores_the_running_quorum() {
+    let cluster = Cluster::start(3, 3, &[]);
+    let (leader, url) = (&cluster.nodes[0], cluster.nodes[0].url());
+    let advice = get(leader, "/predict/recommend?survive=1&tolerate=1");
+    assert_eq!((&advice["quorum"], &advice["eligible"]), (&json!(1), &json!([1, 2])), "{advice}");
+    for query in ["", "?p99_ms=1", "?survive=-1", "?survive=1&max_stale=2"] {
+        assert_eq!(leader.text("GET", &format!("/predict/recommend{query}"), None).0, 400, "{query}");
+    }
+    for (flags, code, said) in [
+        (["--survive", "2", "--tolerate", "1"], 0, "Quorum 2 is the smallest"),
+        (["--survive", "2", "--tolerate", "2"], 0, "That takes 4 followers"),
+        (["--survive", "2", "--p99-ms", "5"], 0, "the limits cannot be checked"),
+        (["--survive", "2", "--prefix", "a"], 2, "--prefix"),
+        (["--max-stale", "0.1", "--p99-ms", "5"], 2, "--survive"),
+    ] {
+        let (ended, stdout, stderr) = run(&[&["predict", "--url", &url][..], &flags[..]].concat(), &[]);
+        assert!(
+            ended == code && (stdout.contains(said) || stderr.contains(said)),
+            "{flags:?}: {stdout}{stderr}"
+        );
+    }
 }
 
 #[test]

@@ -274,6 +274,7 @@ fn check_any(document: &mut Document, node: &Process) {
         "/predict?r=99",
         "/predict?if=nonsense",
         "/predict/recommend",
+        "/predict/recommend?survive=1&tolerate=1",
         "/predict/recommend?max_stale=0.1&t_ms=5&p99_ms=2",
         "/predict/rows",
         "/faults",

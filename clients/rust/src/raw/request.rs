@@ -31,6 +31,12 @@ impl QueryParams {
         self
     }
 
+    /// Adds a parameter that may be repeated.
+    pub fn with_each(mut self, name: &'static str, values: &[impl ToString]) -> QueryParams {
+        self.0.extend(values.iter().map(|value| (name, value.to_string())));
+        self
+    }
+
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(other, _)| *other == name).map(|(_, value)| value.as_str())
     }

@@ -96,7 +96,7 @@ pub(crate) async fn switch(
     let LoadRequest { running } = object(&body, api.bounds())?;
     let ClusterView { role, leader, .. } = api.replication.status();
     match (role, running) {
-        (Role::Leader, true) => api.load.start(&api.replication, &api.tasks),
+        (Role::Leader, true) => api.load.start(&api.replication, &api.observer, &api.tasks),
         (Role::Leader, false) => api.load.stop(),
         _ => return Err(MemberError::NotLeader { leader }.into()),
     }

@@ -22,7 +22,7 @@ use crate::http::codec::response::{SuccessStatus, serialized, typed};
 use crate::http::extract::NoBody;
 use crate::http::openapi::errors::PredictErrors;
 use crate::observe::predict::{
-    DiskLatency, Outlook, Question, Recommendation, Slo, WhatIf, outlook, recommend as choose,
+    DiskLatency, Needs, Outlook, Question, Recommendation, WhatIf, advise, outlook, recommend as choose,
 };
 use crate::observe::rows::encode_with_cycle;
 use crate::replication::Replication;
@@ -62,7 +62,7 @@ impl PredictionResponse {
     }
 }
 
-/// The smallest quorum that is fast and fresh enough.
+/// The smallest quorum that meets the request.
 #[derive(Serialize, ToSchema)]
 struct RecommendResponse {
     #[serde(flatten)]
@@ -71,6 +71,10 @@ struct RecommendResponse {
     #[serde(flatten)]
     #[schema(inline)]
     content: Recommendation,
+    /// The quorums that meet `survive` and `tolerate`, whatever the limits. Absent unless one of the two is given.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<u64>>)]
+    eligible: Option<Vec<usize>>,
 }
 
 /// The fields that only the node knows.
@@ -186,41 +190,71 @@ fn parse_ms(name: &str, text: &str) -> Result<f64, String> {
     number.ok_or_else(|| format!("{name}: {text:?} is no time in milliseconds, such as 0.5"))
 }
 
-/// The smallest quorum that is fast and fresh enough.
+/// The smallest quorum that withstands the given failures, and is fast and fresh enough.
+///
+/// With `survive` or `tolerate`, the limits are optional, only they need recorded writes, and reads count only at running followers.
+/// With neither, `max_stale`, `t_ms` and `p99_ms` are required.
 #[utoipa::path(get, path = "/predict/recommend", operation_id = "recommend_quorum", tag = "predict",
     params(
-        ("max_stale" = f64, Query, description = "The share of reads that may be stale, from 0 to 1"),
-        ("t_ms" = f64, Query, description = "How long after the response they are made, in milliseconds"),
-        ("p99_ms" = f64, Query, description = "What 99 % of the writes must not exceed at the leader, in milliseconds"),
+        ("survive" = Option<u64>, Query, description = "How many failures an acknowledged write must survive; 0 if only `tolerate` is given"),
+        ("tolerate" = Option<u64>, Query, description = "How many failures must not stop writes: of followers, or in raft mode of any members; 0 if only `survive` is given"),
+        ("max_stale" = Option<f64>, Query, description = "The share of reads that may be stale, from 0 to 1"),
+        ("t_ms" = Option<f64>, Query, description = "How long after the response they are made, in milliseconds; 0 if it is not given"),
+        ("p99_ms" = Option<f64>, Query, description = "What 99 % of the writes must not exceed at the leader, in milliseconds"),
         ("r" = Option<u64>, Query, minimum = 1, description = "Followers that a read asks; 1 if it is not given"),
-        ("below" = Option<bool>, Query, description = "Consider quorums below WRITE_QUORUM too, which survive fewer losses"),
+        ("below" = Option<bool>, Query, description = "Consider quorums below WRITE_QUORUM too, which survive fewer failures. `survive` and `tolerate` always do"),
     ),
     responses(
-        (status = 200, description = "The quorum and the reason; null if none meets both limits", body = RecommendResponse),
+        (status = 200, description = "The quorum and the reason; null if none meets the request", body = RecommendResponse),
         PredictErrors,
     ))]
 pub(crate) async fn recommend(
     State(api): State<Arc<Api>>,
     NoBody(head): NoBody,
 ) -> Result<Response, ApiError> {
-    let query = Query::parse(head.uri.query(), &["max_stale", "t_ms", "p99_ms", "r", "below"])?;
-    let needed = |name| query.text(name).ok_or_else(|| format!("missing query parameter {name}"));
-    let max_stale = needed("max_stale")?.parse::<f64>().ok().filter(|share| (0.0..=1.0).contains(share));
-    let slo = Slo {
-        max_stale: max_stale
-            .ok_or("max_stale is the share of reads that may be stale, from 0 to 1".to_owned())?,
-        t_ms: parse_ms("t_ms", needed("t_ms")?)?,
-        p99_ms: parse_ms("p99_ms", needed("p99_ms")?)?,
-        r: usize::try_from(query.number("r", 1)?.unwrap_or(1)).unwrap_or(usize::MAX),
-    };
+    let known = &["survive", "tolerate", "max_stale", "t_ms", "p99_ms", "r", "below"];
+    let query = Query::parse(head.uri.query(), known)?;
+    let needs = parse_needs(&query)?;
+    let is_by_failures = query.text("survive").or(query.text("tolerate")).is_some();
+    let missing = ["max_stale", "t_ms", "p99_ms"].into_iter().find(|name| query.text(name).is_none());
+    if let Some(name) = missing.filter(|_| !is_by_failures) {
+        let message = format!(
+            "missing query parameter {name}: give survive and tolerate, or max_stale, t_ms and p99_ms"
+        );
+        return Err(ApiError::invalid(message));
+    }
     let below = query.flag("below")?;
     let recorded = match api.replication.rows() {
         Ok(recorded) => recorded,
         Err(not_leading) => return forward_to_leader(&api, not_leading, &head).await,
     };
-    let choose = move || (choose(&recorded.rows, &slo, recorded.write_quorum, below), recorded);
-    let (content, recorded) = aside(choose).await?;
-    Ok(serialized(&RecommendResponse { source: Source::new(&api, &recorded), content }, 4096))
+    let source = Source::new(&api, &recorded);
+    let RecordedRows { rows, mode, followers, write_quorum, .. } = recorded;
+    let (content, eligible) = aside(move || {
+        if !is_by_failures {
+            return (choose(&rows, &needs.slo(), write_quorum, below), None);
+        }
+        let advice = advise(&rows, &needs, mode, followers);
+        (advice.choice, Some(advice.eligible))
+    })
+    .await?;
+    Ok(serialized(&RecommendResponse { source, content, eligible }, 4096))
+}
+
+fn parse_needs(query: &Query<'_>) -> Result<Needs, String> {
+    let time = |name| query.text(name).map(|text| parse_ms(name, text)).transpose();
+    let share = |text: &str| {
+        let share = text.parse::<f64>().ok().filter(|share| (0.0..=1.0).contains(share));
+        share.ok_or("max_stale is the share of reads that may be stale, from 0 to 1")
+    };
+    Ok(Needs {
+        survive: query.number("survive", 0)?.unwrap_or(0),
+        tolerate: query.number("tolerate", 0)?.unwrap_or(0),
+        max_stale: query.text("max_stale").map(share).transpose()?,
+        t_ms: time("t_ms")?.unwrap_or(0.0),
+        p99_ms: time("p99_ms")?,
+        r: usize::try_from(query.number("r", 1)?.unwrap_or(1)).unwrap_or(usize::MAX),
+    })
 }
 
 /// The rows that predictions are made from, for whoever wants to check them.

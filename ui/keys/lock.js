@@ -1,0 +1,1 @@
+// Locks among the keys: their holders and waiters.
