@@ -6,6 +6,7 @@
 import "./shell/headline.js";
 import "./shell/load.js";
 import "./tradeoff/quorums.js";
+import "./tradeoff/advice.js";
 import "./tradeoff/choice.js";
 import "./tradeoff/race.js";
 import "./cluster/map.js";

@@ -85,8 +85,8 @@ class Cluster:
             self.nodes.append(Node(program, f"follower{nth}", port, ROLE="follower", **shared))
         followers = ",".join(node.url for node in self.nodes)
         # Delays that outweigh what else the machine is doing: the writes are independent, and soon enough for a prediction.
-        leader = Node(program, "leader", ports[0], ROLE="leader", FOLLOWERS=followers, MIN_DELAY="1ms", MAX_DELAY="4ms",
-                      **shared, **settings)
+        settings = {"MIN_DELAY": "1ms", "MAX_DELAY": "4ms", **settings}
+        leader = Node(program, "leader", ports[0], ROLE="leader", FOLLOWERS=followers, **shared, **settings)
         self.nodes.insert(0, leader)
 
     def start_raft(self, program, members):

@@ -9,6 +9,7 @@ QUORATE is the program. scripts/dashboard_pictures.sh installs what this needs, 
 import base64
 import signal
 import sys
+import time
 from pathlib import Path
 
 from cluster import Cluster
@@ -16,6 +17,10 @@ from page import Page, until
 
 FOLDER = Path(__file__).parents[2] / "docs/dashboard"
 MARGIN = 12
+# The defaults of a node, with which the README's table is measured. The checks use longer delays.
+DELAYS = {"MIN_DELAY": "0.1ms", "MAX_DELAY": "1ms"}
+# The load replaces all 4,096 recorded writes in this time.
+RECORDING_S = 18
 
 
 def take(page, name, first, last):
@@ -37,20 +42,23 @@ def take(page, name, first, last):
 
 def main(program):
     FOLDER.mkdir(parents=True, exist_ok=True)
-    # In the short time that the pictures take, the usual reads would be too few to measure how stale they are.
-    with Cluster(program, "quorum", PROBE_READS="150") as cluster, Page(cluster.nodes[0].url + "/") as page:
+    with Cluster(program, "quorum", **DELAYS) as cluster, Page(cluster.nodes[0].url + "/") as page:
         page.open(motion="reduce")
         # The cluster's own load leaves keys to show. The charts are those that a reader gets from the switch.
         until(lambda: page.get("/read?key=user/10").get("version") and page.get("/data")["count"] > 90, 30, "no keys")
         cluster.is_loaded.clear()
         page.operate("#load", cluster.token)
-        # With fewer writes the bands are wide, and nothing is known of the slowest ones.
-        until(lambda: page.get("/predict")["n_eff"] > 1500, 90, "too few writes were recorded")
+        until(lambda: page.attribute("#load", "aria-checked") == "true", what="the load does not start")
+        # A browser that draws competes with the nodes for the cores.
+        page.driver.get("about:blank")
+        time.sleep(RECORDING_S)
         page.open(motion="reduce")
         page.resize(1280, 900, scale=1.5)
-        until(lambda: page.text("#plane figcaption > span"), what="there is no prediction")
+        until(lambda: "Real reads" in page.text("#fresh figcaption"), 30, "there is no measured prediction")
         until(lambda: page.attribute("#fact-writes", "data-value"), what="there are no rates")
         take(page, "quorums", "header", "#quorums")
+        print(f"  quorum 3: {page.text('#cost strong')}; compare it with the README's table")
+        until(lambda: page.text("#plane figcaption > span"), what="there are no charts for the advice")
         page.js("document.querySelector('#evidence').open = true")
         until(lambda: page.attribute("#advice", "data-value"), what="there is no advice")
         take(page, "choice", "#choice", "#choice")

@@ -12,10 +12,12 @@ function fillNode(row, node) {
   const role = roleOf(node);
   set(row, { class: node.state });
   say(name.lastChild, ["follower", node.node_id].includes(role) ? "" : ` ${role}`);
+  const own = views.get(nodeName(node))?.status;
   // It responds to the page, but not to the leader.
-  const isCutOff = node.state === "down" && views.get(nodeName(node))?.status;
+  const isCutOff = node.state === "down" && own;
   set(say(state, isCutOff ? "no contact" : node.state.replace("_", " "), node.state), { title: node.problem });
-  say(position, count(positionOf(node)), positionOf(node));
+  const held = positionOf(node) ?? own?.last_index ?? own?.version;
+  say(position, count(held), held);
   say(lag, role === "leader" ? "–" : count(node.lag), node.lag);
   const heard = silence < 1000 ? "now" : `${count(silence / 1000)} s ago`;
   say(contact, role === "leader" || silence == null ? "–" : heard, silence);

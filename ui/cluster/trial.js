@@ -129,7 +129,7 @@ function showTrial() {
     ? "most writes would time out"
     : `the median at the leader would be ${ms(here.p50_ms?.value)}`;
   const [stale] = isLate(here) ? [] : here.stale;
-  const benefit = stale ? `, and ${percent(1 - stale.p)} of reads would see a write at its response` : "";
+  const benefit = stale ? `, and ${percent(1 - stale.p)} of all followers would show a write at its response` : "";
   const prediction = `Prediction: with quorum ${running}, ${cost}${benefit}. Loss is not predicted.`;
   say(
     $("fault-sentence"),

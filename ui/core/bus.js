@@ -4,7 +4,7 @@
 //   serving, status, contact                       the serving node's own status, the cluster's, and its loss (state.js)
 //   survey, faults                                 what each node says of itself (survey.js)
 //   view, pick, sent                               the reader's view, quorum and write
-//   prediction                                     what the charts show (tradeoff/prediction.js)
+//   prediction, advice                             what the charts show (tradeoff/prediction.js and advice.js)
 
 /** @type {Record<string, Array<(data: any) => void>>} */
 const listeners = {};

@@ -35,6 +35,12 @@ export const roleOf = (node) => (node?.replica ? "replica" : node?.role);
 export const leaderNode = () => latest.status?.nodes.find(({ role, state }) => role === "leader" && state !== "down");
 
 /**
+ * The followers that count for a quorum, whether they are up or not.
+ * @type {() => ClusterNode[]}
+ */
+export const followerNodes = () => latest.status.nodes.filter(({ role }) => role !== "leader" && role !== "learner");
+
+/**
  * The version, or in raft mode the log index, up to which a node holds everything.
  * @type {(node: ClusterNode) => number | null | undefined}
  */

@@ -5,7 +5,7 @@
 //   3. the serving node's own, while the stream is silent.
 import { get } from "./api.js";
 import { emit, latest, on } from "./bus.js";
-import { nodeName } from "./nodes.js";
+import { nodeName, positionOf } from "./nodes.js";
 import { poll } from "./poll.js";
 import { views } from "./survey.js";
 
@@ -52,6 +52,15 @@ function completeNodes(status) {
   });
 }
 
+/**
+ * A leader lists position 0 for a node that it has never reached, such as its isolated predecessor.
+ * @type {(node: ClusterNode) => ClusterNode}
+ */
+const withKnownPosition = (node) =>
+  node.state === "down" && positionOf(node) === 0
+    ? { ...node, acked_version: null, match_index: null, lag: null }
+    : node;
+
 /** @type {() => void} */
 function publish() {
   const known = Date.now() - reportedAt < SILENCE_MAX_MS ? latest.reported : latest.serving;
@@ -59,7 +68,7 @@ function publish() {
   const successor = successorOf(known);
   const status = successor ?? known;
   if (status.role === "leader") roster = status.nodes;
-  const nodes = status.role === "leader" ? status.nodes : completeNodes(status);
+  const nodes = status.role === "leader" ? status.nodes.map(withKnownPosition) : completeNodes(status);
   const own = views.get(latest.serving.node_id)?.status;
   emit("status", {
     ...status,

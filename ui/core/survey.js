@@ -69,8 +69,11 @@ function isNeeded() {
 
 const survey = poll(
   () => {
-    if (latest.status && latest.serving && isNeeded()) for (const node of latest.status.nodes) ask(node);
-    else views.clear();
+    if (!latest.status || !latest.serving) return;
+    // Only a node itself can show whether it is down or merely cut off from the leader.
+    const asked = latest.status.nodes.filter(({ state }) => state === "down" || isNeeded());
+    for (const name of views.keys()) if (!asked.some((node) => nodeName(node) === name)) views.delete(name);
+    for (const node of asked) ask(node);
   },
   () => (isShown("cluster") && latest.status?.mode === "raft" ? 300 : 1000), // an election is over in half a second
 );

@@ -6,9 +6,10 @@ import { count, counted, duration } from "../core/numbers.js";
 import { poll } from "../core/poll.js";
 import { replaceParameters } from "../shell/views.js";
 import { refreshList } from "./list.js";
-import { bytesOf, findLeases, holderOf, readCopy, rewrap } from "./store.js";
+import { confirmTaking, describeLock, describeQueue, lockOf } from "./lock.js";
+import { bytesOf, findLeases, readCopy, rewrap } from "./store.js";
 
-/** @typedef {import("./store.js").Copy & {lease?: string, holder?: string}} Held */
+/** @typedef {import("./store.js").Copy & {lease?: string, lock?: import("./lock.js").Lock}} Held */
 
 const form = $("editor");
 /** The open key, or "" for a new one. An <input> cannot hold every key: it drops line breaks. */
@@ -60,13 +61,13 @@ function describe() {
     current.lease === undefined ? ", lease unknown" : current.lease && `, lease ${current.lease}${leaseEnd}`;
   const size = current.size === undefined ? "" : `, ${counted(current.size, "byte")}`;
   const flags = current.flags ? `, flags ${current.flags}` : "";
-  const lock = current.holder ? `, locked by ${current.holder}` : "";
-  return `Version ${count(current.version)}${size}${flags}${lock}${expiry}${lease}.`;
+  const lock = current.lock ? `, ${describeLock(current.lock)}` : "";
+  return `Version ${count(current.version)}${size}${flags}${lock}${expiry}${lease}.${describeQueue(current.lock)}`;
 }
 
 /** @type {() => void} */
 function show() {
-  say($("editor-title"), key ? "Edit a key" : "New key");
+  say($("editor-title"), current?.lock ? "Edit a lock" : key ? "Edit a key" : "New key");
   say($("editor-state"), describe(), current?.version);
   say($("editor-save"), base?.version ? `Save if at version ${count(base.version)}` : "Create").disabled = !base;
   $("editor-delete").disabled = !base?.version;
@@ -89,8 +90,8 @@ async function read(name) {
   const isListed = isKnown || (await readCopy("/read", name)).version === held.version;
   const lease = isKnown ? current.lease : isListed ? (await findLeases())(name, held.version) : undefined;
   const left = lease && (await get(`/lease?${new URLSearchParams({ lease })}`, 2000)).json.expires_in_ms;
-  const holder = held.session && (await holderOf(held.session));
-  return { ...held, lease, holder, leaseEndsAt: left ? Date.now() + left : undefined };
+  const lock = await lockOf(name, held);
+  return { ...held, lease, lock, leaseEndsAt: left ? Date.now() + left : undefined };
 }
 
 const refresh = poll(
@@ -139,6 +140,9 @@ form.onsubmit = async (event) => {
   } catch (error) {
     return tell(`The value is not JSON (${error.message}). Correct it, or choose Text.`, true);
   }
+  // An edit of an envelope's text keeps its session.
+  const keepsLock = envelope && form.format.value === "text";
+  if (current?.lock && !keepsLock && !confirmTaking("Overwrite", key, current.lock)) return;
   // The time spent editing does not prolong the key's life.
   if (base.expiresAt && form.ttl.value === form.ttl.defaultValue) {
     form.ttl.defaultValue = ttlLeft(base);
@@ -154,7 +158,10 @@ form.oninput = () => {
   isEdited = true;
   show();
 };
-$("editor-delete").onclick = () => confirm(`Delete ${key}?`) && change("delete", {}, JSON.stringify({ key }));
+$("editor-delete").onclick = () => {
+  const isConfirmed = current?.lock ? confirmTaking("Delete", key, current.lock) : confirm(`Delete ${key}?`);
+  if (isConfirmed) change("delete", {}, JSON.stringify({ key }));
+};
 $("editor-download").onclick = () => {
   // Not a link to /kv, which could send neither the token nor `accept`.
   const href = URL.createObjectURL(new Blob([bytesOf(current.value)], { type: "application/octet-stream" }));

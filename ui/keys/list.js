@@ -8,7 +8,8 @@ import { count, counted, duration } from "../core/numbers.js";
 import { poll } from "../core/poll.js";
 import { notify } from "../shell/notice.js";
 import { linkWith, replaceParameters } from "../shell/views.js";
-import { countKeys, findLeases, holderOf, listPage, readCopy, shortened } from "./store.js";
+import { describeLock, lockOf, warnOfLocks } from "./lock.js";
+import { countKeys, findLeases, listPage, readCopy, shortened } from "./store.js";
 
 /** @typedef {import("./store.js").Item} Item */
 
@@ -16,7 +17,7 @@ const filter = $("key-filter");
 /** The reader's position: `cursors` has the `after` of each page up to the current one. */
 let query = { prefix: "", search: "", cursors: [""] };
 let next;
-/** @type {Map<string, import("./store.js").Copy & {lease?: string, holder?: string}>} The keys of the page. */
+/** @type {Map<string, import("./store.js").Copy & {lease?: string, lock?: import("./lock.js").Lock}>} The keys of the page. */
 let details = new Map();
 
 /** @type {(keys: Item[]) => Promise<typeof details>} */
@@ -25,10 +26,11 @@ async function readDetails(keys) {
   let leaseOf = null;
   for (const { name, version } of keys) {
     let copy = details.get(name);
-    if (copy?.version !== version) {
+    // Waiters come and go without a new version of their lock.
+    if (copy?.version !== version || copy.lock?.waiters) {
       const whole = await readCopy("/read", name);
-      const holder = whole.session && (await holderOf(whole.session));
-      copy = { version: whole.version, expiresAt: whole.expiresAt, value: shortened(whole, 200), holder };
+      const lock = await lockOf(name, whole);
+      copy = { version: whole.version, expiresAt: whole.expiresAt, value: shortened(whole, 200), lock };
       leaseOf ??= await findLeases();
       copy.lease = leaseOf(name, version);
     }
@@ -51,7 +53,8 @@ function fillRow(row, { name, isPrefix, version }) {
   set(row, { class: isPrefix ? "prefix" : null, "aria-current": isOpen && "true" });
   set(link, { href: linkWith(isPrefix ? { prefix: name } : { key: name }), title: name });
   say(link, name.slice(query.prefix.length) || name);
-  set(say(lock, copy.holder ? `locked by ${copy.holder}` : ""), { title: copy.holder });
+  const held = copy.lock && describeLock(copy.lock);
+  set(say(lock, held ?? ""), { title: held });
   say(value, copy.value ?? "");
   say(shownVersion, isPrefix ? "" : count(copy.version || version), copy.version || version);
   const ttl = copy.expiresAt ? duration(copy.expiresAt - Date.now()) : "";
@@ -126,7 +129,7 @@ on("view", ({ name, parameters: { prefix = "", search = "" } }) => {
 $("key-delete").onclick = async () => {
   const { prefix } = query;
   const total = counted(Number($("key-count").dataset.value), "key");
-  if (!confirm(`Delete every key that begins with “${prefix}” (${total})?`)) return;
+  if (!confirm(`Delete every key that begins with “${prefix}” (${total})?${await warnOfLocks(prefix)}`)) return;
   const reply = await call("POST", atLeader("/delete_prefix"), { prefix });
   const { deleted, message } = reply.json;
   const texts = { stored: `Deleted ${counted(deleted, "key")}.`, unknown: `The outcome is unknown: ${message}` };

@@ -41,7 +41,8 @@ function showFacts() {
 /** @type {(nodes: import("../core/nodes.js").ClusterNode[]) => void} */
 function offerNodes(nodes) {
   const address = (node) => node.client_url ?? node.url;
-  const others = nodes.filter((node) => node.node_id !== latest.serving?.node_id && /^https?:/.test(address(node)));
+  const running = nodes.filter((node) => node.state !== "down" && !views.get(nodeName(node))?.isUnreachable);
+  const others = running.filter((node) => node.node_id !== latest.serving?.node_id && /^https?:/.test(address(node)));
   keepRows($("other-nodes"), others, nodeName, (node) => el("a", { href: address(node) }, nodeName(node)));
 }
 
@@ -49,7 +50,7 @@ function offerNodes(nodes) {
 const startHint = (name) => (name && isFromLink ? ` If quorate cluster runs it, type “start ${name}” there.` : "");
 
 on("status", ({ writes, isCutOff, nodes }) => {
-  const dead = nodes.find((node) => node.state === "down" && !views.get(nodeName(node))?.status);
+  const dead = nodes.find((node) => node.state === "down" && views.get(nodeName(node))?.isUnreachable);
   const aside = isCutOff ? `${latest.serving.node_id}, which serves this page, is cut off. ` : "";
   // The server's advice is for a shell too, and the page has a button for that.
   const advice = writes.advice?.replace("DELETE /faults", "“Repair all” under Cluster") ?? "";

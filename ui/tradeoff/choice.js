@@ -1,30 +1,22 @@
-// "Which quorum do you need?": staleness against time, and cost against benefit, for the reader's target.
+// The charts behind the advice: staleness against time, and cost against benefit.
 import { atLeader, get } from "../core/api.js";
-import { isShown, latest, on } from "../core/bus.js";
-import { $, say } from "../core/dom.js";
-import { clamp, counted, listed, ms, nearest, percent } from "../core/numbers.js";
-import { poll } from "../core/poll.js";
+import { latest, on } from "../core/bus.js";
+import { clamp, listed, ms, nearest, percent } from "../core/numbers.js";
 import { cell, chart, fromZero, shares } from "./chart.js";
 import { area, at, box, circle, estimate, label, labelAll, line, px } from "./marks.js";
-import { isReached, pick, picked, quorums, quorumsOf } from "./prediction.js";
+import { isReached, pick, picked, quorums, quorumsOf, READS_MIN } from "./prediction.js";
 
 /** @typedef {import("./prediction.js").Quorum} Quorum */
 /** @typedef {{quorum: number, p99_ms: ?{value: number}, stale: ?{p: number}, is_fast: boolean, is_fresh: boolean}} Candidate */
 
-/** With fewer reads, a measured share says too little to be compared with its prediction. */
-const READS_MIN = 20;
 const NINES_MAX = 4;
-/** The room that the default limits leave, so that they hold while the latencies drift. */
-const MARGIN = 1.5;
-const form = $("slo");
 /** Predictions for reads that ask R followers, by R. */
 const wider = new Map();
 /** A prediction for the instants of `grid`, with the `advice` for `target`. */
 let detail = null;
 let cursorAt = 3;
 let lastR = 1;
-/** The default limits stay while they lead to the picked quorum. */
-let isFitted = false;
+let isAsking = false;
 
 /** @type {(value: number) => number} */
 const round = (value) => Number(value.toPrecision(2));
@@ -33,61 +25,32 @@ const staleAt = ({ stale }, t) => nearest(stale, ({ t_ms }) => Math.abs(t_ms - t
 /** @type {() => Quorum} */
 const shown = () => detail.quorums.find((each) => each.quorum === picked()?.quorum) ?? detail.quorums[0];
 
-/** @type {() => boolean} */
-const isDefault = () => !form.dataset.isEdited && !form.contains(document.activeElement);
-
-/**
- * Moves the limits to what the running quorum achieves, or else the nearest one. Returns false if none has figures.
- * @type {(candidates: Candidate[], running: number) => boolean}
- */
-function fitLimits(candidates, running) {
-  const known = candidates.filter((each) => each.p99_ms && each.stale);
-  if (!known.length) return false;
-  const { p99_ms, stale } = nearest(known, ({ quorum }) => Math.abs(quorum - running));
-  form.p99_ms.value = round(p99_ms.value * MARGIN);
-  form.max_stale.value = clamp(Math.ceil(stale.p * 100 * MARGIN), 1, 100);
-  isFitted = true;
-  return true;
-}
-
-/** @type {() => Promise<void>} */
-async function ask() {
-  if (!isShown("tradeoff") || !quorums().length || latest.prediction.isOutage) return;
+/** @type {(advice: {needs: import("./advice.js").Needs} & Record<string, any>) => Promise<void>} */
+async function ask(advice) {
+  if (isAsking || !quorums().length || latest.prediction.isOutage) return;
   // Where a quorum is not fresh within what the rows show, the slowest acknowledgements say how far to look.
-  const horizon = quorums().at(-1).p99_ms ?? quorums().at(-1).p50_ms;
+  const slowest = quorums().findLast(isReached);
+  const horizon = slowest?.p99_ms ?? slowest?.p50_ms;
   const longest = Math.max(...quorums().map((each) => each.fresh_99_ms ?? horizon?.value ?? 0)) || 1;
-  if (isDefault() && !isFitted) {
-    form.p99_ms.value = round(((picked().p99_ms ?? picked().p50_ms)?.value ?? 1) * MARGIN);
-    form.t_ms.value = round((picked().fresh_99_ms || longest) * 1.1);
-  }
-  const number = (text) => (text.trim() ? Number(text.replace(",", ".")) : Number.NaN);
-  const target = Object.fromEntries([...new FormData(form)].map(([name, text]) => [name, number(text)]));
-  const { t_ms, max_stale, p99_ms } = target;
-  if (!(t_ms >= 0 && max_stale >= 0 && max_stale <= 100 && p99_ms > 0)) {
-    say($("advice"), "The limits must be two times in milliseconds, and a percentage from 0 to 100.");
-    return;
-  }
+  const target = { t_ms: 0, max_stale: 1, p99_ms: Infinity, ...advice.needs };
+  const { t_ms } = target;
   const grid = [...new Set(Array.from({ length: 13 }, (_, i) => round((longest * 1.2 * i) / 12)))];
   // One R each time, because the leader works for each.
   const followers = quorums().at(-1).quorum;
   lastR = Math.min(followers, lastR < followers ? lastR + 1 : 2);
-  const [curves, advice, wide] = await Promise.all([
+  isAsking = true;
+  const [curves, wide] = await Promise.all([
     get(atLeader(`/predict?r=1&t_ms=${grid}`)),
-    // The chart shows every quorum, so the advice has to consider those below the running one too.
-    get(atLeader(`/predict/recommend?max_stale=${max_stale / 100}&t_ms=${t_ms}&p99_ms=${p99_ms}&below=true`)),
     get(atLeader(`/predict?r=${lastR}&t_ms=${t_ms}`)),
   ]);
-  if (advice.status === 400) say($("advice"), advice.json.message);
-  if (!curves.json.quorums?.length || !advice.json.candidates?.length) return;
-  // Until the reader sets limits, "no quorum" would be a verdict on the page's own guess.
-  if (isDefault() && !advice.json.quorum && fitLimits(advice.json.candidates, advice.json.write_quorum)) {
-    return refresh();
-  }
-  isFitted = advice.json.quorum === picked()?.quorum;
+  isAsking = false;
+  if (!curves.json.quorums?.length) return;
   if (detail?.target.t_ms !== t_ms) wider.clear();
   wider.set(lastR, wide.json.quorums ?? []);
-  detail = { ...curves.json, grid, target, advice: advice.json, receivedAt: Date.now() };
+  detail = { ...curves.json, grid, target, advice, receivedAt: Date.now() };
   detail.quorums = quorumsOf(curves.json);
+  // Their figures count reads at failed followers as stale.
+  if (detail.quorums[0].absent) wider.clear();
   show();
 }
 
@@ -142,7 +105,7 @@ const showFading = chart("stale", {
     const when = t ? `${ms(t)} after` : "at the instant of";
     const reads = dots().map(({ probes }) => probes);
     const measured = reads.length ? ` Each dot is measured from at least ${Math.min(...reads)} reads.` : "";
-    return `With quorum ${shown().quorum}, ${percent(staleAt(shown(), t).p)} of reads at a random follower are stale ${when} the response.${measured}`;
+    return `With quorum ${shown().quorum}, ${percent(staleAt(shown(), t).p)} of reads at a connected follower are stale ${when} the response.${measured}`;
   },
   table() {
     const predicted = (t) => [String(t), ...detail.quorums.map((each) => cell(staleAt(each, t).p, percent))];
@@ -189,11 +152,13 @@ const showChoice = chart("plane", {
     return [prices, prices.map(() => 1)];
   },
   draw(plot) {
-    const floor = nines(detail.target.max_stale / 100);
+    const floor = nines(detail.target.max_stale);
     const right = Math.min(detail.target.p99_ms, plot.scales.x.max);
     const [x, y] = at(plot, 0, floor);
-    box(plot, [0, floor], [right, plot.scales.y.max], "tint");
-    if (at(plot, right, 0)[0] - x > px(90)) label(plot, "your limits", [x + px(8), y - px(11)], "soft");
+    if (floor > 0 || detail.target.p99_ms < Infinity) {
+      box(plot, [0, floor], [right, plot.scales.y.max], "tint");
+      if (at(plot, right, 0)[0] - x > px(90)) label(plot, "your limits", [x + px(8), y - px(11)], "soft");
+    }
     // The Pareto front: quorums that no other one beats on both axes.
     const points = priced().map(pointOf);
     const beats = (a, b) => a[0] <= b[0] && a[1] >= b[1] && (a[0] < b[0] || a[1] > b[1]);
@@ -214,10 +179,11 @@ const showChoice = chart("plane", {
   move: (step) => pick(shown().quorum + step),
   text() {
     if (!priced().length) return "There is no p99 yet.";
-    const inside = priced().filter((each) => each.is_fast && each.is_fresh);
+    const { candidates, eligible } = detail.advice;
+    const inside = candidates.filter((each) => eligible.includes(each.quorum) && each.is_fast && each.is_fresh);
     const names = listed(inside.map((each) => String(each.quorum)));
-    const subject = ["No quorum lies", `Quorum ${names} lies`][inside.length] ?? `Quorums ${names} lie`;
-    return `${subject} within your limits. Left is faster, up is fresher. Small rings: reads that ask several followers.`;
+    const subject = ["No quorum meets", `Quorum ${names} meets`][inside.length] ?? `Quorums ${names} meet`;
+    return `${subject} your needs. Left is faster, up is fresher. Small rings: reads that ask several followers.`;
   },
   table() {
     const row = (each) => [String(each.quorum), cell(each.p99_ms?.value, ms), cell(each.stale?.p, percent)];
@@ -228,33 +194,13 @@ const showChoice = chart("plane", {
   },
 });
 
-/** @type {() => string} */
-function advice() {
-  if (!priced().length) return "There is no p99 to advise from: too few writes were recorded, or over 1 % time out.";
-  const { quorum, why } = detail.advice;
-  const losses = (wanted) => detail.quorums.find((each) => each.quorum === wanted)?.losses_survived;
-  const [advised, running] = [quorum, detail.write_quorum].map(losses);
-  if (!(advised < running)) return why;
-  return `${why} It survives the loss of ${counted(advised, "node")}; the running quorum survives ${running}.`;
-}
-
 /** @type {() => void} */
 function show() {
   if (!quorums().length) detail = null;
   if (detail) cursorAt = Math.min(cursorAt, detail.grid.length - 1);
-  say($("advice"), detail ? advice() : "The advice needs recorded writes.", detail?.advice.quorum);
   for (const showChart of [showFading, showChoice]) showChart(detail, detail?.receivedAt);
 }
 
-const refresh = poll(ask, () => 3000);
-form.onsubmit = (event) => event.preventDefault();
-form.oninput = () => {
-  form.dataset.isEdited = "true";
-};
-form.onchange = refresh;
-on("view", refresh);
+on("advice", ask);
 on("pick", show);
-on("prediction", ({ predict, isOutage }) => {
-  if (!predict || isOutage) show();
-  else if (!detail) refresh();
-});
+on("prediction", ({ predict, isOutage }) => (!predict || isOutage) && show());

@@ -8,6 +8,8 @@ import { clamp } from "../core/numbers.js";
 const KEPT_MS = 60_000;
 /** A gap as short as this, after a change of the latencies, is not worth a warning. */
 const UNNOTICED_MS = 3000;
+/** With fewer reads, a measured share says too little to be compared with its prediction. */
+export const READS_MIN = 20;
 let last = null;
 let receivedAt = 0;
 
@@ -17,12 +19,31 @@ let receivedAt = 0;
  */
 export const smallestQuorum = (mode, followers) => (mode === "raft" ? Math.ceil(followers / 2) : 1);
 
-/** @type {(predict?: ?Record<string, any>) => Quorum[]} */
-export const quorumsOf = (predict) =>
-  predict?.quorums.filter(({ quorum }) => quorum >= smallestQuorum(predict.mode, predict.n)) ?? [];
+/**
+ * `/predict` counts a read at a failed follower as stale. This leaves such reads out; `absent` is their share.
+ * A write that k followers never acknowledge misses exactly the k largest quorums, which gives that share.
+ * @type {(each: Quorum, index: number, all: Quorum[]) => Quorum}
+ */
+function atConnectedFollowers(each, index, all) {
+  const late = each.not_in_time.value;
+  const missed = all.slice(index + 1).reduce((sum, { not_in_time }) => sum + not_in_time.value - late, 0);
+  if (!missed) return each;
+  const absent = missed / (1 - late) / all.length;
+  // The shares arrive rounded, and their difference must not pass for a few stale reads.
+  const rescale = (share) => clamp(Number(((share - absent) / (1 - absent)).toFixed(3)), 0, 1);
+  const stale = each.stale.map(({ t_ms, ...shares }) => ({
+    t_ms,
+    ...Object.fromEntries(Object.entries(shares).map(([name, share]) => [name, rescale(share)])),
+  }));
+  return { ...each, stale, absent };
+}
+
+/** @type {(predict: Record<string, any>) => Quorum[]} */
+export const quorumsOf = ({ quorums: all, mode, n }) =>
+  all.map(atConnectedFollowers).filter(({ quorum }) => quorum >= smallestQuorum(mode, n));
 
 /** @type {() => Quorum[]} */
-export const quorums = () => quorumsOf(latest.prediction?.predict);
+export const quorums = () => latest.prediction?.predict?.quorums ?? [];
 
 /** @type {() => Quorum} */
 export const picked = () => quorums().find((each) => each.quorum === pickedQuorum()) ?? quorums()[0];
@@ -58,7 +79,7 @@ function publish() {
 }
 
 on("predict", (next) => {
-  if (next.quorums.length && !outage()) [last, receivedAt] = [next, Date.now()];
+  if (next.quorums.length && !outage()) [last, receivedAt] = [{ ...next, quorums: quorumsOf(next) }, Date.now()];
   publish();
 });
 on("status", () => (outage() || latest.prediction?.isOutage) && publish());

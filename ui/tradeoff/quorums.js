@@ -2,11 +2,12 @@
 import { atLeader, call } from "../core/api.js";
 import { latest, on } from "../core/bus.js";
 import { $, el, keepRows, say, set } from "../core/dom.js";
+import { followerNodes } from "../core/nodes.js";
 import { ms, percent } from "../core/numbers.js";
 import { notify } from "../shell/notice.js";
 import { cell, chart, fromZero, shares } from "./chart.js";
-import { box, circle, estimate, labelAll, line, px, square } from "./marks.js";
-import { isReached, pick, picked, quorums, smallestQuorum } from "./prediction.js";
+import { box, estimate, labelAll, line, px, square } from "./marks.js";
+import { isReached, pick, picked, quorums, READS_MIN, smallestQuorum } from "./prediction.js";
 
 const QUANTILES = ["p50_ms", "p95_ms", "p99_ms"];
 const extras = $("extras");
@@ -18,10 +19,23 @@ const numbers = () => quorums().map((each) => each.quorum);
 /** @type {(y: (each: import("./prediction.js").Quorum) => ?number) => import("./marks.js").Point[]} */
 const series = (y) => quorums().map((each) => [each.quorum, y(each)]);
 /**
- * The median with durability=disk, if the followers' disks reach this quorum.
- * @type {(each: import("./prediction.js").Quorum) => number | undefined}
+ * The median at a client with durability=disk, if the followers' disks reach this quorum.
+ * @type {(each: import("./prediction.js").Quorum) => ?(import("./marks.js").Band & {isEstimate: boolean})}
  */
-const onDisk = ({ quorum }) => latest.prediction?.predict?.disk?.find((each) => each.quorum === quorum)?.p50_ms;
+function onDisk({ quorum }) {
+  const { client_p50_ms, source } = latest.prediction?.predict?.disk?.find((each) => each.quorum === quorum) ?? {};
+  return client_p50_ms && { ...client_p50_ms, isEstimate: source !== "measured" };
+}
+/** @type {(band: import("./marks.js").Band) => string} */
+function withBand({ value, low, high }) {
+  const plain = (end) => (end === null ? "∞" : ms(end).replace("\u00a0ms", ""));
+  return `${ms(value)} (${plain(low)}–${plain(high)})`;
+}
+/**
+ * The reads that were sent right at the response, if they are enough.
+ * @type {(each: import("./prediction.js").Quorum) => Record<string, number> | undefined}
+ */
+const readsOf = ({ measured }) => measured?.stale.find(({ t_ms, probes }) => t_ms === 0 && probes >= READS_MIN);
 /** @type {(plot: uPlot, splits: number[]) => string[]} */
 const texts = (_plot, splits) => splits.map(String);
 
@@ -41,7 +55,7 @@ function lines() {
   const all = [
     extras.ideal.checked && plain("ideal", "soft", (each) => each.ideal_p50_ms),
     extras.client.checked && plain("client", "client", (each) => each.client_p50_ms?.value),
-    extras.disk.checked && plain("disk", "warn", onDisk),
+    extras.disk.checked && { name: "disk", style: "warn", predicted: onDisk },
     ...(extras.tails.checked ? QUANTILES.toReversed() : ["p50_ms"]).map(quantile),
   ];
   return all.filter(Boolean);
@@ -89,7 +103,7 @@ const showCosts = byQuorum("cost", {
       plot.ctx.setLineDash([]);
       // To the left of the rings, which would often cover them.
       if (name === "client") for (const [x, y] of known) square(plot, x - 0.24, y, style);
-      if (name === "disk") for (const point of known) circle(plot, ...point, 2.75, style, true);
+      if (name === "disk") for (const each of quorums()) estimate(plot, each.quorum, onDisk(each), null, style);
       if (!measured) continue;
       for (const each of quorums()) estimate(plot, each.quorum, predicted(each), measured(each), styleOf(each));
     }
@@ -99,20 +113,17 @@ const showCosts = byQuorum("cost", {
   text() {
     const { p99_ms, client_p50_ms, not_in_time, measured } = picked();
     if (not_in_time.value > 0.5) return `${percent(not_in_time.value)} of writes would time out.`;
+    const disk = onDisk(picked());
     const sentences = [
       `is predicted at the leader${measured?.p50_ms ? `, and ${ms(measured.p50_ms.value)} was measured` : ""}.`,
       extras.tails.checked && p99_ms && `p99: ${ms(p99_ms.value)}.`,
       extras.client.checked && client_p50_ms && `At a nearby client: ${ms(client_p50_ms.value)}.`,
-      onDisk(picked()) && `On disk: ${ms(onDisk(picked()))}.`,
+      disk && `On disk, at a client: ${withBand(disk)}${disk.isEstimate ? ", only an estimate" : ""}.`,
     ];
     return sentences.filter(Boolean).join(" ");
   },
   table() {
-    const plain = (value) => (value === null ? "∞" : ms(value).replace("\u00a0ms", ""));
-    const band = (found, of = "") =>
-      found
-        ? [`${ms(found.value)} (${plain(found.low)}–${plain(found.high)})${of}`, [found.value, found.low, found.high]]
-        : "too few";
+    const band = (found, of = "") => (found ? [withBand(found) + of, [found.value, found.low, found.high]] : "too few");
     const row = (each) => [
       String(each.quorum),
       ...QUANTILES.map((name) => band(each[name])),
@@ -120,10 +131,10 @@ const showCosts = byQuorum("cost", {
       band(each.measured?.p99_ms, ` of ${each.measured?.writes}`),
       cell(each.ideal_p50_ms, ms),
       each.client_p50_ms ? band(each.client_p50_ms) : "–",
-      cell(onDisk(each), ms),
+      onDisk(each) ? band(onDisk(each), onDisk(each).isEstimate ? ", estimated" : "") : "–",
     ];
     const heads = ["Quorum", "p50 at the leader", "p95", "p99", "p50 measured", "p99 measured", "p50 ideal"];
-    return [[...heads, "p50 at a client", "p50 on disk"], () => quorums().map(row)];
+    return [[...heads, "p50 at a client", "p50 on disk, at a client"], () => quorums().map(row)];
   },
 });
 
@@ -134,25 +145,33 @@ const showFreshness = byQuorum("fresh", {
   draw(plot) {
     const values = series((each) => (isReached(each) ? 1 - each.stale[0].p : null));
     line(plot, values, 1.5, "faint");
-    // No dots: no read can be made at the very instant of the response.
     for (const each of quorums().filter(isReached)) {
       const [{ p, low, high }] = each.stale;
-      estimate(plot, each.quorum, { value: 1 - p, low: 1 - high, high: 1 - low }, null, styleOf(each));
+      const measured = readsOf(each) && { value: 1 - readsOf(each).p };
+      estimate(plot, each.quorum, { value: 1 - p, low: 1 - high, high: 1 - low }, measured, styleOf(each));
     }
   },
   big: () => (isReached(picked()) ? [percent(1 - picked().stale[0].p), picked().stale[0].p] : ["–"]),
   text() {
     if (!isReached(picked())) return "Every write would time out.";
     const soon = picked().fresh_99_ms ? `; 99 % do ${ms(picked().fresh_99_ms)} later` : "";
-    return `of follower reads see it right at the response${soon}.`;
+    const reads = readsOf(picked());
+    // No read can arrive at the very instant of the response.
+    const measured = reads
+      ? ` Real reads took ${ms(reads.read_ms)} to arrive, and ${percent(1 - reads.p)} saw it.`
+      : "";
+    return `of reads at connected followers see it at the response${soon}.${measured}`;
   },
   table() {
-    const row = ({ quorum, stale: [first] }) => [
+    const row = ({ quorum, stale: [first] }, reads) => [
       String(quorum),
       cell(first?.p, percent),
       first ? [`${percent(first.low)} – ${percent(first.high)}`, [first.low, first.high]] : "–",
+      reads ? [`${percent(reads.p)} of ${reads.probes}, after ${ms(reads.read_ms)}`, reads.p] : "too few",
+      cell(reads?.expected, percent),
     ];
-    return [["Quorum", "Stale at the response", "95 % band"], () => quorums().map(row)];
+    const heads = ["Quorum", "Stale at the response", "95 % band", "Stale, measured", "Predicted for those reads"];
+    return [heads, () => quorums().map((each) => row(each, readsOf(each)))];
   },
 });
 
@@ -170,12 +189,17 @@ const showSafety = byQuorum("losses", {
   },
   big: () => cell(picked().losses_survived),
   text() {
-    const nodes = picked().losses_survived === 1 ? "node" : "nodes";
-    return `${nodes} may be lost at once without losing an acknowledged write.`;
+    const { losses_survived } = picked();
+    const promise = `${losses_survived === 1 ? "node" : "nodes"} in total may fail without losing an acknowledged write.`;
+    // Counted as in the headline: a missing node may be one that had the write.
+    const missing = followerNodes().filter(({ state }) => state !== "up").length;
+    if (!missing || latest.status.role !== "leader") return promise;
+    const left = losses_survived > missing ? `${losses_survived - missing} more` : "none";
+    return `${promise} ${missing} ${missing === 1 ? "is" : "are"} already down or behind, which leaves ${left}.`;
   },
   table() {
     const row = (each) => [String(each.quorum), cell(each.losses_survived), cell(each.copies_at_answer)];
-    return [["Quorum", "Losses survived", "Copies at the response"], () => quorums().map(row)];
+    return [["Quorum", "Failures survived", "Copies at the response"], () => quorums().map(row)];
   },
 });
 
@@ -208,7 +232,7 @@ function show() {
   say($("too-few"), isOutage || !predict ? reason : "");
   $("load-offer").hidden = isOutage;
   say($("caveat"), predict && shortage ? `These charts are out of date. ${reason}` : saturation);
-  $("disk-legend").hidden = !predict?.disk;
+  $("disk-legend").hidden = !quorums().some(onDisk);
   showPicker();
   for (const showChart of [showCosts, showFreshness, showSafety]) showChart(predict, receivedAt);
   const { bands, held } = predict?.calibration?.coverage ?? {};
@@ -218,7 +242,11 @@ function show() {
 on("prediction", show);
 on("pick", show);
 extras.onchange = show;
-on("status", () => (latest.prediction && !$("pick-options").children.length ? show() : showPicker()));
+on("status", () => {
+  if (latest.prediction && !$("pick-options").children.length) return show();
+  showPicker();
+  if (latest.prediction) showSafety(latest.prediction.predict, latest.prediction.receivedAt);
+});
 $("pick-options").onchange = (event) => pick(Number(event.target.value));
 $("adopt").onclick = async () => {
   const { status, json } = await call("PUT", atLeader("/config"), { write_quorum: picked().quorum });

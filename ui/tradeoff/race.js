@@ -7,7 +7,7 @@ import { latest, on, pickedQuorum } from "../core/bus.js";
 import { $, el, keepRows, say, set } from "../core/dom.js";
 import { nodeName } from "../core/nodes.js";
 import { binomialQuantile, clamp, median, ms } from "../core/numbers.js";
-import { smallestQuorum } from "./prediction.js";
+import { quorumsOf, smallestQuorum } from "./prediction.js";
 
 /** @typedef {{stale: boolean, sent_ms: number, seen_ms: number, expected?: ?number}} Read */
 /**
@@ -42,7 +42,9 @@ async function predict(reads, quorum, follower) {
   const times = [...new Set([0, ...early, ...halfway, ...late])].sort((a, b) => a - b);
   const query = new URLSearchParams({ t_ms: times, ...(follower && { follower }) });
   const { json } = await get(atLeader(`/predict?${query}`));
-  const stale = json.quorums?.find((each) => each.quorum === quorum)?.stale;
+  const stale = (follower || !json.quorums ? json.quorums : quorumsOf(json))?.find(
+    (each) => each.quorum === quorum,
+  )?.stale;
   if (!stale?.length) return null;
   const mean = (instants, name) => instants.reduce((sum, t) => sum + stale[times.indexOf(t)][name], 0) / INSTANTS;
   const counts = (low, high) => [binomialQuantile(RUNS, low, 0.025), binomialQuantile(RUNS, high, 0.975)];

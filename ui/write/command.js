@@ -5,6 +5,7 @@ import { $, el, say, set } from "../core/dom.js";
 import { nodeLabel } from "../core/nodes.js";
 import { count, counted, ms } from "../core/numbers.js";
 import { hasLogin } from "../core/token.js";
+import { confirmTaking, findLock } from "../keys/lock.js";
 
 const form = $("command");
 
@@ -61,8 +62,12 @@ form.onsubmit = async (event) => {
   if ($("send").ariaDisabled) return;
   const { op, method, path, body } = request();
   set($("send"), { "aria-disabled": "true" }); // `disabled` would take the focus away
-  const reply = await call(method, path, body);
+  const key = form.key.value;
+  const lock = op !== "read" && (await findLock(key));
+  const isWanted = !lock || confirmTaking(op === "write" ? "Overwrite" : "Delete", key, lock);
+  const reply = isWanted && (await call(method, path, body));
   set($("send"), { "aria-disabled": null });
+  if (!reply) return;
   const outcome = op === "read" ? null : outcomeOf(reply);
   // The `version` of a rejection is that of another write.
   if (outcome) emit("sent", outcome === "nowhere" ? undefined : reply.json.version);

@@ -78,6 +78,7 @@ def a_share_measured_by_few_reads_is_no_dot(page: Page, cluster: Cluster) -> Non
         until(lambda: page.attribute("#choice .sample", "data-value"), PREDICTION_S, "there is no chart")
         until(lambda: circles(page, "stale")[1] == 1, what="there is not exactly one dot")
         assert "from at least 20 reads" in page.text("#stale figcaption"), page.text("#stale figcaption")
+        assert circles(page, "fresh") == (5, 5) and "90\xa0% saw it" in page.text("#fresh figcaption")
 
 
 @check("tradeoff", "quorum")
@@ -142,14 +143,16 @@ def medians_fill_the_chart_and_no_point_leaves_it_whatever_is_added(page: Page, 
     for each in prediction["quorums"]:
         each.update(p50_ms=band(each["quorum"]), p95_ms=band(90), p99_ms=band(400), client_p50_ms=band(5))
         each["measured"] = {"writes": 900, "p50_ms": band(6), "p99_ms": band(1000), "stale": []}
-    disk = [{"quorum": quorum, "writes": 50, "p50_ms": 20, "p95_ms": None} for quorum in range(1, 6)]
+    price = {"value": 15, "low": 10, "high": 20}
+    disk = [{"quorum": quorum, "p50_ms": 9, "client_p50_ms": price} for quorum in range(1, 6)]
     with prepared(page, STAGE, RECORDER):
         feed(page, "status", page.get("/api/status"))
         feed(page, "predict", prediction)
         await_top("6 ms")
         assert "disk" not in page.text("#cost figcaption") and not page.find("#disk-legend").is_displayed()
-        feed(page, "predict", {**prediction, "disk": disk})
-        assert "On disk: 20.0\xa0ms" in page.text("#cost figcaption")
+        for source, ending in (("estimated", ", only an estimate."), ("measured", ".")):
+            feed(page, "predict", {**prediction, "disk": [{**each, "source": source} for each in disk]})
+            assert f"On disk, at a client: 15.0\xa0ms (10.0–20.0){ending}" in page.text("#cost figcaption")
         page.click("#extras [name=disk]")
         await_top("20 ms")
         for name in ("client", "ideal", "tails"):

@@ -1,7 +1,9 @@
 """The view "Keys"."""
 
 import json
+import subprocess
 import tempfile
+from contextlib import ExitStack
 from pathlib import Path
 from urllib.parse import urlencode
 from urllib.request import Request, urlopen
@@ -9,6 +11,8 @@ from urllib.request import Request, urlopen
 from cluster import Cluster
 from page import Page, until
 from selenium.webdriver import ActionChains
+from selenium.webdriver.common.alert import Alert
+from selenium.webdriver.support.expected_conditions import alert_is_present
 from stage import prepared
 from suite import MARKUP, check, follower_of, until_same
 
@@ -42,6 +46,10 @@ def await_names(page: Page, wanted: list[str]) -> None:
 
 def await_version(page: Page, version: int) -> None:
     until(lambda: page.text("#editor-save") == f"Save if at version {version:,}", what="the key is not in the editor")
+
+
+def question(page: Page) -> Alert:
+    return until(lambda: alert_is_present()(page.driver), what="the page does not ask")
 
 
 def field(page: Page, name: str) -> str:
@@ -83,11 +91,11 @@ def at_a_follower_a_prefix_is_counted_and_deleted_after_a_question(page: Page, c
     browse(page, prefix="old/")
     until(page.find("#key-delete").is_enabled, what="the prefix cannot be deleted")
     page.click("#key-delete")
-    assert page.driver.switch_to.alert.text == "Delete every key that begins with “old/” (3 keys)?"
-    page.driver.switch_to.alert.dismiss()
+    assert question(page).text == "Delete every key that begins with “old/” (3 keys)?"
+    question(page).dismiss()
     assert "key_not_found" not in stored(page, "old/a")
     page.click("#key-delete")
-    page.driver.switch_to.alert.accept()
+    question(page).accept()
     until(lambda: page.text("#notice") == "Deleted 3 keys.", what="the result is not told")
     until(lambda: page.text("#key-count") == "0 keys with this prefix", what="the keys stay")
     assert "key_not_found" not in stored(page, "older")
@@ -176,6 +184,34 @@ def a_locked_key_shows_its_text_and_holder_and_no_lease(page: Page, cluster: Clu
 
 
 @check("keys", "quorum", "raft")
+def a_lock_shows_its_holder_and_waiters_and_no_change_takes_it_unasked(page: Page, cluster: Cluster) -> None:
+    leader = until(cluster.leader, what="there is no leader")
+    put(page, "jobs/account", '{"holder":"Ada","id":"7"}')
+    browse(page, prefix="jobs/", key="jobs/nightly")
+    with ExitStack() as contenders:
+        for waiting in ("", ", 1 waiting"):
+            command = [leader.program, "lock", "--url", leader.url, "--ttl", "5m", "jobs/nightly", "--", "sleep", "300"]
+            contenders.callback(contenders.enter_context(subprocess.Popen(command, stderr=cluster.log)).terminate)
+            held = until(lambda: json.loads(stored(page, "jobs/nightly")).get("value"), what="the lock is not taken")
+            words = f"locked by {held['holder']}{waiting}"
+            await_names(page, ["account", f"nightly{words}"])
+        until(lambda: "Next in line" in page.text("#editor-state"), what="the queue is not shown")
+        page.type("#editor [name=value]", "1")
+        for button in ("#editor-save", "#editor-delete", "#key-delete", "#send"):
+            if button == "#send":
+                page.view("write")
+                page.prepare("delete", "jobs/nightly")
+            page.click(button)
+            asked = question(page).text
+            question(page).dismiss()
+            assert words in asked and "Ada" not in asked, asked
+        assert json.loads(stored(page, "jobs/nightly"))["value"] == held
+        page.click("#send")
+        question(page).accept()
+        until(lambda: held["id"] not in stored(page, "jobs/nightly"), what="a confirmed delete is not sent")
+
+
+@check("keys", "quorum", "raft")
 def at_a_follower_an_edit_is_a_compare_and_swap(page: Page, cluster: Cluster) -> None:
     page.open(follower_of(cluster).url + "/")
     key = "edit/../a b?#%2F"
@@ -199,7 +235,7 @@ def at_a_follower_an_edit_is_a_compare_and_swap(page: Page, cluster: Cluster) ->
     until(lambda: "Saved" in page.text("#editor-result"), what="it is not saved")
     assert '"value":"123"' in stored(page, key) and "expires_in_ms" in stored(page, key)
     page.click("#editor-delete")
-    page.driver.switch_to.alert.accept()
+    question(page).accept()
     until(lambda: "key_not_found" in stored(page, key), what="it is not deleted")
 
 

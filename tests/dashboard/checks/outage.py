@@ -3,7 +3,7 @@
 import re
 
 from cluster import Cluster
-from page import Page, until
+from page import PREDICTION_S, Page, until
 from suite import VIEWS, await_curves, check, follower_of
 
 COLOUR = "return getComputedStyle(document.querySelector('#verdict strong')).color.match(/\\d+/g).map(Number)"
@@ -55,6 +55,56 @@ def a_link_brings_the_token_and_rejected_load_is_counted(page: Page, cluster: Cl
     cluster.wait_until_ready()
     until(lambda: page.state() == "working" and page.text("#load-state") == "off", what="the cluster is not back")
     page.load()
+
+
+@check("cluster", "quorum", "raft")
+def only_a_node_that_does_not_run_is_to_be_started(page: Page, cluster: Cluster) -> None:
+    leader = until(cluster.leader, what="there is no leader")
+    isolated, killed = [node for node in cluster.nodes[1:] if node is not leader][:2]
+    page.driver.get(f"{page.url}#token={cluster.token}")
+    page.view("cluster")
+    until(lambda: page.boxes("#map-nodes button"), what="there is no map")
+    page.click(f"#map-nodes [data-key={isolated.name}]")
+    until(lambda: page.state() == "at_risk", what="the headline does not warn")
+    page.view("keys")
+    killed.kill()
+    until(lambda: "“start " in page.text("#remedy"), what="the page does not say how to start a node")
+    remedy = page.text("#remedy")
+    killed.start()
+    until(lambda: killed.get("/health"), what="the node does not start")
+    page.view("cluster")
+    page.click("#heal")
+    until(lambda: page.state() == "working", 15, "the cluster is not back")
+    assert f"“start {killed.name}”" in remedy, remedy
+    page.load()
+
+
+@check("tradeoff", "quorum", "raft")
+def with_two_nodes_down_the_advice_stays_and_the_figures_say_what_they_count(page: Page, cluster: Cluster) -> None:
+    leader = until(cluster.leader, what="there is no leader")
+    followers = [node for node in cluster.nodes if node is not leader]
+    page.open(leader.url + "/")
+    await_curves(page)
+    answers = "return [...new FormData(document.querySelector('#slo')).values()]"
+    before = until(lambda: page.attribute("#advice", "data-value"), what="there is no advice"), page.js(answers)
+    try:
+        for node in followers[:2]:
+            node.kill()
+        left = f"2 are already down or behind, which leaves {'none' if cluster.is_raft else '1 more'}."
+        until(lambda: left in page.text("#losses figcaption"), what="the failed nodes are not counted")
+        if not cluster.is_raft:
+            until(lambda: float(page.attribute("#fresh strong", "data-value") or 1) < 0.1, 60, "they count as stale")
+        page.keep_answers()
+        until(lambda: page.last_answer("/predict?r=1"), PREDICTION_S, "the advice is not renewed")
+        assert (page.attribute("#advice", "data-value"), page.js(answers)) == before
+        with leader.frozen():
+            offered = until(lambda: page.text("#other-nodes"), what="no other node is offered")
+        assert offered == "".join(node.name for node in followers[2:]), offered
+    finally:
+        for node in followers[:2]:
+            node.start()
+    cluster.wait_until_ready()
+    until(lambda: page.state() == "working", 15, "the cluster is not back")
 
 
 @check("cluster", "raft")

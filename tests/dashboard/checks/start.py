@@ -22,6 +22,15 @@ def loads_without_an_error_or_a_foreign_request(page: Page, cluster: Cluster) ->
 
 
 @check("tradeoff", "quorum", "raft")
+def the_advice_needs_no_writes_and_explains_a_contradiction(page: Page, cluster: Cluster) -> None:
+    majority, needed = ("2", "7 voting members") if cluster.is_raft else ("3", "6 followers")
+    until(lambda: page.attribute("#advice", "data-value") == majority, what="the majority is not advised")
+    for text, said in (("3", f"That takes {needed}"), ("", "Answer both"), ("2", f"Quorum {majority} is")):
+        page.type("#slo [name=tolerate]", text)
+        until(lambda said=said: said in page.text("#advice"), what=f"the advice lacks {said!r}")
+
+
+@check("tradeoff", "quorum", "raft")
 def a_wrong_token_is_named_and_a_cancel_changes_nothing(page: Page, cluster: Cluster) -> None:
     page.click("#load")
     until(lambda: page.js("return document.querySelector('#token').open"), what="the token is not asked for")
@@ -55,6 +64,7 @@ def at_a_follower_the_load_brings_three_charts_and_moves_nothing(page: Page, clu
         return bool(quorums) and all(each["measured"] and each["measured"]["p50_ms"] for each in quorums)
 
     until(is_all_measured, PREDICTION_S, "the load does not measure every quorum")
+    until(lambda: "Real reads" in page.text("#fresh figcaption"), PREDICTION_S, "the load measures no reads")
     assert page.js("return localStorage.length + sessionStorage.length + document.cookie.length") == 0
     page.click("#load")
     until(lambda: page.text("#load-state") == "off", what="the switch stays on")

@@ -141,6 +141,8 @@ def an_isolated_leaders_page_shows_the_election_and_repairs_every_node(page: Pag
     assert f"{new} won the election" in page.text("#events")
     await_isolation(page, old)
     until(lambda: f"{old.name}, which serves this page" in page.text("#remedy"), what="its own node is not named")
+    index = f"#nodes-table [data-key={old.name}] .num"
+    until(lambda: int(page.attribute(index, "data-value") or 0) > 0, what="its own log index is not shown")
     assert {sender for sender, _ in cuts(cluster)} == {node.name for node in cluster.nodes}
     page.click("#heal")
     until(lambda: not cuts(cluster) and page.state() == "working", what="not every node is repaired")

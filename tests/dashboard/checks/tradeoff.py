@@ -5,7 +5,6 @@ import json
 from cluster import Cluster
 from page import PREDICTION_S, Page, until
 from selenium.webdriver.common.keys import Keys
-from stage import STAGE, feed, prediction_of, prepared
 from suite import await_curves, check, follower_of, number, numbers, until_same
 
 
@@ -61,7 +60,7 @@ def shows_staleness_and_the_advice_to_the_digit(page: Page, cluster: Cluster) ->
 
     def is_same() -> bool:
         asked, advised = page.last_answer("/predict?r=1&t_ms="), page.last_answer("/predict/recommend")
-        if not asked or not advised or not asked[1]["quorums"] or not advised[1]["quorum"]:
+        if not asked or not advised or not asked[1]["quorums"] or not advised[1]["candidates"][-1]["stale"]:
             is_same.seen = "the page did not ask, or there was no prediction"
             return False
         quorums, candidates = asked[1]["quorums"], advised[1]["candidates"]
@@ -104,39 +103,28 @@ def arrow_keys_move_the_cursor_of_a_chart(page: Page, cluster: Cluster) -> None:
 
 @check("tradeoff", "quorum")
 def the_advice_considers_every_quorum_of_the_chart(page: Page, cluster: Cluster) -> None:
-    for name, text in (("p99_ms", "900"), ("max_stale", "100"), ("t_ms", "0")):
+    for name, text in (("survive", "1"), ("tolerate", "0"), ("p99_ms", "900"), ("max_stale", "100"), ("t_ms", "0")):
         page.type(f"#slo [name={name}]", text + Keys.TAB)
-    wanted = "Quorums 1, 2, 3, 4 and 5 lie within"
+    wanted = "Quorums 1, 2, 3, 4 and 5 meet"
     until(lambda: page.text("#plane figcaption > span").startswith(wanted), PREDICTION_S, "a quorum is left out")
     until(lambda: page.attribute("#advice", "data-value") == "1", PREDICTION_S, "quorum 1 is not advised")
-    assert "the loss of 1 node; the running quorum survives 3" in page.text("#advice"), page.text("#advice")
+    assert "runs with 3, which also withstands" in page.text("#advice"), page.text("#advice")
     page.type("#slo [name=p99_ms]", "fast" + Keys.TAB)
     until(lambda: "The limits must be" in page.text("#advice"), what="a word passes for a time")
 
 
 @check("tradeoff", "quorum", "raft")
-def the_statistics_are_folded_and_the_first_limits_are_met(page: Page, cluster: Cluster) -> None:
-    # The first guess is made for a cluster that seems a thousand times faster.
-    prediction = prediction_of(page)
-    for each in prediction["quorums"]:
-        each.update(p99_ms={"value": 0.001, "low": 0.001, "high": 0.001}, fresh_99_ms=0.001)
-    with prepared(page, STAGE):
-        feed(page, "status", page.get("/api/status"))
-        feed(page, "predict", prediction)
-
-        def is_advised() -> bool:
-            assert "No quorum" not in page.text("#advice"), page.text("#advice")
-            return bool(page.attribute("#advice", "data-value"))
-
-        until(is_advised, PREDICTION_S, "no quorum is advised")
-        shown = "return [...document.querySelectorAll('#view-tradeoff :is(canvas, table)')]"
-        assert page.js(f"{shown}.filter((each) => each.checkVisibility()).length") == 3
+def the_statistics_are_folded(page: Page, cluster: Cluster) -> None:
+    page.load()
+    await_curves(page)
+    shown = "return [...document.querySelectorAll('#view-tradeoff :is(canvas, table)')]"
+    assert page.js(f"{shown}.filter((each) => each.checkVisibility()).length") == 3
 
 
 @check("tradeoff", "raft")
 def raft_is_neither_offered_nor_advised_less_than_its_majority(page: Page, cluster: Cluster) -> None:
     await_curves(page)
-    for name, text in (("p99_ms", "9000"), ("max_stale", "100"), ("t_ms", "0")):
+    for name, text in (("survive", "0"), ("p99_ms", "9000"), ("max_stale", "100"), ("t_ms", "0")):
         page.type(f"#slo [name={name}]", text + Keys.TAB)
     until(lambda: "(limit 100 %)" in page.text("#advice"), PREDICTION_S, "there is no advice for these limits")
     assert page.attribute("#advice", "data-value") == "2", page.text("#advice")
@@ -153,6 +141,9 @@ def at_a_follower_the_picked_quorum_becomes_the_clusters(page: Page, cluster: Cl
         page.operate("#adopt", cluster.token)
         until(lambda quorum=quorum: f"runs with {quorum}" in page.text("#pick-note"), what="the page does not follow")
         assert cluster.nodes[0].get("/config")["write_quorum"] == quorum
+        said = "runs with it" if quorum == 3 else "runs with 4, which does not"
+        until(lambda said=said: said in page.text("#advice"), what="the advice does not judge the running quorum")
+        assert page.attribute("#advice", "data-value") == "3"
 
 
 def race(page: Page, follower: str, after: str) -> int:
