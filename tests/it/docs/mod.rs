@@ -2,5 +2,6 @@
 
 mod http_api;
 pub(crate) mod lesson;
+mod quickstart;
 pub(crate) mod runbook;
 pub(crate) mod tour;
