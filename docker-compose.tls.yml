@@ -1,4 +1,4 @@
-# Secures the cluster of docker-compose.yml: TLS for clients and between nodes, and tokens. docs/security.md says how to get in.
+# Secures the cluster of docker-compose.yml: TLS for clients and between nodes, and tokens. docs/compose.md says how to get in.
 #
 #   docker compose --file docker-compose.yml --file docker-compose.tls.yml up --build --detach
 #

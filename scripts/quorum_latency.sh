@@ -7,7 +7,7 @@
 # cluster that is up is measured as it is; where there is none, one is started for the measurement and taken down after it.
 # The keys are deleted after a successful run. Exit code 1 if a follower ends up different from the leader.
 #
-# The cluster of docker-compose.tls.yml needs QUORATE_TOKEN: a token that may write (docs/security.md).
+# The cluster of docker-compose.tls.yml needs QUORATE_TOKEN: a token that may write (docs/compose.md).
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/..")
 compose=$root/scripts/lib/compose.sh

@@ -1,4 +1,4 @@
-# ../kubernetes with TLS, client certificates and tokens. docs/packages.md has the commands that make the secrets.
+# ../kubernetes with TLS, client certificates and tokens. docs/kubernetes.md has the commands that make the secrets.
 resources:
   - ../kubernetes
 patches:

@@ -1,4 +1,4 @@
-# Three raft members. docs/packages.md has the steps, and says how far these files are tested.
+# Three raft members. docs/kubernetes.md has the steps, and says how far these files are tested.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

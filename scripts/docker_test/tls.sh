@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Variables of docker_test.sh, which sources this.
 # shellcheck disable=SC2154
-# The part of docker_test.sh about docker-compose.tls.yml, with the commands of docs/security.md.
+# The part of docker_test.sh about docker-compose.tls.yml, with the commands of docs/compose.md.
 
 secured=(scripts/lib/compose.sh --file "$PWD/docker-compose.tls.yml")
 ask_tls() { curl --silent --max-time 5 --cacert "$work/ca.pem" "$@"; }

@@ -1,6 +1,6 @@
 """Tests contrib/kubernetes-tls without Kubernetes: manifests_tls.py BINARY. scripts/package_test.sh runs it.
 
-kubectl renders the overlay, and the commands of docs/packages.md make its secrets. Processes on loopback then stand in
+kubectl renders the overlay, and the commands of docs/kubernetes.md make its secrets. Processes on loopback then stand in
 for the pods. It runs in network and mount namespaces of its own, where /etc/hosts has the pods' names.
 """
 
@@ -67,7 +67,7 @@ def publish_names() -> None:
 
 def follow_docs(*blocks: int) -> None:
     """Runs these blocks of the section, in one shell."""
-    section = (ROOT / "docs/packages.md").read_text().split("### With TLS and tokens\n")[1].split("\n## ")[0]
+    section = (ROOT / "docs/kubernetes.md").read_text().split("## With TLS and tokens\n")[1].split("\n## ")[0]
     found = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
     script = "".join(found[n] for n in blocks).replace("namespace=default", f"namespace={NAMESPACE}")
     run("bash", "-euo", "pipefail", "-c", KUBECTL + script)

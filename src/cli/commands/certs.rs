@@ -8,13 +8,29 @@ use crate::cli::output::remark;
 use crate::cli::{CliError, print};
 use crate::security::{CertificateDirectory, DAYS_DEFAULT, Holder};
 
+/// The end of `certs --help`.
+const NOTES: &str = "\
+    A node uses NAME.pem and NAME.key as TLS_CERT and TLS_KEY, and as PEER_TLS_CERT and PEER_TLS_KEY. ca.pem \
+    is its PEER_TLS_CA and the --ca of clients, and client-ca.pem its TLS_CLIENT_CA. No node needs the keys \
+    of the CAs.\n\n\
+    Run the command again to add a node or a host. A name keeps its hosts until you remove its .pem, and \
+    replaced keys are kept in the subdirectory replaced. It also signs with your own ca.pem and ca.key, \
+    unless that CA's name repeats an attribute, such as DC.\n\n\
+    Files from another issuer must be PEM: a certificate followed by its chain, and an unencrypted RSA, \
+    ECDSA or Ed25519 key in PKCS#1, PKCS#8 or SEC1. One file may hold both, and extra certificates in a \
+    chain may have expired. A wrong file stops a node's start. An expired certificate, or a PEER_TLS_CERT \
+    without the host of ADVERTISE, only makes the node degraded. Browsers need a client certificate \
+    converted to PKCS#12.\n\n\
+    PEER_TLS_CERT must come from PEER_TLS_CA, be valid for ADVERTISE and the host at which other nodes call \
+    it, and allow both serverAuth and clientAuth. A certificate that is only for clients, or that \
+    TLS_CLIENT_CA accepts, never counts as a node's.\n\n\
+    A node serves TLS 1.2 and 1.3 on its one port. Other nodes ask for its peer certificate by ALPN \
+    (quorate-peer), so a proxy between them must pass TCP through.";
+
 /// Arguments of `certs`.
 #[derive(Args)]
 #[command(group(ArgGroup::new("work").required(true).multiple(true).args(["nodes", "clients", "renew", "new_ca", "drop_old_ca"])))]
-#[command(
-    after_help = "A node uses NAME.pem and NAME.key as TLS_CERT and TLS_KEY, and as PEER_TLS_CERT and PEER_TLS_KEY. ca.pem is its \
-    PEER_TLS_CA and the --ca of clients, and client-ca.pem its TLS_CLIENT_CA. No node needs the keys of the CAs."
-)]
+#[command(after_help = NOTES)]
 pub(crate) struct CertsArgs {
     /// A node. Its certificate is valid for its name, these hosts and addresses, and loopback. A node that has one keeps its hosts
     #[arg(value_name = "NAME[=HOST,…]", value_parser = Holder::node)]

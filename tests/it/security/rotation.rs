@@ -170,9 +170,9 @@ fn the_runbook_rotates_everything_under_load_with_no_failed_request() {
     let page = include_str!("../../../docs/security.md");
     let mut blocks: Vec<&str> =
         page.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();
-    assert_eq!(blocks.len(), 5);
-    blocks.insert(1, LOAD);
-    blocks.insert(5, END_OF_LOAD);
+    assert_eq!(blocks.len(), 6);
+    blocks.insert(2, LOAD);
+    blocks.insert(6, END_OF_LOAD);
     let folder = tempfile::tempdir().unwrap();
     // An election on a busy machine is no failure of a rotation.
     let script = format!(
