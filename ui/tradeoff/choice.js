@@ -183,7 +183,8 @@ const showChoice = chart("plane", {
     const inside = candidates.filter((each) => eligible.includes(each.quorum) && each.is_fast && each.is_fresh);
     const names = listed(inside.map((each) => String(each.quorum)));
     const subject = ["No quorum meets", `Quorum ${names} meets`][inside.length] ?? `Quorums ${names} meet`;
-    return `${subject} your needs. Left is faster, up is fresher. Small rings: reads that ask several followers.`;
+    const rings = wider.size ? " Small rings: reads that ask several followers." : "";
+    return `${subject} your needs. Left is faster, up is fresher.${rings}`;
   },
   table() {
     const row = (each) => [String(each.quorum), cell(each.p99_ms?.value, ms), cell(each.stale?.p, percent)];

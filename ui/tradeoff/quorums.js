@@ -189,13 +189,14 @@ const showSafety = byQuorum("losses", {
   },
   big: () => cell(picked().losses_survived),
   text() {
-    const { losses_survived } = picked();
+    const { quorum, losses_survived } = picked();
     const promise = `${losses_survived === 1 ? "node" : "nodes"} in total may fail without losing an acknowledged write.`;
     // Counted as in the headline: a missing node may be one that had the write.
     const missing = followerNodes().filter(({ state }) => state !== "up").length;
     if (!missing || latest.status.role !== "leader") return promise;
     const left = losses_survived > missing ? `${losses_survived - missing} more` : "none";
-    return `${promise} ${missing} ${missing === 1 ? "is" : "are"} already down or behind, which leaves ${left}.`;
+    const leaves = quorum === latest.status.write_quorum ? "leaves" : "would leave";
+    return `${promise} ${missing} ${missing === 1 ? "is" : "are"} already down or behind, which ${leaves} ${left}.`;
   },
   table() {
     const row = (each) => [String(each.quorum), cell(each.losses_survived), cell(each.copies_at_answer)];
