@@ -5,6 +5,7 @@
 //! Processes, messages, links and disks it treats as it likes. A crash takes what a member had in memory, and what its
 //! disk had not synced yet.
 
+mod failover;
 mod partial;
 mod swaps;
 
@@ -52,6 +53,8 @@ const KEYS: usize = 5;
 const CLIENTS: usize = 4;
 const WATCHERS: usize = 2;
 const HEARTBEAT: Duration = Duration::from_millis(40);
+/// `ELECTION_TIMEOUT_MAX`.
+const LEASE: Duration = Duration::from_millis(300);
 /// The longest that a disk takes for a piece of work, in milliseconds, unless it is slow.
 const DISK_MS: u64 = 3;
 /// A time for writes in which not every election ends.
@@ -77,6 +80,8 @@ pub struct Plan {
     pub snapshot_every_bytes: u64,
     pub batch_max_bytes: usize,
     pub write_timeout: Duration,
+    /// The `ELECTION_TIMEOUT_MAX` of member 0.
+    pub first_lease: Duration,
     pub way: Way,
     /// Whether the cluster begins with a backup.
     pub has_past: bool,
@@ -95,6 +100,7 @@ impl Plan {
             snapshot_every_bytes: [1_000, 10_000, 64 << 20, 64 << 20][rng.usize(..4)],
             batch_max_bytes: [100, 1 << 20][rng.usize(..2)],
             write_timeout: [SHORT_WRITE_TIMEOUT, LONG_WRITE_TIMEOUT][rng.usize(..2)],
+            first_lease: LEASE,
             way: Way::draw(&mut rng, 60..150),
             has_past: rng.u8(..3) == 0,
             verbose: false,
@@ -390,7 +396,7 @@ impl Sim {
                 peers: self.places.iter().map(Place::url).collect(),
                 bootstrap,
                 election_timeout_min: Duration::from_millis(150),
-                election_timeout_max: Duration::from_millis(300),
+                election_timeout_max: if nth == 0 { self.plan.first_lease } else { LEASE },
                 snapshot_every: self.plan.snapshot_every,
                 snapshot_every_bytes: self.plan.snapshot_every_bytes,
                 ..MemberConfig::default()

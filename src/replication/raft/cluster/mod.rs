@@ -115,7 +115,7 @@ impl Cluster {
         self.core.metrics().borrow_watched().state == ServerState::Leader
     }
 
-    /// Returns the leader, as far as this node knows. A leader that has sent nothing for so long that others may stand for election
+    /// Returns the leader, as far as this node knows. A leader that has sent nothing for so long that another may have been elected
     /// is not counted on any more.
     pub(super) fn leader(&self) -> Option<Leader> {
         let metrics = self.core.metrics();

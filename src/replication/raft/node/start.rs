@@ -6,7 +6,7 @@
 //! | `watches` | hands changes to those who watch |
 //! | `expiry` | deletes keys whose time to live is over, while this member leads |
 //! | `ages` | saves and exchanges the ages of those keys |
-//! | `timing`, `introductions`, `addresses`, `join`, `event log`, `restart`, `slow elections`, `disk watch`, `mute`, `takeover`, `compaction`, `snapshot repair` | [`spawn_background`] |
+//! | `timing`, `introductions`, `addresses`, `join`, `event log`, `restart`, `failover`, `slow elections`, `disk watch`, `mute`, `takeover`, `compaction`, `snapshot repair` | [`spawn_background`] |
 //! | `raft` | waits for the end of the node, or for what ends it, and closes the database ([`run_until_stopped`]) |
 
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use crate::replication::outcome::millis;
 use crate::replication::raft::background::compaction;
 use crate::replication::raft::background::disk_watch::watch_disk;
 use crate::replication::raft::background::event_log;
-use crate::replication::raft::background::{ages, slow_elections, snapshot_repair};
+use crate::replication::raft::background::{ages, failover, slow_elections, snapshot_repair};
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::cluster::timing::sync_time;
 use crate::replication::raft::machine::Machine;
@@ -346,13 +346,14 @@ fn spawn_background(shared: &MemberShared, tasks: &Tasks) {
     let (cluster, database) = (&shared.cluster, &shared.database);
     let (reads, reader, log) = (shared.reads.clone(), shared.reader.clone(), shared.log.clone());
     let (introductions, url) = (cluster.peers.clone(), cluster.peers.at.url.to_string());
-    let background: [(&'static str, BoxFuture<'static, ()>); 12] = [
+    let background: [(&'static str, BoxFuture<'static, ()>); 13] = [
         ("timing", Box::pin(warn_of_timing(cluster.clone(), database.clone()))),
         ("introductions", Box::pin(async move { introductions.verify_senders().await })),
         ("addresses", Box::pin(track_addresses(cluster.clone()))),
         ("join", Box::pin(join(cluster.clone(), database.clone(), url))),
         ("event log", Box::pin(event_log::run(cluster.clone()))),
         ("restart", Box::pin(become_current(cluster.clone(), reads, reader))),
+        ("failover", Box::pin(failover::run(cluster.clone()))),
         ("slow elections", Box::pin(slow_elections::run(cluster.clone(), database.clone()))),
         ("mute", Box::pin(mute_without_majority(cluster.clone()))),
         ("takeover", Box::pin(replace_unreachable_leader(cluster.clone()))),

@@ -28,7 +28,7 @@ async fn silence_of_the_leader_makes_a_candidate_of_the_next_term() {
     play.peers(promising);
     let asked = play.next(PeerPath::RaftPreVote).await;
     let waited = asked.when - silent_since;
-    assert!(LEASE + ELECTION_MIN <= waited && waited <= LEASE + ELECTION_MAX + TICK, "{waited:?}");
+    assert!(LEASE < waited && waited <= LEASE + ELECTION_MIN / 2, "{waited:?}");
     assert_eq!(asked.vote().vote, Vote::new(2, ME));
     assert_eq!(
         (play.role(), play.term()),
@@ -39,6 +39,30 @@ async fn silence_of_the_leader_makes_a_candidate_of_the_next_term() {
     assert_eq!((asked.vote().vote, asked.vote().last_log_id.map(at)), (Vote::new(2, ME), Some((1, 1))));
     let state = play.state().await;
     assert_eq!((state.role, state.term, state.voted_for), (Role::Candidate, 2, Some(ME)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_barred_member_does_not_stand_when_the_lease_ends() {
+    let mut play = Play::start().await;
+    play.heartbeat(2, 1).await;
+    sleep(LEASE + WAY).await;
+    play.raft.0.cluster.bar_elections();
+    play.peers(obedient);
+    sleep(LONG).await;
+    assert!(play.take_sent().iter().all(|message| message.path != PeerPath::RaftVote));
+    assert_eq!((play.role(), play.term()), (Role::Follower, 1));
+}
+
+/// Keeps out a member that takes its turn although it has just voted, and so ends the term of its own candidate.
+#[tokio::test(start_paused = true)]
+async fn a_member_that_has_voted_gives_its_candidate_time_to_win() {
+    let play = Play::start().await;
+    play.heartbeat(2, 1).await;
+    play.peers(obedient);
+    sleep(LEASE + WAY * 2).await;
+    assert!(play.ask_vote(3, 2, (1, 1)).await.vote_granted);
+    sleep(ELECTION_MIN - TICK).await;
+    assert_eq!((play.term(), play.voted_for()), (2, Some(3)));
 }
 
 #[tokio::test(start_paused = true)]
