@@ -103,8 +103,8 @@ settings! {
         read_timeout READ_TIMEOUT = "2s", "2s", "longest wait of a read";
         heartbeat_interval HEARTBEAT_INTERVAL = "100ms", "100ms", "time between heartbeats, and until one counts as missed. In raft mode the default is 50ms, and it must be below ELECTION_TIMEOUT_MIN";
         max_missed_heartbeats MAX_MISSED_HEARTBEATS = "5", "5", "missed heartbeats in a row after which a follower is down";
-        election_timeout_min ELECTION_TIMEOUT_MIN = "150ms", "150ms", "raft mode: shortest random wait before an election, after ELECTION_TIMEOUT_MAX without the leader";
-        election_timeout_max ELECTION_TIMEOUT_MAX = "300ms", "300ms", "raft mode: longest random wait, and the time without the leader before a member votes";
+        election_timeout_min ELECTION_TIMEOUT_MIN = "150ms", "150ms", "raft mode: shortest random wait before an election is repeated";
+        election_timeout_max ELECTION_TIMEOUT_MAX = "300ms", "300ms", "raft mode: time without the leader before an election, and the longest random wait";
         header_timeout HEADER_TIMEOUT = "10s", "10s", "time for a request's headers to arrive, and again for its body; large messages of nodes get more. A watcher that is unreachable for three times as long is disconnected";
         shutdown_timeout SHUTDOWN_TIMEOUT = "5s", "5s", "time for requests in flight when the node stops; a partly received one gets 500ms";
     }
