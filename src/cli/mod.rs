@@ -127,6 +127,19 @@ enum CliCommand {
     #[command(after_help = format!("{EXIT_CODES_SHORT}. A lease that has ended is 3 too."))]
     Lease(commands::lease::LeaseArgs),
     /// Run a command while holding a distributed lock
+    ///
+    /// Waiters get the lock in the order in which they came. If the command ends by itself, the lock is released, and its
+    /// daemons stay. If the lock is lost, all processes of the command, whatever their group, session or user, get SIGTERM,
+    /// and SIGKILL before another holder can start. Those that cannot be killed are listed on stderr, so put `sudo` before
+    /// `quorate lock`. A key that is no lock is left alone, with exit code 2.
+    ///
+    /// SIGTERM, SIGINT and SIGQUIT are forwarded to all processes of the command, and SIGHUP, SIGUSR1, SIGUSR2 and SIGALRM
+    /// to the command alone. If the command ends after a signal, what it leaves behind gets SIGTERM, and the lock is held
+    /// until that has ended.
+    ///
+    /// If `quorate lock` gets SIGKILL, its helper `lock-guard` kills all processes of the command. If both get SIGKILL at
+    /// once, only the command itself dies, and only if it has not changed its user. A cgroup, such as that of a systemd
+    /// unit, covers this case.
     #[command(after_help = commands::lock::LOCK_EXIT_CODES)]
     Lock(commands::lock::LockArgs),
     /// Campaign in a leader election, and lead until stopped
