@@ -31,6 +31,8 @@
 //!
 //! TLS uses rustls with `aws-lc-rs` by default. A program that uses `ring` turns the default features off, and that one on. With
 //! `custom-provider` instead, the client takes the `CryptoProvider` that the program has installed as its default.
+//!
+#![doc = include_str!("recipes.md")]
 
 #[cfg(not(any(feature = "aws-lc-rs", feature = "ring", feature = "custom-provider")))]
 compile_error!("quorate-client needs one of its features aws-lc-rs, ring and custom-provider");

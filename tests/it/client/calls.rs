@@ -80,7 +80,7 @@ fn locks_are_shared_with_the_commands(cluster: Store) {
         assert!(code == 4 && said.contains("job is held by a"), "{code}: {said}");
         assert!(store.lock("job").wait(Duration::ZERO).await.unwrap_err().is(Cause::Conflict));
 
-        // A renewal, as docs/recipes.md describes it.
+        // A renewal, as docs/clients.md describes it.
         store.put("job", json!({"id": leader.id, "holder": "a", "more": 1})).ttl(HOUR).await.unwrap();
         assert_eq!(lock("job").0, 4);
         let token = first.token();

@@ -1,4 +1,5 @@
-//! Runs the Rust examples of `docs/clients.md`. They stand here verbatim, so that they are compiled with the other tests.
+//! Runs the Rust examples of `docs/clients.md` and the recipes of the client's rustdoc.
+//! They stand here verbatim, so that they are compiled with the other tests.
 
 use super::{Store, builder, in_both_modes, run, urls};
 
@@ -89,10 +90,13 @@ in_both_modes!(the_examples_of_the_page_run);
 
 fn the_examples_of_the_page_run(cluster: Store) {
     let source = Vec::from_iter(include_str!("examples.rs").lines().map(str::trim)).join("\n");
-    let blocks = Vec::from_iter(include_str!("../../../docs/clients.md").split("```rust\n").skip(1));
+    let pages =
+        [include_str!("../../../docs/clients.md"), include_str!("../../../clients/rust/src/recipes.md")];
+    let blocks = Vec::from_iter(pages.iter().flat_map(|page| page.split("```rust\n").skip(1)));
     assert_eq!(blocks.len(), 5);
     for block in blocks {
-        let code = Vec::from_iter(block.lines().take_while(|line| *line != "```").map(str::trim)).join("\n");
+        let shown = block.lines().take_while(|line| *line != "```").filter(|line| !line.starts_with("# "));
+        let code = Vec::from_iter(shown.map(str::trim)).join("\n");
         assert!(source.contains(&code), "this file lacks\n{code}");
     }
     run(page::all(&builder(urls(&cluster)).build().unwrap())).unwrap();

@@ -33,7 +33,11 @@ def _method(
 
 
 class AsyncClient(BaseClient):
-    """`Client` for the tasks of one event loop. The outcome of a change that is cancelled is unknown."""
+    """`Client` for the tasks of one event loop. The outcome of a change that is cancelled is unknown.
+
+    A cancelled `acquire` or `release` gives the lock or lease back. If that takes over 250 ms, it goes on in the
+    background, and `close` waits for it.
+    """
 
     get = _method(kv.get)
     list = _method(kv.list_entries)

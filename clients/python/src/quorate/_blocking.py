@@ -35,7 +35,12 @@ def _method(operation: Callable[Concatenate[Session, P], Steps[T]]) -> Callable[
 class Client(BaseClient):
     """A cluster in either mode. Threads may share a client, but not its locks, leases and watches.
 
-    A forked child may go on using it. It gets its own connections, and holds none of its parent's locks and leases.
+    A forked child may go on using it. It gets its own connections, and holds none of its parent's locks and leases:
+    their `lost` is set there.
+
+    Durations are seconds, a `timedelta`, or a string such as "30s". If the cluster has lost all its data, the client
+    warns, and goes on with the new versions. The loggers `quorate.lock` and `quorate.watch` warn once of a wait for a
+    lock or a node, and of a lost lock or lease.
     """
 
     get = _method(kv.get)
@@ -56,7 +61,11 @@ class Client(BaseClient):
         """Follows a key, a prefix or all keys for ever, from this call on or `after` a version.
 
         With `initial`, a put for each existing key comes first. If no node has the changes since the last event any
-        more, it lists the keys again and delivers the differences.
+        more, it lists the keys again and delivers the differences. For that, it begins with a listing even without
+        `initial`, and keeps the name of each key in memory.
+
+        It raises only if it reaches no node at its start, if a node rejects it, or if the history behind `after` is
+        gone.
         """
         return Watch(self, Feed.of_events(Changes(self._session, key, prefix, initial, after)))
 

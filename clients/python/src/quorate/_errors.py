@@ -41,7 +41,8 @@ class LockHeld(Rejected):
 class OutcomeUnknown(QuorateError):
     """The change may have been made, or may still be made.
 
-    The same call with this `idempotency_key` finds out, and applies the change at most once.
+    The same call with this `idempotency_key` finds out, and applies the change at most once. After `update`, or if
+    it is `None`, read the key instead.
     """
 
     def __init__(self, message: str, *, idempotency_key: str | None = None) -> None:
