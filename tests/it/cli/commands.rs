@@ -544,9 +544,9 @@ fn help_completions_and_manual_pages_are_complete() {
     for code in 0..=7 {
         assert!(help.contains(&format!("\n  {code}  ")), "{code} is not in\n{help}");
     }
-    let tour = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/tour.md")).unwrap();
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/cli.md")).unwrap();
     for code in 0..=7 {
-        assert!(tour.contains(&format!("\n| {code} | ")), "{code} is not in the tour");
+        assert!(page.contains(&format!("\n  {code}  ")), "{code} is not in the reference");
     }
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
         assert!(ok(run(&["completions", shell], &[])).contains("transfer"), "{shell}");
