@@ -61,6 +61,10 @@ const RESPONSE_HEADERS: [HeaderName; 11] = [
 pub(super) const TIMEOUT_MARGIN: Duration = Duration::from_secs(2);
 
 /// Pass a request to a node of the cluster, and return its response. That node asks for the token if its route needs it.
+///
+/// The path may have no `.` or `..` segments, and injected faults do not apply. 503 `unreachable` means that nothing was stored:
+/// the target is down, or a node of another cluster has its address. A change that may have arrived gets 504. A node relays 64
+/// requests at a time; more get 503 `overloaded`.
 #[utoipa::path(post, path = "/api/nodes/{node_id}/{*path}", tag = "cluster",
     params(
         ("node_id" = String, Path, description = "The name of a node, or `leader` for the current one"),

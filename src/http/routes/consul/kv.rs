@@ -1,4 +1,8 @@
 //! `/v1/kv`: keys, and listings of them.
+//!
+//! A value is stored as an envelope of bytes, with the attributes that are not at their defaults:
+//! `{"$text" :"pg0","$flags":"42","$locks":1,"$created":7,"$session":"…"}`. `ModifyIndex` is the key's version, and only a native write can
+//! get version 1. A native write of an envelope with `$session` gets 400, unless it has `if_version` and keeps the holder.
 
 use std::io;
 

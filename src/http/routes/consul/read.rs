@@ -2,6 +2,10 @@
 //!
 //! The index of an existing key is its version, and any other is the store's version before the read. A blocking query is a watch from
 //! its index at this node, and then a read.
+//!
+//! A blocking query without a change returns its own index after `wait`, and up to a sixteenth more. A node that is not ready or
+//! does not hear its leader, and a leader without a quorum, say `X-Consul-KnownLeader: false` and return an empty
+//! `/v1/status/leader`.
 
 use std::time::Duration;
 

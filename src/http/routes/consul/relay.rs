@@ -2,6 +2,8 @@
 //!
 //! There is no queue, in which a renewal could wait behind the requests of other clients. A client's connection has one request at a time,
 //! so `MAX_CONNECTIONS` bounds the connections to the leader too.
+//!
+//! A write is never sent twice. Each request in flight takes one of the leader's connections, and a second open file here.
 
 use std::time::Duration;
 

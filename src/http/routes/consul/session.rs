@@ -1,4 +1,7 @@
 //! `/v1/session`: the holders of locks. A token with prefixes sees and uses only its own.
+//!
+//! Sessions and lock delays are records below `_quorate/lease/`. They count towards `LEASES_MAX`, and only beyond 2 KiB towards
+//! `MAX_STORE_BYTES`, so a full store still renews and ends sessions.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -1,4 +1,8 @@
 //! Checks operations against their caller's token, and submits them.
+//!
+//! Writes of one key do not conflict: the leader decides them in turn, and those that wait share a commit. A raft member repeats
+//! a write whose response was lost, and it is applied once. If it is a transaction or has failed, it then gets 500, with a
+//! message that says whether it is stored.
 
 use super::call::{Call, Early};
 use crate::http::codec::error::{ApiError, Code};

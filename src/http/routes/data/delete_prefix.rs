@@ -51,6 +51,13 @@ struct DeletePrefixResponse<'a> {
 }
 
 /// Delete all keys with a prefix atomically. A prefix with too many keys is 400, and nothing is deleted.
+///
+/// It is a transaction with one delete per key, so a concurrent write is either deleted or has a higher version than the
+/// response. `deleted` may be 0. Leases and the node's own records stay. An empty prefix is 400.
+///
+/// It deletes at most 32,768 keys, at most one for every 32 bytes of MAX_BODY_BYTES, and in quorum mode at most MAX_TAIL. The
+/// keys must also fit into one message, in which each takes its length plus 82 bytes. That message has `min(BACKLOG_MAX_BYTES,
+/// MAX_PEER_BODY_BYTES - BATCH_MAX_BYTES) / 4` bytes, but between one and eight times MAX_BODY_BYTES.
 #[utoipa::path(post, path = "/delete_prefix", tag = "store", request_body = DeletePrefixRequest,
     params(WriteQuorum, IdempotencyKey, WithDurability),
     responses(

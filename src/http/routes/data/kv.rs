@@ -44,6 +44,12 @@ pub(crate) const EXPIRES_IN: HeaderName = HeaderName::from_static("expires-in-ms
 struct BinaryValue(Vec<u8>);
 
 /// The value of a key. `etag` is its version, in quotes.
+///
+/// The entity tag of version 7 is `"7"`, or `"7-text"` and `"7-bytes"` for those forms. `if-none-match` takes a list or `*`, and
+/// compares weakly, so `W/"7"` from a compressing proxy matches. `if-match: *` has no effect.
+///
+/// As bytes, a JSON string is returned without its quotes, and any other JSON as its text. Without `quorum`, the header
+/// `expires-in-ms` has the time that is left of a TTL.
 #[utoipa::path(get, path = "/kv/{*key}", operation_id = "get_key", tag = "store",
     params(
         ("key" = String, Path, description = "The key, percent-encoded once; it may hold slashes"),
@@ -101,6 +107,12 @@ pub(crate) async fn get(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Re
 }
 
 /// Store a value; answered once the quorum of followers holds it.
+///
+/// A body without a content type, or with that of `curl -d`, is never decoded as a form. Valid JSON such as `42` is stored as
+/// JSON, and other text such as `007` or `a=b` as a string. An empty body is 400, and so is invalid JSON that begins with a
+/// brace, a bracket or a quote. A byte order mark is dropped, except that `text/plain` in UTF-8 is stored verbatim.
+///
+/// Conditions and retries work as at `/write`.
 #[utoipa::path(put, path = "/kv/{*key}", operation_id = "put_key", tag = "store",
     request_body(content((serde_json::Value = "application/json"), (String = "text/plain"),
         (BinaryValue = "application/octet-stream"))),

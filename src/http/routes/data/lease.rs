@@ -72,6 +72,8 @@ impl LeaseResponse<'_> {
 }
 
 /// Begin a lease: keys that are written with it are deleted in one step when it ends.
+///
+/// Beyond LEASES_MAX the response is 503, or 504 with an `idempotency-key`, because an earlier attempt may have created a lease.
 #[utoipa::path(post, path = "/lease", operation_id = "grant_lease", tag = "store", request_body = NewLeaseRequest,
     params(IdempotencyKey, WithDurability),
     responses(
@@ -95,6 +97,11 @@ pub(crate) async fn grant(State(api): State<Arc<Api>>, request: JsonBody) -> Res
 }
 
 /// Let the whole time of a lease begin again.
+///
+/// After an outage, no lease ends for as long as the outage lasted, plus half a second, and at most for its TTL. A restarted raft
+/// member counts the outage from its start. A restarted quorum-mode leader asks the follower that has been without a leader
+/// longest. If all followers have restarted too, or if renewals may have been lost in a power cut or a forced recovery, every
+/// lease gets its whole TTL again.
 #[utoipa::path(post, path = "/lease/keep_alive", operation_id = "keep_lease_alive", tag = "store", request_body = LeaseRequest,
     params(IdempotencyKey, WithDurability),
     responses(
@@ -116,6 +123,13 @@ pub(crate) async fn keep_alive(State(api): State<Arc<Api>>, request: JsonBody) -
 }
 
 /// End a lease now, with all its keys.
+///
+/// Other writes wait while the keys are deleted; reads do not.
+///
+/// In quorum mode, revocation and expiry delete at most 16,384 keys atomically, and at most a quarter of MAX_TAIL. Each takes its
+/// length plus 140 bytes, out of `min(BACKLOG_MAX_BYTES, MAX_PEER_BODY_BYTES - BATCH_MAX_BYTES) / 4`. A larger lease ends with
+/// its first keys, and can no longer be renewed. The rest are deleted in the background, by the next leader if need be. A backup
+/// of that moment keeps them if it is restored in raft mode.
 #[utoipa::path(post, path = "/lease/revoke", operation_id = "revoke_lease", tag = "store", request_body = LeaseRequest,
     params(IdempotencyKey, WithDurability),
     responses(

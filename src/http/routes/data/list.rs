@@ -102,6 +102,14 @@ struct DataEntry<'a> {
 }
 
 /// This node's own entries in key order, or a page of them.
+///
+/// To follow a listing with a watch, read all pages from one node, and watch at any node from the `version` of the first page.
+/// The watch may repeat changes that the listing has, so apply its events in order. Do not resume from the highest version of an
+/// entry: a quorum-mode follower may lack changes below it.
+///
+/// A node serves 8 long listings at a time, including those of watches. The next one waits, and one that was not read for 30 s is
+/// cut off for it. A quarter of MAX_CONNECTIONS or MAX_WATCHES, whichever is less, may wait longer than READ_TIMEOUT; more get
+/// 503.
 #[utoipa::path(get, path = "/data", tag = "store",
     params(
         ("prefix" = Option<String>, Query, description = "Only keys that begin with this"),

@@ -90,6 +90,30 @@ struct AckResponse {
 }
 
 /// Store a value; answered once the quorum of followers holds it.
+///
+/// **Bytes.** `value_base64` may use the URL-safe alphabet, omit the padding and have line breaks. Bytes are stored in an
+/// envelope that must fit into MAX_BODY_BYTES: `{"$base64" :"AAH/"}`, or `{"$text" :"abc"}` for UTF-8. Further fields whose names
+/// begin with `$` may follow. Only the space before the colon tells it from ordinary JSON.
+///
+/// **Entity tags.** Every write or delete of one key takes any form of the key's `etag` in `if-match`. A tag that is no version
+/// never matches. A weak tag is 400, and so is any `if-none-match` but `*`. With `if-match: *`, a missing key is 412, or 404 for
+/// a delete. `/txn`, `/delete_prefix` and changes of leases, members, faults and `/config` reject both headers with 400. These
+/// routes and writes also reject the headers `if-version`, `if`, and `if-unmodified-since` without `if-match`.
+///
+/// **Misplaced fields.** These are 400 in the body of `/write`, `/delete`, `/api/command` and `DELETE /kv/{key}`, in snake, kebab
+/// or camel case: `if`, `if_…`, `expected_version`, `prev_version`, `prev_value`, `prev_exist`, `quorum`, `durability`, `ttl`,
+/// `lease`, `consistency`, `min_version`, `min_acks` and `idempotency_key`.
+///
+/// **Retries.** An `idempotency-key` has 1 to 128 characters, in quotes if there are spaces. A success, a 412 and the 404 of a
+/// delete or a lease are replayed, also by a full store; only `acks` and `node_id` may differ. A 507 is not remembered. The same
+/// key with another method, path, query, body, condition or content type is 422. Without a majority, or while the leader
+/// recovers, the response is 504 instead of 503, because an earlier attempt may be stored.
+///
+/// The idempotency record is stored atomically with the write. A failure that loses the write loses the record and all later
+/// changes of that key too, and only then does a retry write again. Retrying with `if_version` alone is safe as well, but a 412
+/// may then mean that an earlier attempt took effect.
+///
+/// **Quorum.** In raft mode, `quorum=all` counts the voters of that moment.
 #[utoipa::path(post, path = "/write", tag = "store", request_body = WriteBody,
     params(WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability, Base64),
     responses((status = 200, description = "On the leader and on the quorum", body = WriteResponse), WriteErrors))]
@@ -265,6 +289,9 @@ struct ReadResponse<'a> {
 }
 
 /// Read a key: this node's own copy, or with the guarantees asked for.
+///
+/// Without `quorum`, the response has the time that is left of a TTL, and the key's `lease`. A token that may not use that lease
+/// sees only `leased`.
 #[utoipa::path(get, path = "/read", tag = "store",
     params(("key" = String, Query, description = "The key"), ReadQuorum, MinAcks, MinVersion, Consistency, Base64),
     responses((status = 200, description = "The value", body = ReadResponse), ReadErrors))]

@@ -27,6 +27,16 @@ use crate::store::{
 
 /// Compare, write, delete and read several keys in one step: all of it happens, or nothing. `then` is carried out if every comparison
 /// in `if` holds, else `else`.
+///
+/// A comparison has a `key` and one of `version` (0: absent), `exists`, `value` and `value_base64`. Values are compared by JSON
+/// structure, and numbers by their text. `value_base64` holds if the key has those bytes, whichever API wrote them; no JSON value
+/// equals it.
+///
+/// Changes get consecutive versions. A transaction that changes nothing is linearizable unless its `quorum` is below
+/// WRITE_QUORUM.
+///
+/// If a lease in either branch has ended, neither runs. A write with a lease takes two versions, and its key counts twice towards
+/// MAX_BODY_BYTES.
 #[utoipa::path(post, path = "/txn", operation_id = "transact", tag = "store", request_body = Transaction,
     params(WriteQuorum, IdempotencyKey, WithDurability, Base64),
     responses(

@@ -133,6 +133,27 @@ impl WatchEvent<'_> {
 }
 
 /// Every change of a key, or of all keys with a prefix.
+///
+/// **Events.** A `delete` has the `reason` `deleted` or `expired`. A stream sends its position as an `id` at its start (after a
+/// listing, with `synced`), and after every 15 s without a change. `lagged` and `unavailable` end it, and have the version `last`
+/// to resume from.
+///
+/// **History.** A node keeps WATCH_HISTORY_BYTES of changes. It loses them when it restarts or receives a snapshot, and in quorum
+/// mode when the leader restarts. A position more than one above the leader's version gets 410. A node that merely lags, or
+/// cannot ask a leader yet, waits. The stream ends if the position proves wrong, or if the node's history changes.
+///
+/// **Isolated nodes.** A node that cannot stay current ends its watches with `unavailable`, and rejects new ones with 503. A long
+/// poll whose response has begun returns no events. The `reason` is `no_leader`; `no_quorum` or `followers_down` if its leader
+/// lacks a quorum; or `not_caught_up` or `incomplete` if it gets heartbeats but no entries. So that an election ends no watch, it
+/// first waits three times the longest of 1 s, HEARTBEAT_INTERVAL × MAX_MISSED_HEARTBEATS and, in raft mode, 2 ×
+/// ELECTION_TIMEOUT_MAX. A node that is `removed` or `deposed` does not wait.
+///
+/// **Browsers.** An `EventSource` never reconnects after a 503. So here and at `/api/events`, it gets 200 with the event
+/// `unavailable` instead, and retries after a second. A 410 does close it. It cannot send headers, so put `history_id` into its
+/// URL.
+///
+/// **Lost clients.** A client that vanishes or stops reading is disconnected after three times HEADER_TIMEOUT (at least 3 s), and
+/// up to 15 s more. The response to a long poll may be padded with spaces, which test the connection.
 #[utoipa::path(get, path = "/watch", tag = "store",
     params(
         ("key" = Option<String>, Query, description = "Changes of this key"),

@@ -59,6 +59,10 @@ const LEADER_OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 const RELAY_RETRY: Duration = Duration::from_millis(250);
 
 /// The events of the cluster, as server-sent events.
+///
+/// `status`, `rates`, `predict` and `log` are sent every second, and `flight` for a sampled write. `event` reports a change, with
+/// the `kind` `up`, `down`, `resync`, `leader`, `config`, `fault`, `healed`, `refusing` or `accepting` (writes). A reader that is
+/// 256 events behind gets `lagged`, and its stream ends. A follower relays the events of its leader.
 #[utoipa::path(get, path = "/api/events", tag = "cluster",
     responses(
         (status = 200, description = "Events without end: status, rates, predict, flight, log, event, lagged, unavailable",

@@ -458,6 +458,9 @@ pub(crate) fn condition_name(condition: Condition) -> &'static str {
 }
 
 /// The state of this node. Always 200 while the process works: whether it serves is for `/ready` to say.
+///
+/// `cluster_id` and `history_id` appear once the node knows them. Both are new after a total data loss or a restore. A forced
+/// recovery renews `history_id`, and in raft mode `cluster_id` too.
 #[utoipa::path(get, path = "/health", tag = "cluster",
     responses((status = 200, description = "`status` says how it is; with AUTH_FILE, a request without a token gets nothing else", body = HealthResponse)))]
 pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
@@ -512,6 +515,8 @@ struct ReadyResponse<'a> {
 
 /// Check that this node can do its job now: a leader that has recovered and has its quorum of followers, a complete
 /// follower; in raft mode, a member that knows its leader.
+///
+/// An unknown parameter is rejected only if its value is a duration.
 #[utoipa::path(get, path = "/ready", tag = "cluster",
     params(("sync" = Option<String>, Query, description =
         "Wait that long, such as 5s (1m at most), until this node has everything that its leader had when it was asked")),

@@ -69,6 +69,8 @@ struct Family {
 struct Families(Vec<Family>);
 
 /// Metrics of this node in Prometheus's text format, or as OpenMetrics if `Accept` names it.
+///
+/// `quorate_keys` and `quorate_leases` count this node's own copy. The latter includes Consul's sessions and lock delays.
 #[utoipa::path(get, path = "/metrics", tag = "cluster",
     responses(
         (status = 200, description = "Metrics as text",

@@ -274,6 +274,9 @@ impl NodeResponse {
 }
 
 /// The cluster as this node sees it. Cheap enough to be asked every second by many.
+///
+/// Only the leader knows the state of all nodes. A follower knows the leader and itself, and in raft mode lists the other members
+/// as `unknown`.
 #[utoipa::path(get, path = "/api/status", tag = "cluster",
     responses((status = 200, description = "What this node knows", body = StatusResponse)))]
 pub(crate) async fn status(State(api): State<Arc<Api>>) -> Response {
@@ -448,6 +451,9 @@ impl From<LogLine> for LineResponse {
 }
 
 /// The log, a line an operation: the newest ones, or those from an index on.
+///
+/// A page ends after 4 MiB. An idempotent or leased write is a `write`, not a `txn`. In quorum mode the log is the leader's
+/// backlog, with versions as indexes and epochs as terms. In raft mode, only the newest 65,536 entries show their versions.
 #[utoipa::path(get, path = "/api/logs", tag = "cluster",
     params(
         ("from" = Option<u64>, Query, description = "From this index on; the newest if it is not given"),
