@@ -1,6 +1,6 @@
 //! The reasons why a node is unavailable: one table of their codes, their meaning, and whether a rejected write is stored.
 //!
-//! `docs/http-api.md` has the same table, and a test compares the two.
+//! `docs/http-api.md` has the same codes and meanings, and a test compares the two.
 
 use std::fmt;
 

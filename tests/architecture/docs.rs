@@ -97,7 +97,7 @@ fn pages() -> Vec<String> {
 fn the_docs_have_every_reason_with_its_meaning() {
     let page = read("docs/http-api.md");
     for reason in Reason::ALL {
-        let row = format!("| `{reason}` | {} | {} |\n", reason.meaning(), reason.stored().as_str());
+        let row = format!("| 503 `{reason}` | {} |\n", reason.meaning());
         assert!(page.contains(&row), "docs/http-api.md lacks\n{row}");
     }
 }
