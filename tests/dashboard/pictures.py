@@ -52,8 +52,8 @@ def main(program):
         # A browser that draws competes with the nodes for the cores.
         page.driver.get("about:blank")
         time.sleep(RECORDING_S)
-        page.open(motion="reduce")
         page.resize(1280, 900, scale=1.5)
+        page.load()
         until(lambda: "Real reads" in page.text("#fresh figcaption"), 30, "there is no measured prediction")
         until(lambda: page.attribute("#fact-writes", "data-value"), what="there are no rates")
         take(page, "quorums", "header", "#quorums")
