@@ -88,7 +88,7 @@ def count(leader: int, directory: Path, port: int, work: Work, requests: int) ->
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("binary", help="a release build")
+    parser.add_argument("binary", help="a release build; for --keep, one of the profile `profiling`")
     parser.add_argument("--keep", type=Path, metavar="DIR", help="leave the profiles here, for callgrind_annotate")
     args = parser.parse_args()
 

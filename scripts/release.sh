@@ -23,7 +23,7 @@ PATH=$tools/bin:$PATH
 } >&2
 
 if [ -z "$binary" ]; then
-  cargo build --locked --release --bin quorate
+  CARGO_PROFILE_RELEASE_STRIP=debuginfo cargo build --locked --release --bin quorate
   binary=$target/release/quorate
 fi
 version=$(cargo pkgid --locked | sed 's/.*[#@]//')
