@@ -31,7 +31,7 @@
 //! | `mute`, `takeover` | raft | partial partitions |
 //! | `snapshot installation` | raft | a snapshot whose last part has arrived |
 //! | `timing` | raft | compares round trips and syncs with the settings, until it has warned |
-//! | `ages`, `compaction`, `disk watch`, `event log`, `slow elections`, `snapshot repair` | raft | see `src/replication/raft/background/mod.rs` |
+//! | `ages`, `compaction`, `disk watch`, `event log`, `failover`, `slow elections`, `snapshot repair` | raft | see `src/replication/raft/background/mod.rs` |
 //!
 //! openraft starts its own tasks: its core, the state machine's worker, timers, and for each member one for replication and one
 //! for heartbeats. reqwest starts one for each of its connections.

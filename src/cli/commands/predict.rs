@@ -80,6 +80,7 @@ struct PredictionFields {
 struct DiskFields {
     quorum: u64,
     p50_ms: f64,
+    source: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -219,6 +220,9 @@ fn describe(prediction: &[u8]) -> Result<String, serde_json::Error> {
         disk.iter().map(|each| format!("quorum {}: {} ms", each.quorum, each.p50_ms)).collect();
     let remarks = [
         (!disk.is_empty()).then(|| format!("The table is for durability=memory. P50 with durability=disk: {}.", on_disk.join(", "))),
+        disk.iter().any(|each| each.source.as_deref() == Some("estimated")).then(|| {
+            "That is a rough estimate until clients write with durability=disk. --json has its band.".to_owned()
+        }),
         Some(
             "P50, P95 and P99 are at the leader. CLIENT P50 is at a client next to it, if all clients changed to that quorum."
                 .to_owned(),

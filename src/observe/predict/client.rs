@@ -93,16 +93,20 @@ impl ClientLoad {
     }
 
     /// A client's median with a quorum that has this one at the leader. The band adds to that of sampling what the leader cannot
-    /// know: whether clients think, and whether they keep their rate.
+    /// know: whether clients think, whether they keep their rate, and whether a saturated CPU alone sets the latency, whatever the quorum.
     pub(super) fn p50(&self, at_leader: LatencyBand) -> LatencyBand {
         let closed_loop_us = |ms: f64| ms * 1e3 + self.outside_us + self.more_queued_us(ms * 1e3);
-        let cases_us =
-            |ms: f64| [closed_loop_us(ms), ms * 1e3 + self.outside_us, ms * 1e3 + self.estimated_outside_us];
+        let unchanged_us = self.is_saturated().then_some(self.at_leader_us + self.outside_us);
+        let cases_us = |ms: f64| {
+            [closed_loop_us(ms), ms * 1e3 + self.outside_us, ms * 1e3 + self.estimated_outside_us]
+                .into_iter()
+                .chain(unchanged_us)
+        };
         let rounded = |us: f64| round_ms(us.round() as u64);
         LatencyBand {
             value: rounded(closed_loop_us(at_leader.value)),
-            low: rounded(cases_us(at_leader.low).into_iter().fold(f64::INFINITY, f64::min)),
-            high: at_leader.high.map(|ms| rounded(cases_us(ms).into_iter().fold(0.0, f64::max))),
+            low: rounded(cases_us(at_leader.low).fold(f64::INFINITY, f64::min)),
+            high: at_leader.high.map(|ms| rounded(cases_us(ms).fold(0.0, f64::max))),
         }
     }
 
@@ -182,6 +186,11 @@ mod tests {
                     "{clients} at {quorum}: {band:?}, {real_ms}"
                 );
                 assert!(band.low <= band.value && Some(band.value) <= band.high, "{band:?}");
+                let now_ms = outlook.quorums[2].client_p50_ms.unwrap().value;
+                assert!(
+                    !outlook.saturated || band.low <= now_ms && Some(now_ms) <= band.high,
+                    "{band:?}, {now_ms}"
+                );
             }
         }
     }

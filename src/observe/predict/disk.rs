@@ -73,9 +73,61 @@ pub(super) fn latencies(timed: &[TimedWrite], load: Option<ClientLoad>) -> Vec<D
 /// The lowest, the likely and the highest median at the leader, from the times until trials were held and on disk.
 fn estimate(times_us: &[(u64, u64)], load: Option<ClientLoad>) -> Option<[f64; 3]> {
     let held_us = quantile(times_us.iter().map(|(held_us, _)| *held_us), 0.5)?;
-    let with_fsync = |level: f64| {
+    // `left` is the share of the fsync of others that a write waits for: half of it on average.
+    let with_fsync = |level: f64, left: f64| {
         let fsync_us = quantile(times_us.iter().map(|(held_us, synced_us)| synced_us - held_us), level)?;
-        Some(held_us + fsync_us * (1.0 + load.map_or(0.0, |load| load.chance_of_others(fsync_us))))
+        Some(held_us + fsync_us * (1.0 + left * load.map_or(0.0, |load| load.chance_of_others(fsync_us))))
     };
-    Some([with_fsync(0.0)?, with_fsync(UNDISTURBED_SHARE)?, with_fsync(0.75)?])
+    Some([with_fsync(0.0, 0.0)?, with_fsync(UNDISTURBED_SHARE, 0.5)?, with_fsync(0.75, 1.0)?])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::simulation::{SimulatedLoad, recorded};
+    use super::*;
+
+    fn load_of(clients: usize) -> Option<ClientLoad> {
+        let (rows, cycles_us) = recorded(&SimulatedLoad::new(clients), 1000, 1);
+        ClientLoad::of(&rows, &cycles_us)
+    }
+
+    /// An fsync takes 2 ms, and most trials are held up by other writes.
+    fn trials() -> Vec<TimedWrite> {
+        let trial = |us: u64| TimedWrite {
+            is_trial: true,
+            held_us: vec![500, 900],
+            synced_us: vec![500 + us, 900 + us],
+        };
+        [9_000, 4_000, 2_000, 4_000, 2_000].repeat(10).into_iter().map(trial).collect()
+    }
+
+    #[test]
+    fn a_lone_client_waits_for_one_undisturbed_fsync_and_many_also_for_that_of_others() {
+        for (clients, fsync_ms) in [(1, 2.0), (32, 3.0)] {
+            let latencies = latencies(&trials(), load_of(clients));
+            assert_eq!(latencies.len(), 2);
+            for (latency, held_ms) in latencies.iter().zip([0.5, 0.9]) {
+                assert!(
+                    latency.source == "estimated" && (latency.p50_ms - held_ms - fsync_ms).abs() < 0.1,
+                    "{latency:?}"
+                );
+                let band = latency.client_p50_ms.unwrap();
+                assert!(
+                    band.low <= latency.p50_ms
+                        && latency.p50_ms < band.value
+                        && band.high > Some(held_ms + 4.0),
+                    "{band:?}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn real_writes_replace_the_estimate() {
+        let real = TimedWrite { synced_us: vec![7_000], ..TimedWrite::default() };
+        let latencies = latencies(&[trials(), vec![real; 50]].concat(), None);
+        let shown =
+            Vec::from_iter(latencies.iter().map(|one| (one.source, one.writes, one.p50_ms, one.p95_ms)));
+        assert_eq!(shown, [("measured", 50, 7.0, Some(7.0))]);
+    }
 }

@@ -274,6 +274,8 @@ fn predict_and_bench_show_each_quorum_in_memory_and_on_disk() {
         prediction["disk"][0]["p50_ms"].as_f64() > Some(0.0) && prediction["disk"][1]["quorum"] == 2,
         "{prediction}"
     );
+    let disk = &prediction["disk"][1];
+    assert!(disk["client_p50_ms"]["value"].as_f64() > disk["p50_ms"].as_f64(), "{prediction}");
     assert!(succeeds(&["predict", "--url", &url]).contains("P50 with durability=disk: quorum 1"));
 }
 
