@@ -20,7 +20,7 @@ fn behind_one_name(count: usize, settings: &[(&str, &str)]) -> Members {
     // A new connection needs a lookup and perhaps a handshake, which a busy machine does not finish within the default timeouts.
     let timeouts = [
         ("ELECTION_TIMEOUT_MIN", "400ms"),
-        ("ELECTION_TIMEOUT_MAX", "800ms"),
+        ("ELECTION_TIMEOUT_MAX", "1200ms"),
         ("HEARTBEAT_INTERVAL", "200ms"),
     ];
     let mut members = Members::new(count, &[&timeouts, settings].concat());

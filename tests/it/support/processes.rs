@@ -28,7 +28,7 @@ const LOG_LINES: usize = 40;
 /// A busy machine stalls a member for longer than the defaults allow, and its cluster then rejects a write or elects another leader.
 /// A write must outlast the slower failover, also with a split vote.
 pub(crate) const STEADY_TIMEOUTS: [(&str, &str); 3] =
-    [("ELECTION_TIMEOUT_MIN", "500ms"), ("ELECTION_TIMEOUT_MAX", "800ms"), ("WRITE_TIMEOUT", "5500ms")];
+    [("ELECTION_TIMEOUT_MIN", "500ms"), ("ELECTION_TIMEOUT_MAX", "1200ms"), ("WRITE_TIMEOUT", "5500ms")];
 pub(crate) const TOKEN: &str = "known-to-the-nodes-alone";
 
 /// A line past the capture of the test's output.
