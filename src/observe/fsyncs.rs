@@ -27,6 +27,8 @@ const RUN_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct TimedWrite {
     /// It is a `memory` write.
     pub is_trial: bool,
+    /// The followers with a disk that were up. One that returns later shows the length of its outage, not of an fsync.
+    pub disks: usize,
     /// Of a trial: the times until the first, second, … follower held it and all before it.
     pub held_us: Vec<u64>,
     /// The times until the first, second, … follower had it on disk.
@@ -38,8 +40,6 @@ pub(crate) struct TimedWrite {
 pub(crate) struct FsyncTimer {
     /// In the order of their versions, with the time at which each was stored.
     timed: VecDeque<(Version, Instant, TimedWrite)>,
-    /// The followers with a disk that were up at the newest of them.
-    disks: usize,
 }
 
 impl FsyncTimer {
@@ -47,7 +47,7 @@ impl FsyncTimer {
     pub(crate) fn begin(&mut self, version: Version, is_trial: bool, disks: usize, now: Instant) -> bool {
         let recent =
             |nth: usize| self.timed.iter().nth_back(nth).filter(|(_, at, _)| now < *at + RUN_INTERVAL);
-        let is_syncing = || recent(0).is_some_and(|(.., last)| last.synced_us.len() < disks);
+        let is_syncing = || recent(0).is_some_and(|(.., last)| last.synced_us.len() < last.disks);
         if disks == 0 || is_trial && (recent(RUN_TRIALS - 1).is_some() || is_syncing()) {
             return false;
         }
@@ -56,8 +56,7 @@ impl FsyncTimer {
         {
             self.timed.pop_front();
         }
-        self.timed.push_back((version, now, TimedWrite { is_trial, ..TimedWrite::default() }));
-        self.disks = disks;
+        self.timed.push_back((version, now, TimedWrite { is_trial, disks, ..TimedWrite::default() }));
         true
     }
 
@@ -65,7 +64,7 @@ impl FsyncTimer {
     pub(crate) fn held(&mut self, through: impl Iterator<Item = Version>, now: Instant) {
         if let Some((version, at, write)) = self.timed.back_mut()
             && write.is_trial
-            && write.held_us.len() < self.disks
+            && write.held_us.len() < write.disks
         {
             let ranks = through.filter(|through| through >= version).count().max(write.held_us.len());
             write.held_us.resize(ranks, micros(now - *at));
@@ -78,7 +77,9 @@ impl FsyncTimer {
         for (rank, through) in through.into_iter().rev().enumerate() {
             let end = self.timed.partition_point(|(version, ..)| *version <= through);
             let newest_first = self.timed.range_mut(..end).rev();
-            for (_, at, write) in newest_first.take_while(|(.., write)| write.synced_us.len() == rank) {
+            for (_, at, write) in
+                newest_first.take_while(|(.., write)| write.synced_us.len() == rank && rank < write.disks)
+            {
                 write.synced_us.push(micros(now - *at));
             }
         }
@@ -106,9 +107,22 @@ mod tests {
         assert!(timer.begin(2, false, 3, start + MS));
         timer.synced(vec![1, 0, 0], start + 2 * MS);
         timer.synced(vec![1, 2, 0], start + 7 * MS);
-        let trial = TimedWrite { is_trial: true, held_us: vec![1_000; 2], synced_us: vec![2_000, 7_000] };
-        assert_eq!(timer.writes(3), [trial, TimedWrite { synced_us: vec![6_000], ..TimedWrite::default() }]);
+        let trial =
+            TimedWrite { is_trial: true, disks: 3, held_us: vec![1_000; 2], synced_us: vec![2_000, 7_000] };
+        assert_eq!(
+            timer.writes(3),
+            [trial, TimedWrite { disks: 3, synced_us: vec![6_000], ..TimedWrite::default() }]
+        );
         assert_eq!(timer.writes(1)[0].synced_us, [2_000]);
+    }
+
+    #[test]
+    fn an_outage_is_no_fsync() {
+        let (mut timer, start) = (FsyncTimer::default(), Instant::now());
+        assert!(timer.begin(1, false, 1, start));
+        timer.synced(vec![1, 0], start + MS);
+        timer.synced(vec![1, 1], start + 9_000 * MS);
+        assert_eq!(timer.writes(2)[0].synced_us, [1_000]);
     }
 
     #[test]

@@ -94,7 +94,7 @@ class Cluster:
         peers = ",".join(f"http://127.0.0.1:{port}" for port in ports)
         for nth, port in enumerate(ports, 1):
             own = {"DATA_DIR": f"{self.folder.name}/node{nth}", "BACKUP_DIR": f"{self.folder.name}/backups",
-                   "BOOTSTRAP": str(int(nth == 1))}
+                   "BOOTSTRAP": str(int(nth == 1)), "ELECTION_TIMEOUT_MAX": "500ms"}
             self.nodes.append(Node(program, f"node{nth}", port, self.log, MODE="raft", PEERS=peers,
                                    CLUSTER_TOKEN=self.token, **own))
 

@@ -26,13 +26,15 @@ async function readDetails(keys) {
   let leaseOf = null;
   for (const { name, version } of keys) {
     let copy = details.get(name);
-    // Waiters come and go without a new version of their lock.
-    if (copy?.version !== version || copy.lock?.waiters) {
+    if (copy?.version !== version) {
       const whole = await readCopy("/read", name);
       const lock = await lockOf(name, whole);
       copy = { version: whole.version, expiresAt: whole.expiresAt, value: shortened(whole, 200), lock };
       leaseOf ??= await findLeases();
       copy.lease = leaseOf(name, version);
+    } else if (copy.lock?.waiters) {
+      // Waiters come and go without a new version of their lock.
+      copy.lock = (await lockOf(name, await readCopy("/read", name))) ?? copy.lock;
     }
     found.set(name, copy);
   }
@@ -129,7 +131,11 @@ on("view", ({ name, parameters: { prefix = "", search = "" } }) => {
 $("key-delete").onclick = async () => {
   const { prefix } = query;
   const total = counted(Number($("key-count").dataset.value), "key");
-  if (!confirm(`Delete every key that begins with “${prefix}” (${total})?${await warnOfLocks(prefix)}`)) return;
+  if ($("key-delete").ariaDisabled) return;
+  $("key-delete").ariaDisabled = "true";
+  const warning = await warnOfLocks(prefix);
+  $("key-delete").ariaDisabled = null;
+  if (!confirm(`Delete every key that begins with “${prefix}” (${total})?${warning}`)) return;
   const reply = await call("POST", atLeader("/delete_prefix"), { prefix });
   const { deleted, message } = reply.json;
   const texts = { stored: `Deleted ${counted(deleted, "key")}.`, unknown: `The outcome is unknown: ${message}` };

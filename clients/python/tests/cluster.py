@@ -108,7 +108,7 @@ class Cluster:
                 peers = ",".join(node.address for node in self.nodes)
                 data = str(directory / node.name)
                 own = {"MODE": "raft", "PEERS": peers, "EXPECT_NODES": str(size), "DATA_DIR": data}
-                own["SYNCHRONOUS"] = "off"
+                own |= {"SYNCHRONOUS": "off", "ELECTION_TIMEOUT_MAX": "500ms"}
             elif nth == 0:
                 followers = ",".join(node.address for node in self.nodes[1:])
                 own = {"ROLE": "leader", "FOLLOWERS": followers, "WRITE_QUORUM": "1"}

@@ -95,6 +95,7 @@ mod tests {
     fn trials() -> Vec<TimedWrite> {
         let trial = |us: u64| TimedWrite {
             is_trial: true,
+            disks: 2,
             held_us: vec![500, 900],
             synced_us: vec![500 + us, 900 + us],
         };

@@ -14,7 +14,7 @@ use crate::observe::{Observer, PROBE_TIMES_MS, micros};
 use crate::replication::Replication;
 use crate::replication::outcome::{Write, WriteFailure, Written};
 use crate::store::{Change, Key, PROBE_PREFIX, Value, Version};
-use crate::timer::{ExactTimers, Timer, Timers};
+use crate::timer::{ExactTimers, Timer, Timers, TokioTimers};
 
 /// Asks followers until it is dropped, `reads_per_s` times a second on average. `peek` asks the follower of this name for the version
 /// of a key, or any higher one up to which it has everything; `None` if there is no answer.
@@ -92,7 +92,7 @@ impl Replication {
     ) {
         let write = AnsweredWrite { version, key, arrived_at, answered_at: Instant::now() };
         let peek = |follower, key| self.peek_at(follower, key);
-        read_after(observer, &mut *ExactTimers.timer(), write, Duration::ZERO, follower, peek).await;
+        read_after(observer, &mut *TokioTimers.timer(), write, Duration::ZERO, follower, peek).await;
     }
 
     /// Writes a key of the probes, waits for `quorum` followers, and reads it at `follower` that long after the answer. The read is

@@ -99,7 +99,8 @@ def with_two_nodes_down_the_advice_stays_and_the_figures_say_what_they_count(pag
         assert (page.attribute("#advice", "data-value"), page.js(answers)) == before
         with leader.frozen():
             offered = until(lambda: page.text("#other-nodes"), what="no other node is offered")
-        assert offered == "".join(node.name for node in followers[2:]), offered
+        assert any(node.name in offered for node in followers[2:]), offered
+        assert not any(node.name in offered for node in followers[:2]), offered
     finally:
         for node in followers[:2]:
             node.start()

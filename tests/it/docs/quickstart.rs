@@ -6,7 +6,7 @@ use std::process::Command;
 use super::runbook::free_ports;
 use super::tour::blocks;
 use crate::support::files::Folder;
-use crate::support::processes::PROGRAM;
+use crate::support::processes::{PROGRAM, STEADY_TIMEOUTS};
 use crate::support::{signals, turns};
 
 const CLEAN_UP: &str = "trap 'kill -9 $(jobs -p) 2> /dev/null || true' EXIT\n";
@@ -30,8 +30,7 @@ fn one_node_survives_a_crash_grows_to_three_and_fails_over() {
         .current_dir(folder.path())
         .env_clear()
         .env("PATH", format!("{}:/usr/bin:/bin", Path::new(PROGRAM).parent().unwrap().display()))
-        // An fsync on a busy machine may outlast the default.
-        .env("WRITE_TIMEOUT", "10s")
+        .envs(STEADY_TIMEOUTS)
         .output()
         .unwrap();
     assert!(output.status.success(), "{}\n{}", output.status, String::from_utf8_lossy(&output.stderr));

@@ -55,7 +55,7 @@ pub(crate) fn advise(rows: &[Arc<Row>], needs: &Needs, mode: Mode, followers: us
     let candidates: Vec<Candidate> = (size.smallest_quorum()..=followers).map(candidate).collect();
     let eligible: Vec<&Candidate> = candidates.iter().filter(|each| size.meets(each.quorum, needs)).collect();
     let best = eligible.iter().find(|each| each.is_within_limits());
-    let why = match (best, eligible.first(), &prediction.message) {
+    let mut why = match (best, eligible.first(), &prediction.message) {
         (Some(best), ..) => format!(
             "Quorum {} is the smallest that meets your needs. {}{}",
             best.quorum,
@@ -72,6 +72,9 @@ pub(crate) fn advise(rows: &[Arc<Row>], needs: &Needs, mode: Mode, followers: us
             format!("No quorum that withstands these failures is within the limits.{figures}")
         }
     };
+    if mode == Mode::Quorum && needs.p99_ms.is_some() && !eligible.is_empty() {
+        why.push_str(" The latency is that of durability=memory: with disk, an fsync comes on top.");
+    }
     let quorum = best.map(|best| best.quorum);
     let eligible = eligible.iter().map(|each| each.quorum).collect();
     QuorumAdvice { choice: Recommendation { quorum, why, candidates }, eligible }
@@ -152,12 +155,15 @@ impl ClusterSize {
     }
 
     fn guarantees(self, quorum: usize) -> String {
-        let (noun, condition) = match self.mode {
-            Mode::Quorum => ("follower", ", as long as the leader runs"),
-            Mode::Raft => ("member", ""),
+        // A write with a lower `?quorum=` than the setting has no guarantee.
+        let (subject, noun, condition) = match self.mode {
+            Mode::Quorum => {
+                (format!("With WRITE_QUORUM={quorum}, an"), "follower", ", as long as the leader runs")
+            }
+            Mode::Raft => ("An".to_owned(), "member", ""),
         };
         format!(
-            "An acknowledged write survives {}, and writes continue with {} down{condition}.",
+            "{subject} acknowledged write survives {}, and writes continue with {} down{condition}.",
             counted(self.survived(quorum), "failure"),
             counted(self.tolerated(quorum), noun)
         )
@@ -243,6 +249,7 @@ mod tests {
         for (p99_ms, max_stale, quorum, said) in [
             (None, Some(0.4), Some(3), "(limit 40 %)"),
             (Some(2.0), None, Some(2), "(limit 2 ms)"),
+            (Some(2.0), None, Some(2), "durability=memory"),
             // Quorum 1 would be fast enough, and 4 fresh enough.
             (Some(1.0), None, None, "within the limits. With quorum 2, 99 % of writes"),
             (None, Some(0.2), None, "With quorum 3, "),
