@@ -54,14 +54,14 @@ macro_rules! reasons {
 }
 
 reasons! {
-    FollowersDown, "followers_down", Nowhere, "too few complete followers are up for the quorum (in raft mode, one above the majority) or have the disk that it asks for, or a node is too old for a needed feature";
+    FollowersDown, "followers_down", Nowhere, "too few followers are up and in sync for the quorum (in raft mode, one above the majority) or have the disk that it asks for, or a node is too old for a needed feature";
     Recovering, "recovering", Nowhere, "the leader is starting; the message says what it waits for";
     Deposed, "deposed", Nowhere, "another leader has taken over";
     Unsettled, "unsettled", Nowhere, "a condition fails on a version that too few followers hold yet; retry";
-    TailFull, "tail_full", Nowhere, "W followers, or their disks, are `MAX_TAIL` versions behind";
+    TailFull, "tail_full", Nowhere, "`WRITE_QUORUM` followers, or their disks, are `MAX_TAIL` versions behind";
     Overloaded, "overloaded", Nowhere, "too many writes, reads, watches, streams, backups or leases, or followers or a disk are behind";
     Incomplete, "incomplete", Nowhere, "this node has not caught up since it started or joined, or its data differs from that of a majority";
-    QuorumNotReached, "quorum_not_reached", NotAWrite, "too few nodes responded to a quorum read; quorum mode counts complete ones of the newest epoch";
+    QuorumNotReached, "quorum_not_reached", NotAWrite, "too few nodes responded to a quorum read; quorum mode counts those that are in sync with the newest epoch";
     NoLeader, "no_leader", Nowhere, "no leader is known, or it does not respond, or only it can do this";
     NoQuorum, "no_quorum", Nowhere, "raft mode: a majority of the members cannot be reached";
     NoCluster, "no_cluster", Nowhere, "raft mode: this node waits for one of `PEERS` to let it join; the message says what is missing";

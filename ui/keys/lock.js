@@ -1,5 +1,5 @@
 // Locks among the keys: those of `quorate lock` and the clients, and those of Consul's sessions.
-import { get } from "../core/api.js";
+import { atLeader, get } from "../core/api.js";
 import { count, counted, listed } from "../core/numbers.js";
 import { holderOf, readCopy } from "./store.js";
 
@@ -17,8 +17,9 @@ const DANGER = "A holder goes on working until it notices the loss, while anothe
 /** @type {(value: any) => boolean} */
 const isLockValue = (value) => typeof value?.holder === "string" && typeof value.id === "string";
 
-/** @type {(prefix: string, limit: number) => Promise<{data?: Record<string, any>, next?: string}>} */
-const listValues = async (prefix, limit) => (await get(`/data?${new URLSearchParams({ prefix, limit })}`, 2000)).json;
+/** @type {(path: string, prefix: string, limit: number) => Promise<{data?: Record<string, any>, next?: string}>} */
+const listValues = async (path, prefix, limit) =>
+  (await get(`${path}?${new URLSearchParams({ prefix, limit })}`, 2000)).json;
 
 /** @type {(names: string[]) => string} */
 const firstOf = (names) =>
@@ -33,7 +34,7 @@ export async function lockOf(key, { session, value, expiresAt }) {
   const own = expiresAt && JSON.parse(value);
   if (!isLockValue(own)) return undefined;
   const prefix = `${QUEUES}${key}#`;
-  const { data } = await listValues(prefix, 5000);
+  const { data } = await listValues("/data", prefix, 5000);
   // A ticket's value is its rank, or 0 while its version is. Another `#` belongs to the name of another lock.
   const tickets = Object.entries(data ?? {}).sort(([, a], [, b]) => (a.value || a.version) - (b.value || b.version));
   const ids = tickets.map(([name]) => name.slice(prefix.length)).filter((id) => id !== own.id && !id.includes("#"));
@@ -59,12 +60,12 @@ export const confirmTaking = (verb, key, lock) =>
   confirm(`${key} is ${describeLock(lock)}. ${DANGER} ${verb} it anyway?`);
 
 /**
- * The lock at a key that may not exist.
+ * The lock at a key that may not exist. The leader is asked, because the serving node may lag.
  * @type {(key: string) => Promise<Lock | undefined>}
  */
 export async function findLock(key) {
-  const { data = {} } = await listValues(key, 1);
-  return Object.hasOwn(data, key) ? lockOf(key, await readCopy("/read", key)) : undefined;
+  const { data = {} } = await listValues(atLeader("/data"), key, 1);
+  return Object.hasOwn(data, key) ? lockOf(key, await readCopy(atLeader("/read"), key)) : undefined;
 }
 
 /**
@@ -72,10 +73,11 @@ export async function findLock(key) {
  * @type {(prefix: string) => Promise<string>}
  */
 export async function warnOfLocks(prefix) {
-  const { data, next } = await listValues(prefix, SEARCHED_MAX);
+  const { data, next } = await listValues(atLeader("/data"), prefix, SEARCHED_MAX);
   const locks = [];
   for (const [key, { value }] of Object.entries(data ?? {})) {
-    const lock = (isLockValue(value) || value?.$session) && (await lockOf(key, await readCopy("/read", key)));
+    if (!isLockValue(value) && !value?.$session) continue;
+    const lock = await lockOf(key, await readCopy(atLeader("/read"), key));
     if (lock) locks.push(`${key} (${describeLock(lock)})`);
   }
   const found = locks.length ? ` This takes ${counted(locks.length, "lock")}: ${firstOf(locks)}. ${DANGER}` : "";

@@ -8,7 +8,7 @@ use std::process::Command;
 use parking_lot::Mutex;
 
 use crate::support::files::Folder;
-use crate::support::processes::PROGRAM;
+use crate::support::processes::{PROGRAM, STEADY_TIMEOUTS};
 use crate::support::{size, turns};
 
 /// What stands in place of 900 in 9000 to 9009, so that these ports are free.
@@ -35,6 +35,7 @@ fn run(steps: &str) {
         .current_dir(folder.path())
         .env_clear()
         .env("PATH", format!("{}:/usr/bin:/bin", Path::new(PROGRAM).parent().unwrap().display()))
+        .envs(STEADY_TIMEOUTS)
         .env("RECOVERY_WAIT", size("500ms", "2s"))
         .output()
         .unwrap();
