@@ -10,9 +10,9 @@ Exit codes:
   1  failure: the node rejected the request, or the output cannot be written
   2  usage: the arguments, the settings or the request are invalid
   3  no such key, member or token; for `lease`, no such lease
-  4  condition failed: --if-version, a comparison of a transaction, or a lock still held after --wait
+  4  condition failed: --if-version, a comparison, or a lock held past --wait
   5  unavailable, store full, or not the leader: nothing was stored
-  6  unknown outcome: the change may have been made, or may still be made; for `lock`, the lock was lost
+  6  unknown outcome: the change may be made now or later, or a lock was lost
   7  no connection, or no response to a request that changes nothing";
 
 /// The same on one line, for each command that talks to a node.

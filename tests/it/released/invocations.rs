@@ -44,6 +44,7 @@ fn a_wrong_value_of_a_later_setting_stops_the_start_only_where_its_default_is_un
         fatal(&[("ROLE", "follower")]),
         [
             "DURABILITY",
+            "AUTH_FILE",
             "CLUSTER_TOKEN_FILE",
             "TLS_CERT",
             "TLS_KEY",
@@ -52,7 +53,6 @@ fn a_wrong_value_of_a_later_setting_stops_the_start_only_where_its_default_is_un
             "PEER_TLS_CERT",
             "PEER_TLS_KEY",
             "PEER_TLS_CA",
-            "AUTH_FILE",
             "IDEMPOTENCY_TTL",
             "IDEMPOTENCY_MAX",
             "IDEMPOTENCY_MAX_BYTES"
@@ -64,8 +64,7 @@ fn a_wrong_value_of_a_later_setting_stops_the_start_only_where_its_default_is_un
             "DURABILITY",
             "EXPECT_NODES",
             "VOTER",
-            "BACKUP_EVERY",
-            "BACKUP_KEEP",
+            "AUTH_FILE",
             "CLUSTER_TOKEN_FILE",
             "TLS_CERT",
             "TLS_KEY",
@@ -74,7 +73,8 @@ fn a_wrong_value_of_a_later_setting_stops_the_start_only_where_its_default_is_un
             "PEER_TLS_CERT",
             "PEER_TLS_KEY",
             "PEER_TLS_CA",
-            "AUTH_FILE",
+            "BACKUP_EVERY",
+            "BACKUP_KEEP",
             "IDEMPOTENCY_TTL",
             "IDEMPOTENCY_MAX",
             "IDEMPOTENCY_MAX_BYTES"

@@ -101,6 +101,8 @@ async fn asked_for_takeover(responding: &'static [u64]) -> (bool, bool) {
         agrees = ask(3, true) => agrees,
         never = leading => never,
     };
+    // Otherwise they would elect this member when the lease ends.
+    play.peers(|_| None);
     sleep(LEASE + TICK).await;
     (agrees, ask(2, false).await)
 }

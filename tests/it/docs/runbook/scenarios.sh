@@ -96,7 +96,7 @@ troubleshoot() {
   at 1 eventually exits_with 3 quorate get cache/page
   at '2 3' signal KILL
   at 1 eventually prints '"degraded"' follow troubleshooting#a-node-is-degraded/1
-  at 1 eventually prints 'no leader' follow troubleshooting#writes-fail-what-now/1
+  at 1 eventually prints 'bad   writes' follow troubleshooting#writes-fail-what-now/1
   at 2 configure WRITE_TIMEOUT=soon
   at 2 exits_with 1 start
   at 2 prints WRITE_TIMEOUT follow troubleshooting#a-node-does-not-start/1
