@@ -1,7 +1,7 @@
 """Tests contrib/kubernetes-tls without Kubernetes: manifests_tls.py BINARY. scripts/package_test.sh runs it.
 
-kubectl renders the overlay, and the commands of docs/kubernetes.md make its secrets. Processes on loopback then stand in
-for the pods. It runs in network and mount namespaces of its own, where /etc/hosts has the pods' names.
+kubectl renders the overlay, and the commands of docs/kubernetes.md make its secrets. Processes on loopback then stand
+in for the pods. It runs in network and mount namespaces of its own, where /etc/hosts has the pods' names.
 """
 
 import base64
