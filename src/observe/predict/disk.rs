@@ -14,8 +14,8 @@ use crate::observe::fsyncs::TimedWrite;
 /// Writes that a median needs, and that a 95th percentile needs.
 const MEDIAN_WRITES_MIN: usize = 5;
 const P95_WRITES_MIN: usize = 40;
-/// The share of trials that count as undisturbed.
-const UNDISTURBED_SHARE: f64 = 0.25;
+/// The share of trials that count as undisturbed. A smaller one suits nodes that share cores and a disk, a larger one separate, slow disks.
+const UNDISTURBED_SHARE: f64 = 0.15;
 
 /// The latency of a `disk` write with this quorum.
 #[derive(Debug, Serialize, ToSchema)]
@@ -72,13 +72,17 @@ pub(super) fn latencies(timed: &[TimedWrite], load: Option<ClientLoad>) -> Vec<D
 
 /// The lowest, the likely and the highest median at the leader, from the times until trials were held and on disk.
 fn estimate(times_us: &[(u64, u64)], load: Option<ClientLoad>) -> Option<[f64; 3]> {
-    let held_us = quantile(times_us.iter().map(|(held_us, _)| *held_us), 0.5)?;
+    let held_us = |level: f64| quantile(times_us.iter().map(|(held_us, _)| *held_us), level);
     // `left` is the share of the fsync of others that a write waits for: half of it on average.
-    let with_fsync = |level: f64, left: f64| {
+    let wait_us = |level: f64, left: f64| {
         let fsync_us = quantile(times_us.iter().map(|(held_us, synced_us)| synced_us - held_us), level)?;
-        Some(held_us + fsync_us * (1.0 + left * load.map_or(0.0, |load| load.chance_of_others(fsync_us))))
+        Some(fsync_us * (1.0 + left * load.map_or(0.0, |load| load.chance_of_others(fsync_us))))
     };
-    Some([with_fsync(0.0, 0.0)?, with_fsync(UNDISTURBED_SHARE, 0.5)?, with_fsync(0.75, 1.0)?])
+    Some([
+        held_us(0.25)? + wait_us(0.0, 0.0)?,
+        held_us(0.5)? + wait_us(UNDISTURBED_SHARE, 0.5)?,
+        held_us(0.75)? + wait_us(0.75, 1.0)?,
+    ])
 }
 
 #[cfg(test)]
@@ -121,6 +125,12 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn the_band_spans_the_quartiles_of_the_time_until_a_trial_is_held() {
+        let times_us = [100, 200, 300, 400, 500].map(|held_us| (held_us, held_us + 2_000));
+        assert_eq!(estimate(&times_us, None), Some([2_200.0, 2_300.0, 2_400.0]));
     }
 
     #[test]
