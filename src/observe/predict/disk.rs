@@ -79,7 +79,8 @@ fn estimate(times_us: &[(u64, u64)], load: Option<ClientLoad>) -> Option<[f64; 3
         Some(fsync_us * (1.0 + left * load.map_or(0.0, |load| load.chance_of_others(fsync_us))))
     };
     Some([
-        held_us(0.25)? + wait_us(0.0, 0.0)?,
+        // Even the quickest trial may have shared its cores with the next writes.
+        held_us(0.25)? + wait_us(0.0, 0.0)? / 2.0,
         held_us(0.5)? + wait_us(UNDISTURBED_SHARE, 0.5)?,
         held_us(0.75)? + wait_us(0.75, 1.0)?,
     ])
@@ -128,9 +129,9 @@ mod tests {
     }
 
     #[test]
-    fn the_band_spans_the_quartiles_of_the_time_until_a_trial_is_held() {
+    fn the_band_allows_for_varying_delays_and_for_trials_that_are_all_disturbed() {
         let times_us = [100, 200, 300, 400, 500].map(|held_us| (held_us, held_us + 2_000));
-        assert_eq!(estimate(&times_us, None), Some([2_200.0, 2_300.0, 2_400.0]));
+        assert_eq!(estimate(&times_us, None), Some([1_200.0, 2_300.0, 2_400.0]));
     }
 
     #[test]
