@@ -57,15 +57,15 @@ class Node:
 class Cluster:
     """A leader and five followers, or the members in raft mode. `with Cluster(…) as cluster:` ends them all."""
 
-    def __init__(self, program, mode, members=3, is_loaded=True, **settings):
-        """`members` counts in raft mode. The settings are those of a leader in quorum mode."""
+    def __init__(self, program, mode, members=3, is_loaded=True, has_disks=False, **settings):
+        """`members` counts in raft mode. `has_disks` is for the followers of quorum mode, the settings for its leader."""
         self.token = secrets.token_hex(16)
         self.folder = tempfile.TemporaryDirectory(prefix="quorate-dashboard-")
         self.log = open(f"{self.folder.name}/log", "w+")
         self.nodes, self.is_loaded, self.is_over = [], threading.Event(), threading.Event()
         self.is_raft = mode == "raft"
         try:
-            self.start_raft(program, members) if self.is_raft else self.start_quorum(program, settings)
+            self.start_raft(program, members) if self.is_raft else self.start_quorum(program, has_disks, settings)
             self.wait_until_ready()
         except BaseException:
             self.end()
@@ -77,12 +77,13 @@ class Cluster:
         self.load = threading.Thread(target=self.write, daemon=True)
         self.load.start()
 
-    def start_quorum(self, program, settings):
+    def start_quorum(self, program, has_disks, settings):
         ports = free_ports(6)
         shared = {"CLUSTER_TOKEN": self.token, "BACKUP_DIR": f"{self.folder.name}/backups", "log": self.log,
                   "CONSUL_API": "1"}
         for nth, port in enumerate(ports[1:], 1):
-            self.nodes.append(Node(program, f"follower{nth}", port, ROLE="follower", **shared))
+            disk = {"DATA_DIR": f"{self.folder.name}/follower{nth}"} if has_disks else {}
+            self.nodes.append(Node(program, f"follower{nth}", port, ROLE="follower", **shared, **disk))
         followers = ",".join(node.url for node in self.nodes)
         # Delays that outweigh what else the machine is doing: the writes are independent, and soon enough for a prediction.
         settings = {"MIN_DELAY": "1ms", "MAX_DELAY": "4ms", **settings}

@@ -208,7 +208,7 @@ def every_metric_of_an_alert_exists(prometheus, clusters):
 def main(program):
     passed = 0
     with ExitStack() as stack:
-        clusters = {mode: stack.enter_context(Cluster(program, mode)) for mode in ("quorum", "raft")}
+        clusters = {mode: stack.enter_context(Cluster(program, mode, has_disks=True)) for mode in ("quorum", "raft")}
         prometheus = stack.enter_context(Prometheus(clusters))
         for test in CHECKS:
             begun = time.monotonic()
