@@ -1,4 +1,4 @@
-"""The released Python client, this one, and `quorate lock`, which is the Rust client, compete for one lock.
+"""The released Python clients, this one, and `quorate lock`, which is the Rust client, compete for one lock.
 
 released/COMMIT.zip is `git archive --format=zip COMMIT:clients/python/src`.
 """
@@ -13,7 +13,8 @@ from contextlib import ExitStack
 import pytest
 from cluster import PATIENCE, PROGRAM, PROGRAMS, started, tickets, until
 
-KINDS = ["released", "python", "cli"]
+RELEASES = ["d15c8fc9", "7a9db291"]
+KINDS = [*RELEASES, "python", "cli"]
 # It prints its token, and holds the lock until its input ends.
 WORK = ["sh", "-c", "echo $QUORATE_FENCING_TOKEN; exec cat"]
 
@@ -27,7 +28,7 @@ def contend(cluster, tmp_path):
             command = [sys.executable, PROGRAMS / "holder.py", name, ttl, *WORK]
             if kind == "cli":
                 command = [PROGRAM, "lock", name, "--ttl", ttl, "--", *WORK]
-            variables = {"PYTHONPATH": str(PROGRAMS.parent / "released/d15c8fc9.zip")} if kind == "released" else {}
+            variables = {"PYTHONPATH": str(PROGRAMS.parent / f"released/{kind}.zip")} if kind in RELEASES else {}
             log = tmp_path / f"{len(os.listdir(tmp_path))}.log"
             with log.open("w") as file:
                 process = stack.enter_context(started(command, cluster, variables, stdout=subprocess.PIPE, stderr=file))
@@ -96,9 +97,9 @@ def test_a_paused_holder_is_replaced_learns_of_it_and_leaves_the_next_one_alone(
 
 
 def test_python_and_the_cli_share_one_queue_and_leave_it_at_sigint(cluster, contend, key):
-    holder = contend("released", key, "10m")
+    holder = contend("d15c8fc9", key, "10m")
     token = token_of(holder)
-    waiters = [waits(contend(kind, key, "10m")) for kind in ["python", "cli", "cli", "python", "cli"]]
+    waiters = [waits(contend(kind, key, "10m")) for kind in ["python", "cli", "cli", "7a9db291", "python", "cli"]]
     for _ in range(2):
         leaving = waiters.pop(0)
         leaving.send_signal(signal.SIGINT)

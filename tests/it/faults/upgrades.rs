@@ -261,6 +261,18 @@ fn check_raft_mode(commit: &str) {
 
 #[test]
 #[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn quorum_mode_is_upgraded_from_7a9db291_and_rolled_back() {
+    check_quorum_mode("7a9db291", true);
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn raft_mode_is_upgraded_from_7a9db291_and_rolled_back() {
+    check_raft_mode("7a9db291");
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
 fn quorum_mode_is_upgraded_from_d15c8fc9_and_rolled_back() {
     check_quorum_mode("d15c8fc9", true);
 }
@@ -284,9 +296,8 @@ fn raft_mode_is_upgraded_from_238556a_and_rolled_back() {
 }
 
 /// Each node ends a session that another one has filled, whichever of them are upgraded.
-#[test]
-#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
-fn consuls_api_works_at_every_step_from_d15c8fc9_and_back() {
+/// `upgraded_locks`: the locks of that session once all are.
+fn check_consuls_api(commit: &str, upgraded_locks: usize) {
     let use_api = |cluster: &Cluster, locks: usize| {
         for (node, other) in cluster.nodes.iter().zip(cluster.nodes.iter().cycle().skip(1)) {
             let id = session(node, r#"{"Behavior":"delete","LockDelay":"1ms"}"#);
@@ -303,7 +314,7 @@ fn consuls_api_works_at_every_step_from_d15c8fc9_and_back() {
         }
     };
     let check = |cluster: &mut Cluster, order: &[usize]| {
-        let old = released("d15c8fc9");
+        let old = released(commit);
         for (round, program) in [&*old, PROGRAM, &*old].into_iter().enumerate() {
             for node in order {
                 cluster.nodes[*node].set("CONSUL_API", "1");
@@ -311,21 +322,31 @@ fn consuls_api_works_at_every_step_from_d15c8fc9_and_back() {
                 cluster.nodes.iter().for_each(Process::wait_ready);
                 cluster.wait_whole(0);
                 if round > 0 {
-                    // A larger session would bring a feature into use that bars the way back.
-                    use_api(
-                        cluster,
-                        if cluster.nodes.iter().any(|node| node.program == old) { 20 } else { 16 },
-                    );
+                    let has_old = cluster.nodes.iter().any(|node| node.program == old);
+                    use_api(cluster, if has_old { 20 } else { upgraded_locks });
                 }
             }
         }
     };
     for is_leader_first in [true, false] {
-        check(&mut quorum_cluster("d15c8fc9"), &order(4, 0, is_leader_first));
-        let mut members = raft_cluster("d15c8fc9");
+        check(&mut quorum_cluster(commit), &order(4, 0, is_leader_first));
+        let mut members = raft_cluster(commit);
         let order = order(3, members.leader(), is_leader_first);
         check(&mut members, &order);
     }
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn consuls_api_works_at_every_step_from_7a9db291_and_back() {
+    check_consuls_api("7a9db291", 20);
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn consuls_api_works_at_every_step_from_d15c8fc9_and_back() {
+    // A larger session would bring a feature into use that bars the way back.
+    check_consuls_api("d15c8fc9", 16);
 }
 
 /// That release ignores the name, and would admit the node.

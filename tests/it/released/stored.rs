@@ -33,7 +33,7 @@ pub(super) struct Expected {
     consul: BTreeMap<String, ConsulRecords>,
 }
 
-/// Keys as Consul's API has listed them, and the session that holds one of them.
+/// Keys as Consul's API has listed them, and the session that holds some of them.
 #[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ConsulRecords {
@@ -129,13 +129,19 @@ impl Expected {
         }
     }
 
-    /// A session must still know its locks, to release them.
+    /// A session must release all its locks, also in format 2, whose record does not list them.
     fn destroy_sessions(self, nodes: &Nodes) {
-        for (name, ConsulRecords { session, .. }) in self.consul {
+        for ConsulRecords { session, entries } in self.consul.into_values() {
             let target = format!("/v1/session/destroy/{session}");
             assert_eq!(nodes.send(0, "PUT", &target, &Headers::new(), None).json(), true);
-            let lock = &nodes.get(0, &format!("/v1/kv/{name}/consul/lock?consistent")).json()[0];
-            assert!(lock["LockIndex"] == 1 && lock["Session"].is_null(), "{lock}");
+            let is_held = |entry: &&Value| entry["Session"] == session;
+            let held = Vec::from_iter(entries.as_array().unwrap().iter().filter(is_held));
+            assert!(!held.is_empty(), "{entries}");
+            for entry in held {
+                let key = entry["Key"].as_str().unwrap();
+                let lock = &nodes.get(0, &format!("/v1/kv/{key}?consistent")).json()[0];
+                assert!(lock["LockIndex"] == 1 && lock["Session"].is_null(), "{lock}");
+            }
         }
     }
 
