@@ -13,6 +13,8 @@ use crate::wire::{CLUSTER_ID, NODE_HEADER};
 
 /// In a response: the history of its versions. In a request: the history that it continues.
 pub(super) const HISTORY_ID: HeaderName = HeaderName::from_static("quorate-history-id");
+/// The header with a client's name for its request.
+pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// Returns true if a request is meant for a certain cluster, and this node does not know itself to be of that one.
 pub(super) fn is_misdirected(replication: &Replication, headers: &HeaderMap) -> bool {

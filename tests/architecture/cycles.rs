@@ -48,6 +48,16 @@ fn cycles(sources: &[Source]) -> Vec<String> {
     in_cycles.map(|(from, to)| format!("{from} imports {to}, which needs {from}")).collect()
 }
 
+/// Keeps out a cycle through a module and its submodule, which `cycles` allows: every route needs these two.
+#[test]
+fn the_state_and_the_codec_import_no_route() {
+    let is_shared = |module: &str| is_within(module, "http::state") || is_within(module, "http::codec");
+    for source in sources().iter().filter(|source| is_shared(&source.module)) {
+        let route = source.production.imports().find(|path| is_within(path, "http::routes"));
+        assert_eq!(route, None, "{}", source.module);
+    }
+}
+
 #[test]
 fn no_two_files_need_each_other() {
     assert_eq!(cycles(sources()), Vec::<String>::new());

@@ -479,6 +479,15 @@ impl From<Refusal> for ApiError {
     }
 }
 
+/// The status that a client of this route gets. Those of Consul know fewer errors, and retry after 500.
+pub(crate) fn sent_status(route: &str, native: StatusCode) -> StatusCode {
+    match native.as_u16() {
+        401 if route.starts_with("/v1/") => StatusCode::FORBIDDEN,
+        421 | 503 | 504 if route.starts_with("/v1/") => StatusCode::INTERNAL_SERVER_ERROR,
+        _ => native,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -15,8 +15,8 @@ use futures::{StreamExt, stream};
 use super::caller::{CURRENT, Caller};
 use super::hosts;
 use crate::http::Api;
-use crate::http::codec::error::{ApiError, Code};
-use crate::http::routes::{consul, peer};
+use crate::http::codec::error::{ApiError, Code, sent_status};
+use crate::http::routes::peer;
 use crate::http::server::connection::Origin;
 use crate::observe::{AUDIT, REPEATED};
 use crate::security::{Channel, Grant, Role};
@@ -124,7 +124,7 @@ pub(super) async fn authorize<Next: Future<Output = Response>>(
         Err(failure) => deny(api, access.required, request, failure).await,
     };
     if let Some(line) = &mut line {
-        line.status = Some(consul::sent_status(access.route.unwrap_or_default(), response.status()).as_u16());
+        line.status = Some(sent_status(access.route.unwrap_or_default(), response.status()).as_u16());
         line.is_denied |= matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
     }
     response

@@ -8,8 +8,7 @@ use axum::http::{HeaderName, HeaderValue, Method};
 use tower_http::cors::{AllowOrigin, CorsLayer};
 
 use crate::http::codec::response::REPLAYED;
-use crate::http::ids::HISTORY_ID;
-use crate::http::routes::data::idempotency::IDEMPOTENCY_KEY;
+use crate::http::ids::{HISTORY_ID, IDEMPOTENCY_KEY};
 use crate::http::routes::data::kv::EXPIRES_IN;
 use crate::http::routes::data::watch::LAST_EVENT_ID;
 use crate::wire::{CLUSTER_ID, TRACEPARENT};

@@ -22,7 +22,7 @@ use tracing::Level;
 use super::auth::{self, Access, Principal};
 use super::{cors, hosts};
 use crate::http::codec::body;
-use crate::http::codec::error::{ApiError, Code};
+use crate::http::codec::error::{ApiError, Code, sent_status};
 use crate::http::routes::consul;
 use crate::http::routes::data::watch::event_source;
 use crate::http::server::connection::{Arrival, Respond};
@@ -166,7 +166,7 @@ impl Gate {
                 failure.message()
             };
             let (status, trace_id) =
-                (consul::sent_status(route, response.status()).as_u16(), trace.map(TraceContext::id));
+                (sent_status(route, response.status()).as_u16(), trace.map(TraceContext::id));
             tracing::debug!(%method, route, status, error, reason, ?from, trace_id, "request failed: {message}");
         }
         let mut written = self.api.render(failure, route.starts_with("/v1/"));
@@ -238,7 +238,7 @@ impl Respond for Gate {
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             api.traffic.count(traffic, &method, response.status(), at.elapsed());
         }
-        *response.status_mut() = consul::sent_status(&traffic.path, response.status());
+        *response.status_mut() = sent_status(&traffic.path, response.status());
         response
     }
 }

@@ -16,14 +16,13 @@ use axum::http::{HeaderMap, HeaderName, Method};
 use axum::response::Response;
 use utoipa::openapi::path::PathItem;
 
-use super::data::idempotency::IDEMPOTENCY_KEY;
 use super::data::kv::EXPIRES_IN;
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::relay::streamed;
 use crate::http::codec::response::REPLAYED;
 use crate::http::extract::{AnyBody, Path};
-use crate::http::ids::HISTORY_ID;
+use crate::http::ids::{HISTORY_ID, IDEMPOTENCY_KEY};
 use crate::http::openapi::errors::WriteErrors;
 use crate::http::state::RELAYS_MAX;
 use crate::replication::reason::Reason;

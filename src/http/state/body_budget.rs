@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::config::Limits;
 use crate::http::codec::body;
 use crate::http::codec::error::ApiError;
-use crate::http::routes::data::idempotency::IDEMPOTENCY_KEY;
+use crate::http::ids::IDEMPOTENCY_KEY;
 use crate::replication::outcome::WriteFailure;
 use crate::replication::reason::Reason;
 

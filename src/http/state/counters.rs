@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::http::{Method, StatusCode};
 use parking_lot::Mutex;
 
-use crate::http::routes::consul::sent_status;
+use crate::http::codec::error::sent_status;
 use crate::observe::DurationBuckets;
 use crate::replication::reason::Reason;
 

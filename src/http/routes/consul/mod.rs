@@ -24,7 +24,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::Request;
 use axum::http::header::AUTHORIZATION;
-use axum::http::{HeaderValue, Method, StatusCode};
+use axum::http::{HeaderValue, Method};
 use axum::response::Response;
 use axum::routing::{MethodRouter, any, get, put};
 
@@ -95,14 +95,5 @@ pub(crate) fn adopt_token(request: &mut Request) {
         // What no header can hold is an unknown token.
         let bearer = HeaderValue::from_bytes(&[b"Bearer ", token.trim_ascii()].concat());
         request.headers_mut().insert(AUTHORIZATION, bearer.unwrap_or(HeaderValue::from_static("Bearer -")));
-    }
-}
-
-/// The status that a client of this route gets. Those of Consul know fewer errors, and retry after 500.
-pub(crate) fn sent_status(route: &str, native: StatusCode) -> StatusCode {
-    match native.as_u16() {
-        401 if route.starts_with("/v1/") => StatusCode::FORBIDDEN,
-        421 | 503 | 504 if route.starts_with("/v1/") => StatusCode::INTERNAL_SERVER_ERROR,
-        _ => native,
     }
 }

@@ -1,6 +1,5 @@
 //! `Idempotency-Key`: requests that a client may send again, and that are done once.
 
-use axum::http::HeaderName;
 use axum::http::header::{IF_MATCH, IF_NONE_MATCH};
 use axum::http::request::Parts;
 
@@ -8,11 +7,10 @@ use super::reserved::check_retry;
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::media_type::is_released_text;
+use crate::http::ids::IDEMPOTENCY_KEY;
 use crate::replication::outcome::{Request, Written};
 use crate::store::{RetryKey, Ttl};
 
-/// The header with a client's name for its request.
-pub(crate) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// Characters of a name.
 const NAME_CHARS_MAX: usize = 128;
 
