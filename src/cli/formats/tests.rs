@@ -222,6 +222,13 @@ fn the_row_of_a_listing_keeps_its_bytes_and_its_ttl_in_any_spelling() {
     assert_eq!(parsed(sorted.as_bytes(), Some(Format::Data)).unwrap().1.len(), 3_000);
 }
 
+/// Keeps out an import that takes for plain data what a node reads as a lock.
+#[test]
+fn an_escaped_field_name_names_a_session_too() {
+    assert!(super::has_session(r#"{"$text" :"x","\u0024session":"adf4238a-882b-9ddc-4a9d-5b6758e4159e"}"#));
+    assert!(!super::has_session(r#"{"$text" :"$session"}"#));
+}
+
 #[test]
 fn a_lock_is_left_out_but_other_data_with_a_holder_is_not() {
     let lock = r#"{"holder":"h","id":"0123456789abcdef"}"#;

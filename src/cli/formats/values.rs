@@ -13,7 +13,7 @@ fn fields_of(json: &[u8]) -> Option<BTreeMap<String, &RawValue>> {
 
 /// Whether a Consul session holds the key that has this value.
 pub(in crate::cli) fn has_session(json: &str) -> bool {
-    json.contains("$session") && Item::parse(json, 0).session.is_some()
+    Item::names_holder(json)
 }
 
 /// The `id` of a value that the lock protocol takes for a lock, and the number of its fields.
