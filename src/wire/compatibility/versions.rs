@@ -195,6 +195,10 @@ impl Versions {
 
     /// Records features that the stored data uses already.
     pub(crate) fn inherit(&self, features: &[Feature]) {
+        // A raft leader comes here at every turn of its expiry loop, and writes need the read lock.
+        if self.are_in_use(features) {
+            return;
+        }
         self.0.state.write().in_use.extend(features);
     }
 }
