@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::message::BatchOrigin;
 use crate::replication::raft::types::proposal::Proposal;
 use crate::store::{Action, Intent};
-use crate::wire::{Feature, TraceContext};
+use crate::wire::TraceContext;
 
 /// A [`RaftWriteRequest`](super::message::RaftWriteRequest) that may have intents.
 #[derive(Serialize, Deserialize)]
@@ -53,14 +53,6 @@ impl ForwardedAction {
     pub(crate) fn take_action(&mut self) -> Option<Action> {
         let operation = self.operation.take().map(|proposal| proposal.into_action().decoded());
         operation.xor(self.intent.take().map(Action::Intent))
-    }
-}
-
-/// What a leader needs to read an intent.
-pub(crate) fn feature_of(intent: &Intent) -> Feature {
-    match intent {
-        Intent::DeletePrefix { .. } | Intent::RequireLeases(..) => Feature::Resolution,
-        _ => Feature::Intents,
     }
 }
 

@@ -1,21 +1,29 @@
 //! Keeps the leader from appending an entry that a member would misread.
 
+use std::borrow::Cow;
+
 use super::batch::{InFlight, refuse};
 use crate::address::PeerUrl;
 use crate::replication::outcome::{Unavailable, WriteFailure};
 use crate::replication::raft::cluster::Cluster;
-use crate::replication::raft::network::forwarded::feature_of;
 use crate::replication::raft::types::proposal::Proposal;
 use crate::replication::reason::Reason;
 use crate::store::Action;
 use crate::wire::Feature;
 
+fn features_of(proposal: &Proposal) -> Cow<'static, [Feature]> {
+    match proposal {
+        Proposal::Write(operation) => Feature::of_change(&operation.key, &operation.change).into(),
+        Proposal::Transaction(transaction) => Feature::of_transaction(transaction).into(),
+    }
+}
+
+/// What the leader needs to read a forwarded action. It resolves an intent, so no other member reads one.
 fn needed_by(action: &Action) -> Vec<Feature> {
-    match action {
-        Action::Write(operation) => Feature::of_change(&operation.key, &operation.change).to_vec(),
-        Action::Transaction(transaction) => Feature::of_transaction(transaction),
-        // Only on its way to the leader: what that appends is resolved, and needs no such feature of the others.
-        Action::Intent(intent) => vec![feature_of(intent)],
+    match Proposal::of(action) {
+        Ok(proposal) => features_of(&proposal).into_owned(),
+        Err(intent) if intent.released().is_some() => vec![Feature::Resolution],
+        Err(_) => vec![Feature::Intents],
     }
 }
 
@@ -65,10 +73,7 @@ pub(crate) async fn fit_for_leader(
 
 /// Brings the features of a proposal into use. Fails if a voter or a learner lacks one.
 pub(crate) fn enable_for(cluster: &Cluster, proposal: &Proposal) -> Result<(), WriteFailure> {
-    let features = match proposal {
-        Proposal::Write(operation) => Feature::of_change(&operation.key, &operation.change),
-        Proposal::Transaction(transaction) => &Feature::of_transaction(transaction),
-    };
+    let features: &[Feature] = &features_of(proposal);
     let peers = &cluster.peers;
     if peers.versions.are_in_use(features) {
         return Ok(());
