@@ -26,17 +26,17 @@ use crate::replication::hash_check::{HashCheck, PeekOrHash, Replica, compare_sta
 use crate::replication::history::{LogError, LogPage, LogRange};
 use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::outcome::{
-    Committed, Found, Page, ReadError, ReadOptions, Request, Unavailable, Write, WriteFailure,
+    Committed, Found, Page, ReadError, ReadOptions, Request, Unavailable, WriteFailure,
 };
 use crate::replication::reason::Reason;
 use crate::replication::status::Timing;
 use crate::replication::status::{ClusterView, Role};
 use crate::replication::storage::StorageStatus;
 use crate::replication::watch::WatchPlace;
-use crate::store::{Action, Key, LeaseId, Operation, Store, Version};
+use crate::store::{Key, LeaseId, Store, Version};
 use crate::tasks::Tasks;
 use crate::wire::{
-    Epoch, Feature, Incarnation, PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message,
+    Epoch, Incarnation, PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message,
     wrong_mode,
 };
 
@@ -234,15 +234,7 @@ impl Quorum {
             Side::Follower(node) => return Err(WriteFailure::NotLeader { leader: node.leader_url() }),
         };
         let durability = shared.durability_of(request.durability).await;
-        let Request {
-            action: Action::Write(Operation { key, change, if_version }), quorum, is_traced, ..
-        } = request
-        else {
-            return Box::pin(shared.transact(request, durability)).await;
-        };
-        shared.enable(Feature::of_change(&key, &change))?;
-        let written = shared.write(Write { key, change, quorum, if_version, is_traced }, durability).await?;
-        Ok(Committed { written, report: None })
+        shared.submit(request, durability).await
     }
 
     /// Reads a key from this node's store.

@@ -24,7 +24,7 @@ impl Shared {
     pub(super) async fn write_due(&self, DueChange { key, change, if_version }: DueChange) {
         if let Some(id) = SessionId::of_key(&key) {
             let end = SessionEnd { id, expired: Some(if_version) };
-            let _ = Box::pin(end_session(end, |request| self.transact(request, Durability::Memory))).await;
+            let _ = Box::pin(end_session(end, |request| self.submit(request, Durability::Memory))).await;
             return;
         }
         if lease_of(&key).is_none() {
@@ -36,6 +36,6 @@ impl Shared {
         let comparisons = vec![Comparison { key: key.clone(), expected: Expected::Version(if_version) }];
         let then = vec![TransactionOp::Change { key, change }];
         let request = Request::new(Transaction { comparisons, then, ..Transaction::default() });
-        let _ = Box::pin(self.transact(request, Durability::Memory)).await;
+        let _ = Box::pin(self.submit(request, Durability::Memory)).await;
     }
 }

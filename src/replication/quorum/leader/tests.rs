@@ -460,7 +460,7 @@ async fn plain_writes_wait_for_an_idempotent_one_and_not_for_each_other() {
     let retry = RetryKey::new("first", &[], Ttl::parse("10m").unwrap(), 10);
     let transaction = crate::store::Transaction::write_once("a".into(), put("a", Some("1")).change, retry);
     let request = crate::replication::outcome::Request::new(transaction);
-    assert!(matches!(shared.transact(request, Durability::Memory).await, Err(WriteFailure::Unknown { .. })));
+    assert!(matches!(shared.submit(request, Durability::Memory).await, Err(WriteFailure::Unknown { .. })));
     let overwrite = |key| {
         store(&shared, put(key, Some("2")));
         newest_dependencies(&shared)

@@ -12,14 +12,34 @@ use super::write::{GroupOptions, Stored, json_bytes};
 use super::{Core, Shared};
 use crate::mode::Durability;
 use crate::replication::intents::group_limits;
-use crate::replication::outcome::{Committed, Request, Unavailable, WriteFailure, Written};
+use crate::replication::outcome::{Committed, Unavailable, WriteFailure, Written};
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::reason::Reason;
 use crate::store::consul::Report;
-use crate::store::{
-    Action, Companion, Decided, Draft, Entry, GroupLimits, Intent, Transaction, TransactionOutcome,
-};
+use crate::store::{Companion, Decided, Draft, Entry, GroupLimits, Intent, Transaction, TransactionOutcome};
 use crate::wire::Feature;
+
+/// A request that takes a transaction.
+pub(super) struct Submission {
+    pub source: Source,
+    pub quorum: Option<u64>,
+    pub is_traced: bool,
+}
+
+/// A transaction, or what the leader resolves to one.
+pub(super) enum Source {
+    Transaction(Arc<Transaction>),
+    Intent(Arc<Intent>),
+}
+
+impl Source {
+    fn is_idempotent(&self) -> bool {
+        match self {
+            Source::Transaction(transaction) => transaction.retry.is_some(),
+            Source::Intent(intent) => intent.retry().is_some(),
+        }
+    }
+}
 
 /// The result of a transaction at the leader.
 struct CarriedOut {
@@ -42,9 +62,9 @@ enum CarriedOutKind {
 
 impl Shared {
     /// Carries out a transaction, and waits for its quorum.
-    pub(crate) async fn transact(
+    pub(super) async fn transact(
         &self,
-        request: Request,
+        request: Submission,
         durability: Durability,
     ) -> Result<Committed, WriteFailure> {
         let started = Instant::now();
@@ -52,17 +72,16 @@ impl Shared {
         self.check_quorum(request.quorum)?;
         let (CarriedOut { outcome, quorum, kind }, report) = {
             let mut core = self.core.lock();
-            let is_idempotent = request.action.retry().is_some();
+            let is_idempotent = request.source.is_idempotent();
             self.check_serving(&core).map_err(|refused| WriteFailure::unseen(refused, is_idempotent))?;
             let resolved;
-            let (transaction, report) = match &request.action {
-                Action::Transaction(transaction) => (&**transaction, None),
-                Action::Intent(intent) => {
+            let (transaction, report) = match &request.source {
+                Source::Transaction(transaction) => (&**transaction, None),
+                Source::Intent(intent) => {
                     let report;
                     (resolved, report) = self.resolve(&core, intent)?;
                     (&resolved, report)
                 }
-                Action::Write(_) => unreachable!("the write of one key is no transaction"),
             };
             (self.carry_out(&mut core, transaction, &request, durability, started)?, report)
         };
@@ -104,7 +123,7 @@ impl Shared {
         &self,
         core: &mut Core,
         transaction: &Transaction,
-        request: &Request,
+        request: &Submission,
         durability: Durability,
         now: Instant,
     ) -> Result<CarriedOut, WriteFailure> {
@@ -122,7 +141,7 @@ impl Shared {
         if outcome.is_replayed {
             return Ok(CarriedOut { outcome, quorum, kind: CarriedOutKind::Replayed { depends_on } });
         }
-        if matches!(request.action, Action::Intent(_)) {
+        if matches!(request.source, Source::Intent(_)) {
             // Any earlier write may have decided it, if only by deleting a key with its prefix.
             depends_on = vec![Dependency::Absence(core.version)];
         }

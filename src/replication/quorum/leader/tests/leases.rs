@@ -30,7 +30,7 @@ fn ack_all(shared: &Shared) {
 fn transact(shared: &Shared, transaction: Transaction) -> bool {
     let before = shared.core.lock().version;
     let request = Request::new(transaction);
-    let _ = shared.transact(request, Durability::Memory).now_or_never();
+    let _ = shared.submit(request, Durability::Memory).now_or_never();
     ack_all(shared);
     shared.core.lock().version > before
 }
