@@ -49,8 +49,9 @@ impl MemberShared {
         let foreign = self.cluster.peers.foreign_cluster();
         let problem = problem.or_else(|| self.snapshots.problem());
         let applied = self.reader.applied();
-        let is_replica = self.cluster.is_replica(storage_id) && self.cluster.peers.was_member();
-        let is_joined = cluster_id.is_some() && (self.cluster.is_voter(storage_id) || is_replica);
+        let is_listed = self.cluster.is_voter(storage_id) || self.cluster.is_replica(storage_id);
+        // It rejects requests until its own disk has recorded that.
+        let is_joined = cluster_id.is_some() && is_listed && self.cluster.peers.was_member();
         let is_removed = self.cluster.peers.status().is_removed;
         let metrics = self.cluster.core.metrics();
         let metrics = metrics.borrow_watched();
