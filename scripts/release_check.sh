@@ -33,7 +33,7 @@ part_simulation() {
   unset SIM_SEED
   # Only the random searches. The other tests are fixed scenarios of a few slow seeds, and 5,000 of each would take hours.
   FULL_SIZE=1 SIM_FIRST_SEED=${SIM_FIRST_SEED:-$SRANDOM} SIM_SEEDS=${SIM_SEEDS:-5000} \
-    passes 4 cargo test --locked --release --test sim -- keep_every_promise no_directory_that_returns
+    passes 6 cargo test --locked --release --test sim -- keep_every_promise no_directory_that_returns
 }
 
 # All short lives of a quorum-mode cluster, at the largest bounds.

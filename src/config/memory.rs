@@ -26,7 +26,7 @@ const BYTES_MAX: usize = 1 << 50;
 
 /// The limits on memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct MemoryConfig {
+pub struct MemoryConfig {
     /// `MAX_MEMORY_BYTES`.
     pub memory_bytes: usize,
     /// `MAX_STORE_BYTES`.
@@ -37,7 +37,7 @@ pub(crate) struct MemoryConfig {
 
 impl MemoryConfig {
     /// For a part of a node that a program starts by itself.
-    pub(crate) const UNLIMITED: MemoryConfig =
+    pub const UNLIMITED: MemoryConfig =
         MemoryConfig { memory_bytes: BYTES_MAX, store_bytes: BYTES_MAX, idempotency_bytes: BYTES_MAX };
 
     /// The size of one buffer. A store that was given more than its share leaves no more for buffers.

@@ -35,7 +35,8 @@ pub use check::FOLLOWERS_MAX;
 pub(crate) use errors::ConfigErrors;
 pub use errors::{Complaints, ConfigError as Complaint};
 pub(crate) use in_force::InForce;
-pub(crate) use memory::MemoryConfig;
+#[doc(hidden)]
+pub use memory::MemoryConfig;
 use raw::RawConfig;
 pub use raw::{SETTINGS, Setting};
 pub(crate) use system::{available_memory, memory_of_each};

@@ -55,7 +55,8 @@ impl Written {
 
 /// A change, already checked against the limits, and how its client wants it carried out.
 #[derive(Clone, Debug)]
-pub(crate) struct Request {
+#[doc(hidden)]
+pub struct Request {
     pub action: Action,
     /// See [`Write::quorum`].
     pub quorum: Option<u64>,
@@ -67,7 +68,7 @@ pub(crate) struct Request {
 
 impl Request {
     /// With the cluster's defaults.
-    pub(crate) fn new(action: impl Into<Action>) -> Request {
+    pub fn new(action: impl Into<Action>) -> Request {
         Request { action: action.into(), quorum: None, durability: None, is_traced: false }
     }
 }
@@ -86,7 +87,8 @@ impl Write {
 
 /// A request that its quorum holds.
 #[derive(Debug)]
-pub(crate) struct Committed {
+#[doc(hidden)]
+pub struct Committed {
     pub written: Written,
     /// On operations of Consul's API. It is not replicated, so a raft member that had to send them again may not get it.
     pub report: Option<Box<Report>>,
@@ -114,7 +116,8 @@ impl From<TransactionError> for WriteFailure {
 
 /// Why a write was not answered with success. The variants are those of [`WriteError`], unless they say otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum WriteFailure {
+#[doc(hidden)]
+pub enum WriteFailure {
     Invalid(String),
     NotLeader {
         leader: Option<String>,

@@ -53,7 +53,8 @@ impl LeaseId {
     }
 
     /// The key that is there while the lease is.
-    pub(crate) fn key(self) -> Key {
+    #[doc(hidden)]
+    pub fn key(self) -> Key {
         format!("{LEASE_PREFIX}{self}").into()
     }
 
@@ -82,7 +83,8 @@ impl LeaseId {
     }
 
     /// Ends the lease, and deletes its keys. The version of its result is 0 if it had ended before.
-    pub(crate) fn revocation(self) -> Transaction {
+    #[doc(hidden)]
+    pub fn revocation(self) -> Transaction {
         let end = TransactionOp::Change { key: self.key(), change: Change::DELETE };
         Transaction { then: vec![end], ..Transaction::default() }
     }

@@ -29,7 +29,8 @@ mod ages;
 pub(crate) mod backup;
 mod checksum;
 mod collections;
-pub(crate) mod consul;
+#[doc(hidden)]
+pub mod consul;
 mod entry;
 mod expiry;
 mod feed;
@@ -77,13 +78,16 @@ pub(crate) use reserved::{Ties, is_legacy_name, is_reserved, is_shown};
 pub(crate) use state_hash::HashProgress;
 use state_hash::Hashing;
 pub(crate) use txn::Decided;
-pub(crate) use txn::action::{Action, Operation};
+#[doc(hidden)]
+pub use txn::action::Action;
+pub(crate) use txn::action::Operation;
 pub(crate) use txn::bytes::value_or_bytes;
 pub(crate) use txn::draft::{Draft, GroupLimits};
 pub(crate) use txn::json_equality::Skips;
 pub(crate) use txn::leased::{ClientTransaction, OpLeases};
 pub use txn::outcome::{TransactionError, TransactionOutcome, TransactionResult};
-pub(crate) use txn::resolution::Intent;
+#[doc(hidden)]
+pub use txn::resolution::Intent;
 pub use txn::{Comparison, Expected, Transaction, TransactionOp};
 pub(crate) use view::{PointInTimeView, ViewBudget, ViewError};
 

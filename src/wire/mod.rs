@@ -50,7 +50,8 @@ pub(crate) use client::Credentials;
 pub use client::{HttpClient, HttpResponse, HttpResponse as Answer, RequestError};
 pub(crate) use client_urls::{ADDRESS_HEADER, ClientUrls};
 pub(crate) use compatibility::protocol::{BUILD_HEADER, Build, Feature};
-pub(crate) use compatibility::versions::Versions;
+#[doc(hidden)]
+pub use compatibility::versions::Versions;
 pub(crate) use data_page::{DataItem, DataPage};
 pub(crate) use download::{Download, Downloaded};
 pub use error::CallError;

@@ -13,13 +13,13 @@ mod disk;
 mod expiry;
 mod folder;
 mod hashes;
+mod intents;
 #[path = "../json_text.rs"]
 mod json_text;
 mod linearizability;
 mod network;
 mod partition;
 mod past;
-mod prefixes;
 mod quorum;
 mod raft;
 mod seeds;

@@ -13,8 +13,11 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate::address::PeerUrl;
+use quorate::mode::Mode;
 use quorate::tasks::Tasks;
-use quorate::wire::{CallError, Cut, Fault, Payload, PeerMark, PeerPath, PeerResponse, Refusal, Transport};
+use quorate::wire::{
+    CallError, Cut, Fault, Payload, PeerMark, PeerPath, PeerResponse, Refusal, Transport, Versions,
+};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -67,6 +70,8 @@ const SMALL_BYTES: usize = 1_000;
 
 /// Who messages are for: a node of either mode.
 pub trait Addressee: Clone + Send + 'static {
+    const MODE: Mode;
+
     /// Handles a message.
     fn handle(&self, path: PeerPath, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>>;
 
@@ -156,7 +161,12 @@ impl<Node: Addressee> Network<Node> {
 
     /// The way out of a node. It ends with the sender's `tasks`.
     pub fn transport(&self, from: &PeerUrl, tasks: &Tasks) -> Arc<dyn Transport> {
-        Arc::new(SimTransport { network: self.clone(), from: from.clone(), tasks: tasks.clone() })
+        Arc::new(SimTransport {
+            network: self.clone(),
+            from: from.clone(),
+            tasks: tasks.clone(),
+            versions: Versions::new(Node::MODE),
+        })
     }
 
     pub fn put(&self, url: &PeerUrl, node: Node) {
@@ -405,9 +415,14 @@ struct SimTransport<Node> {
     network: Network<Node>,
     from: PeerUrl,
     tasks: Tasks,
+    versions: Versions,
 }
 
 impl<Node: Addressee> Transport for SimTransport<Node> {
+    fn versions(&self) -> Versions {
+        self.versions.clone()
+    }
+
     fn post(
         &self,
         to: &PeerUrl,
@@ -423,6 +438,7 @@ impl<Node: Addressee> Transport for SimTransport<Node> {
         let (network, from, to) = (self.network.clone(), self.from.clone(), to.clone());
         let task = network.clone().carry(from.clone(), to.clone(), path, body, answer);
         self.network.tasks.spawn("message", task);
+        let versions = self.versions();
         async move {
             let answered = async {
                 match answered.await {
@@ -433,6 +449,8 @@ impl<Node: Addressee> Transport for SimTransport<Node> {
             };
             let answer = timeout(deadline, answered).await;
             let answer = answer.unwrap_or_else(|_| Err(CallError::NoResponse("deadline".into())))?;
+            // As over HTTP, only a response tells a node which features its peer has.
+            versions.record_own(&to);
             // It begins to arrive within the deadline, and adds the time of its bytes to it.
             let bytes = answer.result.as_ref().map_or(0, Bytes::len);
             sleep(network.passage(&to, &from, bytes)).await;

@@ -163,11 +163,9 @@ impl Transactions {
         let comparison =
             |(key, version)| Comparison { key: key_name(key), expected: Expected::Version(version) };
         let name = format!("transaction-{}", self.sent.len());
-        let ttl = Ttl::new(Ttl::MAX).expect("it is a time to live");
         let request = Transaction {
             reads_versions: false,
-            // Few are remembered, and yet all that may still be sent again: there are fewer clients.
-            retry: is_retried.then(|| RetryKey::new(&name, &[], ttl, 20)),
+            retry: is_retried.then(|| retry_key(&name)),
             comparisons: transaction.condition.map(comparison).into_iter().collect(),
             then: branch(true),
             otherwise: branch(false),
@@ -250,4 +248,9 @@ impl Transactions {
         }
         judged
     }
+}
+
+/// Few are remembered, and yet all that may still be sent again: there are fewer clients.
+pub fn retry_key(name: &str) -> RetryKey {
+    RetryKey::new(name, &[], Ttl::new(Ttl::MAX).expect("it is a time to live"), 20)
 }

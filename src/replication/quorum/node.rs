@@ -51,7 +51,8 @@ enum Side {
 
 impl Quorum {
     /// A leader. It starts to recover at once.
-    pub(crate) fn start_leader(
+    #[doc(hidden)]
+    pub fn start_leader(
         settings: LeaderSettings,
         durability: Durability,
         memory: MemoryConfig,
@@ -228,7 +229,8 @@ impl Quorum {
     }
 
     /// Carries out a change and waits for its quorum.
-    pub(crate) async fn submit(&self, request: Request) -> Result<Committed, WriteFailure> {
+    #[doc(hidden)]
+    pub async fn submit(&self, request: Request) -> Result<Committed, WriteFailure> {
         let shared = match &*self.0 {
             Side::Leader(shared) => shared,
             Side::Follower(node) => return Err(WriteFailure::NotLeader { leader: node.leader_url() }),

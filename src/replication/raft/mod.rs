@@ -92,8 +92,10 @@ pub use node::Raft;
 pub(crate) use node::start::StartError;
 pub(crate) use recovery::restore::{RecoverError, RecoveryOutcome, Survivor, recover};
 pub use types::proposal::Proposal;
+#[doc(hidden)]
+pub use types::settings::Joining;
+pub(crate) use types::settings::Lookup;
 pub use types::settings::Settings;
-pub(crate) use types::settings::{Joining, Lookup};
 
 /// Consensus.
 type Consensus = openraft::Raft<types::Types, machine::Machine>;

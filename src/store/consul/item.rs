@@ -19,7 +19,7 @@ const ID_BYTES: usize = 36;
 
 /// What a key holds. An index is 0 while it stands for a version that is not assigned yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Item {
+pub struct Item {
     #[serde(with = "in_base64")]
     pub bytes: Vec<u8>,
     pub flags: u64,
@@ -62,7 +62,7 @@ impl Item {
     }
 
     /// Reads the value that a key got as version `modified`.
-    pub(crate) fn parse(json: &str, modified: Version) -> Item {
+    pub fn parse(json: &str, modified: Version) -> Item {
         let (bytes, Attributes { flags, session, locks, created }) = match envelope::unwrap(json) {
             Some(bytes) => (bytes, serde_json::from_str(json).unwrap_or_default()),
             None => (plain_bytes(json), Attributes::default()),
@@ -80,7 +80,7 @@ impl Item {
     }
 
     /// The value that stores it.
-    pub(crate) fn to_value(&self) -> Value {
+    pub fn to_value(&self) -> Value {
         let mut json = envelope::wrap(&self.bytes);
         json.pop();
         // Writing into a String does not fail.

@@ -16,8 +16,11 @@ mod tests;
 mod verbs;
 
 pub(super) use holders::Holders;
-pub(crate) use item::{Item, bytes_of, named_holder};
+pub use item::Item;
+pub(crate) use item::{bytes_of, named_holder};
+pub use names::SessionId;
 pub(super) use names::is_record_name;
-pub(crate) use names::{SESSION_BYTES_MAX, SESSION_PREFIX, SessionId};
-pub(crate) use session::{Behavior, Session, SessionEnd};
-pub(crate) use verbs::{Op, OpError, Report, Verb, plan};
+pub(crate) use names::{SESSION_BYTES_MAX, SESSION_PREFIX};
+pub use session::{Behavior, Session, SessionEnd};
+pub(crate) use verbs::plan;
+pub use verbs::{Op, OpError, Report, Verb};

@@ -19,7 +19,7 @@ pub(crate) const SESSION_BYTES_MAX: usize = 2 << 10;
 /// Names a session. Its text has the form of a UUID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub(crate) struct SessionId {
+pub struct SessionId {
     pub random: u64,
     /// Names its owner, as the number of a lease does.
     pub number: u64,
@@ -44,7 +44,7 @@ impl SessionId {
     }
 
     /// The key of its record.
-    pub(crate) fn key(self) -> Key {
+    pub fn key(self) -> Key {
         format!("{SESSION_PREFIX}{self}").into()
     }
 }

@@ -36,7 +36,7 @@ const RELEASE_OVERHEAD_BYTES: usize = 192;
 /// What the end of a session does to the keys that it holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Behavior {
+pub enum Behavior {
     #[default]
     Release,
     Delete,
@@ -44,7 +44,7 @@ pub(crate) enum Behavior {
 
 /// The record of a session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Session {
+pub struct Session {
     format: u32,
     pub name: String,
     pub node: String,
@@ -97,7 +97,7 @@ impl Session {
     }
 
     /// Creates it. Does not succeed if the ID is taken.
-    pub(crate) fn create(self, id: SessionId) -> Transaction {
+    pub fn create(self, id: SessionId) -> Transaction {
         let change = Session { format: LISTED, ..self }.record();
         Transaction {
             comparisons: vec![Comparison { key: id.key(), expected: Expected::Version(0) }],
@@ -189,7 +189,7 @@ impl Store {
 
 /// The end of a session, which takes several steps if its keys do not fit into one transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SessionEnd {
+pub struct SessionEnd {
     pub id: SessionId,
     /// The version of the record whose TTL is over. `None` if a client destroys the session.
     pub expired: Option<Version>,
@@ -239,7 +239,7 @@ impl SessionEnd {
     }
 
     /// Returns true if a step had nothing to do, or has deleted the record.
-    pub(crate) fn is_over(step: &TransactionOutcome) -> bool {
+    pub fn is_over(step: &TransactionOutcome) -> bool {
         matches!(&*step.results, [.., record] if record.version == 0 || step.results.len() == 1)
     }
 }

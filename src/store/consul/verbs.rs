@@ -20,7 +20,7 @@ const OP_OVERHEAD_BYTES: usize = 208;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Verb {
+pub enum Verb {
     Set,
     Cas,
     Lock,
@@ -54,7 +54,7 @@ impl Verb {
 /// An operation. Each verb takes some of the fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Op {
+pub struct Op {
     pub verb: Verb,
     pub key: Key,
     #[serde(with = "in_base64")]
@@ -79,7 +79,7 @@ fn size_bytes(text: &str, bytes: &[u8]) -> usize {
 /// Why an operation fails its transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum OpError {
+pub enum OpError {
     /// Its condition does not hold: a PUT or DELETE returns `false`.
     Unmet(String),
     /// It makes no sense, or its session does not exist.
@@ -90,7 +90,7 @@ pub(crate) enum OpError {
 
 /// What the client of operations is told: their results, or else their errors.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Report {
+pub struct Report {
     pub results: Vec<(Key, Item)>,
     /// Each with the position of its operation.
     pub errors: Vec<(usize, OpError)>,

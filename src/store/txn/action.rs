@@ -6,7 +6,8 @@ use crate::store::{Change, Intent, Key, RetryKey, Transaction, Version, json_len
 
 /// A change of a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Action {
+#[doc(hidden)]
+pub enum Action {
     Write(Operation),
     Transaction(Arc<Transaction>),
     /// Becomes a transaction at the leader.
@@ -26,7 +27,7 @@ pub struct Operation {
 
 impl Action {
     /// Its client may send it again.
-    pub(crate) fn retry(&self) -> Option<&RetryKey> {
+    pub fn retry(&self) -> Option<&RetryKey> {
         match self {
             Action::Write(_) => None,
             Action::Transaction(transaction) => transaction.retry.as_ref(),

@@ -32,7 +32,7 @@ impl TryFrom<WireComparison> for ClientComparison {
 
 impl Action {
     /// A client's transaction whose comparisons at these positions are of bytes.
-    pub(crate) fn comparing_bytes(self, positions: Vec<usize>) -> Action {
+    pub fn comparing_bytes(self, positions: Vec<usize>) -> Action {
         let intent = match self {
             _ if positions.is_empty() => return self,
             Action::Write(_) => return self,

@@ -20,7 +20,8 @@ const DELETE_RESULT_BYTES: usize = 32;
 /// What the leader has to decide. Its JSON is what a raft member forwards.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub(crate) enum Intent {
+#[doc(hidden)]
+pub enum Intent {
     /// Deletes the keys of clients that begin with `prefix`. Its outcome has one result for each.
     DeletePrefix { prefix: String, retry: Option<RetryKey> },
     /// Changes nothing unless the leases exist that this many operations at the end of `otherwise` read. That is a third outcome, next to
@@ -102,7 +103,11 @@ impl Intent {
                 let holds = |(prefix, count): &(String, usize)| {
                     draft.listed_keys(prefix, count.saturating_add(1)).len() == *count
                 };
-                if prefixes.iter().all(holds) { transaction.clone() } else { Transaction::failing() }
+                match prefixes.iter().all(holds) {
+                    true => transaction.clone(),
+                    // Its own first attempt may have changed the count.
+                    false => Transaction { retry: transaction.retry.clone(), ..Transaction::failing() },
+                }
             }
             Intent::Consul(ops) => {
                 let (transaction, report) = consul::plan(ops, draft, limits);

@@ -57,7 +57,7 @@ struct VersionConflict {
 
 impl Versions {
     /// Of a node that knows no other yet.
-    pub(crate) fn new(mode: Mode) -> Versions {
+    pub fn new(mode: Mode) -> Versions {
         let own = Arc::new(Build::own(mode));
         Versions(Arc::new(VersionsShared { mode, header: encode(&own), own, state: RwLock::default() }))
     }
@@ -95,6 +95,11 @@ impl Versions {
         if peers.insert(url.clone(), build.clone()).is_some() || build != self.own() {
             tracing::info!("{url} runs {build}; this node runs {}", self.own());
         }
+    }
+
+    /// The same for a transport whose nodes all run this build.
+    pub fn record_own(&self, url: &PeerUrl) {
+        self.record(url, self.own());
     }
 
     /// Fails if the build that responded last at this address must get no writes.

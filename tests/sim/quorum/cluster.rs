@@ -6,6 +6,7 @@
 mod budget;
 mod deadlines;
 mod disks;
+mod intents;
 mod leases;
 mod overtaking;
 mod partial;
@@ -22,7 +23,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate::address::PeerUrl;
 use quorate::config::{LeaderConfig, Limits};
-use quorate::mode::Durability;
+use quorate::mode::{Durability, Mode};
 use quorate::observe::Observer;
 use quorate::replication::backup::Restore;
 use quorate::replication::outcome::{Found, ReadError, ReadOptions, TransactionRequest, Write, WriteError};
@@ -39,6 +40,7 @@ use tokio_util::sync::CancellationToken;
 use super::oracle::{OpId, Oracle, Shown};
 use crate::expiry;
 use crate::folder::Folder;
+use crate::intents::{Client, Scenarios, Workload, prefixes};
 use crate::json_text;
 use crate::network::{Addressee, Network, Way, Weather};
 use crate::past::{Past, key_name};
@@ -80,6 +82,7 @@ pub struct Plan {
     pub seed: u64,
     pub followers: usize,
     pub write_quorum: usize,
+    pub workload: Workload,
     pub operations: u64,
     /// Leaders come back with other settings.
     pub settings_change: Option<SettingsChange>,
@@ -105,6 +108,7 @@ impl Plan {
             seed,
             followers,
             write_quorum: rng.usize(1..=followers),
+            workload: Workload::Plain,
             operations: 200,
             settings_change: [Some(SettingsChange::List), Some(SettingsChange::Sizes), None]
                 [rng.usize(..8).min(2)],
@@ -225,6 +229,7 @@ pub struct Sim {
     tasks: Tasks,
     started: Instant,
     pool: Arc<Vec<PeerUrl>>,
+    scenarios: Arc<Scenarios>,
     inner: Arc<Mutex<Inner>>,
     /// What each leader is told to begin with.
     restore: Option<Restore>,
@@ -232,6 +237,8 @@ pub struct Sim {
 }
 
 impl Addressee for Quorum {
+    const MODE: Mode = Mode::Quorum;
+
     fn handle(&self, path: PeerPath, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
         let node = self.clone();
         async move { Quorum::handle(&node, path, body).await }.boxed()
@@ -284,6 +291,7 @@ pub async fn run(plan: Plan) -> Outcome {
     sim.heal().await;
     assert!(clients.join(Duration::from_secs(60)).await, "a client hangs");
     assert!(!clients.is_stopping(), "a client found what must not be");
+    sim.finish_scenarios().await;
     sim.converge().await;
     let counts = sim.network.counts();
     let trace = std::mem::take(&mut sim.inner.lock().trace);
@@ -331,6 +339,7 @@ impl Sim {
             tasks,
             started: Instant::now(),
             pool: Arc::new(pool),
+            scenarios: Arc::default(),
             inner: Arc::new(Mutex::new(inner)),
             restore,
             folder: Arc::new(folder),
@@ -428,11 +437,13 @@ impl Sim {
                 max_tail: self.plan.max_tail,
                 batch_max_bytes: self.plan.batch_max_bytes,
                 backlog_max_bytes: self.plan.backlog_max_bytes,
+                max_body_bytes: self.plan.workload.max_body_bytes(),
                 ..limits()
             },
             restore: self.restore.clone(),
         };
-        let quorum = Quorum::leader_with(settings, self.plan.disks.unwrap_or_default(), env);
+        let (durability, memory) = (self.plan.disks.unwrap_or_default(), self.plan.workload.memory());
+        let quorum = Quorum::start_leader(settings, durability, memory, None, env);
         self.network.put(&url, quorum.clone());
         self.network.count("epochs");
         self.trace(format!("start {url} of {} at W={write_quorum}", members.len()));
@@ -473,12 +484,10 @@ impl Sim {
                 inner.operations_left -= 1;
             }
             self.note_state();
-            let leader = {
-                let inner = self.inner.lock();
-                let usurped = inner.usurped.clone().filter(|_| rng.bool());
-                usurped.or_else(|| inner.leader.clone())
-            };
-            match leader {
+            match self.any_leader(&mut rng) {
+                _ if self.plan.workload.is_scenario_next(&mut rng) => {
+                    self.scenarios.run_one(&Client::new(self, &mut rng), self.plan.workload).await;
+                }
                 Some(leader) if rng.u8(..6) == 0 => self.swap(&mut rng, &leader, &mut known).await,
                 Some(leader) if rng.u8(..10) < 5 => self.write_any(&mut rng, &leader, &mut known).await,
                 Some(leader) if rng.u8(..5) == 0 => {
@@ -491,6 +500,12 @@ impl Sim {
             self.list(&mut rng);
             sleep(Duration::from_millis(rng.u64(0..40))).await;
         }
+    }
+
+    /// The leader, or one that it has replaced.
+    fn any_leader(&self, rng: &mut fastrand::Rng) -> Option<LeaderHandle> {
+        let inner = self.inner.lock();
+        inner.usurped.clone().filter(|_| rng.bool()).or_else(|| inner.leader.clone())
     }
 
     /// Notes what the leader holds, which tells later what was lost with those before it.
@@ -781,7 +796,10 @@ impl Sim {
                 written.transaction.filter(|_| written.quorum >= leader.write_quorum.most())
             };
             let what = match rng.u8(..4) {
-                0 => crate::prefixes::try_delete(&mut rng, number, transact).await,
+                0 => {
+                    prefixes::delete(&Client::new(self, &mut rng)).await;
+                    "prefix deletes"
+                }
                 1 => expiry::try_lease(&mut rng, number, transact).await,
                 _ => expiry::try_one(&mut rng, number, write, read).await,
             };
@@ -1134,10 +1152,9 @@ impl Sim {
         self.trace("healed".into());
     }
 
-    /// Without another write, all nodes come to hold the same; then a write reaches every follower.
-    async fn converge(&self) {
-        let deadline = Instant::now() + CONVERGENCE;
-        let leader = loop {
+    /// Waits until all followers of a healed cluster are in sync.
+    async fn wait_until_whole(&self, deadline: Instant) -> LeaderHandle {
+        loop {
             let leader = self.inner.lock().leader.clone().expect("healed");
             let status = leader.quorum.status();
             if self.whole_leader().is_some() && status.followers().all(|follower| follower.lag == Some(0)) {
@@ -1152,7 +1169,13 @@ impl Sim {
             }
             assert!(Instant::now() < deadline, "not whole again: {status:?}");
             sleep(Duration::from_millis(20)).await;
-        };
+        }
+    }
+
+    /// Without another write, all nodes come to hold the same; then a write reaches every follower.
+    async fn converge(&self) {
+        let deadline = Instant::now() + CONVERGENCE;
+        let leader = self.wait_until_whole(deadline).await;
         let data = data_of(&leader.quorum).expect("it serves");
         for url in &leader.members {
             let node = self.network.node(url).expect("healed");

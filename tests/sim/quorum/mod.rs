@@ -10,6 +10,7 @@ mod oracle;
 use cluster::Plan;
 use quorate::mode::Durability;
 
+use crate::intents::{self, Workload};
 use crate::seeds::{self, Outcome};
 use crate::size::size;
 
@@ -114,6 +115,24 @@ fn followers_with_disks_keep_every_promise_through_power_cuts() {
 #[test]
 fn two_runs_of_one_seed_with_disks_are_the_same() {
     seeds::run_twice(&[2, 5], |seed| run_seed_with_disks(seed, false));
+}
+
+fn run_seed_with_intents(seed: u64, verbose: bool) -> Outcome {
+    let (workload, disks) = (Workload::with_intents(seed), (seed % 5 < 2).then_some(Durability::Disk));
+    seeds::run(seed, cluster::run(Plan { verbose, workload, disks, ..Plan::from_seed(seed) }))
+}
+
+/// Shows G19, G21, G27, G28.
+#[test]
+fn intents_keep_every_promise() {
+    let must_happen = [&intents::MUST_HAPPEN[..], &["leader restart", "two leaders", "power cuts"]].concat();
+    seeds::run_all("quorum with intents", size(20, 200), &must_happen, run_seed_with_intents);
+}
+
+/// Shows G4.
+#[test]
+fn two_runs_of_one_seed_with_intents_are_the_same() {
+    seeds::run_twice(&[0, 3], |seed| run_seed_with_intents(seed, false));
 }
 
 fn run_seed_with_directories(seed: u64, verbose: bool) -> Outcome {

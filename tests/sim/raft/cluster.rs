@@ -6,6 +6,8 @@
 //! disk had not synced yet.
 
 mod failover;
+mod intents;
+mod joining;
 mod partial;
 mod swaps;
 
@@ -23,23 +25,26 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate::address::PeerUrl;
 use quorate::config::{Limits, MemberConfig, Synchronous};
+use quorate::mode::Mode;
 use quorate::observe::Observer;
 use quorate::replication::backup::Restore;
 use quorate::replication::history::{LogOp, LogRange, OpOutcome};
 use quorate::replication::outcome::{ReadError, ReadOptions, TransactionRequest, Write, WriteError, Written};
-use quorate::replication::raft::message::{Message, RaftWriteRequest};
+use quorate::replication::raft::message::Message;
 use quorate::replication::raft::storage::{Opened, open};
-use quorate::replication::raft::{Disk, Environment, Proposal, Raft, Settings, SimulatedDisk};
-use quorate::replication::status::{MemberStatus, ModeStatus, Role};
+use quorate::replication::raft::{Disk, Environment, Joining, Proposal, Raft, Settings, SimulatedDisk};
+use quorate::replication::status::{Condition, MemberStatus, ModeStatus, Role};
 use quorate::store::{Transaction, TransactionOp, Value, Version};
 use quorate::tasks::Tasks;
 use quorate::wire::{PeerMark, PeerPath, Refusal};
+use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
 use super::oracle::{Asked, Key, Oracle};
 use crate::disk;
 use crate::expiry;
 use crate::folder::Folder;
+use crate::intents::{Client, Scenarios, Workload, prefixes};
 use crate::json_text;
 use crate::linearizability::Value as Number;
 use crate::network::{Addressee, Network, Way, Weather};
@@ -74,7 +79,11 @@ const CONVERGENCE: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
+    /// The voters.
     pub members: usize,
+    /// A read replica comes after them.
+    pub has_replica: bool,
+    pub workload: Workload,
     pub operations: u64,
     pub snapshot_every: u64,
     pub snapshot_every_bytes: u64,
@@ -95,6 +104,8 @@ impl Plan {
         Plan {
             seed,
             members: [3, 5][rng.usize(..2)],
+            has_replica: false,
+            workload: Workload::Plain,
             operations: 240,
             snapshot_every: [8, 30, 10_000][rng.usize(..3)],
             snapshot_every_bytes: [1_000, 10_000, 64 << 20, 64 << 20][rng.usize(..4)],
@@ -161,16 +172,32 @@ struct Overheard {
     forwarders: Mutex<BTreeMap<Number, BTreeSet<u64>>>,
 }
 
+/// The part of `POST /raft/write` that has values.
+#[derive(Deserialize)]
+struct ForwardedBatch {
+    writes: Vec<ForwardedAction>,
+}
+
+#[derive(Deserialize)]
+struct ForwardedAction {
+    /// Most intents have none.
+    operation: Option<Proposal>,
+}
+
+/// Returns true if the values of this key carry numbers. Those of leases and scenarios do not.
+fn is_numbered(key: &str) -> bool {
+    !key.starts_with(INTERNAL) && !crate::intents::owns(key)
+}
+
 impl Overheard {
     fn forwarded(&self, body: &[u8]) {
-        let message: Message<RaftWriteRequest> = serde_json::from_slice(body).expect("messages are JSON");
+        let message: Message<ForwardedBatch> = serde_json::from_slice(body).expect("messages are JSON");
         let change = |operation: &TransactionOp| match operation {
-            // What belongs to a lease carries no number.
-            TransactionOp::Change { key, change } if !key.starts_with(INTERNAL) => change.value().cloned(),
+            TransactionOp::Change { key, change } if is_numbered(key) => change.value().cloned(),
             _ => None,
         };
-        for write in message.body.writes {
-            let values: Vec<Value> = match write.operation {
+        for operation in message.body.writes.into_iter().filter_map(|write| write.operation) {
+            let values: Vec<Value> = match operation {
                 Proposal::Write(operation) => operation.change.into_value().into_iter().collect(),
                 // Its client may send it to several nodes.
                 Proposal::Transaction(transaction) if transaction.retry.is_some() => Vec::new(),
@@ -192,6 +219,8 @@ impl Overheard {
 }
 
 impl Addressee for Member {
+    const MODE: Mode = Mode::Raft;
+
     fn handle(&self, path: PeerPath, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
         let member = self.clone();
         if path == PeerPath::RaftWrite {
@@ -285,6 +314,7 @@ struct Sim {
     started: Instant,
     places: Arc<Vec<Place>>,
     overheard: Arc<Overheard>,
+    scenarios: Arc<Scenarios>,
     inner: Arc<Mutex<Inner>>,
     folder: Arc<Folder>,
 }
@@ -317,6 +347,7 @@ pub async fn run(plan: Plan) -> Outcome {
     sim.heal().await;
     assert!(clients.join(Duration::from_secs(60)).await, "a client hangs");
     assert!(!clients.is_stopping(), "a client found what must not be");
+    sim.finish_scenarios().await;
     sim.converge().await;
     sim.stop().await;
     let trace = std::mem::take(&mut sim.inner.lock().trace);
@@ -353,8 +384,9 @@ impl Sim {
             network: Network::new(plan.seed, tasks.clone()),
             tasks,
             started: Instant::now(),
-            places: Arc::new((0..plan.members).map(place).collect()),
+            places: Arc::new((0..plan.members + usize::from(plan.has_replica)).map(place).collect()),
             overheard: Arc::default(),
+            scenarios: Arc::default(),
             inner: Arc::new(Mutex::new(inner)),
             folder: Arc::new(folder),
             plan,
@@ -406,13 +438,17 @@ impl Sim {
                 write_timeout: self.plan.write_timeout + self.plan.ways(),
                 read_timeout: Duration::from_millis(400) + self.plan.ways(),
                 batch_max_bytes: self.plan.batch_max_bytes,
+                max_body_bytes: self.plan.workload.max_body_bytes(),
                 ..Limits::default()
             },
             restore: place.restore.lock().clone(),
         };
         disk::power_on(&place.folder, disk_seed, &disk);
-        let raft = Raft::start(settings, env).await;
+        let mut joining = Joining::default();
+        joining.is_replica = self.is_replica(nth);
+        let raft = Raft::start_with(settings, joining, self.plan.workload.memory(), env).await;
         let raft = raft.unwrap_or_else(|error| panic!("{} does not start: {error}", place.url()));
+        raft.start_contact_probe();
         let member = Member { raft, tasks, disk, overheard: self.overheard.clone() };
         self.trace(format!("start n{nth} at {}", place.url()));
         self.network.put(&place.url(), member.clone());
@@ -437,6 +473,10 @@ impl Sim {
         (0..member.raft.commit_stats().truncations).for_each(|_| self.network.count("tails taken back"));
     }
 
+    fn is_replica(&self, nth: usize) -> bool {
+        nth == self.plan.members
+    }
+
     fn running(&self) -> Vec<usize> {
         (0..self.places.len()).filter(|nth| self.places[*nth].member.lock().is_some()).collect()
     }
@@ -456,27 +496,38 @@ impl Sim {
         Some(nth)
     }
 
-    /// Whether all places are taken by members that vote, and there are no others.
+    /// Whether all places are taken by members that have joined, and there are no others.
     fn is_whole(&self) -> bool {
         let Some(leader) = self.leader().and_then(|nth| self.places[nth].member()) else { return false };
         let members = leader.raft.members();
-        let voters: BTreeSet<u64> =
-            members.iter().filter(|member| member.is_voter).map(|member| member.storage_id).collect();
-        let running: BTreeSet<u64> = self
-            .running()
-            .into_iter()
-            .filter_map(|nth| Some(self.places[nth].member()?.term_and_id().1))
-            .collect();
-        members.len() == self.places.len() && voters == running && running.len() == self.places.len()
+        let has_joined = |nth: usize| {
+            let id = self.places[nth].member().map(|member| member.term_and_id().1);
+            members.iter().find(|member| Some(member.storage_id) == id).is_some_and(|member| {
+                assert!(
+                    !(member.is_voter && self.is_replica(nth)),
+                    "seed {}: the replica votes",
+                    self.plan.seed
+                );
+                member.is_voter || (self.is_replica(nth) && self.says_it_has_joined(nth))
+            })
+        };
+        members.len() == self.places.len() && (0..self.places.len()).all(has_joined)
+    }
+
+    fn says_it_has_joined(&self, nth: usize) -> bool {
+        self.places[nth]
+            .member()
+            .is_some_and(|member| member.raft.status().condition != Condition::Recovering)
     }
 
     /// Whether all members know that, too. A change of members that not all know to be over rests on the old ones, who may be gone.
     fn is_whole_everywhere(&self) -> bool {
-        let sees_all = |place: &Place| {
-            let members = place.member().map(|member| member.raft.members()).unwrap_or_default();
-            members.len() == self.places.len() && members.iter().all(|member| member.is_voter)
+        let sees_all = |nth: usize| {
+            let members = self.places[nth].member().map(|member| member.raft.members()).unwrap_or_default();
+            let voters = members.iter().filter(|member| member.is_voter).count();
+            (members.len(), voters) == (self.places.len(), self.plan.members) && self.says_it_has_joined(nth)
         };
-        self.is_whole() && self.places.iter().all(sees_all)
+        self.is_whole() && (0..self.places.len()).all(sees_all)
     }
 
     async fn form(&self) {
@@ -536,7 +587,9 @@ impl Sim {
                 inner.operations_left -= 1;
             }
             let nth = rng.usize(..self.places.len());
-            if let Some(member) = self.places[nth].member() {
+            if self.plan.workload.is_scenario_next(&mut rng) {
+                self.run_scenario(&mut rng).await;
+            } else if let Some(member) = self.places[nth].member() {
                 let key = rng.usize(..KEYS);
                 match rng.u8(..14) {
                     12 | 13 => self.swap(&mut rng, nth, &member, &mut known).await,
@@ -553,7 +606,7 @@ impl Sim {
                             _ => None,
                         };
                         // More followers than a majority is made of, now and then.
-                        let quorum = (rng.u8(..6) == 0).then(|| rng.u64(1..self.places.len() as u64));
+                        let quorum = (rng.u8(..6) == 0).then(|| rng.u64(1..self.plan.members as u64));
                         let change = Change { key, is_delete, if_version, quorum };
                         if let Some(version) = self.change(nth, &member, change).await {
                             known[key] = version;
@@ -588,8 +641,8 @@ impl Sim {
             let what = match kind {
                 0 => expiry::try_lease(&mut rng, number, |request| outcome_at(&writer, request)).await,
                 1 => {
-                    crate::prefixes::try_delete(&mut rng, number, |request| outcome_at(&writer, request))
-                        .await
+                    prefixes::delete(&Client::new(self, &mut rng)).await;
+                    "prefix deletes"
                 }
                 _ => let_key_expire(&mut rng, number, &writer, &reader).await,
             };
@@ -805,7 +858,7 @@ impl Sim {
                 if written.done_by.is_some() {
                     count("writes at a follower acknowledged");
                 }
-                if quorum.is_some_and(|quorum| quorum > self.places.len() as u64 / 2) {
+                if quorum.is_some_and(|quorum| quorum > self.plan.members as u64 / 2) {
                     count("writes at more than a majority acknowledged");
                     assert!(
                         written.acks as u64 >= quorum.unwrap_or(0),
@@ -872,6 +925,9 @@ impl Sim {
                 inner.oracle.shown(asked, version, value);
                 inner.note_shown(member, key, version);
                 drop(inner);
+                if self.is_replica(nth) {
+                    self.network.count("reads linearizable at the replica");
+                }
                 self.network.count(if on_lease { "reads on the lease" } else { "reads linearizable" });
                 Some(version)
             }
@@ -997,8 +1053,9 @@ impl Sim {
 
     /// Cuts a minority off, with the leader or without. It must not acknowledge anything, nor say what is newest, nor
     /// come back with a term that unseats who leads by then. The majority goes on meanwhile.
+    /// The replica is with the minority, which it must not turn into a majority.
     async fn cut_off(&self, leader: usize) {
-        let count = self.places.len();
+        let count = self.plan.members;
         let is_whole = self.is_whole_everywhere();
         let mut nodes: Vec<usize> = (0..count).filter(|nth| *nth != leader).collect();
         let (size, has_leader) = self.draw(|rng| {
@@ -1006,7 +1063,8 @@ impl Sim {
             (rng.usize(1..=(count - 1) / 2), rng.u8(..3) > 0)
         });
         nodes.insert(if has_leader { 0 } else { count - 1 }, leader);
-        let (minority, majority) = nodes.split_at(size);
+        nodes.splice(..0, self.plan.has_replica.then_some(count));
+        let (minority, majority) = nodes.split_at(size + usize::from(self.plan.has_replica));
         for (a, b) in minority.iter().flat_map(|a| majority.iter().map(move |b| (*a, *b))) {
             self.cut(a, b);
             self.cut(b, a);
@@ -1121,6 +1179,7 @@ impl Sim {
         let running = self.running();
         let votes = |nth: &usize| {
             self.places[*nth].member().is_some_and(|member| member.raft.status().role != Role::Learner)
+                || (self.is_replica(*nth) && self.says_it_has_joined(*nth))
         };
         if running.iter().all(votes) { running } else { Vec::new() }
     }
@@ -1352,7 +1411,8 @@ impl Sim {
             for line in page.lines {
                 // What transactions have written is judged by what watches have seen, and keys that expire by their clients.
                 if let LogOp::Change { key, value, outcome } = line.op
-                    && ![expiry::PREFIX, INTERNAL].iter().any(|prefix| key.starts_with(prefix))
+                    && is_numbered(&key)
+                    && !key.starts_with(expiry::PREFIX)
                 {
                     let value = value.as_ref().map(number_of);
                     match outcome {

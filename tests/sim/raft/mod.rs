@@ -17,6 +17,7 @@ mod oracle;
 
 use cluster::Plan;
 
+use crate::intents::{self, Workload};
 use crate::seeds::{self, Outcome};
 use crate::size::size;
 
@@ -109,4 +110,33 @@ fn hundreds_of_raft_seeds_keep_every_promise() {
 #[test]
 fn two_runs_of_one_raft_seed_are_the_same() {
     seeds::run_twice(size(&[3], &[3, 17, 4_242]), |seed| run_seed(seed, false));
+}
+
+fn run_seed_with_intents(seed: u64, verbose: bool) -> Outcome {
+    let (workload, has_replica) = (Workload::with_intents(seed), !seed.is_multiple_of(3));
+    seeds::run(
+        seed,
+        cluster::run(Plan { verbose, workload, has_replica, operations: 160, ..Plan::from_seed(seed) }),
+    )
+}
+
+/// Shows R57, G19, G21, G27, G28.
+#[test]
+fn intents_and_a_replica_keep_every_promise() {
+    let here = [
+        "intents at the leader",
+        "intents at a follower",
+        "intents at the replica",
+        "reads linearizable at the replica",
+        "snapshots installed",
+        "restart of all",
+    ];
+    let must_happen = [&intents::MUST_HAPPEN[..], &here].concat();
+    seeds::run_all("raft with intents", size(4, 100), &must_happen, run_seed_with_intents);
+}
+
+/// Shows R21.
+#[test]
+fn two_runs_of_one_raft_seed_with_intents_are_the_same() {
+    seeds::run_twice(&[2], |seed| run_seed_with_intents(seed, false));
 }

@@ -59,7 +59,8 @@ pub struct Raft(pub(super) Arc<MemberShared>);
 
 impl Raft {
     /// Opens the data directory and starts. A node that belongs to no cluster yet then forms one, or joins one.
-    pub(crate) async fn start_with(
+    #[doc(hidden)]
+    pub async fn start_with(
         settings: Settings,
         joining: Joining,
         memory: MemoryConfig,
@@ -83,7 +84,8 @@ impl Raft {
     }
 
     /// Carries out a change, here or at the leader.
-    pub(crate) async fn submit(&self, request: Request) -> Result<Committed, WriteFailure> {
+    #[doc(hidden)]
+    pub async fn submit(&self, request: Request) -> Result<Committed, WriteFailure> {
         let MemberShared { cluster, writes, .. } = &*self.0;
         let (is_idempotent, is_write) =
             (request.action.retry().is_some(), matches!(request.action, Action::Write(_)));

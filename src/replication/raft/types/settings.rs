@@ -26,11 +26,12 @@ pub struct Settings {
 
 /// How a node joins its cluster.
 #[derive(Default)]
-pub(crate) struct Joining {
+#[doc(hidden)]
+pub struct Joining {
     /// `VOTER=0`
     pub is_replica: bool,
     /// Without it, a name in `PEERS` is one node.
-    pub lookup: Option<Lookup>,
+    pub(crate) lookup: Option<Lookup>,
     /// `CLUSTER_NAME`
     pub cluster_name: Option<String>,
 }

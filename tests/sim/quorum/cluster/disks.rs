@@ -20,6 +20,7 @@ use tokio::time::sleep;
 
 use super::{LeaderHandle, Sim, limits};
 use crate::disk;
+use crate::intents::Workload;
 
 const PREFIX: &str = "ledger/";
 
@@ -160,8 +161,11 @@ impl Sim {
     /// Writes keys of its own, in most seeds from memory, as long as there are clients that write.
     pub(super) async fn keep_ledger(&self) {
         let durability = if self.plan.seed.is_multiple_of(3) { Durability::Disk } else { Durability::Memory };
-        for number in 0.. {
-            sleep(Duration::from_millis(7)).await;
+        // Its keys stay, and must leave room in a small store.
+        let (count, pause_ms) =
+            if self.plan.workload == Workload::FullStore { (20, 300) } else { (u64::MAX, 7) };
+        for number in 0..count {
+            sleep(Duration::from_millis(pause_ms)).await;
             let leader = match &*self.inner.lock() {
                 inner if inner.operations_left == 0 => return,
                 inner => inner.leader.clone(),

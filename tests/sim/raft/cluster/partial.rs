@@ -71,16 +71,16 @@ impl Shape {
             Shape::SendsNothing => followers.for_each(|other| partition.cut_packets(0, other)),
             Shape::Chain => partition = Partition::keeping(voters, |a, b| a + 1 == b),
             Shape::Star => partition = Partition::keeping(voters, |a, b| a == 1 || b == 1),
-            Shape::Random => (partition, majority) = around_a_majority(rng, voters),
+            Shape::Random => (partition, majority) = around_a_majority(rng, voters, voters),
         }
         (partition, majority)
     }
 }
 
-/// A random partition, and a majority that is connected in it.
-fn around_a_majority(rng: &mut fastrand::Rng, voters: usize) -> (Partition, Vec<usize>) {
+/// A random partition of `nodes`, and a majority that is connected in it. The voters come first.
+fn around_a_majority(rng: &mut fastrand::Rng, voters: usize, nodes: usize) -> (Partition, Vec<usize>) {
     let majority = rng.choose_multiple(0..voters, voters / 2 + 1);
-    (Partition::draw(rng, voters, |a, b| majority.contains(&a) && majority.contains(&b)), majority)
+    (Partition::draw(rng, nodes, |a, b| majority.contains(&a) && majority.contains(&b)), majority)
 }
 
 impl Sim {
@@ -90,7 +90,8 @@ impl Sim {
         if !self.is_whole_everywhere() || !self.addresses_are_right() {
             return;
         }
-        let (partition, majority) = self.draw(|rng| around_a_majority(rng, self.places.len()));
+        let (partition, majority) =
+            self.draw(|rng| around_a_majority(rng, self.plan.members, self.places.len()));
         self.trace(format!("{partition:?}"));
         partition.begin(&self.network, &self.places.iter().map(Place::url).collect::<Vec<_>>());
         self.wait(900).await;
