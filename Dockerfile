@@ -13,7 +13,6 @@ COPY benches/Cargo.toml benches/
 COPY clients/rust/Cargo.toml clients/rust/
 COPY fuzz/Cargo.toml fuzz/
 COPY tests/judge/Cargo.toml tests/judge/
-COPY tools/linux-only/Cargo.toml tools/linux-only/
 RUN mkdir src clients/rust/src \
     && echo '//! Empty.' | tee src/lib.rs clients/rust/src/lib.rs >src/main.rs \
     && echo 'fn main() {}' >>src/main.rs \

@@ -11,17 +11,18 @@ echo "-- core.autocrlf changes no file"
 for autocrlf in true false; do git -c core.autocrlf=$autocrlf checkout-index --all --prefix="$work/$autocrlf/"; done
 diff --recursive --brief "$work/true" "$work/false"
 
-echo "-- cargo builds a member of the workspace from sources with CRLF and no exec bits"
+echo "-- cargo's configuration and the build script work with CRLF and no exec bits"
 scripts/lib/windows_copy.sh "$work/sources"
 cp rust-toolchain.toml "$work/sources"
 cd "$work/sources"
 unset CARGO_BUILD_RUSTC_WORKSPACE_WRAPPER RUSTC_WORKSPACE_WRAPPER CARGO_TARGET_DIR
-cargo build --quiet --locked --manifest-path tools/linux-only/Cargo.toml
+printf '[package]\nname = "empty"\nedition = "2024"\n' >Cargo.toml
+rm Cargo.lock src/main.rs
+: >src/lib.rs
+cargo build --quiet
 
 for system in aarch64-apple-darwin x86_64-pc-windows-msvc; do
-  echo "-- for $system, the server's build stops before cfg-if, and the client's does not"
-  cargo check --locked --target "$system" --package cfg-if 2>"$work/log" && fail "it does not stop"
+  echo "-- for $system, the build script stops the build"
+  cargo check --target "$system" 2>"$work/log" && fail "it does not stop"
   grep -q 'only on Linux.*docker compose' "$work/log" || fail "$(<"$work/log")"
-  crates=$(cargo tree --quiet --locked --target "$system" --package quorate-client)
-  [[ $crates != *linux-only* ]] || fail "the client depends on tools/linux-only"
 done

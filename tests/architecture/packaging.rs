@@ -82,8 +82,6 @@ fn the_crate_has_every_file_that_its_sources_include() {
         listed.lines().filter_map(|path| root().join(path).canonicalize().ok()).collect();
     let mut needed =
         [files("src", ""), files("ui", ""), files("tools", ""), vec!["build.rs".into()]].concat();
-    // A package of its own, which only a `[patch]` refers to.
-    needed.retain(|path| !path.starts_with("tools/linux-only"));
     let sources = needed.len();
     for source in [files("src", ".rs"), files("tools", ".rs")].concat() {
         let text = read(&source);

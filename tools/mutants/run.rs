@@ -35,11 +35,7 @@ pub(crate) fn run(root: &Path, arguments: &str) -> Result<(), String> {
 
     let started = Instant::now();
     let broken = bench.build(&list::sources(root), list::read(root)?)?;
-    row(
-        "(build)",
-        &format!("{} mutants compile, {} do not", mutants.len() - broken.len(), broken.len()),
-        started,
-    );
+    row("(build)", &format!("{} of all mutants do not compile", broken.len()), started);
     let started = Instant::now();
     bench.check_tests_pass(&mutants)?;
     row("(no mutant)", "all tests named in the list pass", started);
@@ -191,8 +187,6 @@ impl Bench {
             "--message-format",
             "json",
         ]);
-        // Never looked into with a debugger. Optimized like other tests: the simulations run for many minutes otherwise.
-        cargo.args(["--config", "profile.test.package.quorate.debug=0"]);
         cargo.stderr(Stdio::inherit()).output().unwrap().stdout
     }
 
