@@ -1,27 +1,31 @@
 #!/usr/bin/env bash
-# The gate: format, lints (warnings are errors), tests, documentation. It is the Rust part of .ci/run.
+# The checks of the Rust code. Warnings are errors, and the first failure ends the run.
+#
+#   scripts/check.sh         format, clippy (needs g++), test and doc
+#   scripts/check.sh test    only `cargo test`, in the build that all scripts share
+#
 # It writes nothing outside cargo's target directory; scripts/fix.sh is the one that writes.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/lib/test_build.sh
 . scripts/lib/test_build.sh
+# shellcheck source=scripts/lib/parts.sh
+. scripts/lib/parts.sh
 
 # A test that fails must not leave its seed behind in the tree.
 export PROPTEST_DISABLE_FAILURE_PERSISTENCE=true
 
-step() {
-  printf '\n== %s\n' "$*"
-  "$@"
+part_format() { cargo fmt --all --check; }
+
+part_clippy() {
+  cargo clippy --locked --workspace --all-targets -- -D warnings
+  # Without `bench`, and without the `internals` that the other members turn on.
+  cargo clippy --locked --all-targets --no-default-features -- -D warnings
 }
 
-# Fails if Cargo.lock would have to change; the steps after it then leave it alone.
-step cargo fetch --locked
-step cargo fmt --all --check
-step cargo clippy --all-targets -- -D warnings
-step cargo clippy --all-targets --no-default-features -- -D warnings
-# The other members, and the library with the `internals` feature that they use. Their features make cargo compile the
-# C and C++ dependencies again; clippy links nothing, so those need no optimisation.
-step cargo clippy --workspace --exclude quorate --exclude quorate-client --all-targets \
-  --config=profile.dev.package.{aws-lc-sys,libfuzzer-sys,libmimalloc-sys,libsqlite3-sys}.opt-level=0 -- -D warnings
-step cargo test
-RUSTDOCFLAGS="-D warnings" step cargo doc --no-deps --document-private-items
+part_test() { cargo test --locked --no-fail-fast; }
+
+part_doc() { RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --document-private-items; }
+
+gates=(format clippy test doc)
+run_parts "${gates[*]}" "$@"

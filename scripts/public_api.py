@@ -10,6 +10,7 @@ The JSON format is unstable (this reads number 57). tests/public_api/test_check.
 """
 
 import argparse
+import functools
 import json
 import os
 import re
@@ -243,12 +244,13 @@ def has_default(trait_item: Json) -> bool:
     return bool(inner[{"function": "has_body", "assoc_const": "value", "assoc_type": "type"}[kind]])
 
 
-def document(package: Path, name: str, *features: str) -> Json:
-    """Runs rustdoc on the library of a package."""
+@functools.cache
+def document(package: Path, *features: str) -> dict[str, Json]:
+    """Runs rustdoc on the libraries of all default members. One by one, each would compile its own dependencies."""
     metadata = subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"], cwd=package)
     target = Path(json.loads(metadata)["target_directory"])
-    output = target / f"doc/{name.replace('-', '_')}.json"
-    output.unlink(missing_ok=True)
+    for output in target.glob("doc/quorate*.json"):
+        output.unlink()
     with tempfile.TemporaryDirectory() as directory:
         # JSON output needs RUSTC_BOOTSTRAP. If cargo saw the variable, it would rebuild the dependencies.
         wrapper = Path(directory, "rustdoc")
@@ -257,10 +259,10 @@ def document(package: Path, name: str, *features: str) -> Json:
         options = ["-Zunstable-options", "--output-format=json", "--document-hidden-items", "--cap-lints=allow"]
         # Cargo does not track the JSON file. An argument that differs each time makes it run rustdoc.
         options.append(f"-L{directory}")
-        command = ["cargo", "rustdoc", "--quiet", f"--package={name}", "--lib", *features, "--", *options]
-        subprocess.run(command, cwd=package, env={**os.environ, "RUSTDOC": str(wrapper)}, check=True)
-    crate: Json = json.loads(output.read_text())
-    return crate
+        command = ["cargo", "doc", "--quiet", "--no-deps", "--lib", *features]
+        rustdoc = {"RUSTDOC": str(wrapper), "CARGO_ENCODED_RUSTDOCFLAGS": "\x1f".join(options)}
+        subprocess.run(command, cwd=package, env=os.environ | rustdoc, check=True)
+    return {path.stem.replace("_", "-"): json.loads(path.read_text()) for path in target.glob("doc/quorate*.json")}
 
 
 def facts_of(crates: tuple[Json, Json], released: set[str], *, with_hidden: bool) -> tuple[set[str], set[str]]:
@@ -274,7 +276,7 @@ def check(package: Path, name: str, snapshot: Path, *, record: bool) -> bool:
     released = set(snapshot.read_text().splitlines())
     if not released and not record:
         sys.exit(f"{snapshot} is empty")
-    crates = document(package, name), document(package, name, "--all-features")
+    crates = document(package)[name], document(package, "--all-features")[name]
     default, full = facts_of(crates, released, with_hidden=True)
     broken = released - default - full
     for fact in sorted(broken):

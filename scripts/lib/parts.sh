@@ -41,35 +41,82 @@ need_docker() {
   need mmdebstrap
 }
 
-# run_parts "ALL PARTS" [PART…]: runs the named parts, or all. A failure does not stop the later parts, but fails the run.
+is_among() { [[ " ${*:2} " == *" $1 "* ]]; }
+
+# run_part PART: runs it, and adds its verdict to the file $summary.
+run_part() {
+  local started=$SECONDS status verdict=ok
+  printf '\n==== %s\n' "$1"
+  set +e
+  (
+    set -e
+    "part_$1"
+  ) </dev/null
+  status=$?
+  set -e
+  if [ "$status" -ne 0 ]; then verdict="FAILED (exit code $status)"; fi
+  printf '%-12s %5d s  %s\n' "$1" $((SECONDS - started)) "$verdict" >>"$summary"
+}
+
+# A caller may list parts in these.
+# If one of them fails, the run ends. Any other failure lets the later parts run.
+gates=()
+# They run in a second lane, on the CPU time that the parts after them leave over.
+background=()
+# They wait for that lane.
+after_background=()
+
+# run_parts "ALL PARTS" [PART…]: runs the named parts, or all, and fails unless each has passed.
 # Never call it in a condition or before `||`: bash would then ignore failing commands inside the parts.
 run_parts() {
-  local all part status started verdict summary=() failed=0
+  local all part summary passed queued=() lane=
   read -ra all <<<"$1"
   shift
   for part in "$@"; do
-    if [[ " ${all[*]} " != *" $part "* ]]; then
+    if ! is_among "$part" "${all[@]}"; then
       printf 'usage: %s [PART…]\nparts: %s\n' "$0" "${all[*]}" >&2
       return 2
     fi
   done
   [ $# -gt 0 ] || set -- "${all[@]}"
   mkdir -p "$target"
+  summary=$(mktemp --tmpdir="$target")
   trap 'exit 130' INT
   for part in "$@"; do
-    printf '\n==== %s\n' "$part"
-    started=$SECONDS
-    set +e
-    (
-      set -e
-      "part_$part"
-    ) </dev/null
-    status=$?
-    set -e
-    verdict=ok
-    if [ "$status" -ne 0 ]; then verdict="FAILED (exit code $status)" failed=$((failed + 1)); fi
-    summary+=("$(printf '%-12s %5d s  %s' "$part" $((SECONDS - started)) "$verdict")")
+    if is_among "$part" "${background[@]}"; then
+      queued+=("$part")
+      continue
+    fi
+    if is_among "$part" "${after_background[@]}"; then finish_lane; else start_lane; fi
+    run_part "$part"
+    if is_among "$part" "${gates[@]}" && grep -q "^$part .*FAILED" "$summary"; then break; fi
   done
-  printf '%s\n' '' "${summary[@]}" "$0: $(($# - failed)) of ${#all[@]} parts passed, $failed failed"
-  [ "$failed" -eq 0 ]
+  finish_lane
+  passed=$(grep -c ' ok$' "$summary" || true)
+  printf '\n%s\n%s: %d of %d parts passed in %d s\n' "$(<"$summary")" "$0" "$passed" $# "$SECONDS"
+  rm -f "$summary" "$summary.log"
+  [ "$passed" -eq $# ]
+}
+
+start_lane() {
+  if [ -n "$lane" ] || [ ${#queued[@]} -eq 0 ]; then return; fi
+  (
+    # Bash would have a background job ignore Ctrl-C.
+    trap 'exit 130' INT
+    chrt --idle --pid 0 "$BASHPID"
+    for part in "${queued[@]}"; do run_part "$part"; done
+  ) >"$summary.log" 2>&1 &
+  lane=$! queued=()
+}
+
+# Parts that had nothing to run next to take the first lane.
+finish_lane() {
+  local part
+  if [ -n "$lane" ]; then
+    # If it has died, the summary lacks its parts.
+    wait "$lane" || true
+    cat "$summary.log"
+  fi
+  for part in "${queued[@]}"; do run_part "$part"; done
+  lane='' queued=()
 }
