@@ -225,8 +225,8 @@ fn the_row_of_a_listing_keeps_its_bytes_and_its_ttl_in_any_spelling() {
 /// Keeps out an import that takes for plain data what a node reads as a lock.
 #[test]
 fn an_escaped_field_name_names_a_session_too() {
-    assert!(super::has_session(r#"{"$text" :"x","\u0024session":"adf4238a-882b-9ddc-4a9d-5b6758e4159e"}"#));
-    assert!(!super::has_session(r#"{"$text" :"$session"}"#));
+    assert!(has_session(r#"{"$text" :"x","\u0024session":"adf4238a-882b-9ddc-4a9d-5b6758e4159e"}"#));
+    assert!(!has_session(r#"{"$text" :"$session"}"#));
 }
 
 #[test]
