@@ -12,22 +12,24 @@ use super::write::{GroupOptions, Stored, json_bytes};
 use super::{Core, Shared};
 use crate::mode::Durability;
 use crate::replication::intents::group_limits;
-use crate::replication::outcome::{Committed, Unavailable, WriteFailure, Written};
+use crate::replication::outcome::{Committed, Request, Unavailable, Write, WriteFailure, Written};
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::reason::Reason;
 use crate::store::consul::Report;
-use crate::store::{Companion, Decided, Draft, Entry, GroupLimits, Intent, Transaction, TransactionOutcome};
+use crate::store::{
+    Action, Companion, Decided, Draft, Entry, GroupLimits, Intent, Operation, Transaction, TransactionOutcome,
+};
 use crate::wire::Feature;
 
 /// A request that takes a transaction.
-pub(super) struct Submission {
-    pub source: Source,
-    pub quorum: Option<u64>,
-    pub is_traced: bool,
+struct Submission {
+    source: Source,
+    quorum: Option<u64>,
+    is_traced: bool,
 }
 
 /// A transaction, or what the leader resolves to one.
-pub(super) enum Source {
+enum Source {
     Transaction(Arc<Transaction>),
     Intent(Arc<Intent>),
 }
@@ -61,12 +63,27 @@ enum CarriedOutKind {
 }
 
 impl Shared {
-    /// Carries out a transaction, and waits for its quorum.
-    pub(super) async fn transact(
+    /// Carries out any change and waits for its quorum. `durability` is the one in effect for the request.
+    pub(crate) async fn submit(
         &self,
-        request: Submission,
+        request: Request,
         durability: Durability,
     ) -> Result<Committed, WriteFailure> {
+        let Request { action, quorum, is_traced, .. } = request;
+        let source = match action {
+            Action::Write(Operation { key, change, if_version }) => {
+                self.enable(Feature::of_change(&key, &change))?;
+                let write = Write { key, change, quorum, if_version, is_traced };
+                return Ok(Committed { written: self.write(write, durability).await?, report: None });
+            }
+            Action::Transaction(transaction) => Source::Transaction(transaction),
+            Action::Intent(intent) => Source::Intent(intent),
+        };
+        Box::pin(self.transact(Submission { source, quorum, is_traced }, durability)).await
+    }
+
+    /// Carries out a transaction, and waits for its quorum.
+    async fn transact(&self, request: Submission, durability: Durability) -> Result<Committed, WriteFailure> {
         let started = Instant::now();
         let deadline = started + self.settings.limits.write_timeout;
         self.check_quorum(request.quorum)?;

@@ -5,41 +5,21 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::precondition::{FailedPrecondition, precondition};
-use super::transaction::{Source, Submission};
 use super::wait::Waited;
 use super::{Core, Shared};
 use crate::address::PeerUrl;
 use crate::input::QuorumSize;
 use crate::mode::{Durability, Mode};
 use crate::observe::NewRow;
-use crate::replication::outcome::{Committed, Request, Unavailable, Write, WriteFailure, Written};
+use crate::replication::outcome::{Unavailable, Write, WriteFailure, Written};
 use crate::replication::quorum::backlog::BacklogEntry;
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::reason::Reason;
-use crate::store::{Action, Companion, Entry, Group, Key, Operation, Version};
-use crate::wire::{Feature, WireEntry};
+use crate::store::{Companion, Entry, Group, Key, Version};
+use crate::wire::WireEntry;
 
 impl Shared {
-    /// Carries out any change and waits for its quorum. `durability` is the one in effect for the request.
-    pub(crate) async fn submit(
-        &self,
-        request: Request,
-        durability: Durability,
-    ) -> Result<Committed, WriteFailure> {
-        let Request { action, quorum, is_traced, .. } = request;
-        let source = match action {
-            Action::Write(Operation { key, change, if_version }) => {
-                self.enable(Feature::of_change(&key, &change))?;
-                let write = Write { key, change, quorum, if_version, is_traced };
-                return Ok(Committed { written: self.write(write, durability).await?, report: None });
-            }
-            Action::Transaction(transaction) => Source::Transaction(transaction),
-            Action::Intent(intent) => Source::Intent(intent),
-        };
-        Box::pin(self.transact(Submission { source, quorum, is_traced }, durability)).await
-    }
-
     /// Stores a write and waits for its quorum.
     pub(crate) async fn write(&self, write: Write, durability: Durability) -> Result<Written, WriteFailure> {
         let started = Instant::now();
