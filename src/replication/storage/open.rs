@@ -61,7 +61,7 @@ pub(crate) fn open(
     synchronous: Synchronous,
     disk: &Disk,
 ) -> Result<Opened, OpenError> {
-    let (mut writer, identity, facts, start) = load(folder, contents, storage_id, synchronous)?;
+    let (mut writer, identity, facts, start) = load(folder, contents, storage_id, synchronous, disk)?;
     let migrates = writer.state.is_layout_1;
     // On disk before another node learns of this start: otherwise the next one could have the same numbers.
     let is_start_counted = match writer.save_state() {
@@ -87,7 +87,7 @@ pub(crate) fn open_unchanged(
     storage_id: u64,
     disk: &Disk,
 ) -> Result<Opened, OpenError> {
-    let (writer, identity, facts, start) = load(folder, contents, storage_id, Synchronous::Full)?;
+    let (writer, identity, facts, start) = load(folder, contents, storage_id, Synchronous::Full, disk)?;
     let database = start_thread(folder, writer, disk)?;
     Ok(Opened { database, identity, facts, start, is_start_counted: false })
 }
@@ -102,6 +102,7 @@ fn load(
     Contents { mode, check_formats }: Contents,
     storage_id: u64,
     synchronous: Synchronous,
+    disk: &Disk,
 ) -> Result<(Writer, Identity, Facts, u64), OpenError> {
     let system = |error| OpenError::Folder { folder: folder.to_owned(), error };
     let damaged = |what: String| OpenError::Damaged { folder: folder.to_owned(), what };
@@ -165,7 +166,7 @@ fn load(
     directory.check().map_err(system)?;
     warn_if_public(folder, &database);
     writer.set_mark(mark, synchronous);
-    let start = next_start(writer.state.number(WRITE_START).unwrap_or_default());
+    let start = next_start(writer.state.number(WRITE_START).unwrap_or_default(), disk);
     writer.state.put(WRITE_START, start);
     writer.state.put(STARTS, identity.start);
     Ok((writer, identity, facts, start))
@@ -276,7 +277,11 @@ fn prepare(
 
 /// The number of this start in the identities of writes. The clock keeps it above those that a folder put back from a copy has
 /// forgotten, or a full disk did not take; a mere count would be below them.
-fn next_start(last: u64) -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
+fn next_start(last: u64, disk: &Disk) -> u64 {
+    let now = match disk {
+        Disk::Threads => SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis()),
+        // Snapshots hold this number, and their size decides when the next is due: a seed would not repeat.
+        Disk::Simulated(_) => 1 << 40,
+    };
     u64::try_from(now).unwrap_or(u64::MAX).max(last + 1)
 }
