@@ -347,9 +347,18 @@ impl Receiver {
             }
             let snapshot = SnapshotOf::<Types, _> { meta: head.meta, snapshot };
             let _turn = turn.write().await;
+            // Entries may have overtaken the snapshot, and its installation would take openraft's I/O
+            // progress backwards. Then it only shows how far they are committed, and openraft skips it.
+            let last = snapshot.meta.last_log_id;
+            let overtaken = core.with_raft_state(move |state| {
+                last.filter(|last| {
+                    state.log_ids.get(last.index) == Some(*last) && state.log_ids.last() > Some(last)
+                })
+            });
+            let held = overtaken.await.ok().flatten();
             // An append whose sender has given up may still be queued. The response to this one comes after it.
             let barrier =
-                AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+                AppendEntriesRequest { vote, prev_log_id: held, entries: Vec::new(), leader_commit: held };
             // The installation reports a newer vote or a failure itself.
             let _ = core.append_entries(barrier.into()).await;
             let installed = core.install_full_snapshot(vote, snapshot).await;
