@@ -127,6 +127,8 @@ def raft_is_neither_offered_nor_advised_less_than_its_majority(page: Page, clust
     for name, text in (("survive", "0"), ("p99_ms", "9000"), ("max_stale", "100"), ("t_ms", "0")):
         page.type(f"#slo [name={name}]", text + Keys.TAB)
     until(lambda: "(limit 100 %)" in page.text("#advice"), PREDICTION_S, "there is no advice for these limits")
+    # Until enough writes are recorded for a p99, no quorum is advised.
+    until(lambda: "too few were recorded" not in page.text("#advice"), PREDICTION_S, "there is no p99")
     assert page.attribute("#advice", "data-value") == "2", page.text("#advice")
     offered = page.js("return [...document.querySelectorAll('#pick input:enabled')].map(({ value }) => value)")
     assert offered == ["2", "3", "4"] and "not safer" in page.text("#quorums h2")

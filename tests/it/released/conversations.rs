@@ -13,7 +13,9 @@ use super::difference::{Differences, differences};
 use super::nodes::{Headers, Nodes, RECORDED_HOST, quorate};
 
 /// Only the types of these count: they are prose, or differ between two runs of one binary.
-const VARYING: [&str; 6] = [
+const VARYING: [&str; 8] = [
+    ".json.cluster_id",
+    ".json.history_id",
     ".json.message",
     ".json.acks",
     ".json.acknowledged_by",

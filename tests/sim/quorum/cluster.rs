@@ -688,7 +688,7 @@ impl Sim {
                 }
             }
             Some(Err(WriteError::Unknown { version, .. })) => {
-                let last = version + 1 - ids.len() as u64..;
+                let last = (version + 1).saturating_sub(ids.len() as u64)..;
                 // A delete of a missing key is given no version, and what is remembered of a retried transaction takes one even if it
                 // has done nothing.
                 let is_known = !is_retried && parts.iter().all(|part| part.number.is_some());
