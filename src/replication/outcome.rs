@@ -105,6 +105,7 @@ impl WriteFailure {
     }
 }
 
+#[doc(hidden)]
 impl From<TransactionError> for WriteFailure {
     fn from(error: TransactionError) -> WriteFailure {
         match error {
@@ -154,6 +155,7 @@ impl fmt::Display for WriteFailure {
     }
 }
 
+#[doc(hidden)]
 impl From<Unavailable> for WriteFailure {
     fn from(unavailable: Unavailable) -> WriteFailure {
         WriteFailure::Refused(unavailable)

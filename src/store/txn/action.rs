@@ -47,6 +47,7 @@ impl Action {
     }
 }
 
+#[doc(hidden)]
 impl From<Transaction> for Action {
     fn from(transaction: Transaction) -> Action {
         Action::Transaction(transaction.into())
