@@ -140,10 +140,3 @@ fn intents_and_a_replica_keep_every_promise() {
 fn two_runs_of_one_raft_seed_with_intents_are_the_same() {
     seeds::run_twice(&[2], |seed| run_seed_with_intents(seed, false));
 }
-
-/// Keeps out a member that installs a snapshot which its leader's entries have overtaken: openraft's debug
-/// assertions stop it.
-#[test]
-fn a_snapshot_behind_the_log_stops_no_member() {
-    run_seed_with_intents(162, false);
-}

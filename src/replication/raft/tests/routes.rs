@@ -191,6 +191,18 @@ async fn late_appends_between_two_snapshots_do_not_stop_the_member() {
     assert!(!play.is_stopping());
 }
 
+/// Keeps out a snapshot that takes openraft's I/O progress backwards, which its debug assertions do not survive.
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_that_the_log_has_overtaken_only_commits_its_entries() {
+    let play = Play::start().await;
+    let entries = (2..5).map(|index| entry((2, index), vec![write("k", &index.to_string())])).collect();
+    play.append((2, 2), Some((1, 1)), entries, None).await;
+    let whole = part(0, &snapshot_records_through((2, 3)), true);
+    let _: SnapshotPartReply = play.tell(2, PeerPath::RaftSnapshot, whole).await.unwrap();
+    play.until("they are applied", |play| play.applied() == 3).await;
+    assert_eq!((play.value("k").as_deref(), play.is_stopping()), (Some("3"), false));
+}
+
 /// Keeps out entries of a deposed leader that count as committed, because its stream carried the commit index of a later term.
 #[tokio::test(start_paused = true)]
 async fn a_commit_index_of_a_later_term_commits_nothing() {
