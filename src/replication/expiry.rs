@@ -15,7 +15,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::store::{
-    Ages, Deadlines, DueChange, Entry, GraceReport, Graces, RETRY_PREFIX, Store, Ttl, Version,
+    Ages, Deadlines, DueChange, Entry, GraceReport, Graces, Key, RETRY_PREFIX, Store, Ttl, Version,
 };
 
 /// The time after which a key that could not be deleted is due again.
@@ -123,6 +123,28 @@ impl Expirations {
     /// The time that a key has left on this node, if it expires.
     pub(crate) fn left(&self, key: &str) -> Option<Duration> {
         self.0.deadlines.lock().left(key, Instant::now())
+    }
+
+    /// The version of a key whose time is over.
+    pub(crate) fn overdue(&self, key: &str) -> Option<Version> {
+        self.0
+            .deadlines
+            .lock()
+            .of_key(key)
+            .and_then(|(at, version)| (at <= Instant::now()).then_some(version))
+    }
+
+    /// The deadlines of keys that are about to be written with `keep_ttl`.
+    pub(crate) fn save(&self, keys: &[Key]) -> Vec<(Key, Instant)> {
+        keys.iter().filter_map(|key| Some((key.clone(), self.0.deadlines.lock().of_key(key)?.0))).collect()
+    }
+
+    /// Gives them back, before any other write.
+    pub(crate) fn restore(&self, saved: Vec<(Key, Instant)>) {
+        for (key, at) in saved {
+            self.0.deadlines.lock().bring_forward(key, at);
+            self.0.changed.notify_one();
+        }
     }
 
     /// Makes the changes that are due with `write`, up to `deletes_max` at a time, while this node leads. Never ends.

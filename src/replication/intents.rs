@@ -14,7 +14,7 @@ pub(crate) fn group_limits<'a>(limits: &Limits, enable_unlisted: &'a dyn Fn() ->
         limits.max_peer_body_bytes.saturating_sub(limits.batch_max_bytes).min(limits.backlog_max_bytes);
     let body_bytes = limits.max_body_bytes;
     let bytes = (room / 4).clamp(body_bytes, body_bytes.saturating_mul(GROUP_BODIES_MAX));
-    GroupLimits { body_bytes, bytes, keys: usize::MAX, enable_unlisted }
+    GroupLimits { body_bytes, bytes, keys: usize::MAX, enable_unlisted, time_left: &|_| None }
 }
 
 /// Takes all steps of a session's end, for a client or because its TTL is over.

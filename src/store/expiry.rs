@@ -163,6 +163,19 @@ impl Deadlines {
         }
     }
 
+    /// The time at which a key is due, and its version.
+    pub(crate) fn of_key(&self, key: &str) -> Option<(Instant, Version)> {
+        self.by_key.get(key).map(|deadline| (deadline.at, deadline.version))
+    }
+
+    /// Lets a key that expires be due by `at`.
+    pub(crate) fn bring_forward(&mut self, key: Key, at: Instant) {
+        if let Some(&deadline) = self.by_key.get(&key).filter(|deadline| at < deadline.at) {
+            self.clear(&key);
+            self.set(key, Deadline { at, ..deadline });
+        }
+    }
+
     /// The ages of the versions that expire.
     pub(crate) fn ages(&self) -> &Ages {
         &self.ages
@@ -195,11 +208,8 @@ impl Deadlines {
             return from.is_at_leases.then_some(Correction { is_at_leases: false, after: Bound::Unbounded });
         };
         for ((_, version), key) in next {
-            if let Some((&deadline, written)) = self.by_key.get(&key).zip(self.ages.written_by(version))
-                && written + deadline.ttl.duration() < deadline.at
-            {
-                self.clear(&key);
-                self.set(key, Deadline { at: written + deadline.ttl.duration(), ..deadline });
+            if let Some((&deadline, written)) = self.by_key.get(&key).zip(self.ages.written_by(version)) {
+                self.bring_forward(key, written + deadline.ttl.duration());
             }
         }
         Some(Correction { after: Bound::Excluded(last), ..from })

@@ -93,14 +93,18 @@ impl LeaseId {
     pub(crate) fn tie(self, key: &str) -> Key {
         format!("{LEASE_PREFIX}{self}/{key}").into()
     }
+
+    /// Attaches `key`, if the next operation writes that.
+    pub(super) fn attach(self, key: &str) -> TransactionOp {
+        TransactionOp::Change { key: self.tie(key), change: Change::put(Value::from_json_text("null")) }
+    }
 }
 
 impl Transaction {
     /// Adds the change of a key that is deleted when the lease ends. The transaction changes nothing if it has ended.
     pub fn change_with(&mut self, lease: LeaseId, key: Key, change: Change) {
         self.comparisons.push(Comparison { key: lease.key(), expected: Expected::Exists(true) });
-        let tie = Change::put(Value::from_json_text("null"));
-        self.then.push(TransactionOp::Change { key: lease.tie(&key), change: tie });
+        self.then.push(lease.attach(&key));
         self.then.push(TransactionOp::Change { key, change });
     }
 }

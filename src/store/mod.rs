@@ -84,6 +84,8 @@ pub(crate) use txn::action::Operation;
 pub(crate) use txn::bytes::value_or_bytes;
 pub(crate) use txn::draft::{Draft, GroupLimits};
 pub(crate) use txn::json_equality::Skips;
+#[doc(hidden)]
+pub use txn::kept::KeptKeys;
 pub(crate) use txn::leased::{ClientTransaction, OpLeases};
 pub use txn::outcome::{TransactionError, TransactionOutcome, TransactionResult};
 #[doc(hidden)]

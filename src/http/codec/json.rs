@@ -45,6 +45,9 @@ pub(crate) struct WriteBody<'a> {
     pub(crate) value: Option<&'a RawValue>,
     /// Bytes, in place of `value`.
     pub(crate) value_base64: Option<Cow<'a, str>>,
+    /// It belongs in the query. Releases accept any such field, so it is not rejected.
+    #[schema(ignore)]
+    pub(crate) keeps_ttl: bool,
     /// The error for the first other field that must not be ignored.
     #[schema(ignore)]
     misplaced: Option<String>,
@@ -72,6 +75,7 @@ impl<'de> Visitor<'de> for WriteBodyVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<WriteBody<'de>, A::Error> {
         let (mut key, mut value, mut value_base64, mut misplaced) = (None, None, None, None);
+        let mut keeps_ttl = false;
         while let Some(Text(name)) = fields.next_key()? {
             match &*name {
                 "key" if key.is_some() => return Err(de::Error::duplicate_field("key")),
@@ -82,6 +86,7 @@ impl<'de> Visitor<'de> for WriteBodyVisitor {
                     return Err(de::Error::duplicate_field("value_base64"));
                 }
                 "value_base64" => value_base64 = fields.next_value::<Option<Text<'_>>>()?.map(|text| text.0),
+                "keep_ttl" => keeps_ttl = fields.next_value::<&RawValue>()?.get() == "true",
                 _ if fields.next_value::<Option<IgnoredAny>>()?.is_none() => {}
                 other => misplaced = misplaced.or_else(|| check_field(other).err()),
             }
@@ -90,6 +95,7 @@ impl<'de> Visitor<'de> for WriteBodyVisitor {
             key: key.ok_or_else(|| de::Error::missing_field("key"))?,
             value,
             value_base64,
+            keeps_ttl,
             misplaced,
         })
     }

@@ -21,6 +21,8 @@ parameters! {
     WithTtl(Query, "ttl", String);
     /// Delete the key when this lease ends, unless it is written again without it
     WithLease(Query, "lease", String);
+    /// `true`: the key keeps its expiry or lease. `ttl` or `lease` then applies only if it has neither
+    KeepTtl(Query, "keep_ttl", bool);
     /// `true` adds `latency_ms`, and `acknowledged_by`: the followers that had it by then, in the order of their acknowledgements
     Trace(Query, "trace", bool);
     /// `"V"`: as if_version=V; `*`: the key must exist

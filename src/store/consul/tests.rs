@@ -8,8 +8,13 @@ use crate::store::{
     TransactionOutcome, Ttl, Value,
 };
 
-const LIMITS: GroupLimits =
-    GroupLimits { body_bytes: 16 << 10, bytes: 16 << 10, keys: 64, enable_unlisted: &|| true };
+const LIMITS: GroupLimits = GroupLimits {
+    body_bytes: 16 << 10,
+    bytes: 16 << 10,
+    keys: 64,
+    enable_unlisted: &|| true,
+    time_left: &|_| None,
+};
 const ONE: SessionId = SessionId { random: 1, number: 1 };
 
 fn commit(store: &Store, resolved: &Transaction) -> TransactionOutcome {

@@ -35,6 +35,17 @@ impl Action {
         }
     }
 
+    /// Makes a transaction or an intent part of another intent.
+    pub(super) fn within(self, outer: impl FnOnce(Arc<Intent>) -> Intent) -> Action {
+        match self {
+            Action::Write(_) => self,
+            Action::Transaction(transaction) => {
+                outer(Intent::RequireLeases(0, Arc::unwrap_or_clone(transaction)).into()).into()
+            }
+            Action::Intent(intent) => outer(intent).into(),
+        }
+    }
+
     /// Bytes of its JSON, without a constant for the message that carries it.
     pub(crate) fn size_bytes(&self) -> usize {
         match self {

@@ -33,13 +33,11 @@ impl TryFrom<WireComparison> for ClientComparison {
 impl Action {
     /// A client's transaction whose comparisons at these positions are of bytes.
     pub fn comparing_bytes(self, positions: Vec<usize>) -> Action {
-        let intent = match self {
-            _ if positions.is_empty() => return self,
-            Action::Write(_) => return self,
-            Action::Transaction(transaction) => Intent::RequireLeases(0, (*transaction).clone()).into(),
-            Action::Intent(intent) => intent,
-        };
-        Intent::CompareBytes(positions, intent).into()
+        if positions.is_empty() {
+            self
+        } else {
+            self.within(|intent| Intent::CompareBytes(positions, intent))
+        }
     }
 }
 

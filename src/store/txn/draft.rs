@@ -4,10 +4,12 @@
 //! draft is the bare store.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::store::collections::btree::Listed;
 use crate::store::consul::{SessionId, named_holder};
-use crate::store::{Entry, Key, Store, Version, Versioned};
+use crate::store::lease::split_tie;
+use crate::store::{Entry, Key, LeaseId, Store, Version, Versioned, lease_of};
 
 /// Keys of one prefix delete, at most. Every node applies them without a pause, which must not cost a leader its heartbeats.
 pub(in crate::store) const PREFIX_KEYS_MAX: usize = 32_768;
@@ -23,18 +25,22 @@ pub(crate) struct GroupLimits<'a> {
     pub keys: usize,
     /// Brings sessions of format 2 into use. Returns false while a node cannot read them.
     pub enable_unlisted: &'a dyn Fn() -> bool,
+    /// The time that a key of the store has left at the leader.
+    pub time_left: &'a dyn Fn(&str) -> Option<Duration>,
 }
 
 pub(crate) struct Draft<'a> {
     pub store: &'a Store,
     version: Version,
     changed: BTreeMap<Key, Versioned>,
+    /// By the version of the key that each was attached to.
+    leases: BTreeMap<Version, LeaseId>,
 }
 
 impl Draft<'_> {
     /// A store in which `version` is the last one given.
     pub(crate) fn new(store: &Store, version: Version) -> Draft<'_> {
-        Draft { store, version, changed: BTreeMap::new() }
+        Draft { store, version, changed: BTreeMap::new(), leases: BTreeMap::new() }
     }
 
     pub(crate) fn version(&self) -> Version {
@@ -43,12 +49,23 @@ impl Draft<'_> {
 
     pub(crate) fn apply(&mut self, Entry { key, version, change }: Entry) {
         self.version = version;
+        let tie = split_tie(&key).filter(|_| !change.is_delete());
+        self.leases.extend(tie.and_then(|(lease, _)| Some((version + 1, lease_of(lease)?))));
         self.changed.insert(key, Versioned { version, change });
     }
 
     /// The live value of a key.
     pub(crate) fn get(&self, key: &str) -> Option<Versioned> {
         self.changed.get(key).cloned().or_else(|| self.store.get(key)).filter(|held| !held.change.is_delete())
+    }
+
+    pub(super) fn has_changed(&self, key: &str) -> bool {
+        self.changed.contains_key(key)
+    }
+
+    /// See [`Store::lease_at`].
+    pub(super) fn lease_at(&self, key: &str, version: Version) -> Option<LeaseId> {
+        self.leases.get(&version).copied().or_else(|| self.store.lease_at(key, version))
     }
 
     /// The first `limit` keys of clients that begin with `prefix`.

@@ -1,4 +1,4 @@
-//! Transactions whose writes name leases. PURE.
+//! Transactions whose writes name leases, or keep them. PURE.
 //!
 //! The log has no such write. Each becomes a tie and a write, and `otherwise` ends with a read of every lease: if one has ended, nothing
 //! changes, and those reads say why.
@@ -6,9 +6,10 @@
 use serde::Deserialize;
 
 use super::bytes::{ClientComparison, value_or_bytes};
+use super::kept::KeptKeys;
 use super::resolution::Intent;
 use super::{Comparison, Expected, OpName, Transaction, TransactionOp, WireTransactionOp};
-use crate::store::{Action, Change, LeaseId, RetryKey, TransactionOutcome, TransactionResult, Value};
+use crate::store::{Action, LeaseId, RetryKey, TransactionOutcome, TransactionResult};
 
 /// The body of `POST /txn`.
 #[derive(Deserialize)]
@@ -28,15 +29,29 @@ pub(crate) struct ClientTransaction {
 
 #[derive(Deserialize)]
 #[serde(try_from = "WireTransactionOp")]
-struct ClientOp(TransactionOp, Option<String>);
+struct ClientOp(TransactionOp, OpLease<String>);
+
+struct OpLease<Lease> {
+    lease: Option<Lease>,
+    keeps_ttl: bool,
+}
+
+impl OpLease<LeaseId> {
+    /// Returns true if a tie, or its placeholder, comes before the operation.
+    fn has_tie(&self) -> bool {
+        self.lease.is_some() || self.keeps_ttl
+    }
+}
 
 impl TryFrom<WireTransactionOp> for ClientOp {
     type Error = String;
 
     fn try_from(mut wire: WireTransactionOp) -> Result<ClientOp, String> {
         let (lease, key) = (wire.lease.take(), &wire.key);
-        if lease.is_some() && wire.op != OpName::Write {
-            return Err(format!("the operation on key {key:?} takes no `lease`: only a write has one"));
+        let keeps_ttl = wire.keep_ttl.take() == Some(true);
+        if (lease.is_some() || keeps_ttl) && wire.op != OpName::Write {
+            let field = if keeps_ttl { "keep_ttl" } else { "lease" };
+            return Err(format!("the operation on key {key:?} takes no `{field}`: only a write has one"));
         }
         if lease.is_some() && wire.ttl.is_some() {
             return Err(format!(
@@ -46,7 +61,7 @@ impl TryFrom<WireTransactionOp> for ClientOp {
         if let Some(text) = wire.value_base64.take() {
             wire.value = value_or_bytes(wire.value, Some(&text))?;
         }
-        Ok(ClientOp(wire.try_into()?, lease))
+        Ok(ClientOp(wire.try_into()?, OpLease { lease, keeps_ttl }))
     }
 }
 
@@ -65,16 +80,17 @@ impl ClientTransaction {
 
 /// The lease of each operation of a transaction.
 pub(crate) struct OpLeases<Lease = LeaseId> {
-    then: Vec<Option<Lease>>,
-    otherwise: Vec<Option<Lease>>,
+    then: Vec<OpLease<Lease>>,
+    otherwise: Vec<OpLease<Lease>>,
 }
 
 impl OpLeases<String> {
     /// Reads the names.
     pub(crate) fn parse<E>(self, parse: impl Fn(&str) -> Result<LeaseId, E>) -> Result<OpLeases, E> {
-        let branch = |names: Vec<Option<String>>| -> Result<Vec<Option<LeaseId>>, E> {
-            names.iter().map(|name| name.as_deref().map(&parse).transpose()).collect()
+        let parse = |OpLease { lease, keeps_ttl }: OpLease<String>| {
+            Ok(OpLease { lease: lease.as_deref().map(&parse).transpose()?, keeps_ttl })
         };
+        let branch = |names: Vec<_>| names.into_iter().map(parse).collect::<Result<_, E>>();
         Ok(OpLeases { then: branch(self.then)?, otherwise: branch(self.otherwise)? })
     }
 }
@@ -82,7 +98,7 @@ impl OpLeases<String> {
 impl OpLeases {
     fn distinct(&self) -> Vec<LeaseId> {
         let mut distinct = Vec::new();
-        for lease in self.then.iter().chain(&self.otherwise).flatten() {
+        for lease in self.then.iter().chain(&self.otherwise).flat_map(|op| &op.lease) {
             if !distinct.contains(lease) {
                 distinct.push(*lease);
             }
@@ -90,16 +106,25 @@ impl OpLeases {
         distinct
     }
 
-    /// The transaction that attaches the keys as well. `None` if no write has a lease.
+    pub(crate) fn kept(&self, transaction: &Transaction) -> KeptKeys {
+        let kept = |branch: &[TransactionOp], leases: &[OpLease<LeaseId>]| {
+            branch.iter().zip(leases).filter(|(_, op)| op.keeps_ttl).map(|(op, _)| op.key().clone()).collect()
+        };
+        KeptKeys {
+            then: kept(&transaction.then, &self.then),
+            otherwise: kept(&transaction.otherwise, &self.otherwise),
+        }
+    }
+
+    /// The transaction that attaches the keys as well. `None` if no write may have a lease.
     pub(crate) fn attach(&self, transaction: &Transaction) -> Option<Action> {
-        let leases = Some(self.distinct()).filter(|leases| !leases.is_empty())?;
-        let with_ties = |branch: &[TransactionOp], leases: &[Option<LeaseId>]| {
+        let leases =
+            self.then.iter().chain(&self.otherwise).any(OpLease::has_tie).then(|| self.distinct())?;
+        let with_ties = |branch: &[TransactionOp], leases: &[OpLease<LeaseId>]| {
             let mut operations = Vec::new();
-            for (operation, lease) in branch.iter().zip(leases) {
-                operations.extend(lease.map(|lease| TransactionOp::Change {
-                    key: lease.tie(operation.key()),
-                    change: Change::put(Value::from_json_text("null")),
-                }));
+            for (operation, OpLease { lease, keeps_ttl }) in branch.iter().zip(leases) {
+                let tie = lease.map(|lease| lease.attach(operation.key()));
+                operations.extend(tie.or_else(|| keeps_ttl.then(TransactionOp::no_tie)));
                 operations.push(operation.clone());
             }
             operations
@@ -126,7 +151,7 @@ impl OpLeases {
     ) -> Result<Vec<&'a TransactionResult>, LeaseId> {
         let branch = if outcome.succeeded { &self.then } else { &self.otherwise };
         let mut all = outcome.results.iter();
-        let own = branch.iter().filter_map(|lease| all.nth(usize::from(lease.is_some()))).collect();
+        let own = branch.iter().filter_map(|lease| all.nth(usize::from(lease.has_tie()))).collect();
         match self.distinct().into_iter().zip(all).find(|(_, read)| read.version == 0) {
             Some((ended, _)) => Err(ended),
             None => Ok(own),

@@ -4,12 +4,13 @@
 //! returns as one group ([`Store::begin_group`](super::Store::begin_group)), so that nobody sees a part of them.
 //!
 //! `outcome` is its result, and `json_equality` compares values for its conditions. An `action` is any change that can be asked for.
-//! `leased` and `resolution` express those as transactions that are none, the latter on a `draft` of the store.
+//! `leased`, `kept` and `resolution` express those as transactions that are none, the last two on a `draft` of the store.
 
 pub(crate) mod action;
 pub(crate) mod bytes;
 pub(crate) mod draft;
 pub(crate) mod json_equality;
+pub(crate) mod kept;
 pub(crate) mod leased;
 pub(crate) mod outcome;
 mod released;
@@ -412,6 +413,9 @@ struct WireTransactionOp {
     /// Of a `write`: the key is deleted when this lease ends, unless it is written again without it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lease: Option<String>,
+    /// Of a `write`: the key keeps its expiry or lease. `ttl` or `lease` then applies only if it has neither.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    keep_ttl: Option<bool>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -426,9 +430,10 @@ impl TryFrom<WireTransactionOp> for TransactionOp {
     type Error = String;
 
     fn try_from(wire: WireTransactionOp) -> Result<TransactionOp, String> {
-        let WireTransactionOp { op, key, value, value_base64: None, ttl, lease: None } = wire else {
+        let WireTransactionOp { op, key, value, value_base64: None, ttl, lease: None, keep_ttl: None } = wire
+        else {
             // Only a client's request has one (see `leased`). In a log it would be of a newer format.
-            return Err("unknown field `lease` or `value_base64`".into());
+            return Err("unknown field `lease`, `keep_ttl` or `value_base64`".into());
         };
         let ttl = ttl.map(|ttl| Ttl::parse(&ttl)).transpose()?;
         match (op, value) {
@@ -463,6 +468,7 @@ impl From<TransactionOp> for WireTransactionOp {
                     value_base64: None,
                     ttl,
                     lease: None,
+                    keep_ttl: None,
                 }
             }
             TransactionOp::Read { key } => WireTransactionOp {
@@ -472,6 +478,7 @@ impl From<TransactionOp> for WireTransactionOp {
                 value_base64: None,
                 ttl: None,
                 lease: None,
+                keep_ttl: None,
             },
         }
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::draft::{GroupLimits, PREFIX_KEYS_MAX};
+use super::kept::KeptKeys;
 use super::{Comparison, Expected, PART_OVERHEAD_BYTES, Transaction, TransactionOp};
 use crate::store::consul::{self, Op, Report, Session, SessionEnd, SessionId};
 use crate::store::{Change, Draft, Key, RetryKey, json_len};
@@ -29,6 +30,8 @@ pub enum Intent {
     RequireLeases(usize, Transaction),
     /// The comparisons at these positions of the resolved transaction are of bytes.
     CompareBytes(Vec<usize>, Arc<Intent>),
+    /// The writes of these keys keep their expiry or lease. It is part of no other intent.
+    KeepTtl(KeptKeys, Arc<Intent>),
     /// Fails unless each of these prefixes has that many keys. Only members of 0.3.0 ask for it.
     CountKeys(Vec<(String, usize)>, Transaction),
     /// Operations of Consul's API. Its transaction succeeds if all of them do.
@@ -44,7 +47,7 @@ impl Intent {
     pub(crate) fn retry(&self) -> Option<&RetryKey> {
         match self {
             Intent::DeletePrefix { retry, .. } => retry.as_ref(),
-            Intent::CompareBytes(_, intent) => intent.retry(),
+            Intent::CompareBytes(_, intent) | Intent::KeepTtl(_, intent) => intent.retry(),
             Intent::RequireLeases(_, transaction) | Intent::CountKeys(_, transaction) => {
                 transaction.retry.as_ref()
             }
@@ -63,6 +66,7 @@ impl Intent {
                     transaction.size_bytes()
                 }
                 Intent::CompareBytes(_, intent) => intent.size_bytes(),
+                Intent::KeepTtl(keys, intent) => keys.size_bytes() + intent.size_bytes(),
                 Intent::Consul(ops) => ops.iter().map(Op::size_bytes).sum(),
                 Intent::RenewSession(_) | Intent::EndSession(_) => 0,
             }
@@ -98,6 +102,9 @@ impl Intent {
             }
             Intent::CompareBytes(positions, intent) => {
                 intent.resolve(draft, limits)?.0.decide_bytes(positions, draft)
+            }
+            Intent::KeepTtl(keys, intent) => {
+                keys.resolve(intent.resolve(draft, limits)?.0, draft, limits.time_left)
             }
             Intent::CountKeys(prefixes, transaction) => {
                 let holds = |(prefix, count): &(String, usize)| {
@@ -160,6 +167,7 @@ mod tests {
         keys: usize::MAX,
         body_bytes: usize::MAX,
         enable_unlisted: &|| true,
+        time_left: &|_| None,
     };
 
     fn store_of(keys: impl IntoIterator<Item = Key>) -> Store {

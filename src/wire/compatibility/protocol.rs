@@ -46,6 +46,8 @@ pub(crate) enum Feature {
     Intents,
     /// Without it, a leader would not know a session of format 2, and keep its locks for ever.
     UnlistedSessions,
+    /// Without it, a raft leader cannot read a forwarded write with `keep_ttl`. Only the leader needs it.
+    KeepTtl,
 }
 
 impl Feature {
@@ -65,6 +67,7 @@ impl Feature {
         Feature::Sessions,
         Feature::Intents,
         Feature::UnlistedSessions,
+        Feature::KeepTtl,
     ];
 
     /// Returns true if a node of protocol 2 lacks it.
@@ -86,6 +89,7 @@ impl Feature {
             Feature::Sessions => "sessions",
             Feature::Intents => "intents",
             Feature::UnlistedSessions => "unlisted_sessions",
+            Feature::KeepTtl => "keep_ttl",
         }
     }
 

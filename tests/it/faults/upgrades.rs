@@ -178,6 +178,37 @@ fn assert_applied_once(node: &Process) {
     assert!(written["version"] == 1 && read["expires_in_ms"].is_u64(), "{written}, {read}");
 }
 
+/// A write with `keep_ttl` needs only its node and the leader to be upgraded, and every release stores it.
+fn assert_ttl_is_kept(cluster: &Cluster, node: usize, leader: impl Fn() -> usize) {
+    let (written, leader) = until("one leader decides", || {
+        let before = leader();
+        match cluster.nodes[node].try_write("?keep_ttl=true", "first", 1) {
+            written if written.status < 500 && leader() == before => Ok((written, before)),
+            written => Err(format!("{written:?}")),
+        }
+    });
+    let is_upgraded = [node, leader].iter().all(|nth| cluster.nodes[*nth].program == PROGRAM);
+    assert_eq!(written.status, if is_upgraded { 200 } else { 400 }, "{written:?}");
+    let read = format!("/read?key=first&min_version={}", written.body["version"].as_u64().unwrap_or(1));
+    for node in &cluster.nodes {
+        assert!(node.get(&read).unwrap().ok()["expires_in_ms"].is_u64());
+    }
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn keep_ttl_is_gated_at_every_step_from_7a9db291_and_back() {
+    let mut members = raft_cluster("7a9db291");
+    assert_applied_once(&members.nodes[0]);
+    for program in [PROGRAM, &released("7a9db291")] {
+        for node in order(3, members.leader(), false) {
+            replace(&mut members.nodes[node], program);
+            members.nodes.iter().for_each(Process::wait_ready);
+            (0..3).for_each(|node| assert_ttl_is_kept(&members, node, || members.leader()));
+        }
+    }
+}
+
 #[test]
 #[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
 fn idempotency_keys_mean_the_same_to_nodes_of_2e27b1b() {
@@ -219,6 +250,7 @@ fn upgrade_and_roll_back(cluster: &mut Cluster, commit: &str, is_leader_first: b
             cluster.nodes[node].wait_ready();
             cluster.wait_whole(0);
             assert_applied_once(&cluster.nodes[0]);
+            assert_ttl_is_kept(cluster, 0, || 0);
         });
         if let Some(empty) = empty {
             (1..4).for_each(|nth| {

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use super::leases::in_both_modes;
 use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
 
@@ -145,4 +146,79 @@ fn a_key_outlives_leaders_that_die_but_not_its_time() {
         answer => Err(format!("{answer:?}")),
     });
     assert!(begun.elapsed() < Duration::from_secs(10));
+}
+
+/// Keeps out a counter that never expires, because each write adds to its time.
+/// Shows G15.
+#[test]
+fn a_key_that_is_written_all_the_time_keeps_its_expiry() {
+    in_both_modes(&[], |cluster, _, writer| {
+        let (node, begun) = (&cluster.nodes[writer], Instant::now());
+        node.write("?keep_ttl=true&ttl=1s", "hits", 0);
+        let hit = json!({
+            "if": [{"key": "hits", "exists": true}],
+            "then": [{"op": "write", "key": "hits", "value": 1, "keep_ttl": true, "ttl": "1h"}],
+        });
+        while post_ok(node, "/txn", &hit)["succeeded"] == true {
+            assert!(begun.elapsed() < Duration::from_secs(30), "it does not expire");
+        }
+        assert!(begun.elapsed() >= Duration::from_secs(1), "{:?}", begun.elapsed());
+    });
+}
+
+fn post_ok(node: &Process, target: &str, body: &Value) -> Value {
+    node.post(target, body).unwrap().ok()
+}
+
+#[test]
+fn keep_ttl_keeps_what_a_key_has_and_gives_others_the_ttl_or_lease_next_to_it() {
+    in_both_modes(&[], |cluster, leader, writer| {
+        let (leader, node) = (&cluster.nodes[leader], &cluster.nodes[writer]);
+        let [old, new] = [(); 2].map(|()| post_ok(node, "/lease", &json!({"ttl": "1h"}))["lease"].take());
+        let hours = |read: &Value| read["expires_in_ms"].as_u64().map(|left| left.div_ceil(3_600_000));
+        let keys = ["timed", "leased", "plain", "missing"];
+        for (field, value, of_others) in [
+            ("ttl", Value::Null, json!([null, null])),
+            ("ttl", json!("1h"), json!([1, null])),
+            ("lease", new.clone(), json!([null, new])),
+        ] {
+            let query = value.as_str().map(|value| format!("&{field}={value}")).unwrap_or_default();
+            let writes = keys
+                .map(|key| json!({"op": "write", "key": key, "value": 2, "keep_ttl": true, field: value}));
+            let never = json!([{"key": "plain", "value_base64": "AA"}]);
+            for transaction in
+                [None, Some(json!({"then": writes})), Some(json!({"if": never, "else": writes}))]
+            {
+                post_ok(node, "/delete_prefix", &json!({"all": true}));
+                node.write("?ttl=720h", "timed", 1);
+                node.write(&format!("?lease={}", old.as_str().unwrap()), "leased", 1);
+                node.write("", "plain", 1);
+                let results = transaction.map(|body| post_ok(node, "/txn", &body)["results"].take());
+                let expected = [json!([720, null]), json!([null, old]), of_others.clone(), of_others.clone()];
+                for (nth, key) in keys.into_iter().enumerate() {
+                    let version = match &results {
+                        Some(results) => results[nth]["version"].clone(),
+                        None => node.write(&format!("?keep_ttl=true{query}"), key, 2).into(),
+                    };
+                    let (_, read) = read(leader, key);
+                    assert_eq!((&read["value"], &read["version"]), (&json!(2), &version));
+                    assert_eq!(
+                        json!([hours(&read), read["lease"]]),
+                        expected[nth],
+                        "{key}{query}: {results:?}"
+                    );
+                }
+            }
+        }
+        post_ok(node, "/write", &json!({"key": "leased", "value": 3, "keep_ttl": true}));
+        post_ok(node, "/lease/revoke", &json!({"lease": old}));
+        assert_eq!(read(leader, "leased").0, 404);
+        for (target, body, status) in [
+            ("/write?keep_ttl=true&if_version=1", json!({"key": "timed", "value": 3}), 412),
+            ("/delete?keep_ttl=true", json!({"key": "timed"}), 400),
+            ("/txn", json!({"then": [{"op": "delete", "key": "timed", "keep_ttl": true}]}), 400),
+        ] {
+            assert_eq!(node.post(target, &body).unwrap().status, status, "{target}");
+        }
+    });
 }

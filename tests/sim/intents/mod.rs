@@ -6,12 +6,14 @@
 //! | [`register`] | `Consul`, `CompareBytes` | compare-and-swaps form one chain |
 //! | [`prefixes`] | `DeletePrefix`, `CountKeys`, `Consul` | a delete takes the keys at its position |
 //! | [`leased`] | `RequireLeases` | no key outlives its lease |
+//! | [`kept`] | `KeepTtl` | a key keeps its expiry or lease |
 //! | [`ballast`] | | a full store loses nothing |
 //!
 //! Half of the requests that can have an idempotency key have one ([`client`]). Consul's API has none.
 
 mod ballast;
 mod client;
+mod kept;
 mod leased;
 mod locks;
 pub mod prefixes;
@@ -34,7 +36,7 @@ pub const VERSIONS: u64 = 100;
 /// A healed cluster has this long to end all sessions and to expire the ballast.
 const SETTLING: Duration = Duration::from_secs(60);
 
-pub const MUST_HAPPEN: [&str; 25] = [
+pub const MUST_HAPPEN: [&str; 28] = [
     "locks acquired",
     "locks denied",
     "locks confirmed",
@@ -53,6 +55,9 @@ pub const MUST_HAPPEN: [&str; 25] = [
     "prefixes with another count",
     "writes within their lease",
     "writes after their lease",
+    "leases kept",
+    "expiries kept",
+    "KeepTtl replayed",
     "idempotent retries",
     "DeletePrefix replayed",
     "CountKeys replayed",
@@ -112,11 +117,12 @@ pub struct Scenarios {
 
 impl Scenarios {
     pub async fn run_one(&self, client: &Client<'_>, workload: Workload) {
-        match client.draw(|rng| rng.u8(..10)) {
+        match client.draw(|rng| rng.u8(..11)) {
             0 if workload == Workload::FullStore => ballast::fill(client).await,
             1 => prefixes::delete(client).await,
             2 => leased::write(client).await,
             3..=5 => self.register.swap(client).await,
+            6 => kept::write(client).await,
             _ => self.locks.use_session(client).await,
         };
     }

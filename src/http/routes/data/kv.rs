@@ -25,8 +25,8 @@ use crate::http::codec::response::{json, typed};
 use crate::http::extract::{AnyBody, NoBody, ValueBody};
 use crate::http::openapi::errors::{DeleteErrors, ReadErrors, WriteErrors};
 use crate::http::openapi::parameters::{
-    Base64, Consistency, IdempotencyKey, IfMatch, IfNoneMatch, IfVersion, MinAcks, MinVersion, ReadQuorum,
-    Trace, WithDurability, WithLease, WithTtl, WriteQuorum,
+    Base64, Consistency, IdempotencyKey, IfMatch, IfNoneMatch, IfVersion, KeepTtl, MinAcks, MinVersion,
+    ReadQuorum, Trace, WithDurability, WithLease, WithTtl, WriteQuorum,
 };
 use crate::store::Value;
 use crate::store::consul::bytes_of;
@@ -118,7 +118,7 @@ pub(crate) async fn get(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Re
         (BinaryValue = "application/octet-stream"))),
     params(
         ("key" = String, Path, description = "The key, percent-encoded once; it may hold slashes"),
-        WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability, Base64,
+        WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability, Base64, KeepTtl,
     ),
     responses((status = 200, description = "On the leader and on the quorum", body = WriteResponse), WriteErrors))]
 pub(crate) async fn put(

@@ -27,8 +27,8 @@ use crate::http::codec::response::{
 use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{BodyErrors, DeleteErrors, ReadErrors, TokenErrors, WriteErrors};
 use crate::http::openapi::parameters::{
-    Base64, Consistency, IdempotencyKey, IfMatch, IfNoneMatch, IfVersion, MinAcks, MinVersion, ReadQuorum,
-    Trace, WithDurability, WithLease, WithTtl, WriteQuorum,
+    Base64, Consistency, IdempotencyKey, IfMatch, IfNoneMatch, IfVersion, KeepTtl, MinAcks, MinVersion,
+    ReadQuorum, Trace, WithDurability, WithLease, WithTtl, WriteQuorum,
 };
 use crate::mode::Durability;
 use crate::observe::Acknowledgement;
@@ -115,7 +115,7 @@ struct AckResponse {
 ///
 /// **Quorum.** In raft mode, `quorum=all` counts the voters of that moment.
 #[utoipa::path(post, path = "/write", tag = "store", request_body = WriteBody,
-    params(WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability, Base64),
+    params(WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability, Base64, KeepTtl),
     responses((status = 200, description = "On the leader and on the quorum", body = WriteResponse), WriteErrors))]
 pub(crate) async fn write(
     State(api): State<Arc<Api>>,
@@ -153,6 +153,7 @@ pub(crate) struct WriteParameters {
     is_traced: bool,
     ttl: Option<Ttl>,
     lease: Option<Box<str>>,
+    keeps_ttl: bool,
     bytes_as: BytesAs,
 }
 
@@ -160,7 +161,7 @@ impl WriteParameters {
     pub(crate) fn parse(Parts { uri, headers, .. }: &Parts) -> Result<WriteParameters, ApiError> {
         let query = Query::parse(
             uri.query(),
-            &["quorum", "if_version", "trace", "ttl", "lease", "durability", "base64"],
+            &["quorum", "if_version", "trace", "ttl", "lease", "durability", "base64", "keep_ttl"],
         )?;
         if query.text("ttl").is_some() && query.text("lease").is_some() {
             return Err(ApiError::invalid("ttl and lease exclude each other: a lease has a time of its own"));
@@ -174,6 +175,7 @@ impl WriteParameters {
             is_traced: query.flag("trace")?,
             ttl: query.text("ttl").map(Ttl::parse).transpose()?,
             lease: query.text("lease").map(Box::from),
+            keeps_ttl: query.flag("keep_ttl")?,
             bytes_as: BytesAs::of(&query)?,
         })
     }
@@ -191,6 +193,7 @@ impl KeyChange {
     fn of_body(api: &Api, head: &Parts, body: &[u8], op: CommandOp) -> Result<KeyChange, ApiError> {
         let (retry, mut options) = (retry_key(api, head, body)?, WriteParameters::parse(head)?);
         let parsed = WriteBody::parse(body, api.limits.max_key_bytes, api.bounds())?;
+        options.keeps_ttl |= parsed.keeps_ttl && op == CommandOp::Write;
         if parsed.value_base64.is_some() {
             options.bytes_as = BytesAs::Base64;
         }
@@ -212,16 +215,27 @@ pub(crate) async fn store(
     api: &Api,
     KeyChange { key, value, options, retry }: KeyChange,
 ) -> Result<Response, ApiError> {
-    let WriteParameters { quorum, durability, if_version, must_exist, is_traced, ttl, lease, bytes_as } =
-        options;
+    let WriteParameters {
+        quorum,
+        durability,
+        if_version,
+        must_exist,
+        is_traced,
+        ttl,
+        lease,
+        keeps_ttl,
+        bytes_as,
+    } = options;
     let lease = lease.map(|text| parse_lease(&text)).transpose()?;
     if let Some(lease) = lease {
         check_lease(api, lease)?;
     }
     let change = match value.clone() {
         Some(value) => Change::Put { value, ttl },
-        None if ttl.is_some() || lease.is_some() => {
-            return Err(ApiError::invalid("ttl and lease belong to a write: a delete takes effect at once"));
+        None if ttl.is_some() || lease.is_some() || keeps_ttl => {
+            return Err(ApiError::invalid(
+                "keep_ttl, ttl and lease belong to a write: a delete takes effect at once",
+            ));
         }
         None => Change::DELETE,
     };
@@ -229,8 +243,13 @@ pub(crate) async fn store(
     let write = Write { key: key.clone(), change, quorum, if_version, is_traced };
     let traced_since = is_traced.then(Instant::now);
     let written = match (&retry, lease) {
-        (None, None) if !must_exist => api.replication.submit(write.into_request(durability)).await?.written,
-        _ => Box::pin(write_in_transaction(api, write, durability, retry, lease, must_exist)).await?,
+        (None, None) if !must_exist && !keeps_ttl => {
+            api.replication.submit(write.into_request(durability)).await?.written
+        }
+        _ => {
+            Box::pin(write_in_transaction(api, write, durability, retry, lease, must_exist, keeps_ttl))
+                .await?
+        }
     };
     let ms = |duration: Duration| duration.as_micros() as f64 / 1e3;
     let ack =

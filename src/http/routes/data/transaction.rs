@@ -22,7 +22,7 @@ use crate::http::openapi::parameters::{Base64, IdempotencyKey, WithDurability, W
 use crate::mode::Durability;
 use crate::replication::outcome::{Request, Write, WriteFailure, Written};
 use crate::store::{
-    Action, Comparison, Expected, LeaseId, RetryKey, Transaction, TransactionOp, TransactionResult,
+    Action, Comparison, Expected, KeptKeys, LeaseId, RetryKey, Transaction, TransactionOp, TransactionResult,
 };
 
 /// Compare, write, delete and read several keys in one step: all of it happens, or nothing. `then` is carried out if every comparison
@@ -36,7 +36,7 @@ use crate::store::{
 /// WRITE_QUORUM.
 ///
 /// If a lease in either branch has ended, neither runs. A write with a lease takes two versions, and its key counts twice towards
-/// MAX_BODY_BYTES.
+/// MAX_BODY_BYTES, as does that of a write with `keep_ttl`.
 #[utoipa::path(post, path = "/txn", operation_id = "transact", tag = "store", request_body = Transaction,
     params(WriteQuorum, IdempotencyKey, WithDurability, Base64),
     responses(
@@ -64,7 +64,8 @@ pub(crate) async fn transact(
     let transaction = Arc::new(transaction);
     let stored = leases.attach(&transaction).unwrap_or_else(|| Action::Transaction(transaction.clone()));
     // A message between nodes has room for one body, and a tie repeats its key.
-    let tie_bytes = stored.size_bytes() - transaction.size_bytes();
+    let kept = leases.kept(&transaction);
+    let tie_bytes = stored.size_bytes() + kept.size_bytes() - transaction.size_bytes();
     if tie_bytes > 0 && body.len() + tie_bytes > limits.max_body_bytes {
         return Err(ApiError::new(
             Code::TooLarge,
@@ -74,9 +75,8 @@ pub(crate) async fn transact(
         ));
     }
     let (quorum, durability) = (query.quorum("quorum")?, query.durability()?);
-    let written =
-        transact_once(&api, Request { quorum, durability, ..Request::new(stored.comparing_bytes(of_bytes)) })
-            .await?;
+    let action = stored.comparing_bytes(of_bytes).keeping_ttls(kept);
+    let written = transact_once(&api, Request { quorum, durability, ..Request::new(action) }).await?;
     let Some(outcome) = &written.transaction else {
         return Err(ApiError::new(
             Code::Internal,
@@ -100,7 +100,7 @@ pub(crate) async fn transact(
     Ok(response)
 }
 
-/// Stores a write that belongs to a lease, that may be sent again, or whose key must exist. What goes with it is stored in the same step.
+/// Stores a write that has a lease or `keep_ttl`, that may be sent again, or whose key must exist. What goes with it is stored in the same step.
 pub(crate) async fn write_in_transaction(
     api: &Api,
     Write { key, change, quorum, if_version, is_traced }: Write,
@@ -108,6 +108,7 @@ pub(crate) async fn write_in_transaction(
     retry: Option<Box<RetryKey>>,
     lease: Option<LeaseId>,
     must_exist: bool,
+    keeps_ttl: bool,
 ) -> Result<Written, ApiError> {
     let retry = retry.map(|retry| *retry);
     let mut transaction = Transaction { retry, ..Transaction::default() };
@@ -123,15 +124,19 @@ pub(crate) async fn write_in_transaction(
         transaction.reads_versions = true;
         transaction.otherwise.push(TransactionOp::Read { key: key.clone() });
     }
+    let kept = KeptKeys { then: Vec::from_iter(keeps_ttl.then(|| key.clone())), otherwise: Vec::new() };
     match lease {
         Some(lease) => {
             transaction.otherwise.push(TransactionOp::Read { key: lease.key() });
             transaction.change_with(lease, key, change);
         }
-        None => transaction.then.push(TransactionOp::Change { key, change }),
+        None => {
+            transaction.then.extend(keeps_ttl.then(TransactionOp::no_tie));
+            transaction.then.push(TransactionOp::Change { key, change });
+        }
     }
-    let written =
-        transact_once(api, Request { action: transaction.into(), quorum, durability, is_traced }).await?;
+    let action = Action::from(transaction).keeping_ttls(kept);
+    let written = transact_once(api, Request { action, quorum, durability, is_traced }).await?;
     let Some(outcome) = written.transaction.as_deref().filter(|outcome| !outcome.succeeded) else {
         return Ok(written);
     };

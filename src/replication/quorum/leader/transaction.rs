@@ -158,7 +158,9 @@ impl Shared {
         if outcome.is_replayed {
             return Ok(CarriedOut { outcome, quorum, kind: CarriedOutKind::Replayed { depends_on } });
         }
-        if matches!(request.source, Source::Intent(_)) {
+        let mut kept: &[_] = &[];
+        if let Source::Intent(intent) = &request.source {
+            kept = intent.kept_keys().map_or(kept, |keys| keys.branch(outcome.succeeded));
             // Any earlier write may have decided it, if only by deleting a key with its prefix.
             depends_on = vec![Dependency::Absence(core.version)];
         }
@@ -195,7 +197,9 @@ impl Shared {
         let depends_on = self.missing_somewhere(core, &depends_on);
         let options =
             GroupOptions { quorum, durability, depends_on, companion, is_traced: request.is_traced };
+        let deadlines = self.expirations.save(kept);
         let stored = self.append(core, entries, options, now);
+        self.expirations.restore(deadlines);
         assert_eq!(stored.version, outcome.version, "Q9: a transaction has other versions than were decided");
         Ok(CarriedOut { outcome, quorum, kind: CarriedOutKind::Stored(stored) })
     }
@@ -210,7 +214,8 @@ impl Shared {
         let keys = (limits.max_tail as usize).saturating_sub(if intent.retry().is_some() { 2 } else { 0 });
         let enable_unlisted =
             || self.versions.enable(&[Feature::UnlistedSessions], &self.membership.followers).is_ok();
-        let limits = GroupLimits { keys, ..group_limits(limits, &enable_unlisted) };
+        let time_left = &|key: &str| self.expirations.left(key);
+        let limits = GroupLimits { keys, time_left, ..group_limits(limits, &enable_unlisted) };
         intent.resolve(&Draft::new(&self.store, core.version), limits).map_err(WriteFailure::Invalid)
     }
 }

@@ -15,6 +15,7 @@ mod lease_end;
 pub(crate) mod outcomes;
 mod reader;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -40,7 +41,8 @@ use crate::replication::storage::disk::Disk;
 use crate::replication::storage::{Database, Directory};
 use crate::replication::watch::Watches;
 use crate::store::{
-    Ages, Companion, Decided, Entry, Group, Store, Transaction, TransactionOutcome, Version, lease_of,
+    Ages, Companion, Decided, Entry, Group, KeptKeys, Store, Transaction, TransactionOutcome, Version,
+    lease_of,
 };
 use outcomes::RecentOutcomes;
 
@@ -61,6 +63,8 @@ pub(crate) struct Machine {
     recent: Arc<Mutex<RecentOutcomes>>,
     watches: Watches,
     expirations: Expirations,
+    /// See [`Reader::kept`].
+    kept: Arc<Mutex<BTreeMap<WriteId, KeptKeys>>>,
     /// Bytes of the commands that were applied since the last snapshot began.
     log_growth: Arc<AtomicU64>,
     /// The version of the store. Held while a group is applied, or a snapshot installed: a view is opened between them.
@@ -83,6 +87,7 @@ impl Machine {
             recent: Arc::default(),
             watches: Watches::new(&Limits::default()),
             expirations: Expirations::default(),
+            kept: Arc::default(),
             log_growth: Arc::default(),
             turn: Arc::default(),
         })
@@ -104,11 +109,6 @@ impl Machine {
     pub(crate) fn watched_by(mut self, watches: Watches) -> Machine {
         self.watches = watches;
         self
-    }
-
-    /// Its keys that expire.
-    pub(crate) fn expirations(&self) -> Expirations {
-        self.expirations.clone()
     }
 
     /// The watches.
@@ -152,6 +152,8 @@ impl Machine {
             recent: self.recent.clone(),
             dedup: self.dedup.clone(),
             turn: self.turn.clone(),
+            expirations: self.expirations.clone(),
+            kept: self.kept.clone(),
         }
     }
 
@@ -169,7 +171,10 @@ impl Machine {
             let outcome = match (known, proposal) {
                 (Some(outcome), _) => outcome,
                 (None, Proposal::Write(operation)) => self.write(&store, operation, now).await,
-                (None, Proposal::Transaction(transaction)) => self.transact(&store, transaction, now).await,
+                (None, Proposal::Transaction(transaction)) => {
+                    let kept = id.and_then(|(id, _)| self.kept.lock().remove(&id)).unwrap_or_default();
+                    self.transact(&store, transaction, &kept, now).await
+                }
             };
             // Also when nothing was written: a repeat must get the same answer, even if the condition would hold by
             // then.
@@ -215,7 +220,13 @@ impl Machine {
         outcome
     }
 
-    async fn transact(&mut self, store: &Store, transaction: &Transaction, now: Instant) -> Outcome {
+    async fn transact(
+        &mut self,
+        store: &Store,
+        transaction: &Transaction,
+        kept: &KeptKeys,
+        now: Instant,
+    ) -> Outcome {
         let decided = transaction.decide(
             self.version,
             &store.skips,
@@ -228,7 +239,9 @@ impl Machine {
         };
         if !outcome.is_replayed {
             bookkeeping.extend(entries);
+            let deadlines = self.expirations.save(kept.branch(outcome.succeeded));
             outcome.version = self.put_group(store, bookkeeping, companion, now).await;
+            self.expirations.restore(deadlines);
         }
         Outcome::Transaction(Arc::new(outcome))
     }

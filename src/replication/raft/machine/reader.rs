@@ -1,15 +1,17 @@
 //! What the readers of a state machine see.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::{Mutex, RwLock};
 
 use super::outcomes::RecentOutcomes;
+use crate::replication::expiry::Expirations;
 use crate::replication::history::OpOutcome;
 use crate::replication::raft::types::dedup::Dedup;
-use crate::replication::raft::types::runtime;
-use crate::store::{Group, PointInTimeView, Store, Version};
+use crate::replication::raft::types::{WriteId, runtime};
+use crate::store::{Group, KeptKeys, PointInTimeView, Store, Version};
 
 /// The end of the part of the log that a node has applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,6 +30,9 @@ pub(crate) struct Reader {
     pub(super) recent: Arc<Mutex<RecentOutcomes>>,
     pub(super) dedup: Arc<Mutex<Dedup>>,
     pub(super) turn: Arc<Mutex<Version>>,
+    pub expirations: Expirations,
+    /// The writes with `keep_ttl` that this node has proposed. The log does not tell them from others.
+    pub kept: Arc<Mutex<BTreeMap<WriteId, KeptKeys>>>,
 }
 
 impl Reader {

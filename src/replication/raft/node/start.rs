@@ -150,7 +150,7 @@ pub(crate) async fn start(
     let storage_id = identity.storage_id;
 
     let (snapshots, reader, watches) = (machine.snapshots(), machine.reader(), machine.watches());
-    let expirations = machine.expirations();
+    let expirations = reader.expirations.clone();
     env.tasks.spawn_until_stopped("watches", watches.clone().dispatch());
     let log = Log::new(database.clone(), &facts, settings.limits.batch_max_bytes, settings.log_cache_bytes());
     let peers = Arc::new(peers_of(&identity));

@@ -1,6 +1,9 @@
 //! Requests that the leader resolves.
 
+use std::time::Duration;
+
 use futures::future::join_all;
+use tokio::time::{Instant, sleep};
 
 use super::played::*;
 use super::put;
@@ -8,7 +11,9 @@ use crate::replication::outcome::Request;
 use crate::replication::raft::network::forwarded::{ForwardedAction, ForwardedBatch};
 use crate::replication::raft::network::message::{BatchOrigin, WriteReply, WriteResult};
 use crate::store::consul::{Op, Verb};
-use crate::store::{Action, Intent};
+use crate::store::{
+    Action, Change, Comparison, Expected, Intent, KeptKeys, Transaction, TransactionOp, Ttl, Value,
+};
 use crate::wire::PeerPath;
 
 fn op(verb: Verb, index: u64, value: u64) -> Action {
@@ -80,4 +85,49 @@ async fn a_repeat_keeps_its_outcome_and_misleads_no_intent_after_it() {
             (5, true, true)
         ]
     );
+}
+
+/// Writes `k` with `keep_ttl` if it exists, or else if it does not.
+fn keeping(exists: bool, ttl: Duration) -> Request {
+    let change = Change::Put { value: Value::from_json_text("0"), ttl: Ttl::new(ttl) };
+    let write = Transaction {
+        comparisons: vec![Comparison { key: "k".into(), expected: Expected::Exists(exists) }],
+        then: vec![TransactionOp::no_tie(), TransactionOp::Change { key: "k".into(), change }],
+        ..Transaction::default()
+    };
+    Request::new(Action::from(write).keeping_ttls(KeptKeys { then: vec!["k".into()], ..KeptKeys::default() }))
+}
+
+/// Keeps out an expiry that always comes after the next write, and so fails its condition.
+/// Shows G15.
+#[tokio::test(start_paused = true)]
+async fn a_key_expires_on_time_although_every_entry_writes_it() {
+    let (play, ttl) = (Play::leading().await, Duration::from_millis(1_500));
+    play.lengthen_way(WAY * 20);
+    let expires_at = Instant::now() + ttl;
+    play.raft.submit(keeping(false, ttl)).await.unwrap();
+    let writer = async |nth: u32| {
+        sleep(WAY * 7 * nth).await;
+        while play.raft.submit(keeping(true, ttl)).await.unwrap().written.transaction.unwrap().succeeded {
+            assert!(Instant::now() < expires_at + WAY * 100, "it outlives its time");
+        }
+        assert!(Instant::now() >= expires_at, "it is gone too early");
+    };
+    join_all((0..8).map(writer)).await;
+}
+
+/// Shows G15.
+#[tokio::test(start_paused = true)]
+async fn a_key_that_is_replaced_within_an_entry_does_not_keep_its_old_expiry() {
+    let (play, long) = (Play::leading().await, Duration::from_secs(60));
+    play.raft.submit(keeping(false, Ttl::MIN)).await.unwrap();
+    let requests = [
+        keeping(true, long),
+        Request::new(op(Verb::Delete, 0, 0)),
+        keeping(false, long),
+        keeping(true, Ttl::MIN),
+    ];
+    let before = play.applied();
+    join_all(requests.map(|request| play.raft.submit(request))).await;
+    assert_eq!((play.applied(), play.raft.time_left("k")), (before + 1, Some(long)));
 }

@@ -163,7 +163,6 @@ pub struct Command {
 
 impl Command {
     /// A command of writes without identities.
-    #[cfg(test)]
     pub(crate) fn new(operations: Vec<proposal::Operation>) -> Command {
         Command::of(operations.into_iter().map(Proposal::from).collect(), Vec::new())
     }

@@ -1,6 +1,7 @@
 //! Keeps the leader from appending an entry that a member would misread.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use super::batch::{InFlight, refuse};
 use crate::address::PeerUrl;
@@ -8,8 +9,8 @@ use crate::replication::outcome::{Unavailable, WriteFailure};
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::types::proposal::Proposal;
 use crate::replication::reason::Reason;
-use crate::store::Action;
-use crate::wire::Feature;
+use crate::store::{Action, Intent};
+use crate::wire::{Build, Feature};
 
 fn features_of(proposal: &Proposal) -> Cow<'static, [Feature]> {
     match proposal {
@@ -22,9 +23,17 @@ fn features_of(proposal: &Proposal) -> Cow<'static, [Feature]> {
 fn needed_by(action: &Action) -> Vec<Feature> {
     match Proposal::of(action) {
         Ok(proposal) => features_of(&proposal).into_owned(),
-        Err(intent) if intent.released().is_some() => vec![Feature::Resolution],
-        Err(_) => vec![Feature::Intents],
+        Err(intent) => vec![match **intent {
+            Intent::DeletePrefix { .. } | Intent::RequireLeases(..) => Feature::Resolution,
+            Intent::KeepTtl(..) => Feature::KeepTtl,
+            _ => Feature::Intents,
+        }],
     }
+}
+
+/// The build that has responded last at this address.
+pub(super) fn build_at(cluster: &Cluster, url: &str) -> Option<Arc<Build>> {
+    cluster.peers.versions.of(&PeerUrl::parse(url).ok()?)
 }
 
 /// Rejects the writes that need a feature which the leader lacks, because it would append them unchecked. Returns those to forward, and
@@ -36,11 +45,12 @@ pub(crate) async fn fit_for_leader(
 ) -> (Vec<InFlight>, Vec<InFlight>) {
     let is_new =
         |write: &InFlight| needed_by(&write.pending.action).into_iter().any(Feature::is_after_protocol_2);
-    let known = || cluster.peers.versions.of(&PeerUrl::parse(url).ok()?);
-    // A leader without `intents` rejects the whole message, and its response names its build. So there is no need to ask first.
+    let known = || build_at(cluster, url);
+    // A leader that lacks one of these rejects the whole message, and its response names its build. So there is no need to ask first.
     let is_safe = || {
-        batch.iter().any(|write| needed_by(&write.pending.action) == [Feature::Intents])
-            && known().is_some_and(|build| build.lacks(&[Feature::Intents]).is_none())
+        let needed = Vec::from_iter(batch.iter().flat_map(|write| needed_by(&write.pending.action)));
+        needed.iter().any(|feature| matches!(feature, Feature::Intents | Feature::KeepTtl))
+            && known().is_some_and(|build| build.lacks(&needed).is_none())
     };
     if !batch.iter().any(is_new) || is_safe() {
         return (batch, Vec::new());
@@ -61,12 +71,21 @@ pub(crate) async fn fit_for_leader(
             held.extend(refuse(write, WriteFailure::NotLeader { leader: Some(url.to_owned()) }));
             continue;
         }
-        let nodes = if feature == Feature::Resolution { "the leader" } else { "every node" };
+        let nodes = if matches!(feature, Feature::Resolution | Feature::KeepTtl) {
+            "the leader"
+        } else {
+            "every node"
+        };
         let message = format!(
             "this request needs the feature `{}` on {nodes}, but {url} runs {build}: nothing was stored; upgrade that node and try again",
             feature.name()
         );
-        held.extend(refuse(write, WriteFailure::Refused(Unavailable::new(Reason::FollowersDown, message))));
+        let failure = match feature {
+            // As the leader itself would respond, so that a client falls back in one way.
+            Feature::KeepTtl => WriteFailure::Invalid(message),
+            _ => WriteFailure::Refused(Unavailable::new(Reason::FollowersDown, message)),
+        };
+        held.extend(refuse(write, failure));
     }
     (fit, held)
 }

@@ -26,7 +26,7 @@ use crate::replication::raft::types::proposal::{Proposal, size_bytes};
 use crate::replication::raft::types::{Command, Identified, LogId, Outcome, Types};
 use crate::replication::reason::Reason;
 use crate::store::consul::Report;
-use crate::store::{Action, Draft, Version};
+use crate::store::{Action, Change, DeleteReason, Draft, GroupLimits, Key, Operation, Version};
 
 /// The time for which intents are resolved before other tasks, and so heartbeats, get their turn.
 const RESOLVED_AT_ONCE: Duration = Duration::from_millis(2);
@@ -96,6 +96,11 @@ impl Proposer<'_> {
         } else {
             (None, Some(cluster.appends.shared_turn().await))
         };
+        if let Some(barrier) = &barrier {
+            // What is left of them was a repeat, or never committed.
+            capacity.reader.kept.lock().clear();
+            Box::pin(self.expire_kept_keys(barrier.blank, deadline)).await?;
+        }
         let may_overflow = !capacity.fits(&self.waiting);
         if may_overflow {
             capacity.settle(cluster).await?;
@@ -144,6 +149,29 @@ impl Proposer<'_> {
         Some(())
     }
 
+    /// Deletes the overdue keys that are to be written with `keep_ttl`. A busy one has a new version before each ordinary expiry.
+    async fn expire_kept_keys(&self, blank: LogId, deadline: Instant) -> Option<()> {
+        let expiry = |key: &Key| {
+            let if_version = Some(self.capacity.reader.expirations.overdue(key)?);
+            Some(Operation {
+                key: key.clone(),
+                change: Change::Delete { reason: DeleteReason::Expired },
+                if_version,
+            })
+        };
+        let kept = self.waiting.iter().filter_map(|write| write.pending.action.kept_keys());
+        let expiries = Vec::from_iter(kept.flat_map(|keys| keys.all()).filter_map(expiry));
+        if expiries.is_empty() {
+            return Some(());
+        }
+        let appended = append(self.cluster, Command::new(expiries), Some(blank));
+        if !matches!(while_leading(self.cluster, self.leader, deadline, appended).await, Ok(Ok(_))) {
+            self.cluster.appends.lose_track();
+            return None;
+        }
+        Some(())
+    }
+
     /// Takes the writes of the next entry, and rejects those that must not be appended.
     async fn admit(&mut self, may_overflow: bool) -> Admitted {
         let Proposer { cluster, capacity, .. } = *self;
@@ -171,8 +199,8 @@ impl Proposer<'_> {
                     Some(dedup.get_or_insert_with(|| capacity.reader.dedup()).judge(id, settled, |_| true));
             }
             let is_rehearsed = verdict.as_ref().map_or(may_overflow, |verdict| *verdict == Verdict::New);
-            let checked =
-                resolve(cluster, &pending.action, &rehearsal.draft).and_then(|(proposal, report)| {
+            let checked = resolve(cluster, capacity, &pending.action, &rehearsal.draft).and_then(
+                |(proposal, report)| {
                     enable_for(cluster, &proposal)?;
                     // A quorum that cannot be reached is rejected before anything is stored.
                     let quorum = cluster.admit(pending.quorum, &up)?;
@@ -184,7 +212,8 @@ impl Proposer<'_> {
                         _ => {}
                     }
                     Ok((proposal, quorum, report))
-                });
+                },
+            );
             let (proposal, quorum, report) = match checked {
                 Ok(checked) => checked,
                 Err(error) => {
@@ -200,6 +229,9 @@ impl Proposer<'_> {
                 let is_exact = verdict == Some(Verdict::New) && !is_alone(&write);
                 admitted.reports.push(is_exact.then(|| (report, rehearsal.draft.version())));
                 bytes += size_bytes(&proposal.clone().into_action());
+            }
+            if let Some(keys) = pending.action.kept_keys() {
+                capacity.reader.kept.lock().insert(id, keys.clone());
             }
             admitted.proposals.push(Identified { proposal, id, settled });
             admitted.quorums.push(quorum);
@@ -230,13 +262,15 @@ impl Proposer<'_> {
 /// What to append for an action that is the next change of `draft`.
 fn resolve(
     cluster: &Cluster,
+    capacity: &Capacity,
     action: &Action,
     draft: &Draft<'_>,
 ) -> Result<(Proposal, Option<Box<Report>>), WriteFailure> {
     Proposal::of(action).map(|proposal| (proposal, None)).or_else(|intent| {
         let enable_unlisted = || enable_unlisted(cluster);
-        let resolved = intent.resolve(draft, group_limits(&cluster.settings.limits, &enable_unlisted));
-        let (transaction, report) = resolved.map_err(WriteFailure::Invalid)?;
+        let time_left = &|key: &str| capacity.reader.expirations.left(key);
+        let limits = GroupLimits { time_left, ..group_limits(&cluster.settings.limits, &enable_unlisted) };
+        let (transaction, report) = intent.resolve(draft, limits).map_err(WriteFailure::Invalid)?;
         Ok((Proposal::Transaction(transaction.into()), report))
     })
 }
