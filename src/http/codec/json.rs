@@ -43,7 +43,7 @@ pub(crate) struct WriteBody<'a> {
     /// Any JSON; it is kept and given back as the exact text that was sent. A write needs this or `value_base64`.
     #[schema(value_type = Option<serde_json::Value>)]
     pub(crate) value: Option<&'a RawValue>,
-    /// Bytes, in place of `value`.
+    /// Bytes, in a write without `value`.
     pub(crate) value_base64: Option<Cow<'a, str>>,
     /// It belongs in the query. Releases accept any such field, so it is not rejected.
     #[schema(ignore)]
@@ -74,7 +74,7 @@ impl<'de> Visitor<'de> for WriteBodyVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<WriteBody<'de>, A::Error> {
-        let (mut key, mut value, mut value_base64, mut misplaced) = (None, None, None, None);
+        let (mut key, mut value, mut bytes, mut misplaced) = (None, None, Vec::new(), None);
         let mut keeps_ttl = false;
         while let Some(Text(name)) = fields.next_key()? {
             match &*name {
@@ -82,15 +82,17 @@ impl<'de> Visitor<'de> for WriteBodyVisitor {
                 "value" if value.is_some() => return Err(de::Error::duplicate_field("value")),
                 "key" => key = Some(fields.next_value::<Text<'_>>()?.0),
                 "value" => value = Some(fields.next_value()?),
-                "value_base64" if value_base64.is_some() => {
-                    return Err(de::Error::duplicate_field("value_base64"));
-                }
-                "value_base64" => value_base64 = fields.next_value::<Option<Text<'_>>>()?.map(|text| text.0),
+                "value_base64" => bytes.push(fields.next_value::<&RawValue>()?),
                 "keep_ttl" => keeps_ttl = fields.next_value::<&RawValue>()?.get() == "true",
                 _ if fields.next_value::<Option<IgnoredAny>>()?.is_none() => {}
                 other => misplaced = misplaced.or_else(|| check_field(other).err()),
             }
         }
+        // Up to 0.3.0 it is an unknown field, which a body may have with any content.
+        let value_base64 = match (value, &*bytes) {
+            (None, [bytes]) => serde_json::from_str(bytes.get()).ok().map(|Text(text)| text),
+            _ => None,
+        };
         Ok(WriteBody {
             key: key.ok_or_else(|| de::Error::missing_field("key"))?,
             value,

@@ -160,11 +160,16 @@ fn every_route_takes_base64_and_gives_it_to_those_who_ask() {
                 assert!(shown["value"].is_object() && shown.get("value_base64").is_none(), "{shown}");
             }
         }
+        for unknown in [json!("AAH/"), json!("no base64"), json!(true)] {
+            let body = json!({"key": "both", "value": 1, "value_base64": unknown});
+            assert_eq!(post("/write", &body)["value"], 1, "as in 0.3.0");
+            assert_eq!(post("/delete", &body)["status"], "success");
+        }
         let version = get("/read?key=k")["version"].take();
         for (route, body) in [
             ("/write", json!({"key": "k", "value_base64": "no base64"})),
             ("/write", json!({"key": "k", "value_base64": null})),
-            ("/write", json!({"key": "k", "value_base64": "", "value": null})),
+            ("/write", json!({"key": "k", "value_base64": 7})),
             ("/txn", json!({"then": [{"op": "write", "key": "k", "value_base64": "A"}]})),
             ("/txn", json!({"then": [{"op": "write", "key": "k", "value_base64": "", "value": 1}]})),
             ("/txn", json!({"then": [{"op": "delete", "key": "k", "value_base64": ""}]})),

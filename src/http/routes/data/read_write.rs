@@ -202,7 +202,7 @@ impl KeyChange {
             _ if op == CommandOp::Delete => None,
             Ok(None) => {
                 return Err(ApiError::invalid(
-                    "missing field `value`: send {\"key\":…,\"value\":<any JSON>}; null is a value too, and bytes go into `value_base64`",
+                    "missing field `value`: send {\"key\":…,\"value\":<any JSON>}; null is a value too, and bytes go into `value_base64`, as one string",
                 ));
             }
             value => value?,
