@@ -298,6 +298,11 @@ impl Store {
         self.find_request(&retry.key()).is_some()
     }
 
+    /// The version up to which requests are forgotten.
+    pub(crate) fn requests_forgotten_through(&self) -> Version {
+        self.index.read().requests.floor
+    }
+
     /// The record under this key.
     pub(crate) fn find_request(&self, key: &str) -> Option<Versioned> {
         if let Some(found) = self.index.read().requests.find(key) {

@@ -48,6 +48,8 @@ pub(crate) enum Feature {
     UnlistedSessions,
     /// Without it, a raft leader cannot read a forwarded write with `keep_ttl`. Only the leader needs it.
     KeepTtl,
+    /// Without it, a raft leader cannot read the age of a forwarded write, which is then left out.
+    LateWrites,
 }
 
 impl Feature {
@@ -68,6 +70,7 @@ impl Feature {
         Feature::Intents,
         Feature::UnlistedSessions,
         Feature::KeepTtl,
+        Feature::LateWrites,
     ];
 
     /// Returns true if a node of protocol 2 lacks it.
@@ -90,6 +93,7 @@ impl Feature {
             Feature::Intents => "intents",
             Feature::UnlistedSessions => "unlisted_sessions",
             Feature::KeepTtl => "keep_ttl",
+            Feature::LateWrites => "late_writes",
         }
     }
 

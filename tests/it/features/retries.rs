@@ -1,5 +1,7 @@
 //! Requests that are sent again with an `Idempotency-Key`, over real sockets, in both modes.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -10,7 +12,7 @@ use super::leases::in_both_modes;
 use crate::support::command::run;
 use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
-use crate::support::raw::{Raw, send_with_key};
+use crate::support::raw::{Raw, post_bytes, send_with_key};
 
 fn is_replayed(answer: &Raw) -> bool {
     answer.head.contains("idempotency-replayed: true")
@@ -374,4 +376,38 @@ fn an_unknown_outcome_never_says_that_nothing_was_stored() {
             if response.body.contains("this attempt was rejected") { Ok(()) } else { Err(response.body) }
         });
     }
+}
+
+/// Keeps out an attempt that its client has given up, and that undoes a later write.
+/// Shows R16.
+#[test]
+fn an_attempt_that_outlives_its_record_at_a_frozen_follower_is_not_applied() {
+    let members = Members::started(3, &[("IDEMPOTENCY_MAX", "4")]);
+    let leader = members.leader();
+    let (leader, follower) = (&members.nodes[leader], &members.nodes[(leader + 1) % 3]);
+    let body = |value: u32| json!({"key": "k", "value": value}).to_string();
+    follower.freeze();
+    let waiting = [(0, " 504 "), (20, "idempotency-replayed: true")].map(|(value, expected)| {
+        let headers =
+            format!("content-type: application/json\r\nconnection: close\r\nidempotency-key: {value}\r\n");
+        let mut stream = TcpStream::connect(follower.addr()).unwrap();
+        stream.write_all(&post_bytes("/write", &headers, body(value).as_bytes())).unwrap();
+        (stream, expected)
+    });
+    // The fault: as long as a client waits for a silent node.
+    thread::sleep(Duration::from_millis(500));
+    for value in 0..=21 {
+        assert_eq!(send_with_key(leader, "POST", "/write", &value.to_string(), &body(value)).status, 200);
+    }
+    follower.thaw();
+    for (mut stream, expected) in waiting {
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        assert!(response.contains(expected), "{response}");
+    }
+    assert_eq!(leader.get("/read?key=k&consistency=linearizable").unwrap().ok()["value"], 21);
+    until("it takes new writes", || match send_with_key(follower, "POST", "/write", "22", &body(22)) {
+        written if written.status == 200 => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
 }

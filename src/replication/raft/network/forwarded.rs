@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::message::BatchOrigin;
 use crate::replication::raft::types::proposal::Proposal;
-use crate::store::{Action, Intent};
+use crate::store::{Action, Intent, Version};
 use crate::wire::TraceContext;
 
 /// A [`RaftWriteRequest`](super::message::RaftWriteRequest) that may have intents.
@@ -35,6 +35,9 @@ pub(crate) struct ForwardedAction {
     pub sequence: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub traceparent: Option<TraceContext>,
+    /// See `write/arrival.rs`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub late_since: Option<Version>,
 }
 
 impl ForwardedAction {

@@ -3,6 +3,7 @@
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::arrival::Arrival;
 use crate::replication::outcome::{Committed, Unavailable, WriteFailure};
 use crate::replication::raft::cluster::LEADER_POLL_INTERVAL;
 use crate::replication::raft::cluster::voters::RequiredAcks;
@@ -10,8 +11,8 @@ use crate::replication::raft::network::message::WriteResult;
 use crate::replication::raft::types::proposal::size_bytes;
 use crate::replication::raft::types::{Outcome, WriteId};
 use crate::replication::reason::Reason;
-use crate::store::Action;
 use crate::store::consul::Report;
+use crate::store::{Action, Store, Version};
 use crate::wire::TraceContext;
 
 /// Writes in one entry of the log, at most.
@@ -23,6 +24,10 @@ pub(crate) struct Pending {
     pub quorum: Option<u64>,
     /// The time at which it reached this node.
     pub arrived_at: Instant,
+    /// Of an idempotent one.
+    pub arrival: Option<Arrival>,
+    /// See [`Arrival::late_since`], at the member that has forwarded it.
+    pub late_since: Option<Version>,
     pub deadline: Instant,
     /// Its client asks who has acknowledged it, and when.
     pub is_traced: bool,
@@ -37,6 +42,12 @@ pub(crate) struct Pending {
 impl Pending {
     pub(crate) fn size_bytes(&self) -> usize {
         size_bytes(&self.action)
+    }
+
+    /// Returns true if the store may have forgotten another attempt, made while this one waited.
+    pub(crate) fn is_older_than_records(&self, store: &Store) -> bool {
+        self.late_since.is_some_and(|version| version < store.requests_forgotten_through())
+            && self.action.retry().is_some_and(|retry| !store.remembers(retry))
     }
 
     pub(crate) fn is_intent(&self) -> bool {

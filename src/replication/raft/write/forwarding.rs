@@ -9,14 +9,16 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep};
 
+use super::arrival::Arrival;
 use super::batch::{Attempted, InFlight, Pending, refuse};
+use super::features::build_at;
 use super::origin::Origin;
 use crate::replication::outcome::{Unavailable, WriteFailure, millis};
 use crate::replication::raft::cluster::{Cluster, Leader, poll_until};
 use crate::replication::raft::network::forwarded::{ForwardedAction, ForwardedBatch};
 use crate::replication::raft::network::message::{WriteReply, WriteResult};
 use crate::replication::reason::Reason;
-use crate::wire::{PeerError, PeerPath, Refusal, RefusalReason};
+use crate::wire::{Feature, PeerError, PeerPath, Refusal, RefusalReason};
 
 /// The part of a write's time that a forwarding node reserves for the leader's answer, at most. The leader then answers
 /// in time with what it knows of the write.
@@ -84,14 +86,18 @@ pub(crate) async fn forward(
     let sent: Vec<u64> = batch.iter().map(|write| write.id.sequence).collect();
     assert!(sent.is_sorted(), "R16: results would be given to other writes");
     let mut expected = None;
+    // An older leader rejects the whole message, and is known at the next attempt.
+    let checks_age =
+        || build_at(cluster, &leader.url).is_none_or(|build| build.lacks(&[Feature::LateWrites]).is_none());
     let writes = batch.iter().map(|write| {
         let sequence = Some(write.id.sequence).filter(|sequence| expected != Some(*sequence));
         expected = Some(write.id.sequence + 1);
-        let Pending { action, quorum, trace, .. } = &write.pending;
+        let Pending { action, quorum, trace, arrival, .. } = &write.pending;
         ForwardedAction {
             quorum: *quorum,
             sequence,
             traceparent: trace.clone(),
+            late_since: arrival.and_then(Arrival::late_since).filter(|_| checks_age()),
             ..ForwardedAction::new(action)
         }
     });

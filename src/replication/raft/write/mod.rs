@@ -9,10 +9,11 @@
 //! A lone write leaves at once. While all places are taken, further writes wait and leave together, so batches grow
 //! with the load. Long links have more places ([`Window`]). `delivery.rs` describes how a batch gets to the leader, and what happens when its outcome is unknown.
 //!
-//! `batch` tracks the writes of one batch, `forwarding` sends it to the leader, and `origin` gives each write its identity. At the
-//! leader, `proposing` makes entries of it, `capacity` and `features` reject what must not be appended, and
+//! `batch` tracks the writes of one batch, `forwarding` sends it to the leader, `origin` gives each write its identity, and
+//! `arrival` its age. At the leader, `proposing` makes entries of it, `capacity` and `features` reject what must not be appended, and
 //! `sampling` records writes for predictions.
 
+pub(crate) mod arrival;
 pub(crate) mod batch;
 pub(crate) mod capacity;
 pub(crate) mod delivery;
@@ -42,8 +43,10 @@ use crate::replication::flow::coalesce::coalesce;
 use crate::replication::flow::window::{RoundTrips, Window};
 use crate::replication::outcome::{Committed, Request, Unavailable, WriteFailure, Written};
 use crate::replication::reason::Reason;
+use crate::store::Version;
 use crate::tasks::Tasks;
 use crate::wire::TraceContext;
+use arrival::Arrival;
 use batch::{BATCH_WRITES_MAX, Delivered, Failed, Pending, undecided};
 use capacity::{Capacity, growth_max};
 use delivery::deliver;
@@ -65,6 +68,7 @@ pub(super) struct Writes {
     queue: mpsc::Sender<Pending>,
     /// The messages with writes that this node has received as the leader.
     attempts: Arc<Mutex<Attempts>>,
+    arrival: Arc<Mutex<Arrival>>,
 }
 
 impl Writes {
@@ -80,6 +84,7 @@ impl Writes {
     ) -> Writes {
         let (queue, waiting) = mpsc::channel(WRITE_QUEUE_MAX);
         let origin = Arc::new(Origin::new(cluster.peers.storage_id, start));
+        let arrival = Arrival::track(capacity.reader.clone(), tasks);
         let batches = Batches {
             cluster: cluster.clone(),
             origin,
@@ -88,13 +93,13 @@ impl Writes {
             bytes_max: batch_bytes_max,
         };
         tasks.spawn_until_stopped("write batches", batches.run());
-        Writes { cluster, queue, attempts: Arc::new(Mutex::new(Attempts::since(last_term))) }
+        Writes { cluster, queue, arrival, attempts: Arc::new(Mutex::new(Attempts::since(last_term))) }
     }
 
     /// Carries out a change, here or at the leader, and waits for its quorum within `WRITE_TIMEOUT`.
     pub(super) async fn submit(&self, request: Request) -> Result<Committed, WriteFailure> {
         let deadline = Instant::now() + self.cluster.settings.limits.write_timeout;
-        self.enqueue(request, deadline, None).await.map_err(|failed| failed.error)
+        self.enqueue(request, deadline, None, None).await.map_err(|failed| failed.error)
     }
 
     async fn enqueue(
@@ -102,11 +107,24 @@ impl Writes {
         Request { action, quorum, is_traced, .. }: Request,
         deadline: Instant,
         forwarded: Option<(WriteId, u64)>,
+        late_since: Option<Version>,
     ) -> Result<Committed, Failed> {
         let (reply, answer) = oneshot::channel();
         let arrived_at = Instant::now();
         let trace = TraceContext::current();
-        let pending = Pending { action, quorum, arrived_at, deadline, is_traced, forwarded, trace, reply };
+        let arrival = action.retry().map(|_| *self.arrival.lock());
+        let pending = Pending {
+            action,
+            quorum,
+            arrived_at,
+            arrival,
+            late_since,
+            deadline,
+            is_traced,
+            forwarded,
+            trace,
+            reply,
+        };
         // A full queue refuses at once: nothing is stored yet, so the client can safely try again.
         self.queue.try_send(pending).map_err(|refused| match refused {
             TrySendError::Full(_) => overloaded(),
@@ -183,7 +201,7 @@ impl Writes {
                     return WriteResult::Invalid("a write needs one operation or intent".to_owned());
                 };
                 let request = Request { quorum: write.quorum, ..Request::new(action) };
-                let result = self.enqueue(request, deadline, Some((id, origin.settled))).await;
+                let result = self.enqueue(request, deadline, Some((id, origin.settled)), write.late_since).await;
                 if let (Some(trace), Err(Failed { error, .. })) = (&write.traceparent, &result) {
                     tracing::debug!(trace_id = trace.id(), from = %id.origin, %error, "forwarded write failed");
                 }

@@ -12,7 +12,7 @@ use openraft::raft::ClientWriteResponse;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
-use super::batch::{Attempted, Delivered, InFlight, refuse, undecided};
+use super::batch::{Attempted, Delivered, Failed, InFlight, refuse, undecided};
 use super::capacity::Capacity;
 use super::features::{enable_for, enable_unlisted};
 use super::origin::Origin;
@@ -186,6 +186,13 @@ impl Proposer<'_> {
         let mut waiting = std::mem::take(&mut self.waiting).into_iter();
         let sharing = waiting.as_slice().partition_point(|write| !is_alone(write)).max(1);
         for write in waiting.by_ref().take(sharing) {
+            if write.pending.is_older_than_records(&store) {
+                let error = undecided(
+                    "it has waited for longer than idempotency records are kept, and another attempt may be stored",
+                );
+                write.reply(Err(Failed { error, is_forgotten: true }));
+                continue;
+            }
             let (id, pending) = (write.id, &write.pending);
             let settled = if pending.forwarded.is_some() { write.settled } else { own_settled };
             let mut verdict = None;
