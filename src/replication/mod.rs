@@ -91,8 +91,9 @@ impl Replication {
         guarantees: impl Into<Guarantees>,
     ) -> Result<Found, ReadError> {
         let Guarantees { options, trusts_lease } = guarantees.into();
-        // Most reads ask for no guarantee. They wait for nothing, so they need not hold the state of a wait.
+        // Most reads ask for no guarantee. They seldom wait, so they need not hold the state of a wait.
         if options == ReadOptions::default() {
+            self.apply_own_writes(Some(key)).await;
             return match self {
                 Replication::Quorum(quorum) => quorum.read_own_copy(key),
                 Replication::Raft(raft) => raft.read_own_copy(key),
@@ -102,6 +103,15 @@ impl Replication {
             Replication::Quorum(quorum) => Box::pin(quorum.read(key, options)).await,
             Replication::Raft(raft) if trusts_lease => Box::pin(raft.read_on_lease(key, options)).await,
             Replication::Raft(raft) => Box::pin(raft.read(key, options)).await,
+        }
+    }
+
+    /// Waits briefly until this node shows the writes that it has acknowledged, of one key or of all.
+    pub(crate) async fn apply_own_writes(&self, key: Option<&str>) {
+        if let Replication::Raft(raft) = self
+            && let Some(applied) = raft.wait_for_own_writes(key)
+        {
+            applied.await;
         }
     }
 
@@ -161,6 +171,9 @@ impl Replication {
                 Err(error) => return Err(error.into()),
             }
         }
+        if !options.is_linearizable {
+            self.apply_own_writes(None).await;
+        }
         let listing = open.await?;
         if let Some(confirm) = confirm {
             confirm.await?;
@@ -178,6 +191,7 @@ impl Replication {
 
     /// Opens a view of this node's keys that begin with `prefix`, at one version.
     pub(crate) async fn view(&self, prefix: &str, preserved_bytes_max: usize) -> Result<Viewed, Unavailable> {
+        self.apply_own_writes(None).await;
         match self {
             Replication::Quorum(quorum) => quorum.view(prefix, preserved_bytes_max).await,
             Replication::Raft(raft) => raft.view(prefix, preserved_bytes_max),

@@ -160,6 +160,7 @@ pub(crate) async fn get(State(api): State<Arc<Api>>, uri: Uri) -> Result<Respons
     let lease = parse_lease(lease)?;
     let caller = api.caller();
     caller.check_lease(lease)?;
+    api.replication.apply_own_writes(None).await;
     let store = api.replication.own_store()?;
     let Some(left) = api.replication.time_left(&lease.key()) else {
         return Err(ApiError::no_such_lease(lease));

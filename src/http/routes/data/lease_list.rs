@@ -50,6 +50,7 @@ pub(crate) async fn leases(State(api): State<Arc<Api>>, uri: Uri) -> Result<Resp
     let query = Query::parse(uri.query(), &["limit", "after"])?;
     let limit = query.number("limit", 1)?.map_or(usize::MAX, |limit| limit as usize);
     let mut after = query.text("after").unwrap_or_default().to_owned();
+    api.replication.apply_own_writes(None).await;
     let (store, caller) = (api.replication.own_store()?, api.caller());
     let mut leases = Vec::new();
     while leases.len() <= limit {

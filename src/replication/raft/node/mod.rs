@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, timeout_at};
 
@@ -105,6 +106,11 @@ impl Raft {
         Ok(committed)
     }
 
+    /// The wait for the writes that this member has acknowledged, of one key or of all, if it has not applied them.
+    pub(crate) fn wait_for_own_writes(&self, key: Option<&str>) -> Option<BoxFuture<'_, ()>> {
+        self.0.writes.own.wait(key)
+    }
+
     /// Reads a key from this node's store.
     pub(crate) fn read_own_copy(&self, key: &str) -> Result<Found, ReadError> {
         check_current(&self.0.cluster.peers).map_err(ReadError::Unavailable)?;
@@ -151,6 +157,11 @@ impl Raft {
             if timeout_at(deadline, is_applied).await.is_err() {
                 return Err(ReadError::NotCaughtUp { version: self.version(), min_version });
             }
+        }
+        if !options.is_linearizable
+            && let Some(applied) = self.wait_for_own_writes(Some(key))
+        {
+            applied.await;
         }
         match options.quorum {
             Some(asked) => newest_of(&shared.cluster, &shared.reader, key, asked, deadline).await,

@@ -7,11 +7,13 @@
 //!
 //! *The newest of R members* ([`newest_of`]), which may all be behind what is committed.
 //!
-//! `barrier` holds plain reads back after a restart, and `contact` checks that watches still get every committed change.
+//! `barrier` holds plain reads back after a restart, and `own_writes` after a forwarded write. `contact` checks that watches still get
+//! every committed change.
 
 pub(crate) mod barrier;
 pub(crate) mod contact;
 mod index;
+pub(crate) mod own_writes;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::played::*;
-use super::put;
+use super::{entry, put, write};
+use crate::replication::Replication;
+use crate::replication::outcome::{ReadError, ReadOptions};
 use crate::replication::raft::network::message::{RaftWriteRequest, WriteReply, WriteResult};
 use crate::wire::{PeerPath, encode};
 
@@ -46,4 +48,35 @@ async fn a_late_answer_counts_although_the_write_was_sent_again() {
     };
     assert_eq!(written.version, 7);
     assert!(begun.elapsed() < way + Duration::from_millis(50), "{:?}", begun.elapsed());
+}
+
+/// Keeps out a member that acknowledges a write, and then returns the value before it.
+#[tokio::test(start_paused = true)]
+async fn a_member_reads_its_own_writes_unless_it_is_cut_off() {
+    let play = Play::start().await;
+    let mut versions = 1..;
+    play.peers(move |message| {
+        let version = (message.path == PeerPath::RaftWrite).then(|| versions.next())??;
+        let written = WriteResult::Written { version, acks: 1, quorum: 1, transaction: None, report: None };
+        Some(encode(&WriteReply { node_id: "n2".into(), results: vec![written] }))
+    });
+    play.beat((2, 1), Some((1, 1))).await;
+    let node = Replication::Raft(play.raft.clone());
+    let read = async |key| node.read(key, ReadOptions::default()).await.ok().map(|found| found.version);
+
+    play.raft.write(put("k", "1")).await.unwrap();
+    let written_at = Instant::now();
+    assert_eq!((read("other").await, written_at.elapsed()), (None, Duration::ZERO));
+    let list = node.list_with(ReadOptions::default().into(), async { Ok::<_, ReadError>(node.version()) });
+    let commit = async {
+        sleep(HEARTBEAT).await;
+        play.append((2, 1), Some((1, 1)), vec![entry((1, 2), vec![write("k", "1")])], Some((1, 2))).await
+    };
+    let (found, listed, _) = tokio::join!(read("k"), list, commit);
+    assert_eq!((found, listed.ok()), (Some(1), Some(1)));
+
+    play.raft.write(put("k", "2")).await.unwrap();
+    let written_at = Instant::now();
+    assert_eq!([read("k").await, read("k").await], [Some(1); 2]);
+    assert_eq!(written_at.elapsed().as_secs(), 1);
 }

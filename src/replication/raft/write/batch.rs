@@ -64,7 +64,7 @@ pub(crate) enum Delivered {
     /// members may have changed since.
     Applied { index: u64, outcome: Outcome, quorum: RequiredAcks, report: Option<Box<Report>> },
     /// Another one led, and has answered.
-    Elsewhere(Committed),
+    Elsewhere(Committed, Action),
 }
 
 /// Why a write was not done, or is not known to be.
@@ -101,7 +101,9 @@ impl InFlight {
 
     /// Replies with what a leader has said.
     pub(crate) fn conclude(self, result: WriteResult, node_id: &str) {
-        self.reply(result.into_result(node_id).map(Delivered::Elsewhere).map_err(Failed::from));
+        let delivered = |committed| Delivered::Elsewhere(committed, self.pending.action.clone());
+        let sent = result.into_result(node_id).map(delivered).map_err(Failed::from);
+        self.reply(sent);
     }
 
     pub(crate) fn size_bytes(&self) -> usize {

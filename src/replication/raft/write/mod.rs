@@ -38,6 +38,7 @@ use super::cluster::Cluster;
 use super::cluster::voters::RequiredAcks;
 use super::network::forwarded::ForwardedBatch;
 use super::network::message::{WriteReply, WriteResult};
+use super::read::own_writes::OwnWrites;
 use super::types::{Outcome, WriteId};
 use crate::replication::flow::coalesce::coalesce;
 use crate::replication::flow::window::{RoundTrips, Window};
@@ -69,6 +70,7 @@ pub(super) struct Writes {
     /// The messages with writes that this node has received as the leader.
     attempts: Arc<Mutex<Attempts>>,
     arrival: Arc<Mutex<Arrival>>,
+    pub own: Arc<OwnWrites>,
 }
 
 impl Writes {
@@ -85,6 +87,7 @@ impl Writes {
         let (queue, waiting) = mpsc::channel(WRITE_QUEUE_MAX);
         let origin = Arc::new(Origin::new(cluster.peers.storage_id, start));
         let arrival = Arrival::track(capacity.reader.clone(), tasks);
+        let own = Arc::new(OwnWrites::new(capacity.reader.clone()));
         let batches = Batches {
             cluster: cluster.clone(),
             origin,
@@ -93,7 +96,7 @@ impl Writes {
             bytes_max: batch_bytes_max,
         };
         tasks.spawn_until_stopped("write batches", batches.run());
-        Writes { cluster, queue, arrival, attempts: Arc::new(Mutex::new(Attempts::since(last_term))) }
+        Writes { cluster, queue, arrival, own, attempts: Arc::new(Mutex::new(Attempts::since(last_term))) }
     }
 
     /// Carries out a change, here or at the leader, and waits for its quorum within `WRITE_TIMEOUT`.
@@ -132,7 +135,10 @@ impl Writes {
         })?;
         match timeout_at(deadline, answer).await {
             Ok(Ok(sent)) => match sent? {
-                Delivered::Elsewhere(committed) => Ok(committed),
+                Delivered::Elsewhere(committed, action) => {
+                    self.own.note(&action, committed.written.version);
+                    Ok(committed)
+                }
                 Delivered::Applied { index, outcome, quorum, report } => {
                     Ok(Committed { written: self.finish(index, outcome, quorum, deadline).await?, report })
                 }
