@@ -1,9 +1,12 @@
-//! The format of a file, from its first bytes. Where two formats would read it differently and both fit, the user has to choose.
+//! The format of a file, from its first bytes. JSON that only resembles a response or a dump is data, and
+//! gets a warning.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_PAD_INDIFFERENT;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::foreign::ETCD_FIELDS;
-use super::lines::{BASE64_ADVICE, HEADER, OTHER_FIELDS, VALUE_FIELDS};
+use super::lines::{HEADER, OTHER_FIELDS, VALUE_FIELDS};
 use super::stream::{base64_in, shows_base64};
 use super::{Format, env, terminal};
 
@@ -20,14 +23,18 @@ const PACKED: [(&[u8], &str); 5] = [
     (b"\x1f\x8b", "gzipped twice"),
 ];
 
-pub(super) fn format_of(head: &[u8], name: &str) -> Result<Format, String> {
+const AS_JSON: &str = "If every field is a key, add --format json";
+const DECODED: &str = "its rows look like those of Consul or etcd, so their base64 is decoded. To keep it, \
+                       add --format jsonl, or --format json if every field is a key";
+
+pub(super) fn format_of(head: &[u8], name: &str, warnings: &mut Vec<String>) -> Result<Format, String> {
     if let Some((_, what)) = PACKED.iter().find(|(magic, _)| head.starts_with(magic)) {
         return Err(format!("it is {what}: unpack it first"));
     }
     match head.trim_ascii_start() {
-        object @ [b'{', ..] => of_object(&Start::of(object)),
+        object @ [b'{', ..] => of_object(object, warnings),
         [b'[', elements @ ..] if matches!(elements.trim_ascii_start(), [] | [b'{' | b']', ..]) => {
-            of_array(&Start::of(elements))
+            Ok(of_array(elements, warnings))
         }
         _ if head.contains(&0) => Err(
             "it is not text. Instead of a snapshot of etcd or Consul, use the output of `etcdctl get --prefix '' -w json` or `consul kv \
@@ -43,60 +50,94 @@ pub(super) fn has_rows(head: &[u8]) -> bool {
     head.trim_ascii_start().starts_with(b"[") || Start::of(head).has(&["key"])
 }
 
-fn of_object(start: &Start<'_>) -> Result<Format, String> {
-    const ADVICE: &str = "If every field is a key, add --format json";
+fn of_object(head: &[u8], warnings: &mut Vec<String>) -> Result<Format, String> {
+    let start = Start::of(head);
     let is_record = start.has_any(&VALUE_FIELDS) && (start.has(&["key"]) || start.is_cut_off);
-    let is_error = start.has(&["error", "message"])
-        && (start.json("status").starts_with(b"\"error\"")
-            || (start.has(&["code"]) && start.has_only(&["error", "message", "code"])));
-    let is_response = start.has(&["status", "node_id"])
-        && (start.json("status").starts_with(b"\"success\"") || start.has(&["role", "version"]));
-    let has_only_kvs =
-        start.has_only(&["kvs", "count", "more"]) && matches!(start.json("kvs"), [b'[' | b'n', ..]);
     // An empty response of etcd has nothing but its header.
-    let is_etcd = start.has(&["header", "kvs"])
-        || start.inner("header").has(&["cluster_id", "revision"])
-        || (has_only_kvs && start.inner("kvs").is_etcd_row());
+    let is_etcd = start.has(&["header", "kvs"]) || start.inner("header").has(&["cluster_id", "revision"]);
+    let etcd_rows = if start.has_only_kvs() { start.json("kvs") } else { head };
     match () {
         () if start.has(&[HEADER]) => Ok(Format::Export),
         () if start.has(&["backup", "node_id", "created_unix_ms"]) => Ok(Format::Backup),
         () if start.has(&["status", "node_id", "role", "data"]) => Ok(Format::Data),
-        // As jq leaves it when it picks or sorts the fields.
-        () if start.has_only(&["count", "data"]) && start.inner("data").is_listed() => Err(format!("it may be a listing, which needs --format data. {ADVICE}")),
-        () if is_etcd || start.is_etcd_row() => Ok(Format::Etcd),
-        () if has_only_kvs => Err(format!("it may be a dump of etcd, which is empty or needs --format etcd. {ADVICE}")),
-() if start.is_consul_row() => match base64_in(start.json("value")) {
-Some(bytes) if shows_base64(&bytes) => Ok(Format::Consul),
-_ => Err(format!("its values may be base64: {BASE64_ADVICE}")),
-},
-        () if is_error => Err(format!(
-            "it is an error response: {:?}. {ADVICE}",
-            next::<String>(&mut start.json("message")).unwrap_or_default()
+        () if is_etcd => Ok(Format::Etcd),
+        () if are_etcd_rows(etcd_rows) => {
+            warnings.push(DECODED.into());
+            Ok(Format::Etcd)
+        }
+        () if are_consul_rows(head) => {
+            warnings.push(DECODED.into());
+            Ok(Format::Consul)
+        }
+        () if is_record && (start.is_followed() || start.has_only_record_fields()) => Ok(Format::Jsonl),
+        () if start.is_error() => {
+            Err(format!("it is an error response: {:?}. {AS_JSON}", start.string("message")))
+        }
+        () if is_record && start.has(&["key"]) => Err(format!(
+            "its object has \"key\", \"value\" and other fields: add --format jsonl if it is one key, or \
+             --format consul if its value is in base64. {AS_JSON}"
         )),
-        () if is_record && (start.is_followed || start.has_only_record_fields()) => Ok(Format::Jsonl),
-        () if is_record && start.has(&["key"]) => Err(
-            "its object has \"key\", \"value\" and other fields: add --format jsonl if it is one key, or --format json if every field is a key"
-                .into(),
-        ),
-        () if is_response => {
-            Err(format!("it is a node's response, but no listing. {ADVICE}"))
+        () if start.is_node_state() => Err(format!("it is a node's response, but no listing. {AS_JSON}")),
+        () => {
+            let warning = |what: &str| format!("each field is read as a key, although it may be {what}");
+            warnings.extend(resemblance(&start).map(warning));
+            Ok(Format::Json)
         }
-        () if start.is_listed() => {
-            Err(format!("it looks like the \"data\" of a listing: import the whole listing, with its values. {ADVICE}"))
-        }
-        () => Ok(Format::Json),
     }
 }
 
-fn of_array(first: &Start<'_>) -> Result<Format, String> {
+/// What else an object of keys and values may be.
+fn resemblance(start: &Start<'_>) -> Option<&'static str> {
     match () {
-        () if first.is_etcd_row() => Ok(Format::Etcd),
-        () if first.has(&["key", "flags"]) => Ok(Format::Consul),
-        () if base64_in(first.json("value")).is_some() => {
-            Err(format!("its values may be base64: {BASE64_ADVICE}"))
+        // As jq leaves it when it picks or sorts the fields.
+        () if start.has_only(&["count", "data"]) && start.inner("data").is_listed() => {
+            Some("a listing, which needs --format data")
         }
-        () => Ok(Format::Jsonl),
+        () if start.is_listed() => Some("the \"data\" of a listing, which must be imported whole"),
+        () if start.has_only_kvs() => Some("a dump of etcd, which is empty or needs --format etcd"),
+        () if start.has(&["error", "message"]) && start.has_any(&["status", "code"]) => {
+            Some("an error response")
+        }
+        () if start.has(&["status", "node_id"]) => Some("a node's response"),
+        () => None,
     }
+}
+
+fn of_array(elements: &[u8], warnings: &mut Vec<String>) -> Format {
+    match () {
+        () if are_etcd_rows(elements) => {
+            warnings.push(DECODED.into());
+            Format::Etcd
+        }
+        () if Start::of(elements).has(&["key", "flags"]) => Format::Consul,
+        () => Format::Jsonl,
+    }
+}
+
+/// The objects at the start of `json`, in an array or one after another.
+fn rows(mut json: &[u8]) -> impl Iterator<Item = Start<'_>> {
+    std::iter::from_fn(move || {
+        while skip(&mut json, b"[") || skip(&mut json, b",") || skip(&mut json, b"]") {}
+        let row = Start::of(json);
+        json = row.after;
+        (!row.fields.is_empty()).then_some(row)
+    })
+}
+
+/// All rows of the head must fit, because a word may be valid base64 by chance.
+fn are_etcd_rows(json: &[u8]) -> bool {
+    rows(json).next().is_some_and(|row| row.has_any(&ETCD_FIELDS) && base64_in(row.json("key")).is_some())
+        && rows(json).any(|row| row.shows_base64("key"))
+        && rows(json).all(|row| row.is_cut_off || (row.may_be_base64("key") && row.may_be_base64("value")))
+}
+
+fn are_consul_rows(json: &[u8]) -> bool {
+    let first = Start::of(json);
+    first.has(&["key"])
+        && first.has_only(&CONSUL_FIELDS)
+        && first.number("flags").is_some()
+        && first.shows_base64("value")
+        && rows(json).all(|row| row.is_cut_off || (row.has(&["value"]) && row.may_be_base64("value")))
 }
 
 fn of_text(text: &str, name: &str) -> Result<Format, String> {
@@ -126,8 +167,8 @@ struct Start<'a> {
     fields: Vec<(String, &'a [u8])>,
     /// Or it has a fault, which the reader of the format reports.
     is_cut_off: bool,
-    /// Another text comes after it.
-    is_followed: bool,
+    /// The head after its end.
+    after: &'a [u8],
 }
 
 impl<'a> Start<'a> {
@@ -141,8 +182,14 @@ impl<'a> Start<'a> {
             next::<IgnoredAny>(&mut rest);
         }
         start.is_cut_off = !skip(&mut rest, b"}");
-        start.is_followed = !start.is_cut_off && !rest.is_empty();
+        if !start.is_cut_off {
+            start.after = rest;
+        }
         start
+    }
+
+    fn is_followed(&self) -> bool {
+        !self.after.is_empty()
     }
 
     /// Empty if there is no such field.
@@ -150,10 +197,17 @@ impl<'a> Start<'a> {
         self.fields.iter().find(|(own, _)| own == name).map_or(&[], |(_, json)| json)
     }
 
-    /// The object in a field, or the first one of its array.
     fn inner(&self, name: &str) -> Start<'a> {
-        let json = self.json(name);
-        Start::of(json.strip_prefix(b"[").unwrap_or(json))
+        Start::of(self.json(name))
+    }
+
+    /// Empty if the field is no string.
+    fn string(&self, name: &str) -> String {
+        next(&mut self.json(name)).unwrap_or_default()
+    }
+
+    fn number(&self, name: &str) -> Option<u64> {
+        next(&mut self.json(name))
     }
 
     fn has(&self, names: &[&str]) -> bool {
@@ -172,16 +226,35 @@ impl<'a> Start<'a> {
         self.has_only(&[&VALUE_FIELDS[..], &OTHER_FIELDS].concat())
     }
 
-    fn is_etcd_row(&self) -> bool {
-        self.has_any(&ETCD_FIELDS) && base64_in(self.json("key")).is_some()
+    fn has_only_kvs(&self) -> bool {
+        self.has_only(&["kvs", "count", "more"]) && matches!(self.json("kvs"), [b'[' | b'n', ..])
     }
 
-    fn is_consul_row(&self) -> bool {
-        let value = self.json("value");
-        self.has(&["key"])
-            && self.has_only(&CONSUL_FIELDS)
-            && next::<u64>(&mut self.json("flags")).is_some()
-            && (self.is_cut_off || value.starts_with(b"null") || base64_in(value).is_some())
+    fn shows_base64(&self, name: &str) -> bool {
+        base64_in(self.json(name)).is_some_and(|bytes| shows_base64(&bytes))
+    }
+
+    /// A dump leaves an empty value out, or has `null` for it.
+    fn may_be_base64(&self, name: &str) -> bool {
+        matches!(self.json(name), [] | [b'"' | b'n', ..])
+            && STANDARD_PAD_INDIFFERENT.decode(self.string(name)).is_ok()
+    }
+
+    /// Of a node, or of etcd's gateway, which has the message twice and a status code of gRPC.
+    fn is_error(&self) -> bool {
+        let of_node = self.string("status") == "error" && self.has(&["error", "node_id"]);
+        let of_etcd = self.has_only(&["error", "message", "code"])
+            && self.string("error") == self.string("message")
+            && matches!(self.number("code"), Some(1..=16));
+        !self.string("message").is_empty() && (of_node || of_etcd)
+    }
+
+    /// The response of `/health`, or a listing that only counts.
+    fn is_node_state(&self) -> bool {
+        self.has(&["node_id"])
+            && matches!(self.string("status").as_str(), "success" | "healthy")
+            && matches!(self.string("role").as_str(), "leader" | "follower")
+            && self.number("version").is_some()
     }
 
     /// Whether each field is a row of a listing, which has no value after `--keys-only`. The first must be whole.
@@ -189,7 +262,7 @@ impl<'a> Start<'a> {
         let is_row = |(index, (_, json)): (usize, &(String, &[u8]))| {
             let (row, is_partial) = (Start::of(json), self.is_cut_off && index + 1 == self.fields.len());
             row.has_only_record_fields()
-                && if is_partial { index > 0 } else { next::<u64>(&mut row.json("version")).is_some() }
+                && if is_partial { index > 0 } else { row.number("version").is_some() }
         };
         !self.fields.is_empty() && self.fields.iter().enumerate().all(is_row)
     }

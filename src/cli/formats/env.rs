@@ -19,11 +19,24 @@ const BACKTICKS: &str = "the backticks are read as quotes, as by Node";
 const LONE_BACKTICK: &str = "the backtick is kept, although Node reads it as a quote";
 const ESCAPE: &str = "a backslash is read as an escape, although some parsers keep it";
 const BACKSLASH: &str = "a backslash is kept, although some parsers read it as an escape";
+const INNER_QUOTES: &str = "quotes within the value are kept, although a shell removes them";
+
+const QUOTING_ADVICE: &str = r#"write one pair of double quotes around all of it, as in "it's \"on\"""#;
+/// Files whose lines may pass for NAME=VALUE.
+const OTHER_EXTENSIONS: [&str; 5] = [".properties", ".toml", ".yaml", ".yml", ".ini"];
 
 /// Those of the notes above that apply to a value.
 type Choices = BTreeSet<&'static str>;
 
-pub(super) fn read(input: impl BufRead, sink: &mut Sink<'_>) -> Result<(), String> {
+pub(super) fn read(input: impl BufRead, name: &str, sink: &mut Sink<'_>) -> Result<(), String> {
+    let name = name.to_ascii_lowercase();
+    if let Some(extension) = OTHER_EXTENSIONS.iter().find(|end| name.trim_end_matches(".gz").ends_with(**end))
+    {
+        sink.notes.of_file.push(format!(
+            "this {extension} file is read as .env, which has other escapes and only strings: check the \
+             values, or convert it to JSON"
+        ));
+    }
     let mut lines = Lines { input, number: 0, ahead: VecDeque::new() };
     // A lone word may be part of a secret, so only its line is reported.
     let (mut lone_lines, mut has_values) = (Vec::new(), false);
@@ -68,8 +81,12 @@ fn is_continued_pem(text: &str, lines: &mut Lines<impl BufRead>) -> Result<bool,
     if !without_comment(text).contains("-----BEGIN") || text.contains("-----END") {
         return Ok(false);
     }
-    let is_body = |line: &str| assignment(line.trim_end().trim_end_matches('=')).is_none();
-    lines.look_ahead(|line| (!is_blank(line)).then(|| is_body(line)))
+    lines.look_ahead(|line| match assignment(line) {
+        _ if is_blank(line) => None,
+        // Padding, or an empty variable.
+        Some((_, rest)) if matches!(rest.trim(), "" | "=") => None,
+        other => Some(other.is_none()),
+    })
 }
 
 /// Whether the text begins like such a file. A lone word shows nothing, and `name: value` may as well be YAML, or `ERROR: text` a message.
@@ -112,6 +129,13 @@ fn is_expanded(rest: &str) -> bool {
     rest.starts_with(|c: char| c.is_ascii_alphabetic() || "_{($".contains(c))
 }
 
+/// Whether a backslash before this text is more likely an escape of a shell or of Java than part of a path.
+fn is_escaped(rest: &str) -> bool {
+    let code = rest.strip_prefix('u').and_then(|rest| rest.get(..4));
+    rest.starts_with([':', '=', '#', '!', ' ', '"', '\''])
+        || code.is_some_and(|code| code.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
 /// Backticks are quotes only around the whole value and within the line, because a password may begin with one.
 fn unquoted<'a>(text: &'a str, choices: &mut Choices) -> &'a str {
     let value = match text.trim_start().strip_prefix('`').and_then(|rest| rest.split_once('`')) {
@@ -124,6 +148,12 @@ fn unquoted<'a>(text: &'a str, choices: &mut Choices) -> &'a str {
             choices.extend(value.starts_with('`').then_some(LONE_BACKTICK));
             choices.extend(value.contains('#').then_some(HASH));
             choices.extend(value.ends_with('\\').then_some(BACKSLASH));
+            // JSON has its own quotes and escapes.
+            if !value.starts_with(['{', '[']) {
+                let has_pair = ['"', '\''].iter().any(|quote| value.matches(*quote).count() > 1);
+                choices.extend(has_pair.then_some(INNER_QUOTES));
+                choices.extend(value.split('\\').skip(1).any(is_escaped).then_some(BACKSLASH));
+            }
             value
         }
     };
@@ -151,7 +181,9 @@ fn quoted(
             let rest = chars.as_str();
             match c {
                 _ if c == quote && is_blank(rest) => return Ok(value),
-                _ if c == quote => return Err(format!("text follows the closing {quote}")),
+                _ if c == quote => {
+                    return Err(format!("text follows the closing {quote} ({QUOTING_ADVICE})"));
+                }
                 '\\' if quote == '\'' && is_last_backslash(rest, choices.contains(ESCAPE), lines)? => {
                     value.push(c);
                     choices.insert(BACKSLASH);
@@ -185,6 +217,13 @@ fn is_last_backslash(rest: &str, has_escapes: bool, lines: &mut Lines<impl BufRe
     let Some(after) = rest.strip_prefix('\'').filter(|after| is_blank(after)) else { return Ok(false) };
     let closes = |line: &str| {
         let bare = line.replace(r"\\", "_").replace(r"\'", "_");
+        // The lines after this one belong to its value.
+        let opens_value = assignment(line).is_some_and(|(_, rest)| {
+            rest.trim_start().starts_with('"') && bare.replace("\\\"", "_").matches('"').count() == 1
+        });
+        if opens_value && !has_escapes {
+            return Some(false);
+        }
         let (_, tail) = bare.split_once('\'')?;
         let stands_alone = is_blank(line) || assignment(line).is_some();
         Some(is_blank(tail) && (has_escapes || !stands_alone))

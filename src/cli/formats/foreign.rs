@@ -11,7 +11,6 @@ use serde::de::Error;
 use serde_json::value::RawValue;
 
 use super::stream::{Fields, Objects, Within, each_text};
-use super::values::is_own_lock;
 use super::{Record, Sink, json_value, string_value};
 use crate::store::consul::Item;
 
@@ -23,7 +22,7 @@ pub(super) fn read_consul(input: impl Read, sink: &mut Sink<'_>) -> Result<(), S
     let mut take = |mut fields: Fields| {
         let key: String = fields.take("key", "a string")?.ok_or("an object has no \"key\"")?;
         if ETCD_FIELDS.iter().any(|name| fields.0.contains_key(*name)) {
-            return Err("use --format etcd, which decodes the keys too: a row of etcd is".into());
+            sink.note("it looks like a row of etcd, and only --format etcd decodes the key", &key);
         }
         if !fields.0.contains_key("value") {
             return Err(format!("key {key:?}: it has no \"value\""));
@@ -41,10 +40,6 @@ pub(super) fn read_consul(input: impl Read, sink: &mut Sink<'_>) -> Result<(), S
             0 => value_of(&item.bytes)?,
             _ => json_value(item.to_value().as_str().to_owned())?,
         };
-        if is_own_lock(value.get()) {
-            sink.skip_possible_lock(&key);
-            return Ok(());
-        }
         sink.push(Record { key, value, ttl: None })
     };
     each_text(input, |parser| parser.deserialize_any(Objects(&mut take)))

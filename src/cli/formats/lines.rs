@@ -36,7 +36,7 @@ pub(super) const VALUE_FIELDS: [&str; 3] = ["value", "value_text", "value_base64
 pub(super) const OTHER_FIELDS: [&str; 7] =
     ["key", "ttl", "ttl_ms", "version", "binary", "expires_in_ms", "leased"];
 
-pub(super) const BASE64_ADVICE: &str =
+const BASE64_ADVICE: &str =
     "--format consul decodes the values, --format etcd the keys too, and --format jsonl neither";
 
 /// Different names of ignored fields that are reported: a file may have any number.
@@ -150,21 +150,34 @@ fn read_record(mut fields: Fields, sink: &mut Sink<'_>) -> Result<(), String> {
         Some(digits) if digits.bytes().all(|byte| byte.is_ascii_digit()) => digits.to_owned(),
         _ => fields.take("key", "a string")?.ok_or("an object has no \"key\"")?,
     };
-    record_of(key, fields, sink)?.map_or(Ok(()), |record| sink.push(record))
+    record_of(key, fields, Source::Lines, sink)?.map_or(Ok(()), |record| sink.push(record))
+}
+
+/// Each takes the fields of the other too, but there they may mean something else.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    Lines,
+    Listing,
 }
 
 /// Reads a row of an export or of a listing. `None` if it is left out.
 pub(super) fn record_of(
     key: String,
     mut fields: Fields,
+    source: Source,
     sink: &mut Sink<'_>,
 ) -> Result<Option<Record>, String> {
     if fields.is_true("leased") {
-        sink.skip_leased(&key);
-        return Ok(None);
+        let is_listed = ["version", "expires_in_ms"].iter().any(|name| fields.0.contains_key(*name));
+        if source == Source::Listing || is_listed {
+            sink.skip_leased(&key);
+            return Ok(None);
+        }
+        sink.note("copied without a lease, although its row has \"leased\"", &key);
     }
     let of_key = |problem: String| format!("key {key:?}: {problem}");
-    let (value, ttl) = (read_value(&mut fields).map_err(of_key)?, read_ttl(&mut fields).map_err(of_key)?);
+    let value = read_value(&key, &mut fields, sink).map_err(of_key)?;
+    let ttl = read_expiry(&key, &mut fields, source, sink).map_err(of_key)?;
     if fields.is_true("binary") && !envelope::is_envelope(value.get()) {
         sink.note("the field \"binary\" is ignored: bytes belong into \"value_base64\"", &key);
     }
@@ -177,13 +190,14 @@ pub(super) fn record_of(
     Ok(Some(Record { key, value, ttl }))
 }
 
-fn read_value(fields: &mut Fields) -> Result<Box<RawValue>, String> {
+fn read_value(key: &str, fields: &mut Fields, sink: &mut Sink<'_>) -> Result<Box<RawValue>, String> {
     let (bytes, text) = (fields.take_base64("value_base64")?, fields.take("value_text", "a string")?);
     // `jq '{value, value_base64}'` gives null for the one that is missing.
     let mut value = fields.0.remove("value").filter(|value| bytes.is_none() || value.get() != "null");
     if (fields.is_true("binary") || bytes.is_some())
         && let Some(envelope) = value.as_ref().and_then(|value| respelled_envelope(value.get()))
     {
+        sink.note("read as bytes instead of a JSON object, because its row marks it as binary", key);
         value = Some(json_value(envelope)?);
     }
     match (value, text, bytes) {
@@ -197,13 +211,37 @@ fn read_value(fields: &mut Fields) -> Result<Box<RawValue>, String> {
     }
 }
 
+fn read_expiry(
+    key: &str,
+    fields: &mut Fields,
+    source: Source,
+    sink: &mut Sink<'_>,
+) -> Result<Option<Ttl>, String> {
+    let mut lenient = |name: &str, ttl: Result<Option<Ttl>, String>| {
+        match &ttl {
+            Ok(None) => {}
+            Ok(Some(_)) => sink.note(&format!("the field {name} is read as its TTL"), key),
+            Err(_) => sink.note(&format!("the field {name} is ignored, because it is no valid TTL"), key),
+        }
+        ttl.unwrap_or_default()
+    };
+    let (ttl, left) = (read_ttl(fields), read_time_left(fields));
+    Ok(match source {
+        Source::Lines => ttl?.or_else(|| lenient("\"expires_in_ms\"", left)),
+        Source::Listing => lenient("\"ttl\" or \"ttl_ms\"", ttl).or(left?),
+    })
+}
+
+fn read_time_left(fields: &mut Fields) -> Result<Option<Ttl>, String> {
+    fields.take::<u64>("expires_in_ms", "a whole number")?.map(|left_ms| ttl_of(left_ms.max(1))).transpose()
+}
+
 fn read_ttl(fields: &mut Fields) -> Result<Option<Ttl>, String> {
     let text = fields.take::<String>("ttl", "a string with a unit, such as \"30s\"")?;
-    let left_ms = fields.take::<u64>("expires_in_ms", "a whole number")?.map(|left_ms| left_ms.max(1));
     match (text, fields.take("ttl_ms", "a whole number")?) {
         (Some(_), Some(_)) => Err("it has both \"ttl\" and \"ttl_ms\"".into()),
         (Some(text), None) => Ttl::parse(&text).map(Some),
-        (None, ttl_ms) => ttl_ms.or(left_ms).map(ttl_of).transpose(),
+        (None, ttl_ms) => ttl_ms.map(ttl_of).transpose(),
     }
 }
 

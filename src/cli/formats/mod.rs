@@ -2,6 +2,8 @@
 //!
 //! Every reader streams: it holds one record at a time, and hands it to a [`Sink`]. A reader that has returned `Ok` has seen the whole
 //! input. Its error names the place and the fault, but not the file.
+//!
+//! Only what is unmistakable is rejected or left out. A guess adds to the [`Notes`].
 
 mod backup;
 mod detect;
@@ -27,7 +29,7 @@ use crate::input;
 use crate::store::{PROBE_PREFIX, Ttl, is_reserved};
 pub(super) use lines::ExportWriter;
 pub(super) use notes::Notes;
-pub(super) use values::{has_session, is_lock};
+pub(super) use values::{has_session, is_lock, may_be_lock};
 
 /// Bytes at the start of the input that decide its format.
 const HEAD_BYTES: u64 = 64 << 10;
@@ -74,11 +76,12 @@ impl Sink<'_> {
     fn push(&mut self, record: Record) -> Result<(), String> {
         let json = record.value.get();
         let envelope = if self.is_exact { None } else { values::respelled_envelope(json) };
-        if has_session(envelope.as_deref().unwrap_or(json))
-            || (record.ttl.is_some() && values::is_own_lock(json))
-        {
+        if has_session(envelope.as_deref().unwrap_or(json)) || (record.ttl.is_some() && is_lock(json)) {
             self.notes.leave_out("a lock cannot be copied", &record.key);
             return Ok(());
+        }
+        if (record.ttl.is_some() || !self.is_exact) && may_be_lock(json) {
+            self.note("copied, although it may be a lock. If it is one, delete the copy", &record.key);
         }
         if envelope.is_some() {
             self.note(
@@ -101,14 +104,6 @@ impl Sink<'_> {
     /// Without its lease, the lock or the registration of a dead program would stay for ever.
     fn skip_leased(&mut self, key: &str) {
         self.notes.leave_out("a lease cannot be copied", key);
-    }
-
-    /// For the value of a lock, in a file that does not say which keys expire.
-    fn skip_possible_lock(&mut self, key: &str) {
-        self.notes.leave_out(
-            "it may be a lock, which cannot be copied. `quorate export` tells locks from data",
-            key,
-        );
     }
 
     fn note(&mut self, what: &str, key: &str) {
@@ -138,8 +133,8 @@ pub(super) fn read(
     if head.trim_ascii().is_empty() && (head.len() as u64) < HEAD_BYTES {
         return Err("it is empty".into());
     }
-    let is_chosen = format.is_some();
-    let format = format.map_or_else(|| detect::format_of(&head, name), Ok)?;
+    let (is_chosen, mut notes) = (format.is_some(), Notes::default());
+    let format = format.map_or_else(|| detect::format_of(&head, name, &mut notes.of_file), Ok)?;
     let (whole, mut remarks) = (head.as_slice().chain(rest), 0);
     let input: Box<dyn Read> = match format {
         Format::Export | Format::Jsonl if terminal::has_export(&head) => {
@@ -148,14 +143,14 @@ pub(super) fn read(
         _ => Box::new(whole),
     };
     let (input, is_exact) = (BufReader::new(input), matches!(format, Format::Export | Format::Backup));
-    let mut sink = Sink { take, is_exact, notes: Notes::default() };
+    let mut sink = Sink { take, is_exact, notes };
     match format {
         Format::Export => lines::read_export(input, &mut sink),
         Format::Backup => backup::read(input, &mut sink),
         Format::Data => json::read_listing(input, &mut sink),
         Format::Json => json::read_object(input, is_chosen, &mut sink),
         Format::Jsonl => lines::read(input, is_chosen, &mut sink),
-        Format::Env => env::read(input, &mut sink),
+        Format::Env => env::read(input, name, &mut sink),
         Format::Consul => foreign::read_consul(input, &mut sink),
         Format::Etcd => foreign::read_etcd(input, detect::has_rows(&head), is_chosen, &mut sink),
     }?;

@@ -20,7 +20,7 @@ pub(in crate::cli) struct Notes {
 }
 
 impl Notes {
-    pub(super) fn add(&mut self, what: &str, key: &str) {
+    pub(in crate::cli) fn add(&mut self, what: &str, key: &str) {
         self.list(what, key, LISTED_MAX);
     }
 

@@ -145,6 +145,10 @@ fn the_values_of_an_env_file_stay_strings_with_a_note_where_parsers_differ() {
         (r#"A={"a": 1}"#, r#"{"a": 1}"#, ""),
         ("A=“é”", "“é”", ""),
         (r#"A="\é""#, r"\é", ""),
+        (r"A=jdbc\:postgresql\://db", r"jdbc\:postgresql\://db", "backslash is kept"),
+        (r"A=caf\u00e9", r"caf\u00e9", "backslash is kept"),
+        (r"A=C:\users", r"C:\users", ""),
+        ("A=a'b c'", "a'b c'", "quotes within"),
         ("A=#fff", "#fff", "a # without"),
         ("A=http://h/?a=b#c", "http://h/?a=b#c", "a # without"),
         ("A=$HOME it's", "$HOME it's", "$ is kept"),
@@ -171,6 +175,12 @@ fn the_values_of_an_env_file_stay_strings_with_a_note_where_parsers_differ() {
     }
     check("A='C:\\'\nB=1\nC='#f'", Format::Env, &[r#"A="C:\\""#, r#"B="1""#, "C=\"#f\""]);
     check("A=-----BEGIN\nB=1", Format::Env, &[r#"A="-----BEGIN""#, r#"B="1""#]);
+    check("A=-----BEGIN\nB=", Format::Env, &[r#"A="-----BEGIN""#, r#"B="""#]);
+    check("A='C:\\'\nB=\"x\n5'\n\"", Format::Env, &[r#"A="C:\\""#, r#"B="x\n5'\n""#]);
+    for (name, warnings) in [("a.properties", 1), ("a.TOML.gz", 1), ("a.yaml", 1), ("a.toml/.env", 0)] {
+        let (_, notes) = read(&b"a = 1"[..], None, name, &mut |_| Ok(())).unwrap();
+        assert_eq!(notes.of_file.len(), warnings, "{name}");
+    }
     assert!(parsed(b"Unauthorized\n", Some(Format::Env)).unwrap_err().contains("no line has"));
     let notes = check("A: x=y # c\nB: 'b'\nC=c", Format::Env, &[r#"A="x=y""#, r#"B="b""#, r#"C="c""#]);
     assert!(notes[0].contains(r#""A", "B": NAME: VALUE"#), "{notes:?}");
@@ -190,15 +200,19 @@ fn the_rows_of_a_dump_are_read_like_the_whole() {
         (ETCD, format!("{kvs:#}")),
         (ETCD, format!(r#"{{"kvs":{kvs},"count":6}}"#)),
     ] {
-        assert_eq!(parsed(part.as_bytes(), None), parsed(whole.as_bytes(), None), "{part}");
+        let (format, records, mut notes) = parsed(part.as_bytes(), None).unwrap();
+        assert!(notes.pop().unwrap().contains("base64 is decoded"), "{part}");
+        assert_eq!(Ok((format, records, notes)), parsed(whole.as_bytes(), None), "{part}");
     }
-    assert!(parsed(kvs.to_string().as_bytes(), Some(Format::Consul)).unwrap_err().contains("--format etcd"));
+    let row = br#"[{"key":"a","mod_revision":1,"value":"YQ=="}]"#;
+    let (_, records, notes) = parsed(row, Some(Format::Consul)).unwrap();
+    assert!(records == [r#"a="a""#] && notes[0].contains("--format etcd"), "{records:?} {notes:?}");
     check(r#"{"key":"a","flags":0,"value":"ODA4MA=="}"#, Format::Consul, &[r#"a="8080""#]);
     let notes = check(r#"{"key":"a","value":"ODA4MA=="}"#, Format::Jsonl, &[r#"a="ODA4MA==""#]);
     assert!(notes[0].contains("look like base64"), "{notes:?}");
     assert_eq!(check(r#"{"key":"a","value":"test"}"#, Format::Jsonl, &[r#"a="test""#]), [""; 0]);
     let notes = check(r#"{"kvs":[{"key":"/w==","mod_revision":1,"value":"YQ=="}]}"#, Format::Etcd, &[]);
-    assert_eq!(notes, [r#"key "\xff": it is not UTF-8"#]);
+    assert_eq!(notes[1], r#"key "\xff": it is not UTF-8"#);
 }
 
 #[test]
@@ -218,7 +232,7 @@ fn the_row_of_a_listing_keeps_its_bytes_and_its_ttl_in_any_spelling() {
     // `jq -S` moves the fields that mark a listing out of the head.
     let rows = vec![r#""a":{"value":1,"version":1}"#; 3_000].join(",");
     let sorted = format!(r#"{{"count":3000,"data":{{{rows}}},"status":"success"}}"#);
-    assert!(parsed(sorted.as_bytes(), None).unwrap_err().contains("--format data"));
+    assert!(parsed(sorted.as_bytes(), None).unwrap().2[0].contains("--format data"));
     assert_eq!(parsed(sorted.as_bytes(), Some(Format::Data)).unwrap().1.len(), 3_000);
 }
 
@@ -237,15 +251,10 @@ fn a_lock_is_left_out_but_other_data_with_a_holder_is_not() {
         |rest| format!("{{\"quorate_export\":1}}\n{{\"key\":\"a\",\"value\":{lock}{rest}}}\n{{\"count\":1}}");
     for (input, format) in [
         (export(",\"ttl_ms\":9000"), Format::Export),
-        (listing(&format!(r#""a":{{"value":{lock},"version":1}}"#)), Format::Data),
+        (listing(&format!(r#""a":{{"value":{lock},"expires_in_ms":5}}"#)), Format::Data),
         (format!(r#"{{"a":{session}}}"#), Format::Json),
         (format!(r#"{{"key":"a","value":{session},"binary":true}}"#), Format::Jsonl),
-        (r#"{"key":"a","value":1,"leased":true}"#.into(), Format::Jsonl),
-        (
-            r#"[{"key":"a","flags":0,"value":"eyJob2xkZXIiOiJoIiwiaWQiOiIwMTIzNDU2Nzg5YWJjZGVmIn0="}]"#
-                .into(),
-            Format::Consul,
-        ),
+        (r#"{"key":"a","value":1,"version":1,"leased":true}"#.into(), Format::Jsonl),
     ] {
         assert!(check(&input, format, &[])[0].contains("cannot be copied"), "{input}");
     }
@@ -263,9 +272,47 @@ fn a_lock_is_left_out_but_other_data_with_a_holder_is_not() {
         Format::Data,
         &[r#"a={"holder":"h","id":"7"}"#],
     );
-    let leased = r#"{"key":"a","value":1,"leased":true}"#.repeat(30);
+    let leased = r#"{"key":"a","value":1,"version":1,"leased":true}"#.repeat(30);
     let (_, notes) = read(leased.as_bytes(), None, "", &mut |_| Ok(())).unwrap();
     assert_eq!((notes.left_out, String::from_iter(notes.lines()).matches("\"a\"").count()), (30, 30));
+}
+
+/// Keeps out ordinary data that is rejected or left out for what it resembles.
+#[test]
+fn a_guess_only_warns() {
+    let warns = |input: &str, count: usize, first: &str, warning: &str| {
+        let (_, records, notes) = parsed(input.as_bytes(), None).expect(input);
+        assert_eq!((records.len(), records[0].as_str()), (count, first), "{input}");
+        assert!(notes.concat().contains(warning), "{input}: {notes:?}");
+    };
+    warns(r#"{"api":{"version":2}}"#, 1, r#"api={"version":2}"#, "of a listing");
+    warns(r#"{"data":{"a":{"version":2}}}"#, 1, r#"data={"a":{"version":2}}"#, "--format data");
+    warns(r#"{"kvs":["a"],"count":1}"#, 2, r#"kvs=["a"]"#, "dump of etcd");
+    warns(r#"{"code":1,"error":"red","message":"blue"}"#, 3, "code=1", "error response");
+    warns(r#"{"node_id":1,"status":"on","role":"db","version":2}"#, 4, "node_id=1", "node's response");
+    warns(r#"[{"key":"a","value":"YQ=="}]"#, 1, r#"a="YQ==""#, "look like base64");
+    warns(r#"[{"key":"name","value":"prod","mod_revision":1}]"#, 1, r#"name="prod""#, "is ignored");
+    for (first, record) in [
+        (r#"{"key":"a","flags":0,"value":null}"#, "a=null"),
+        (r#"{"key":"a","flags":0,"value":"YQ=="}"#, r#"a="YQ==""#),
+        (r#"{"key":"YQ==","mod_revision":1,"value":""}"#, r#"YQ==="""#),
+    ] {
+        warns(&format!(r#"{first} {{"key":"b","value":2}}"#), 2, record, "is ignored");
+    }
+    for (rest, record, warning) in [
+        (r#"1,"leased":true"#, "a=1", "without a lease"),
+        (r#"1,"expires_in_ms":-1"#, "a=1", "no valid TTL"),
+        (r#"1,"expires_in_ms":5000"#, "a=1 5000ms", "read as its TTL"),
+        (r#"{"$base64":"/w=="},"binary":true"#, r#"a={"$base64" :"/w=="}"#, "read as bytes"),
+        (r#"{"holder":"h","id":"7"},"ttl":"5s""#, r#"a={"holder":"h","id":"7"} 5000ms"#, "may be a lock"),
+    ] {
+        warns(&format!(r#"{{"key":"a","value":{rest}}}"#), 1, record, warning);
+    }
+    warns(&listing(r#""a":{"value":1,"ttl":30}"#), 1, "a=1", "no valid TTL");
+    let lock = r#"{"holder":"h","id":"0123456789abcdef"}"#;
+    warns(&listing(&format!(r#""a":{{"value":{lock}}}"#)), 1, &format!("a={lock}"), "may be a lock");
+    let dump = r#"[{"key":"a","flags":0,"value":"eyJob2xkZXIiOiJoIiwiaWQiOiIwMTIzNDU2Nzg5YWJjZGVmIn0="}]"#;
+    warns(dump, 1, &format!("a={lock:?}"), "may be a lock");
 }
 
 #[test]
@@ -299,24 +346,19 @@ fn what_cannot_be_read_is_named() {
         (br#"{"status":"error","error":"forbidden","message":"no","node_id":"n"}"#, "error response: \"no\""),
         (br#"{"error":"no","code":3,"message":"no"}"#, "error response"),
         (br#"{"status":"success","node_id":"n","role":"leader","version":1,"count":1}"#, "no listing"),
-        (br#"{"a":{"value":1,"version":1}}"#, "of a listing"),
-        (br#"{"a":{"version":1}}"#, "of a listing"),
-        (br#"{"data":{"theme":{"value":"dark","version":2}}}"#, "--format data"),
         (br#"{"status":"healthy","node_id":"n","version":1,"role":"leader"}"#, "no listing"),
-        (br#"{"kvs":null,"count":null}"#, "dump of etcd"),
-        (br#"{"kvs":[],"count":0}"#, "dump of etcd"),
-        (br#"{"key":"a","flags":1,"value":"test"}"#, "may be base64"),
+        (br#"{"key":"a","flags":1,"value":"test"}"#, "--format consul"),
         (b"KEY=-----BEGIN\nMIIBabc\nQUJD==", "need quotes, in the value of KEY at line 1"),
         (b"A='C:\\'\nB C\nD=1", "expected at line 2"),
         (br#"{"key":"a","value":"b","value_base64":"YQ=="}"#, "more than one value"),
         (b"A=1\nB=\"x\nC=2\n", "closing \" is missing, in the value of B at line 2"),
         (b"A='x'y", "text follows"),
+        (br"A='it'\''s'", r#"as in "it's \"on\"")"#),
         (b"A=1\nB=caf\xe9", "line 2 is not UTF-8"),
         (b"A=1\rB=2\r", "CR without an LF"),
         (b"{\"a\":1,\n}", "trailing comma at line 2"),
         (b"{\"id\":1}\n{\"id\":2}", "--format json"),
         (br#"{"key":"a","value":1,"other":2}"#, "--format jsonl if it is one key"),
-        (br#"[{"key":"a","value":"YQ=="}]"#, "--format consul"),
         (br#"[{"key":"a","flags":0,"value":"%"}]"#, "base64"),
         (b"{\"key\":\"a\",\"value\":1}\n{\"key\":\"b\"}\n", "key \"b\": it has no \"value\" at line 2"),
         (br#"{"key":"a","value":1,"ttl":30}"#, "with a unit"),

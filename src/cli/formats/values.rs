@@ -23,16 +23,17 @@ fn lock_of(json: &[u8]) -> Option<(String, usize)> {
     Some((string("holder").and(string("id"))?, fields.len()))
 }
 
-/// Whether a key with a TTL and this value is a lock, of whatever client.
+/// Whether it is exactly what our clients write for a lock. The key must have a TTL too.
 pub(in crate::cli) fn is_lock(json: &str) -> bool {
-    lock_of(json.as_bytes()).is_some()
+    let is_hex = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+    let is_random = |id: &str| matches!(id.len(), 16 | 32) && id.bytes().all(is_hex);
+    json.contains("holder")
+        && lock_of(json.as_bytes()).is_some_and(|(id, count)| count == 2 && is_random(&id))
 }
 
-/// Whether it is exactly what our clients write for a lock, or the text of that in a Consul dump. Other data may have a holder too.
-pub(super) fn is_own_lock(json: &str) -> bool {
-    let is_random = |id: &str| matches!(id.len(), 16 | 32) && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    json.contains("holder")
-        && lock_of(&bytes_of(json)).is_some_and(|(id, count)| count == 2 && is_random(&id))
+/// Whether it has the fields of a lock, as other data may too. A Consul dump has them as text.
+pub(in crate::cli) fn may_be_lock(json: &str) -> bool {
+    json.contains("holder") && lock_of(&bytes_of(json)).is_some()
 }
 
 /// The envelope that this was, if it has the fields of one but not its spelling.

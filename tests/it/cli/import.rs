@@ -65,23 +65,25 @@ fn import_in_a_race(leader: &Process, file: &str, value: &'static str) -> (i32, 
     };
     let url = format!("http://{}", proxies.rewriting(addr, Arc::new(race)));
     let (code, _, stderr) = ask(&url, &["import", "-"], file.as_bytes());
-    assert_eq!(contents(leader)["raced"], value, "{stderr}");
     (code, stderr)
 }
 
 #[test]
-fn a_key_that_changes_between_the_read_and_the_write_is_not_overwritten() {
+fn a_lock_that_is_acquired_during_an_import_stays_but_data_is_overwritten() {
     in_both_modes(&[], |leader, _| {
+        let lock = r#"{"holder":"h","id":"0123456789abcdef"}"#;
         for file in ["raced=x", "a=1\nraced=x\nb=1"] {
-            let (code, stderr) = import_in_a_race(leader, file, r#"{"holder":"h","id":"1"}"#);
+            let (code, stderr) = import_in_a_race(leader, file, lock);
+            assert_eq!(contents(leader)["raced"], lock, "{stderr}");
             assert!(code == 0 && stderr.contains("\"raced\": left alone"), "{stderr}");
             done(leader, &["delete", "raced"], "");
         }
-        let (code, stderr) = import_in_a_race(leader, "c=1\nraced=x\nd=1", "0");
+        let (code, stderr) = import_in_a_race(leader, "c=1\nraced=x\nd=1", r#"{"holder":"Ada","id":"7"}"#);
         assert!(
-            code == 1 && stderr.contains("\"raced\": not written") && stderr.contains("2 of 3"),
+            code == 0 && stderr.contains("keeps changing") && stderr.contains("may be a lock"),
             "{stderr}"
         );
+        assert_eq!(contents(leader)["raced"], "\"x\"");
         assert_eq!(done(leader, &["ls"], ""), "a\nb\nc\nd\nraced\n");
     });
 }
@@ -102,7 +104,9 @@ fn an_unchanged_key_keeps_its_version_unless_a_ttl_is_involved() {
         }
         consul::done(leader, "PUT /v1/kv/port", "8080");
         let before = read("port");
-        done(follower, &["import", "-"], r#"{"key":"port","flags":0,"value":"ODA4MA=="}"#);
+        let row = br#"{"key":"port","flags":0,"value":"ODA4MA=="}"#;
+        let (code, _, stderr) = ask(&follower.url(), &["import", "-"], row);
+        assert!(code == 0 && stderr.contains("keeps its JSON type"), "{stderr}");
         assert_eq!(read("port"), before);
     });
 }

@@ -76,7 +76,9 @@ impl<'a> Lifetimes<'a> {
 
     /// Of a key that was read at this version.
     pub(super) async fn of(&self, key: &str, version: u64) -> Result<Lifetime, CliError> {
-        let of_row = |row: &Row| if row.version == version { row.lifetime() } else { Lifetime::MayExpire };
+        let of_row = |row: &Row| {
+            if row.version == version || row.leased { row.lifetime() } else { Lifetime::MayExpire }
+        };
         if let Some(listed) = &self.listed
             && version <= self.session.version
         {

@@ -13,7 +13,7 @@ use super::spool::{Put, Spool, store_bytes};
 use crate::cli::CliError;
 use crate::cli::bulk::{Session, progress};
 use crate::cli::commands::kv::AckOptions;
-use crate::cli::formats::{Format, has_session, is_lock};
+use crate::cli::formats::{Format, has_session, is_lock, may_be_lock};
 use crate::cli::target::{Effect, NodeRequest, QueryParams, Retry, parse};
 use crate::config::format_size;
 use crate::store::consul::Item;
@@ -32,6 +32,7 @@ pub(super) enum Action {
 
 pub(super) struct Step {
     pub action: Action,
+    pub warning: Option<&'static str>,
     /// The action is right as long as the key is at this version; 0 if it does not exist.
     pub version: u64,
     /// What the key takes in the store now, assuming the TTL of the file.
@@ -60,6 +61,7 @@ impl Planner<'_> {
         let mut steps = Vec::new();
         for (put, Found { value, version }) in batch.iter().zip(self.read(batch).await?) {
             let json = value.as_ref().map(Value::as_str);
+            let mut warning = None;
             let action = match json {
                 None => Action::Write,
                 Some(_) if self.keeps_existing => Action::Keep,
@@ -67,14 +69,20 @@ impl Planner<'_> {
                 Some(json) => match self.lifetimes.of(&put.key, version).await? {
                     Lifetime::Leased => Action::Held,
                     Lifetime::MayExpire if is_lock(json) => Action::Held,
+                    Lifetime::MayExpire if may_be_lock(json) => {
+                        warning = Some("its value in the cluster is taken for data, but may be a lock");
+                        Action::Write
+                    }
                     Lifetime::Permanent if put.ttl.is_none() && self.is_same(json, put.value.get()) => {
+                        warning = (json != put.value.get())
+                            .then_some("it has these bytes already, and keeps its JSON type");
                         Action::Unchanged
                     }
                     _ => Action::Write,
                 },
             };
             let held_bytes = json.map_or(0, |json| store_bytes(&put.key, json, put.ttl));
-            steps.push(Step { action, version, held_bytes });
+            steps.push(Step { action, warning, version, held_bytes });
         }
         Ok(steps)
     }

@@ -1,6 +1,7 @@
 //! Sends the batches of an import, several at a time. Each is an idempotent transaction, so a failover neither loses nor repeats one.
 //!
 //! Every write is a compare-and-swap with the version that its plan rests on, so a lock that is acquired meanwhile is safe too.
+//! Only the last try at a key that others keep filling with data is unconditional.
 //!
 //! Of a key that a file has twice, the last value counts. So a batch waits while another one with one of its keys is in flight.
 
@@ -100,7 +101,12 @@ impl Sender<'_> {
             let (writes, others): (Vec<_>, Vec<_>) =
                 part.into_iter().zip(steps).partition(|(_, step)| step.action == Action::Write);
             others.iter().for_each(count);
-            if self.try_write(&writes).await? {
+            let is_forced = tries >= TRIES_MAX && matches!(&writes[..], [(_, step)] if step.version > 0);
+            if self.try_write(&writes, is_forced).await? {
+                if is_forced {
+                    let warning = "overwritten, although another client keeps changing it";
+                    self.tally.borrow_mut().notes.add(warning, &writes[0].0.key);
+                }
                 writes.iter().for_each(count);
                 continue;
             }
@@ -122,14 +128,14 @@ impl Sender<'_> {
     }
 
     /// Returns false if a key is at another version, and nothing was written.
-    async fn try_write(&self, writes: &[(Put, Step)]) -> Result<bool, CliError> {
+    async fn try_write(&self, writes: &[(Put, Step)], is_forced: bool) -> Result<bool, CliError> {
         if self.tally.borrow().is_interrupted {
             return Err(CliError::Failed("interrupted".into()));
         }
         self.tally.borrow_mut().unconfirmed += writes.len() as u64;
         let outcome = match writes {
             [] => Ok(true),
-            [(put, step)] => self.write_alone(put, step.version).await,
+            [(put, step)] => self.write_alone(put, (!is_forced).then_some(step.version)).await,
             _ => self.write_together(writes).await,
         };
         if !matches!(outcome, Err(CliError::UnknownOutcome(_))) {
@@ -156,13 +162,17 @@ impl Sender<'_> {
     }
 
     /// It may be larger or deeper than a transaction takes. `/write` is preferred, because proxies limit and normalise paths.
-    async fn write_alone(&self, Put { key, value, ttl }: &Put, version: u64) -> Result<bool, CliError> {
+    async fn write_alone(
+        &self,
+        Put { key, value, ttl }: &Put,
+        version: Option<u64>,
+    ) -> Result<bool, CliError> {
         #[derive(Serialize)]
         struct Body<'a> {
             key: &'a str,
             value: &'a RawValue,
         }
-        let query = self.planner.acks.query().with("ttl", *ttl).with("if_version", Some(version));
+        let query = self.planner.acks.query().with("ttl", *ttl).with("if_version", version);
         let request = match self.limits.fits_write(key, value.get()) {
             true => idempotent(NodeRequest::post("/write", query, &Body { key, value })?),
             false => {

@@ -30,6 +30,9 @@ pub(super) struct Tally {
 
 impl Tally {
     pub(super) fn count(&mut self, key: &str, step: &Step) {
+        if let Some(warning) = step.warning {
+            self.notes.add(warning, key);
+        }
         match step.action {
             Action::Write => {
                 self.written += 1;
