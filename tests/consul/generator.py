@@ -255,6 +255,7 @@ class Generator:
                 Request("GET", "session/info/", pick([session, ""]), is_malformed=True),
                 Request("GET", "session/node/"),
                 Request("GET", "kv/", pick([f"/{self.prefix}a", f"{self.prefix}/a//"]), pick([{}, {"keys": None}])),
+                Request("PUT", "kv/", f"{self.prefix}/merged", body=b"x"),
                 Request("GET", "catalog/datacenters"),
             ]
         )

@@ -91,8 +91,6 @@ class Store:
             headers["x-consul-lastcontact"] = "0"
         if is_json(response):
             body = self._json(request, response.json())
-        elif response.is_redirect:
-            body = response.headers["location"]
         elif status >= 400 and response.content:
             words = status in PROTOCOL and PROTOCOL[status].search(response.text)
             body = f"error: {words[0] if words else ''}"
@@ -103,7 +101,7 @@ class Store:
     def _header_index(self, request, response):
         index = int(response.headers["x-consul-index"])
         if request.route == "kv/" and response.is_success and not {"recurse", "keys"} & set(request.query):
-            return self._index(request.subject, index)
+            return self._index(re.sub("/+", "/", request.subject).lstrip("/"), index)
         # Any other index counts changes elsewhere too. A client needs it to be positive, and to cover what it has got.
         shown = response.json() if is_json(response) and request.route == "kv/" else []
         newest = max((entry["ModifyIndex"] for entry in shown if isinstance(entry, dict)), default=1)
@@ -158,7 +156,12 @@ class Reference(Store):
         if request.route == "txn" and isinstance(request.body, list):
             self._before, self._sent = self.entries, list(self._supported(request.body))
             request = replace(request, body=[operation for _, operation in self._sent])
-        return super().send(request, node)
+        response = super().send(request, node)
+        # We serve the path that it redirects to.
+        if response.is_redirect:
+            url = response.url.join(response.headers["location"])
+            return http.request(request.method, url, content=response.request.content, headers=request.headers)
+        return response
 
     def _supported(self, operations):
         """Yields equivalent operations, each with the position of its original."""

@@ -103,12 +103,6 @@ impl Gate {
     }
 
     async fn not_found(&self, request: Request) -> Response {
-        // A client of Consul would take a 404 for a missing key.
-        if self.api.consul_api
-            && let Some(response) = consul::redirect(request.method(), request.uri())
-        {
-            return response;
-        }
         let path = request.uri().path();
         let advice = match nearest(path, &self.patterns) {
             Some(right) => format!("the path is {right}"),
@@ -183,6 +177,9 @@ impl Respond for Gate {
         Arrival { at, cycle, fault, first_of, origin }: Arrival,
     ) -> Response {
         let (api, method) = (&*self.api, request.method().clone());
+        if api.consul_api {
+            consul::merge_route_slashes(request.uri_mut());
+        }
         // Headers that were rejected name no route that could be trusted.
         let route =
             self.routes.at(request.uri().path()).ok().map(|found| found.value).filter(|_| fault.is_none());

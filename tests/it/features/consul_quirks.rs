@@ -6,23 +6,26 @@ use crate::support::consul::{Consul, ask, done, index_of, session};
 use crate::support::processes::until;
 use crate::support::raw::exchange;
 
-/// Keeps out `/app/a` as a silent miss of `app/a`, and stored keys that no URL reaches.
+/// Keeps out `/app/a` as a silent miss of `app/a`, a redirect that passes for a write, and stored keys that no URL reaches.
 #[test]
-fn doubled_slashes_are_redirected_unless_they_name_stored_keys() {
+fn doubled_slashes_are_merged_unless_they_name_stored_keys() {
     Consul::in_both_modes(&[], |consul| {
         let node = consul.follower();
+        for path in ["/v1/kv/a//b", "/v1/kv//a/b", "//v1//kv/a///b"] {
+            for query in ["", "?recurse"] {
+                assert_eq!(done(node, &format!("PUT {path}?cas=0"), path), true);
+                for read in [path, "/v1/kv/a/b"] {
+                    assert_eq!(ask(node, &format!("GET {read}?raw"), "").body, path);
+                }
+                done(node, &format!("DELETE {path}{query}"), "");
+            }
+        }
+        assert!(done(node, "PUT /v1//session/create", "")["ID"].is_string());
+        assert_eq!(done(node, "DELETE /v1/kv/a//?recurse", ""), true);
         done(node, "PUT /v1/kv/a/b", "clean");
-        for (line, status, location) in [
-            ("GET /v1/kv//a/b?raw", 301, Some("/v1/kv/a/b?raw")),
-            ("GET /v1/kv/a%20///?keys", 301, Some("/v1/kv/a%20/?keys")),
-            ("GET //v1/kv/a/b", 301, Some("/v1/kv/a/b")),
-            ("PUT /v1//session/create", 308, Some("/v1/session/create")),
-            ("PUT /v1/kv/a//b", 308, Some("/v1/kv/a/b")),
-            ("DELETE /v1/kv/a//b", 308, Some("/v1/kv/a/b")),
-            ("DELETE /v1/kv/a//?recurse", 400, None),
-        ] {
-            let response = ask(node, line, "");
-            assert_eq!((response.status, response.header("location")), (status, location), "{line}");
+        for path in ["/v1/kv/a//", "//v1/kv/a//", "/v1/kv//"] {
+            assert_eq!(ask(node, &format!("DELETE {path}?recurse"), "").status, 400, "{path}");
+            assert_eq!(done(node, &format!("GET {path}?keys"), ""), json!(["a/b"]));
         }
         done(node, "PUT /v1/kv/a/%2Fb", "old");
         done(node, "PUT /v1/kv/a//b", "new");
@@ -32,7 +35,7 @@ fn doubled_slashes_are_redirected_unless_they_name_stored_keys() {
         done(node, "PUT /v1/kv/%2Fold/k", "");
         assert_eq!(
             ["old/new", "a/b"].map(|key| ask(node, &format!("GET /v1/kv//{key}"), "").status),
-            [404, 301]
+            [404, 200]
         );
         done(node, "DELETE /v1/kv//old/k", "");
         done(node, "DELETE /v1/kv/a//?recurse", "");
@@ -117,6 +120,20 @@ fn a_native_compare_and_swap_keeps_a_holder_and_names_no_other() {
             let response = exchange(node.addr(), &line, "content-type: application/json\r\n", body);
             assert_eq!(response.status, status, "{line}: {response:?}");
         }
+        let held = done(node, "GET /v1/kv/k", "")[0]["ModifyIndex"].as_u64().unwrap();
+        for (holder, compared, branch, status) in [
+            (&other, "k", "then", 400),
+            (&id, "j", "then", 400),
+            (&id, "k", "else", 400),
+            (&id, "k", "then", 200),
+        ] {
+            let write =
+                format!(r#"{{"op":"write","key":"k","value":{{"$text" :"y","$session":"{holder}"}}}}"#);
+            let body = format!(r#"{{"if":[{{"key":"{compared}","version":{held}}}],"{branch}":[{write}]}}"#);
+            let response = exchange(node.addr(), "POST /txn", "content-type: application/json\r\n", body);
+            assert_eq!(response.status, status, "{compared} {branch}: {response:?}");
+        }
+        assert_eq!(ask(node, "GET /v1/kv/k?raw", "").body, "y");
         assert_eq!(done(node, "GET /v1/kv/k", "")[0]["Session"], id);
     });
 }

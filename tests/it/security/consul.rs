@@ -9,7 +9,8 @@ fn a_token_reaches_only_its_prefixes_and_its_sessions_and_is_never_logged() {
     for mode in MODES {
         let mut secured =
             Secured::configured(mode, &[("CONSUL_API", "1"), ("LOG", "info,quorate::http=debug")]);
-        let (app, reader) = (secured.caller("app", "write", &["a/"]), secured.caller("reader", "read", &[]));
+        let (app, reader) =
+            (secured.caller("app", "write", &["a/", "/c/"]), secured.caller("reader", "read", &[]));
         secured.start();
         let (root, node) = (&secured.root, secured.node((secured.wait_whole(&secured.root) + 1) % 3));
         let (token, anonymous) = (app.token.clone().unwrap(), app.with_token(None));
@@ -22,6 +23,10 @@ fn a_token_reaches_only_its_prefixes_and_its_sessions_and_is_never_logged() {
             json!(["a/1"])
         );
         assert_eq!(app.done(node, "GET /v1/kv/?keys&separator=/", ""), json!(["a/"]));
+        for (written, stored) in [("/a//3", "a/3"), ("/c/1", "%2Fc/1")] {
+            app.done(node, &format!("PUT /v1/kv/{written}"), "3");
+            assert_eq!(root.done(node, &format!("GET /v1/kv/{stored}?raw"), ""), 3);
+        }
         let listed =
             |caller: &super::Caller| caller.done(node, "GET /v1/session/list", "").as_array().unwrap().len();
         assert_eq!([listed(&app), listed(&reader)], [1, 2]);
@@ -37,6 +42,9 @@ fn a_token_reaches_only_its_prefixes_and_its_sessions_and_is_never_logged() {
             (&anonymous, format!("GET /v1/kv/b/hidden?token={token}"), String::new()),
             (&app, "GET /v1/kv/b?recurse".to_owned(), String::new()),
             (&app, "PUT /v1/kv/b/hidden".to_owned(), String::new()),
+            (&app, "PUT /v1/kv//b//hidden".to_owned(), String::new()),
+            (&app, "DELETE /v1/kv//a?recurse".to_owned(), String::new()),
+            (&anonymous, "GET //v1/kv/a/1".to_owned(), String::new()),
             (&app, "DELETE /v1/kv/a?recurse".to_owned(), String::new()),
             (&app, format!("PUT /v1/kv/a/2?acquire={foreign}"), String::new()),
             (&app, format!("PUT /v1/kv/a/2?release={foreign}"), String::new()),

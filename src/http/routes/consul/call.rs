@@ -34,7 +34,7 @@ pub(super) struct Call {
 /// Why a handler does not run to its end.
 pub(super) enum Early {
     Failed(ApiError),
-    /// The leader has responded in its place, or its client is redirected.
+    /// The leader has responded in its place.
     Relayed(Box<Response>),
 }
 
@@ -69,8 +69,8 @@ impl FromRequest<Arc<Api>> for Call {
         });
         let given = parameters.0.iter().map(|(name, value)| (&**name, &**value));
         given.chain(headers).try_for_each(|(name, value)| check_scope(name, value))?;
-        let call = Call { api: api.clone(), head, body, parameters };
-        call.or_redirect().await?;
+        let mut call = Call { api: api.clone(), head, body, parameters };
+        call.merge_key_slashes().await?;
         if call.head.method == Method::PUT {
             call.spend_first_index().await?;
         }

@@ -2,13 +2,13 @@
 //!
 //! A value is stored as an envelope of bytes, with the attributes that are not at their defaults:
 //! `{"$text" :"pg0","$flags":"42","$locks":1,"$created":7,"$session":"…"}`. `ModifyIndex` is the key's version, and only a native write can
-//! get version 1. A native write of an envelope with `$session` gets 400, unless it has `if_version` and keeps the holder.
+//! get version 1. A native write of an envelope with `$session` gets 400, unless it compares the version and keeps the holder.
 
 use std::io;
 
 use axum::body::{Body, Bytes};
 use axum::http::header::{CONTENT_SECURITY_POLICY, X_CONTENT_TYPE_OPTIONS};
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -98,7 +98,7 @@ pub(super) async fn put(call: Call) -> Result<Response, Early> {
 
 pub(super) async fn delete(call: Call) -> Result<Response, Early> {
     if call.parameters.one_of(&["recurse", "cas"])? == Some("recurse") {
-        let prefix = prefix_of(&call)?;
+        let prefix = prefix_of(&call.head.uri)?;
         call.check_key(Role::Write, &prefix, true)?;
         call.submit(Intent::DeletePrefix { prefix, retry: None }).await?;
         return Ok(call.json(&true));
@@ -115,8 +115,8 @@ async fn run_one(call: &Call, op: Op) -> Result<Response, Early> {
     }
 }
 
-pub(super) fn prefix_of(call: &Call) -> Result<String, String> {
-    let prefix = decode_path(call.head.uri.path().strip_prefix("/v1/kv/").unwrap_or_default())?;
+pub(super) fn prefix_of(uri: &Uri) -> Result<String, String> {
+    let prefix = decode_path(uri.path().strip_prefix("/v1/kv/").unwrap_or_default())?;
     // On the way to the leader, it would become another path.
     match prefix.split('/').any(|segment| matches!(segment, "." | "..")) {
         true => Err("a key in a URL cannot have . or .. between its slashes".into()),
@@ -125,12 +125,12 @@ pub(super) fn prefix_of(call: &Call) -> Result<String, String> {
 }
 
 fn key_of(call: &Call) -> Result<Key, String> {
-    let key = Some(prefix_of(call)?).filter(|key| !key.is_empty());
+    let key = Some(prefix_of(&call.head.uri)?).filter(|key| !key.is_empty());
     key.map(Key::from).ok_or_else(|| "the key is missing: write /v1/kv/KEY".into())
 }
 
 async fn list(call: &Call) -> Result<Response, Early> {
-    let (asked, caller, parameters) = (prefix_of(call)?, call.api.caller(), &call.parameters);
+    let (asked, caller, parameters) = (prefix_of(&call.head.uri)?, call.api.caller(), &call.parameters);
     let prefix = caller.narrow(&asked)?;
     let open = async {
         let scan = Scan::open(&call.api, prefix.clone(), None, u64::MAX, false).await?;

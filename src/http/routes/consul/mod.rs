@@ -5,7 +5,7 @@
 //! call.rs                            a request, read as leniently as Consul does
 //! read.rs                            consistency, and blocking queries
 //! write.rs                           submits a change
-//! slashes.rs                         redirects a path with doubled slashes
+//! slashes.rs                         merges doubled slashes in a path
 //! relay.rs                           passes a request to the leader
 //! ```
 
@@ -32,7 +32,7 @@ use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::extract::NoBody;
 use call::Parameters;
-pub(crate) use slashes::redirect;
+pub(crate) use slashes::merge_route_slashes;
 
 /// Adds the routes, and their patterns with their methods.
 pub(crate) fn add_routes(
@@ -77,7 +77,7 @@ async fn other(NoBody(head): NoBody) -> Result<Response, ApiError> {
     {
         return Err(ApiError::invalid(format!("{path} needs a session's ID, or a node's name")));
     }
-    redirect(&head.method, &head.uri).ok_or_else(|| not_supported(path))
+    Err(not_supported(path))
 }
 
 fn not_supported(what: &str) -> ApiError {

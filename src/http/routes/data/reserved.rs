@@ -9,7 +9,7 @@ use crate::replication::outcome::WriteFailure;
 use crate::security::Role;
 use crate::store::consul::{Item, named_holder};
 use crate::store::{
-    Change, LeaseId, RETRY_FLOOR, RetryKey, Store, Transaction, TransactionOp, Version, is_reserved,
+    Change, Expected, LeaseId, RETRY_FLOOR, RetryKey, Store, Transaction, TransactionOp, Version, is_reserved,
 };
 
 /// Idempotency records and leases, which are the reserved keys that expire, cannot be read as keys.
@@ -51,9 +51,20 @@ pub(crate) fn check_transaction(api: &Api, transaction: &Transaction) -> Result<
         || operations.any(|operation| matches!(operation, TransactionOp::Change { .. }));
     caller.check_role(if stores { Role::Write } else { Role::Read })?;
     transaction.keys().try_for_each(|key| caller.check(Role::Read, key))?;
-    for operation in transaction.then.iter().chain(&transaction.otherwise) {
-        if let TransactionOp::Change { key, change } = operation {
-            check_put(key, change, || false)?;
+    // The comparisons hold only in the first branch.
+    for (branch, holding) in
+        [(&transaction.then, Some(&transaction.comparisons)), (&transaction.otherwise, None)]
+    {
+        for operation in branch {
+            let TransactionOp::Change { key, change } = operation else { continue };
+            check_put(key, change, || {
+                holding.into_iter().flatten().any(|comparison| match comparison.expected {
+                    Expected::Version(version) => {
+                        comparison.key == *key && keeps_holder(api, key, change, version)
+                    }
+                    _ => false,
+                })
+            })?;
         }
     }
     let mut reserved = transaction.keys().filter(|key| is_reserved(key));
