@@ -2,6 +2,8 @@
 
 mod listener;
 mod resolver;
+mod silence;
 
 pub(crate) use listener::Listener;
 pub(crate) use resolver::Resolver;
+pub(crate) use silence::Silence;

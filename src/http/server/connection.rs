@@ -22,7 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until};
 
-use super::departure::{Departure, limit_silence, may_wait};
+use super::departure::{Departure, limit_silence, may_wait, vanished};
 use super::guard::{Guard, GuardState, OnWait};
 use super::head::{HEAD_BYTES_MAX, InvalidHead};
 use super::idle::{ConnectionGuard, Crowd};
@@ -103,6 +103,7 @@ impl Connection {
         gate: Arc<impl Respond>,
         stopping: impl Future<Output = ()>,
     ) {
+        let Ok(local) = stream.local_addr() else { return };
         let (watch, mut stopping) = (&self.guard.watch, pin!(stopping));
         let is_asked_to_close = poll_fn(|context| {
             watch.wake(context.waker());
@@ -118,7 +119,15 @@ impl Connection {
         match accepted {
             Ok((stream, channel)) => {
                 let on_wait = |stream: &_, header_timeout| limit_silence(socket_of(stream), header_timeout);
-                self.serve(stream, on_wait, Origin { address, channel }, &*gate, stopping).await
+                let origin = Origin { address, channel };
+                let served = pin!(self.clone().serve(stream, on_wait, origin, &*gate, stopping));
+                tokio::select! {
+                    biased;
+                    () = served => {}
+                    () = vanished(&self.guard, local, address) => {
+                        tracing::debug!(from = %address, "a connection was closed: its client has vanished");
+                    }
+                }
             }
             Err(error) => tracing::debug!(%error, from = %address, "a TLS handshake has failed"),
         }

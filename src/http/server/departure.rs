@@ -3,21 +3,27 @@
 //! A client that has *left* has closed its connection. That looks the same as one that has only closed its sending side, as `nc` does, until
 //! something is sent to it: the first then resets the connection, and the next write fails.
 //!
-//! A client that has *vanished*, with its machine or its network, says nothing. The kernel is told to break the connection when it has
-//! acknowledged nothing for a while, and from then on it is one that has left.
+//! A client that has *vanished*, with its machine or its network, acknowledges nothing. TCP keep-alives break
+//! its connection if there is nothing to send, and [`vanished`] finds it otherwise.
+//!
+//! A client that has only *paused* leaves its receive buffer full, but acknowledges the kernel's probes.
+//! `TCP_USER_TIMEOUT` would break its connection too, before it could read `lagged`.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::http::request::Parts;
-use futures::future::{pending, ready};
+use futures::future::{pending, poll_fn, ready};
 use futures::{StreamExt, stream};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
 use super::guard::GuardState;
+use crate::net::Silence;
 use crate::observe::REPEATED;
 
 /// The pause before each probe. A reset takes a round trip, which may be short or long.
@@ -26,12 +32,18 @@ const PROBE_PAUSES_MS: [u64; 4] = [0, 10, 200, 2_000];
 /// The times of `HEADER_TIMEOUT` after which a silent client has vanished.
 const SILENT_TIMEOUTS_MAX: u32 = 3;
 
+/// The retransmissions or probes that it must have missed. A single one may still be in flight.
+const MISSED_ATTEMPTS_MIN: u8 = 2;
+
+/// Keep-alives are set in whole seconds.
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+
 /// Tells a handler that its client has stopped sending. Only the requests that [`may_wait`] have one that ever does.
 #[derive(Clone, Default)]
 pub(crate) struct Departure(pub(super) Option<Arc<dyn AsRef<GuardState> + Send + Sync>>);
 
 pub(super) fn may_wait(path: &str) -> bool {
-    path == "/watch" || path.starts_with("/v1/")
+    path == "/watch" || path.trim_start_matches('/').starts_with("v1/")
 }
 
 impl Departure {
@@ -61,21 +73,41 @@ impl Departure {
     }
 }
 
-/// Has the kernel break the connection if its client vanishes. That also hits one that leaves its receive buffer full for as long, so
-/// `None` lifts it again: a watch can resume, and a download cannot.
+/// Has the kernel break a quiet connection if its client vanishes. `None` lifts that again.
 pub(super) fn limit_silence(socket: &TcpStream, header_timeout: Option<Duration>) {
-    // Keep-alives are set in whole seconds. They are sent only while no data is in flight, and the user timeout covers both cases.
-    let (socket, interval) =
-        (SockRef::from(socket), header_timeout.map(|time| time.max(Duration::from_secs(1))));
-    let set = match interval {
+    let socket = SockRef::from(socket);
+    let set = match header_timeout.map(|time| time.max(INTERVAL_MIN)) {
         Some(interval) => {
-            socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(interval).with_interval(interval))
+            let keepalive = TcpKeepalive::new().with_time(interval).with_interval(interval);
+            socket.set_tcp_keepalive(&keepalive.with_retries(SILENT_TIMEOUTS_MAX - 1))
         }
         None => socket.set_keepalive(false),
     };
-    let set = set
-        .and_then(|()| socket.set_tcp_user_timeout(interval.map(|interval| interval * SILENT_TIMEOUTS_MAX)));
     if let Err(error) = set {
         tracing::warn!(target: REPEATED, %error, "cannot set TCP timeouts: a client that vanishes keeps its slot for minutes");
+    }
+}
+
+/// Completes when a client has vanished while it waits. Others get more time: a watch can resume, and a
+/// download cannot. The start of a wait wakes nobody, so poll this after the connection, in the same task.
+pub(super) async fn vanished(guard: &GuardState, local: SocketAddr, peer: SocketAddr) {
+    let interval = guard.watch.header_timeout.max(INTERVAL_MIN);
+    let limit = interval * SILENT_TIMEOUTS_MAX;
+    let waits = || poll_fn(move |_| if guard.is_waiting() { Poll::Ready(()) } else { Poll::Pending });
+    waits().await;
+    let mut pause = limit;
+    loop {
+        sleep(pause).await;
+        waits().await;
+        pause = match Silence::of(local, peer) {
+            Ok(silence) if silence.time < limit => limit - silence.time,
+            Ok(silence) if silence.attempts >= MISSED_ATTEMPTS_MIN => return,
+            // The probes of a full buffer are up to two minutes apart.
+            Ok(_) => interval,
+            Err(error) => {
+                tracing::warn!(target: REPEATED, %error, "cannot inspect a connection: a client that vanishes keeps its slot for minutes");
+                limit
+            }
+        };
     }
 }

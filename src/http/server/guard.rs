@@ -75,6 +75,10 @@ impl GuardState {
         self.is_endless.store(true, Ordering::Relaxed);
     }
 
+    pub(super) fn is_waiting(&self) -> bool {
+        self.is_waiting.load(Ordering::Relaxed)
+    }
+
     /// Waits until the client stops sending, unless it begins its next request first.
     pub(super) async fn left(&self) {
         struct Waiting<'a>(&'a AtomicBool);
@@ -347,7 +351,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, Owner: AsRef<GuardState>> AsyncWrite for
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         // `hyper` does not read during a response, but it flushes whenever it is polled.
-        let is_waiting = self.state().is_waiting.load(Ordering::Relaxed);
+        let is_waiting = self.state().is_waiting();
         if std::mem::replace(&mut self.was_waiting, is_waiting) != is_waiting {
             (self.on_wait)(&self.stream, is_waiting.then_some(self.state().watch.header_timeout));
         }

@@ -3,6 +3,7 @@
 use std::io::Read;
 use std::net::{Shutdown, TcpStream};
 use std::process::Command;
+use std::time::Duration;
 
 use serde_json::Value;
 use socket2::{SockFilter, SockRef};
@@ -58,6 +59,26 @@ fn a_closed_connection_frees_its_slot_before_any_keep_alive() {
         poll.read_to_string(&mut response).unwrap();
         let page: Value = serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap();
         assert_eq!(page["events"][0]["value"], 2);
+    });
+}
+
+/// Keeps out a full receive buffer that is taken for a vanished client.
+#[test]
+#[ignore = "pauses for 8 s: run scripts/test_full.sh"]
+fn a_watcher_that_pauses_reads_on_until_lagged() {
+    with_and_without_tls(&[("HEADER_TIMEOUT", "2s")], |node, caller| {
+        let (socket, mut stream) = begin(node, caller, WAITS[1]);
+        SockRef::from(&socket).set_recv_buffer_size(128 << 10).unwrap();
+        read_until(&mut stream, &["id: 1"]);
+        let value = format!("{:?}", "x".repeat(200_000));
+        for _ in 0..60 {
+            caller.done(node, "PUT /kv/k", &value);
+        }
+        // Longer than a vanished client keeps its slot.
+        std::thread::sleep(Duration::from_secs(8));
+        let mut events = String::new();
+        stream.read_to_string(&mut events).unwrap();
+        assert!(events.contains("event: put") && events.contains("event: lagged"));
     });
 }
 

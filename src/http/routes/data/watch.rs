@@ -152,8 +152,9 @@ impl WatchEvent<'_> {
 /// `unavailable` instead, and retries after a second. A 410 does close it. It cannot send headers, so put `history_id` into its
 /// URL.
 ///
-/// **Lost clients.** A client that vanishes or stops reading is disconnected after three times HEADER_TIMEOUT (at least 3 s), and
-/// up to 15 s more. The response to a long poll may be padded with spaces, which test the connection.
+/// **Lost clients.** A client that vanishes is disconnected after three times HEADER_TIMEOUT (at least 3 s). One that only stops
+/// reading has 120 s from when the connection's buffers are full. The response to a long poll may be padded with spaces, which
+/// test the connection.
 #[utoipa::path(get, path = "/watch", tag = "store",
     params(
         ("key" = Option<String>, Query, description = "Changes of this key"),
