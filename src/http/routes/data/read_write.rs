@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 use super::conditions;
 use super::idempotency::retry_key;
 use super::lease::parse_lease;
-use super::reserved::{check_change, check_lease, check_read};
+use super::reserved::{catch_up, check_change, check_lease, check_read};
 use super::transaction::write_in_transaction;
 use crate::http::Api;
 use crate::http::codec::error::ApiError;
@@ -34,6 +34,7 @@ use crate::mode::Durability;
 use crate::observe::Acknowledgement;
 use crate::replication::Replication;
 use crate::replication::outcome::{Found, Guarantees, ReadOptions, Write, millis};
+use crate::store::consul::named_holder;
 use crate::store::{Change, Expected, Key, RetryKey, Ttl, Value, Version, value_or_bytes};
 
 /// A write that its quorum holds.
@@ -239,6 +240,9 @@ pub(crate) async fn store(
         }
         None => Change::DELETE,
     };
+    if if_version.is_some() && named_holder(&change).is_some() {
+        catch_up(api).await;
+    }
     check_change(api, &key, &change, if_version, retry.as_deref())?;
     let write = Write { key: key.clone(), change, quorum, if_version, is_traced };
     let traced_since = is_traced.then(Instant::now);

@@ -3,6 +3,8 @@
 //!
 //! This node's own copy is enough to decide, however far it lags: legacy keys are never created, only deleted.
 
+use tokio::time::Instant;
+
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::replication::outcome::WriteFailure;
@@ -69,6 +71,12 @@ pub(crate) fn check_transaction(api: &Api, transaction: &Transaction) -> Result<
     }
     let mut reserved = transaction.keys().filter(|key| is_reserved(key));
     reserved.try_for_each(|key| check_legacy(api, key, transaction.retry.as_ref(), |_| rejection(key)))
+}
+
+/// To be awaited before a change that names a holder is checked: its client may have read the version at another node.
+pub(crate) async fn catch_up(api: &Api) {
+    // If that fails, the check goes by what this node has.
+    let _ = Box::pin(api.replication.catch_up(Instant::now() + api.limits.read_timeout)).await;
 }
 
 /// Returns true if a compare-and-swap names the holder that its key has at `version`, or is certain to fail.

@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 use super::conditions;
 use super::idempotency::{retry_key, transact_once};
 use super::lease::parse_lease;
-use super::reserved::{check_lease, check_transaction};
+use super::reserved::{catch_up, check_lease, check_transaction};
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::parse_transaction;
@@ -21,6 +21,7 @@ use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaderErrors, Lea
 use crate::http::openapi::parameters::{Base64, IdempotencyKey, WithDurability, WriteQuorum};
 use crate::mode::Durability;
 use crate::replication::outcome::{Request, Write, WriteFailure, Written};
+use crate::store::consul::named_holder;
 use crate::store::{
     Action, Comparison, Expected, KeptKeys, LeaseId, RetryKey, Transaction, TransactionOp, TransactionResult,
 };
@@ -56,6 +57,13 @@ pub(crate) async fn transact(
         parse_transaction(&body, limits.max_key_bytes, limits.txn_ops_max, api.bounds())?;
     transaction.retry = retry_key(&api, &head, &body)?.map(|retry| *retry);
     transaction.reads_versions = false;
+    if transaction
+        .then
+        .iter()
+        .any(|op| matches!(op, TransactionOp::Change { change, .. } if named_holder(change).is_some()))
+    {
+        catch_up(&api).await;
+    }
     check_transaction(&api, &transaction)?;
     let leases = leases.parse(|name| {
         let lease = parse_lease(name)?;
