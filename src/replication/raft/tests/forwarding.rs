@@ -51,6 +51,7 @@ async fn a_late_answer_counts_although_the_write_was_sent_again() {
 }
 
 /// Keeps out a member that acknowledges a write, and then returns the value before it.
+/// Shows R58.
 #[tokio::test(start_paused = true)]
 async fn a_member_reads_its_own_writes_unless_it_is_cut_off() {
     let play = Play::start().await;
