@@ -102,18 +102,15 @@ impl Client {
         self.lock(name).holder(value)
     }
 
-    /// The present holder of a lock or leader of an election. Fails with [`Cause::Invalid`] if the key holds other data.
+    /// The present holder of a lock or leader of an election. A key that holds other data has none.
     pub async fn leader(&self, name: &str) -> Result<Option<Leader>> {
         self.leader_with(name, Consistency::Session).await
     }
 
     /// The same, read with this consistency.
     pub async fn leader_with(&self, name: &str, consistency: Consistency) -> Result<Option<Leader>> {
-        self.get(name)
-            .consistency(consistency)
-            .await?
-            .map(|entry| LockValue::of(&entry).map(Leader::of))
-            .transpose()
+        let entry = self.get(name).consistency(consistency).await?;
+        Ok(entry.and_then(|entry| LockValue::parse(&entry.value)).map(Leader::of))
     }
 
     /// Follows an election for ever.

@@ -142,7 +142,7 @@ fn an_observer_hears_that_nobody_leads(cluster: Store) {
             assert_eq!(observer.next_state().await.unwrap().map(|leader| leader.value).as_deref(), expected);
         }
         store.put("web", ["a", "b"]).await.unwrap();
-        assert!(store.leader("web").await.unwrap_err().is(Cause::Invalid));
+        assert_eq!(store.leader("web").await, Ok(None));
     });
 }
 
