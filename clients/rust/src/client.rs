@@ -1,8 +1,9 @@
 //! Takes a request to a node that can serve it, within one deadline, and remembers what the client has seen.
 
+use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -27,8 +28,8 @@ pub struct Client {
     pub(crate) must_catch_up: Arc<AtomicBool>,
     /// The last read had no response.
     pub(crate) is_in_doubt: Arc<AtomicBool>,
-    /// A node has named its history, so it is of 0.4.0 or later.
-    has_seen_ids: Arc<AtomicBool>,
+    /// The ids of nodes that are known to show a key's lease in a read, as they do from 0.4.0 on.
+    pub(crate) showing_leases: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl fmt::Debug for Client {
@@ -89,12 +90,8 @@ impl Client {
             seen: Arc::default(),
             must_catch_up: Arc::default(),
             is_in_doubt: Arc::default(),
-            has_seen_ids: Arc::default(),
+            showing_leases: Arc::default(),
         }
-    }
-
-    pub(crate) fn reads_name_leases(&self) -> bool {
-        self.has_seen_ids.load(Ordering::Relaxed)
     }
 
     pub(crate) fn deadline(&self) -> Instant {
@@ -132,10 +129,7 @@ impl Client {
         loop {
             let request = request();
             let failure = match nodes.send_to_leader(&request, &mut attempts).await {
-                Ok((url, response)) if response.is_conclusive() => {
-                    self.has_seen_ids.fetch_or(response.history_id.is_some(), Ordering::Relaxed);
-                    return Ok((url, response));
-                }
+                Ok((url, response)) if response.is_conclusive() => return Ok((url, response)),
                 Ok((url, response)) => match response.error(request.effect()) {
                     failure if failure.is_transient() || attempts.unknown.is_some() => failure,
                     _ => return Ok((url, response)),

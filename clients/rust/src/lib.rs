@@ -45,6 +45,7 @@ pub mod envelope;
 mod error;
 mod finite;
 mod lease;
+mod lifetime;
 mod lock;
 #[doc(hidden)]
 pub mod raw;

@@ -88,6 +88,11 @@ impl Op {
     pub fn lease(self, lease: impl AsRef<str>) -> Op {
         self.with("lease", lease.as_ref())
     }
+
+    /// For a write, as [`Write::keep_ttl`].
+    pub fn keep_ttl(self) -> Op {
+        self.with("keep_ttl", true)
+    }
 }
 
 /// Comparisons, and the operations for both outcomes.

@@ -1,37 +1,29 @@
-//! Read, modify, compare-and-swap. A write replaces a key's TTL or lease, so an update writes back what it has read of them.
+//! Read, modify, compare-and-swap.
 
 use std::time::Duration;
 
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use crate::client::Backoff;
 use crate::error::invalid;
-use crate::raw::Effect;
-use crate::read::{Listing, first_key};
-use crate::{Cause, Client, Consistency, Entry, Error, Result, Value, Write};
+use crate::lifetime::Lifetime;
+use crate::{Cause, Client, Entry, Error, Result, Value, Write};
 
 /// The shortest TTL that nodes take.
 const TTL_MIN: Duration = Duration::from_secs(1);
-/// A key with less than that left is gone after this time, unless it is written again.
-const EXPIRY_WAIT: Duration = Duration::from_secs(2);
-
-/// What a read or a listing says about a key's lease.
-#[derive(Deserialize)]
-struct Tie {
-    #[serde(default)]
-    leased: bool,
-    lease: Option<String>,
-}
 
 impl Client {
     /// Replaces the value of a key by what `function` makes of it, and returns the new entry. A missing key gives it `None`.
     ///
     /// Whenever another client has changed the key meanwhile, the function is called again. The timeout applies to each request.
     ///
-    /// The key keeps its lease or its expiry, which moves by about one round trip. With less than a second left, the update waits for
-    /// the key to expire, for at most two seconds. A missing key is created without a TTL, unless [`Client::update_with`] gives one.
+    /// The key keeps its expiry or lease. If it vanishes during the call, it is created with the TTL that it
+    /// had left, at least a second. A key that was missing from the start gets no TTL, unless
+    /// [`Client::update_with`] gives one.
+    ///
+    /// With nodes before 0.5.0, each update delays the expiry by a round trip, and leaves at least a second.
     ///
     /// ```no_run
     /// # async fn example(store: quorate_client::Client) -> quorate_client::Result<()> {
@@ -46,7 +38,8 @@ impl Client {
         self.update_with(key, function, |put| put).await
     }
 
-    /// The same with `options` for the write, such as `|put| put.ttl(ttl)` for a new TTL.
+    /// The same with `options` for the write, such as `|put| put.ttl(ttl)` for a new TTL, or
+    /// `|put| put.keep_ttl().ttl(ttl)` for a counter whose window begins with its first update.
     pub async fn update_with<T: Serialize + DeserializeOwned>(
         &self,
         key: &str,
@@ -83,34 +76,42 @@ impl Client {
         options: impl Fn(Write<'_, u64>) -> Write<'_, u64>,
     ) -> Result<Entry, E> {
         let keeps_expiry = !options(self.put(key, ())).sets_expiry();
-        let (mut backoff, mut waits_until) = (Backoff::new(), None);
+        let (mut backoff, mut last_ttl) = (Backoff::new(), None);
         loop {
-            let (old, response) = self.get(key).send().await?.unzip();
-            let (read_at, left) =
-                (Instant::now(), old.as_ref().and_then(|old| old.ttl).filter(|_| keeps_expiry));
-            // Rounded up each time, a key that is updated often would never expire.
-            if let Some(left) = left.filter(|left| *left < TTL_MIN)
-                && read_at < *waits_until.get_or_insert(read_at + EXPIRY_WAIT)
+            let read = self.get(key).send().await?;
+            let (read_at, version) = (Instant::now(), read.as_ref().map_or(0, |(old, _)| old.version));
+            let lifetime = match &read {
+                Some((old, response)) if keeps_expiry => self.lifetime(old, response).await?,
+                _ => None,
+            };
+            last_ttl = match &lifetime {
+                Some(Lifetime::Ttl(left)) => Some(TTL_MIN.max(*left)),
+                Some(Lifetime::Lease(_)) => Some(TTL_MIN),
+                None => last_ttl,
+            };
+            let value = Value::new(&function(read.as_ref().map(|(old, _)| old.value.parse()).transpose()?)?)?;
+            let put = options(self.put(key, &value)).if_version(version);
+            let mut done = match last_ttl {
+                _ if lifetime.is_some() => put.keep_ttl().await,
+                Some(ttl) if read.is_none() => put.ttl(ttl).await,
+                _ => put.await,
+            };
+            // A node before 0.5.0. A rejection holds for all attempts, so nothing is applied twice.
+            if let Some(lifetime) = lifetime
+                && done.as_ref().is_err_and(|error| error.is(Cause::Invalid))
             {
-                sleep(left + backoff.next()).await;
-                continue;
+                let put = options(self.put(key, &value)).if_version(version);
+                done = match lifetime {
+                    Lifetime::Ttl(left) => put.ttl(left.saturating_sub(read_at.elapsed()).max(TTL_MIN)).await,
+                    Lifetime::Lease(Some(lease)) => put.lease(lease).await,
+                    Lifetime::Lease(None) => self.put_with_found_lease(put, key, version).await,
+                };
             }
-            let lease = match response.filter(|_| keeps_expiry && left.is_none()) {
-                Some(response) => self.lease_of(key, response.parse(Effect::Read)?).await?,
-                None => None,
-            };
-            let value = Value::new(&function(old.as_ref().map(|old| old.value.parse()).transpose()?)?)?;
-            let put = options(self.put(key, &value)).if_version(old.map_or(0, |old| old.version));
-            let put = match (&lease, left) {
-                (Some(lease), _) => put.lease(lease),
-                (None, Some(left)) => put.ttl(left.saturating_sub(read_at.elapsed()).max(TTL_MIN)),
-                (None, None) => put,
-            };
-            match put.await {
+            match done {
                 Ok(version) => return Ok(Entry { key: key.to_owned(), value, version, ttl: None }),
                 // A lease that has ended takes the key along.
                 Err(error)
-                    if error.is(Cause::Conflict) || (lease.is_some() && error.is(Cause::LeaseNotFound)) =>
+                    if error.is(Cause::Conflict) || (keeps_expiry && error.is(Cause::LeaseNotFound)) =>
                 {
                     sleep(backoff.next()).await;
                 }
@@ -119,28 +120,16 @@ impl Client {
         }
     }
 
-    async fn lease_of(&self, key: &str, read: Tie) -> Result<Option<String>> {
-        if read.lease.is_none() && (read.leased || self.hides_lease(key).await?) {
-            return Err(invalid(format!(
-                "{key} has a lease that the node does not name, and nothing was stored: give the lease or a TTL with update_with"
-            )));
+    async fn put_with_found_lease(&self, put: Write<'_, u64>, key: &str, version: u64) -> Result<u64> {
+        if let Some(lease) = self.find_lease(key).await? {
+            return put.lease(lease).await;
         }
-        Ok(read.lease)
-    }
-
-    /// A node of 0.3.0 tells only in a listing that a key has a lease. Older ones reject the question.
-    async fn hides_lease(&self, key: &str) -> Result<bool> {
-        if self.reads_name_leases() {
-            return Ok(false);
-        }
-        match self
-            .read("/data", &first_key(key).with("expiry", Some(true)), Consistency::Session, self.deadline())
-            .await
-        {
-            Err(error) if error.is(Cause::Invalid) => Ok(false),
-            listed => {
-                Ok(listed?.parse::<Listing<Tie>>(Effect::Read)?.data.get(key).is_some_and(|tie| tie.leased))
-            }
+        match self.get(key).await? {
+            Some(entry) if entry.version == version => Err(invalid(format!(
+                "{key} has a lease that the node neither keeps nor shows to this token, and nothing was stored: \
+                 upgrade the nodes, or give a lease or a TTL with update_with"
+            ))),
+            _ => Err(Error::new(Cause::Conflict, format!("{key} has changed"))),
         }
     }
 }

@@ -144,6 +144,12 @@ impl Write<'_, u64> {
     pub fn lease(self, lease: impl AsRef<str>) -> Self {
         self.with("lease", lease.as_ref())
     }
+
+    /// Keeps the key's expiry or lease. [`ttl`](Self::ttl) and [`lease`](Self::lease) then apply only if it
+    /// has neither. Nodes before 0.5.0 reject it with [`Cause::Invalid`].
+    pub fn keep_ttl(self) -> Self {
+        self.with("keep_ttl", true)
+    }
 }
 
 /// The options of [`Client::delete`].

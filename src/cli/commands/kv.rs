@@ -89,6 +89,9 @@ pub(crate) struct PutArgs {
     /// Delete the key when this lease ends, unless it is written again without it. `quorate lease grant` creates one
     #[arg(long, value_name = "LEASE", conflicts_with = "ttl")]
     lease: Option<String>,
+    /// Keep the key's expiry or lease. --ttl and --lease then apply only if it has neither
+    #[arg(long)]
+    keep_ttl: bool,
     #[command(flatten)]
     options: WriteOptions,
     #[command(flatten)]
@@ -105,6 +108,7 @@ pub(crate) async fn put(args: PutArgs) -> Result<(), CliError> {
     let value = if args.binary { argument.envelope()? } else { argument.json(args.text)? };
     let body = Body { key: &args.key, value: &value };
     let query = args.options.query().with("ttl", args.ttl.as_ref()).with("lease", args.lease.as_ref());
+    let query = query.with("keep_ttl", args.keep_ttl.then_some(true));
     let request = NodeRequest::post("/write", query, &body)?.named(args.options.retry_key);
     let (_, answer) = args.target.send(&request).await?;
     let printed = args.target.finish(&answer, Effect::Change, |answer| written(answer, "stored"));

@@ -1,13 +1,16 @@
 //! Each call of the client, in both modes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_client::{Cause, Compare, Consistency, Error, EventKind, Op, Txn, Value};
 use serde_json::json;
 
+use super::tunnel::Tunnel;
 use super::{HOUR, Store, builder, in_both_modes, noting, run, urls, within};
 use crate::support::command::run as command;
 use crate::support::processes::{Cluster, until};
+use crate::support::proxy::Proxies;
 
 in_both_modes!(
     keys_are_written_read_and_deleted,
@@ -112,6 +115,10 @@ fn an_update_keeps_the_expiry_and_can_abort(cluster: Store) {
         let left = async |key| store.get(key).await.unwrap().unwrap().ttl;
         store.put("timed", 1).ttl(HOUR).await.unwrap();
         store.update("timed", add).await.unwrap();
+        store.put("timed", 3).keep_ttl().ttl(HOUR * 3).await.unwrap();
+        let all = urls(&cluster).join(",");
+        assert_eq!(command(&["put", "timed", "4", "--keep-ttl", "--url", &all], &[]).0, 0);
+        store.txn(Txn::new().then([Op::put("timed", 5).keep_ttl()])).await.unwrap();
         for left in [left("timed").await, store.list("timed").expiry().await.unwrap()[0].ttl] {
             assert!(left > Some(HOUR / 2) && left < Some(HOUR * 2), "{left:?}");
         }
@@ -122,9 +129,23 @@ fn an_update_keeps_the_expiry_and_can_abort(cluster: Store) {
         assert!(store.put("timed", [f64::NAN]).await.unwrap_err().is(Cause::Invalid));
         assert_eq!(store.get("timed").await, Ok(Some(entry)));
 
+        // Updates do not keep it from expiring.
         store.put("hot", 1).ttl(Duration::from_secs(1)).await.unwrap();
         while store.update("hot", add).await.unwrap().value.as_json() != "1" {}
-        assert_eq!(left("hot").await, None);
+
+        for (rival, value, expires) in
+            [(&["delete", "raced"][..], "1", true), (&["put", "raced", "20"][..], "21", false)]
+        {
+            store.put("raced", 7).ttl(HOUR).await.unwrap();
+            let overtaken = |old: Option<u64>| {
+                if old == Some(7) {
+                    assert_eq!(command(rival, &[("QUORATE_URL", all.as_str())]).0, 0);
+                }
+                add(old)
+            };
+            assert_eq!(store.update("raced", overtaken).await.unwrap().value.as_json(), value);
+            assert_eq!(left("raced").await.is_some(), expires, "{rival:?}");
+        }
 
         let lease = store.lease(HOUR).await.unwrap();
         store.put("leased", 1).lease(&lease).await.unwrap();
@@ -132,6 +153,37 @@ fn an_update_keeps_the_expiry_and_can_abort(cluster: Store) {
         lease.revoke().await.unwrap();
         assert_eq!(store.get("leased").consistency(Consistency::Latest).await, Ok(None));
     });
+}
+
+/// Keeps out an update that failed at a node of 0.4.0 or 0.3.0, or made the key permanent there.
+#[test]
+fn an_update_keeps_the_expiry_at_an_older_node() {
+    let (cluster, proxies) = (Cluster::start(1, 1, &[]), Proxies::new());
+    let tunnel = Tunnel::to(&cluster.nodes[0]);
+    tunnel.garble("keep_ttl");
+    let hide = |request: &[u8], response: Vec<u8>| {
+        let name = if request.starts_with(b"GET /read") { "lease" } else { "history" };
+        String::from_utf8(response).unwrap().replace(name, &"x".repeat(name.len())).into_bytes()
+    };
+    let oldest = proxies.rewriting(tunnel.url["http://".len()..].parse().unwrap(), Arc::new(hide));
+    for url in [tunnel.url.clone(), oldest.to_string()] {
+        let store = builder([url]).build().unwrap();
+        run(async {
+            store.grant(HOUR).await.unwrap();
+            let lease = store.lease(HOUR * 2).await.unwrap();
+            store.put("timed", 1).ttl(HOUR).await.unwrap();
+            store.put("tied", 1).lease(&lease).await.unwrap();
+            assert!(store.put("timed", 5).keep_ttl().await.unwrap_err().is(Cause::Invalid));
+            for key in ["timed", "tied"] {
+                let mut once = Some(1_u64);
+                let add = |old: Option<u64>| old.unwrap() + once.take().unwrap();
+                assert_eq!(store.update(key, add).await.unwrap().value.as_json(), "2");
+            }
+            assert!(store.get("timed").await.unwrap().unwrap().ttl > Some(HOUR / 2));
+            lease.revoke().await.unwrap();
+            assert_eq!(store.get("tied").await, Ok(None));
+        });
+    }
 }
 
 /// Keeps out a rejection because of an idempotency key that the caller never gave.
