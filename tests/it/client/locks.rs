@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::ExitStatusExt;
 use std::process::Child;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -32,6 +32,7 @@ in_both_modes!(
 fn waiters_are_served_in_order_with_a_few_requests_each(cluster: Store) {
     let (count, tunnel) = (size(20, 50), Tunnel::to(&cluster.nodes[cluster.leader()]));
     let (store, notices) = noting(vec![tunnel.url.clone()]);
+    let started = Instant::now();
     // No long poll ends by itself.
     let (store, served) = (store.with_timeout(HOUR), Mutex::new(Vec::new()));
     run(async {
@@ -54,7 +55,9 @@ fn waiters_are_served_in_order_with_a_few_requests_each(cluster: Store) {
         assert_eq!(store.list(TICKETS).await, Ok(Vec::new()));
     });
     println!("{count} waiters have cost {} requests", tunnel.requests());
-    assert!(tunnel.requests() <= 14 * (count + 2));
+    // A ticket is renewed three times in 5 s, which also ends the long poll of the next waiter.
+    let renewals = started.elapsed().as_millis() as usize * 3 / 5_000;
+    assert!(tunnel.requests() <= (14 + 2 * renewals) * (count + 2));
 }
 
 /// Starts `quorate lock`, and returns once it has its place.
@@ -111,6 +114,27 @@ fn a_waiter_keeps_its_place_and_a_dead_one_loses_it(cluster: Store) {
             first.release().await.unwrap();
         });
         assert_eq!(store.list(TICKETS).await, Ok(Vec::new()), "it has waited for the ticket to expire");
+        second.unwrap().release().await.unwrap();
+    });
+}
+
+/// Keeps out a dead waiter that blocked a free lock for the lock's whole TTL.
+#[test]
+fn a_ticket_is_short_and_comes_back_with_its_rank() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let store = builder(urls(&cluster)).build().unwrap();
+    run(async {
+        let first = store.lock("job").ttl(HOUR).await.unwrap();
+        let mut tickets = store.watch_prefix(TICKETS).await.unwrap();
+        let (second, ()) = tokio::join!(store.lock("job").ttl(HOUR).into_future(), async {
+            let ticket = tickets.next().await.unwrap();
+            store.delete(&ticket.key).await.unwrap();
+            keys_become(&store, TICKETS, 1).await;
+            let again = store.get(&ticket.key).await.unwrap().unwrap();
+            assert_eq!(again.value.parse(), Ok(ticket.version));
+            assert!(again.ttl.unwrap() < Duration::from_secs(10), "{again:?}");
+            first.release().await.unwrap();
+        });
         second.unwrap().release().await.unwrap();
     });
 }

@@ -204,15 +204,17 @@ impl Contender {
         let mut changes = Changes::new(&self.nodes, Some(key), None, Start::After(version));
         loop {
             tokio::select! {
-                () = self.queue.due() => {
-                    if self.queue.stay().await.is_err() || self.queue.ticket().is_none() {
-                        return;
-                    }
-                }
+                // On a slow link, a renewal is always due.
+                biased;
                 changes = changes.round() => match changes {
                     Ok(changes) if changes.iter().any(|change| change.event == "delete") => return,
                     Ok(_) => {}
                     Err(_) => return sleep(LONG_PAUSE.min(self.ttl / 3)).await,
+                },
+                () = self.queue.due() => {
+                    if self.queue.stay().await.is_err() || self.queue.ticket().is_none() {
+                        return;
+                    }
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! The waiters of a lock. Each has a *ticket*, a key with the lock's TTL, and watches only the ticket before its own.
+//! The waiters of a lock. Each has a *ticket*, a key with a short TTL, and watches only the ticket before its own.
 //!
 //! A ticket's *rank* is the version of its first write. Renewals store that as the value, which is 0 until then.
 
@@ -15,6 +15,9 @@ use crate::{Compare, Entry, Error, Op, Result, Txn};
 /// Nodes of every release let clients write below `_quorate/probe/`, and leave those keys out of listings and watches.
 pub const QUEUE_PREFIX: &str = "_quorate/probe/lock/";
 
+/// A dead waiter blocks a free lock for this long. A live one loses nothing but time if its ticket expires.
+const TICKET_TTL_MAX: Duration = Duration::from_secs(5);
+
 /// One contender's place in the queue.
 pub(super) struct Queue {
     nodes: Nodes,
@@ -26,7 +29,6 @@ pub(super) struct Queue {
     /// When the ticket was written, if there may be one.
     written_at: Option<Moment>,
     creation: Creation,
-    is_first: bool,
     /// Why this contender cannot queue, such as a full store. It then tries whenever the lock is free.
     pub(super) rejection: Option<Error>,
 }
@@ -38,11 +40,10 @@ impl Queue {
             nodes: nodes.quiet(true),
             ticket: format!("{prefix}{id}"),
             prefix,
-            ttl,
+            ttl: ttl.min(TICKET_TTL_MAX),
             rank: None,
             written_at: None,
             creation: Creation::default(),
-            is_first: false,
             rejection: None,
         }
     }
@@ -61,7 +62,7 @@ impl Queue {
         let query = QueryParams::default().with("ttl", Some(millis(self.ttl)));
         let body = json!({"key": self.ticket, "value": self.rank.unwrap_or(0)});
         self.creation = Creation::of(NodeRequest::post("/write", query, &body)?);
-        (self.written_at, self.is_first) = (Some(Moment::now()), false);
+        self.written_at = Some(Moment::now());
         Ok(())
     }
 
@@ -84,6 +85,8 @@ impl Queue {
             let version = response.version(Effect::Change)?;
             // After an empty start, versions begin again.
             self.rank = Some(self.rank.map_or(version, |rank| rank.min(version)));
+            // If requests take longer than a ticket lives, a renewal here would make it join without end.
+            return Ok(());
         }
         if self.ticket().and(self.written_at).is_some_and(|written_at| written_at.elapsed() >= self.ttl / 3) {
             let (sent_at, put) = (Moment::now(), Op::put(&self.ticket, self.rank.unwrap_or(0)).ttl(self.ttl));
@@ -96,7 +99,7 @@ impl Queue {
 
     /// The ticket right before this contender's, and a version at which it exists.
     pub(super) async fn ahead(&mut self, min_version: u64) -> Result<Option<(String, u64)>> {
-        if self.is_first || self.rejection.is_some() {
+        if self.rejection.is_some() {
             return Ok(None);
         }
         let query =
@@ -114,7 +117,6 @@ impl Queue {
             Some((if rank == 0 { entry.version } else { rank }, key))
         });
         let ahead = places.filter(|place| *place < (self.rank.unwrap_or(u64::MAX), &self.ticket)).max();
-        self.is_first = ahead.is_none() && self.written_at.is_some();
         Ok(ahead.map(|(_, key)| (key.clone(), version)))
     }
 
