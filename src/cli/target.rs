@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use quorate_client::raw::{Attempts, Failure, Nodes, Response};
+use quorate_client::raw::{Attempts, Failure, Fence, Nodes, Response};
 pub(super) use quorate_client::raw::{BaseUrl, Effect, NodeRequest, QueryParams, Retry};
 use quorate_client::{Cause, Error, Hint};
 use serde::de::DeserializeOwned;
 
 use super::CliError;
 use super::output::{print, printable, remark};
-use crate::config::parse_duration;
+use crate::config::{env_value, parse_duration};
 use crate::wire::{Credentials, HttpClient, HttpResponse, RequestError};
 pub(super) use identity::Identity;
 
@@ -23,6 +23,8 @@ pub(super) use identity::Identity;
 pub(super) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// The longest `--timeout`.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// The variable in which `quorate lock` tells the commands below it what their reads must reflect.
+pub(super) const FENCES: &str = "QUORATE_LOCK_FENCES";
 
 /// The node to talk to, and the form of its answers. Part of the arguments of every client command.
 #[derive(Clone)]
@@ -38,7 +40,7 @@ pub(super) struct Target {
 // A `Target` as it is typed. What a URL means depends on the other options.
 #[derive(Args)]
 struct TargetArgs {
-    /// The node's URL, which may have a path behind a proxy. Several, separated by commas, are tried in turn, the next after 250ms of silence. With --ca or --cert, https is the default
+    /// The node's URL, which may have a path behind a proxy. Several, separated by commas, are tried in turn, the next after 250ms of silence. For a plain read, the next must be confirmed as up to date, or else waits for --timeout. With --ca or --cert, https is the default
     #[arg(
         id = "url",
         long = "url",
@@ -92,6 +94,14 @@ pub(super) fn parse_timeout(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// One for each `quorate lock` that this command runs under.
+pub(super) fn fences() -> Result<Vec<Fence>, CliError> {
+    let Some(json) = env_value(FENCES) else { return Ok(Vec::new()) };
+    serde_json::from_str(&json).map_err(|error| {
+        CliError::Usage(format!("{FENCES} is not as `quorate lock` sets it ({error}): unset it"))
+    })
+}
+
 impl Target {
     /// A client with this command's time-out.
     pub(super) fn client(&self) -> Result<HttpClient, CliError> {
@@ -117,7 +127,8 @@ impl Target {
             self.urls.clone(),
             self.has_reached_node,
             Arc::new(remark),
-        ))
+        )
+        .for_command(fences()?))
     }
 
     /// Its token and certificates.

@@ -201,7 +201,7 @@ impl Client {
 }
 
 /// An empty transaction: a linearizable read of the store's version, in both modes and for any token.
-fn barrier() -> NodeRequest<'static> {
+pub(crate) fn barrier() -> NodeRequest<'static> {
     NodeRequest::Post {
         path: "/txn",
         query: QueryParams::default(),

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::failover::{Node, Race};
+use super::failover::{Freshness, Node, Race};
 use super::{Effect, NodeRequest, Nodes, QueryParams, Response, Transport, listing, millis};
 use crate::BoxFuture;
 use crate::error::{Cause, Error, Result, invalid};
@@ -237,11 +237,16 @@ impl Source {
             None => Duration::ZERO,
         };
         let (due_at, mut purged) = (Instant::now() + wait, Vec::new());
+        // After a position, every node has the same changes.
+        let freshness = &Freshness::new(&self.nodes, position.is_none().then_some(&self.filter));
         let race = Race::new(&self.nodes, self.nodes.in_order(), |mut transport: Transport, url| {
             let wait = due_at.saturating_duration_since(Instant::now());
             let query = self.filter.clone().with("from", position).with("wait", Some(millis(wait)));
             transport.history_id.clone_from(&history_id);
-            async move { NodeRequest::Get { path: "/watch", query }.send(&transport, &url).await }
+            async move {
+                let _admission = freshness.admit(&transport, &url).await?;
+                NodeRequest::Get { path: "/watch", query }.send(&transport, &url).await
+            }
         });
         let page = self.first_page(race.due_at(due_at), 0, may_list.then_some(due_at), &mut purged).await;
         match page {
@@ -253,7 +258,9 @@ impl Source {
 
     async fn list(self, nodes: Vec<Node>, min_version: u64) -> Result<Page> {
         let filter = &self.filter;
+        let freshness = &Freshness::new(&self.nodes, Some(filter));
         let race = Race::new(&self.nodes, nodes, |transport, url| async move {
+            let _admission = freshness.admit(&transport, &url).await?;
             listing::list(&transport, &url, filter.clone()).await
         });
         Ok(Page { is_listing: true, ..self.first_page(race, min_version, None, &mut Vec::new()).await? })

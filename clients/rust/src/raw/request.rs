@@ -135,6 +135,24 @@ impl<'a> NodeRequest<'a> {
         !matches!(self, NodeRequest::Post { retry: Retry::Never, .. } | NodeRequest::Delete { .. })
     }
 
+    /// Its query, if it reads data that a node serves from its own copy.
+    pub(super) fn local_read(&self) -> Option<&QueryParams> {
+        let NodeRequest::Get { path: "/read" | "/data" | "/lease" | "/leases", query } = self else {
+            return None;
+        };
+        let asks_leader = query.get("consistency").or(query.get("min_acks")).is_some();
+        (!asks_leader && query.get("quorum") != Some("all")).then_some(query)
+    }
+
+    /// Raises its `min_version`, if its route has one.
+    pub(super) fn at_least(mut self, version: Option<u64>) -> NodeRequest<'a> {
+        if let NodeRequest::Get { path: "/read" | "/data", query } = &mut self {
+            let own = query.get("min_version").and_then(|own| own.parse::<u64>().ok());
+            *query = std::mem::take(query).with("min_version", own.max(version));
+        }
+        self
+    }
+
     pub(super) fn body_len(&self) -> usize {
         if let NodeRequest::Post { body, .. } | NodeRequest::Put { body, .. } = self { body.len() } else { 0 }
     }

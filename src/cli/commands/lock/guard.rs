@@ -68,7 +68,7 @@ pub(super) struct GuardedCommand {
 impl GuardedCommand {
     pub(super) fn start(
         words: &[OsString],
-        variables: [(&str, String); 2],
+        variables: [(&str, String); 3],
         HolderSignals { signals, origins, .. }: HolderSignals,
     ) -> Result<GuardedCommand, CliError> {
         let mut guard = tied_command("guard", words);

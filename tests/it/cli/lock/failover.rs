@@ -1,15 +1,18 @@
-//! Commands that wait for changes, while the node that they ask is frozen or cut off.
+//! Commands that read or wait for changes, while the node that they ask is frozen or cut off.
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::json;
 
 use super::{Candidate, Journal, end, start};
 use crate::features::backup::save;
-use crate::support::command::{pid_of, quorate};
+use crate::support::command::{pid_of, quorate, run};
 use crate::support::members::Members;
-use crate::support::processes::{Cluster, Process, until};
+use crate::support::processes::{Cluster, PROGRAM, Process, until};
+use crate::support::proxy::Proxies;
 
 const FAULTS: [(&str, &str); 2] = [("ALLOW_FAULTS", "1"), ("CLUSTER_TOKEN", "")];
 
@@ -91,6 +94,59 @@ fn waiters_leave_a_follower_that_is_cut_off() {
         let path = format!("/faults/{}", cluster.nodes[1].health()["node_id"].as_str().unwrap());
         assert_eq!(cluster.nodes[0].text("PUT", &path, Some(r#"{"cut":"both"}"#)).0, 200);
     });
+}
+
+/// `k` is 100, but 45 at node 1, which is cut off.
+fn with_stale_follower() -> Cluster {
+    let cluster = Cluster::start(2, 1, &[FAULTS[0], FAULTS[1], ("READ_TIMEOUT", "200ms")]);
+    cluster.nodes[0].write("?quorum=2", "k", 45);
+    let path = format!("/faults/{}", cluster.nodes[1].health()["node_id"].as_str().unwrap());
+    assert_eq!(cluster.nodes[0].text("PUT", &path, Some(r#"{"cut":"both"}"#)).0, 200);
+    cluster.nodes[0].write("", "k", 100);
+    cluster
+}
+
+/// Keeps out the old value of a follower that responded sooner than the leader.
+#[test]
+fn a_stale_node_does_not_overtake_a_slow_one() {
+    let (cluster, proxies) = (with_stale_follower(), Proxies::new());
+    let delay = |_: &[u8], response: Vec<u8>| {
+        std::thread::sleep(Duration::from_millis(600));
+        response
+    };
+    let slow = proxies.rewriting(cluster.nodes[0].addr(), Arc::new(delay));
+    let urls = format!("{slow},{}", cluster.nodes[1].url());
+    assert_eq!(run(&["get", "k", "--url", &urls], &[]).1, "100\n");
+    cluster.nodes[0].freeze();
+    for options in [&["--timeout", "2s"][..], &["--timeout", "1h", "--min-version", "1"]] {
+        let (_, value, said) = run(&[&["get", "k"][..], options].concat(), &[("QUORATE_URL", urls.as_str())]);
+        assert!(value == "45\n" && said.contains(&slow.to_string()), "{options:?}: {value}{said}");
+    }
+}
+
+/// Keeps out a locked increment that began with the value of a node that was cut off.
+#[test]
+fn reads_under_locks_reflect_earlier_writes_of_their_own_cluster() {
+    let (cluster, other) = (with_stale_follower(), Cluster::start(1, 1, &[]));
+    other.nodes[0].write("", "k", 7);
+    let [leader, stale, other_url] =
+        [&cluster.nodes[0], &cluster.nodes[1], &other.nodes[0]].map(Process::url);
+    // The last fence is that of a release without history ids.
+    let script = format!(
+        r#""$0" get k
+        "$0" get k --min-version 1
+        "$0" get k --min-acks 1 --url {leader}
+        "$0" ls --url {stale} || echo $?
+        "$0" get k --url {other_url}
+        "$0" lock inner --ttl 1h --url {other_url} -- "$0" get k
+        export QUORATE_LOCK_FENCES='[{{"version":1000}}]'
+        "$0" get k
+        "$0" get k --url {other_url}"#
+    );
+    let urls = format!("{stale},{leader}");
+    let args = ["lock", "job", "--ttl", "1h", "--", "/bin/sh", "-c", script.as_str(), PROGRAM];
+    let (_, printed, said) = run(&args, &[("QUORATE_URL", urls.as_str())]);
+    assert_eq!(Vec::from_iter(printed.lines()), ["100", "100", "100", "5", "7", "100", "100", "7"], "{said}");
 }
 
 /// Keeps out a watch that skipped the changes of a restored cluster.

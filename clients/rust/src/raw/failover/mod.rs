@@ -1,11 +1,15 @@
 //! Takes a request to a node that can serve it.
 //!
 //! `nodes` remembers across calls which nodes respond, `race` decides when the next one is asked, and `round` what the responses mean.
+//! `freshness` holds a read back from a node that lags.
 
+mod freshness;
 mod nodes;
 mod race;
 mod round;
 
+pub use freshness::Fence;
+pub(super) use freshness::{Freshness, position};
 pub(super) use nodes::Node;
 pub use nodes::{Nodes, Notify};
 pub(super) use race::Race;

@@ -4,6 +4,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use super::Fence;
 use crate::error::{Cause, Result};
 use crate::raw::{BaseUrl, Effect, Response, Transport};
 
@@ -28,8 +29,11 @@ pub struct Nodes {
     order: Arc<Mutex<Order>>,
     notify: Notify,
     believes_gateways: bool,
+    /// `None` for a client, whose session says how fresh a read must be.
+    pub(super) fences: Option<Arc<[Fence]>>,
 }
 
+#[derive(Clone)]
 struct Order {
     nodes: Vec<Node>,
     /// A node has responded, so the URLs are right, and whatever a gateway responds from now on is an outage.
@@ -40,7 +44,19 @@ impl Nodes {
     pub fn new(transport: Transport, urls: Vec<BaseUrl>, has_reached_node: bool, notify: Notify) -> Nodes {
         let nodes = urls.iter().map(|url| Node { url: url.clone(), cluster_id: None }).collect();
         let order = Arc::new(Mutex::new(Order { nodes, has_reached_node }));
-        Nodes { transport, given: urls.into(), order, notify, believes_gateways: false }
+        Nodes { transport, given: urls.into(), order, notify, believes_gateways: false, fences: None }
+    }
+
+    /// For a command that runs under these locks, if any. [`Nodes::send`] and the start of a watch then avoid
+    /// nodes that lag.
+    pub fn for_command(self, fences: Vec<Fence>) -> Nodes {
+        Nodes { fences: Some(fences.into()), ..self }
+    }
+
+    /// The same nodes, with an order of their own and without notices.
+    pub(super) fn detached(&self) -> Nodes {
+        let order = self.order().clone();
+        Nodes { order: Arc::new(Mutex::new(order)), ..self.quiet(true) }
     }
 
     /// A gateway's rejection never counts as an outage: it would reject a body that is too large again.

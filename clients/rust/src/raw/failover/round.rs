@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Node, Nodes, Race};
+use super::{Freshness, Node, Nodes, Race};
 use crate::error::{Cause, Error, Result};
-use crate::raw::{BaseUrl, Effect, Failure, NodeRequest, Response};
+use crate::raw::{BaseUrl, Effect, Failure, NodeRequest, Response, Transport};
 
 /// Times that a request follows the word of a node that another one leads: the leadership may move meanwhile.
 const LEADER_HOPS_MAX: usize = 3;
@@ -37,7 +37,13 @@ impl Attempts {
 impl Nodes {
     /// Sends a request to the first node that can do it, and returns that node with its response, whatever that says.
     pub async fn send(&self, request: &NodeRequest<'_>) -> Result<(BaseUrl, Response)> {
-        self.round(request, &mut Attempts::default(), false).await
+        let mut attempts = Attempts::default();
+        let freshness = &Freshness::new(self, request.local_read());
+        let race = Race::new(self, self.in_order(), move |transport: Transport, url: BaseUrl| async move {
+            let admission = freshness.admit(&transport, &url).await?;
+            request.clone().at_least(admission.min_version).send(&transport, &url).await
+        });
+        self.round(race, request, &mut attempts, false).await
     }
 
     /// The same, and goes on to the leader that another node names.
@@ -46,24 +52,27 @@ impl Nodes {
         request: &NodeRequest<'_>,
         attempts: &mut Attempts,
     ) -> Result<(BaseUrl, Response)> {
-        self.round(request, attempts, true).await
+        let race =
+            Race::new(
+                self,
+                self.in_order(),
+                |transport, url| async move { request.send(&transport, &url).await },
+            );
+        self.round(race, request, attempts, true).await
     }
 
-    async fn round(
-        &self,
-        request: &NodeRequest<'_>,
-        attempts: &mut Attempts,
+    async fn round<'a>(
+        &'a self,
+        race: Race<'a>,
+        request: &'a NodeRequest<'a>,
+        attempts: &'a mut Attempts,
         seeks_leader: bool,
     ) -> Result<(BaseUrl, Response)> {
-        let order = self.in_order();
         // At 1 MB/s, so that copies of a large body do not compete for a slow link.
         let upload = Duration::from_micros(request.body_len() as u64);
-        let first = order.first().map(|node| node.url.clone());
+        let first = race.successor().cloned();
         let race =
-            Race::new(self, order, |transport, url| async move { request.send(&transport, &url).await })
-                .until(attempts.deadline)
-                .hedging_later(upload)
-                .one_at_a_time(!request.may_be_repeated());
+            race.until(attempts.deadline).hedging_later(upload).one_at_a_time(!request.may_be_repeated());
         let (named, missed) = (Vec::new(), Vec::new());
         Round { nodes: self, request, attempts, seeks_leader, race, first, named, missed }.run().await
     }
@@ -118,6 +127,13 @@ impl Round<'_> {
                     self.nodes.notify(&format!("{} has responded with {code}; trying {next}", node.url));
                 }
                 Some(next) => self.nodes.notify(&format!("{}; trying {next}", failure.first_line())),
+                // The next node has waited for this, and may have older data.
+                None if !self.seeks_leader
+                    && self.request.local_read().is_some()
+                    && self.race.silent().is_some() =>
+                {
+                    self.nodes.notify(failure.first_line());
+                }
                 None => {}
             }
             self.missed.push((node.url, sent));
