@@ -21,6 +21,8 @@ part_clippy() {
   cargo clippy --locked --workspace --all-targets -- -D warnings
   # Without `bench`, and without the `internals` that the other members turn on.
   cargo clippy --locked --all-targets --no-default-features -- -D warnings
+  # The client by itself, because the product turns its default features on.
+  cargo clippy --locked --package quorate-client --no-default-features -- -D warnings
 }
 
 part_test() { cargo test --locked --no-fail-fast; }

@@ -35,4 +35,7 @@ fn main() {
 }
 END
 for provider in ring custom-provider; do cargo run --quiet --features "quorate-client/$provider"; done
+# Without any feature, and without an installed provider.
+sed -i '/ClientConfig::builder/d' src/main.rs
+cargo run --quiet
 echo "the crate works"

@@ -34,7 +34,8 @@ standard_text() {
 }
 
 # Our own packages are left out. Procedural macros and build scripts run in the compiler, and are not linked.
-crates=$(cargo tree --locked --package quorate --edges normal,no-proc-macro --prefix none --format '{p} {l}' --color never |
+# Nor is graviola, which the client uses only without features.
+crates=$(cargo tree --locked --package quorate --prune rustls-graviola --edges normal,no-proc-macro --prefix none --format '{p} {l}' --color never |
   sed '/^quorate\(-client\)\? /d; s/ (\*)$//' | sort --unique)
 
 echo "quorate contains the following works of others. Each is listed with its licence, and the notices that its source has."

@@ -31,11 +31,9 @@
 //!
 //! TLS uses rustls with `aws-lc-rs` by default. A program that uses `ring` turns the default features off, and that one on. With
 //! `custom-provider` instead, the client takes the `CryptoProvider` that the program has installed as its default.
+//! Without any feature it does so too, and falls back on graviola, which needs a recent x86-64 or ARM64 CPU.
 //!
 #![doc = include_str!("recipes.md")]
-
-#[cfg(not(any(feature = "aws-lc-rs", feature = "ring", feature = "custom-provider")))]
-compile_error!("quorate-client needs one of its features aws-lc-rs, ring and custom-provider");
 
 #[doc(hidden)]
 pub mod api;

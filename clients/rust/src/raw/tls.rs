@@ -22,7 +22,14 @@ fn provider() -> Result<&'static Arc<CryptoProvider>, Error> {
     ];
     static CHOSEN: LazyLock<Option<Arc<CryptoProvider>>> =
         LazyLock::new(|| BUILT_IN.first().map(|make| Arc::new(make())));
-    CHOSEN.as_ref().or_else(CryptoProvider::get_default).ok_or_else(|| {
+    const LAST_RESORT: &[fn() -> CryptoProvider] = &[
+        #[cfg(not(any(feature = "aws-lc-rs", feature = "ring", feature = "custom-provider")))]
+        #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
+        rustls_graviola::default_provider,
+    ];
+    static FALLBACK: LazyLock<Option<Arc<CryptoProvider>>> =
+        LazyLock::new(|| LAST_RESORT.first().map(|make| Arc::new(make())));
+    CHOSEN.as_ref().or_else(CryptoProvider::get_default).or(FALLBACK.as_ref()).ok_or_else(|| {
         Error::General("install a rustls CryptoProvider first, or turn on the feature aws-lc-rs or ring of quorate-client".into())
     })
 }
