@@ -13,8 +13,9 @@ use super::raw::{RawConfig, Setting};
 use super::{Loaded, RoleConfig, read};
 
 /// The settings whose default is always safe.
-const HARMLESS: [Setting; 21] = [
+const HARMLESS: [Setting; 22] = [
     CONSUL_API,
+    CLUSTER_NAME,
     PEER_STREAM,
     ADVERTISE_CLIENT,
     MAX_MEMORY_BYTES,

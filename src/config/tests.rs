@@ -42,6 +42,12 @@ fn nearly_any_text_is_a_cluster_name() {
     }
     for name in ["a\nb", &"x".repeat(256)] {
         assert_eq!(variables(&check(FOLLOWER, &[("CLUSTER_NAME", name)])), ["CLUSTER_NAME"]);
+        let vars = [("ROLE", "follower"), ("CLUSTER_NAME", name)]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let Ok(loaded) = fallback::load(vars.into(), ConfigErrors::default(), Vec::new(), usize::MAX) else {
+            panic!("{name:?} stops the start")
+        };
+        assert_eq!((loaded.config.cluster_name, loaded.config.ignored.len()), (None, 1));
     }
 }
 

@@ -182,6 +182,11 @@ impl Build {
         other.protocol >= self.protocol_min && self.protocol >= other.protocol_min
     }
 
+    /// Returns true if it reads and sends `CLUSTER_NAME`, which came with the same release as this feature.
+    pub(crate) fn knows_cluster_names(&self) -> bool {
+        self.features.contains(Feature::Intents.name())
+    }
+
     /// The first of these features that it does not have.
     pub(crate) fn lacks<'a>(&self, features: impl IntoIterator<Item = &'a Feature>) -> Option<Feature> {
         features.into_iter().copied().find(|feature| !self.features.contains(feature.name()))

@@ -381,17 +381,24 @@ fn consuls_api_works_at_every_step_from_d15c8fc9_and_back() {
     check_consuls_api("d15c8fc9", 16);
 }
 
-/// That release ignores the name, and would admit the node.
+/// That release ignores the variable, so it may be set for another program.
 #[test]
 #[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
-fn a_named_node_stays_out_of_a_raft_cluster_of_d15c8fc9() {
-    let mut members = Members::new(2, &[]);
-    members.nodes[0].program = released("d15c8fc9");
-    members.nodes[1].set("CLUSTER_NAME", "prod");
-    members.restart(&[0, 1]);
-    members.nodes[1].wait_for_log("on the new node, but not set on its peer");
-    assert!(members.nodes[1].health()["cluster_id"].is_null());
-    members.nodes[0].write_eventually("k", 1);
+fn a_cluster_name_is_not_expected_of_d15c8fc9() {
+    let (old, named) = (released("d15c8fc9"), [("CLUSTER_NAME", "prod")]);
+    for older in [0, 1] {
+        let mut members = Members::new(2, &named);
+        members.nodes[older].program.clone_from(&old);
+        members.restart(&[0, 1]);
+        members.wait_voters(2);
+    }
+    // The leader is rolled back first, and then meets an empty follower.
+    let mut cluster = Cluster::start(2, 1, &named);
+    for (node, program) in [(0, old.as_str()), (1, PROGRAM), (0, PROGRAM)] {
+        replace(&mut cluster.nodes[node], program);
+        cluster.nodes[node].wait_ready();
+        cluster.wait_whole(0);
+    }
 }
 
 #[test]

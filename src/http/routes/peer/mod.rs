@@ -27,9 +27,10 @@ const BUILD: HeaderName = HeaderName::from_static(BUILD_HEADER);
 
 /// Handles a POST.
 pub(crate) async fn handle(api: Arc<Api>, path: PeerPath, mut request: Request) -> Response {
-    if let Err(failure) = check_build(&api, request.headers()) {
-        return sign(&api, api.refuse(request, failure).await);
-    }
+    let knows_cluster_names = match check_build(&api, request.headers()) {
+        Ok(build) => build.is_some_and(|build| build.knows_cluster_names()),
+        Err(failure) => return sign(&api, api.refuse(request, failure).await),
+    };
     if let Some(address) = request.headers().get(ADDRESS) {
         api.client_urls.record_sender(address.as_bytes());
     }
@@ -40,6 +41,8 @@ pub(crate) async fn handle(api: Arc<Api>, path: PeerPath, mut request: Request) 
     let response = match (read_message(&api, request).await, offer) {
         (Ok(Some(message)), Some(offer)) => Ok(stream::accept(&api, (path, generation), offer, message)),
         (Ok(Some(message)), None) => {
+            let assumed = api.replication.cluster_name().filter(|_| !knows_cluster_names);
+            let message = assumed.and_then(|name| with_cluster_name(path, &message, name)).unwrap_or(message);
             let reply = match is_named {
                 true => reply(&api, path, message).await,
                 // In a box: its future would make that of every message larger.
@@ -51,6 +54,19 @@ pub(crate) async fn handle(api: Arc<Api>, path: PeerPath, mut request: Request) 
         (Err(failure), _) => Err(failure),
     };
     sign(&api, response.into_response())
+}
+
+/// Adds `name` to a message that has a field for it. A release before 0.4.0 cannot send its `CLUSTER_NAME`,
+/// which may be set for another program on all nodes, so it passes for a node with the receiver's name.
+fn with_cluster_name(path: PeerPath, message: &[u8], name: &str) -> Option<Bytes> {
+    let field = match path {
+        PeerPath::Promise => "name",
+        PeerPath::RaftJoin | PeerPath::RaftInvite => "cluster_name",
+        _ => return None,
+    };
+    let mut fields: serde_json::Map<String, serde_json::Value> = serde_json::from_slice(message).ok()?;
+    fields.entry(field).or_insert_with(|| name.into());
+    serde_json::to_vec(&fields).ok().map(Bytes::from)
 }
 
 /// Handles a message, however it came.
@@ -79,10 +95,11 @@ async fn read_message(api: &Api, request: Request) -> Result<Option<Bytes>, ApiE
 }
 
 /// Rejects a sender that names an incompatible build. Older releases and people with curl name none.
-fn check_build(api: &Api, headers: &HeaderMap) -> Result<(), ApiError> {
-    let Some(header) = headers.get(BUILD) else { return Ok(()) };
+fn check_build(api: &Api, headers: &HeaderMap) -> Result<Option<Build>, ApiError> {
+    let Some(header) = headers.get(BUILD) else { return Ok(None) };
     let build = Build::from_header(header.as_bytes()).map_err(ApiError::invalid)?;
-    Ok(api.replication.versions().check_sender(&build)?)
+    api.replication.versions().check_sender(&build)?;
+    Ok(Some(build))
 }
 
 /// Adds the mark, the build and the addresses of this node. Every answer to another node has them, even to a wrong token: without the mark the answer would not

@@ -15,9 +15,9 @@ use super::super::cluster::Cluster;
 use super::super::types::StorageId;
 use super::bootstrap::form_if_first;
 use super::discovery::greet_all;
+use super::named;
 use super::replicas::{ABOUT_VOTER, check_kind};
 use super::status::removed;
-use super::{cluster_name, named};
 use crate::observe::REPEATED;
 use crate::replication::raft::cluster::voters::has_joined;
 use crate::replication::raft::network::message::{JoinReply, JoinRequest};
@@ -237,9 +237,6 @@ async fn request_admission(
         let timeout = cluster.peers.rpc_timeout * 2;
         let reply: JoinReply = cluster.peers.call(&at, PeerPath::RaftJoin, &request, timeout).await?;
         if cluster.peers.cluster_id().is_none() {
-            // A release before 0.4.0 has not compared the names.
-            cluster_name::check(request.cluster_name.as_deref(), reply.cluster_name.as_deref())
-                .map_err(PeerError::Refused)?;
             // On disk before the first message of the cluster is taken.
             let joined = database.join_cluster(&reply.cluster_id).await;
             joined.map_err(|error| PeerError::Garbled(error.to_string()))?;

@@ -405,7 +405,7 @@ pub(crate) struct InviteReply {
 /// The answer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct JoinReply {
-    /// The sender's `CLUSTER_NAME`.
+    /// The sender's `CLUSTER_NAME`, which a node of 0.4.0 compares once more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_name: Option<String>,
     /// The cluster.
