@@ -303,6 +303,14 @@ impl Replication {
         }
     }
 
+    /// The files in which this node has set data aside.
+    pub(crate) fn given_up_files(&self) -> Vec<String> {
+        match self {
+            Replication::Quorum(quorum) => quorum.given_up_files(),
+            Replication::Raft(_) => Vec::new(),
+        }
+    }
+
     /// `CLUSTER_NAME`.
     pub(crate) fn cluster_name(&self) -> Option<&str> {
         match self {

@@ -34,6 +34,7 @@ pub struct Health {
     pub synced_version: Option<u64>,
     pub leader_settings: Option<LeaderSettings>,
     pub cluster_name: Option<String>,
+    pub given_up_files: Vec<String>,
     pub recovery: Option<Recovery>,
     pub delays: Option<Delays>,
 

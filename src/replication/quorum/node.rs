@@ -387,6 +387,14 @@ impl Quorum {
         }
     }
 
+    /// The files in which this node has set data aside.
+    pub(crate) fn given_up_files(&self) -> Vec<String> {
+        match &*self.0 {
+            Side::Leader(_) => Vec::new(),
+            Side::Follower(node) => node.given_up_files(),
+        }
+    }
+
     /// `CLUSTER_NAME`.
     pub(crate) fn cluster_name(&self) -> Option<&str> {
         match &*self.0 {

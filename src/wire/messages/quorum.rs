@@ -47,6 +47,10 @@ pub(crate) struct Membership {
     /// The last epochs that its data descends from. Only a leader of 0.3.0 writes and reads them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ancestors: Vec<Epoch>,
+    /// The epoch and revision that each of the last starts began with, oldest first. Only snapshots carry it,
+    /// and nodes before 0.5.0 drop it.
+    #[serde(default, rename = "lineage_1", skip_serializing_if = "Vec::is_empty")]
+    pub lineage: Vec<(Epoch, u64)>,
     /// The SHA-256 of the backup that the cluster began with, if it began with one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<String>,
@@ -84,6 +88,11 @@ impl Membership {
         (&self.followers, self.write_quorum, self.larger_quorum, self.max_tail)
             == (&other.followers, other.write_quorum, other.larger_quorum, other.max_tail)
             && self.roster == other.roster
+    }
+
+    /// This record after a heartbeat of its epoch has brought `newer`.
+    pub(crate) fn revised(self, newer: &Membership) -> Membership {
+        Membership { lineage: self.lineage, ..newer.clone() }
     }
 
     /// Its leader's `CLUSTER_NAME`.

@@ -68,6 +68,11 @@ impl Origin {
         self.history().zip(other.history()).is_some_and(|(own, other)| own != other)
     }
 
+    /// Returns true if this history has gone on without data of `held` and `data_epoch`, which may have no id.
+    pub(crate) fn has_left(&self, held: &Origin, data_epoch: Epoch) -> bool {
+        self.differs(held) || self.loss_accepted_in > Some(data_epoch)
+    }
+
     /// Checks that a leader of this origin may replace data of `held` and `data_epoch`: that is of its history, or an operator has given it up.
     pub(crate) fn check(&self, held: &Origin, data_epoch: Epoch) -> Result<(), String> {
         let is_given_up = Some(data_epoch) <= self.given_up.or(self.loss_accepted_in);

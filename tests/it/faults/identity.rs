@@ -91,6 +91,11 @@ fn a_name_protects_an_empty_follower_and_a_directory() {
             .ok_or(format!("{output:?}"))
     });
     stop(&mut durable, &[1]);
+    // The name of its data counts, whatever another program needs in the variable.
+    durable.cluster.nodes[1].set("CLUSTER_NAME", "site-2");
+    durable.cluster.restart(&[1, 0]);
+    durable.cluster.wait_whole(0);
+    stop(&mut durable, &[0, 1]);
     durable.cluster.nodes.iter_mut().for_each(|node| node.set("CLUSTER_NAME", "test"));
     durable.cluster.restart(&[1, 0]);
     problem(&durable, r#"holds data of CLUSTER_NAME "shop", not "test""#);
@@ -126,6 +131,23 @@ fn a_follower_without_its_volume_counts_once_it_is_recorded_and_the_volume_vouch
     }
 }
 
+/// Shows Q29.
+#[test]
+fn a_start_without_the_volume_that_too_few_have_seen_leaves_it_a_member() {
+    let mut durable = three_of(3, 2);
+    stop(&mut durable, &[3]);
+    for restarts_leader in [false, true] {
+        mount(&mut durable, 1, Some(9));
+        says(durable.leader(), "once the others have recorded that");
+        if restarts_leader {
+            lead(&mut durable, &[1, 2, 3], 2);
+        }
+        mount(&mut durable, 1, Some(1));
+        durable.leader().write_eventually("other", 1);
+        assert_eq!(value(durable.leader()), "old");
+    }
+}
+
 /// The limit of the rule: nothing tells these volumes that they were replaced.
 /// Shows Q26.
 #[test]
@@ -139,13 +161,26 @@ fn a_leader_that_began_with_replaced_volumes_stops_and_the_later_writes_are_set_
     (1..=2).for_each(|nth| mount(&mut durable, nth, Some(nth)));
     lead(&mut durable, &[1, 2, 3], 2);
     assert_eq!(value(durable.leader()), "old");
+    lead(&mut durable, &[1, 2, 3], 2);
+    durable.leader().wait_ready();
+    let before = durable.leader().health();
     durable.cluster.restart(&[3]);
     says(durable.leader(), "holds later writes");
+    // It must hear the third.
+    durable.cluster.nodes[0].set("RECOVERY_WAIT", "30s");
     lead(&mut durable, &[1, 2, 3], 2);
+    accept_loss(&durable, "mount the newer directories");
+    durable.cluster.wait_whole(0);
+    assert_ne!(durable.leader().health()["history_id"], before["history_id"]);
     durable.cluster.nodes[3].wait_for_log("what it held is kept in");
     let mut files = fs::read_dir(durable.directory(3)).unwrap().map(|file| file.unwrap().path());
     let backup = files.find(|path| path.extension().is_some_and(|ending| ending == "backup")).unwrap();
-    assert!(fs::read_to_string(backup).unwrap().contains(r#""value":"new""#));
+    assert!(fs::read_to_string(&backup).unwrap().contains(r#""value":"new""#));
+    until("doctor names the file", || {
+        let output = run_as_admin(&["doctor", "--json", "--url", &durable.leader().url()]);
+        let name = backup.file_name().unwrap().to_str().unwrap();
+        String::from_utf8_lossy(&output.stdout).contains(name).then_some(()).ok_or(format!("{output:?}"))
+    });
 }
 
 /// Keeps out: a leader with the old list served the data of a replaced follower, and gave a version twice.

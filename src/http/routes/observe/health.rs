@@ -84,6 +84,9 @@ pub(crate) struct HealthResponse {
     /// Settings whose values were wrong, so that their defaults apply.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     ignored_settings: Vec<String>,
+    /// The backups in a follower's `DATA_DIR` of data that the cluster has gone on without.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    given_up_files: Vec<String>,
     #[serde(flatten)]
     detail: DetailResponse,
     /// The version of this node.
@@ -340,6 +343,7 @@ impl HealthResponse {
             timing: None,
             shared_settings: None,
             ignored_settings: Vec::new(),
+            given_up_files: Vec::new(),
             build: None,
             detail: DetailResponse::new(status),
         }
@@ -495,6 +499,7 @@ pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
     answer.timing = Some(api.replication.timing().into());
     answer.shared_settings = Some(SharedSettings(shared_settings(&api)));
     answer.ignored_settings.clone_from(&api.ignored_settings);
+    answer.given_up_files = api.replication.given_up_files();
     answer.build = Some(BuildResponse::new(api.replication.versions().own()));
     serialized(&answer, 1024)
 }

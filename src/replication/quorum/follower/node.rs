@@ -357,6 +357,11 @@ impl FollowerNode {
         self.disk.as_ref().map(|disk| disk.status(footprint))
     }
 
+    /// The files in which this node has set data aside.
+    pub(crate) fn given_up_files(&self) -> Vec<String> {
+        self.disk.as_ref().map(FollowerDisk::given_up_files).unwrap_or_default()
+    }
+
     /// The syncs of its disk, if it has one.
     pub(crate) fn timing(&self) -> Timing {
         self.disk.as_ref().map(FollowerDisk::timing).unwrap_or_default()

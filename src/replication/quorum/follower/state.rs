@@ -85,7 +85,7 @@ pub(crate) struct Follower {
     is_replaying: bool,
     /// A checkpoint is reading the store.
     keeps_tombstones: bool,
-    /// Stores of earlier epochs that were replaced, until they are saved or known to be contained in the present one.
+    /// Stores of earlier histories that were replaced, until they are saved.
     given_up: Vec<GivenUp>,
 }
 
@@ -144,12 +144,10 @@ impl Follower {
         self.complete.as_ref()?.origin().history()
     }
 
-    /// Returns true if its data is from a leader without `CLUSTER_NAME`.
-    pub(crate) fn holds_unnamed_data(&self) -> bool {
-        self.complete
-            .as_ref()
-            .and_then(|complete| complete.memberships.last())
-            .is_some_and(|own| own.name().is_none())
+    /// Returns true if its data is from a leader with this `CLUSTER_NAME`, or without any.
+    pub(crate) fn holds_data_for(&self, name: Option<&str>) -> bool {
+        let own = self.complete.as_ref().and_then(|complete| complete.memberships.last());
+        own.is_some_and(|own| own.name().is_none() || own.name() == name)
     }
 
     /// The highest epoch promised.
@@ -462,7 +460,8 @@ impl Follower {
                 && let Some(complete) = &mut self.complete
             {
                 // The epoch serves, so all earlier memberships are superseded for good.
-                complete.memberships = vec![request.membership.clone()];
+                let own = complete.memberships.pop().unwrap_or_default();
+                complete.memberships = vec![own.revised(&request.membership)];
             }
         }
         self.leader = Some(request.leader);

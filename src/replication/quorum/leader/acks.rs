@@ -97,7 +97,7 @@ impl Shared {
         self.release_synced(core);
         self.links()[link].sync.notify_one();
         self.check_requirements(core);
-        self.commit_members(core);
+        self.enrol_members(core);
         self.advance_watches(core);
         self.notify_reads();
         true

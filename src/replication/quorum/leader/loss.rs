@@ -16,8 +16,6 @@ use crate::wire::Epoch;
 pub(crate) struct Adopted {
     /// The epoch that it is from.
     pub(crate) data_epoch: Epoch,
-    /// The revision of the newest record that was found of it.
-    pub(crate) revision: u64,
     /// It has every version up to this one.
     pub(crate) through: Version,
     /// The `MAX_TAIL` of that epoch.

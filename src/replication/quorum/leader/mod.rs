@@ -31,7 +31,7 @@ use tokio::sync::{Notify, oneshot};
 use super::backlog::Backlog;
 use super::delay::{DelayRange, Delays};
 use super::progress::Progress;
-use super::recovery::{Additions, QuorumRequirement};
+use super::recovery::{Additions, Predecessors, QuorumRequirement};
 use super::syncs::Syncs;
 use super::tally::Tally;
 use super::{Environment, LeaderSettings, PossibleLoss};
@@ -104,6 +104,11 @@ pub(super) struct Core {
     pub(super) roster: Roster,
     /// The revision of the roster's last change and the first round of heartbeats that has it, until enough followers have recorded it.
     uncommitted: Option<(u64, u64)>,
+    predecessors: Predecessors,
+    /// While new nodes wait to be recorded: the round of heartbeats that shows whether enough members are up.
+    roll_call: Option<u64>,
+    /// See [`Membership::lineage`].
+    pub(super) lineage: Vec<(Epoch, u64)>,
     /// The backup that the cluster began with, by its checksum.
     pub(super) restored_from: Option<String>,
     pub(super) delays: Delays,
@@ -242,6 +247,9 @@ impl Shared {
             first_members: Vec::new(),
             roster: Roster::default(),
             uncommitted: None,
+            predecessors: Predecessors::default(),
+            roll_call: None,
+            lineage: Vec::new(),
             restored_from: None,
             delays: Delays::new(
                 DelayRange { min: settings.leader.min_delay, max: settings.leader.max_delay },
@@ -313,7 +321,8 @@ impl Shared {
 
     /// The memberships that followers record with their state, the one of this epoch last.
     pub(super) fn memberships(&self, core: &Core) -> Vec<Membership> {
-        core.earlier.iter().cloned().chain([self.membership_now(core)]).collect()
+        let own = Membership { lineage: core.lineage.clone(), ..self.membership_now(core) };
+        core.earlier.iter().cloned().chain([own]).collect()
     }
 
     /// The version up to which W complete followers hold everything. No change of leaders can lose a write at or below

@@ -109,7 +109,7 @@ impl Link {
             return;
         }
         core.progress[self.index].confirm(round);
-        self.shared.commit_members(&mut core);
+        self.shared.enrol_members(&mut core);
         self.shared.alive(&mut core, self.index);
         drop(core);
         self.shared.notify_reads();
@@ -191,14 +191,12 @@ impl Link {
                 return self.refuses(&mut core, problem);
             }
             if !core.disk_terms.origin.differs(&claim.origin())
-                && core
-                    .adopted
-                    .is_some_and(|found| is_overlooked(claim, (found.data_epoch, found.revision), core.epoch))
+                && is_overlooked(claim, &core.lineage, core.epoch)
             {
                 drop(core);
                 return self.shared.step_down(format!(
-                    "this leader began with directories that had been replaced, and {} holds later writes: save those with quorate backup \
-                     --allow-stale. A restart of this leader goes on without them",
+                    "this leader began with directories that had been replaced, and {} holds later writes: restart this leader \
+                     while that follower runs, and it says how to keep them or give them up",
                     self.wake().url
                 ));
             }

@@ -13,7 +13,8 @@
 //!
 //! Until an epoch serves, it is recorded together with the memberships before it, and 1 and 2 must hold for each. That is joint
 //! consensus (Ongaro, *Consensus: Bridging Theory and Practice*, 2014, 4.3). A change of W records both numbers for the same reason
-//! (`leader/quorum_change.rs`). An operator can force a start past 1 and 2, which begins a new history.
+//! (`leader/quorum_change.rs`). An operator can force a start past 1 and 2, or past overlooked writes (`lineage.rs`),
+//! which begins a new history.
 //!
 //! **Disks.** A follower that was loaded after an unclean stop is *stale*: it holds every `disk` write that it acknowledged, but perhaps
 //! not the last `memory` writes. So F − W + 1 followers must be *intact*, unless e had no `memory` writes. Failing that, all must have
@@ -22,6 +23,7 @@
 
 use super::claim::{Answers, Wait, distinct, holders, list, newest};
 use super::cluster::Cluster;
+use super::lineage::{is_overlooked, lineage};
 use super::members::{Seat, count, seats};
 use crate::address::PeerUrl;
 use crate::store::Version;
@@ -34,8 +36,8 @@ pub(crate) struct Adoption {
     pub base: Option<PeerUrl>,
     /// The epoch that the data is from.
     pub data_epoch: Epoch,
-    /// The revision of its newest record.
-    pub revision: u64,
+    /// See [`Membership::lineage`].
+    pub lineage: Vec<(Epoch, u64)>,
     /// Every version up to this one is in the base.
     pub applied_through: Version,
     /// Take their entries above that.
@@ -80,6 +82,7 @@ pub(super) fn decide(
     let stale = requirements.last().filter(|_| !records().all(|own| own.disk.is_all_synced()));
     let stale = stale.and_then(|own| lack_of_intact(own, data_epoch, answers));
     let may_lack_memory_writes = stale.is_some() && unvouched.is_none();
+    let lineage = lineage(answers, data_epoch, loss_accepted);
     if !loss_accepted {
         if data_epoch == Epoch::ZERO {
             check_first_start(new, answers, &unanswered, waited)?;
@@ -98,6 +101,7 @@ pub(super) fn decide(
             let message = "enough followers responded; waiting RECOVERY_WAIT for the others".to_owned();
             return Err(Wait { data_epoch, missing: unanswered, is_overdue: false, is_loss: true, message });
         }
+        check_overlooked(answers, &lineage, data_epoch)?;
     }
     check_write_quorum(new, answers, data_epoch)?;
 
@@ -114,7 +118,7 @@ pub(super) fn decide(
     Ok(Adoption {
         base: base.map(|(url, _)| url.clone()),
         data_epoch,
-        revision: records().map(|own| own.revision).fold(0, u64::max),
+        lineage,
         applied_through,
         others: others.cloned().collect(),
         max_tail: requirements.iter().map(|membership| membership.max_tail).max().unwrap_or(new.max_tail),
@@ -139,7 +143,7 @@ fn inherited(answers: &Answers, data_epoch: Epoch) -> Vec<Membership> {
     // Had W become smaller since the latest record, a recovery quorum would know. Others may still go by a larger one.
     let largest = records().map(|(own, _)| own.largest_quorum()).max();
     let larger_quorum = largest.filter(|largest| *largest > latest.write_quorum);
-    let own = Membership { larger_quorum, revision: 0, ..latest.clone() };
+    let own = Membership { larger_quorum, revision: 0, lineage: Vec::new(), ..latest.clone() };
     earlier.into_iter().flatten().cloned().chain([own]).collect()
 }
 
@@ -205,6 +209,20 @@ fn advice(missing: &[PeerUrl], answers: &Answers, data_epoch: Epoch) -> String {
     format!(
         "{first}. Only if what the missing ones held is permanently lost, give it up: quorate recover --accept-loss {data_epoch}"
     )
+}
+
+/// Fails if going on from `data_epoch` would overwrite what an earlier start has overlooked.
+fn check_overlooked(answers: &Answers, lineage: &[(Epoch, u64)], data_epoch: Epoch) -> Result<(), Wait> {
+    let overlooked = holders(answers).filter(|(_, claim)| is_overlooked(claim, lineage, data_epoch));
+    let holding = list(overlooked.map(|(url, _)| url));
+    if holding.is_empty() {
+        return Ok(());
+    }
+    let message = format!(
+        "an earlier leader began with directories that had been replaced, and without the writes at {holding}. To keep those, \
+         mount the newer directories again. To give them up: quorate recover --accept-loss {data_epoch}"
+    );
+    Err(Wait { data_epoch, missing: Vec::new(), is_overdue: true, is_loss: true, message })
 }
 
 /// All that have responded are blank. That makes a new cluster only once every follower has.

@@ -5,13 +5,18 @@
 //! Two quorums meet in at least one member. A start needs claims from a *recovery quorum*. Whatever every later start must see, a new
 //! epoch or a new member, is first recorded by a *commit quorum*.
 //!
+//! Until then a new member is *pending*. It has no data and vouches for nothing, so its predecessor may return
+//! and count at once.
+//!
 //! **The limit.** If so many directories are replaced at once that the rest are no commit quorum, all of the rest will do, so that empty
 //! followers are refilled without an operator. Should the replaced directories return, only the present members can tell that they are old.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::claim::{Answers, distinct};
 use crate::address::PeerUrl;
+use crate::store::Version;
 use crate::wire::{CompleteState, Epoch, HeldState, Incarnation, Member, Membership, Roster};
 
 /// F − W + 1, which meet the holders of every write. At W = F a majority: with a single one, the commit quorum would be all, and a dead
@@ -44,16 +49,6 @@ impl Membership {
     }
 }
 
-/// Returns true if `claim` shows something committed that the start of `epoch`, which found the record `(data_epoch, revision)`, has not
-/// seen. That happens only beyond the limit above, or with copies of directories.
-pub(crate) fn is_overlooked(claim: &CompleteState, found: (Epoch, u64), epoch: Epoch) -> bool {
-    // The first revision says that the epoch serves.
-    let served = claim.memberships.last().filter(|own| own.revision > 0 && claim.data_epoch < epoch);
-    served.is_some_and(|own| {
-        (claim.data_epoch, own.roster.as_ref().map_or(0, |roster| roster.committed)) > found
-    })
-}
-
 impl Member {
     pub(crate) fn new(incarnation: Incarnation, directory: Option<Incarnation>) -> Member {
         Member { id: directory.unwrap_or(incarnation), has_disk: directory.is_some(), since: 0, owes: None }
@@ -69,32 +64,87 @@ impl Member {
     }
 }
 
+/// The settled members that pending ones are to replace, with their addresses, by the id of the pending one.
+/// Only the running leader can keep them: a later one cannot tell that the replacement was never committed.
+#[derive(Clone, Debug, Default, Hash)]
+pub(crate) struct Predecessors(BTreeMap<Incarnation, (PeerUrl, Member)>);
+
+impl Predecessors {
+    /// If `node` at `url` is one of them: the id of its successor, and its own record.
+    fn find(&self, url: &PeerUrl, node: Member) -> Option<(Incarnation, Member)> {
+        let mut all = self.0.iter();
+        let found = all.find(|(_, (home, old))| old.is(node.directory()) && (old.has_disk || home == url));
+        found.map(|(successor, (_, old))| (*successor, *old))
+    }
+}
+
 impl Roster {
     /// The member at `url`, unless it is pending.
     pub(crate) fn settled(&self, url: &PeerUrl) -> Option<&Member> {
         self.members.get(url).filter(|member| member.since <= self.committed)
     }
 
-    /// Records `node` as the member at `url` in `revision`, at which the leader holds `now`. Returns whether that is a change.
-    pub(crate) fn enrol(&mut self, url: &PeerUrl, node: Member, revision: u64, now: HeldState) -> bool {
+    /// Returns true if `node` at `url` is neither a member nor the predecessor of a pending one.
+    pub(crate) fn is_new(&self, url: &PeerUrl, node: Member, predecessors: &Predecessors) -> bool {
+        predecessors.find(url, node).is_none()
+            && !self
+                .members
+                .iter()
+                .any(|(at, member)| member.is(node.directory()) && (member.has_disk || at == url))
+    }
+
+    /// Records `node` as the member at `url`, in this revision of this epoch. Returns whether that is a change.
+    pub(crate) fn enrol(
+        &mut self,
+        url: &PeerUrl,
+        node: Member,
+        (epoch, revision): (Epoch, u64),
+        predecessors: &mut Predecessors,
+    ) -> bool {
         if self.members.get(url).is_some_and(|member| member.is(node.directory())) {
             return false;
         }
+        if let Some((successor, returned)) = predecessors.find(url, node)
+            && let Some((at, seat)) = self.members.iter_mut().find(|(_, member)| member.id == successor)
+            && (returned.has_disk || at == url)
+        {
+            predecessors.0.remove(&successor);
+            *seat = returned;
+            if at == url {
+                return true;
+            }
+        }
+        // Its predecessor may return, and acknowledge any write of this epoch.
+        let all = HeldState { data_epoch: epoch, applied_through: Version::MAX };
         let moved =
             self.members.extract_if(.., |_, member| member.has_disk && member.is(node.directory())).next();
+        let settled = self.settled(url).map(|member| (url.clone(), *member));
         let before = self.members.remove(url);
         let member = match moved {
             // The two exchange their addresses. That makes a new member only of one that is known by its address.
             Some((from, member)) => {
-                let anew = |other: Member| Member { since: revision, owes: Some(now), ..other };
+                let anew = |other: Member| Member { since: revision, owes: Some(all), ..other };
                 self.members
                     .extend(before.map(|other| (from, if other.has_disk { other } else { anew(other) })));
                 member
             }
-            None => Member { since: revision, owes: before.map(|_| now), ..node },
+            None => {
+                let predecessor = settled.or_else(|| predecessors.0.remove(&before?.id));
+                predecessors.0.extend(predecessor.map(|predecessor| (node.id, predecessor)));
+                Member { since: revision, owes: before.map(|_| all), ..node }
+            }
         };
         self.members.insert(url.clone(), member);
         true
+    }
+
+    /// Settles the pending members, whose last change was in `revision`. The leader holds `now`.
+    pub(crate) fn commit(&mut self, revision: u64, now: HeldState, predecessors: &mut Predecessors) {
+        for member in self.members.values_mut().filter(|member| member.since > self.committed) {
+            member.owes = member.owes.and(Some(now));
+        }
+        self.committed = revision;
+        predecessors.0.clear();
     }
 }
 

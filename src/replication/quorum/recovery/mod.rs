@@ -7,6 +7,7 @@ mod addition;
 mod claim;
 mod cluster;
 pub(crate) mod decide;
+mod lineage;
 mod members;
 mod record;
 mod run;
@@ -17,7 +18,8 @@ pub(super) mod tests;
 
 pub(super) use addition::{Addition, Additions};
 pub(super) use claim::Wait;
-pub(super) use members::is_overlooked;
+pub(super) use lineage::is_overlooked;
+pub(super) use members::Predecessors;
 pub(crate) use members::recovery_quorum;
 pub(super) use record::QuorumRequirement;
 pub(super) use run::recover;

@@ -107,6 +107,7 @@ impl Start {
         let (origin, memory_lost_above) = (adoption.origin_of(epoch), adoption.memory_lost_above);
         let own = Membership {
             roster: Some(roster),
+            lineage: adoption.lineage.clone(),
             restored_from: adoption.restored_from.clone(),
             disk: DiskTerms { origin, memory_lost_above, ..new.disk },
             ..new.clone()

@@ -284,6 +284,7 @@ impl<'a> Recovery<'a> {
         (core.requirements, core.earlier, core.first_members) =
             (start.requirements, start.earlier, first_members);
         (core.disk_terms, core.roster) = (start.own.disk, start.own.roster.unwrap_or_default());
+        core.lineage = start.own.lineage;
         core.restored_from = core.restored_from.take().or(start.own.restored_from);
         core.possible_loss =
             core.disk_terms.memory_lost_above.map(|above| PossibleLoss { from: above + 1, through: version });
@@ -293,7 +294,6 @@ impl<'a> Recovery<'a> {
         core.waiting_for = None;
         core.adopted = (!is_first_start).then(|| Adopted {
             data_epoch: adoption.data_epoch,
-            revision: adoption.revision,
             through: adoption.applied_through,
             max_tail: adoption.max_tail,
             at: Instant::now(),

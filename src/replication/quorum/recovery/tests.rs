@@ -425,3 +425,22 @@ Err(_) => prop_assert!(dark >= w, "{} in the dark at W={} must not block", dark,
         }
     }
 }
+
+/// Epoch 5 began with epoch 3, and two starts have followed. The record is as a follower stores it.
+/// Shows Q26.
+#[test]
+fn an_epoch_that_an_earlier_start_overlooked_is_given_up_only_by_force() {
+    let stored = r#"{"followers":["http://f0:1","http://f1:1","http://f2:1"],"write_quorum":2,"max_tail":100,"revision":1,
+        "lineage_1":[["3-0000000000000001",1],["5-0000000000000001",1],["6-0000000000000001",0]]}"#;
+    let (newest, new) = ([serde_json::from_str::<Membership>(stored).unwrap()], membership(0..3, 2));
+    for (number, revision, is_overlooked) in
+        [(2, 1, false), (3, 2, false), (4, 0, false), (4, 1, true), (5, 1, false)]
+    {
+        let late = holder(2, number, 9, &[Membership { revision, ..new.clone() }]);
+        let cluster =
+            Cluster::of(&new, [holder(0, 7, 9, &newest), holder(1, 7, 9, &newest), late].into()).unwrap();
+        let starts = |forced| decide(&new, &cluster, true, forced).map(|found| found.lineage.len()).ok();
+        assert_eq!(starts(None), (!is_overlooked).then_some(4), "epoch {number}, revision {revision}");
+        assert_eq!(starts(Some(epoch(7))), Some(1));
+    }
+}

@@ -67,6 +67,12 @@ pub(super) fn backup(survey: &Survey) -> Check {
         )
     });
     let mut findings: Vec<Finding> = lost.collect();
+    for (node, own) in survey.responses().filter(|(_, own)| !own.health.given_up_files.is_empty()) {
+        let detail = format!("data was set aside in {}", own.health.given_up_files.join(", "));
+        let advice =
+            "Look there for lost writes, then move it away: docs/operations.md#lost-followers-quorum-mode.";
+        findings.push(Finding::new(Level::Warn, detail, advice).at(node.name()));
+    }
     let summary = newest_backup(survey).map_err(|finding| findings.push(finding)).ok();
     Check::new("backup", summary, findings)
 }

@@ -9,9 +9,10 @@
 //! The entries are read while the store changes, so some are newer than the head. The journal has these too, and applying an entry twice
 //! changes nothing. So a checkpoint is put in place only once the journal is synced beyond its last page.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
@@ -143,17 +144,21 @@ fn invalid(what: impl ToString) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, what.to_string())
 }
 
-/// Saves a store that was given up as a backup, durably, unless nothing of it is lost. Blocks.
+/// The files that [`set_aside`] has left in a directory. Blocks.
+pub(super) fn given_up_files(directory: &Path) -> BTreeSet<PathBuf> {
+    let is_given_up = |name: &str| name.starts_with("given-up-") && name.ends_with(".backup");
+    let files = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    files.filter(|file| file.file_name().to_str().is_some_and(is_given_up)).map(|file| file.path()).collect()
+}
+
+/// Saves a store that was given up as a backup, durably. Blocks.
 pub(super) fn set_aside(
     directory: &Directory,
     given_up: &GivenUp,
     node_id: &str,
     unix_ms: u64,
 ) -> io::Result<()> {
-    if given_up.is_superseded(PAGE_BYTES) {
-        return Ok(());
-    }
-    let GivenUp { epoch, store, .. } = given_up;
+    let GivenUp { epoch, store } = given_up;
     let name = format!("given-up-{epoch}.backup");
     let view = store.open_view("", store.highest_version(), usize::MAX);
     let head =

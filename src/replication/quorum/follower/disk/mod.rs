@@ -20,6 +20,7 @@ mod open;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -105,17 +106,20 @@ struct DiskState {
     checkpoints: u64,
     /// Why the last checkpoint has failed.
     problem: Option<String>,
+    /// The backups of stores that were given up. Remembered, because `/health` must not wait for the disk.
+    given_up_files: BTreeSet<PathBuf>,
     /// The clean stop is recorded, so nothing more may be accepted.
     is_closed: bool,
 }
 
 impl FollowerDisk {
     fn new(settings: DiskSettings, id: Incarnation, journal: Journal) -> FollowerDisk {
+        let given_up_files = checkpoint::given_up_files(&settings.directory);
         FollowerDisk {
             settings,
             id,
             journal,
-            state: Mutex::default(),
+            state: Mutex::new(DiskState { given_up_files, ..DiskState::default() }),
             growth: Arc::default(),
             checkpoint_turn: tokio::sync::Mutex::default(),
         }
@@ -269,7 +273,30 @@ impl FollowerDisk {
     /// Saves a store that was given up. That must precede the next checkpoint, until which a start would find it again.
     pub(super) async fn set_aside(&self, given_up: GivenUp, env: &Environment) -> io::Result<()> {
         let (path, node_id, unix_ms) = (self.directory().clone(), env.node_id.clone(), (env.unix_ms)());
-        self.settings.disk.work(move || checkpoint::set_aside(&path, &given_up, &node_id, unix_ms)).await
+        self.settings.disk.work(move || checkpoint::set_aside(&path, &given_up, &node_id, unix_ms)).await?;
+        let found = self.find_given_up_files().await?;
+        self.state.lock().given_up_files.extend(found);
+        Ok(())
+    }
+
+    async fn find_given_up_files(&self) -> io::Result<BTreeSet<PathBuf>> {
+        let directory = self.settings.directory.clone();
+        self.settings.disk.work(move || Ok(checkpoint::given_up_files(&directory))).await
+    }
+
+    /// The paths of the stores that were set aside.
+    pub(super) fn given_up_files(&self) -> Vec<String> {
+        self.state.lock().given_up_files.iter().map(|file| file.display().to_string()).collect()
+    }
+
+    /// Forgets those that an operator has removed.
+    pub(super) async fn forget_removed_files(&self) {
+        let known = self.state.lock().given_up_files.clone();
+        if !known.is_empty()
+            && let Ok(found) = self.find_given_up_files().await
+        {
+            self.state.lock().given_up_files.retain(|file| found.contains(file) || !known.contains(file));
+        }
     }
 
     /// Records how the last attempt at a checkpoint has ended.

@@ -247,6 +247,24 @@ async fn what_was_given_up_is_kept_as_a_backup_even_after_a_crash() {
     let backup =
         std::fs::read_to_string(rig.folder.path().join(format!("given-up-{}.backup", epoch(1)))).unwrap();
     assert!(backup.contains(r#"{"key":"a","version":1,"value":1}"#) && backup.contains("sha256"), "{backup}");
+    let rig = rig.stop_cleanly().await;
+    sleep(SETTLED).await;
+    std::fs::remove_file(&rig.node.given_up_files()[0]).unwrap();
+    sleep(SETTLED * 3).await;
+    assert!(rig.node.given_up_files().is_empty());
+    assert_eq!(rig.found().await.0, ["b"]);
+}
+
+/// Keeps out: a key that was deleted while the follower was away was taken for lost.
+/// Shows Q26.
+#[tokio::test(start_paused = true)]
+async fn nothing_is_set_aside_within_a_history() {
+    let rig = Rig::complete(1).await;
+    rig.promise(3).await.unwrap();
+    let end = rig.stage(3, &json!({"cluster": "c1"}), &[entry("b", 20, true)]).await;
+    rig.send(PeerPath::Snapshot, 3, end).await.unwrap();
+    sleep(SETTLED).await;
+    assert!(rig.node.given_up_files().is_empty());
     assert_eq!(rig.found().await.0, ["b"]);
 }
 

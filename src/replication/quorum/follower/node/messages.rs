@@ -111,19 +111,7 @@ impl FollowerNode {
     /// that one would take it for all that the follower has acknowledged.
     pub(crate) async fn promise(&self, body: &[u8], names_build: bool) -> Result<Bytes, Refusal> {
         let request: PromiseRequest = parse_message(body)?;
-        // While a running cluster gets its name, the id protects the data.
-        let is_unnamed_yet = || request.name.is_none() && self.core.lock().follower.holds_unnamed_data();
-        if let Some(own) = &self.cluster_name
-            && request.name.as_ref() != Some(own)
-            && !is_unnamed_yet()
-        {
-            let leaders = request.name.map_or_else(|| "none".to_owned(), |name| format!("{name:?}"));
-            let message = format!(
-                "has CLUSTER_NAME {own:?}, and the leader has {leaders}: check its address and both settings"
-            );
-            tracing::warn!(target: REPEATED, leader = %request.leader, "a leader is rejected: this node {message}");
-            return Err(Refusal::new(RefusalReason::WrongCluster, format!("it {message}")));
-        }
+        self.check_name(&request)?;
         let is_inquiry = request.is_inquiry;
         let is_old_start = !is_inquiry && request.cluster.is_none();
         let knows_disks = names_build || !is_old_start;
@@ -154,6 +142,23 @@ impl FollowerNode {
         let ages = self.expirations.ages().report(Instant::now());
         self.sync_terms().await?;
         Ok(encode(&PromiseReply { ages, ..reply }))
+    }
+
+    /// Rejects a leader with another `CLUSTER_NAME`, unless the data here shows that this node's is not the
+    /// cluster's: it may be new, or meant for another program. The cluster's id protects that data.
+    fn check_name(&self, request: &PromiseRequest) -> Result<(), Refusal> {
+        let name = request.name.as_deref();
+        let Some(own) = self.cluster_name.as_deref().filter(|own| name != Some(*own)) else { return Ok(()) };
+        let leaders = name.map_or_else(|| "none".to_owned(), |name| format!("{name:?}"));
+        let message = format!(
+            "has CLUSTER_NAME {own:?}, and the leader has {leaders}: check its address and both settings"
+        );
+        if self.core.lock().follower.holds_data_for(name) {
+            tracing::warn!(target: REPEATED, leader = %request.leader, "without its data, this node would reject the leader: it {message}");
+            return Ok(());
+        }
+        tracing::warn!(target: REPEATED, leader = %request.leader, "a leader is rejected: this node {message}");
+        Err(Refusal::new(RefusalReason::WrongCluster, format!("it {message}")))
     }
 
     /// Rejects a snapshot that is behind a store which its leader was not told of. After a crash of all followers, that leader takes them

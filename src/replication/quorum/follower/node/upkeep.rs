@@ -22,6 +22,7 @@ impl FollowerNode {
             loop {
                 sleep(AGES_EVERY).await;
                 disk.record_ages(&self.core.lock().follower);
+                disk.forget_removed_files().await;
             }
         };
         let write_checkpoints = async {

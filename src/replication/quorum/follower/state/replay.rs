@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{Complete, Follower};
 use crate::address::PeerUrl;
-use crate::store::{AgeReport, Ages, Entry, Store, Version, is_reserved};
+use crate::store::{AgeReport, Ages, Store, Version};
 use crate::wire::{
     Epoch, Header, HeartbeatRequest, Incarnation, Membership, PromiseRequest, Refusal, ReplicateRequest,
     SnapshotPart, SnapshotRequest,
@@ -65,27 +65,6 @@ pub(crate) struct GivenUp {
     pub epoch: Epoch,
     /// The store, which changes no more.
     pub store: Arc<Store>,
-    /// The store that has replaced it within the same history.
-    successor: Option<Arc<Store>>,
-}
-
-impl GivenUp {
-    /// Returns true if its successor has each of its writes, or a later one of that key. A key that is missing there may have been
-    /// deleted or lost, so it counts as lost. Reads the whole store.
-    pub(crate) fn is_superseded(&self, page_bytes: usize) -> bool {
-        let Some(successor) = &self.successor else { return false };
-        let next = |page: &Vec<Entry>| Some(self.store.snapshot_page(Some(&page.last()?.key), page_bytes));
-        let mut entries =
-            std::iter::successors(Some(self.store.snapshot_page(None, page_bytes)), next).flatten();
-        // Reserved keys are no client's data, and some expire without a tombstone.
-        entries.all(|entry| {
-            is_reserved(&entry.key)
-                || match successor.held(&entry.key, 0) {
-                    Some(held) => held.version >= entry.version,
-                    None => entry.change.is_delete(),
-                }
-        })
-    }
 }
 
 /// What promises and heartbeats change.
@@ -172,14 +151,12 @@ impl Follower {
         &mut self.given_up
     }
 
-    /// Keeps a store of an earlier epoch that a snapshot has just replaced, if there is a disk to set it aside on.
+    /// Keeps a store of another history that a snapshot has just replaced, if there is a disk to set it aside on.
     pub(super) fn keep_if_given_up(&mut self, replaced: Option<&Complete>) {
         let (Some(old), Some(new), Some(_)) = (replaced, &self.complete, self.directory) else { return };
-        if old.epoch != new.epoch && old.store.count() > 0 {
-            let is_forced = new.origin().loss_accepted_in > Some(old.epoch);
-            let successor =
-                Some(new.store.clone()).filter(|_| !is_forced && !new.origin().differs(&old.origin()));
-            self.given_up.push(GivenUp { epoch: old.epoch, store: old.store.clone(), successor });
+        if old.epoch != new.epoch && old.store.count() > 0 && new.origin().has_left(&old.origin(), old.epoch)
+        {
+            self.given_up.push(GivenUp { epoch: old.epoch, store: old.store.clone() });
         }
     }
 }

@@ -118,7 +118,7 @@ impl Follower {
                     if let (Some(own), Some(known)) = (memberships.last_mut(), &self.membership)
                         && known.revision > own.revision
                     {
-                        own.clone_from(known);
+                        *own = std::mem::take(own).revised(known);
                     }
                     let mut forgotten_at_start = forgotten_through;
                     let store = match self.complete.as_ref().filter(|_| stage.is_addition) {

@@ -82,6 +82,7 @@ fn membership(write_quorum: usize) -> Membership {
         revision: 0,
         never_synced: BTreeMap::new(),
         ancestors: Vec::new(),
+        lineage: Vec::new(),
         roster: None,
         restored_from: None,
         disk: Default::default(),

@@ -25,7 +25,7 @@ fn adoption(requirements: Vec<Membership>, loss_accepted: bool) -> Adoption {
         max_tail: 50,
         requirements,
         loss_accepted,
-        revision: 0,
+        lineage: Vec::new(),
         restored_from: None,
         origin: Origin::default(),
         memory_lost_above: None,

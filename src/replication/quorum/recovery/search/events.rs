@@ -3,14 +3,15 @@
 use super::super::claim::Answers;
 use super::super::cluster::Cluster;
 use super::super::decide::{Adoption, decide};
-use super::super::members::is_overlooked;
+use super::super::lineage::is_overlooked;
+use super::super::members::Predecessors;
 use super::super::record::Start;
 use super::Search;
 use super::world::{
-    Frozen, Held, Leader, MAX_TAIL, Node, Set, Settings, URLS, World, Write, place, snapshot,
+    Frozen, Held, Leader, MAX_TAIL, Node, Set, Settings, URLS, World, Write, directories, place, snapshot,
 };
 use crate::mode::Durability;
-use crate::wire::{DiskTerms, Epoch, HeldState, Incarnation, Membership, Origin, Roster};
+use crate::wire::{DiskTerms, Epoch, Incarnation, Membership, Origin, Roster};
 
 /// Younger than every epoch of this cluster.
 const NEIGHBOUR: Epoch = Epoch { number: 999, leader: Incarnation(999) };
@@ -57,6 +58,10 @@ impl Search {
             {
                 Ok(adoption) => self.begin(world, (settings, up), &adoption, &cluster.unwrap().answers),
                 Err(wait) => {
+                    self.require(
+                        !wait.message.contains("had been replaced") || world.beyond_limit == (true, true),
+                        "a start is said to have overlooked writes",
+                    );
                     self.require(
                         up != all || !needs_nobody(world, settings, self.settings.len() == 1),
                         &format!("an operator is needed: {}", wait.message),
@@ -132,6 +137,8 @@ impl Search {
                 .all(|needed| needed.is_met(|link| installed.has(place(&start.links[link].0))))
         };
         self.require(serves(Set(members.0 & up.0)), "it never serves");
+        let forced = adoption.loss_accepted.then_some(epoch).or(world.forced);
+        members.iter().for_each(|at| self.check_set_aside(&world.nodes[at], &origin, forced));
         let state =
             snapshot(epoch, start.earlier.iter().chain([&start.own]).cloned().collect(), start.version);
         let disk = DiskTerms { memory_lost_above: None, ..start.own.disk };
@@ -143,6 +150,7 @@ impl Search {
                 next.note_limit();
                 (next.epochs, next.last) = (epoch.number, (settings, origin));
                 next.left.starts -= 1;
+                next.forced = forced;
                 next.left.forces -= u8::from(adoption.loss_accepted);
                 next.put_in_effect(settings);
                 let state = if is_whole {
@@ -161,7 +169,8 @@ impl Search {
                         version: start.version,
                         has_write,
                         complete: Set(installed.0 & settings.0.0),
-                        found: (adoption.data_epoch, adoption.revision),
+                        predecessors: Predecessors::default(),
+                        counted: directories(&own),
                         uncommitted: None,
                         change: None,
                     });
@@ -190,13 +199,18 @@ impl Search {
                 continue;
             }
             let claim = node.state.as_ref().filter(|state| !origin.differs(&state.origin()));
-            let stops = claim.is_some_and(|claim| is_overlooked(claim, leader.found, leader.epoch));
+            let stops = claim.is_some_and(|claim| is_overlooked(claim, &own.lineage, leader.epoch));
             self.require(!stops || world.beyond_limit == (true, true), "the leader stops");
             let mut roster = own.roster.clone().unwrap();
-            let now = HeldState { data_epoch: leader.epoch, applied_through: leader.version };
+            let mut predecessors = leader.predecessors.clone();
             if stops || !node.accepts(&origin) {
                 is_stuck = false;
-            } else if roster.enrol(&URLS[at], node.claim().member(), own.revision + 1, now) {
+            } else if roster.enrol(
+                &URLS[at],
+                node.claim().member(),
+                (leader.epoch, own.revision + 1),
+                &mut predecessors,
+            ) {
                 is_stuck = false;
                 self.step(world, Event::Enrolled(one), |next| {
                     // A directory that is replaced before the leader finds it at its new address is lost like any other.
@@ -209,10 +223,12 @@ impl Search {
                     {
                         next.lost += usize::from(std::mem::take(&mut node.is_in_use));
                     }
+                    next.leader().predecessors = predecessors;
                     next.leader().uncommitted = Some(next.revise(|own| own.roster = Some(roster)));
                 });
             } else if roster.settled(&URLS[at]).is_some() {
                 is_stuck = false;
+                self.check_set_aside(node, &origin, world.forced);
                 self.step(world, Event::Snapshot(one), |next| {
                     next.nodes[at]
                         .install(snapshot(leader.epoch, vec![own.clone()], leader.version), leader.has_write);
@@ -221,6 +237,35 @@ impl Search {
             }
         }
         self.require(!is_stuck, "a follower is never refilled");
+        self.check_progress(world, leader);
+    }
+
+    /// Any W members must get the data and count while the others are down, whatever else has run at their addresses.
+    fn check_progress(&self, world: &World, leader: &Leader) {
+        let counts = |at: &usize| leader.counted.contains(&Incarnation(world.nodes[*at].id));
+        let members = Set::of(leader.list.iter().filter(counts));
+        for up in members.subsets().filter(|up| up.len() == leader.own.write_quorum) {
+            let (mut roster, mut predecessors) =
+                (leader.own.roster.clone().unwrap(), leader.predecessors.clone());
+            for at in up.iter().filter(|at| !leader.complete.has(*at)) {
+                let next = (leader.epoch, leader.own.revision + 1);
+                roster.enrol(&URLS[at], world.nodes[at].claim().member(), next, &mut predecessors);
+            }
+            self.require(
+                up.iter().all(|at| roster.settled(&URLS[at]).is_some()),
+                "W members are up, and no write succeeds",
+            );
+        }
+    }
+
+    /// `node` takes a snapshot of `origin`. It may set its data aside only if an operator has accepted a loss since.
+    fn check_set_aside(&self, node: &Node, origin: &Origin, forced: Option<Epoch>) {
+        let set_aside =
+            node.state.as_ref().filter(|state| origin.has_left(&state.origin(), state.data_epoch));
+        self.require(
+            set_aside.is_none_or(|state| forced > Some(state.data_epoch)),
+            "data is set aside, and nothing was lost",
+        );
     }
 
     /// The write, and `PUT /config` as `leader/quorum_change.rs` carries it out.

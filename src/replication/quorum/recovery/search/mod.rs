@@ -1,7 +1,8 @@
 //! Searches all short lives of a cluster, on the code that decides and records a start and that lets members in.
 //!
 //! In no life is an acknowledged write lost, a version given twice, or another cluster touched, and no operator is needed once all nodes are
-//! back. Messages, timeouts and two leaders at once are left to the simulation.
+//! back. Any W members let a leader write, and data is set aside only after a forced recovery.
+//! Messages, timeouts and two leaders at once are left to the simulation.
 
 mod events;
 mod world;

@@ -7,10 +7,11 @@ use std::rc::Rc;
 use std::sync::LazyLock;
 
 use super::super::claim::PromiseResponse;
+use super::super::members::Predecessors;
 use super::Budget;
 use crate::address::PeerUrl;
 use crate::store::Version;
-use crate::wire::{CompleteState, Epoch, Incarnation, Membership, Origin};
+use crate::wire::{CompleteState, Epoch, HeldState, Incarnation, Membership, Origin};
 
 pub(super) const MAX_TAIL: u64 = 10;
 
@@ -158,6 +159,11 @@ pub(super) fn snapshot(
     })
 }
 
+pub(super) fn directories(own: &Membership) -> Vec<Incarnation> {
+    let members = own.roster.as_ref().unwrap().members.values();
+    members.filter(|member| member.has_disk).map(|member| member.id).collect()
+}
+
 /// A leader that serves.
 #[derive(Clone, Hash)]
 pub(super) struct Leader {
@@ -167,8 +173,9 @@ pub(super) struct Leader {
     pub version: Version,
     pub has_write: bool,
     pub complete: Set,
-    /// The epoch and revision that it began with.
-    pub found: (Epoch, u64),
+    pub predecessors: Predecessors,
+    /// The directories that were members at its start or its last commit.
+    pub counted: Vec<Incarnation>,
     /// The revision that pending members wait for.
     pub uncommitted: Option<u64>,
     /// W before and after a change, and the revision that has both.
@@ -195,6 +202,8 @@ pub(super) struct World {
     pub leader: Option<Leader>,
     pub left: Budget,
     pub epochs: u64,
+    /// The last epoch that an operator has forced.
+    pub forced: Option<Epoch>,
     pub write: Option<Write>,
     /// For each history, the highest version that may have been given.
     pub highest: BTreeMap<Option<Incarnation>, Version>,
@@ -248,12 +257,17 @@ impl World {
 
     /// What a leader does without any message.
     pub(super) fn settle(&mut self) {
-        let Some(leader) = self.leader.clone() else { return };
+        let Some(mut leader) = self.leader.clone() else { return };
         let has = |at, revision| leader.complete.has(at) && self.nodes[at].record().revision >= revision;
         if let Some(revision) = leader.uncommitted {
             if leader.own.is_committed_by(|nth| has(place(&leader.own.followers[nth]), revision)) {
                 self.note_limit();
-                self.revise(|own| own.roster.as_mut().unwrap().committed = revision);
+                let now = HeldState { data_epoch: leader.epoch, applied_through: leader.version };
+                self.revise(|own| {
+                    own.roster.as_mut().unwrap().commit(revision, now, &mut leader.predecessors)
+                });
+                self.leader().predecessors = leader.predecessors;
+                self.leader().counted = directories(&leader.own);
                 self.leader().uncommitted = None;
             }
         } else if leader.change.is_none() && leader.list.iter().all(|at| has(at, leader.own.revision)) {
