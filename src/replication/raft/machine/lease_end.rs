@@ -84,11 +84,11 @@ mod tests {
         let (store, key) = (reader.store(), |nth: usize| Key::from(format!("k{nth:05}")));
         let [ending, staying] = [1, 2].map(|number| LeaseId::new(Ttl::new(Ttl::MAX).unwrap(), number));
         for (lease, keys) in [(ending, 0..KEYS), (staying, KEYS..KEYS + 1)] {
-            machine.transact(&store, &lease.grant(), now).await;
+            machine.transact(&store, &lease.grant(), &Default::default(), now).await;
             for nth in keys {
                 let mut write = Transaction::default();
                 write.change_with(lease, key(nth), Change::put(Value::from_json_text("1")));
-                machine.transact(&store, &write, now).await;
+                machine.transact(&store, &write, &Default::default(), now).await;
             }
         }
         let (before, revocation) = (machine.version, ending.revocation());
@@ -96,7 +96,7 @@ mod tests {
         let mut views: Vec<(Arc<PointInTimeView>, usize)> = Vec::new();
         let mut pauses = [0, 0];
         {
-            let mut revoking = pin!(machine.transact(&store, &revocation, now));
+            let mut revoking = pin!(machine.transact(&store, &revocation, &Default::default(), now));
             while poll!(&mut revoking).is_pending() {
                 let has_ended = store.get(&ending.key()).is_none();
                 let left = if has_ended { 1 } else { KEYS + 1 };
