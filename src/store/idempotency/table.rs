@@ -332,11 +332,23 @@ impl Store {
 
     /// The version up to which requests have to be forgotten, so that one more can be remembered and they are `max` at most.
     pub(crate) fn surplus_requests(&self, max: usize) -> Option<Version> {
+        self.surplus_after(max, &[], 0).map(|(_, through)| through)
+    }
+
+    /// The same once requests of the versions `added` are remembered too, and the oldest are `forgotten`. Also returns the new number of those.
+    pub(in crate::store) fn surplus_after(
+        &self,
+        max: usize,
+        added: &[Version],
+        forgotten: usize,
+    ) -> Option<(usize, Version)> {
         let requests = &self.index.read().requests;
-        let surplus = (requests.len() + 1).checked_sub(max).filter(|surplus| *surplus > 0)?;
+        let count = (requests.len() + added.len()).saturating_sub(forgotten);
+        let surplus = (count + 1).checked_sub(max).filter(|surplus| *surplus > 0)?;
         // More than needed, because each time costs an entry.
-        let last = (surplus + max / FORGOTTEN_SHARE).min(requests.len()).checked_sub(1)?;
-        requests.iter().nth(last).map(|(version, _)| version)
+        let last = forgotten + (surplus + max / FORGOTTEN_SHARE).min(count).checked_sub(1)?;
+        let mut versions = requests.iter().map(|(version, _)| version).chain(added.iter().copied());
+        Some((last + 1, versions.nth(last)?))
     }
 
     /// The number of the newest requests that fit into `bytes_max` with some room to spare, at least 1. `None` if all of them fit.

@@ -9,7 +9,9 @@ use std::time::Duration;
 use crate::store::collections::btree::Listed;
 use crate::store::consul::{SessionId, named_holder};
 use crate::store::lease::split_tie;
-use crate::store::{Entry, Key, LeaseId, Store, Version, Versioned, lease_of};
+use crate::store::{
+    Decided, Entry, Key, LeaseId, RETRY_PREFIX, Skips, Store, Transaction, Version, Versioned, lease_of,
+};
 
 /// Keys of one prefix delete, at most. Every node applies them without a pause, which must not cost a leader its heartbeats.
 pub(in crate::store) const PREFIX_KEYS_MAX: usize = 32_768;
@@ -35,12 +37,23 @@ pub(crate) struct Draft<'a> {
     changed: BTreeMap<Key, Versioned>,
     /// By the version of the key that each was attached to.
     leases: BTreeMap<Version, LeaseId>,
+    /// The versions of the idempotency records among the changes.
+    requests: Vec<Version>,
+    /// The number of records that the changes forget, and the version of the last.
+    forgotten: (usize, Version),
 }
 
 impl Draft<'_> {
     /// A store in which `version` is the last one given.
     pub(crate) fn new(store: &Store, version: Version) -> Draft<'_> {
-        Draft { store, version, changed: BTreeMap::new(), leases: BTreeMap::new() }
+        Draft {
+            store,
+            version,
+            changed: BTreeMap::new(),
+            leases: BTreeMap::new(),
+            requests: Vec::new(),
+            forgotten: (0, 0),
+        }
     }
 
     pub(crate) fn version(&self) -> Version {
@@ -54,9 +67,39 @@ impl Draft<'_> {
         self.changed.insert(key, Versioned { version, change });
     }
 
+    /// Applies a transaction exactly as a store would, unless `check` rejects the entries that it writes.
+    pub(crate) fn transact<E>(
+        &mut self,
+        transaction: &Transaction,
+        check: impl FnOnce(&Self, &[Entry]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut forgotten = self.forgotten;
+        let surplus = |max| {
+            forgotten = self.store.surplus_after(max, &self.requests, forgotten.0)?;
+            Some(forgotten.1)
+        };
+        // Not the store's skips: the versions of a draft may come to name other values.
+        let decided = transaction.decide(self.version, &Skips::default(), |key| self.get(key), surplus);
+        // An invalid one changes nothing.
+        let Ok(Decided { outcome, bookkeeping, entries, companion }) = decided else { return Ok(()) };
+        check(self, &entries)?;
+        self.forgotten = forgotten;
+        let companion = companion.map(|record| Entry {
+            key: record.key().into(),
+            version: outcome.version,
+            change: record.borrowed().into_change(),
+        });
+        self.requests.extend(companion.as_ref().or(bookkeeping.last()).map(|record| record.version));
+        bookkeeping.into_iter().chain(entries).chain(companion).for_each(|entry| self.apply(entry));
+        Ok(())
+    }
+
     /// The live value of a key.
     pub(crate) fn get(&self, key: &str) -> Option<Versioned> {
-        self.changed.get(key).cloned().or_else(|| self.store.get(key)).filter(|held| !held.change.is_delete())
+        let held = self.changed.get(key).cloned().or_else(|| self.store.get(key))?;
+        let is_forgotten =
+            held.version <= self.forgotten.1 && key.starts_with(RETRY_PREFIX) && held.change.ttl().is_some();
+        (!held.change.is_delete() && !is_forgotten).then_some(held)
     }
 
     pub(super) fn has_changed(&self, key: &str) -> bool {

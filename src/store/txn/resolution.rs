@@ -82,7 +82,7 @@ impl Intent {
         let transaction = match self {
             Intent::DeletePrefix { prefix, retry } => {
                 // A retry gets its remembered outcome, however many keys there are by now.
-                let is_replayed = retry.as_ref().is_some_and(|retry| draft.store.remembers(retry));
+                let is_replayed = retry.as_ref().is_some_and(|retry| draft.get(&retry.key()).is_some());
                 let keys = if is_replayed { Vec::new() } else { keys_to_delete(draft, prefix, limits)? };
                 let then = keys.into_iter().map(|key| TransactionOp::Change { key, change: Change::DELETE });
                 Transaction { then: then.collect(), retry: retry.clone(), ..Transaction::default() }

@@ -12,7 +12,7 @@ use crate::replication::raft::network::forwarded::{ForwardedAction, ForwardedBat
 use crate::replication::raft::network::message::{BatchOrigin, WriteReply, WriteResult};
 use crate::store::consul::{Op, Verb};
 use crate::store::{
-    Action, Change, Comparison, Expected, Intent, KeptKeys, Transaction, TransactionOp, Ttl, Value,
+    Action, Change, Comparison, Expected, Intent, KeptKeys, RetryKey, Transaction, TransactionOp, Ttl, Value,
 };
 use crate::wire::PeerPath;
 
@@ -130,4 +130,36 @@ async fn a_key_that_is_replaced_within_an_entry_does_not_keep_its_old_expiry() {
     let before = play.applied();
     join_all(requests.map(|request| play.raft.submit(request))).await;
     assert_eq!((play.applied(), play.raft.time_left("k")), (before + 1, Some(long)));
+}
+
+/// Keeps out a commit for each. Their records take versions, and evict and replay one another within the entry.
+/// Shows G21.
+#[tokio::test(start_paused = true)]
+async fn idempotent_intents_share_an_entry_and_have_the_outcomes_of_separate_ones() {
+    let mut rng = fastrand::Rng::with_seed(1);
+    let actions = Vec::from_iter((0..300).map(|nth| {
+        let name = rng.u8(..12);
+        let retry = Some(RetryKey::new(&name.to_string(), &[], Ttl::new(LONG).unwrap(), 4));
+        let then = vec![TransactionOp::Change {
+            key: format!("k{name}").into(),
+            change: Change::put(Value::from_json_text("0")),
+        }];
+        match name % 3 {
+            0 => Intent::DeletePrefix { prefix: "k".into(), retry }.into(),
+            1 => Intent::RequireLeases(0, Transaction { then, retry, ..Transaction::default() }).into(),
+            _ => op(Verb::Set, 0, nth),
+        }
+    }));
+    let run = async |at_once: usize| {
+        let (play, mut outcomes) = (Play::leading().await, Vec::new());
+        for batch in actions.chunks(at_once) {
+            let before = play.applied();
+            let done =
+                join_all(batch.iter().map(|action| play.raft.submit(Request::new(action.clone())))).await;
+            outcomes.extend(done.into_iter().map(|done| done.unwrap().written.transaction));
+            assert!(play.applied() <= before + 2, "one entry, and a blank one that confirms the leader");
+        }
+        (outcomes, play.state().await.store)
+    };
+    assert_eq!(run(50).await, run(1).await);
 }

@@ -4,7 +4,6 @@
 //! batch in flight at a time, which makes that exact, unless entries of an earlier term or of a batch that timed out are still to be
 //! applied. The store may then exceed the limit by those batches.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tokio::time::{Instant, timeout_at};
@@ -17,9 +16,8 @@ use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::machine::Reader;
 use crate::replication::raft::read::Reads;
 use crate::replication::raft::storage::log::Log;
-use crate::replication::raft::types::Identified;
 use crate::replication::raft::types::proposal::{Operation, Proposal};
-use crate::store::{Action, Draft, Entry, Skips, Store, TransactionOp, data_bytes, growth};
+use crate::store::{Action, Draft, Entry, Store, TransactionOp, data_bytes, growth};
 
 /// The memory of what an intent writes is at most this many times its JSON: an empty value with a TTL comes closest.
 const INTENT_GROWTH_MAX: usize = 6;
@@ -62,15 +60,15 @@ impl Capacity {
 
     pub(crate) fn rehearsal<'a>(&'a self, store: &'a Store) -> Rehearsal<'a> {
         let draft = Draft::new(store, self.reader.applied().version);
-        Rehearsal { memory: &self.memory, draft, used: store.footprint().data, requests: BTreeSet::new() }
+        Rehearsal { memory: &self.memory, draft, used: store.footprint().data }
     }
 
     /// Lowers the number of records that idempotent requests allow, to what fits into `IDEMPOTENCY_MAX_BYTES`. That number is in the
     /// log, so all members forget the same records, whatever their own settings and releases.
-    pub(crate) fn bound_records(&self, batch: &mut [Identified]) {
-        let Some(count) = self.reader.store().requests_within(self.memory.idempotency_bytes) else { return };
-        for write in batch {
-            if let Proposal::Transaction(transaction) = &mut write.proposal
+    pub(crate) fn records_bound(&self) -> impl Fn(&mut Proposal) + use<> {
+        let count = self.reader.store().requests_within(self.memory.idempotency_bytes);
+        move |proposal| {
+            if let (Some(count), Proposal::Transaction(transaction)) = (count, proposal)
                 && transaction.retry.is_some()
                 && let Some(retry) = &mut Arc::make_mut(transaction).retry
             {
@@ -100,45 +98,32 @@ pub(crate) struct Rehearsal<'a> {
     memory: &'a MemoryConfig,
     pub draft: Draft<'a>,
     used: usize,
-    /// The names of the idempotent requests among the proposals.
-    requests: BTreeSet<String>,
 }
 
 impl Rehearsal<'_> {
     /// Adds a proposal, unless it would grow the store beyond its limit.
     pub(crate) fn add(&mut self, proposal: &Proposal) -> Result<(), WriteFailure> {
-        let (entries, request) = match proposal {
-            Proposal::Write(operation) => (Vec::from_iter(self.entry_of(operation)), None),
-            Proposal::Transaction(transaction) => {
-                let request = transaction.retry.as_ref().map(|retry| retry.key());
-                if request.as_ref().is_some_and(|request| self.requests.contains(request)) {
-                    return Ok(());
-                }
-                // One that is invalid, or a replay, changes nothing. The state machine gives it its outcome.
-                // Not the store's skips: the versions of a rehearsal may come to name other values.
-                let Ok(decided) = transaction.decide(
-                    self.draft.version(),
-                    &Skips::default(),
-                    |key| self.draft.get(key),
-                    |_| None,
-                ) else {
-                    return Ok(());
-                };
-                (decided.bookkeeping.into_iter().chain(decided.entries).collect(), request)
-            }
+        let mut check = |draft: &Draft<'_>, entries: &[Entry]| {
+            let growth = growth(entries, |key| draft.get(key));
+            check_growth(self.used, growth, self.memory)?;
+            self.used = self.used.saturating_add_signed(growth);
+            Ok(())
         };
-        let growth = growth(&entries, |key| self.draft.get(key));
-        check_growth(self.used, growth, self.memory)?;
-        self.used = self.used.saturating_add_signed(growth);
-        self.requests.extend(request);
-        entries.into_iter().for_each(|entry| self.draft.apply(entry));
-        Ok(())
+        match proposal {
+            Proposal::Transaction(transaction) => self.draft.transact(transaction, check),
+            Proposal::Write(operation) => {
+                let entry = entry_of(operation, &self.draft);
+                check(&self.draft, entry.as_slice())?;
+                entry.into_iter().for_each(|entry| self.draft.apply(entry));
+                Ok(())
+            }
+        }
     }
+}
 
-    /// `None` if the operation's condition fails, or it deletes nothing.
-    fn entry_of(&self, Operation { key, change, if_version }: &Operation) -> Option<Entry> {
-        let held = self.draft.get(key).map_or(0, |held| held.version);
-        let is_done = if_version.is_none_or(|expected| expected == held) && (held > 0 || !change.is_delete());
-        is_done.then(|| Entry { key: key.clone(), version: self.draft.version() + 1, change: change.clone() })
-    }
+/// `None` if the operation's condition fails, or it deletes nothing.
+fn entry_of(Operation { key, change, if_version }: &Operation, draft: &Draft<'_>) -> Option<Entry> {
+    let held = draft.get(key).map_or(0, |held| held.version);
+    let is_done = if_version.is_none_or(|expected| expected == held) && (held > 0 || !change.is_delete());
+    is_done.then(|| Entry { key: key.clone(), version: draft.version() + 1, change: change.clone() })
 }

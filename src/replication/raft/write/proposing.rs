@@ -26,7 +26,7 @@ use crate::replication::raft::types::proposal::{Proposal, size_bytes};
 use crate::replication::raft::types::{Command, Identified, LogId, Outcome, Types};
 use crate::replication::reason::Reason;
 use crate::store::consul::Report;
-use crate::store::{Action, Change, DeleteReason, Draft, GroupLimits, Key, Operation, Version};
+use crate::store::{Action, Change, DeleteReason, Draft, GroupLimits, Intent, Key, Operation, Version};
 
 /// The time for which intents are resolved before other tasks, and so heartbeats, get their turn.
 const RESOLVED_AT_ONCE: Duration = Duration::from_millis(2);
@@ -39,9 +39,9 @@ pub(crate) async fn propose(
     leader: &Leader,
     mut batch: Vec<InFlight>,
 ) -> Attempted {
-    batch.sort_by_key(|write| (is_alone(write), !write.pending.is_intent()));
+    batch.sort_by_key(|write| !write.pending.is_intent());
     // "Too many keys" would be false of an idempotent request that a later leader has carried out.
-    let must_confirm = batch.last().is_some_and(is_alone);
+    let must_confirm = batch.iter().any(is_idempotent_prefix_delete);
     let attempted = Attempted::nothing(Vec::new());
     let mut proposer =
         Proposer { cluster, origin, capacity, leader, must_confirm, waiting: batch, attempted };
@@ -53,9 +53,8 @@ pub(crate) async fn propose(
     proposer.attempted
 }
 
-/// An idempotent intent is an entry of its own: no rehearsal knows the versions that its record takes.
-fn is_alone(write: &InFlight) -> bool {
-    write.pending.is_intent() && write.pending.action.retry().is_some()
+fn is_idempotent_prefix_delete(write: &InFlight) -> bool {
+    matches!(&write.pending.action, Action::Intent(intent) if matches!(**intent, Intent::DeletePrefix { retry: Some(_), .. }))
 }
 
 struct Proposer<'a> {
@@ -105,11 +104,10 @@ impl Proposer<'_> {
         if may_overflow {
             capacity.settle(cluster).await?;
         }
-        let Admitted { writes, mut proposals, quorums, reports } = self.admit(may_overflow).await;
+        let Admitted { writes, proposals, quorums, reports } = self.admit(may_overflow).await;
         if writes.is_empty() {
             return Some(());
         }
-        capacity.bound_records(&mut proposals);
         let (command, proposed_at) = (Command::identified(proposals.into_iter()), Instant::now());
         let appended = append(cluster, command, barrier.as_ref().map(|barrier| barrier.blank));
         let response = match while_leading(cluster, leader, deadline, appended).await {
@@ -135,7 +133,7 @@ impl Proposer<'_> {
         for ((write, quorum), outcome) in writes.into_iter().zip(quorums).zip(outcomes) {
             let report = reports.next().flatten().and_then(|(report, version)| {
                 let is_as_rehearsed = match &outcome {
-                    Outcome::Transaction(done) => done.version == version,
+                    Outcome::Transaction(done) => done.is_replayed || done.version == version,
                     other => matches!(other, Outcome::Refused(_)),
                 };
                 assert!(
@@ -184,8 +182,8 @@ impl Proposer<'_> {
         let own_settled = self.origin.settled();
         let (mut bytes, mut resumed_at) = (0, None);
         let mut waiting = std::mem::take(&mut self.waiting).into_iter();
-        let sharing = waiting.as_slice().partition_point(|write| !is_alone(write)).max(1);
-        for write in waiting.by_ref().take(sharing) {
+        let bound_records = capacity.records_bound();
+        for write in waiting.by_ref() {
             if write.pending.is_older_than_records(&store) {
                 let error = undecided(
                     "it has waited for longer than idempotency records are kept, and another attempt may be stored",
@@ -207,7 +205,8 @@ impl Proposer<'_> {
             }
             let is_rehearsed = verdict.as_ref().map_or(may_overflow, |verdict| *verdict == Verdict::New);
             let checked = resolve(cluster, capacity, &pending.action, &rehearsal.draft).and_then(
-                |(proposal, report)| {
+                |(mut proposal, report)| {
+                    bound_records(&mut proposal);
                     enable_for(cluster, &proposal)?;
                     // A quorum that cannot be reached is rejected before anything is stored.
                     let quorum = cluster.admit(pending.quorum, &up)?;
@@ -233,7 +232,7 @@ impl Proposer<'_> {
                     // Any outcome makes a second copy in this entry a repeat.
                     dedup.remember(id, Outcome::Dropped);
                 }
-                let is_exact = verdict == Some(Verdict::New) && !is_alone(&write);
+                let is_exact = verdict == Some(Verdict::New);
                 admitted.reports.push(is_exact.then(|| (report, rehearsal.draft.version())));
                 bytes += size_bytes(&proposal.clone().into_action());
             }
