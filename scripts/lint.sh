@@ -33,8 +33,8 @@ part_dependencies() {
 }
 
 part_python() {
-  # httpx has the types that clients/python uses.
-  wheel ruff==0.17.5 mypy==2.4.1 httpx==0.29.0
+  # h11 has the types that clients/python uses.
+  wheel ruff==0.17.5 mypy==2.4.1 h11==0.16.0
   select_files '*.py' '*.pyi'
   "$tools/bin/ruff" check --no-cache "${files[@]}"
   "$tools/bin/ruff" format --no-cache --diff "${files[@]}"

@@ -23,18 +23,18 @@ need node nodejs
 tools=$target/python
 wheel ./clients/python
 "$tools/bin/python" scripts/python_api.py
-wheel --no-compile pytest==9.2.0 gunicorn==27.0.1 celery==5.7.0 build==1.6.1 twine==7.0.0 flit_core==3.12.0
+wheel --no-compile pytest==9.2.0 httpx==0.29.0 gevent==26.9.0 gunicorn==27.0.1 celery==5.7.0 build==1.6.1 twine==7.0.0 flit_core==3.12.0
 
 # The wheel is built from the sdist, by the oldest flit_core that the package allows.
 rm -rf "$tools/dist"
 "$tools/bin/python" -m build --no-isolation --outdir "$tools/dist" clients/python >/dev/null
 "$tools/bin/twine" check --strict "$tools"/dist/*
-wheel --upgrade --no-deps --target "$tools/oldest" httpx==0.27.0 sniffio==1.3.1
+wheel --upgrade --no-deps --target "$tools/oldest" h11==0.14.0
 
 export QUORATE_BIN PYTHONPYCACHEPREFIX=$tools/bytecode
 cd clients/python
 "$tools/bin/pytest" --quiet -p no:cacheprovider "$@"
 if [ $# -eq 0 ]; then
-  # What depends on httpx, with the oldest version that the package allows.
+  # What depends on h11, with the oldest version that the package allows.
   PYTHONPATH=$tools/oldest "$tools/bin/pytest" --quiet -p no:cacheprovider -k "quorum and (socket or tls or read_back)"
 fi

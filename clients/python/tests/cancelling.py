@@ -59,7 +59,7 @@ def at_every_turn(scenario):
             assert asyncio.all_tasks(loop) == set(), turns
             if not loop.victim.cancelled():
                 loop.victim.result()
-                assert turns > 5
+                assert turns > 1
                 return
 
 

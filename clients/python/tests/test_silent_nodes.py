@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import pytest
 from cancelling import sockets
-from cluster import PATIENCE, Cluster, one_mode, until
+from cluster import PATIENCE, Cluster, free_port, one_mode, until
 
 from quorate import AsyncClient, Unavailable
 
@@ -87,6 +87,16 @@ def test_a_silent_resolver_is_passed_over_and_its_late_result_sends_nothing(conn
         until(lambda: len(lookups) >= 2)
     finally:
         responds.set()
-    until(lambda: not any(thread.is_alive() for thread in lookups if thread.name == "quorate request"))
+    until(lambda: not any(thread.is_alive() for thread in lookups))
     store.put(key, 2)
     assert cluster.data(key) == {key: 2}
+
+
+@one_mode
+def test_a_name_leads_past_a_silent_and_a_dead_address(connect, cluster, key, monkeypatch):
+    # With a full backlog, it leaves a connect without a response.
+    with socket.create_server(("127.0.0.1", 0), backlog=0) as full, socket.create_connection(full.getsockname()):
+        ports = [full.getsockname()[1], free_port(), cluster.leader().port]
+        found = [(socket.AF_INET, socket.SOCK_STREAM, 0, "", ("127.0.0.1", port)) for port in ports]
+        monkeypatch.setattr(socket, "getaddrinfo", lambda *_: found)
+        assert connect([f"localhost:{ports[-1]}"], timeout=FOR_EVER).put(key, 1)

@@ -1,1 +1,1 @@
-"""HTTP requests that run in the background and can be abandoned at any moment, on top of httpx."""
+"""HTTP on non-blocking sockets, so that a caller can have several requests in flight, and abandon each at once."""

@@ -1,56 +1,109 @@
-"""What the requests of both drivers have in common: the translation to and from httpx."""
+"""HTTP/1.1 requests, which h11 encodes and parses. They never block, and move only when their driver advances them."""
 
+import functools
 import ssl
-import threading
-from typing import Any
+from contextlib import suppress
+from typing import NamedTuple
+from urllib.parse import quote, urlencode, urlsplit
 
-import httpx
+import h11
 
 from .._core.clock import now
-from .._core.steps import Failure, Reply, Send
+from .._core.steps import Failure, Reply, Send, Wait
+from .connection import Connection
+from .pool import Pool
+from .readiness import Interest, Io
 
-# A call keeps its deadline by abandoning its requests. A timeout of httpx that hits a connect can lose the socket.
+# A call keeps its deadline by abandoning its requests, so a short one need not give up on a slow node sooner.
 _PATIENCE_MIN_S = 1
 
 
-class BaseExchange:
-    def __init__(self, send: Send) -> None:
+class _Origin(NamedTuple):
+    is_tls: bool
+    host: bytes
+    port: int
+    authority: bytes
+    path: str
+
+
+@functools.lru_cache
+def _origin(url: str) -> _Origin:
+    parts = urlsplit(url)
+    is_tls, name = parts.scheme == "https", parts.hostname or ""
+    # The codec is imported at its first use, which fails while Python exits.
+    host, default = name.encode("ascii" if name.isascii() else "idna"), 443 if is_tls else 80
+    port = parts.port or default
+    authority = (b"[%b]" % host if ":" in name else host) + (b"" if port == default else b":%d" % port)
+    return _Origin(is_tls, host, port, authority, quote(parts.path, safe="/%:@!$&'()*+;="))
+
+
+class HttpExchange:
+    def __init__(self, send: Send, pool: Pool, tls: ssl.SSLContext) -> None:
         self.result: Reply | Failure | None = None
         self.heard_at = 0.0
-        self._send = send
+        self._send, self._patience = send, max(send.patience, _PATIENCE_MIN_S)
         self._body = bytearray()
         self._searched = 0
-        self._is_sent = self._is_abandoned = False
-        self._mutex = threading.Lock()
+        # Set before the first byte of the request goes to the socket. "Nothing was stored" rests on it.
+        self._is_sent = False
+        self._steps = self._run(pool, tls)
+
+    def step(self) -> Interest | None:
+        """Does what it can without waiting. Returns `None` once it has a result, or is abandoned."""
+        try:
+            return next(self._steps, None)
+        except (OSError, UnicodeError, h11.ProtocolError) as error:
+            self.result = self._failure(error)
+            return None
 
     def abandon(self) -> bool:
-        with self._mutex:
-            if not self._is_abandoned:
-                self._is_abandoned = True
-                self._interrupt()
-            return self._is_sent
+        self._steps.close()
+        return self._is_sent
 
-    def _interrupt(self) -> None:
-        raise NotImplementedError
+    def _run(self, pool: Pool, tls: ssl.SSLContext) -> Io[None]:
+        route, origin = (self._send.node, tls), _origin(self._send.node)
+        idle = pool.take(route)
+        connection = idle or Connection((yield from pool.dialer.connect(origin.host, origin.port, self._patience)))
+        http = connection.http
+        try:
+            if origin.is_tls and not idle:
+                yield from connection.start_tls(tls, origin.host, self._patience)
+            request = b"".join(http.send(event) or b"" for event in self._request(origin))
+            self._is_sent = True
+            # A node may reject a request without reading all of it. Its response says why.
+            with suppress(ConnectionError):
+                yield from connection.write(request, self._patience)
+            self.result = yield from self._reply(connection)
+        finally:
+            if self.result and http.our_state is http.their_state is h11.DONE:
+                http.start_next_cycle()
+                pool.put(route, connection)
+            else:
+                connection.close()
 
-    def _step(self, event: str) -> None:
-        """Follows the `trace` extension of httpcore. A request that is abandoned before it is sent never will be."""
-        if event.endswith(("connect_tcp.started", "start_tls.started", "send_request_headers.started")):
-            with self._mutex:
-                if self._is_abandoned:
-                    raise ConnectionAbortedError
-                self._is_sent = event.endswith("send_request_headers.started")
-
-    def _options(self) -> dict[str, Any]:
+    def _request(self, origin: _Origin) -> list[h11.Event]:
         send = self._send
-        return {
-            "method": "GET" if send.body is None else "POST",
-            "url": send.node + send.path,
-            "params": send.query,
-            "headers": send.headers,
-            "content": send.body,
-            "timeout": max(send.patience, _PATIENCE_MIN_S),
-        }
+        target = origin.path + send.path + (f"?{urlencode(send.query, quote_via=quote)}" if send.query else "")
+        headers = {"host": origin.authority.decode(), "accept": "*/*", "user-agent": "quorate-python", **send.headers}
+        if send.body is not None:
+            headers["content-length"] = str(len(send.body))
+        head = h11.Request(method="GET" if send.body is None else "POST", target=target, headers=list(headers.items()))
+        return [head, h11.Data(send.body or b""), h11.EndOfMessage()]
+
+    def _reply(self, connection: Connection) -> Io[Reply]:
+        status, headers = 0, {}
+        while not isinstance(event := connection.http.next_event(), h11.EndOfMessage):
+            if event is h11.NEED_DATA:
+                data = yield from connection.read(self._patience)
+                if not (data or status):
+                    raise ConnectionError("the connection was closed without a response")
+                connection.http.receive_data(data)
+            elif isinstance(event, h11.Response):
+                status = event.status_code
+                headers = {name.decode(): value.decode("latin-1") for name, value in event.headers}
+            elif isinstance(event, h11.Data) and self._is_complete_with(event.data):
+                break
+        return Reply(status, headers, bytes(self._body))
 
     def _is_complete_with(self, chunk: bytes) -> bool:
         """Collects a response, or a stream of events up to the one that `Send.until` names."""
@@ -67,21 +120,27 @@ class BaseExchange:
             del self._body[end:]
         return end >= 0
 
-    def _reply(self, response: httpx.Response) -> Reply:
-        return Reply(response.status_code, response.headers, bytes(self._body))
-
     def _failure(self, error: Exception) -> Failure:
-        cause: BaseException | None = error
-        while cause is not None and not isinstance(cause, ssl.SSLError):
-            cause = cause.__cause__ or cause.__context__
-        reason = getattr(cause, "reason", None) or ""
+        reason = getattr(error, "reason", None) or ""
         # In TLS 1.3 a node rejects the client's certificate only after the request is on its way, but reads none of it.
         if "CERTIFICATE" in reason or "UNKNOWN_CA" in reason:
             advice = "`ca` or QUORATE_CA names the CA of the node's certificate, and `cert` and `key` your own"
-            return Failure(f"{cause}; {advice}", was_sent=False, is_lasting=True)
+            return Failure(f"{error}; {advice}", was_sent=False, is_lasting=True)
         if not self._is_sent and reason in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"):
             return Failure("it does not speak TLS: use http://, or give it a TLS_CERT", was_sent=False, is_lasting=True)
-        # Under asyncio, httpx lets the errors of an established TLS connection through.
-        is_lasting = not isinstance(error, httpx.HTTPError | OSError)
-        is_timeout = isinstance(error, httpx.TimeoutException | TimeoutError)
+        is_lasting = not isinstance(error, OSError | h11.RemoteProtocolError)
+        is_timeout = isinstance(error, TimeoutError)
         return Failure(str(error) or type(error).__name__, self._is_sent, is_lasting, is_timeout)
+
+
+def advance(exchanges: list[HttpExchange], wait: Wait) -> Interest | None:
+    """Steps all requests of a caller, and drops those that have ended. Returns `None` once the wait is over."""
+    pending = {exchange: interest for exchange in exchanges if (interest := exchange.step())}
+    exchanges[:], interests = pending, pending.values()
+    if not (seconds := wait.next_slice()):
+        return None
+    return Interest(
+        min([now() + seconds, *(interest.until for interest in interests)]),
+        [reader for interest in interests for reader in interest.readers],
+        [writer for interest in interests for writer in interest.writers],
+    )

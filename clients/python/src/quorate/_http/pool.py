@@ -1,55 +1,48 @@
 """The idle connections of a client in one process.
 
-Each is an httpx client of its own, which one request uses at a time. So a request knows its socket, and can close it
-without harm to others. The shared pool of httpx allows neither, and keeps the connections of some cancelled requests.
+It has no mutex, because a finalizer or a signal handler may use the client in the middle of another call. A connection
+belongs to whoever pops it from the dictionary, which is atomic.
 """
 
-import threading
-from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+import ssl
 
 from .._core.clock import now
+from .connection import Connection
+from .dialer import Dialer
 
-C = TypeVar("C")
-
-# httpx would connect again after that time anyway.
+# A node or a gateway may be about to close an older one.
 _IDLE_S = 5
 
-
-@dataclass(eq=False)
-class Connection(Generic[C]):
-    # What a request must have in common with it: the node, the TLS settings, and the event loop if there is one.
-    route: tuple[object, ...]
-    http: C
-    # The network stream of httpcore.
-    stream: Any = None
-    idle_since: float = 0
+# What a request must have in common with a connection: the node and the TLS settings.
+Route = tuple[str, ssl.SSLContext]
 
 
-class Pool(Generic[C]):
+class Pool:
     def __init__(self) -> None:
-        self._idle: list[Connection[C]] = []
+        self.dialer = Dialer()
+        # With the time of each one's expiry, the oldest first.
+        self._idle: dict[Connection, tuple[Route, float]] = {}
         self._is_closed = False
-        self._mutex = threading.Lock()
 
-    def take(self, route: tuple[object, ...]) -> Connection[C] | None:
-        with self._mutex:
-            for nth in reversed(range(len(self._idle))):
-                if self._idle[nth].route == route:
-                    return self._idle.pop(nth)
+    def take(self, route: Route) -> Connection | None:
+        for connection, (own, expiry) in reversed(self._idle.copy().items()):
+            if own == route and self._idle.pop(connection, None) is not None:
+                if now() < expiry and connection.is_quiet():
+                    return connection
+                connection.close()
         return None
 
-    def put(self, connection: Connection[C]) -> list[Connection[C]]:
-        """Returns the connections that the caller must close."""
-        with self._mutex:
-            connection.idle_since, expired = now(), []
-            self._idle.append(connection)
-            while self._idle and (self._is_closed or self._idle[0].idle_since < now() - _IDLE_S):
-                expired.append(self._idle.pop(0))
-            return expired
+    def put(self, route: Route, connection: Connection) -> None:
+        self._idle[connection] = (route, now() + _IDLE_S)
+        self._prune()
 
-    def close(self) -> list[Connection[C]]:
-        """Returns the connections that the caller must close."""
-        with self._mutex:
-            idle, self._idle, self._is_closed = self._idle, [], True
-            return idle
+    def close(self) -> None:
+        self._is_closed = True
+        self._prune()
+
+    def _prune(self) -> None:
+        for connection, (_, expiry) in self._idle.copy().items():
+            if now() < expiry and not self._is_closed:
+                break
+            if self._idle.pop(connection, None) is not None:
+                connection.close()

@@ -1,0 +1,93 @@
+"""A stream of bytes to a node, with or without TLS. `patience` is the longest time without any progress."""
+
+import socket
+import ssl
+from contextlib import suppress
+
+import h11
+
+from .._core.clock import now
+from .readiness import Interest, Io, check_time
+
+_CHUNK_BYTES = 100 * 1024
+
+
+class Connection:
+    def __init__(self, sock: socket.socket) -> None:
+        self.http = h11.Connection(h11.CLIENT, max_incomplete_event_size=_CHUNK_BYTES)
+        self._socket = sock
+        # TLS runs in memory: unlike an `SSLSocket`, that works with any kind of socket, such as gevent's.
+        self._tls: ssl.SSLObject | None = None
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+
+    def start_tls(self, context: ssl.SSLContext, host: bytes, patience: float) -> Io[None]:
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=host)
+        while True:
+            try:
+                return self._tls.do_handshake()
+            except ssl.SSLWantReadError:
+                pass
+            except ssl.SSLError:
+                # The alert tells the node's log why.
+                with suppress(OSError):
+                    self._socket.send(self._outgoing.read())
+                raise
+            yield from self._feed_tls(patience)
+
+    def write(self, data: bytes, patience: float) -> Io[None]:
+        if self._tls:
+            rest = memoryview(data)
+            while rest:
+                rest = rest[self._tls.write(rest) :]
+            data = self._outgoing.read()
+        yield from self._send(data, patience)
+
+    def read(self, patience: float) -> Io[bytes]:
+        """Returns nothing at the end of the stream."""
+        while self._tls:
+            try:
+                return self._tls.read(_CHUNK_BYTES)
+            except ssl.SSLWantReadError:
+                pass
+            except ssl.SSLEOFError:
+                return b""
+            yield from self._feed_tls(patience)
+        return (yield from self._receive(patience))
+
+    def is_quiet(self) -> bool:
+        """Whatever arrives between two requests means that the node has closed the connection."""
+        try:
+            self._socket.recv(1)
+        except OSError as error:
+            return isinstance(error, BlockingIOError) and not (self._incoming.pending or self.http.trailing_data[0])
+        return False
+
+    def close(self) -> None:
+        with suppress(OSError):
+            self._socket.close()
+
+    def _feed_tls(self, patience: float) -> Io[None]:
+        yield from self._send(self._outgoing.read(), patience)
+        if data := (yield from self._receive(patience)):
+            self._incoming.write(data)
+        else:
+            self._incoming.write_eof()
+
+    def _send(self, data: bytes, patience: float) -> Io[None]:
+        rest, until = memoryview(data), now() + patience
+        while rest:
+            try:
+                rest, until = rest[self._socket.send(rest) :], now() + patience
+            except BlockingIOError:
+                check_time(until)
+                yield Interest(until, writers=[self._socket.fileno()])
+
+    def _receive(self, patience: float) -> Io[bytes]:
+        until = now() + patience
+        while True:
+            # First, so that even an endless response lets the caller look at its deadline.
+            yield Interest(until, readers=[self._socket.fileno()])
+            try:
+                return self._socket.recv(_CHUNK_BYTES)
+            except BlockingIOError:
+                check_time(until)
