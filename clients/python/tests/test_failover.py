@@ -4,7 +4,7 @@ import time
 from contextlib import contextmanager
 
 import pytest
-from cluster import Cluster, Gateway, free_port, http, one_mode, until
+from cluster import PATIENCE, Cluster, Gateway, free_port, http, one_mode, until
 
 from quorate import OutcomeUnknown, Rejected, Unavailable
 
@@ -122,3 +122,32 @@ def test_a_follower_that_responds_late_still_leads_to_the_leader(connect, cluste
     with Gateway(cluster.followers()[0].url) as gateway:
         gateway.rewrite = lambda path: time.sleep(0.4) or path
         assert connect([gateway.url]).put(key, 1)
+
+
+@one_mode
+def test_a_read_stays_with_a_slow_node_unless_all_respond_alike(connect, store, cluster, key, monkeypatch):
+    # On a busy machine, the slow node would count as frozen.
+    monkeypatch.setattr("quorate._core.failover._FROZEN_S", PATIENCE)
+    store.put(key, 1)
+    with Gateway(cluster.leader().url) as slow, Gateway(cluster.leader().url) as other:
+        slow.rewrite = lambda path: time.sleep(0.4) or path
+        assert connect([slow.url, other.url]).get(key).value == 1
+        assert other.requests == []
+        slow.rewrite = lambda path: until(lambda: other.requests) and path if "/read" in path else path
+        assert connect([slow.url, other.url]).get(key, consistency="latest").value == 1
+
+
+@one_mode
+def test_a_read_under_a_lock_sees_what_came_before_it(connect, store, cluster, key, monkeypatch, caplog):
+    with lagging(cluster) as (leader, follower), Gateway(leader.url) as gateway:
+        holder = connect([gateway.url, follower.url])
+        store.put(key, 1)
+        with holder.lock(key + "lock", ttl=600):
+            gateway.always = (False, 404)
+            assert holder.get(key).value == 1
+        monkeypatch.setenv("QUORATE_FENCING_TOKEN", str(store.put(key, 2)))
+        assert connect([follower.url]).get(key).value == 2
+    # The lock is in another cluster.
+    monkeypatch.setenv("QUORATE_FENCING_TOKEN", str(2**60))
+    assert connect(cluster.urls).get(key).value == 2
+    assert "lost data" not in caplog.text

@@ -180,6 +180,67 @@ def test_a_key_expires_although_it_is_updated_all_the_time(store, key):
     until(lambda: store.update(key, lambda value: value or "second").value == "second")
 
 
+def test_keep_ttl_keeps_an_expiry_and_gives_a_new_key_its_ttl(store, key):
+    store.put(key, 1, ttl=600, keep_ttl=True)
+    store.put(key, 2, ttl="1h", keep_ttl=True)
+    store.txn(then=[Put(key, 3, keep_ttl=True)])
+    entry = store.get(key)
+    assert entry.value == 3 and 300 < entry.ttl < 700
+
+
+@one_mode
+def test_an_update_in_the_last_second_gets_the_value_and_leaves_a_ttl(store, key):
+    def is_counted():
+        """On a busy machine, the key may really have expired."""
+        store.put(key, 7, ttl=1)
+        entry = store.update(key, lambda count: (count or 0) + 1)
+        return entry.value == 8 and entry
+
+    assert until(is_counted).ttl is not None
+
+
+@one_mode
+def test_a_key_that_ends_during_an_update_does_not_become_permanent(store, cluster, key):
+    def update_after(path, **body):
+        def function(value):
+            if value == "old":
+                http.post(cluster.leader().url + path, json={"key": key, **body}).raise_for_status()
+            return "new"
+
+        return store.update(key, function)
+
+    store.put(key, "old", lease=store.grant(600))
+    assert update_after("/delete").ttl == 1
+    store.put(key, "old", ttl=600)
+    assert update_after("/delete").ttl > 300 and store.get(key).ttl > 300
+    store.put(key, "old", ttl=600)
+    assert update_after("/write", value="permanent").ttl is store.get(key).ttl is None
+
+
+@one_mode
+def test_an_update_is_applied_once_at_a_node_without_keep_ttl(connect, cluster, key):
+    with Gateway(cluster.leader().url) as gateway:
+        store, seen = connect([gateway.url]), []
+        gateway.rewrite = lambda path: path.replace("keep_ttl", "unknown")
+        store.put(key, 1, ttl=600)
+        store.update(key, lambda count: seen.append(count) or count + 1)
+        assert seen == [1] and store.get(key).ttl > 300
+
+        gateway.script += [None, (True, None)]
+        with pytest.raises(OutcomeUnknown):
+            store.update(key, str)
+        assert store.get(key).value == 2
+
+        with store.lease(600) as lease:
+            store.put(key, 1, lease=lease)
+            assert store.update(key, str).value == "1"
+            # As from a node of 0.3.0, a read does not name the lease.
+            gateway.edit = lambda body: body.replace(b'"lease":', b'"other":') if b'"leased"' in body else body
+            assert store.update(key, int).value == 1
+            assert "/leases" in gateway.requests
+        assert store.get(key) is None
+
+
 def test_a_transaction_that_writes_reads_a_large_value_and_is_applied_once(connect, store, cluster, key):
     store.put(key + "large", "x" * 100_000)
     operations = [Get(key + "large"), Put(key + "copy", 1)]

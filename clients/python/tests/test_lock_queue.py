@@ -30,10 +30,12 @@ def test_waiters_are_served_in_order_with_a_few_requests_each(connect, cluster, 
             waiters = queue_up(pool, store, key, caplog, [600] * count)
             assert [entry.key for entry in store.list() if key in entry.key] == [key], "the queue is hidden"
             gateway.requests.clear()
+            gateway.copies.clear()
         tokens = [waiter.result() for waiter in waiters]
     assert tokens == sorted(set(tokens))
-    # The number of long polls depends on the time, but a waiter that wakes sends another request.
-    assert sum(not path.startswith("/watch") for path in gateway.requests) <= 6 * count
+    # The number of long polls and renewals depends on the time, but a waiter that wakes sends another request.
+    renewals = sum(b'"exists"' in copy["content"] for copy in gateway.copies)
+    assert sum(not path.startswith("/watch") for path in gateway.requests) - renewals <= 7 * count
     assert tickets(cluster, key) == {}
 
 
@@ -57,3 +59,15 @@ def test_a_waiter_that_gives_up_or_dies_makes_way(connect, store, cluster, key, 
         assert type(waiter.exception()) is RuntimeError
     with store.lock(key, ttl=600, wait=PATIENCE):
         assert tickets(cluster, key) == {}
+
+
+@one_mode
+def test_a_ticket_is_short_and_a_live_waiter_gets_its_place_back(store, cluster, key, caplog):
+    with ThreadPoolExecutor(2) as pool, store.lock(key, ttl=600):
+        first, second = queue_up(pool, store, key, caplog, [3600, 3600])
+        queue = store.list(f"_quorate/probe/lock/{key}#", expiry=True)
+        assert [ticket.ttl < 10 for ticket in queue] == [True, True]
+        earliest = min(queue, key=lambda ticket: ticket.value or ticket.version).key
+        assert store.delete(earliest)
+        until(lambda: earliest in tickets(cluster, key))
+    assert first.result() < second.result()

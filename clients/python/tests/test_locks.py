@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 import pytest
 from cluster import PATIENCE, PROGRAM, Cluster, Gateway, http, one_mode, run, until
 
-from quorate import AsyncClient, LockHeld, Put, Rejected
+from quorate import AsyncClient, Client, LockHeld, Put, Rejected
 
 
 def waiting(caplog):
@@ -76,8 +76,6 @@ def test_a_lock_that_another_one_has_taken_is_lost_and_left_alone(store, key):
     store.delete(key)
     with lock:
         assert not lock.lost.is_set()
-        with pytest.raises(RuntimeError, match="in use"):
-            lock.acquire()
         store.delete(key)
     assert lock.lost.is_set(), "the release has found it gone"
 
@@ -213,3 +211,41 @@ def test_a_holder_that_was_suspended_has_lost_its_lock(store, key, monkeypatch):
         # A suspension moves this clock, but neither the monotonic one nor any timer.
         monkeypatch.setattr(time, "clock_gettime", lambda which: clock(which) + 600 * (which == time.CLOCK_BOOTTIME))
         assert lock.lost.wait(PATIENCE)
+
+
+@one_mode
+def test_those_who_share_a_lock_object_take_turns(store, key):
+    lock = store.lock(key, ttl=600)
+
+    def add_one():
+        with lock:
+            store.put(key + "count", store.get(key + "count").value + 1)
+            return lock.token
+
+    with ThreadPoolExecutor(4) as pool, lock:
+        assert pool.submit(lock.acquire, False).result() is pool.submit(lock.acquire, timeout=0.01).result() is False
+        assert lock.owned()
+        turns = [pool.submit(add_one) for _ in range(8)]
+        store.put(key + "count", 0)
+    assert len({turn.result() for turn in turns}) == store.get(key + "count").value == 8
+
+
+@one_mode
+def test_a_holder_does_not_wait_for_itself_nor_for_a_cancelled_task(cluster, key):
+    with Client(cluster.urls, timeout=PATIENCE) as store, store.lock(key, ttl=600) as lock:
+        with pytest.raises(RuntimeError, match="in use"):
+            lock.acquire()
+        assert lock.owned()
+
+    async def main():
+        async with AsyncClient(cluster.urls, timeout=PATIENCE) as store:
+            async with store.lock(key, ttl=600) as lock:
+                with pytest.raises(RuntimeError, match="in use"):
+                    await lock.acquire()
+                with pytest.raises(TimeoutError):
+                    await asyncio.wait_for(asyncio.create_task(lock.acquire()), 0.01)
+                assert lock.owned()
+            assert await lock.acquire(False)
+            await lock.release()
+
+    asyncio.run(main())

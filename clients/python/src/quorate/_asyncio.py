@@ -175,6 +175,13 @@ class _Held(BaseHeld[H]):
             await _outlast(self._end(self._worker))
 
     async def _acquire(self, hold: H) -> None:
+        try:
+            if self._join(hold, asyncio.current_task()):
+                with public_errors(unless=hold.has_object):
+                    await self._client._driver.get().run(hold.wait_for_object(), hold.has_object)
+        except BaseException:
+            self._leave(hold)
+            raise
         self._begin(hold, self.lost.set)
         self.lost.clear()
         worker = self._start(hold, hold.acquire())
@@ -207,6 +214,7 @@ class _Held(BaseHeld[H]):
         hold.check()
         hold.stop.set()
         self._worker = self._client._driver.get().clean_up(release())
+        self._worker.add_done_callback(lambda _: self._leave(hold))
         return self._worker
 
     async def __aenter__(self) -> Self:
@@ -218,7 +226,7 @@ class _Held(BaseHeld[H]):
 
 
 class AsyncLock(_Held[lock.LockHold], BaseLock):
-    """See `Lock`. `lost` is an `asyncio.Event`."""
+    """See `Lock`, with tasks for threads. `lost` is an `asyncio.Event`."""
 
     async def acquire(self, blocking: bool = True, timeout: Duration | None = None) -> bool:
         """See `Lock.acquire`. A waiter that is cancelled leaves the queue."""

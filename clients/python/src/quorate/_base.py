@@ -2,8 +2,8 @@
 
 import inspect
 import os
-import threading
 from collections.abc import Callable, Iterable
+from itertools import takewhile
 from typing import Any, Generic, TypeVar, get_args
 
 from ._core.codec import seconds
@@ -71,23 +71,37 @@ class BaseClient:
 
 
 class BaseHeld(Generic[H]):
-    """A lock or a lease, which has one acquisition at a time in each process."""
+    """A lock or a lease, which has one acquisition at a time in each process. Further ones wait in order."""
 
     def __init__(self, new_hold: Callable[[], H]) -> None:
         self._new_hold, self._hold = new_hold, new_hold()
         self._hold.stop.set()
-        self._mutex = PerProcess(threading.Lock)
+        # Each acquisition with its caller, the present one first. Without a mutex, so a signal handler may release.
+        self._line = PerProcess(dict[H, object])
 
     def owned(self) -> bool:
         """Whether this object has acquired it in this process, and has neither released nor lost it."""
         return self._hold.is_owned()
 
+    def _join(self, hold: H, caller: object) -> bool:
+        """Returns whether it must wait for `has_object`. Call `_leave` in any case."""
+        line = self._line.get()
+        line[hold] = caller
+        earlier = list(takewhile(lambda place: place[0] is not hold, line.copy().items()))
+        for other, its_caller in earlier:
+            # A caller would wait for itself for ever, and a lease excludes nobody.
+            if not other.stop.is_set and (its_caller is caller or isinstance(hold, LeaseHold)):
+                raise RuntimeError(f"this object for the {other} is in use: release it first")
+        return bool(earlier)
+
     def _begin(self, hold: H, on_lost: Callable[[], None]) -> None:
-        with self._mutex.get():
-            last = self._hold
-            if not (last.stop.is_set or last.is_inherited()):
-                raise RuntimeError(f"this object for the {last} is in use: each holder needs its own")
-            last.on_lost, hold.on_lost, self._hold = lambda: None, on_lost, hold
+        self._hold.on_lost, hold.on_lost, self._hold = lambda: None, on_lost, hold
+
+    def _leave(self, hold: H) -> None:
+        line = self._line.get()
+        line.pop(hold, None)
+        if first := next(iter(line.copy()), None):
+            first.has_object.set()
 
 
 class BaseLock(BaseHeld[LockHold]):

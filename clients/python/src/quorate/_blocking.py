@@ -1,6 +1,7 @@
 """The synchronous client. `_asyncio` mirrors it, class by class."""
 
 import math
+import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -33,7 +34,7 @@ def _method(operation: Callable[Concatenate[Session, P], Steps[T]]) -> Callable[
 
 
 class Client(BaseClient):
-    """A cluster in either mode. Threads may share a client, but not its locks, leases and watches.
+    """A cluster in either mode. Threads may share a client and its locks, but not its leases and watches.
 
     A forked child may go on using it. It gets its own connections, and holds none of its parent's locks and leases:
     their `lost` is set there.
@@ -189,26 +190,35 @@ class _Held(BaseHeld[H]):
         self._release(self._hold, self._keeper)
 
     def _acquire(self, hold: H) -> None:
-        self._begin(hold, self.lost.set)
         try:
+            if self._join(hold, threading.current_thread()):
+                with public_errors(unless=hold.has_object):
+                    self._client._driver.get().run(hold.wait_for_object(), hold.has_object)
+            self._begin(hold, self.lost.set)
             self._keeper = None
             self.lost.clear()
             self._client._run(hold.acquire(), hold.stop)
             run, name = self._client._run, f"quorate {hold}"
             keeper = threading.Thread(target=run, args=(hold.keep(), hold.stop), name=name, daemon=True)
-            keeper.start()
-            self._keeper = keeper
+            # While Python exits, no other thread runs, and to wait for one would hang.
+            if not sys.is_finalizing():
+                keeper.start()
+                self._keeper = keeper
         except BaseException:
             self._release(hold, None)
             raise
 
     def _release(self, hold: H, keeper: threading.Thread | None) -> None:
-        if not hold.is_inherited():
+        if hold.is_inherited():
+            return
+        try:
             hold.check()
             hold.stop.set()
-            if keeper is not None:
+            if keeper is not None and not sys.is_finalizing():
                 keeper.join()
             self._client._run(hold.release())
+        finally:
+            self._leave(hold)
 
     def __enter__(self) -> Self:
         self.acquire()
@@ -223,6 +233,9 @@ class Lock(_Held[lock.LockHold], BaseLock):
 
     The event `lost` is set if the key is gone, or was not renewed for two thirds of `ttl`: stop working then, because
     another holder may begin after the last third. It stays set after the block, which raises nothing for it.
+
+    Threads that share the object take turns, and `token`, `lost` and `release` refer to the present holder. It is not
+    reentrant: a second `acquire` by the thread that holds it raises `RuntimeError`.
     """
 
     def acquire(self, blocking: bool = True, timeout: Duration | None = None) -> bool:

@@ -34,6 +34,9 @@ class Settings:
         if not self.urls:
             raise ValueError("`urls` names no node")
 
+        fencing_token = _variable("FENCING_TOKEN") or ""
+        self.fencing_token = int(fencing_token) if re.fullmatch("[0-9]{1,19}", fencing_token) else 0
+
         if token is None and token_file is None:
             token, token_file = _variable("TOKEN"), _variable("TOKEN_FILE")
         self._token_file = Path(token_file) if token_file and not token else None

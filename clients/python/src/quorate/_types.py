@@ -76,13 +76,14 @@ class Exists:
 
 @dataclass(frozen=True, slots=True)
 class Put:
-    """A write in a transaction."""
+    """A write in a transaction, with the options of `put`. `==` ignores `keep_ttl`."""
 
     key: str
     value: Any
     _: KW_ONLY
     ttl: Duration | None = None
     lease: HasId | str | None = None
+    keep_ttl: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,9 @@ The nodes are asked in rounds. Requests are hedged: when a node is silent for a 
 the first decisive response wins. That is safe because a request only reads, has an `Idempotency-Key`, or is a lock's
 compare-and-swap. A node that fails or owes a response moves to the end of the order, also if the call is cancelled.
 
+A read of a node's own copy is not hedged like that, because a fast node that lags would beat a slow one that does not.
+It goes to the others only when its node has been silent for so long that it counts as frozen.
+
 Once an attempt may have been applied, a rejection by another node says nothing about it. Only a response that looked
 at the idempotency record does: a success, a 404, a 412 or a 422. Without one, the outcome is unknown.
 
@@ -22,6 +25,8 @@ from .steps import Exchange, Failure, Reply, Steps, Wait
 
 # Three silent nodes in a row cost less than a second.
 _HEDGE_S = 0.25
+# So they do for a local read, which spends most of that second on the first one.
+_FROZEN_S, _PAST_FROZEN_S = 0.8, 0.05
 # A large body gets time to travel, so that its copies do not compete for a slow link.
 _BYTES_PER_S = 1e6
 
@@ -53,7 +58,9 @@ class Call:
         self._patience = min(request.patience, max(patience, time / 3))
         # Even a short call gets to every node.
         hedge = min(_HEDGE_S + len(request.body or b"") / _BYTES_PER_S, time / (len(nodes.order) + 1))
-        self._hedge = hedge if request.is_repeatable else math.inf
+        self._first_hedge = self._hedge = hedge if request.is_repeatable else math.inf
+        if request.is_local:
+            self._first_hedge, self._hedge = min(_FROZEN_S, time / 3), min(_PAST_FROZEN_S, hedge / 2)
         # An attempt without the time for a response could only turn a rejection into an unknown outcome.
         self._last_start = deadline - min(self._patience, time / 3) / 4
         self._backoff = pauses()
@@ -107,7 +114,8 @@ class Call:
         return math.inf if self._request.is_listing and is_arriving else self._deadline
 
     def _hedge_at(self, attempt: _Attempt) -> float:
-        return min(max(attempt.due_at, attempt.exchange.heard_at) + self._hedge, self._end())
+        hedge = self._first_hedge if len(self._in_flight) == 1 else self._hedge
+        return min(max(attempt.due_at, attempt.exchange.heard_at) + hedge, self._end())
 
     def _start(self, node: Node, token: str | None) -> Steps[None]:
         exchange = yield self._request.to(node, token, self._patience)

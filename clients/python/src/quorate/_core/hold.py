@@ -12,7 +12,7 @@ from .codec import seconds
 from .creation import Creation
 from .fork import this_process
 from .session import Session
-from .steps import Steps, Stop, Stopped
+from .steps import Steps, Stop, Stopped, Wait
 
 log = logging.getLogger("quorate.lock")
 
@@ -21,7 +21,7 @@ RETRY_PAUSE_S = 0.1
 
 
 class Hold(ABC):
-    """One acquisition by one process. The next one may begin while this one is still being released."""
+    """One acquisition by one process."""
 
     def __init__(self, session: Session, ttl: Duration) -> None:
         self.session = session
@@ -32,6 +32,7 @@ class Hold(ABC):
         self.patience = self.ttl / 6
         self.on_lost: Callable[[], None] = lambda: None
         self.stop = Stop("it was released while it was being acquired")
+        self.has_object = Stop("the earlier acquisitions of its object have ended")
         # It counts as lost from this time on, unless it is renewed before.
         self.trusted_until = math.inf
         self.is_lost = False
@@ -61,6 +62,10 @@ class Hold(ABC):
             self.is_lost = True
             log.warning("the %s is lost: %s", self, reason)
         self.on_lost()
+
+    def wait_for_object(self) -> Steps[None]:
+        """Runs until `has_object` stops it."""
+        yield Wait(math.inf)
 
     def acquire(self) -> Steps[None]:
         yield from self._take()

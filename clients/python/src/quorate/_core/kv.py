@@ -2,6 +2,7 @@
 
 import inspect
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 from .._errors import Conflict, Rejected, Unavailable
@@ -15,13 +16,13 @@ from .._types import (
 )
 from .clock import now, pauses
 from .codec import decode_value, duration_text, encode_object, encode_value, lease_id, seconds
+from .lease import lease_of
 from .request import Json, Request
 from .session import Session
 from .steps import Await, Steps, Wait
 
-# The shortest TTL that a node accepts, and the time within which it deletes a key that has no more than that left.
+# The shortest TTL that a node accepts.
 _TTL_MIN_S = 1
-_EXPIRY_S = 2.5
 
 
 def get(
@@ -90,6 +91,7 @@ def put(
     if_version: int | None = None,
     ttl: Duration | None = None,
     lease: HasId | str | None = None,
+    keep_ttl: bool = False,
     quorum: Quorum | None = None,
     durability: Durability | None = None,
     idempotency_key: str | None = None,
@@ -99,11 +101,15 @@ def put(
 
     With `if_version` it is a compare-and-swap, which raises `Conflict` unless the key is at that version; 0 means that
     it must not exist. The key is deleted after `ttl`, or with its `lease`; a `put` without them makes it permanent.
+
+    With `keep_ttl`, the key keeps its expiry or its lease, and `ttl` or `lease` applies only if it has neither. Nodes
+    up to 0.4.0 reject that.
     """
     query = {
         "if_version": if_version,
         "ttl": duration_text(ttl),
         "lease": lease_id(lease),
+        "keep_ttl": "true" if keep_ttl else None,
         "quorum": quorum,
         "durability": durability,
     }
@@ -166,33 +172,50 @@ def update(
     Whenever another client has changed the key meanwhile, the function is called again. An exception in it ends the
     update with nothing stored. `AsyncClient` also takes a coroutine function.
 
-    Without `ttl` and `lease`, the key keeps its expiry or its lease; in the last second of a TTL, the call waits for
-    the expiry. A missing key is created without a TTL.
+    Without `ttl` and `lease`, the key keeps its expiry or its lease. If it ends during the call, it is created with the
+    TTL that it had left, at least 1 s. A key that was missing from the start is created without a TTL. Nodes up to
+    0.4.0 cannot keep an expiry exactly: there the key gets the time that it had left, at least 1 s.
 
     A `timeout` covers all rounds. Without one, each request has that of the client.
     """
     end = None if timeout is None else session.deadline(timeout)
-    backoff, keeps_expiry, has_waited = pauses(first=0.004), ttl is None and lease is None, False
+    backoff, keeps_expiry = pauses(first=0.004), ttl is None and lease is None
+    # What the key had left when it was last seen with an expiry or a lease.
+    last_ttl: float | None = None
+
+    def swap(found: Json, value: Any, **expiry: Any) -> Steps[Entry]:
+        options: Json = {"quorum": quorum, "durability": durability, "timeout": _time_left(end), **expiry}
+        version = yield from put(session, key, value, if_version=found.get("version", 0), **options)
+        return Entry(key, value, version, ttl=None if expiry.get("ttl") is None else seconds(expiry["ttl"], "ttl"))
+
+    def swap_keeping(found: Json, value: Any, expires_at: float | None) -> Steps[Entry]:
+        try:
+            entry = yield from swap(found, value, keep_ttl=True)
+            return replace(entry, ttl=None if expires_at is None else max(expires_at - now(), 0))
+        except Rejected as error:
+            if error.code != "invalid_request":
+                raise
+        # The node may not know `keep_ttl`. `Rejected` rules out every attempt, so the value is not applied twice.
+        if expires_at is not None:
+            return (yield from swap(found, value, ttl=max(expires_at - now(), _TTL_MIN_S)))
+        return (yield from swap(found, value, lease=(yield from _lease(session, found, end or session.deadline()))))
+
     while True:
         found = yield from _read(session, key, "session", end or session.deadline())
-        # Rounding up to the shortest TTL would keep a busy key for ever.
-        if keeps_expiry and _is_expiring(found) and not has_waited:
-            has_waited, limit = True, now() + _EXPIRY_S
-            while _is_expiring(found) and now() < limit:
-                yield Wait(min(now() + 0.1, end or limit))
-                found = yield from _read(session, key, "session", session.deadline(_time_left(end)))
-        if keeps_expiry and found and not (session.reads_tell_leases or "leased" in found or _ttl(found)):
-            found["leased"] = yield from _is_leased(session, key, end or session.deadline())
-        read_at, value = now(), function(decode_value(found))
+        read_at, is_leased = now(), found.get("leased")
+        left = None if is_leased else _ttl(found)
+        if keeps_expiry and found and left is None and not (is_leased or session.reads_tell_leases):
+            is_leased = yield from _is_leased(session, key, end or session.deadline())
+        value = function(decode_value(found))
         if inspect.isawaitable(value):
             value = yield Await(value)
-        if keeps_expiry:
-            ttl, lease = _expiry(found, now() - read_at)
-        options: Json = {"ttl": ttl, "lease": lease, "quorum": quorum, "durability": durability}
-        replaces = found.get("version", 0)
         try:
-            version = yield from put(session, key, value, if_version=replaces, timeout=_time_left(end), **options)
-            return Entry(key, value, version, ttl=None if ttl is None else seconds(ttl, "ttl"))
+            if not keeps_expiry:
+                return (yield from swap(found, value, ttl=ttl, lease=lease))
+            if left is None and not is_leased:
+                return (yield from swap(found, value, ttl=None if found else last_ttl))
+            last_ttl = max(left or 0, _TTL_MIN_S)
+            return (yield from swap_keeping(found, value, None if left is None else read_at + left))
         except Rejected as error:
             if not (isinstance(error, Conflict) or (keeps_expiry and error.code == "lease_not_found")):
                 raise
@@ -222,17 +245,13 @@ def _time_left(end: float | None) -> float | None:
     return left
 
 
-def _is_expiring(found: Json) -> bool:
-    ttl = _ttl(found)
-    return ttl is not None and ttl <= _TTL_MIN_S and not found.get("leased")
-
-
-def _expiry(found: Json, elapsed: float) -> tuple[float | None, str | None]:
-    """The `ttl` and `lease` with which a key ends when it would have."""
-    if not found.get("leased"):
-        ttl = _ttl(found)
-        return None if ttl is None else max(ttl - elapsed, _TTL_MIN_S), None
-    if "lease" not in found:
-        message = f"{found['key']} has a lease that the node does not name, nothing was stored: give `ttl` or `lease`"
-        raise Rejected(message, code="invalid_request")
-    return None, found["lease"]
+def _lease(session: Session, found: Json, deadline: float) -> Steps[str]:
+    """The lease of an entry. A read names it from 0.4.0 on, and only to a token that may use it."""
+    key = found["key"]
+    if lease := found.get("lease") or (yield from lease_of(session, key, deadline)):
+        return str(lease)
+    version = (yield from _read(session, key, "latest", deadline)).get("version", 0)
+    if version != found["version"]:
+        raise Conflict(f"{key} has changed during the update", version=version)
+    message = f"{key} has a lease that the node does not name, nothing was stored: give `ttl` or `lease`"
+    raise Rejected(message, code="invalid_request")

@@ -43,7 +43,7 @@ class LockHold(Hold):
         # Even a single try fails over for this long, like any call.
         self._timeout = session.timeout
         self._own = Leader(f"{socket.gethostname()}:{os.getpid()}" if holder is None else holder, secrets.token_hex(8))
-        self._ticket = Ticket(session, name, self._own.id, self.ttl)
+        self._ticket = Ticket(session, name, self._own.id, self.ttl, self.patience)
         self._token: int | None = None
         self._held = HasValue(name, {"holder": self._own.value, "id": self._own.id})
         self._write = Put(name, self._held.value, ttl=self.ttl)
@@ -74,6 +74,15 @@ class LockHold(Hold):
         self._wait = seconds(timeout, "timeout")
         self._timeout = min(self._timeout, max(self._wait, 1))
         return True
+
+    def wait_for_object(self) -> Steps[None]:
+        end = now() + self._wait
+        try:
+            yield Wait(end)
+        finally:
+            self._wait = max(0, end - now())
+        message = f"{self.name} is held or awaited by another user of this object in {self._own.value}"
+        raise LockHeld(message, holder=self._own.value)
 
     def _take(self) -> Steps[None]:
         end, deadline = now() + self._wait, now() + self._timeout

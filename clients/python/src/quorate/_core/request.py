@@ -27,6 +27,8 @@ class Request:
     is_change: bool = False
     idempotency_key: str | None = None
     is_repeatable: bool = True
+    # A node responds from its own copy, so the next one may show an older state.
+    is_local: bool = False
     # It is `/watch?initial=true`, and returns {"events": […], "version": …} like a long poll.
     is_listing: bool = False
     # It is a long poll, which a node may hold until then.

@@ -34,8 +34,8 @@ class Session:
         self.patience = timeout / 3
         # The nodes are of 0.4.0 or later, whose reads tell the lease of a key.
         self.reads_tell_leases = False
-        # The highest version that a response has shown.
-        self.version = 0
+        # The highest version that a response has shown, to this client or to the `quorate lock` that runs it.
+        self.version = settings.fencing_token
         # Responses that have shown a state without its version, and how many of them `version` is known to cover.
         self._unversioned = self._covered = 0
         # Reads in a row that were given up while nodes kept them waiting.
@@ -66,6 +66,7 @@ class Session:
     def read(self, request: Request, consistency: Consistency, deadline: float) -> Steps[Json]:
         if consistency not in get_args(Consistency):
             raise ValueError(f'consistency must be "session", "latest" or "stale", not {consistency!r}')
+        request.is_local = consistency != "latest"
         if consistency == "latest" or (consistency == "session" and self._covered < self._unversioned):
             yield from self.catch_up(deadline)
         if consistency == "stale" or not self.version:
@@ -127,5 +128,6 @@ class Session:
                 # Reads would wait for ever. Other threads may have written meanwhile, unnoticed below the old version.
                 self.version = version
                 self._unversioned += 1
-        if version < seen:
+        # That lock may be in another cluster.
+        if version < seen and seen != self.settings.fencing_token:
             log.warning("the cluster is back at version %d after %d: it has lost data, or started empty", version, seen)

@@ -30,7 +30,7 @@ class Failure:
 
 
 class Exchange(Protocol):
-    """An HTTP request that runs in the background."""
+    """An HTTP request in flight. It makes progress during each `Wait` of the steps that have started it."""
 
     result: Reply | Failure | None
     # When the last part of the response came, and 0 before the first.
@@ -85,11 +85,12 @@ class Stopped(Exception):
 
 
 @contextmanager
-def public_errors() -> Iterator[None]:
+def public_errors(unless: "Stop | None" = None) -> Iterator[None]:
     try:
         yield
     except Stopped as stopped:
-        raise RuntimeError(str(stopped)) from None
+        if not (unless and unless.is_set):
+            raise RuntimeError(str(stopped)) from None
 
 
 class Stop:

@@ -19,17 +19,19 @@ from .steps import Steps
 
 # Clients may write here, and listings and watches of other prefixes do not show it.
 _PREFIX = "_quorate/probe/lock/"
+# For so long at most, a dead waiter keeps others from a free lock.
+_TTL_MAX_S = 5
 
 
 class Ticket:
-    def __init__(self, session: Session, name: str, contender: str, ttl: float) -> None:
-        self._session, self._ttl = session, ttl
+    def __init__(self, session: Session, name: str, contender: str, ttl: float, patience: float) -> None:
+        self._session, self._ttl, self._patience = session, min(ttl, _TTL_MAX_S), patience
         self._prefix = f"{_PREFIX}{name}#"
         self.key = self._prefix + contender
         # The version of its first write. Later writes carry it as their value, so it outlives even an expiry.
         self._rank = 0
         self._creation = Creation(session)
-        self.exists = self._is_first = False
+        self.exists = False
         self.renew_at = math.inf
         # Why this waiter cannot use the queue, as with a full store or a name that is too long.
         self.problem = ""
@@ -51,12 +53,15 @@ class Ticket:
             self.renew_at = sent_at + self._ttl / 3
 
     def ahead(self, version: int, deadline: float) -> Steps[str | None]:
-        """The key of the ticket right before this one, at `version` or later. A newcomer is behind all others."""
-        if self._is_first or self.problem:
+        """The key of the ticket right before this one, at `version` or later. A newcomer is behind all others.
+
+        Even the first waiter must look again: an earlier one whose ticket had expired may be back.
+        """
+        if self.problem:
             return None
         with self._or_out_of_turn():
             query = {"prefix": self._prefix, "min_version": version or None}
-            listing = yield from self._session.send(Request("/data", query, patience=self._ttl / 6), deadline)
+            listing = yield from self._session.send(Request("/data", query, patience=self._patience), deadline)
             places: list[tuple[int, str]] = [
                 (found["value"] or found["version"], key)
                 for key, found in listing["data"].items()
@@ -64,12 +69,11 @@ class Ticket:
             ]
             if earlier := [place for place in places if place < (self._rank or math.inf, self.key)]:
                 return max(earlier)[1]
-            self._is_first = bool(self._rank)
         return None
 
     def leave(self) -> Steps[None]:
         """If this fails, the ticket expires."""
-        deadline = now() + min(self._session.timeout, self._ttl / 6)
+        deadline = now() + min(self._session.timeout, self._patience)
         with suppress(QuorateError):
             if self._creation.is_open():
                 yield from self._creation.settle(deadline)
@@ -83,7 +87,7 @@ class Ticket:
         self.problem, self.renew_at = str(error), math.inf
 
     def _change(self, when: list[Comparison], operation: Operation) -> Request:
-        return Request("/txn", body=txn.encode(when, [operation]), is_change=True, patience=self._ttl / 6)
+        return Request("/txn", body=txn.encode(when, [operation]), is_change=True, patience=self._patience)
 
     @contextmanager
     def _or_out_of_turn(self) -> Iterator[None]:

@@ -90,9 +90,9 @@ def _comparison(comparison: Comparison) -> bytes:
 
 def _operation(operation: Operation) -> bytes:
     match operation:
-        case Put(key, value, ttl=ttl, lease=lease):
-            stored = encode_value(value)
-            return encode_object(op="write", key=key, value=stored, ttl=duration_text(ttl), lease=lease_id(lease))
+        case Put(key, value, ttl=ttl, lease=lease, keep_ttl=keep_ttl):
+            expiry: Json = {"ttl": duration_text(ttl), "lease": lease_id(lease), "keep_ttl": bool(keep_ttl) or None}
+            return encode_object(op="write", key=key, value=encode_value(value), **expiry)
         case Delete(key):
             return encode_object(op="delete", key=key)
         case Get(key):

@@ -128,7 +128,7 @@ class Changes:
             # `/watch` takes no `min_version`.
             seen = session.version
             query = {**self._keys, "initial": True}
-            listing = yield from session.send(Request("/watch", query, is_listing=True), deadline)
+            listing = yield from session.send(Request("/watch", query, is_listing=True, is_local=True), deadline)
             version = listing["version"]
             if version >= seen:
                 break
