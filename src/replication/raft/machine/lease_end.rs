@@ -96,7 +96,8 @@ mod tests {
         let mut views: Vec<(Arc<PointInTimeView>, usize)> = Vec::new();
         let mut pauses = [0, 0];
         {
-            let mut revoking = pin!(machine.transact(&store, &revocation, &Default::default(), now));
+            let kept = Default::default();
+            let mut revoking = pin!(machine.transact(&store, &revocation, &kept, now));
             while poll!(&mut revoking).is_pending() {
                 let has_ended = store.get(&ending.key()).is_none();
                 let left = if has_ended { 1 } else { KEYS + 1 };
