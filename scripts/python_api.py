@@ -41,7 +41,10 @@ def class_facts(name: str, cls: type, exported: list[str]) -> Iterator[str]:
         if base.__name__ in exported or base.__module__ == "builtins":
             yield f"{name} is a {base.__name__}"
     if dataclasses.is_dataclass(cls):
-        yield f"{name} compares ({', '.join(field.name for field in dataclasses.fields(cls) if field.compare)})"
+        compared = [field.name for field in dataclasses.fields(cls) if field.compare]
+        # Only programs construct a `Put`, so a field that they do not know has its default on both sides.
+        for count in range(1 if name == "Put" else len(compared), len(compared) + 1):
+            yield f"{name} compares ({', '.join(compared[:count])})"
     for member, value in inspect.getmembers(cls):
         if member.startswith("_") and member not in PROTOCOLS:
             continue

@@ -76,14 +76,14 @@ class Exists:
 
 @dataclass(frozen=True, slots=True)
 class Put:
-    """A write in a transaction, with the options of `put`. `==` ignores `keep_ttl`."""
+    """A write in a transaction, with the options of `put`."""
 
     key: str
     value: Any
     _: KW_ONLY
     ttl: Duration | None = None
     lease: HasId | str | None = None
-    keep_ttl: bool = field(default=False, compare=False)
+    keep_ttl: bool = False
 
 
 @dataclass(frozen=True, slots=True)
