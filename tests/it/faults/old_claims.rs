@@ -236,3 +236,16 @@ fn a_directory_with_roster_1_is_a_member_at_any_address() {
     assert_eq!(value(durable.leader()), "second");
     assert_eq!(durable.leader().get("/read?key=first").unwrap().ok()["version"], 1);
 }
+
+/// The fixture is of the third start of its cluster, and has a checkpoint of the second.
+#[test]
+fn a_directory_with_lineage_1_passes_it_on() {
+    let mut durable = on_fixture("quorum-2-lineage-1");
+    assert_eq!(value(durable.leader()), "third");
+    assert_eq!(durable.leader().get("/read?key=first").unwrap().ok()["version"], 1);
+    durable.cluster.nodes[1].stop();
+    let continued =
+        r#""lineage_1":[["1798539441328-b4b622fad09dfb2c",1],["1798539442156-5dbd0943a750308e",1],["#;
+    let mut files = files_in(&durable.directory(1)).into_iter();
+    assert!(files.any(|(_, bytes)| String::from_utf8_lossy(&bytes).contains(continued)));
+}
