@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::store::{Change, Intent, Key, RetryKey, Transaction, Version, json_len};
+use crate::store::{Change, Intent, KeptKeys, Key, RetryKey, Transaction, Version, json_len};
 
 /// A change of a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +33,15 @@ impl Action {
             Action::Transaction(transaction) => transaction.retry.as_ref(),
             Action::Intent(intent) => intent.retry(),
         }
+    }
+
+    /// A client's transaction in which the writes of these keys have `keep_ttl`.
+    pub fn keeping_ttls(self, keys: KeptKeys) -> Action {
+        if keys == KeptKeys::default() { self } else { self.within(|intent| Intent::KeepTtl(keys, intent)) }
+    }
+
+    pub(crate) fn kept_keys(&self) -> Option<&KeptKeys> {
+        if let Action::Intent(intent) = self { intent.kept_keys() } else { None }
     }
 
     /// Makes a transaction or an intent part of another intent.

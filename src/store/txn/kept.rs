@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{PART_OVERHEAD_BYTES, Transaction, TransactionOp};
-use crate::store::{Action, Change, Draft, Intent, Key, Ttl, json_len};
+use crate::store::{Change, Draft, Key, Ttl, json_len};
 
 /// The keys of such writes, in each branch of a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,22 +74,5 @@ impl TransactionOp {
     #[doc(hidden)]
     pub fn no_tie() -> TransactionOp {
         TransactionOp::Change { key: "".into(), change: Change::DELETE }
-    }
-}
-
-impl Action {
-    /// A client's transaction in which the writes of these keys have `keep_ttl`.
-    pub fn keeping_ttls(self, keys: KeptKeys) -> Action {
-        if keys == KeptKeys::default() { self } else { self.within(|intent| Intent::KeepTtl(keys, intent)) }
-    }
-
-    pub(crate) fn kept_keys(&self) -> Option<&KeptKeys> {
-        if let Action::Intent(intent) = self { intent.kept_keys() } else { None }
-    }
-}
-
-impl Intent {
-    pub(crate) fn kept_keys(&self) -> Option<&KeptKeys> {
-        if let Intent::KeepTtl(keys, _) = self { Some(keys) } else { None }
     }
 }

@@ -55,6 +55,10 @@ impl Intent {
         }
     }
 
+    pub(crate) fn kept_keys(&self) -> Option<&KeptKeys> {
+        if let Intent::KeepTtl(keys, _) = self { Some(keys) } else { None }
+    }
+
     /// Bytes of its JSON, about.
     pub(crate) fn size_bytes(&self) -> usize {
         PART_OVERHEAD_BYTES
