@@ -211,6 +211,8 @@ fn keep_ttl_keeps_what_a_key_has_and_gives_others_the_ttl_or_lease_next_to_it() 
             }
         }
         post_ok(node, "/write", &json!({"key": "leased", "value": 3, "keep_ttl": true}));
+        let log = leader.get("/api/logs?limit=1000").unwrap().ok().to_string();
+        assert!(log.contains("timed") && !log.contains(r#""key":"""#), "{log}");
         post_ok(node, "/lease/revoke", &json!({"lease": old}));
         assert_eq!(read(leader, "leased").0, 404);
         for (target, body, status) in [

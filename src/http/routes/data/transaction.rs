@@ -128,7 +128,7 @@ pub(crate) async fn write_in_transaction(
         transaction.comparisons.push(Comparison { key: key.clone(), expected: Expected::Exists(true) });
     }
     // What the answer says if a comparison does not hold. Most writes have none, and each member would read this part in vain.
-    if lease.is_some() || !transaction.comparisons.is_empty() {
+    if lease.is_some() || keeps_ttl || !transaction.comparisons.is_empty() {
         transaction.reads_versions = true;
         transaction.otherwise.push(TransactionOp::Read { key: key.clone() });
     }

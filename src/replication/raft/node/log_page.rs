@@ -167,7 +167,10 @@ impl PageBuilder<'_> {
                             None => {
                                 let (outcome, group) = reader.outcome(index, place);
                                 return line(
-                                    LogOp::Transaction { transaction: transaction.clone(), outcome },
+                                    LogOp::Transaction {
+                                        transaction: without_placeholders(transaction).into(),
+                                        outcome,
+                                    },
                                     group,
                                 );
                             }
@@ -182,7 +185,8 @@ impl PageBuilder<'_> {
     }
 }
 
-/// The write or delete that a client has asked for, if it became a transaction only for its idempotency key, lease or `if-match: *`.
+/// The write or delete that a client has asked for, if it became a transaction only for its idempotency key, lease, `keep_ttl` or
+/// `if-match: *`.
 fn single_change(transaction: &Transaction) -> Option<(&Key, &Change)> {
     // Only those read versions, and the tie to a lease comes before the key.
     let is_single = transaction.reads_versions || transaction.as_write_once().is_some();
@@ -190,4 +194,12 @@ fn single_change(transaction: &Transaction) -> Option<(&Key, &Change)> {
         Some(TransactionOp::Change { key, change }) if is_single => Some((key, change)),
         _ => None,
     }
+}
+
+fn without_placeholders(transaction: &Transaction) -> Transaction {
+    let mut shown = transaction.clone();
+    for branch in [&mut shown.then, &mut shown.otherwise] {
+        branch.retain(|operation| *operation != TransactionOp::no_tie());
+    }
+    shown
 }
