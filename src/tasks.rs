@@ -25,6 +25,7 @@
 //! | `quorum change`, `probe writes` | quorum | a change of W by `PUT /config`; the writes of `PROBE_WRITES` |
 //! | `raft` | raft | ends last, shuts openraft down and closes the database; stops the node if either fails |
 //! | `write batches`, `read rounds` | raft | their queues, openraft and the leader |
+//! | `arrivals` | raft | notices a pause of the process, during which writes have waited |
 //! | `join`, `joins` | raft | this node's request to join, until it is removed; the leader's queue of such requests, and the removal of replaced members |
 //! | `introductions`, `addresses` | raft | the address book, from greetings and from the membership |
 //! | `restart` | raft | the read barrier after a start |

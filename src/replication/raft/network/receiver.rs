@@ -349,13 +349,7 @@ impl Receiver {
             let _turn = turn.write().await;
             // Entries may have overtaken the snapshot, and its installation would take openraft's I/O
             // progress backwards. Then it only shows how far they are committed, and openraft skips it.
-            let last = snapshot.meta.last_log_id;
-            let overtaken = core.with_raft_state(move |state| {
-                last.filter(|last| {
-                    state.log_ids.get(last.index) == Some(*last) && state.log_ids.last() > Some(last)
-                })
-            });
-            let held = overtaken.await.ok().flatten();
+            let held = if_overtaken(&core, snapshot.meta.last_log_id).await;
             // An append whose sender has given up may still be queued. The response to this one comes after it.
             let barrier =
                 AppendEntriesRequest { vote, prev_log_id: held, entries: Vec::new(), leader_commit: held };
@@ -367,6 +361,14 @@ impl Receiver {
             Ok(response.vote)
         }
     }
+}
+
+/// `last`, if the log has that entry and later ones.
+async fn if_overtaken(core: &Consensus, last: Option<LogId>) -> Option<LogId> {
+    let overtaken = core.with_raft_state(move |state| {
+        last.filter(|last| state.log_ids.get(last.index) == Some(*last) && state.log_ids.last() > Some(last))
+    });
+    overtaken.await.ok().flatten()
 }
 
 fn answer<T: Serialize>(result: Result<T, RaftError<Types>>) -> Result<Bytes, Refusal> {

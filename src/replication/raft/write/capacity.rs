@@ -62,19 +62,16 @@ impl Capacity {
         let draft = Draft::new(store, self.reader.applied().version);
         Rehearsal { memory: &self.memory, draft, used: store.footprint().data }
     }
+}
 
-    /// Lowers the number of records that idempotent requests allow, to what fits into `IDEMPOTENCY_MAX_BYTES`. That number is in the
-    /// log, so all members forget the same records, whatever their own settings and releases.
-    pub(crate) fn records_bound(&self) -> impl Fn(&mut Proposal) + use<> {
-        let count = self.reader.store().requests_within(self.memory.idempotency_bytes);
-        move |proposal| {
-            if let (Some(count), Proposal::Transaction(transaction)) = (count, proposal)
-                && transaction.retry.is_some()
-                && let Some(retry) = &mut Arc::make_mut(transaction).retry
-            {
-                retry.remember_at_most(count);
-            }
-        }
+/// Lowers the number of records that an idempotent request allows to `count`, which fit into `IDEMPOTENCY_MAX_BYTES`. That number is in
+/// the log, so all members forget the same records, whatever their own settings and releases.
+pub(crate) fn bound_records(proposal: &mut Proposal, count: Option<usize>) {
+    if let (Some(count), Proposal::Transaction(transaction)) = (count, proposal)
+        && transaction.retry.is_some()
+        && let Some(retry) = &mut Arc::make_mut(transaction).retry
+    {
+        retry.remember_at_most(count);
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
 use super::batch::{Attempted, Delivered, Failed, InFlight, refuse, undecided};
-use super::capacity::Capacity;
+use super::capacity::{Capacity, bound_records};
 use super::features::{enable_for, enable_unlisted};
 use super::origin::Origin;
 use super::sampling::record_rows;
@@ -182,7 +182,7 @@ impl Proposer<'_> {
         let own_settled = self.origin.settled();
         let (mut bytes, mut resumed_at) = (0, None);
         let mut waiting = std::mem::take(&mut self.waiting).into_iter();
-        let bound_records = capacity.records_bound();
+        let records_max = store.requests_within(capacity.memory.idempotency_bytes);
         for write in waiting.by_ref() {
             if write.pending.is_older_than_records(&store) {
                 let error = undecided(
@@ -206,7 +206,7 @@ impl Proposer<'_> {
             let is_rehearsed = verdict.as_ref().map_or(may_overflow, |verdict| *verdict == Verdict::New);
             let checked = resolve(cluster, capacity, &pending.action, &rehearsal.draft).and_then(
                 |(mut proposal, report)| {
-                    bound_records(&mut proposal);
+                    bound_records(&mut proposal, records_max);
                     enable_for(cluster, &proposal)?;
                     // A quorum that cannot be reached is rejected before anything is stored.
                     let quorum = cluster.admit(pending.quorum, &up)?;
