@@ -6,6 +6,7 @@
 //!
 //! ```text
 //! server/       accepts connections, limits their number and time, and gives each to hyper
+//! turns/        the order in which connections get the thread
 //! middleware/   the gate: every request is counted, and denied unless its route is open or its token allows it
 //! router.rs     the table of routes
 //! extract.rs    what handlers take of a request
@@ -33,6 +34,7 @@ mod router;
 mod routes;
 mod server;
 mod state;
+mod turns;
 
 pub(crate) use codec::json::{Bounds, check_key, parse_value};
 pub(crate) use router::router;

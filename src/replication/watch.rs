@@ -347,7 +347,7 @@ impl Watch {
             let after = self.after;
             self.after = after.max(batch.last());
             let is_wanted = |change: &Recorded| change.entry.version > after;
-            if batch.changes.iter().all(is_wanted) {
+            if batch.changes.first().is_none_or(is_wanted) {
                 return Some(batch);
             }
             let wanted: Vec<Recorded> =

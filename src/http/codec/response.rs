@@ -1,13 +1,17 @@
 //! Successful responses, and the parts that they share. A value goes out as the bytes it came in, without being parsed again.
 
-use std::io;
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::{array, io, ptr};
 
-use axum::body::Body;
+use axum::body::{Body, Bytes, HttpBody};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderName, HeaderValue};
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use hyper::body::{Frame, SizeHint};
 use quorate_client::envelope;
 use serde::{Serialize, Serializer};
 use serde_json::ser::Formatter;
@@ -123,6 +127,54 @@ pub(crate) fn serialized<T: Serialize>(body: &T, size: usize) -> Response {
     let mut bytes = Vec::with_capacity(size + 160);
     write_json(&mut bytes, body);
     json(bytes.into())
+}
+
+/// A value of more bytes is shared with the store, not copied: a crowd of slow readers would hold a copy each.
+const COPIED_BYTES_MAX: usize = 16 << 10;
+
+/// The same for a response that may have `value` once, as a [`Raw`].
+pub(crate) fn serialized_with<T: Serialize>(body: &T, size: usize, value: &Value) -> Response {
+    if value.as_str().len() <= COPIED_BYTES_MAX {
+        return serialized(body, size + value.as_str().len());
+    }
+    let mut text = Vec::with_capacity(size + 160);
+    let _ = body.serialize(&mut serde_json::Serializer::with_formatter(&mut text, WithGap(value.as_ref())));
+    let text = Bytes::from(text);
+    let Some(gap) = memchr::memchr(GAP, &text) else { return json(text.into()) };
+    json(Body::new(Pieces(
+        [text.slice(..gap), Bytes::from_owner(value.clone()), text.slice(gap + 1..)].into_iter(),
+    )))
+}
+
+/// No JSON has this byte.
+const GAP: u8 = 0;
+
+/// As [`BytesAreJson`], with [`GAP`] in place of one value.
+struct WithGap<'a>(&'a [u8]);
+
+impl Formatter for WithGap<'_> {
+    fn write_byte_array<W: io::Write + ?Sized>(&mut self, writer: &mut W, json: &[u8]) -> io::Result<()> {
+        writer.write_all(if ptr::eq(json, self.0) { &[GAP] } else { json })
+    }
+}
+
+/// A body that knows its length, unlike a stream.
+struct Pieces(array::IntoIter<Bytes, 3>);
+
+impl HttpBody for Pieces {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        Poll::Ready(self.0.next().map(|piece| Ok(Frame::data(piece))))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.0.as_slice().iter().map(|piece| piece.len() as u64).sum())
+    }
 }
 
 /// A constant, because a text is checked whenever a header is made of it.

@@ -27,6 +27,7 @@ use crate::http::routes::consul;
 use crate::http::routes::data::watch::event_source;
 use crate::http::server::connection::{Arrival, Respond};
 use crate::http::state::counters::is_write;
+use crate::http::turns::{Turns, Work};
 use crate::http::{Api, ids};
 use crate::replication::reason::Reason;
 use crate::wire::{TRACEPARENT, TraceContext};
@@ -170,6 +171,12 @@ impl Gate {
     }
 }
 
+impl AsRef<Turns> for Gate {
+    fn as_ref(&self) -> &Turns {
+        &self.api.turns
+    }
+}
+
 impl Respond for Gate {
     async fn respond(
         &self,
@@ -186,6 +193,7 @@ impl Respond for Gate {
         let traffic = api.traffic.route(route.and_then(|route| route.traffic));
         let operation = route.and_then(|route| route.operations.iter().find(|(known, _)| *known == method));
         let required = operation.map_or(Principal::Anybody, |(_, required)| *required);
+        Work::begin(if required == Principal::Peer { Work::OfNode } else { Work::Small });
         let access = Access { required, route: route.map(|route| &*route.pattern), origin };
         if is_write(&method, &traffic.path) == Some(true) {
             api.observer.arrived(cycle);

@@ -28,6 +28,7 @@ use super::head::{HEAD_BYTES_MAX, InvalidHead};
 use super::idle::{ConnectionGuard, Crowd};
 use super::slots::Place;
 use super::timeouts::ConnectionWatch;
+use crate::http::turns::paced_response;
 use crate::security::{Channel, Security, socket_of};
 
 /// The state of a connection. It lives as long as the socket, also after an upgrade.
@@ -232,9 +233,10 @@ impl Connection {
             self.guard.watch.pin();
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             self.guard.begin_endless();
-            return response.map(|events| Departure(Some(self.clone())).probe(events, b":\n\n"));
+            let probed = response.map(|events| Departure(Some(self.clone())).probe(events, b":\n\n"));
+            return paced_response(probed, true);
         }
-        response
+        paced_response(response, false)
     }
 }
 

@@ -27,6 +27,7 @@ use tokio::time::{Sleep, sleep};
 use super::chunks::{Chunks, Passed};
 use super::head::{self, Framing, InvalidHead, ParsedHead};
 use super::timeouts::ConnectionWatch;
+use crate::http::turns::Work;
 
 /// The time that a client has to close its side after it was refused.
 const LINGER: Duration = Duration::from_secs(1);
@@ -358,7 +359,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, Owner: AsRef<GuardState>> AsyncWrite for
         if is_waiting && self.has_left(context) {
             let _ = self.state().end.set(());
         }
-        Pin::new(&mut self.stream).poll_flush(context)
+        Pin::new(&mut self.stream).poll_flush(context).map_ok(|()| Work::Small.follow(Work::Flush))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -16,11 +16,13 @@ mod idle;
 mod slots;
 pub(crate) mod timeouts;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::turns::{Turns, Work};
 use crate::config::Limits;
 use crate::net::Listener;
 use crate::security::Security;
@@ -44,7 +46,7 @@ const REPEAT_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// answered, and whoever joins the tasks decides how long that may take.
 pub(crate) async fn serve(
     listener: Listener,
-    gate: impl Respond,
+    gate: impl Respond + AsRef<Turns>,
     limits: Limits,
     security: Security,
     tasks: Tasks,
@@ -59,10 +61,12 @@ pub(crate) async fn serve(
                     pause = PAUSE_MIN;
                     let place = take(&places, &crowd, &mut full).await;
                     let connection = Connection::new(place, &crowd, limits.header_timeout);
-                    tasks.spawn(
-                        "connection",
-                        connection.accept(accepted, security.clone(), gate.clone(), tasks.stopping()),
-                    );
+                    let (security, gate, stopping) = (security.clone(), gate.clone(), tasks.stopping());
+                    tasks.spawn("connection", async move {
+                        let work = if security.serves_https() { Work::Handshake } else { Work::Small };
+                        let served = pin!(connection.accept(accepted, security, gate.clone(), stopping));
+                        (*gate).as_ref().pace(served, work).await;
+                    });
                 }
                 Err(error) => {
                     if let Some(repeats) = failed.record(Instant::now()) {

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use super::codec::error::ApiError;
 use super::codec::{body, json};
+use super::turns::Turns;
 use crate::config::{Limits, MemoryConfig};
 use crate::observe::Observer;
 use crate::replication::backup::Backups;
@@ -89,7 +90,8 @@ pub(crate) struct Api {
     pub(super) relays: Arc<Semaphore>,
     /// The long listings that are read.
     pub(super) listings: Listings,
-    pub(super) bodies: BodyBudget,
+    pub(super) turns: Arc<Turns>,
+    pub(super) bodies: Arc<BodyBudget>,
     /// Why that API does not work here, and until when that is shown.
     pub(super) consul_problem: Mutex<Option<(Instant, String)>>,
     /// Messages of peers that arrive in parts.
@@ -109,6 +111,7 @@ impl Deref for Api {
 impl Api {
     /// `paths` are those of all routes.
     pub(super) fn new(setup: ApiSetup, paths: &[String]) -> Api {
+        let turns = Arc::<Turns>::default();
         Api {
             traffic: Traffic::new(paths),
             live: Live::new(),
@@ -116,7 +119,8 @@ impl Api {
             load: Load::default(),
             relays: Arc::new(Semaphore::new(RELAYS_MAX)),
             listings: Listings::new(&setup.limits),
-            bodies: BodyBudget::new(setup.memory.bodies_bytes(), &setup.limits),
+            bodies: BodyBudget::new(setup.memory.bodies_bytes(), &setup.limits, turns.clone()),
+            turns,
             consul_problem: Mutex::default(),
             parts: Mutex::default(),
             storage_readings: Arc::new(Semaphore::new(1)),
@@ -134,7 +138,8 @@ impl Api {
         let problems =
             self.security.status().into_iter().flat_map(|files| [files.defects, files.rejected].concat());
         let of_consul = self.consul_problem.lock().clone().filter(|(until, _)| Instant::now() < *until);
-        let problems = problems.chain(of_consul.map(|(_, problem)| problem));
+        let problems =
+            problems.chain(of_consul.map(|(_, problem)| problem)).chain(self.turns.overload.problem());
         problems.fold(self.backups.with_warning(status), ClusterView::degraded)
     }
 

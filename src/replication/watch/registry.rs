@@ -46,12 +46,14 @@ pub struct ChangeBatch {
     /// The changes.
     pub changes: Vec<Recorded>,
     encoded: [OnceLock<Bytes>; 2],
+    /// Counted once, for any number of watches.
+    bytes: usize,
 }
 
 impl ChangeBatch {
-    /// Of at least one change.
     pub(crate) fn new(changes: Vec<Recorded>) -> ChangeBatch {
-        ChangeBatch { changes, encoded: Default::default() }
+        let bytes = changes.iter().map(|change| change.entry.size_bytes()).sum();
+        ChangeBatch { changes, bytes, encoded: Default::default() }
     }
 
     /// The last version in it.
@@ -65,7 +67,7 @@ impl ChangeBatch {
     }
 
     pub(super) fn size_bytes(&self) -> usize {
-        self.changes.iter().map(|change| change.entry.size_bytes()).sum()
+        self.bytes
     }
 }
 

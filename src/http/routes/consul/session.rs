@@ -206,6 +206,7 @@ async fn sessions(call: &Call, node: Option<&str>) -> Result<Response, Early> {
     let own_id =
         |key: &str| SessionId::of_key(key).filter(|id| caller.check_owner(id.number, "sessions").is_ok());
     let open = async {
+        call.api.turns.admit(usize::MAX).await?;
         let version = call.api.replication.version();
         let records = call.api.replication.own_store()?.page(SESSION_PREFIX, None, usize::MAX);
         let views = records.into_iter().filter_map(|Entry { key, version, change }| {

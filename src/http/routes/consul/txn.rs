@@ -13,6 +13,7 @@ use super::kv::KeyView;
 use super::not_supported;
 use super::read::tell_contact;
 use crate::http::codec::error::{ApiError, Code};
+use crate::http::turns::bulk_turn;
 use crate::store::Key;
 use crate::store::consul::{Item, Op, OpError, Report, Verb};
 
@@ -53,6 +54,7 @@ pub(super) async fn transact(call: Call) -> Result<Response, Early> {
     let lost = "the transaction has succeeded, but its results were lost with the leader's response";
     let Report { results, errors } =
         call.run(ops).await?.ok_or_else(|| ApiError::new(Code::Internal, lost))?;
+    bulk_turn(results.iter().map(|(_, item)| item.bytes.len()).sum()).await;
     let result = |(key, item): &(Key, Item)| json!({"KV": KeyView::new(key, item)});
     let error = |(at, OpError::Unmet(what) | OpError::Invalid(what) | OpError::TooLarge(what)): &(
         usize,

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::http::header::{ACCEPT, ETAG, HeaderName, IF_MATCH, IF_NONE_MATCH, VARY};
 use axum::http::{HeaderValue, StatusCode, Uri};
@@ -75,9 +75,11 @@ pub(crate) async fn get(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Re
     let (required, known) =
         (conditions::of_read(headers, IF_MATCH)?, conditions::of_read(headers, IF_NONE_MATCH)?);
     let found = api.replication.read(&key, options).await?;
+    let left = time_left(&api, &key, &found);
+    api.turns.admit(found.value.as_str().len()).await?;
     let accept: Vec<&str> =
         headers.get_all(ACCEPT).iter().filter_map(|ranges| ranges.to_str().ok()).collect();
-    let (form, content) = represent(found.value.as_str(), &accept.join(","));
+    let (form, content) = represent(&found.value, &accept.join(","));
     let tag = Tag::Version { version: found.version, form };
     let matches = |tags: Vec<Tag>| tags.contains(&tag) || tags.contains(&Tag::Any);
     if !required.is_none_or(matches) {
@@ -99,7 +101,7 @@ pub(crate) async fn get(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Re
     if let Ok(tag) = HeaderValue::try_from(format!("\"{}{}\"", found.version, form.suffix())) {
         headers.insert(ETAG, tag);
     }
-    if let Some(left) = time_left(&api, &key, &found) {
+    if let Some(left) = left {
         headers.insert(EXPIRES_IN, HeaderValue::from(left));
     }
     headers.insert(VARY, HeaderValue::from_static("accept"));
@@ -184,19 +186,20 @@ fn key_of(api: &Api, uri: &Uri) -> Result<String, ApiError> {
 }
 
 /// A value in the form that a client prefers. All are alike to one that does not say, and it gets JSON. Only a string has a text form.
-fn represent(json: &str, accept: &str) -> (Form, Vec<u8>) {
+fn represent(value: &Value, accept: &str) -> (Form, Bytes) {
+    let json = value.as_str();
     let (as_json, as_text) = (quality(accept, "application", "json"), quality(accept, "text", "plain"));
     let as_bytes = quality(accept, "application", "octet-stream");
     if as_text > as_json
         && as_text >= as_bytes
         && let Ok(text) = serde_json::from_str::<String>(json)
     {
-        return (Form::Text, text.into_bytes());
+        return (Form::Text, text.into());
     }
     if as_bytes > as_json {
-        return (Form::Bytes, bytes_of(json));
+        return (Form::Bytes, bytes_of(json).into());
     }
-    (Form::Json, json.into())
+    (Form::Json, Bytes::from_owner(value.clone()))
 }
 
 /// The weight of a type for a client, from 0 to 1, as its most specific range has it.
@@ -225,7 +228,7 @@ mod tests {
         for text in
             ["text/plain", "text/*", "application/json;q=0.5, text/plain", "*/*;q=0.1, TEXT/Plain;q=0.2"]
         {
-            assert_eq!(represent("\"a\"", text), (Form::Text, b"a".into()), "{text}");
+            assert_eq!(represent(&Value::from_json_text("\"a\""), text), (Form::Text, "a".into()), "{text}");
         }
         for json in [
             "",
@@ -237,7 +240,7 @@ mod tests {
             "text/plain, application/json",
             "text/plain;q=0",
         ] {
-            assert_eq!(represent("\"a\"", json).0, Form::Json, "{json}");
+            assert_eq!(represent(&Value::from_json_text("\"a\""), json).0, Form::Json, "{json}");
         }
     }
 }

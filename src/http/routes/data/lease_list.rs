@@ -13,6 +13,7 @@ use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{SuccessStatus, serialized};
 use crate::http::openapi::errors::ServiceErrors;
+use crate::http::turns::bulk_turn;
 use crate::replication::outcome::millis;
 
 /// Leases that are looked at before other requests get their turn.
@@ -67,6 +68,7 @@ pub(crate) async fn leases(State(api): State<Arc<Api>>, uri: Uri) -> Result<Resp
                 })
             },
         ));
+        bulk_turn(leases.len() * size_of::<ListedLease>()).await;
         tokio::task::yield_now().await;
     }
     let next = (leases.len() > limit).then(|| leases[limit - 1].lease.clone());

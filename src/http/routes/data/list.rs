@@ -26,6 +26,7 @@ use crate::http::openapi::parameters::{
     Base64, Consistency, HistoryId, HistoryIdHeader, MinAcks, MinVersion,
 };
 use crate::http::state::listing::{Listing, ListingCut, PAGE_BYTES};
+use crate::http::turns::{SMALL_BYTES_MAX, bulk_turn};
 use crate::replication::Replication;
 use crate::replication::outcome::{Guarantees, millis};
 use crate::replication::reason::Reason;
@@ -34,7 +35,10 @@ use crate::store::{Entry, Key, Store, Ties, Version, is_shown};
 /// Pages of a listing that are read in one go: their texts are shared with the store, not copied.
 const PAGES_AT_ONCE: usize = 16;
 
-/// Keys that are counted before other requests get their turn.
+/// Pages of a listing that needs no turn. They hold the queue of a lock with a hundred waiters.
+const SMALL_PAGES: usize = 5;
+
+/// Keys that are counted between two looks at the turn's time.
 const COUNTED_AT_ONCE: u64 = 256;
 
 /// Bytes that are collected before they are sent (one more entry may be added).
@@ -204,8 +208,7 @@ async fn count(
     while scan.next().map_err(cut_off)?.is_some() {
         count += 1;
         if count.is_multiple_of(COUNTED_AT_ONCE) {
-            // Other requests of this thread go on meanwhile.
-            tokio::task::yield_now().await;
+            bulk_turn(usize::MAX).await;
         }
     }
     let (status, node_id, role) = (SuccessStatus::Success, &*api.node_id, api.replication.role().as_str());
@@ -285,29 +288,35 @@ impl Scan {
             let (view, ties) = store.open_listing_with_ties(&prefix, after, preserved_bytes_max);
             Ok((view, Some(Expiry { ties, store, replication: api.replication.clone() })))
         };
-        let version = api.replication.version();
-        // Most listings are short: a few pages are all of them, or more than was asked for. Nothing can be preserved for long here.
-        let (view, expiry) = open_view(PAGE_BYTES)?;
         let caller = api.caller();
-        let is_listed = |entry: &&Entry| is_listed(entry, &prefix, &caller);
-        let mut entries = Vec::new();
-        for _ in 0..PAGES_AT_ONCE {
-            let Ok(page) = view.next_page(PAGE_BYTES) else { break };
-            let is_last = page.is_empty();
-            entries.extend(page);
-            if is_last || entries.iter().filter(is_listed).count() as u64 > limit {
-                return Ok(Scan {
-                    version,
-                    history_id,
-                    prefix,
-                    caller,
-                    page: entries.into_iter(),
-                    rest: None,
-                    expiry,
-                });
+        // Most listings are short: a few pages are all of them, or more than was asked for. Nothing can be preserved for long here.
+        for (pages, page_bytes) in [(SMALL_PAGES, SMALL_BYTES_MAX / 2), (PAGES_AT_ONCE, PAGE_BYTES)] {
+            api.turns.admit(page_bytes).await?;
+            let version = api.replication.version();
+            let (view, expiry) = open_view(PAGE_BYTES)?;
+            let is_listed = |entry: &&Entry| is_listed(entry, &prefix, &caller);
+            let (mut entries, mut count) = (Vec::new(), 0);
+            for _ in 0..pages {
+                let Ok(page) = view.next_page(page_bytes) else { break };
+                let is_last = page.is_empty();
+                count += page.iter().filter(is_listed).count() as u64;
+                entries.extend(page);
+                if is_last || count > limit {
+                    drop(view);
+                    let values = entries.iter().take(limit as usize).filter_map(|entry| entry.change.value());
+                    bulk_turn(values.map(|value| value.as_str().len()).sum()).await;
+                    return Ok(Scan {
+                        version,
+                        history_id,
+                        prefix,
+                        caller,
+                        page: entries.into_iter(),
+                        rest: None,
+                        expiry,
+                    });
+                }
             }
         }
-        drop((view, entries, expiry));
         let turn = api.listings.wait(&api.tasks).await?;
         let version = api.replication.version();
         let (view, expiry) = open_view(turn.preserved_bytes_max())?;

@@ -23,6 +23,7 @@ use crate::http::codec::json::{CommandOp, RecoverRequest, WriteBody};
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{
     BytesAs, DoneBy, DoneResponse, Raw, Shown, SuccessStatus, done, mark_replayed, serialized,
+    serialized_with,
 };
 use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{BodyErrors, DeleteErrors, ReadErrors, TokenErrors, WriteErrors};
@@ -270,14 +271,17 @@ pub(crate) async fn store(
         done_by: DoneBy::new(&api.node_id, written.done_by.as_deref()),
     };
     let (status, key) = (SuccessStatus::Success, &*key);
-    let size = key.len() + value.as_ref().map_or(0, |value| value.as_str().len());
     let mut response = match &value {
         Some(value) => {
             let value_base64 = bytes_as.base64(value);
-            let value = value_base64.is_none().then_some(Raw(value));
-            serialized(&WriteResponse { status, key, value, value_base64, stored }, size)
+            let shown = value_base64.is_none().then_some(Raw(value));
+            serialized_with(
+                &WriteResponse { status, key, value: shown, value_base64, stored },
+                key.len(),
+                value,
+            )
         }
-        None => serialized(&DeleteResponse { status, key, stored }, size),
+        None => serialized(&DeleteResponse { status, key, stored }, key.len()),
     };
     mark_replayed(&mut response, written.transaction.is_some_and(|outcome| outcome.is_replayed));
     Ok(response)
@@ -332,6 +336,8 @@ async fn look_up(api: &Api, key: &str, query: &Query<'_>) -> Result<Response, Ap
     let bytes_as = BytesAs::of(query)?;
     let found = api.replication.read(key, parse_read_options(api, query)?).await?;
     let lease = api.replication.lease_at(key, found.version);
+    let expires_in_ms = time_left(api, key, &found);
+    api.turns.admit(found.value.as_str().len()).await?;
     let Shown { value, value_base64, binary } = bytes_as.show(Some(&found.value));
     let response = ReadResponse {
         status: SuccessStatus::Success,
@@ -340,12 +346,12 @@ async fn look_up(api: &Api, key: &str, query: &Query<'_>) -> Result<Response, Ap
         value_base64,
         binary,
         version: found.version,
-        expires_in_ms: time_left(api, key, &found),
+        expires_in_ms,
         leased: lease.map(|_| true),
         lease: lease.filter(|lease| api.caller().check_lease(*lease).is_ok()).map(|lease| lease.to_string()),
         node_id: &api.node_id,
     };
-    Ok(serialized(&response, key.len() + found.value.as_str().len()))
+    Ok(serialized_with(&response, key.len(), &found.value))
 }
 
 /// The milliseconds that a key has left, if it expires.

@@ -19,6 +19,7 @@ use crate::http::codec::response::{BytesAs, DoneBy, Raw, Shown, SuccessStatus, m
 use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaderErrors, LeaseErrors};
 use crate::http::openapi::parameters::{Base64, IdempotencyKey, WithDurability, WriteQuorum};
+use crate::http::turns::bulk_turn;
 use crate::mode::Durability;
 use crate::replication::outcome::{Request, Write, WriteFailure, Written};
 use crate::store::consul::named_holder;
@@ -91,6 +92,7 @@ pub(crate) async fn transact(
             "the transaction was carried out, but its outcome was not told",
         ));
     };
+    bulk_turn(outcome.read_bytes()).await;
     let results = leases.results(outcome);
     let results = results.map_err(|ended| ApiError::no_such_lease(ended).replayed(outcome.is_replayed))?;
     let branch = transaction.branch(outcome.succeeded).iter().zip(results);

@@ -39,9 +39,10 @@ use crate::http::openapi::errors::ServiceErrors;
 use crate::http::openapi::parameters::{Base64, HistoryId, HistoryIdHeader};
 use crate::http::server::departure::Departure;
 use crate::http::state::listing::{Listing, ListingCut};
+use crate::http::turns::bulk_turn;
 use crate::replication::Replication;
 use crate::replication::reason::Reason;
-use crate::replication::watch::{Filter, Watched};
+use crate::replication::watch::{ChangeBatch, Filter, Watched};
 use crate::store::{Change, DeleteReason, Entry, Group, Recorded, Version};
 use visible::Watch;
 
@@ -184,6 +185,9 @@ pub(crate) async fn watch(State(api): State<Arc<Api>>, head: Parts) -> Result<Re
     let WatchRequest { filter, after, is_initial, wait } =
         WatchRequest::parse(&query, &head.headers, api.limits.max_key_bytes)?;
     let (filter, caller) = visible::narrow(filter, api.caller())?;
+    if is_initial {
+        api.turns.admit(usize::MAX).await?;
+    }
     let place = api.replication.enter_watch()?;
     let history_id = api.replication.history_id();
     check_history(history_id.as_deref(), &head.headers, &query)
@@ -337,26 +341,31 @@ async fn poll(
         () = departure.wait() => None,
     };
     Ok(match page {
-        Some(page) => json(page.into()),
+        Some(page) => json(page_text(api, &mut watch, &page.changes).await.into()),
         None => slow_answer(api.clone(), watch, ends).map(|body| departure.probe(body, SIGN_OF_LIFE)),
     })
 }
 
-/// The next changes as JSON, without any if there are none until `ends`. `None` if it is time for a sign of life.
-async fn next_page(api: &Api, watch: &mut Watch, ends: Instant) -> Result<Option<Bytes>, ApiError> {
+/// The next changes, without any if there are none until `ends`. `None` if it is time for a sign of life.
+async fn next_page(
+    api: &Api,
+    watch: &mut Watch,
+    ends: Instant,
+) -> Result<Option<Arc<ChangeBatch>>, ApiError> {
+    let nothing = || Ok(Some(Arc::new(ChangeBatch::new(Vec::new()))));
     let sign_at = Instant::now() + KEEP_ALIVE;
     let watched = tokio::select! {
         biased;
         watched = timeout_at(ends.min(sign_at), watch.next()) => watched.ok(),
-        () = api.tasks.stopping() => return Ok(Some(page_text(api, watch, &[]))),
+        () = api.tasks.stopping() => return nothing(),
     };
     match watched {
-        Some(Watched::Changes(batch)) => Ok(Some(page_text(api, watch, &batch.changes))),
+        Some(Watched::Changes(batch)) => Ok(Some(batch)),
         Some(Watched::Lagged) => Err(match watch.interruption() {
             Some(cause) => cause.clone().into(),
             None => watch.purged().into(),
         }),
-        None if ends <= sign_at => Ok(Some(page_text(api, watch, &[]))),
+        None if ends <= sign_at => nothing(),
         None => Ok(None),
     }
 }
@@ -369,10 +378,10 @@ fn slow_answer(api: Arc<Api>, watch: Watch, ends: Instant) -> Response {
         async move {
             let mut watch = watch?;
             Some(match next_page(&api, &mut watch, ends).await {
-                Ok(Some(page)) => (page, None),
+                Ok(Some(page)) => (page_text(&api, &mut watch, &page.changes).await, None),
                 Ok(None) => (Bytes::from_static(SIGN_OF_LIFE), Some(watch)),
                 // The status is sent. The client learns it when it goes on from this version.
-                Err(_) => (page_text(&api, &mut watch, &[]), None),
+                Err(_) => (page_text(&api, &mut watch, &[]).await, None),
             })
         }
     });
@@ -380,13 +389,15 @@ fn slow_answer(api: Arc<Api>, watch: Watch, ends: Instant) -> Response {
     json(Body::from_stream(parts.map(Ok::<_, Infallible>)))
 }
 
-fn page_text(api: &Api, watch: &mut Watch, changes: &[Recorded]) -> Bytes {
+async fn page_text(api: &Api, watch: &mut Watch, changes: &[Recorded]) -> Bytes {
+    let bytes = changes.iter().map(|change| change.entry.size_bytes()).sum();
+    bulk_turn(bytes).await;
     let events = changes
         .iter()
         .map(|change| WatchEvent::new(&change.entry, Some(change.group), watch.bytes_as))
         .collect();
     let (status, version) = (SuccessStatus::Success, watch.position());
-    let mut text = Vec::with_capacity(changes.iter().map(|change| change.entry.size_bytes()).sum());
+    let mut text = Vec::with_capacity(bytes);
     let history_id = watch.history_id.as_deref();
     write_json(&mut text, &WatchResponse { status, node_id: &api.node_id, events, version, history_id });
     text.into()

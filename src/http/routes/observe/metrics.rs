@@ -113,6 +113,13 @@ fn render(
     families.extend(cluster(&status.without_replicas(), &api.observer));
     families.extend(read_replicas(&Vec::from_iter(status.followers().filter(|node| node.is_replica))));
     families.extend(memory::families(api));
+    let waits =
+        [("small", &api.turns.small.waits), ("bulk", &api.turns.bulk.waits), ("bodies", &api.bodies.waits)];
+    families.push(Family::new(
+        "quorate_turn_wait_seconds",
+        "Waits of small requests and of bulk work for a turn that was not free, and of large bodies for their budget",
+        waits.map(|(queue, waits)| (vec![("queue", queue.to_owned())], MetricValue::Histogram(waits.0.clone()))).into(),
+    ));
     families.extend(state_hashes(&api.replication.hash_check().findings()));
     families.extend(api.security.status().into_iter().flat_map(security));
     families.extend(latencies(&api.observer));
