@@ -11,6 +11,7 @@ use serde::de::Error;
 use serde_json::value::RawValue;
 
 use super::stream::{Fields, Objects, Within, each_text};
+use super::values::is_lock;
 use super::{Record, Sink, json_value, string_value};
 use crate::store::consul::Item;
 
@@ -40,6 +41,10 @@ pub(super) fn read_consul(input: impl Read, sink: &mut Sink<'_>) -> Result<(), S
             0 => value_of(&item.bytes)?,
             _ => json_value(item.to_value().as_str().to_owned())?,
         };
+        if str::from_utf8(&item.bytes).is_ok_and(is_lock) {
+            sink.skip_lock(&key);
+            return Ok(());
+        }
         sink.push(Record { key, value, ttl: None })
     };
     each_text(input, |parser| parser.deserialize_any(Objects(&mut take)))

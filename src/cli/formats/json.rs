@@ -7,6 +7,7 @@ use serde::de::Error;
 
 use super::lines::{Source, record_of};
 use super::stream::{Entries, Fields, Within, each_text};
+use super::values::is_lock;
 use super::{Record, Sink};
 
 /// Several objects in a row are more likely the rows of a table than keys, so they need `--format`.
@@ -26,13 +27,28 @@ pub(super) fn read_object(input: impl Read, is_chosen: bool, sink: &mut Sink<'_>
 
 pub(super) fn read_listing(input: impl Read, sink: &mut Sink<'_>) -> Result<(), String> {
     each_text(input, |parser| {
+        // Only a row with a TTL or a lease shows that the listing was made with `expiry=true`.
+        let (mut shows_expiry, mut possible_locks) = (sink.is_exact, Vec::new());
         let mut take = |key, fields| {
-            record_of(key, Fields(fields), Source::Listing, sink)?
-                .map_or(Ok(()), |record| sink.push_own(record))
+            let fields = Fields(fields);
+            shows_expiry |= fields.is_true("leased");
+            let Some(record) = record_of(key, fields, Source::Listing, sink)? else { return Ok(()) };
+            shows_expiry |= record.ttl.is_some();
+            if !shows_expiry && is_lock(record.value.get()) {
+                possible_locks.push(record);
+                return Ok(());
+            }
+            sink.push_own(record)
         };
         let others = parser.deserialize_map(Within("data", Entries(&mut take)))?;
         if !others.contains_key("data") {
             return Err(Error::missing_field("data"));
+        }
+        for record in possible_locks {
+            match shows_expiry {
+                true => sink.push_own(record).map_err(serde_json::Error::custom)?,
+                false => sink.skip_lock(&record.key),
+            }
         }
         if let Some(next) = others.get("next").and_then(|next| next.as_str()) {
             sink.note("the listing was limited, and ends there", next);

@@ -77,7 +77,7 @@ impl Sink<'_> {
         let json = record.value.get();
         let envelope = if self.is_exact { None } else { values::respelled_envelope(json) };
         if has_session(envelope.as_deref().unwrap_or(json)) || (record.ttl.is_some() && is_lock(json)) {
-            self.notes.leave_out("a lock cannot be copied", &record.key);
+            self.skip_lock(&record.key);
             return Ok(());
         }
         if (record.ttl.is_some() || !self.is_exact) && may_be_lock(json) {
@@ -104,6 +104,10 @@ impl Sink<'_> {
     /// Without its lease, the lock or the registration of a dead program would stay for ever.
     fn skip_leased(&mut self, key: &str) {
         self.notes.leave_out("a lease cannot be copied", key);
+    }
+
+    fn skip_lock(&mut self, key: &str) {
+        self.notes.leave_out("a lock cannot be copied", key);
     }
 
     fn note(&mut self, what: &str, key: &str) {

@@ -252,6 +252,12 @@ fn a_lock_is_left_out_but_other_data_with_a_holder_is_not() {
     for (input, format) in [
         (export(",\"ttl_ms\":9000"), Format::Export),
         (listing(&format!(r#""a":{{"value":{lock},"expires_in_ms":5}}"#)), Format::Data),
+        (listing(&format!(r#""a":{{"value":{lock},"version":1}}"#)), Format::Data),
+        (
+            r#"[{"key":"a","flags":0,"value":"eyJob2xkZXIiOiJoIiwiaWQiOiIwMTIzNDU2Nzg5YWJjZGVmIn0="}]"#
+                .into(),
+            Format::Consul,
+        ),
         (format!(r#"{{"a":{session}}}"#), Format::Json),
         (format!(r#"{{"key":"a","value":{session},"binary":true}}"#), Format::Jsonl),
         (r#"{"key":"a","value":1,"version":1,"leased":true}"#.into(), Format::Jsonl),
@@ -309,10 +315,6 @@ fn a_guess_only_warns() {
         warns(&format!(r#"{{"key":"a","value":{rest}}}"#), 1, record, warning);
     }
     warns(&listing(r#""a":{"value":1,"ttl":30}"#), 1, "a=1", "no valid TTL");
-    let lock = r#"{"holder":"h","id":"0123456789abcdef"}"#;
-    warns(&listing(&format!(r#""a":{{"value":{lock}}}"#)), 1, &format!("a={lock}"), "may be a lock");
-    let dump = r#"[{"key":"a","flags":0,"value":"eyJob2xkZXIiOiJoIiwiaWQiOiIwMTIzNDU2Nzg5YWJjZGVmIn0="}]"#;
-    warns(dump, 1, &format!("a={lock:?}"), "may be a lock");
 }
 
 #[test]

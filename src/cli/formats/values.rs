@@ -23,7 +23,7 @@ fn lock_of(json: &[u8]) -> Option<(String, usize)> {
     Some((string("holder").and(string("id"))?, fields.len()))
 }
 
-/// Whether it is exactly what our clients write for a lock. The key must have a TTL too.
+/// Whether it is exactly what our clients write for a lock. A key that is known to have no TTL is none.
 pub(in crate::cli) fn is_lock(json: &str) -> bool {
     let is_hex = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     let is_random = |id: &str| matches!(id.len(), 16 | 32) && id.bytes().all(is_hex);
