@@ -257,3 +257,15 @@ def test_a_large_read_in_a_transaction_rules_out_an_attempt_without_a_response(c
     with Gateway(url, (False, None)) as gateway:
         assert connect([gateway.url]).txn(then=[Get(key), Delete(key)]).reads[key].value == "x" * 100_000
     assert http.post(url + gateway.requests[0], **gateway.copies[0]).status_code == 422
+
+
+def test_a_key_that_is_deleted_during_an_update_returns_to_its_lease(store, key):
+    def count(old):
+        store.delete(key)
+        return (old or 0) + 1
+
+    with store.lease(ttl=600) as lease:
+        store.put(key, 7, lease=lease)
+        assert store.update(key, count).value == 1
+        assert store.get(key).ttl is None
+    assert store.get(key, consistency="latest") is None

@@ -10,6 +10,7 @@ use crate::read::{Listing, first_key};
 use crate::{Cause, Client, Consistency, Entry, Result};
 
 /// What ends a key.
+#[derive(Clone)]
 pub(crate) enum Lifetime {
     /// With the time that is left.
     Ttl(Duration),

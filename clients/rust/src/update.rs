@@ -19,11 +19,11 @@ impl Client {
     ///
     /// Whenever another client has changed the key meanwhile, the function is called again. The timeout applies to each request.
     ///
-    /// The key keeps its expiry or lease. If it vanishes during the call, it is created with the TTL that it
-    /// had left, at least a second. A key that was missing from the start gets no TTL, unless
-    /// [`Client::update_with`] gives one.
+    /// The key keeps its expiry or lease. If it vanishes during the call, it is created with its lease if that
+    /// lives, or else the TTL that it had left, at least a second. A key that was missing from the start gets no
+    /// TTL, unless [`Client::update_with`] gives one.
     ///
-    /// With nodes before 0.5.0, each update delays the expiry by a round trip, and leaves at least a second.
+    /// With nodes before 0.5.0, each update leaves at least a second, so frequent ones keep a key alive.
     ///
     /// ```no_run
     /// # async fn example(store: quorate_client::Client) -> quorate_client::Result<()> {
@@ -76,7 +76,7 @@ impl Client {
         options: impl Fn(Write<'_, u64>) -> Write<'_, u64>,
     ) -> Result<Entry, E> {
         let keeps_expiry = !options(self.put(key, ())).sets_expiry();
-        let (mut backoff, mut last_ttl) = (Backoff::new(), None);
+        let (mut backoff, mut last) = (Backoff::new(), None);
         loop {
             let read = self.get(key).send().await?;
             let (read_at, version) = (Instant::now(), read.as_ref().map_or(0, |(old, _)| old.version));
@@ -84,17 +84,15 @@ impl Client {
                 Some((old, response)) if keeps_expiry => self.lifetime(old, response).await?,
                 _ => None,
             };
-            last_ttl = match &lifetime {
-                Some(Lifetime::Ttl(left)) => Some(TTL_MIN.max(*left)),
-                Some(Lifetime::Lease(_)) => Some(TTL_MIN),
-                None => last_ttl,
-            };
+            last = lifetime.clone().or(last);
             let value = Value::new(&function(read.as_ref().map(|(old, _)| old.value.parse()).transpose()?)?)?;
             let put = options(self.put(key, &value)).if_version(version);
-            let mut done = match last_ttl {
+            let mut done = match last.clone().filter(|_| read.is_none()) {
                 _ if lifetime.is_some() => put.keep_ttl().await,
-                Some(ttl) if read.is_none() => put.ttl(ttl).await,
-                _ => put.await,
+                Some(Lifetime::Ttl(left)) => put.ttl(left.max(TTL_MIN)).await,
+                Some(Lifetime::Lease(Some(lease))) => put.lease(lease).await,
+                Some(Lifetime::Lease(None)) => put.ttl(TTL_MIN).await,
+                None => put.await,
             };
             // A node before 0.5.0. A rejection holds for all attempts, so nothing is applied twice.
             if let Some(lifetime) = lifetime
@@ -113,6 +111,9 @@ impl Client {
                 Err(error)
                     if error.is(Cause::Conflict) || (keeps_expiry && error.is(Cause::LeaseNotFound)) =>
                 {
+                    if error.is(Cause::LeaseNotFound) {
+                        last = Some(Lifetime::Lease(None));
+                    }
                     sleep(backoff.next()).await;
                 }
                 Err(error) => return Err(error.into()),

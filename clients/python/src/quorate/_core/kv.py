@@ -172,9 +172,9 @@ def update(
     Whenever another client has changed the key meanwhile, the function is called again. An exception in it ends the
     update with nothing stored. `AsyncClient` also takes a coroutine function.
 
-    Without `ttl` and `lease`, the key keeps its expiry or its lease. If it ends during the call, it is created with the
-    TTL that it had left, at least 1 s. A key that was missing from the start is created without a TTL. Nodes up to
-    0.4.0 cannot keep an expiry exactly: there the key gets the time that it had left, at least 1 s.
+    Without `ttl` and `lease`, the key keeps its expiry or its lease. If it ends during the call, it is created with its
+    lease if that lives, or else the TTL that it had left, at least 1 s. A key that was missing from the start is
+    created without a TTL. At nodes up to 0.4.0 each update leaves at least 1 s, so frequent ones keep a key alive.
 
     A `timeout` covers all rounds. Without one, each request has that of the client.
     """
@@ -182,6 +182,7 @@ def update(
     backoff, keeps_expiry = pauses(first=0.004), ttl is None and lease is None
     # What the key had left when it was last seen with an expiry or a lease.
     last_ttl: float | None = None
+    last_lease: str | None = None
 
     def swap(found: Json, value: Any, **expiry: Any) -> Steps[Entry]:
         options: Json = {"quorum": quorum, "durability": durability, "timeout": _time_left(end), **expiry}
@@ -212,13 +213,17 @@ def update(
         try:
             if not keeps_expiry:
                 return (yield from swap(found, value, ttl=ttl, lease=lease))
+            if last_lease and not found:
+                return (yield from swap(found, value, lease=last_lease))
             if left is None and not is_leased:
                 return (yield from swap(found, value, ttl=None if found else last_ttl))
-            last_ttl = max(left or 0, _TTL_MIN_S)
+            last_ttl, last_lease = max(left or 0, _TTL_MIN_S), found.get("lease")
             return (yield from swap_keeping(found, value, None if left is None else read_at + left))
         except Rejected as error:
             if not (isinstance(error, Conflict) or (keeps_expiry and error.code == "lease_not_found")):
                 raise
+            if error.code == "lease_not_found":
+                last_lease = None
             again_at = now() + next(backoff)
             if end and again_at >= end:
                 raise
