@@ -1,5 +1,6 @@
 """Finding a node, retrying once only, and never going back in time."""
 
+import json
 import time
 from contextlib import contextmanager
 
@@ -145,9 +146,7 @@ def test_a_read_under_a_lock_sees_what_came_before_it(connect, store, cluster, k
         with holder.lock(key + "lock", ttl=600):
             gateway.always = (False, 404)
             assert holder.get(key).value == 1
-        monkeypatch.setenv("QUORATE_FENCING_TOKEN", str(store.put(key, 2)))
+        own = {"history_id": http.get(leader.url + "/health").json()["history_id"], "version": store.put(key, 2)}
+        monkeypatch.setenv("QUORATE_LOCK_FENCES", json.dumps([own, {"history_id": "another", "version": 2**60}]))
         assert connect([follower.url]).get(key).value == 2
-    # The lock is in another cluster.
-    monkeypatch.setenv("QUORATE_FENCING_TOKEN", str(2**60))
-    assert connect(cluster.urls).get(key).value == 2
     assert "lost data" not in caplog.text

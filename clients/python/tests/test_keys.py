@@ -259,9 +259,10 @@ def test_a_large_read_in_a_transaction_rules_out_an_attempt_without_a_response(c
     assert http.post(url + gateway.requests[0], **gateway.copies[0]).status_code == 422
 
 
-def test_a_key_that_is_deleted_during_an_update_returns_to_its_lease(store, key):
+def test_a_key_that_is_deleted_during_an_update_returns_to_its_lease(store, cluster, key):
     def count(old):
-        store.delete(key)
+        with quorate.Client(cluster.urls) as other:
+            other.delete(key)
         return (old or 0) + 1
 
     with store.lease(ttl=600) as lease:

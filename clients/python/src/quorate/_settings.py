@@ -2,6 +2,7 @@
 
 import functools
 import logging
+import json
 import os
 import re
 import ssl
@@ -34,8 +35,12 @@ class Settings:
         if not self.urls:
             raise ValueError("`urls` names no node")
 
-        fencing_token = _variable("FENCING_TOKEN") or ""
-        self.fencing_token = int(fencing_token) if re.fullmatch("[0-9]{1,19}", fencing_token) else 0
+        # The history and the version of each `quorate lock` that runs this program.
+        try:
+            fences = json.loads(_variable("LOCK_FENCES") or "[]")
+            self.fences = [(fence["history_id"], int(fence["version"])) for fence in fences]
+        except (KeyError, TypeError, ValueError) as error:
+            raise ValueError("QUORATE_LOCK_FENCES is not as `quorate lock` sets it: unset it") from error
 
         if token is None and token_file is None:
             token, token_file = _variable("TOKEN"), _variable("TOKEN_FILE")

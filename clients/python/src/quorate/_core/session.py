@@ -34,8 +34,9 @@ class Session:
         self.patience = timeout / 3
         # The nodes are of 0.4.0 or later, whose reads tell the lease of a key.
         self.reads_tell_leases = False
-        # The highest version that a response has shown, to this client or to the `quorate lock` that runs it.
-        self.version = settings.fencing_token
+        # The highest version that a response has shown.
+        self.version = 0
+        self._fences = settings.fences
         # Responses that have shown a state without its version, and how many of them `version` is known to cover.
         self._unversioned = self._covered = 0
         # Reads in a row that were given up while nodes kept them waiting.
@@ -69,6 +70,8 @@ class Session:
         request.is_local = consistency != "latest"
         if consistency == "latest" or (consistency == "session" and self._covered < self._unversioned):
             yield from self.catch_up(deadline)
+        if consistency == "session" and self._fences:
+            yield from self._pass_fences(request, deadline)
         if consistency == "stale" or not self.version:
             return (yield from self.send(request, deadline))
         if self._stalled >= len(self.nodes.order):
@@ -78,6 +81,16 @@ class Session:
         self._stalled = 0
         self.observe(body["version"])
         return body
+
+    def _pass_fences(self, read: Request, deadline: float) -> Steps[None]:
+        """Has reads reflect all that came before the locks of this cluster that this program runs under."""
+        query = {"prefix": read.query.get("key") or read.query.get("prefix"), "limit": 1, "keys_only": True}
+        own = (yield from self.send(Request("/data", query), deadline)).get("history_id")
+        for history, version in self._fences:
+            # Nodes before 0.4.0 have no id.
+            if history == own or None in (history, own):
+                self.observe(version)
+        self._fences = []
 
     def _read_at(self, version: int, request: Request, deadline: float) -> Steps[Json | None]:
         """Returns `None` if the cluster has lost that version, for which every node would wait in vain."""
@@ -128,6 +141,5 @@ class Session:
                 # Reads would wait for ever. Other threads may have written meanwhile, unnoticed below the old version.
                 self.version = version
                 self._unversioned += 1
-        # That lock may be in another cluster.
-        if version < seen and seen != self.settings.fencing_token:
+        if version < seen:
             log.warning("the cluster is back at version %d after %d: it has lost data, or started empty", version, seen)
