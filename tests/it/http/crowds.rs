@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use serde_json::{Value, json};
 
 use crate::support::members::Members;
-use crate::support::processes::{Client, Process, TIME_LIMIT, until};
+use crate::support::processes::{Client, Cluster, Process, TIME_LIMIT, until};
 
 /// File descriptors of each node.
 const DESCRIPTORS: u32 = 160;
@@ -152,4 +152,72 @@ fn reads_that_wait_in_raft_mode_have_a_limit() {
         200 => Ok(()),
         status => Err(status.to_string()),
     });
+}
+
+/// Reads until the response has `end`.
+fn read_through(stream: &mut TcpStream, end: &str) -> String {
+    let (mut text, mut buffer) = (String::new(), vec![0; 1 << 16]);
+    while !text.contains(end) {
+        let count = stream.read(&mut buffer).unwrap();
+        assert!(count > 0, "{end} is missing in {text}");
+        text += &String::from_utf8_lossy(&buffer[..count]);
+    }
+    text
+}
+
+fn ask_on(stream: &mut TcpStream, request: &str) {
+    stream.set_read_timeout(Some(TIME_LIMIT)).unwrap();
+    stream.write_all(format!("{request} HTTP/1.1\r\nhost: x\r\n\r\n").as_bytes()).unwrap();
+}
+
+/// Keeps out a renewal that waits for every listing before it, also on a connection that has done bulk work itself.
+/// Shows G29.
+#[test]
+fn a_small_request_overtakes_a_crowd_of_listings() {
+    const CROWD: usize = 100;
+    let cluster = Cluster::start(1, 1, &[("CONSUL_API", "1"), ("MAX_MISSED_HEARTBEATS", "100")]);
+    let leader = &cluster.nodes[0];
+    for nth in 0..10 {
+        leader.write("", &format!("tree/{nth}"), "x".repeat(4_000));
+    }
+    for listing in
+        ["GET /data?prefix=tree/", "GET /watch?prefix=tree/&initial=true", "GET /v1/kv/tree/?recurse&stale"]
+    {
+        leader.write("", "tree/0-marker", 1);
+        let connect = |_| {
+            let mut stream = TcpStream::connect(leader.addr()).unwrap();
+            ask_on(&mut stream, "GET /data?prefix=tree/");
+            read_through(&mut stream, "\r\n0\r\n\r\n");
+            stream
+        };
+        let (mut crowd, mut bystander) = (Vec::from_iter((0..CROWD).map(connect)), connect(0));
+        // So that it finds all requests at once, in this order.
+        leader.freeze();
+        crowd.iter_mut().for_each(|stream| ask_on(stream, listing));
+        ask_on(&mut bystander, "DELETE /kv/tree/0-marker");
+        leader.thaw();
+        let listed = crowd.iter_mut().map(|stream| read_through(stream, "tree/9"));
+        let earlier =
+            listed.filter(|listed| listed.split("tree/9").next().unwrap().contains("marker")).count();
+        assert!(earlier < CROWD / 2, "{earlier} of {listing} came first");
+        read_through(&mut bystander, "success");
+    }
+    assert!(leader.metric(r#"quorate_turn_wait_seconds_count{queue="bulk"}"#) > 0.0);
+}
+
+/// Shows G29.
+#[test]
+fn clients_that_do_not_read_hold_no_turn() {
+    let cluster = Cluster::start(1, 1, &[("WRITE_TIMEOUT", "20s")]);
+    let (leader, value) = (&cluster.nodes[0], "x".repeat(1_000_000));
+    leader.write("", "large", &value);
+    let stall = |_| {
+        let mut stream = TcpStream::connect(leader.addr()).unwrap();
+        (0..16).for_each(|_| ask_on(&mut stream, "GET /read?key=large"));
+        stream.read_exact(&mut [0]).unwrap();
+        stream
+    };
+    let _stalled = Vec::from_iter((0..20).map(stall));
+    assert_eq!(leader.try_write("", "other", &value).ok()["value"], value);
+    assert_eq!(leader.get("/read?key=other").unwrap().ok()["value"], value);
 }
