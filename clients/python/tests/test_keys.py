@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 from cluster import PATIENCE, Gateway, http, one_mode, until
 
-from quorate import Conflict, Delete, Entry, Exists, Get, HasValue, HasVersion, OutcomeUnknown, Put, Rejected
+from quorate import Client, Conflict, Delete, Entry, Exists, Get, HasValue, HasVersion, OutcomeUnknown, Put, Rejected
 
 LOOKALIKES = [{"$base64": "AAEC"}, {"$text": "abc"}, '{"$text" :"abc"}']
 BYTES = [b"", b"text", b"\x00\x01\x02" * 9, bytes(range(256)), "\ufeffü\r\n\u2028".encode()]
@@ -261,7 +261,7 @@ def test_a_large_read_in_a_transaction_rules_out_an_attempt_without_a_response(c
 
 def test_a_key_that_is_deleted_during_an_update_returns_to_its_lease(store, cluster, key):
     def count(old):
-        with quorate.Client(cluster.urls) as other:
+        with Client(cluster.urls) as other:
             other.delete(key)
         return (old or 0) + 1
 
