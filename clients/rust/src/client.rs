@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::error::{Cause, Error, Hint, Result};
 use crate::raw::{Attempts, BaseUrl, Effect, NodeRequest, Nodes, QueryParams, Response, Retry};
+use crate::turns::Turns;
 use crate::{Builder, TIME_MAX};
 
 /// The pauses between rounds grow from the first to the second.
@@ -22,6 +23,7 @@ pub(crate) const NODES_PER_TIMEOUT: u32 = 3;
 pub struct Client {
     pub(crate) nodes: Nodes,
     pub(crate) timeout: Duration,
+    pub(crate) turns: Arc<Turns>,
     /// The highest version that it has written or read: the `min_version` of its reads.
     seen: Arc<AtomicU64>,
     /// It has seen that something is absent, and could not learn at which version.
@@ -87,6 +89,7 @@ impl Client {
         Client {
             nodes,
             timeout,
+            turns: Arc::new(Turns::new()),
             seen: Arc::default(),
             must_catch_up: Arc::default(),
             is_in_doubt: Arc::default(),
@@ -106,8 +109,17 @@ impl Client {
         self.seen.fetch_max(version, Ordering::Relaxed);
     }
 
-    /// Like [`Client::exchange`], for a request that must succeed.
+    /// Waits for a turn, and sends a request that must succeed.
     pub(crate) async fn call<'a>(
+        &self,
+        deadline: Instant,
+        request: impl Fn() -> NodeRequest<'a>,
+    ) -> Result<Response> {
+        self.turns.run(deadline, Box::pin(self.call_at_once(deadline, request))).await
+    }
+
+    /// Like [`Client::exchange`], for a request that must succeed.
+    pub(crate) async fn call_at_once<'a>(
         &self,
         deadline: Instant,
         request: impl Fn() -> NodeRequest<'a>,

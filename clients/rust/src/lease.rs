@@ -70,7 +70,9 @@ impl Client {
     /// Gives a lease its whole TTL again. Fails with [`Cause::LeaseNotFound`] if it has ended.
     pub async fn keep_alive(&self, lease: &str) -> Result<()> {
         let request = renewal(lease)?;
-        self.call(self.deadline(), || request.clone()).await.map(drop)
+        let mut urgent = self.clone();
+        urgent.nodes = self.nodes.urgent();
+        urgent.call_at_once(self.deadline(), || request.clone()).await.map(drop)
     }
 
     /// Ends a lease, and deletes its keys atomically. That it has ended already is no error.

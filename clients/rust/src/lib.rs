@@ -48,6 +48,7 @@ mod lock;
 #[doc(hidden)]
 pub mod raw;
 mod read;
+mod turns;
 mod txn;
 mod update;
 mod value;

@@ -102,6 +102,16 @@ impl Client {
             self.catch_up(deadline).await?;
             self.must_catch_up.fetch_and(!is_owed, Ordering::Relaxed);
         }
+        self.turns.run(deadline, Box::pin(self.read_at_once(path, query, consistency, deadline))).await
+    }
+
+    async fn read_at_once(
+        &self,
+        path: &str,
+        query: &QueryParams,
+        consistency: Consistency,
+        deadline: Instant,
+    ) -> Result<Response> {
         let min_version = || Some(self.seen()).filter(|seen| *seen > 0 && consistency != Consistency::Stale);
         let request = || NodeRequest::Get { path, query: query.clone().with("min_version", min_version()) };
         // Set again if this read fails or is dropped.
@@ -117,8 +127,8 @@ impl Client {
         };
         let done = tokio::select! {
             biased;
-            done = self.call(deadline, request) => done,
-            Some(()) = went_back => self.call(deadline, request).await,
+            done = self.call_at_once(deadline, request) => done,
+            Some(()) = went_back => self.call_at_once(deadline, request).await,
         };
         doubt.0.take_if(|_| !done.as_ref().is_err_and(Error::is_transient));
         done

@@ -1,6 +1,7 @@
 //! The crate `quorate-client` against real clusters.
 
 mod calls;
+mod crowds;
 mod examples;
 mod failover;
 mod locks;

@@ -14,4 +14,6 @@ with importlib.import_module("quorate").Client(url, timeout=60) as store, store.
     gevent.sleep(0)
     for count in range(4):
         store.put(prefix + "count", count)
-    store.put(prefix + "seen", watcher.get().value)
+    seen = watcher.get().value
+    # More than may be in flight.
+    gevent.joinall([gevent.spawn(store.put, prefix + "seen", seen) for _ in range(150)], raise_error=True)

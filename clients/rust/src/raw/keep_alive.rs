@@ -20,7 +20,7 @@ pub fn renewal(lease: &str) -> Result<NodeRequest<'static>> {
 
 /// Outlasts any outage: a lease does not expire while there is no leader, so only the cluster can say that it has ended.
 pub async fn renew_until_ended(nodes: &Nodes, renewal: &NodeRequest<'_>, period: Duration) -> Error {
-    let mut is_failing = false;
+    let (nodes, mut is_failing) = (nodes.urgent(), false);
     loop {
         let sent_at = Moment::now();
         let failure = match nodes.quiet(is_failing).send_to_leader(renewal, &mut Attempts::default()).await {

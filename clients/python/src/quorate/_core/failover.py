@@ -19,6 +19,7 @@ from dataclasses import dataclass
 
 from .._errors import Conflict, OutcomeUnknown, QuorateError, Rejected, Unavailable
 from .clock import now, pauses
+from .hedges import Hedges
 from .nodes import Node, Nodes
 from .request import Json, Request
 from .steps import Exchange, Failure, Reply, Steps, Wait
@@ -29,6 +30,8 @@ _HEDGE_S = 0.25
 _FROZEN_S, _PAST_FROZEN_S = 0.8, 0.05
 # A large body gets time to travel, so that its copies do not compete for a slow link.
 _BYTES_PER_S = 1e6
+# How soon a call asks again for a hedge that the budget has denied, and for how long in one round.
+_DENIED_S, _ROUND_S = 0.05, 1.5
 
 
 @dataclass(frozen=True)
@@ -52,7 +55,7 @@ class _Miss:
 class Call:
     """The attempts of one request. Run `round` until it returns a body or raises, and `close` it in any case."""
 
-    def __init__(self, nodes: Nodes, request: Request, deadline: float, patience: float) -> None:
+    def __init__(self, nodes: Nodes, hedges: Hedges, request: Request, deadline: float, patience: float) -> None:
         self._nodes, self._request, self._deadline = nodes, request, deadline
         time = max(0, deadline - max(now(), request.waits_until or 0))
         self._patience = min(request.patience, max(patience, time / 3))
@@ -64,6 +67,7 @@ class Call:
         # An attempt without the time for a response could only turn a rejection into an unknown outcome.
         self._last_start = deadline - min(self._patience, time / 3) / 4
         self._backoff = pauses()
+        self._hedges, self._asked_at = hedges, now()
         self._queue: list[Node] = []
         self._in_flight: dict[Node, _Attempt] = {}
         self._misses: dict[Node, _Miss] = {}
@@ -72,6 +76,8 @@ class Call:
 
     def round(self) -> Steps[Json | None]:
         """Asks each node that has no attempt in flight. Returns the body of a success."""
+        # So many attempts may be in flight without a new hedge: it is free to replace one that has failed.
+        allowed, began_at = max(1, len(self._in_flight)), now()
         # A response may have come since the last round, and may have named a leader.
         if self._in_flight and (body := (yield from self._wait(0))):
             return body
@@ -81,14 +87,29 @@ class Call:
             # The attempts of slow nodes would otherwise overlap until the deadline, and put off the verdict.
             is_futile = self._in_flight and node in self._misses and self._misses[node].is_lasting
             if not (node in asked or node in self._in_flight or is_futile):
+                if len(self._in_flight) >= allowed and not (self._request.is_urgent or self._hedges.spend(self)):
+                    self._queue.insert(0, node)
+                    if not (winner := self._hedges.winner(self._asked_at, self._in_flight)):
+                        if body := (yield from self._wait(min(now() + _DENIED_S, self._end()))):
+                            return body
+                        # The round must end for a verdict, or for a check of the version that the read waits for.
+                        if self._in_flight and now() >= began_at + _ROUND_S:
+                            self._queue = [*dict.fromkeys(self._queue)]
+                            return (yield from self._end_round(0))
+                        continue
+                    node = winner
+                allowed = max(allowed, len(self._in_flight) + 1)
                 asked.add(node)
                 yield from self._start(node, self._nodes.settings.token())
                 while node in self._in_flight and now() < (until := self._hedge_at(self._in_flight[node])):
                     if body := (yield from self._wait(until)):
                         return body
+        return (yield from self._end_round(next(self._backoff)))
+
+    def _end_round(self, pause: float) -> Steps[Json | None]:
         if error := self._verdict():
             raise error
-        return (yield from self._wait(min(now() + next(self._backoff), self._end())))
+        return (yield from self._wait(min(now() + pause, self._end())))
 
     def is_kept_waiting(self) -> bool:
         """Whether nodes may be waiting for the request's `min_version`."""
@@ -118,6 +139,7 @@ class Call:
         return min(max(attempt.due_at, attempt.exchange.heard_at) + hedge, self._end())
 
     def _start(self, node: Node, token: str | None) -> Steps[None]:
+        self._asked_at = now()
         exchange = yield self._request.to(node, token, self._patience)
         self._in_flight[node] = _Attempt(node, exchange, token, max(now(), self._request.waits_until or 0))
 
@@ -129,6 +151,8 @@ class Call:
             if result is None:
                 continue
             del self._in_flight[node]
+            if isinstance(result, Reply) and (result.status < 300 or result.status in (404, 412)):
+                self._hedges.earn(node, has_overtaken=attempts[0].exchange.result is None)
             if isinstance(result, Reply) and result.status == 401 and (token := self._other_token(attempt)):
                 self._misses[node] = _Miss(Rejected("the token is unknown", code="unauthorized", status=401))
                 yield from self._start(node, token)

@@ -60,7 +60,7 @@ def _grant(ttl: Duration) -> Request:
 
 def _renewal(lease: HasId | str) -> Request:
     """Without an idempotency key: a repeat does no harm, and the records of renewals would evict those of writes."""
-    return Request("/lease/keep_alive", body=encode_object(lease=lease_id(lease)), is_change=True)
+    return Request("/lease/keep_alive", body=encode_object(lease=lease_id(lease)), is_change=True, is_urgent=True)
 
 
 def _is_found(request: Steps[object]) -> Steps[bool]:

@@ -219,7 +219,7 @@ class LockHold(Hold):
     def _request(self, when: list[Comparison], *then: Operation) -> Request:
         """A change on a condition, which otherwise reads the key. Without a condition it only reads."""
         body = txn.encode(when, then, [Get(self.name)])
-        return Request("/txn", body=body, key=self.name, is_change=bool(when), patience=self.patience)
+        return Request("/txn", body=body, key=self.name, is_change=bool(when), patience=self.patience, is_urgent=True)
 
     def _send(self, request: Request, deadline: float) -> Steps[TxnResult]:
         return txn.decode((yield from self.session.send(request, deadline)))

@@ -23,7 +23,8 @@ class Nodes:
         self.order = tuple(map(Node, settings.urls))
         # The URLs are right, so whatever a gateway responds from now on is an outage.
         self.has_reached_one = False
-        self._mutex = PerProcess(threading.Lock)
+        # Re-entrant, for a finalizer or a signal handler that uses the client.
+        self._mutex = PerProcess(threading.RLock)
 
     def promote(self, node: Node) -> None:
         with self._mutex.get():

@@ -42,6 +42,8 @@ class Request:
     # The time for one node, if it is less than that of the session.
     patience: float = math.inf
     is_one_round: bool = False
+    # A lock or a lease depends on it, so it waits neither for a turn nor for the budget of hedges.
+    is_urgent: bool = False
     # An attempt has ended without a response that rules it out. Its node may apply it even after the call.
     may_be_applied: bool = False
 

@@ -13,9 +13,11 @@ from .clock import now
 from .codec import seconds
 from .failover import Call
 from .fork import PerProcess
+from .hedges import Hedges
 from .nodes import Nodes
 from .request import Json, Request
 from .steps import Steps
+from .turns import Turns
 
 log = logging.getLogger("quorate")
 
@@ -29,6 +31,7 @@ class Session:
     def __init__(self, settings: Settings, timeout: float) -> None:
         self.settings = settings
         self.nodes = Nodes(settings)
+        self._hedges, self._turns = Hedges(), PerProcess(Turns)
         self.timeout = timeout
         # A dead connection must leave time for a new one.
         self.patience = timeout / 3
@@ -41,18 +44,27 @@ class Session:
         self._unversioned = self._covered = 0
         # Reads in a row that were given up while nodes kept them waiting.
         self._stalled = 0
-        self._mutex = PerProcess(threading.Lock)
+        # Re-entrant, for a finalizer or a signal handler that uses the client.
+        self._mutex = PerProcess(threading.RLock)
 
     def deadline(self, timeout: Duration | None = None) -> float:
         return now() + (self.timeout if timeout is None else seconds(timeout, "timeout", is_zero_allowed=False))
 
     def observe(self, version: int) -> None:
         with self._mutex.get():
-            self.version = max(self.version, version)
+            if version > self.version:
+                self.version = version
 
     def send(self, request: Request, deadline: float) -> Steps[Json]:
         """Returns the body of a success."""
-        with closing(Call(self.nodes, request, deadline, self.patience)) as call:
+        steps = self._send(request, deadline)
+        # A watch would keep its turn for long. A repeat could not say that nothing was stored.
+        if request.is_urgent or request.path == "/watch" or request.may_be_applied:
+            return steps
+        return self._turns.get().run(steps, deadline)
+
+    def _send(self, request: Request, deadline: float) -> Steps[Json]:
+        with closing(Call(self.nodes, self._hedges, request, deadline, self.patience)) as call:
             try:
                 while (body := (yield from call.round())) is None:
                     pass
@@ -76,7 +88,7 @@ class Session:
             return (yield from self.send(request, deadline))
         if self._stalled >= len(self.nodes.order):
             yield from self.check_version(deadline)
-        while (body := (yield from self._read_at(self.version, request, deadline))) is None:
+        while (body := (yield from self._turns.get().run(self._read_at_version(request, deadline), deadline))) is None:
             pass
         self._stalled = 0
         self.observe(body["version"])
@@ -92,10 +104,11 @@ class Session:
                 self.observe(version)
         self._fences = []
 
-    def _read_at(self, version: int, request: Request, deadline: float) -> Steps[Json | None]:
-        """Returns `None` if the cluster has lost that version, for which every node would wait in vain."""
+    def _read_at_version(self, request: Request, deadline: float) -> Steps[Json | None]:
+        """Returns `None` if the cluster has lost `version`, for which every node would wait in vain."""
+        version = self.version
         request.query["min_version"] = version or None
-        with closing(Call(self.nodes, request, deadline, self.patience)) as call:
+        with closing(Call(self.nodes, self._hedges, request, deadline, self.patience)) as call:
             try:
                 while (body := (yield from call.round())) is None:
                     if call.is_kept_waiting():
@@ -129,12 +142,14 @@ class Session:
         """Finds out, if a leader responds soon, whether nodes merely lag or the cluster has lost `version`."""
         self._stalled = 0
         with suppress(Rejected):
-            yield from self.catch_up(min(deadline, now() + _CHECK_S), is_one_round=True)
+            # The reads that wait for this may have all the turns.
+            yield from self.catch_up(min(deadline, now() + _CHECK_S), is_one_round=True, takes_turn=False)
 
-    def catch_up(self, deadline: float, *, is_one_round: bool = False) -> Steps[None]:
+    def catch_up(self, deadline: float, *, is_one_round: bool = False, takes_turn: bool = True) -> Steps[None]:
         """Learns the cluster's version from an empty transaction, which is linearizable in both modes."""
         seen, unversioned = self.version, self._unversioned
-        version = (yield from self.send(Request("/txn", body=b"{}", is_one_round=is_one_round), deadline))["version"]
+        send = self.send if takes_turn else self._send
+        version = (yield from send(Request("/txn", body=b"{}", is_one_round=is_one_round), deadline))["version"]
         with self._mutex.get():
             self._covered = max(self._covered, unversioned)
             if version < seen:

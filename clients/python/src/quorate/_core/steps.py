@@ -55,17 +55,28 @@ class Send:
     until: bytes | None
 
 
+class Turn:
+    """A call's place in the line. The driver that waits for it sets `wake`."""
+
+    def __init__(self, deadline: float) -> None:
+        self.deadline = deadline
+        self.has_come = False
+        self.wake: Callable[[], None] = lambda: None
+
+
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Waits until a time, or until one of the exchanges has a result."""
+    """Waits until a time, until the turn has come, or until one of the exchanges has a result."""
 
     until: float
     exchanges: Sequence[Exchange] = ()
+    turn: Turn | None = None
 
     def next_slice(self) -> float:
         """For how long the driver may sleep now; 0 once the wait is over."""
-        is_done = any(exchange.result for exchange in self.exchanges)
-        return 0 if is_done else max(0, min(self.until - now(), SLICE_S))
+        is_done = any(exchange.result for exchange in self.exchanges) or (self.turn and self.turn.has_come)
+        # Thousands may wait for a turn, and the calls ahead of them watch the clock.
+        return 0 if is_done else max(0, min(self.until - now(), SLICE_S * (20 if self.turn else 1)))
 
 
 @dataclass(frozen=True, slots=True)

@@ -61,7 +61,8 @@ class Ticket:
             return None
         with self._or_out_of_turn():
             query = {"prefix": self._prefix, "min_version": version or None}
-            listing = yield from self._session.send(Request("/data", query, patience=self._patience), deadline)
+            request = Request("/data", query, patience=self._patience, is_urgent=True)
+            listing = yield from self._session.send(request, deadline)
             places: list[tuple[int, str]] = [
                 (found["value"] or found["version"], key)
                 for key, found in listing["data"].items()
@@ -87,7 +88,8 @@ class Ticket:
         self.problem, self.renew_at = str(error), math.inf
 
     def _change(self, when: list[Comparison], operation: Operation) -> Request:
-        return Request("/txn", body=txn.encode(when, [operation]), is_change=True, patience=self._patience)
+        body = txn.encode(when, [operation])
+        return Request("/txn", body=body, is_change=True, patience=self._patience, is_urgent=True)
 
     @contextmanager
     def _or_out_of_turn(self) -> Iterator[None]:

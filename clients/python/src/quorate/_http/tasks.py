@@ -53,6 +53,8 @@ class Driver:
             if isinstance(effect, Send):
                 exchanges.append(HttpExchange(effect, self._pool, self._settings.tls()))
                 return exchanges[-1]
+            if effect.turn:
+                effect.turn.wake = woken.set
             if not (interest := advance(exchanges, effect)):
                 return None
             await self._sleep(interest, woken)

@@ -2,6 +2,7 @@
 
 import functools
 import queue
+import select
 from collections.abc import Callable
 from contextlib import closing, suppress
 from typing import Any, TypeVar
@@ -10,6 +11,7 @@ from .._core.clock import now
 from .._core.steps import Await, Effect, Send, Steps, Stop
 from .._settings import Settings
 from .exchange import HttpExchange, advance
+from .greenlets import for_this_thread
 from .pool import Pool
 from .readiness import block
 
@@ -39,9 +41,12 @@ class Driver:
                 if isinstance(effect, Send):
                     exchanges.append(HttpExchange(effect, self._pool, self._settings.tls()))
                     return exchanges[-1]
+                if effect.turn:
+                    effect.turn.wake = wake
                 if not (interest := advance(exchanges, effect)):
                     return None
-                if exchanges:
+                # Where gevent has patched only the sockets, the queue would block the greenlets that are ahead.
+                if exchanges or (effect.turn and for_this_thread(select, "select") is not select.select):
                     block(interest._replace(until=min(interest.until, now() + _STOP_S)))
                 else:
                     with suppress(queue.Empty):

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::Fence;
+use super::hedges::Hedges;
 use crate::error::{Cause, Result};
 use crate::raw::{BaseUrl, Effect, Response, Transport};
 
@@ -27,6 +28,8 @@ pub struct Nodes {
     pub(crate) transport: Transport,
     given: Arc<[BaseUrl]>,
     order: Arc<Mutex<Order>>,
+    hedges: Arc<Mutex<Hedges>>,
+    pub(super) is_urgent: bool,
     notify: Notify,
     believes_gateways: bool,
     /// `None` for a client, whose session says how fresh a read must be.
@@ -44,7 +47,16 @@ impl Nodes {
     pub fn new(transport: Transport, urls: Vec<BaseUrl>, has_reached_node: bool, notify: Notify) -> Nodes {
         let nodes = urls.iter().map(|url| Node { url: url.clone(), cluster_id: None }).collect();
         let order = Arc::new(Mutex::new(Order { nodes, has_reached_node }));
-        Nodes { transport, given: urls.into(), order, notify, believes_gateways: false, fences: None }
+        Nodes {
+            transport,
+            given: urls.into(),
+            order,
+            hedges: Arc::default(),
+            is_urgent: false,
+            notify,
+            believes_gateways: false,
+            fences: None,
+        }
     }
 
     /// For a command that runs under these locks, if any. [`Nodes::send`] and the start of a watch then avoid
@@ -79,6 +91,15 @@ impl Nodes {
     /// The same nodes, without notices if `is_quiet`.
     pub(crate) fn quiet(&self, is_quiet: bool) -> Nodes {
         if is_quiet { Nodes { notify: Arc::new(|_| {}), ..self.clone() } } else { self.clone() }
+    }
+
+    /// The same nodes, for requests that a lock or a lease depends on. Their hedges need no budget.
+    pub(crate) fn urgent(&self) -> Nodes {
+        Nodes { is_urgent: true, ..self.clone() }
+    }
+
+    pub(super) fn hedges(&self) -> MutexGuard<'_, Hedges> {
+        self.hedges.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn notify(&self, line: &str) {

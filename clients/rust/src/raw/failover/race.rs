@@ -18,6 +18,8 @@ use crate::{BoxFuture, Result};
 
 /// The longest silence before the next node is asked.
 const HEDGE_MAX: Duration = Duration::from_millis(250);
+/// How soon a race asks again for a hedge that the budget has denied.
+const DENIED_PAUSE: Duration = Duration::from_millis(50);
 
 type Ask<'a> = Box<dyn Fn(Transport, BaseUrl) -> BoxFuture<'a, Response> + Send + Sync + 'a>;
 
@@ -38,6 +40,8 @@ pub(crate) struct Race<'a> {
     hedge: Duration,
     is_serial: bool,
     started_at: Instant,
+    launched_at: Instant,
+    hedged_at: Option<Instant>,
     /// Silence means nothing before this time.
     due_at: Instant,
     deadline: Option<Instant>,
@@ -60,6 +64,8 @@ impl<'a> Race<'a> {
             again: VecDeque::new(),
             flights: Vec::new(),
             started_at: now,
+            launched_at: now,
+            hedged_at: None,
             due_at: now,
             deadline: None,
         }
@@ -149,8 +155,9 @@ impl<'a> Race<'a> {
 
     async fn next_landing(&mut self) -> Option<(Node, Result<Response>)> {
         self.launch();
+        let mut pause = self.hedge;
         while !self.flights.is_empty() {
-            let hedge_at = self.due_at.max(Instant::now()) + self.hedge;
+            let hedge_at = self.due_at.max(Instant::now()) + pause;
             let landing = poll_fn(|context| {
                 for (nth, flight) in self.flights.iter_mut().enumerate() {
                     if let Poll::Ready(sent) = flight.response.as_mut().poll(context) {
@@ -162,22 +169,41 @@ impl<'a> Race<'a> {
             if let Ok((nth, sent)) = timeout_at(hedge_at, landing).await {
                 let node = self.flights.remove(nth).node;
                 let sent = self.nodes.judge(&node, sent);
+                if sent.as_ref().is_ok_and(Response::is_conclusive) {
+                    self.nodes.hedges().earn(&node.url, nth > 0);
+                }
                 return Some((node, sent));
             }
             // A large response takes its time.
             let is_arriving =
                 self.flights.iter().any(|flight| flight.has_progressed.swap(false, Ordering::Relaxed));
-            if !self.is_serial && !is_arriving {
-                self.queue.append(&mut self.again);
-                self.launch();
-            }
+            let has_next = !self.queue.is_empty() || !self.again.is_empty();
+            let is_denied = has_next && !self.is_serial && !is_arriving && !self.try_hedge();
+            pause = if is_denied { DENIED_PAUSE } else { self.hedge };
         }
         None
+    }
+
+    fn try_hedge(&mut self) -> bool {
+        let mut winner = None;
+        if !self.nodes.is_urgent && !self.nodes.hedges().spend(&mut self.hedged_at, Instant::now()) {
+            winner = self.nodes.hedges().winner(self.launched_at).cloned();
+            if winner.as_ref().is_none_or(|url| self.flights.iter().any(|flight| flight.node.url == *url)) {
+                return false;
+            }
+        }
+        self.queue.append(&mut self.again);
+        if let Some(place) = self.queue.iter().position(|node| Some(&node.url) == winner.as_ref()) {
+            self.queue.rotate_left(place);
+        }
+        self.launch();
+        true
     }
 
     fn launch(&mut self) {
         let time_left = self.time_left();
         let Some(node) = self.queue.pop_front().filter(|_| !time_left.is_zero()) else { return };
+        self.launched_at = Instant::now();
         let (mut transport, has_progressed) =
             (self.nodes.transport.clone(), Arc::new(AtomicBool::new(false)));
         transport.timeout = transport.timeout.min(time_left);

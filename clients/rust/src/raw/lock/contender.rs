@@ -127,7 +127,7 @@ impl Contender {
     }
 
     pub(super) fn request_nodes(&self) -> Nodes {
-        self.nodes.within(Contender::timeout_max(self.ttl)).quiet(self.is_quiet)
+        self.nodes.urgent().within(Contender::timeout_max(self.ttl)).quiet(self.is_quiet)
     }
 
     pub(super) fn put(&self) -> Op {

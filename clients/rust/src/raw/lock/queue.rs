@@ -37,7 +37,7 @@ impl Queue {
     pub(super) fn new(nodes: &Nodes, name: &str, id: &str, ttl: Duration) -> Queue {
         let prefix = format!("{QUEUE_PREFIX}{name}#");
         Queue {
-            nodes: nodes.quiet(true),
+            nodes: nodes.urgent().quiet(true),
             ticket: format!("{prefix}{id}"),
             prefix,
             ttl: ttl.min(TICKET_TTL_MAX),

@@ -1,0 +1,64 @@
+"""Many calls of one client at once."""
+
+import asyncio
+from contextlib import ExitStack
+
+import pytest
+from cancelling import sockets
+from cluster import PATIENCE, one_mode
+
+from quorate import AsyncClient, Unavailable
+from quorate._core import hedges
+
+pytestmark = one_mode
+
+FOR_EVER = 86400
+
+
+def test_a_crowd_shares_its_connections_and_gets_past_frozen_nodes(cluster, key):
+    frozen = cluster.followers()[0]
+
+    async def main():
+        before, urls = sockets(), [frozen.url, f"{frozen.url}/twin", *cluster.urls]
+        async with asyncio.timeout(PATIENCE), AsyncClient(urls, timeout=FOR_EVER) as store:
+            assert len(set(await asyncio.gather(*(store.put(key, nth) for nth in range(400))))) == 400
+            assert len(sockets() - before) <= 100
+
+    with frozen.frozen():
+        asyncio.run(main())
+
+
+def test_calls_wait_for_a_turn_but_locks_renewals_and_watches_do_not(cluster, key, monkeypatch):
+    async def main():
+        async with AsyncClient(cluster.urls, timeout=PATIENCE) as store:
+            lease = await store.grant(PATIENCE)
+            monkeypatch.setattr("quorate._core.turns.CALLS_MAX", 0)
+            with pytest.raises(Unavailable, match="nothing was stored"):
+                await store.put(key + "late", 1, timeout=0.05)
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(store.put(key + "cancelled", 1, timeout=FOR_EVER), 0.05)
+            async with store.watch(key) as watch, store.lock(key, ttl=PATIENCE) as lock:
+                assert (await anext(watch)).version == lock.token
+                assert await store.keep_alive(lease)
+            monkeypatch.setattr("quorate._core.turns.CALLS_MAX", 1)
+            await store.update(key, lambda _: store.revoke(lease))
+
+    asyncio.run(main())
+    assert cluster.data(key) == {key: True}
+
+
+def test_silent_nodes_get_only_the_hedges_of_the_budget(cluster, key, monkeypatch):
+    monkeypatch.setattr(hedges, "now", lambda: 0)
+
+    async def main():
+        async with AsyncClient(cluster.urls, timeout=FOR_EVER) as store:
+            before, calls = sockets(), [asyncio.create_task(store.txn()) for _ in range(20)]
+            await asyncio.wait(calls, timeout=0.7)
+            assert len(sockets() - before) <= 20 + 10
+            frozen.close()
+            assert all(await asyncio.gather(*calls))
+
+    with ExitStack() as frozen:
+        for node in cluster.nodes:
+            frozen.enter_context(node.frozen())
+        asyncio.run(main())

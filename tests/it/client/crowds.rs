@@ -1,0 +1,40 @@
+//! Many calls of one client at once.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_client::Cause;
+
+use super::tunnel::Tunnel;
+use super::{HOUR, Store, builder, run, within};
+
+/// Keeps out a connection for each call, and a wait for futures that nobody polls.
+#[test]
+fn a_crowd_of_calls_takes_turns() {
+    let cluster = Store::quorum();
+    let (leader, tunnel) = (&cluster.nodes[0], Tunnel::to(&cluster.nodes[0]));
+    run(async {
+        let store = builder([&tunnel.url]).timeout(HOUR).build().unwrap();
+        leader.freeze();
+        let mut crowd = pin!(join_all((0..300).map(|nth| store.put("k", nth).into_future())));
+        let latecomers = async {
+            within(|| tunnel.requests() >= 100).await;
+            let hasty = store.with_timeout(Duration::from_millis(100));
+            let error = hasty.put("late", 1).await.unwrap_err();
+            assert!(
+                error.is(Cause::Unavailable) && error.message().contains("nothing was stored"),
+                "{error}"
+            );
+            assert!(tunnel.requests() < 300);
+            let error = hasty.keep_alive("1").await.unwrap_err();
+            assert!(!error.message().contains("other calls"), "a renewal takes no turn: {error}");
+        };
+        tokio::select! {
+            _ = &mut crowd => panic!("the leader is frozen"),
+            () = latecomers => leader.thaw(),
+        }
+        assert!(store.get("late").await.unwrap().is_none());
+        assert_eq!(crowd.await.into_iter().find_map(Result::err), None);
+    });
+}
