@@ -67,6 +67,12 @@ pub fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Valu
 
 /// Bytes of a text as a JSON string without its quotes: escapes take up to six times what they stand for.
 pub fn json_len(text: &str) -> usize {
+    // Without branches, so that the compiler checks many bytes at once.
+    let has_escapes =
+        text.bytes().fold(false, |found, byte| found | (byte < 0x20) | (byte == b'"') | (byte == b'\\'));
+    if !has_escapes {
+        return text.len();
+    }
     let len = |byte| match byte {
         b'"' | b'\\' | 0x08 | b'\t' | b'\n' | 0x0c | b'\r' => 2,
         0..0x20 => 6,

@@ -3,9 +3,6 @@
 //! A lease is a key with a time to live below [`LEASE_PREFIX`], and keeping it alive is writing it again. What ties a key to it is
 //! another one, written right before that key in the same group: so the key is still tied exactly if its version is the next one.
 //! Whoever deletes the lease deletes what is tied to it.
-//!
-//! A lease may have more keys than can be removed between two heartbeats. So in raft mode its end hides them all at once
-//! ([`Store::hide_keys_of`]), and they are removed page by page afterwards, before the next write.
 
 use std::fmt;
 use std::ops::Bound;
@@ -13,8 +10,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{
-    Change, Comparison, Entry, Expected, Index, Key, Store, Transaction, TransactionOp, TransactionOutcome,
-    Ttl, Value, Version, Versioned,
+    Change, Comparison, Entry, Expected, Key, Store, Transaction, TransactionOp, TransactionOutcome, Ttl,
+    Value, Version,
 };
 
 /// Keys that begin with this are leases, and what ties keys to them. Clients cannot write them.
@@ -135,23 +132,6 @@ pub(crate) struct Tied {
     pub keys: Vec<(Key, Version)>,
 }
 
-/// A lease that has ended, and whose keys are being removed.
-pub(super) struct EndedLease {
-    /// What its ties begin with.
-    prefix: Key,
-    /// The version of its end.
-    pub version: Version,
-}
-
-impl Index {
-    /// Returns true if this is a key or a tie of a lease that has ended by `as_of`.
-    pub(super) fn has_ended(&self, key: &str, held: &Versioned, as_of: Version) -> bool {
-        let Some(ended) = self.ended.as_ref().filter(|ended| ended.version <= as_of) else { return false };
-        let tie = held.version.checked_sub(1).and_then(|version| self.ties.get(&version));
-        key.starts_with(&*ended.prefix) || tie.and_then(|tie| tie.strip_prefix(&*ended.prefix)) == Some(key)
-    }
-}
-
 impl Store {
     /// Removes what tied a key to a lease. That is no write of its own: members of which one lacks it must give the same versions.
     pub(crate) fn remove_tie(&self, tie: Key, version: Version) {
@@ -163,17 +143,6 @@ impl Store {
     pub(crate) fn lease_ended_by(&self, entry: &Entry) -> Option<LeaseId> {
         let lease = entry.change.is_delete().then(|| lease_of(&entry.key))??;
         (!self.holds_legacy(&entry.key)).then_some(lease)
-    }
-
-    /// Hides the keys and ties of a lease whose delete was just applied as `version`, within the same group. Until
-    /// [`Store::stop_hiding`], nothing may be applied but their removal: each key before its tie.
-    pub(crate) fn hide_keys_of(&self, lease: LeaseId, version: Version) {
-        self.index.write().ended = Some(EndedLease { prefix: lease.tie(""), version });
-    }
-
-    /// The hidden keys are removed.
-    pub(crate) fn stop_hiding(&self) {
-        self.index.write().ended = None;
     }
 
     /// The tie between a key and a lease, if there is one. A reader may ask while a group is being applied.

@@ -37,6 +37,7 @@ mod feed;
 mod footprint;
 mod format;
 mod graces;
+mod hidden;
 mod idempotency;
 #[cfg(test)]
 #[path = "../../tests/json_text.rs"]
@@ -65,11 +66,11 @@ pub use feed::{Purged, Recorded};
 pub(crate) use footprint::{Footprint, data_bytes, growth};
 pub(crate) use format::NewerFormat;
 pub(crate) use graces::{GraceReport, Graces};
+use hidden::Hidden;
 pub(crate) use idempotency::key::RETRY_FLOOR;
 pub use idempotency::key::RetryKey;
 pub(crate) use idempotency::record::{Companion, RETRY_PREFIX};
 use idempotency::table::Requests;
-use lease::EndedLease;
 pub use lease::LeaseId;
 pub(crate) use lease::{Tied, lease_of};
 use pages::Scanned;
@@ -127,7 +128,7 @@ struct Index {
     hashing: Mutex<Hashing>,
     /// The leases, sessions and lock delays among `expiring`.
     lease_count: usize,
-    ended: Option<EndedLease>,
+    hidden: Option<Hidden>,
 }
 
 /// The map. Shared by reference; every method takes `&self`.
@@ -181,7 +182,7 @@ impl Store {
         self.held(key, Version::MAX)
     }
 
-    /// Without the keys of a lease that has ended by `as_of`.
+    /// Without the keys that were hidden by `as_of`.
     pub(crate) fn held(&self, key: &str, as_of: Version) -> Option<Versioned> {
         if key.starts_with(RETRY_PREFIX)
             && key != RETRY_FLOOR
@@ -190,7 +191,7 @@ impl Store {
             return Some(record);
         }
         let index = self.index.read();
-        index.keys.get(key).filter(|held| !index.has_ended(key, held, as_of)).cloned()
+        index.keys.get(key).filter(|held| !index.is_hidden(key, held, as_of)).cloned()
     }
 
     /// Begins a group: what is applied until the guard is dropped becomes visible at once. The writer must not read meanwhile.
@@ -379,10 +380,10 @@ impl Store {
             return;
         }
         let held = self.held(&entry.key, 0);
-        // A view that was opened after the end of a lease has never had the keys that are being removed.
-        let ended = self.index.read().ended.as_ref().map_or(Version::MAX, |ended| ended.version);
+        // A view that was opened after keys were hidden has never had them.
+        let hidden_at = self.index.read().hidden.as_ref().map_or(Version::MAX, |hidden| hidden.version);
         let is_newer = held.as_ref().is_none_or(|held| held.version < entry.version);
-        for view in views.iter().filter_map(Weak::upgrade).filter(|view| view.opened_at < ended) {
+        for view in views.iter().filter_map(Weak::upgrade).filter(|view| view.opened_at < hidden_at) {
             match is_newer {
                 true => view.before_apply(entry, held.as_ref()),
                 false => view.overtaken(entry),

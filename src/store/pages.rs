@@ -23,7 +23,7 @@ pub(super) enum Scanned {
 pub(super) struct Scope<'a> {
     pub prefix: &'a str,
     pub entries: Scanned,
-    /// The keys of a lease that has ended by this version are left out, although they may not be removed yet.
+    /// The keys that were hidden by this version are left out, although they may not be removed yet.
     pub as_of: Version,
 }
 
@@ -138,7 +138,7 @@ impl Store {
         let keys =
             index.keys.scan_from(bound(start), only_listed).take_while(|(key, _)| key.starts_with(prefix));
         let is_wanted = |(key, held): &&(Key, Versioned)| {
-            (!only_listed || held.is_listed(key)) && !index.has_ended(key, held, as_of)
+            (!only_listed || held.is_listed(key)) && !index.is_hidden(key, held, as_of)
         };
         let mut keys = keys.filter(is_wanted).map(entry_of).peekable();
         // The keys of requests lie between the others. They are put in order only if the page reaches them.

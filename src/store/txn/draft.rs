@@ -3,7 +3,7 @@
 //! A raft leader decides the writes of one log entry on it, one after the other. A quorum-mode leader applies each write at once, so its
 //! draft is the bare store.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::store::collections::btree::Listed;
@@ -13,7 +13,7 @@ use crate::store::{
     Decided, Entry, Key, LeaseId, RETRY_PREFIX, Skips, Store, Transaction, Version, Versioned, lease_of,
 };
 
-/// Keys of one prefix delete, at most. Every node applies them without a pause, which must not cost a leader its heartbeats.
+/// Keys of one prefix delete, at most. Every node parses and decides them without a pause, which must not cost a leader its heartbeats.
 pub(in crate::store) const PREFIX_KEYS_MAX: usize = 32_768;
 
 /// What a transaction that is resolved on a draft has to stay within.
@@ -60,11 +60,17 @@ impl Draft<'_> {
         self.version
     }
 
-    pub(crate) fn apply(&mut self, Entry { key, version, change }: Entry) {
+    pub(crate) fn apply(&mut self, entry: Entry) {
+        let (key, held) = self.advance(entry);
+        self.changed.insert(key, held);
+    }
+
+    /// Takes an entry's version and tie, and returns what it adds to `changed`.
+    fn advance(&mut self, Entry { key, version, change }: Entry) -> (Key, Versioned) {
         self.version = version;
         let tie = split_tie(&key).filter(|_| !change.is_delete());
         self.leases.extend(tie.and_then(|(lease, _)| Some((version + 1, lease_of(lease)?))));
-        self.changed.insert(key, Versioned { version, change });
+        (key, Versioned { version, change })
     }
 
     /// Applies a transaction exactly as a store would, unless `check` rejects the entries that it writes.
@@ -90,7 +96,15 @@ impl Draft<'_> {
             change: record.borrowed().into_change(),
         });
         self.requests.extend(companion.as_ref().or(bookkeeping.last()).map(|record| record.version));
-        bookkeeping.into_iter().chain(entries).chain(companion).for_each(|entry| self.apply(entry));
+        // A merge takes one pass over both maps, instead of a search for each key.
+        let is_merged = entries.len() > self.changed.len();
+        let entries = bookkeeping.into_iter().chain(entries).chain(companion);
+        if is_merged {
+            let mut changed = BTreeMap::from_iter(entries.map(|entry| self.advance(entry)));
+            self.changed.append(&mut changed);
+        } else {
+            entries.for_each(|entry| self.apply(entry));
+        }
         Ok(())
     }
 
@@ -131,7 +145,9 @@ impl Draft<'_> {
     ) -> Vec<Key> {
         let unchanged = stored.into_iter().filter(|key| !self.changed.contains_key(key));
         let changed = self.changed.iter().filter(|(key, held)| is_wanted(key, held));
-        let keys: BTreeSet<Key> = unchanged.chain(changed.map(|(key, _)| key.clone())).collect();
-        keys.into_iter().take(limit).collect()
+        let mut keys = Vec::from_iter(unchanged.chain(changed.map(|(key, _)| key.clone())));
+        keys.sort();
+        keys.truncate(limit);
+        keys
     }
 }

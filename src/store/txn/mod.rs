@@ -203,6 +203,8 @@ impl Transaction {
         let (mut version, mut entries) = (last, Vec::<Entry>::new());
         let (mut results, mut written) = (Vec::new(), BTreeMap::<&Key, usize>::new());
         let branch = self.branch(succeeded);
+        // Keys in order, as one alone or those of a prefix delete, need no map of what was written.
+        let may_repeat_keys = !branch.is_sorted_by(|one, next| one.key() < next.key());
         for operation in branch {
             let key = operation.key();
             // Asked only where it matters, for a write does not depend on the one that it replaces.
@@ -226,8 +228,7 @@ impl Transaction {
                 }
                 TransactionOp::Change { change, .. } => {
                     version += 1;
-                    // Most branches have one operation, and then allocate nothing here.
-                    if branch.len() > 1 {
+                    if may_repeat_keys {
                         written.entry(key).or_insert(entries.len());
                     }
                     entries.push(Entry { key: key.clone(), version, change: change.clone() });

@@ -7,11 +7,11 @@
 //! The state is in memory. The disk has the log and, from time to time, a snapshot. A starting node loads the snapshot
 //! and applies the committed entries after it. Knows nothing of networks and clients.
 //!
-//! `reader` is the readers' side, `builder` writes snapshots, `lease_end` removes the keys of a lease, and `outcomes` remembers
+//! `reader` is the readers' side, `builder` writes snapshots, `large_group` removes many keys in pages, and `outcomes` remembers
 //! for `/api/logs` which versions the newest entries got.
 
 mod builder;
-mod lease_end;
+mod large_group;
 pub(crate) mod outcomes;
 mod reader;
 
@@ -22,6 +22,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use builder::Builder;
 use futures::{Stream, TryStreamExt};
+use large_group::PAGE_KEYS;
+pub(crate) use large_group::pause_after;
 use openraft::EntryPayload;
 use openraft::async_runtime::WatchSender;
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -259,6 +261,9 @@ impl Machine {
             return Box::pin(self.end_lease(store, lease, (entries, companion), now)).await;
         }
         let group = Group { first: self.version + 1, last: self.version + entries.len() as u64 };
+        if entries.len() > PAGE_KEYS {
+            return Box::pin(self.put_large(store, (entries, companion), group, now)).await;
+        }
         self.atomically(|machine| {
             let _whole = (entries.len() > 1).then(|| store.begin_group());
             machine.put_all(store, entries, companion, group, now);
@@ -292,6 +297,10 @@ impl Machine {
     fn put(&mut self, store: &Store, entry: Entry, group: Group, now: Instant) {
         assert_eq!(entry.version, self.version + 1, "R6: a version is skipped or given twice");
         self.version = entry.version;
+        self.store_entry(store, entry, group, now);
+    }
+
+    fn store_entry(&self, store: &Store, entry: Entry, group: Group, now: Instant) {
         // What tied the key to a lease goes with the old value. It would stay as long as the lease lives, for every key that ever had it.
         // Its removal is no write of a client, and gets no version of its own.
         if let Some(tie) = store.tie_of(&entry.key) {
@@ -428,7 +437,11 @@ impl RaftStateMachine<Types> for Machine {
         let highest = contents.store.highest_version();
         assert!(highest <= contents.head.version, "R5: a snapshot holds version {highest}, above its own");
         self.expirations.begin(&contents.store, self.expirations.ages(), Instant::now());
-        *self.store.write() = Arc::new(contents.store);
+        let replaced = std::mem::replace(&mut *self.store.write(), Arc::new(contents.store));
+        if matches!(self.disk, Disk::Threads) {
+            // Freeing millions of keys would hold up the heartbeats.
+            tokio::task::spawn_blocking(move || drop(replaced));
+        }
         self.version = contents.head.version;
         self.watches.replace(self.watches.new_feed(self.version));
         *self.dedup.lock() = contents.dedup;

@@ -21,6 +21,7 @@ use crate::replication::intents::group_limits;
 use crate::replication::outcome::{Unavailable, WriteFailure};
 use crate::replication::raft::cluster::voters::RequiredAcks;
 use crate::replication::raft::cluster::{Cluster, Leader, poll_until};
+use crate::replication::raft::machine::pause_after;
 use crate::replication::raft::types::dedup::Verdict;
 use crate::replication::raft::types::proposal::{Proposal, size_bytes};
 use crate::replication::raft::types::{Command, Identified, LogId, Outcome, Types};
@@ -204,22 +205,23 @@ impl Proposer<'_> {
                     Some(dedup.get_or_insert_with(|| capacity.reader.dedup()).judge(id, settled, |_| true));
             }
             let is_rehearsed = verdict.as_ref().map_or(may_overflow, |verdict| *verdict == Verdict::New);
-            let checked = resolve(cluster, capacity, &pending.action, &rehearsal.draft).and_then(
-                |(mut proposal, report)| {
-                    bound_records(&mut proposal, records_max);
-                    enable_for(cluster, &proposal)?;
-                    // A quorum that cannot be reached is rejected before anything is stored.
-                    let quorum = cluster.admit(pending.quorum, &up)?;
-                    match verdict {
-                        // The state machine would drop it.
-                        _ if !cluster.is_member(id.origin) => return Err(WriteFailure::Refused(no_member())),
-                        Some(Verdict::Dropped) => return Err(undecided("its origin no longer waits for it")),
-                        _ if is_rehearsed => rehearsal.add(&proposal)?,
-                        _ => {}
-                    }
-                    Ok((proposal, quorum, report))
-                },
-            );
+            let resolved = resolve(cluster, capacity, &pending.action, &rehearsal.draft);
+            let keys = resolved_keys(&pending.action, resolved.as_ref().ok());
+            pause_after(keys).await;
+            let checked = resolved.and_then(|(mut proposal, report)| {
+                bound_records(&mut proposal, records_max);
+                enable_for(cluster, &proposal)?;
+                // A quorum that cannot be reached is rejected before anything is stored.
+                let quorum = cluster.admit(pending.quorum, &up)?;
+                match verdict {
+                    // The state machine would drop it.
+                    _ if !cluster.is_member(id.origin) => return Err(WriteFailure::Refused(no_member())),
+                    Some(Verdict::Dropped) => return Err(undecided("its origin no longer waits for it")),
+                    _ if is_rehearsed => rehearsal.add(&proposal)?,
+                    _ => {}
+                }
+                Ok((proposal, quorum, report))
+            });
             let (proposal, quorum, report) = match checked {
                 Ok(checked) => checked,
                 Err(error) => {
@@ -242,6 +244,7 @@ impl Proposer<'_> {
             admitted.proposals.push(Identified { proposal, id, settled });
             admitted.quorums.push(quorum);
             admitted.writes.push(write);
+            pause_after(keys).await;
             // Intents may have outgrown the batch.
             if bytes >= cluster.settings.limits.batch_max_bytes {
                 break;
@@ -279,6 +282,14 @@ fn resolve(
         let (transaction, report) = intent.resolve(draft, limits).map_err(WriteFailure::Invalid)?;
         Ok((Proposal::Transaction(transaction.into()), report))
     })
+}
+
+/// The keys that an intent has come to change. With many, its resolution, rehearsal and encoding are a step each.
+fn resolved_keys(action: &Action, resolved: Option<&(Proposal, Option<Box<Report>>)>) -> usize {
+    match (action, resolved) {
+        (Action::Intent(_), Some((Proposal::Transaction(transaction), _))) => transaction.then.len(),
+        _ => 0,
+    }
 }
 
 /// Waits for a commit. After the leadership is lost, openraft responds only when the entry is committed or discarded, which may take long.

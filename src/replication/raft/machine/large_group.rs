@@ -1,4 +1,6 @@
-//! The end of a lease: atomic for readers, however many keys it has, and in pages for the runtime, which also sends the heartbeats.
+//! Groups that delete many keys: atomic for readers, and in pages for the runtime, which also sends the heartbeats.
+
+use std::sync::Arc;
 
 use tokio::task::yield_now;
 use tokio::time::Instant;
@@ -7,9 +9,40 @@ use super::Machine;
 use crate::store::{Companion, Entry, Group, LeaseId, Store, Tied, Version};
 
 /// Keys that are counted or removed before other tasks get their turn: about a millisecond.
-const PAGE_KEYS: usize = 512;
+pub(super) const PAGE_KEYS: usize = 512;
 
 impl Machine {
+    /// Applies a group. The deletes in key order at its end, as a prefix delete has them, are removed in pages. Returns the last version.
+    pub(super) async fn put_large(
+        &mut self,
+        store: &Store,
+        (mut entries, companion): (Vec<Entry>, Option<Companion>),
+        group: Group,
+        now: Instant,
+    ) -> Version {
+        // Deciding them was a step of its own.
+        pause_after(entries.len()).await;
+        // Without the first of them: its version tells the views that are opened from now on from the earlier ones.
+        let count = entries
+            .windows(2)
+            .rev()
+            .take_while(|pair| pair.iter().all(|entry| entry.change.is_delete()) && pair[0].key < pair[1].key)
+            .count();
+        let deletes: Arc<[Entry]> = entries.split_off(entries.len() - count).into();
+        self.atomically(|machine| {
+            let _whole = store.begin_group();
+            machine.put_all(store, entries, companion, group, now);
+            store.hide_deleted(deletes.clone(), machine.version);
+            machine.version = group.last;
+        });
+        for page in deletes.chunks(PAGE_KEYS) {
+            page.iter().for_each(|entry| self.store_entry(store, entry.clone(), group, now));
+            pause_after(page.len()).await;
+        }
+        store.stop_hiding();
+        group.last
+    }
+
     /// Applies a group whose last entry deletes `lease`, and deletes its keys in the same group. Returns the last version.
     pub(super) async fn end_lease(
         &mut self,
@@ -50,8 +83,9 @@ impl Machine {
     }
 }
 
-async fn pause_after(ties: usize) {
-    if ties == PAGE_KEYS {
+/// Gives other tasks their turn after work on that many keys, if they fill a page.
+pub(crate) async fn pause_after(keys: usize) {
+    if keys >= PAGE_KEYS {
         yield_now().await;
     }
 }
@@ -59,19 +93,65 @@ async fn pause_after(ties: usize) {
 #[cfg(test)]
 mod tests {
     use std::pin::pin;
-    use std::sync::Arc;
 
     use futures::poll;
 
     use super::*;
     use crate::replication::storage::disk::Disk;
     use crate::replication::storage::testing::Folder;
-    use crate::store::{Change, Key, PointInTimeView, Transaction, Ttl, Value};
+    use crate::store::{Change, Key, PointInTimeView, Transaction, TransactionOp, Ttl, Value};
 
     fn live_keys(view: &PointInTimeView) -> usize {
         let pages =
             std::iter::from_fn(|| Some(view.next_page(4 << 10).unwrap()).filter(|page| !page.is_empty()));
         pages.flatten().filter(|entry| !entry.change.is_delete() && entry.key.starts_with('k')).count()
+    }
+
+    /// Keeps out a prefix delete that holds up the heartbeats, and one of which readers see a part.
+    #[tokio::test]
+    async fn many_keys_are_deleted_atomically_while_other_tasks_run() {
+        const KEYS: usize = 3 * PAGE_KEYS + 7;
+        let directory = Folder::new();
+        let mut machine = Machine::new(&directory.directory(), Disk::Threads).unwrap();
+        let (reader, watches, now, kept) =
+            (machine.reader(), machine.watches(), Instant::now(), Default::default());
+        let (store, key) = (reader.store(), |nth: usize| Key::from(format!("k{nth:05}")));
+        let lease = LeaseId::new(Ttl::new(Ttl::MAX).unwrap(), 1);
+        machine.transact(&store, &lease.grant(), &kept, now).await;
+        let (mut write, mut delete) = (Transaction::default(), Transaction::default());
+        for nth in 0..=KEYS {
+            write.change_with(lease, key(nth), Change::put(Value::from_json_text("1")));
+            if nth != KEYS / 2 {
+                delete.then.push(TransactionOp::Change { key: key(nth), change: Change::DELETE });
+            }
+        }
+        machine.transact(&store, &write, &kept, now).await;
+        let (before, after) = (machine.version, machine.version + KEYS as u64);
+        let mut views: Vec<(Arc<PointInTimeView>, usize)> = Vec::new();
+        let mut pauses = [0, 0];
+        {
+            let mut deleting = pin!(machine.transact(&store, &delete, &kept, now));
+            while poll!(&mut deleting).is_pending() {
+                let is_deleted = store.get(&key(0)).is_none();
+                let (left, version) = if is_deleted { (1, after) } else { (KEYS + 1, before) };
+                pauses[usize::from(is_deleted)] += 1;
+                assert_eq!((0..=KEYS).filter_map(|nth| store.get(&key(nth))).count(), left);
+                assert_eq!(store.page("_quorate/", None, usize::MAX).len(), left + 1, "ties and the lease");
+                assert_eq!(watches.feed().above(before).unwrap().count(), 0);
+                let view = reader.open_view("", usize::MAX);
+                assert_eq!(view.at(), version);
+                views.push((view, left));
+                views.push((store.open_listing("", None, usize::MAX), left));
+                let (view, expected) = views.remove(0);
+                assert_eq!(live_keys(&view), expected);
+            }
+        }
+        assert_eq!(pauses, [1, 3]);
+        views.iter().for_each(|(view, expected)| assert_eq!(live_keys(view), *expected));
+        assert_eq!((store.count(), store.tombstones(), machine.version), (3, 0, after));
+        machine.advance();
+        let groups = Vec::from_iter(watches.feed().above(before).unwrap().map(|change| change.group));
+        assert_eq!(groups, vec![Group { first: before + 1, last: after }; KEYS]);
     }
 
     /// Keeps out a revocation that holds up the heartbeats, and one of which readers see a part.
