@@ -1,6 +1,7 @@
 """Calls run on their caller's thread, also where no other one can."""
 
 import asyncio
+import socket
 import subprocess
 import sys
 import threading
@@ -8,7 +9,7 @@ import threading
 import pytest
 from cluster import PATIENCE, PROGRAMS, one_mode
 
-from quorate import AsyncClient
+from quorate import AsyncClient, Client
 
 pytestmark = one_mode
 
@@ -46,3 +47,16 @@ def test_an_event_loop_need_not_watch_sockets(cluster, key, monkeypatch):
     monkeypatch.delattr("select.poll")
     with asyncio.Runner(loop_factory=AsOnWindows) as runner:
         runner.run(main())
+
+
+def test_the_error_of_a_signal_handler_reaches_the_caller(cluster, key, monkeypatch):
+    def interrupted(*_):
+        monkeypatch.undo()
+        raise TimeoutError("alarm")
+
+    with Client(cluster.urls) as store:
+        for call in ("connect", "send", "recv"):
+            monkeypatch.setattr(socket.socket, call, interrupted)
+            with pytest.raises(TimeoutError, match="alarm"):
+                store.get(key)
+            assert store.get(key) is None

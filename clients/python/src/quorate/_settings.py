@@ -1,8 +1,8 @@
 """Where the nodes are and how the client proves who it is: from arguments, or else the variables of the CLI."""
 
 import functools
-import logging
 import json
+import logging
 import os
 import re
 import ssl

@@ -7,7 +7,7 @@ from contextlib import suppress
 import h11
 
 from .._core.clock import now
-from .readiness import Interest, Io, check_time
+from .readiness import Interest, Io, check_time, pass_on_foreign
 
 _CHUNK_BYTES = 100 * 1024
 
@@ -59,6 +59,7 @@ class Connection:
         try:
             self._socket.recv(1)
         except OSError as error:
+            pass_on_foreign(error)
             return isinstance(error, BlockingIOError) and not (self._incoming.pending or self.http.trailing_data[0])
         return False
 

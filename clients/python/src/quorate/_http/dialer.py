@@ -1,5 +1,6 @@
 """Looks up a host and connects to it. Only the lookup of a name takes a thread, because nothing can interrupt it."""
 
+import errno
 import os
 import socket
 import sys
@@ -9,7 +10,7 @@ from typing import Any
 
 from .._core.clock import now, pauses
 from .greenlets import for_this_thread
-from .readiness import Interest, Io, block, check_time
+from .readiness import Interest, Io, block, check_time, pass_on_foreign
 
 # The head start of an address before the next one of its host, as in RFC 8305.
 _STAGGER_S = 0.25
@@ -44,7 +45,7 @@ class Dialer:
         """Returns a non-blocking socket to the first address that accepts."""
         addresses = yield from self._resolve(host, port)
         pending: list[socket.socket] = []
-        failure, until = OSError("the name has no address"), 0.0
+        failure, until = OSError(errno.EHOSTUNREACH, "the name has no address"), 0.0
         try:
             while addresses or pending:
                 try:
@@ -56,6 +57,7 @@ class Dialer:
                             pending.remove(sock)
                             return _finish(sock)
                 except OSError as error:
+                    pass_on_foreign(error)
                     failure, until = error, 0
                     continue
                 if not addresses:
@@ -77,7 +79,7 @@ class Dialer:
         while lookup.result is None:
             yield Interest(now() + next(backoff))
         if isinstance(lookup.result, str):
-            raise OSError(lookup.result)
+            raise OSError(errno.EHOSTUNREACH, lookup.result)
         return lookup.result.copy()
 
 

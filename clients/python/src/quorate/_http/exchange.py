@@ -1,5 +1,6 @@
 """HTTP/1.1 requests, which h11 encodes and parses. They never block, and move only when their driver advances them."""
 
+import errno
 import functools
 import ssl
 from contextlib import suppress
@@ -12,7 +13,7 @@ from .._core.clock import now
 from .._core.steps import Failure, Reply, Send, Wait
 from .connection import Connection
 from .pool import Pool
-from .readiness import Interest, Io
+from .readiness import Interest, Io, pass_on_foreign
 
 # A call keeps its deadline by abandoning its requests, so a short one need not give up on a slow node sooner.
 _PATIENCE_MIN_S = 1
@@ -53,6 +54,7 @@ class HttpExchange:
         try:
             return next(self._steps, None)
         except (OSError, UnicodeError, h11.ProtocolError) as error:
+            pass_on_foreign(error)
             self.result = self._failure(error)
             return None
 
@@ -96,7 +98,7 @@ class HttpExchange:
             if event is h11.NEED_DATA:
                 data = yield from connection.read(self._patience)
                 if not (data or status):
-                    raise ConnectionError("the connection was closed without a response")
+                    raise ConnectionError(errno.ECONNRESET, "the connection was closed without a response")
                 connection.http.receive_data(data)
             elif isinstance(event, h11.Response):
                 status = event.status_code
@@ -130,7 +132,8 @@ class HttpExchange:
             return Failure("it does not speak TLS: use http://, or give it a TLS_CERT", was_sent=False, is_lasting=True)
         is_lasting = not isinstance(error, OSError | h11.RemoteProtocolError)
         is_timeout = isinstance(error, TimeoutError)
-        return Failure(str(error) or type(error).__name__, self._is_sent, is_lasting, is_timeout)
+        text = getattr(error, "strerror", None) or str(error) or type(error).__name__
+        return Failure(text, self._is_sent, is_lasting, is_timeout)
 
 
 def advance(exchanges: list[HttpExchange], wait: Wait) -> Interest | None:

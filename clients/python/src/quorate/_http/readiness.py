@@ -1,5 +1,6 @@
 """What a request waits for between two steps, and how a thread waits for it."""
 
+import errno
 import select
 import time
 from collections.abc import Generator, Sequence
@@ -23,7 +24,13 @@ Io: TypeAlias = Generator[Interest, None, T]
 
 def check_time(until: float) -> None:
     if now() >= until:
-        raise TimeoutError
+        raise TimeoutError(errno.ETIMEDOUT, "timed out")
+
+
+def pass_on_foreign(error: Exception) -> None:
+    """A signal handler may raise in the middle of a request, often a `TimeoutError`. Ours all have a number."""
+    if isinstance(error, OSError) and error.errno is None:
+        raise error
 
 
 def block(interest: Interest) -> bool:
