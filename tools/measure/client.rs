@@ -89,7 +89,7 @@ impl Client {
 const VERSION: &str = r#""version":"#;
 const REVISION: &str = r#""revision":""#;
 
-fn number_after(text: &str, mark: &str) -> Result<u64> {
+pub(super) fn number_after(text: &str, mark: &str) -> Result<u64> {
     let digits = text.split_once(mark).and_then(|(_, rest)| rest.split(|c: char| !c.is_ascii_digit()).next());
     digits.and_then(|digits| digits.parse().ok()).ok_or_else(|| Error::other(format!("no {mark} in {text}")))
 }

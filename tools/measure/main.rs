@@ -14,12 +14,14 @@
 //!  truth      predictions and what then happens
 //!  watches    what watches cost, and how far they are behind
 //!  expiry     what others notice when many keys expire
+//!  crowds     what a small write notices of thousands of clients
 //!  scale      a million keys: writes, memory, restarts
 //! ```
 //!
 //! The load, the clocks and the tables are those of `quorate bench`.
 
 mod client;
+mod crowds;
 mod expiry;
 mod failover;
 mod grpc;

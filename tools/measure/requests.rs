@@ -180,7 +180,7 @@ fn redis_write(work: &Work, workload: &Workload) -> (RequestTemplate, ResponseRe
     (RequestTemplate::new(&start, digits, &middle, work.value_bytes, &end), Box::new(read))
 }
 
-fn judge(is_success: bool, bytes: &[u8]) -> Result<(), Failure> {
+pub(super) fn judge(is_success: bool, bytes: &[u8]) -> Result<(), Failure> {
     match is_success {
         true => Ok(()),
         false => {

@@ -126,7 +126,7 @@ fn idle(peer: Peer, programs: &Programs) -> Result<(f64, f64), String> {
 }
 
 /// Opens a watch of a key, and waits until it is open.
-fn open(peer: Peer, leader: SocketAddr, key: &str) -> std::io::Result<TcpStream> {
+pub(super) fn open(peer: Peer, leader: SocketAddr, key: &str) -> std::io::Result<TcpStream> {
     let mut stream = TcpStream::connect(leader)?;
     stream.set_read_timeout(Some(requests::TIME_LIMIT))?;
     let (request, begun) = match peer {
