@@ -9,13 +9,15 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::disk::SimulatedDisk;
 use super::request::Request;
-use super::writer::Writer;
+use super::writer::{DIRECTORY_CHECK_EVERY, Writer};
 
 /// Requests that share a transaction, at most.
 const GROUP_MAX: usize = 1024;
 
 /// The time for which the thread waits for requests before it goes on with work that can wait.
 const IDLE: Duration = Duration::from_millis(20);
+/// After this time without a request, the mark is synced, and the thread wakes only to check the directory.
+const QUIET: Duration = Duration::from_secs(2);
 
 /// The state of the thread.
 pub(super) struct Work {
@@ -37,11 +39,14 @@ impl Drop for Work {
 impl Work {
     /// The thread.
     pub(super) fn run(&mut self) {
+        let mut asked_at = Instant::now();
         loop {
-            let request = self.requests.recv_timeout(IDLE);
+            let is_quiet = asked_at.elapsed() > QUIET && !self.writer.has_purged_rows();
+            let request = self.requests.recv_timeout(if is_quiet { DIRECTORY_CHECK_EVERY } else { IDLE });
             let begun = Instant::now();
             match request {
                 Ok(first) => {
+                    asked_at = begun;
                     self.group.push(first);
                     // What came during the last commit shares the next one. Waiting for more would only delay a lone write.
                     self.group.extend(self.requests.try_iter().take(GROUP_MAX - 1));
