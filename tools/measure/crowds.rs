@@ -50,7 +50,11 @@ pub(super) fn table(programs: &Programs, peers: &[Peer], repetitions: usize) -> 
             let work = Work { clients, keys, value_bytes, ..Work::usual(peer) };
             let runs: Vec<_> =
                 (0..repetitions).map(|_| measure(peer, kind, &work, programs)).collect::<Result<_, _>>()?;
-            let figures = (0..4).map(|nth| with_spread(runs.iter().filter_map(|run| run[nth])));
+            let column = |nth: usize| runs.iter().filter_map(move |run| run[nth]);
+            let total = |nth| {
+                column(nth).reduce(|sum, count| sum + count).map_or("–".to_owned(), |sum| sum.to_string())
+            };
+            let figures = [with_spread(column(0)), total(1), with_spread(column(2)), total(3)];
             rows.push([title.to_owned(), peer.to_string()].into_iter().chain(figures).collect());
         }
     }
