@@ -87,7 +87,7 @@ async fn read_checked(
     if announced_bytes(headers).is_some_and(|bytes| bytes > bytes_max) {
         return Err(Box::pin(refuse(headers, body, time_limit, too_large(bytes_max))).await);
     }
-    tokio::time::timeout(time_limit, collect(headers, body, bytes_max)).await.unwrap_or_else(|_| {
+    tokio::time::timeout(time_limit, collect(body, bytes_max)).await.unwrap_or_else(|_| {
         Err(ApiError::new(
             Code::RequestTimeout,
             format!("the body did not arrive within {time_limit:?} (see HEADER_TIMEOUT); nothing was stored"),
@@ -156,7 +156,8 @@ async fn drain<E>(stream: impl Stream<Item = Result<Bytes, E>>) -> bool {
     true
 }
 
-async fn collect(headers: &HeaderMap, body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
+async fn collect(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
+    let expected = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     let mut stream = body.into_data_stream().map_err(|error| {
         let message = format!("the body ended early: {error}; nothing was stored, send the request again");
         ApiError::invalid(message).closing()
@@ -166,7 +167,7 @@ async fn collect(headers: &HeaderMap, body: Body, bytes_max: usize) -> Result<By
     let Some(second) = stream.try_next().await? else {
         return if first.len() > bytes_max { Err(too_large(bytes_max)) } else { Ok(first) };
     };
-    let mut whole = Vec::with_capacity(announced_bytes(headers).unwrap_or_default().min(RESERVED_BYTES_MAX));
+    let mut whole = Vec::with_capacity(expected.min(RESERVED_BYTES_MAX));
     whole.extend_from_slice(&first);
     let mut next = Some(second);
     while let Some(chunk) = next {

@@ -1,18 +1,17 @@
-//! Bounds the large request bodies that a node holds, and those that it works on. Small ones are bounded by `MAX_CONNECTIONS`.
+//! Bounds the memory of the large request bodies that a node holds at a time. Small ones are bounded by `MAX_CONNECTIONS`.
 //!
-//! A body takes memory as it arrives, so a slow sender holds little. Once half of the budget is gone that way, it reserves all that it may
-//! need of the other half, so that some always finish. A client that has to wait is slowed down by TCP.
+//! A request takes its share before its body is read, and keeps it until the body is dropped. So a client that has to wait is slowed down
+//! by TCP, and its body stays outside the process.
 //!
 //! A whole body then waits for its share of [`IN_FLIGHT_BYTES`], because small writes queue behind it on their way to the followers.
 
-use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::http::HeaderMap;
 use futures::future::Either;
-use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
@@ -21,38 +20,33 @@ use crate::config::Limits;
 use crate::http::codec::body;
 use crate::http::codec::error::ApiError;
 use crate::http::ids::IDEMPOTENCY_KEY;
-use crate::http::turns::{SMALL_BYTES_MAX, Turns, WAIT_MAX, bulk_turn};
+use crate::http::turns::{SMALL_BYTES_MAX, Turns, bulk_turn};
 use crate::observe::DurationBuckets;
 use crate::replication::outcome::WriteFailure;
 use crate::replication::reason::Reason;
 
 /// Bytes of large bodies that are worked on at a time. A larger body takes half.
 const IN_FLIGHT_BYTES: usize = 4 << 20;
+/// Bodies that make no room in this time wait for something else, such as a frozen follower, and no longer count.
+const STALL: Duration = Duration::from_millis(250);
 
 /// One permit for each byte.
 pub(crate) struct BodyBudget {
-    arrived: Arc<Semaphore>,
-    reserved: Arc<Semaphore>,
-    in_flight: Arc<Semaphore>,
-    half_bytes: usize,
+    free: Arc<Semaphore>,
+    bytes_max: usize,
     body_bytes_max: usize,
     time_limit: Duration,
+    /// With the time at which a share was last taken.
+    in_flight: Mutex<(Arc<Semaphore>, Instant)>,
     turns: Arc<Turns>,
     pub waits: DurationBuckets,
 }
 
-/// What a body has taken.
-#[derive(Default)]
-struct Shares {
-    permits: Vec<OwnedSemaphorePermit>,
-    bytes: usize,
-    is_denied: bool,
-}
-
-/// A body with its shares.
+/// A body with its share.
 struct Charged {
     body: Bytes,
-    _shares: Shares,
+    _share: OwnedSemaphorePermit,
+    _in_flight: Option<OwnedSemaphorePermit>,
 }
 
 impl AsRef<[u8]> for Charged {
@@ -63,123 +57,111 @@ impl AsRef<[u8]> for Charged {
 
 impl BodyBudget {
     /// A budget of `bytes_max`, or of two of the largest bodies if that is more.
-    pub(crate) fn new(bytes_max: usize, limits: &Limits, turns: Arc<Turns>) -> Arc<BodyBudget> {
-        let half_bytes = (bytes_max / 2).max(limits.max_body_bytes);
-        let [arrived, reserved, in_flight] =
-            [half_bytes, half_bytes, IN_FLIGHT_BYTES].map(|bytes| Arc::new(Semaphore::new(bytes)));
-        let (body_bytes_max, time_limit, waits) =
-            (limits.max_body_bytes, limits.header_timeout, DurationBuckets::default());
-        Arc::new(BodyBudget {
-            arrived,
-            reserved,
-            in_flight,
-            half_bytes,
-            body_bytes_max,
-            time_limit,
+    pub(crate) fn new(bytes_max: usize, limits: &Limits, turns: Arc<Turns>) -> BodyBudget {
+        let bytes_max = bytes_max.max(2 * limits.max_body_bytes);
+        BodyBudget {
+            free: Arc::new(Semaphore::new(bytes_max)),
+            bytes_max,
+            body_bytes_max: limits.max_body_bytes,
+            time_limit: limits.header_timeout,
+            in_flight: Mutex::new((Arc::new(Semaphore::new(IN_FLIGHT_BYTES)), Instant::now())),
             turns,
-            waits,
-        })
+            waits: DurationBuckets::default(),
+        }
     }
 
-    /// Bytes of memory that are taken.
+    /// Bytes that are taken.
     pub(crate) fn used_bytes(&self) -> usize {
-        2 * self.half_bytes - self.arrived.available_permits() - self.reserved.available_permits()
+        self.bytes_max - self.free.available_permits()
     }
 
-    /// Reads a body with `read`, within the budget.
+    /// Reads a body with `read`, once it has its share.
     pub(crate) fn read<Read: Future<Output = Result<Bytes, ApiError>>>(
-        self: &Arc<Self>,
+        &self,
         headers: &HeaderMap,
         body: Body,
         read: impl FnOnce(Body) -> Read,
     ) -> impl Future<Output = Result<Bytes, ApiError>> {
-        match body.size_hint().exact().map(|bytes| bytes as usize) {
-            // One that is too large is rejected unread.
-            Some(bytes) if bytes <= SMALL_BYTES_MAX || bytes > self.body_bytes_max => {
-                Either::Left(read(body))
-            }
+        match self.share_of(&body) {
+            None => Either::Left(read(body)),
             // In a box, or the future of every request would hold room for it.
-            length => Either::Right(Box::pin(self.read_large(length, headers, body, read))),
+            Some(share) => Either::Right(Box::pin(self.read_large(share, headers, body, read))),
         }
     }
 
+    /// The share that a body needs, if it needs one. One that is too large is rejected unread.
+    fn share_of(&self, body: &Body) -> Option<u32> {
+        let bytes = body.size_hint().exact().map_or(self.body_bytes_max, |bytes| bytes as usize);
+        u32::try_from(bytes).ok().filter(|_| bytes > SMALL_BYTES_MAX && bytes <= self.body_bytes_max)
+    }
+
     async fn read_large<Read: Future<Output = Result<Bytes, ApiError>>>(
-        self: &Arc<Self>,
-        length: Option<usize>,
+        &self,
+        share: u32,
         headers: &HeaderMap,
         body: Body,
         read: impl FnOnce(Body) -> Read,
     ) -> Result<Bytes, ApiError> {
-        if let Some(cause) = length.and_then(|_| self.turns.rejection()) {
-            return Err(body::refuse(headers, body, self.time_limit, overloaded(headers, &cause)).await);
-        }
-        let shares = Arc::<Mutex<Shares>>::default();
-        let body = read(self.charged(body, length, shares.clone())).await;
-        let mut shares = std::mem::take(&mut *shares.lock());
-        if shares.is_denied {
-            let cause =
-                format!("other requests' bodies have taken the {} bytes kept for them", 2 * self.half_bytes);
-            return Err(overloaded(headers, &cause).closing());
-        }
-        let body = body?;
-        if body.len() > SMALL_BYTES_MAX {
-            let share = self.wait(&self.in_flight, body.len().min(IN_FLIGHT_BYTES / 2)).await;
-            let cause = "large values arrive faster than they are replicated";
-            shares.permits.push(share.ok_or_else(|| overloaded(headers, cause))?);
-        }
-        Ok(Bytes::from_owner(Charged { body, _shares: shares }))
-    }
-
-    /// The same body, of which each chunk is read in a turn, and once the bytes before it are paid for.
-    fn charged(self: &Arc<Self>, body: Body, length: Option<usize>, shares: Arc<Mutex<Shares>>) -> Body {
-        let state = (self.clone(), shares, body.into_data_stream(), 0);
-        Body::from_stream(
-            stream::unfold(state, move |(budget, shares, mut chunks, arrived)| async move {
-                let least = length.unwrap_or(arrived);
-                if least > SMALL_BYTES_MAX && !budget.charge(&shares, arrived, length).await {
-                    return Some((
-                        Err(axum::Error::new(io::Error::from(io::ErrorKind::OutOfMemory))),
-                        (budget, shares, chunks, arrived),
-                    ));
-                }
-                bulk_turn(least).await;
-                let chunk = chunks.next().await?;
-                let arrived = arrived + chunk.as_ref().map_or(0, Bytes::len);
-                Some((chunk, (budget, shares, chunks, arrived)))
-            })
-            .fuse(),
-        )
-    }
-
-    /// Raises the shares to what has `arrived`, and a little more. Returns false if there is no room in time.
-    async fn charge(&self, shares: &Mutex<Shares>, arrived: usize, length: Option<usize>) -> bool {
-        let (whole, taken) = (length.unwrap_or(self.body_bytes_max), shares.lock().bytes);
-        let due = (arrived + 1).next_multiple_of(SMALL_BYTES_MAX).min(whole).saturating_sub(taken);
-        if due == 0 {
-            return true;
-        }
-        let share = match self.arrived.clone().try_acquire_many_owned(due as u32) {
-            Ok(share) => Some(share),
-            Err(_) => {
-                // Also if the body's own time ends first.
-                shares.lock().is_denied = true;
-                self.wait(&self.reserved, whole - taken).await
+        let announced = body.size_hint().lower() as usize;
+        let admitted = match self.turns.rejection().filter(|_| announced > 0) {
+            Some(cause) => Err(cause),
+            None => self
+                .wait(self.free.clone().acquire_many_owned(share))
+                .await
+                .and_then(Result::ok)
+                .ok_or_else(|| {
+                    format!("other requests' bodies have taken the {} bytes kept for them", self.bytes_max)
+                }),
+        };
+        let mut share = match admitted {
+            Ok(share) => share,
+            Err(cause) => {
+                return Err(body::refuse(headers, body, self.time_limit, overloaded(headers, &cause)).await);
             }
         };
-        let mut shares = shares.lock();
-        shares.is_denied = share.is_none();
-        shares.bytes += share.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-        shares.permits.extend(share);
-        !shares.is_denied
+        bulk_turn(announced).await;
+        let body = read(body).await?;
+        // A chunked body has taken the share of the largest one.
+        drop(share.split(share.num_permits().saturating_sub(body.len())));
+        let mut in_flight = None;
+        if body.len() > SMALL_BYTES_MAX {
+            bulk_turn(body.len()).await;
+            let cause = "large values arrive faster than they are replicated";
+            in_flight = Some(
+                self.wait(self.take_in_flight(body.len())).await.ok_or_else(|| overloaded(headers, cause))?,
+            );
+        }
+        Ok(Bytes::from_owner(Charged { body, _share: share, _in_flight: in_flight }))
     }
 
-    async fn wait(&self, free: &Arc<Semaphore>, bytes: usize) -> Option<OwnedSemaphorePermit> {
+    async fn take_in_flight(&self, bytes: usize) -> OwnedSemaphorePermit {
+        let acquire =
+            || self.in_flight.lock().0.clone().acquire_many_owned(bytes.min(IN_FLIGHT_BYTES / 2) as u32);
+        let mut waiting = pin!(acquire());
+        loop {
+            let waited = timeout(STALL, waiting.as_mut()).await;
+            if let Ok(Err(_)) = waited {
+                waiting.set(acquire());
+                continue;
+            }
+            let (free, taken_at) = &mut *self.in_flight.lock();
+            if let Ok(Ok(share)) = waited {
+                *taken_at = Instant::now();
+                return share;
+            }
+            if taken_at.elapsed() >= STALL {
+                *taken_at = Instant::now();
+                std::mem::replace(free, Arc::new(Semaphore::new(IN_FLIGHT_BYTES))).close();
+            }
+        }
+    }
+
+    async fn wait<T>(&self, share: impl Future<Output = T>) -> Option<T> {
         let since = Instant::now();
-        let share =
-            timeout(WAIT_MAX.max(self.time_limit / 2), free.clone().acquire_many_owned(bytes as u32)).await;
+        let share = timeout(self.time_limit, share).await;
         self.waits.record(since.elapsed());
         self.turns.overload.note(since.elapsed());
-        share.ok()?.ok()
+        share.ok()
     }
 }
 
@@ -190,4 +172,24 @@ fn overloaded(headers: &HeaderMap, cause: &str) -> ApiError {
         return ApiError::from_write(WriteFailure::Undecided { message }, true);
     }
     ApiError::unavailable(Reason::Overloaded, format!("{cause}: nothing was stored, try again"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_body_waits_for_those_in_flight_unless_they_are_stuck() {
+        let (budget, begun) = (BodyBudget::new(0, &Limits::default(), Arc::default()), Instant::now());
+        let (first, _stuck) =
+            (budget.take_in_flight(usize::MAX).await, budget.take_in_flight(usize::MAX).await);
+        let done = async {
+            tokio::time::sleep(STALL / 2).await;
+            drop(first);
+        };
+        let _also_stuck = tokio::join!(budget.take_in_flight(usize::MAX), done);
+        assert_eq!(begun.elapsed(), STALL / 2);
+        drop(budget.take_in_flight(1).await);
+        assert_eq!(begun.elapsed(), STALL / 2 + STALL);
+    }
 }

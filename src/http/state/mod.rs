@@ -91,7 +91,7 @@ pub(crate) struct Api {
     /// The long listings that are read.
     pub(super) listings: Listings,
     pub(super) turns: Arc<Turns>,
-    pub(super) bodies: Arc<BodyBudget>,
+    pub(super) bodies: BodyBudget,
     /// Why that API does not work here, and until when that is shown.
     pub(super) consul_problem: Mutex<Option<(Instant, String)>>,
     /// Messages of peers that arrive in parts.

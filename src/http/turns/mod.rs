@@ -28,8 +28,7 @@ use tokio::time::Instant;
 use super::codec::error::ApiError;
 use crate::observe::DurationBuckets;
 use crate::replication::reason::Reason;
-use overload::Overload;
-pub(crate) use overload::WAIT_MAX;
+use overload::{Overload, WAIT_MAX};
 pub(crate) use work::{SMALL_BYTES_MAX, Work, bulk_turn, paced_response};
 
 /// Polls of small work that need no turn, after a moment at which none had to wait for one.

@@ -252,7 +252,7 @@ fn a_retry_gets_no_507_while_its_first_attempt_may_be_stored() {
 }
 
 #[test]
-fn large_bodies_take_memory_as_they_arrive_and_small_ones_take_none() {
+fn large_bodies_wait_for_memory_and_small_ones_do_not() {
     use std::io::Write;
     let cluster = Cluster::start(
         1,
@@ -267,13 +267,8 @@ fn large_bodies_take_memory_as_they_arrive_and_small_ones_take_none() {
         stream.write_all(head.as_bytes()).unwrap();
         stream
     };
-    let mut stalled: Vec<_> = (0..6).map(stall).collect();
-    until("they have begun", || (bodies() == 6 * 8_192).then_some(()).ok_or(bodies().to_string()));
-    assert_eq!(status(leader, "PUT", "/kv/large", &json!("x".repeat(1_000_000)).to_string()), 200);
-    stalled[..3].iter_mut().for_each(|stream| stream.write_all(&[b' '; 1_000_000]).unwrap());
-    until("the budget is taken", || {
-        (3_000_000..=4 << 20).contains(&bodies()).then_some(()).ok_or(bodies().to_string())
-    });
+    let stalled: Vec<_> = (0..6).map(stall).collect();
+    until("the budget is taken", || (bodies() == 4 << 20).then_some(()).ok_or(bodies().to_string()));
     assert_eq!(status(leader, "PUT", "/kv/small", "1"), 200);
     drop(stalled);
     assert_eq!(status(leader, "PUT", "/kv/large", &json!("x".repeat(100_000)).to_string()), 200);
