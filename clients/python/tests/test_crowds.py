@@ -54,7 +54,7 @@ def test_silent_nodes_get_only_the_hedges_of_the_budget(cluster, key, monkeypatc
         async with AsyncClient(cluster.urls, timeout=FOR_EVER) as store:
             before, calls = sockets(), [asyncio.create_task(store.txn()) for _ in range(20)]
             await asyncio.wait(calls, timeout=0.7)
-            assert len(sockets() - before) <= 20 + 10
+            assert len(sockets() - before) <= 20 + 10 + 1, "the last call with a token asks every node"
             frozen.close()
             assert all(await asyncio.gather(*calls))
 

@@ -67,7 +67,7 @@ class Call:
         # An attempt without the time for a response could only turn a rejection into an unknown outcome.
         self._last_start = deadline - min(self._patience, time / 3) / 4
         self._backoff = pauses()
-        self._hedges, self._asked_at = hedges, now()
+        self._hedges, self._began_at = hedges, now()
         self._queue: list[Node] = []
         self._in_flight: dict[Node, _Attempt] = {}
         self._misses: dict[Node, _Miss] = {}
@@ -89,7 +89,7 @@ class Call:
             if not (node in asked or node in self._in_flight or is_futile):
                 if len(self._in_flight) >= allowed and not (self._request.is_urgent or self._hedges.spend(self)):
                     self._queue.insert(0, node)
-                    if not (winner := self._hedges.winner(self._asked_at, self._in_flight)):
+                    if not (winner := self._hedges.winner(self._began_at, {*asked, *self._in_flight})):
                         if body := (yield from self._wait(min(now() + _DENIED_S, self._end()))):
                             return body
                         # The round must end for a verdict, or for a check of the version that the read waits for.
@@ -139,7 +139,6 @@ class Call:
         return min(max(attempt.due_at, attempt.exchange.heard_at) + hedge, self._end())
 
     def _start(self, node: Node, token: str | None) -> Steps[None]:
-        self._asked_at = now()
         exchange = yield self._request.to(node, token, self._patience)
         self._in_flight[node] = _Attempt(node, exchange, token, max(now(), self._request.waits_until or 0))
 

@@ -1,7 +1,7 @@
 """The budget for hedged requests, which would otherwise multiply an overload.
 
 As in gRPC, a hedge costs a token, and ten responses earn one. A frozen node must be passed without tokens too. So one
-call at a time still hedges, slowly, and once a hedge has won, the calls that are waiting follow it.
+call at a time still hedges, and once a hedge has won, the calls that are waiting follow it.
 
 There is no mutex: a race between threads costs one hedge more or less.
 """
@@ -13,8 +13,8 @@ from .clock import now
 from .nodes import Node
 
 _COST, _CREDIT_MAX = 10, 100
-# The pauses between hedges without a token. The call that has made the last one goes first, so it gets to every node.
-_OWN_PAUSE_S, _PAUSE_S = 0.5, 0.65
+# The pause before a hedge without a token. The call that has made the last one needs none, so it gets to every node.
+_PAUSE_S = 0.65
 
 
 class Hedges:
@@ -32,7 +32,7 @@ class Hedges:
         at, spender = self._last
         if self._credit >= _COST:
             self._credit -= _COST
-        elif now() < at + (_OWN_PAUSE_S if spender == id(call) else _PAUSE_S):
+        elif spender != id(call) and now() < at + _PAUSE_S:
             return False
         self._last = (now(), id(call))
         return True

@@ -1,7 +1,7 @@
 //! The budget for hedged requests, which would otherwise multiply an overload.
 //!
 //! As in gRPC, a hedge costs a token, and ten responses earn one. A frozen node must be passed without tokens
-//! too. So one race at a time still hedges, slowly, and once a hedge has won, those that are waiting follow it.
+//! too. So one race at a time still hedges, and once a hedge has won, those that are waiting follow it.
 
 use std::time::Duration;
 
@@ -11,10 +11,8 @@ use crate::raw::BaseUrl;
 
 const COST: u32 = 10;
 const DEBT_MAX: u32 = 100;
-/// The pause between hedges without a token.
+/// The pause before a hedge without a token. The race that has made the last one needs none, so that it gets to every node.
 const PAUSE: Duration = Duration::from_millis(650);
-/// The race that has made the last one goes first, so that it gets to every node.
-const OWN_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(super) struct Hedges {
@@ -33,10 +31,9 @@ impl Hedges {
 
     /// `own` is when the same race has last been allowed a hedge.
     pub(super) fn spend(&mut self, own: &mut Option<Instant>, now: Instant) -> bool {
-        let pause = if *own == self.spent_at { OWN_PAUSE } else { PAUSE };
         if self.debt + COST <= DEBT_MAX {
             self.debt += COST;
-        } else if self.spent_at.is_some_and(|at| now < at + pause) {
+        } else if *own != self.spent_at && self.spent_at.is_some_and(|at| now < at + PAUSE) {
             return false;
         }
         (self.spent_at, *own) = (Some(now), Some(now));
@@ -55,9 +52,8 @@ mod tests {
     #[test]
     fn without_tokens_one_race_at_a_time_hedges() {
         let (mut hedges, mut own, now) = (Hedges::default(), None, Instant::now());
-        assert_eq!((0..50).filter(|_| hedges.spend(&mut own, now)).count(), 10);
-        assert!(!hedges.spend(&mut None, now + OWN_PAUSE));
-        assert!(hedges.spend(&mut own, now + OWN_PAUSE));
-        assert_eq!((0..50).filter(|_| hedges.spend(&mut None, now + OWN_PAUSE + PAUSE)).count(), 1);
+        assert_eq!((0..50).filter(|_| hedges.spend(&mut None, now)).count(), 10);
+        assert!(hedges.spend(&mut own, now + PAUSE) && hedges.spend(&mut own, now + PAUSE));
+        assert_eq!((0..50).filter(|_| hedges.spend(&mut None, now + PAUSE * 2)).count(), 1);
     }
 }
