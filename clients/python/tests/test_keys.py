@@ -204,17 +204,17 @@ def test_a_key_that_ends_during_an_update_does_not_become_permanent(store, clust
     def update_after(path, **body):
         def function(value):
             if value == "old":
-                http.post(cluster.leader().url + path, json={"key": key, **body}).raise_for_status()
+                http.post(cluster.leader().url + path, json=body).raise_for_status()
             return "new"
 
         return store.update(key, function)
 
-    store.put(key, "old", lease=store.grant(600))
-    assert update_after("/delete").ttl == 1
+    store.put(key, "old", lease=(lease := store.grant(600)))
+    assert update_after("/lease/revoke", lease=lease).ttl == 1
     store.put(key, "old", ttl=600)
-    assert update_after("/delete").ttl > 300 and store.get(key).ttl > 300
+    assert update_after("/delete", key=key).ttl > 300 and store.get(key).ttl > 300
     store.put(key, "old", ttl=600)
-    assert update_after("/write", value="permanent").ttl is store.get(key).ttl is None
+    assert update_after("/write", key=key, value="permanent").ttl is store.get(key).ttl is None
 
 
 @one_mode
