@@ -8,6 +8,7 @@ import ssl
 import subprocess
 import threading
 import time
+import zlib
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -172,6 +173,13 @@ class Cluster:
         return {key: entry["value"] for key, entry in until(read)["data"].items()}
 
 
+def _gzipped(chunks):
+    gzip = zlib.compressobj(wbits=16 + zlib.MAX_WBITS)
+    for chunk in chunks:
+        yield gzip.compress(chunk) + gzip.flush(zlib.Z_SYNC_FLUSH)
+    yield gzip.flush()
+
+
 class Gateway:
     """Forwards to `target`. Each element of `script` spoils one request, and `always` all others.
 
@@ -181,6 +189,7 @@ class Gateway:
     def __init__(self, target, *script):
         self.target, self.script, self.always, self.requests = target, list(script), None, []
         self.copies, self.rewrite, self.edit = [], lambda path: path, lambda chunk: chunk
+        self.compresses = False
         gateway = self
 
         class Handler(BaseHTTPRequestHandler):
@@ -215,10 +224,13 @@ class Gateway:
                 return self._respond(handler, status, [b"<html>a gateway</html>"])
             return self._respond(handler, response.status_code, map(self.edit, response.iter_bytes()))
 
-    @staticmethod
-    def _respond(handler, status, chunks):
+    def _respond(self, handler, status, chunks):
         if status:
             handler.send_response(status)
+            # A request without the header accepts any encoding.
+            if self.compresses and "gzip" in handler.headers.get("accept-encoding", "gzip"):
+                handler.send_header("content-encoding", "gzip")
+                chunks = _gzipped(chunks)
             handler.end_headers()
             for chunk in chunks:
                 handler.wfile.write(chunk)

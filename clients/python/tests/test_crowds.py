@@ -1,6 +1,7 @@
 """Many calls of one client at once."""
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import pytest
@@ -45,6 +46,22 @@ def test_calls_wait_for_a_turn_but_locks_renewals_and_watches_do_not(cluster, ke
 
     asyncio.run(main())
     assert cluster.data(key) == {key: True}
+
+
+def test_a_call_wakes_the_next_one_in_another_event_loop(cluster, key, monkeypatch):
+    monkeypatch.setattr("quorate._core.turns.CALLS_MAX", 1)
+    # No timer ends the wait for a turn.
+    monkeypatch.setattr("quorate._core.steps.SLICE_S", FOR_EVER)
+    store = AsyncClient(cluster.urls, timeout=FOR_EVER)
+
+    async def write():
+        async with asyncio.timeout(PATIENCE):
+            return [await store.put(key, nth) for nth in range(10)]
+
+    with ThreadPoolExecutor(2) as threads:
+        one, other = threads.map(asyncio.run, [write(), write()])
+    assert len({*one, *other}) == 20
+    asyncio.run(store.close())
 
 
 def test_silent_nodes_get_only_the_hedges_of_the_budget(cluster, key, monkeypatch):

@@ -27,6 +27,16 @@ def test_a_write_whose_response_is_lost_is_applied_once(connect, store, cluster,
         assert (next(watch).version, next(watch).value) == (version, "end")
 
 
+@one_mode
+def test_a_gateway_may_compress_responses(connect, cluster, key):
+    value = list(range(100_000))
+    with Gateway(cluster.leader().url) as gateway:
+        gateway.compresses = True
+        store = connect([gateway.url])
+        store.put(key, value)
+        assert store.get(key).value == next(store.watch(key, initial=True)).value == value
+
+
 def test_an_unknown_outcome_is_settled_by_its_idempotency_key(connect, store, cluster, key):
     with Gateway(cluster.leader().url, RESPONSE_LOST) as gateway:
         # That later attempts are certainly not forwarded says nothing about the first.

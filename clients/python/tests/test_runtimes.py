@@ -30,6 +30,18 @@ def test_finalizers_use_the_client_while_python_exits(cluster, key):
     assert cluster.data(key) == {key + "del": 1, key + "generator": 1}
 
 
+def test_an_exit_handler_may_import_the_library(cluster, key):
+    run_program("late_import.py", cluster, key)
+    assert cluster.data(key) == {key: 1}
+
+
+def test_a_program_may_resolve_names_itself(connect, cluster, key, monkeypatch):
+    real, hosts = socket.getaddrinfo, {"localhost": "127.0.0.1"}
+    store = connect(f"localhost:{cluster.leader().port}")
+    monkeypatch.setattr(socket, "getaddrinfo", lambda host, *rest: real(hosts[host], *rest))
+    assert store.put(key, 1) == store.get(key).version
+
+
 @pytest.mark.parametrize("patch", ["patch_socket", "patch_all"])
 def test_greenlets_share_a_client(cluster, key, patch):
     run_program("greenlets.py", cluster, key, patch)

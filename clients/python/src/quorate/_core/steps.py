@@ -61,7 +61,7 @@ class Turn:
     def __init__(self, deadline: float) -> None:
         self.deadline = deadline
         self.has_come = False
-        self.wake: Callable[[], None] = lambda: None
+        self.wake: Callable[[], object] = lambda: None
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,8 +29,10 @@ class _Lookup:
         self._run(host, port)
 
     def _run(self, host: bytes, port: int) -> None:
+        # Programs that wrap `getaddrinfo` expect a string. That takes a codec, whose import fails while Python exits.
+        name = host if sys.is_finalizing() else host.decode()
         try:
-            found = for_this_thread(socket, "getaddrinfo")(host, port, 0, socket.SOCK_STREAM)
+            found = for_this_thread(socket, "getaddrinfo")(name, port, 0, socket.SOCK_STREAM)
             self.result = [(family, address) for family, *_, address in found]
         except Exception as error:
             self.result = str(error)

@@ -3,6 +3,7 @@
 import errno
 import functools
 import ssl
+import zlib
 from contextlib import suppress
 from typing import NamedTuple
 from urllib.parse import quote, urlencode, urlsplit
@@ -17,6 +18,8 @@ from .readiness import Interest, Io, pass_on_foreign
 
 # A call keeps its deadline by abandoning its requests, so a short one need not give up on a slow node sooner.
 _PATIENCE_MIN_S = 1
+# Nodes do not compress, but a gateway before a slow link may.
+_HEADERS = {"accept": "*/*", "accept-encoding": "gzip", "user-agent": "quorate-python"}
 
 
 class _Origin(NamedTuple):
@@ -53,7 +56,7 @@ class HttpExchange:
         """Does what it can without waiting. Returns `None` once it has a result, or is abandoned."""
         try:
             return next(self._steps, None)
-        except (OSError, UnicodeError, h11.ProtocolError) as error:
+        except (OSError, UnicodeError, h11.ProtocolError, zlib.error) as error:
             pass_on_foreign(error)
             self.result = self._failure(error)
             return None
@@ -86,14 +89,14 @@ class HttpExchange:
     def _request(self, origin: _Origin) -> list[h11.Event]:
         send = self._send
         target = origin.path + send.path + (f"?{urlencode(send.query, quote_via=quote)}" if send.query else "")
-        headers = {"host": origin.authority.decode(), "accept": "*/*", "user-agent": "quorate-python", **send.headers}
+        headers = {"host": origin.authority.decode(), **_HEADERS, **send.headers}
         if send.body is not None:
             headers["content-length"] = str(len(send.body))
         head = h11.Request(method="GET" if send.body is None else "POST", target=target, headers=list(headers.items()))
         return [head, h11.Data(send.body or b""), h11.EndOfMessage()]
 
     def _reply(self, connection: Connection) -> Io[Reply]:
-        status, headers = 0, {}
+        status, headers, gzip = 0, {}, None
         while not isinstance(event := connection.http.next_event(), h11.EndOfMessage):
             if event is h11.NEED_DATA:
                 data = yield from connection.read(self._patience)
@@ -103,8 +106,12 @@ class HttpExchange:
             elif isinstance(event, h11.Response):
                 status = event.status_code
                 headers = {name.decode(): value.decode("latin-1") for name, value in event.headers}
-            elif isinstance(event, h11.Data) and self._is_complete_with(event.data):
-                break
+                if headers.get("content-encoding", "").lower() == "gzip":
+                    gzip = zlib.decompressobj(16 + zlib.MAX_WBITS)
+            elif isinstance(event, h11.Data):
+                chunk = gzip.decompress(event.data) if gzip else event.data
+                if self._is_complete_with(chunk):
+                    break
         return Reply(status, headers, bytes(self._body))
 
     def _is_complete_with(self, chunk: bytes) -> bool:
@@ -130,7 +137,7 @@ class HttpExchange:
             return Failure(f"{error}; {advice}", was_sent=False, is_lasting=True)
         if not self._is_sent and reason in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"):
             return Failure("it does not speak TLS: use http://, or give it a TLS_CERT", was_sent=False, is_lasting=True)
-        is_lasting = not isinstance(error, OSError | h11.RemoteProtocolError)
+        is_lasting = not isinstance(error, OSError | h11.RemoteProtocolError | zlib.error)
         is_timeout = isinstance(error, TimeoutError)
         text = getattr(error, "strerror", None) or str(error) or type(error).__name__
         return Failure(text, self._is_sent, is_lasting, is_timeout)

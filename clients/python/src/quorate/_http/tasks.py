@@ -1,8 +1,9 @@
 """Runs steps for the asyncio client, with all their requests, in the caller's task."""
 
 import asyncio
+import concurrent.futures
+import functools
 from collections.abc import Callable, Coroutine
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from typing import Any, TypeVar
 
@@ -24,7 +25,8 @@ class Driver:
         self._settings, self._closed = settings, closed
         self._pool = Pool()
         # For an event loop that cannot watch sockets, like the default one of Windows. Long polls would fill its own.
-        self._watchers = ThreadPoolExecutor(1024, "quorate sockets")
+        # It is made on demand, because its module cannot be imported once the main thread has ended.
+        self._watchers: concurrent.futures.Executor | None = None
         self._cleanups: set[asyncio.Task[Any]] = set()
 
     async def run(self, steps: Steps[T], stop: Stop | None = None) -> T:
@@ -54,7 +56,8 @@ class Driver:
                 exchanges.append(HttpExchange(effect, self._pool, self._settings.tls()))
                 return exchanges[-1]
             if effect.turn:
-                effect.turn.wake = woken.set
+                # The call that makes room may belong to the event loop of another thread.
+                effect.turn.wake = functools.partial(asyncio.get_running_loop().call_soon_threadsafe, woken.set)
             if not (interest := advance(exchanges, effect)):
                 return None
             await self._sleep(interest, woken)
@@ -72,6 +75,7 @@ class Driver:
                     loop.add_writer(writer, woken.set)
                     undo.callback(loop.remove_writer, writer)
             except NotImplementedError:
+                self._watchers = self._watchers or concurrent.futures.ThreadPoolExecutor(1024, "quorate sockets")
                 await loop.run_in_executor(self._watchers, block, interest)
             else:
                 await woken.wait()
@@ -92,4 +96,5 @@ class Driver:
             await asyncio.wait(own)
         self._closed.set()
         self._pool.close()
-        self._watchers.shutdown(wait=False)
+        if self._watchers:
+            self._watchers.shutdown(wait=False)
