@@ -63,6 +63,13 @@ impl PeerUrl {
         address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
     }
 
+    /// Returns true if this address leads every machine to itself.
+    pub(crate) fn is_loopback(&self) -> bool {
+        let host = self.host();
+        host.rsplit('.').next() == Some("localhost")
+            || host.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_loopback())
+    }
+
     /// The same port at this address.
     pub(crate) fn at(&self, address: IpAddr) -> PeerUrl {
         let port = self.0.rsplit(':').next().unwrap_or_default();

@@ -86,6 +86,7 @@ impl Node {
                     is_replica: settings.is_replica,
                     lookup: Some(context.lookup()),
                     cluster_name: settings.cluster_name.clone(),
+                    listens_on_loopback: addr.ip().to_canonical().is_loopback(),
                 };
                 let raft = start_raft(&settings, member, joining, &context, restore, &replication_tasks);
                 Replication::Raft(raft.await?)

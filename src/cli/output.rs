@@ -129,6 +129,23 @@ pub(super) fn table<const N: usize>(rows: &[[String; N]]) -> String {
     rows.iter().map(line).collect()
 }
 
+/// What `message` says beyond the sentences that are `shown` already, if anything.
+pub(super) fn without(message: &str, shown: impl IntoIterator<Item = impl AsRef<str>>) -> Option<String> {
+    let mut parts = vec![message];
+    for sentence in shown {
+        // As a clause, it has no capital and no full stop.
+        let clause = sentence.as_ref().trim_end_matches('.').to_ascii_lowercase();
+        let split = parts.into_iter().flat_map(|part| match part.to_ascii_lowercase().find(&clause) {
+            Some(at) => {
+                [&part[..at], &part[at + clause.len()..]].map(|rest| rest.trim_matches(['.', ';', ' ']))
+            }
+            None => [part, ""],
+        });
+        parts = split.filter(|part| !part.is_empty()).collect();
+    }
+    (!parts.is_empty()).then(|| parts.join("; "))
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

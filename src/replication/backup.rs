@@ -341,7 +341,7 @@ impl Restore {
         let summary = backup::verify(path).map_err(|error| {
             let advice = match &error {
                 BackupError::Io(cause) if matches!(cause.kind(), ErrorKind::PermissionDenied | ErrorKind::NotFound) => {
-                    ". The node's user must be able to read the file; for a container, see docs/deployment.md#back-up-and-restore"
+                    ". The node's user must be able to read the file; for a container, see docs/backup.md#with-docker-compose"
                 }
                 _ => "",
             };

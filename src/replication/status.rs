@@ -1,6 +1,7 @@
 //! The state of a node and of its cluster, in both modes. `/health` and `/api/status` show parts of it: a new field
 //! is filled in where a mode makes its status, and written where the route does.
 
+pub(crate) mod advice;
 pub(crate) mod diagnosis;
 mod released;
 pub(crate) mod verdict;
@@ -24,6 +25,29 @@ pub(crate) struct ClusterView {
     pub write_quorum: Option<usize>,
     pub nodes: Vec<NodeView>,
     pub mode: ModeStatus,
+    /// What a starting leader of quorum mode waits for.
+    pub waits_for: Option<Obstacle>,
+}
+
+/// What keeps a node from serving, and the way out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Obstacle {
+    /// A clause, without advice.
+    pub cause: String,
+    /// Whole sentences. A command at their end has no full stop, so that it can be copied.
+    pub advice: String,
+}
+
+impl Obstacle {
+    pub(crate) fn new(cause: impl Into<String>, advice: impl Into<String>) -> Obstacle {
+        Obstacle { cause: cause.into(), advice: advice.into() }
+    }
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}. {}", self.cause, self.advice)
+    }
 }
 
 impl ClusterView {
@@ -281,5 +305,6 @@ pub(crate) fn led(write_quorum: usize, followers: &[NodeState]) -> ClusterView {
             backlog_bytes: 0,
             recovery: None,
         },
+        waits_for: None,
     }
 }

@@ -10,7 +10,7 @@ use clap::Args;
 use futures::future::join_all;
 use quorate_client::api::{Health, Recovery, Writes};
 
-use crate::cli::output::{printable, table};
+use crate::cli::output::{printable, table, without};
 use crate::cli::target::{
     BaseUrl, Effect, NodeRequest, QueryParams, TIMEOUT_DEFAULT, Target, as_line, ask, not_understood, parse,
     parse_timeout,
@@ -164,7 +164,9 @@ fn describe(url: &BaseUrl, health: &Health, own: &[Option<(BaseUrl, Health)>]) -
         text.extend([headline, detail].into_iter().chain(advice).map(|line| printable(line) + "\n"));
     }
     if let Some(quorum) = health.write_quorum {
-        let epoch = health.epoch.as_ref().map(|epoch| format!("; epoch {epoch}")).unwrap_or_default();
+        // The epoch of a leader that waits is not the one that a forced recovery names.
+        let epoch = health.epoch.as_ref().filter(|_| health.recovery.is_none());
+        let epoch = epoch.map(|epoch| format!("; epoch {epoch}")).unwrap_or_default();
         // A raft member that does not lead knows the quorum, and not how far the others are.
         if health.term.is_none() || !health.followers.is_empty() {
             text.push_str(&format!(
@@ -181,7 +183,8 @@ fn describe(url: &BaseUrl, health: &Health, own: &[Option<(BaseUrl, Health)>]) -
             number(health.last_applied)
         ));
     }
-    if let Some(message) = &health.message {
+    let said = health.writes.iter().flat_map(|writes| writes.advice.iter().chain([&writes.detail]));
+    if let Some(message) = health.message.as_deref().and_then(|message| without(message, said)) {
         text.push_str(&format!("\n{}: {message}\n", or_dash(&health.node_id)));
     }
     // A leader that starts knows of no mismatch, and may wait for the very follower that does.
@@ -195,11 +198,12 @@ fn describe(url: &BaseUrl, health: &Health, own: &[Option<(BaseUrl, Health)>]) -
         if !health.message.as_ref().is_some_and(|said| said.ends_with(message.as_str())) {
             text.push_str(&format!("\n{message}\n"));
         }
-        if overdue.unwrap_or(true) {
-            text.push_str(&format!(
-                "if they will never come back: quorate recover --accept-loss {epoch} --url {url}\n"
-            ));
+        // Later releases name the command themselves, where it would help.
+        let command = format!("quorate recover --accept-loss {epoch}");
+        if overdue.is_none() && !text.contains(&command) {
+            text.push_str(&format!("if they will never come back: {command}\n"));
         }
+        text = text.replace(&command, &format!("{command} --url {url}"));
     }
     text
 }
@@ -264,7 +268,7 @@ mod tests {
              leader  leader    recovering         7        -    http://l:1\n\
              f1      follower  up                 7        0    http://a:1\n\
              -       follower  down, no response  -        7    http://b:2\n\
-             \na write is acknowledged by 2 of 2 followers; epoch 9-0000000000000001\n\
+             \na write is acknowledged by 2 of 2 followers\n\
              \nleader: waits for http://b:2\n\
              if they will never come back: quorate recover --accept-loss 8-0000000000000001 --url http://l:1\n"
         );

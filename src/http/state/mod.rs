@@ -160,6 +160,7 @@ impl Api {
             store_free_bytes: self.replication.scarce_store_bytes(&self.memory),
             write_bytes_max: self.limits.max_body_bytes,
             has_faults: self.faults.as_ref().is_some_and(Faults::has_any),
+            listens_on_loopback: self.addr.ip().to_canonical().is_loopback(),
             leader: status.leader.as_ref().map(|leader| self.leader_view.report(leader)).unwrap_or_default(),
         });
         if let Some(DurabilityStatus::Leader(leader)) = self.replication.durability()

@@ -27,7 +27,8 @@ pub(crate) fn diagnose(error: &PeerError) -> String {
             format!("has a name that cannot be resolved ({}): check the address and the DNS", shortened(text))
         }
         PeerError::NotSent(Cause { kind: Some(CauseKind::ConnectionRefused), .. }) => {
-            "cannot be reached (connection refused): is the node running?".to_owned()
+            "cannot be reached (connection refused): is the node running, and listening there (HOST)?"
+                .to_owned()
         }
         PeerError::NotSent(Cause { text, .. }) => format!("cannot be reached: {}", shortened(text)),
         PeerError::NoResponse(text) => format!("does not respond: {}", shortened(text)),

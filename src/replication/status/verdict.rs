@@ -6,8 +6,10 @@
 use serde::{Deserialize, Serialize};
 
 use crate::replication::outcome::Unavailable;
+use crate::replication::quorum::recovery::recovery_quorum;
 use crate::replication::reason::Reason;
-use crate::replication::status::{ClusterView, Condition, ModeStatus, NodeState, NodeView, Role};
+use crate::replication::status::advice::remove_members;
+use crate::replication::status::{ClusterView, Condition, ModeStatus, NodeState, NodeView, Obstacle, Role};
 
 /// The lag from which a node that is up counts as behind. Less is usual under load.
 const LAG_BEHIND: u64 = 10_000;
@@ -74,6 +76,8 @@ pub(crate) struct Evidence {
     pub write_bytes_max: usize,
     /// Faults are injected into this node's messages.
     pub has_faults: bool,
+    /// This node's `HOST` is a loopback address.
+    pub listens_on_loopback: bool,
     /// What the leader has just said, if another node leads.
     pub leader: LeaderReport,
 }
@@ -125,6 +129,12 @@ impl Census {
         Some(Census { members, up, needed, is_raft })
     }
 
+    /// Returns true if a majority of the raft voters is up. It has every acknowledged write, and can change the
+    /// members.
+    fn has_majority(&self) -> bool {
+        self.is_raft && self.up > self.members / 2
+    }
+
     /// What a write needs, and how many more failures it survives.
     fn availability(&self) -> String {
         let Census { members, up, needed, is_raft } = *self;
@@ -145,6 +155,9 @@ impl Census {
         let promised = if is_raft { (needed - 1).min((members - 1) / 2) } else { needed };
         let more = if up < members { " more" } else { "" };
         match promised.saturating_sub(members - up) {
+            0 if members > 1 && self.has_majority() => {
+                "Acknowledged writes are safe: the members that are up have them all.".to_owned()
+            }
             0 if up == members => "An acknowledged write is lost with a single node.".to_owned(),
             0 if is_raft => {
                 "Acknowledged writes are safe if the missing members return with their data.".to_owned()
@@ -197,7 +210,7 @@ impl ClusterView {
         let is_short = census.up < census.needed;
         match &evidence.rejection {
             Some(Unavailable { reason: Reason::Recovering, message }) => {
-                return Writes::new(Stopped, REJECTED, sentence(message), Some(self.recovery_advice()));
+                return self.writes_in_recovery(message);
             }
             Some(Unavailable { reason: Reason::NoQuorum, .. }) if !is_short => {
                 let detail = "The leader cannot reach a majority of the members.".to_owned();
@@ -217,10 +230,10 @@ impl ClusterView {
         }
         if is_short && census.is_raft {
             let detail = format!("{detail} If this leader alone is cut off, the others elect another one.");
-            return Writes::new(Stopped, REJECTED, detail, self.repair_advice(evidence));
+            return Writes::new(Stopped, REJECTED, detail, self.repair_advice(census, evidence));
         }
         if is_short {
-            return Writes::new(Stopped, REJECTED, detail, self.repair_advice(evidence));
+            return Writes::new(Stopped, REJECTED, detail, self.repair_advice(census, evidence));
         }
         if let Some(free) = evidence.store_free_bytes {
             let (state, headline) = match free {
@@ -242,8 +255,8 @@ impl ClusterView {
                 return Writes::new(Working, "Writes work.", detail, None);
             }
             (0, 0) => ("something needs attention".to_owned(), self.message.as_deref().map(sentence)),
-            (0, behind) => (format!("{} behind", are(behind)), self.repair_advice(evidence)),
-            (down, _) => (format!("{} down", are(down)), self.repair_advice(evidence)),
+            (0, behind) => (format!("{} behind", are(behind)), self.repair_advice(census, evidence)),
+            (down, _) => (format!("{} down", are(down)), self.repair_advice(census, evidence)),
         };
         Writes::new(AtRisk, &format!("Writes work, but {headline}."), detail, advice)
     }
@@ -265,6 +278,10 @@ impl ClusterView {
                 );
                 stopped(detail, majority_advice(&evidence))
             }
+            // There may be no member to send them to. The message says what is missing.
+            (Some(Unavailable { reason: Reason::NoCluster, message }), _) => {
+                stopped(sentence(message), "See docs/deployment.md#how-a-raft-cluster-forms.".to_owned())
+            }
             (Some(Unavailable { message, .. }), _) => {
                 stopped(sentence(message), "Send writes to another member.".to_owned())
             }
@@ -280,16 +297,32 @@ impl ClusterView {
                 unknown(
                     "The leader does not respond.",
                     "Its last message is recent, but this node cannot get its status. It may have just failed.",
-                    "If this lasts, check that the leader can be reached at its ADVERTISE.",
+                    "If this lasts, check the leader's HOST and ADVERTISE, and the firewall.",
                 )
             }
             (None, LeaderReport::Missing) => unknown(
                 "No contact with the leader: writes have probably stopped.",
                 "Most likely the leader is down, and no other node takes writes in quorum mode. If only this follower is cut off, \
                  writes continue without it.",
-                "Start the leader: it recovers the data from its followers, so restart none of them.",
+                &self.leader_advice(&evidence),
             ),
         }
+    }
+
+    /// What to do for a follower of quorum mode that has no contact with a leader.
+    fn leader_advice(&self, evidence: &Evidence) -> String {
+        // A leader that has never used this follower may be running, and waiting for it.
+        let if_running = match (self.last_contact_ms, evidence.listens_on_loopback) {
+            (Some(_), _) => "",
+            (None, false) => " If it runs, its status says what it waits for.",
+            (None, true) => {
+                " If it runs, its status says what it waits for. From another machine it reaches this one only \
+                 with HOST=0.0.0.0 here."
+            }
+        };
+        format!(
+            "Start the leader: it recovers the data from its followers, so restart none of them.{if_running}"
+        )
     }
 
     fn down(&self) -> impl Iterator<Item = &NodeView> {
@@ -310,15 +343,16 @@ impl ClusterView {
     }
 
     /// What to do about the nodes that are down or behind.
-    fn repair_advice(&self, evidence: &Evidence) -> Option<String> {
+    fn repair_advice(&self, census: &Census, evidence: &Evidence) -> Option<String> {
         // Starting or reconnecting a node that responds would not help.
         let (failing, silent): (Vec<_>, Vec<_>) =
             self.down().partition(|node| node.missed_heartbeats == Some(0) && node.problem.is_some());
-        let down: Vec<&str> = silent.into_iter().map(NodeView::name).collect();
+        let down: Vec<&str> = silent.iter().map(|node| node.name()).collect();
         let behind: Vec<&str> = self.behind().map(NodeView::name).collect();
         let steps: Vec<String> = [
             evidence.has_faults.then(|| REMOVE_FAULTS.to_owned()),
             (!down.is_empty()).then(|| format!("Start or reconnect {}.", down.join(", "))),
+            self.replacement_advice(census, &silent),
             (!behind.is_empty()).then(|| format!("Wait for {} to catch up.", behind.join(", "))),
         ]
         .into_iter()
@@ -328,14 +362,36 @@ impl ClusterView {
         (!steps.is_empty()).then(|| steps.join(" "))
     }
 
-    fn recovery_advice(&self) -> String {
-        match &self.mode {
-            ModeStatus::Leader { recovery: Some(recovery), .. } if recovery.is_overdue => format!(
-                "Start the followers that it waits for. If their data is permanently lost: quorate recover --accept-loss {}",
-                recovery.epoch
-            ),
-            _ => "Wait for it, and start the followers that are down.".to_owned(),
+    /// What to do if the `silent` nodes will not return.
+    fn replacement_advice(&self, census: &Census, silent: &[&NodeView]) -> Option<String> {
+        if census.is_raft {
+            // A member is removed by itself once a successor of its name votes.
+            let is_unique = |name: &&str| self.nodes.iter().filter(|node| node.name() == *name).count() == 1;
+            let voters = silent.iter().filter(|node| counts(node, true)).map(|node| node.name());
+            return remove_members(&Vec::from_iter(voters.filter(is_unique)))
+                .filter(|_| census.has_majority());
         }
+        let which = match silent {
+            [] => return None,
+            [_] => "it",
+            _ => "one",
+        };
+        // With fewer followers, a restarted leader would wait for the missing ones.
+        let may_restart = census.up >= census.needed.max(recovery_quorum(census.members, census.needed));
+        let remedy = match may_restart {
+            true => "restart the leader with an empty follower in its place in FOLLOWERS",
+            false => "start an empty follower at its address",
+        };
+        Some(format!("If {which} will not return, {remedy}."))
+    }
+
+    /// The verdict of a leader of quorum mode that does not serve yet, and rejects writes with `message`.
+    fn writes_in_recovery(&self, message: &str) -> Writes {
+        let (detail, advice) = match &self.waits_for {
+            Some(Obstacle { cause, advice }) => (format!("The leader is recovering: {cause}."), &**advice),
+            None => (sentence(message), "Wait for it, and start the followers that are down."),
+        };
+        Writes::new(WritesState::Stopped, REJECTED, detail, Some(advice.to_owned()))
     }
 
     /// The advice on restarting a node now. `None` if this status cannot tell, because another node leads.
@@ -414,8 +470,31 @@ mod tests {
         );
         assert_eq!(
             short.advice.unwrap(),
-            "Start or reconnect http://node3:1, http://node4:1, http://node5:1."
+            "Start or reconnect http://node3:1, http://node4:1, http://node5:1. If one will not return, start an \
+             empty follower at its address."
         );
+    }
+
+    /// Keeps out advice that stops writes: the restarted leader would wait for the follower that is gone.
+    #[test]
+    fn a_restart_of_the_leader_is_advised_only_if_it_would_recover() {
+        use NodeState::{Down, Up};
+        let is_advised = |write_quorum| {
+            let rejection = (write_quorum > 2).then(|| Unavailable::new(Reason::FollowersDown, "too few"));
+            let evidence = Evidence { rejection, ..Evidence::default() };
+            led(write_quorum, &[Up, Up, Down]).writes(evidence).advice.unwrap().contains("restart the leader")
+        };
+        assert_eq!([1, 2, 3].map(is_advised), [false, true, false]);
+    }
+
+    #[test]
+    fn a_raft_majority_has_every_acknowledged_write() {
+        let durability = |up, needed, members| Census { members, up, needed, is_raft: true }.durability();
+        for (up, needed, members) in [(2, 2, 3), (2, 3, 3), (2, 2, 2), (3, 3, 4), (3, 3, 5)] {
+            assert!(durability(up, needed, members).contains("are safe:"), "{up} of {members}");
+        }
+        assert!(durability(2, 3, 4).contains("safe if the missing members return"));
+        assert!(durability(1, 1, 1).contains("lost with a single node"));
     }
 
     #[test]

@@ -124,7 +124,7 @@ fn a_follower_without_its_volume_counts_once_it_is_recorded_and_the_volume_vouch
         mount(&mut durable, 1, Some(1));
         mount(&mut durable, 3, Some(3));
         lead(&mut durable, &[1, 2, 3], 2);
-        let only_second = format!("what they hold: {}. Only if", durable.cluster.nodes[2].url());
+        let only_second = format!("Start or reconnect {}; if", durable.cluster.nodes[2].url());
         says(durable.leader(), &only_second);
         durable.cluster.restart(&[2]);
         durable.cluster.nodes.iter().for_each(|node| assert_eq!(value(node), "new"));

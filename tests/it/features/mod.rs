@@ -1,6 +1,7 @@
 //! One module for each feature, in both modes where it has both.
 
 pub(crate) mod addresses;
+mod advice;
 pub(crate) mod alerts;
 pub(crate) mod backup;
 mod backup_in_containers;

@@ -99,7 +99,10 @@ impl Survey {
         let survey = Survey::of(&client, status, &given).await;
         // The first node may be cut off from a leader that can be reached from here.
         let rank = |status: &Status| (status.is_leaders(), status.term);
-        let statuses = survey.responses().filter_map(|(_, own)| own.status.as_ref());
+        // A follower does not know a leader that still waits for it.
+        let unlisted = given.iter().filter(|_| !survey.is_raft() && !survey.status.is_leaders());
+        let responses = survey.responses().map(|(_, own)| own).chain(unlisted);
+        let statuses = responses.filter_map(|own| own.status.as_ref());
         let newer = statuses.filter(|status| status.is_leaders() && rank(status) > rank(&survey.status));
         match newer.max_by_key(|status| status.term).cloned() {
             Some(status) => Ok(Survey::of(&client, status, &given).await),

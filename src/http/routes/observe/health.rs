@@ -611,6 +611,7 @@ mod tests {
             last_contact_ms: None,
             write_quorum: Some(3),
             nodes: vec![own, follower(6)],
+            waits_for: None,
             mode: ModeStatus::Leader {
                 backlog_bytes: 0,
                 epoch: epoch(1),

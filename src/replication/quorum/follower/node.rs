@@ -444,6 +444,7 @@ impl FollowerNode {
             problem: None,
         };
         ClusterView {
+            waits_for: None,
             condition,
             message,
             role: Role::Follower,

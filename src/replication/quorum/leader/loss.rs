@@ -8,6 +8,8 @@ use crate::replication::backup::Lineage;
 use crate::replication::outcome::Unavailable;
 use crate::replication::quorum::recovery::Wait;
 use crate::replication::reason::Reason;
+use crate::replication::status::Obstacle;
+use crate::replication::status::advice::{force_recovery, start_followers};
 use crate::store::Version;
 use crate::wire::Epoch;
 
@@ -68,22 +70,28 @@ impl Shared {
             unmet.links.iter().filter(|link| may_have(link)).count() < unmet.needed
         };
         if is_out_of_reach(&own) {
-            let message = "too few of the followers that this leader began with are left: start those that are down, or restart this leader";
-            return Some(Wait::without_loss(adopted.data_epoch, Vec::new(), message.to_owned()));
+            let why = Obstacle::new(
+                "too few of the followers that it began with are left",
+                "Start those that are down, or restart the leader.",
+            );
+            return Some(Wait::without_loss(adopted.data_epoch, Vec::new(), why));
         }
         let QuorumRequirement { links, needed } = earlier.iter().find(is_out_of_reach)?;
         let missing: Vec<PeerUrl> =
             links.iter().filter(|link| !may_have(link)).map(|link| self.links()[*link].url.clone()).collect();
         let names: Vec<&str> = missing.iter().map(PeerUrl::as_str).collect();
         let data_epoch = adopted.data_epoch;
-        let message = format!(
+        let cause = format!(
             "{needed} of the {} followers of an earlier start must have the data before this one serves, or a later start could \
-             miss what is written now. Start those that do not respond: {}. If they will never come back, restart this leader, \
-             which may do without them, or else: quorate recover --accept-loss {data_epoch}",
-            links.len(),
-            names.join(", ")
+             miss what is written now",
+            links.len()
         );
-        Some(Wait { data_epoch, missing, is_overdue: true, is_loss: true, message })
+        let advice = format!(
+            "{} If they will never return, restart the leader, which may do without them, or else {}",
+            start_followers(&names.join(", ")),
+            force_recovery(data_epoch)
+        );
+        Some(Wait { data_epoch, missing, is_overdue: true, is_loss: true, why: Obstacle { cause, advice } })
     }
 
     /// Lets a leader that starts go on without the followers it waits for, giving up what only `epoch` may have held.
@@ -94,7 +102,7 @@ impl Shared {
             return refused("this leader waits for no follower: there is no loss to accept".to_owned());
         };
         if !wait.is_loss {
-            return refused(format!("accepting a loss would not help: {}", wait.message));
+            return refused(format!("accepting a loss would not help: {}", wait.why));
         }
         // A follower with data of a newer epoch may have answered since the operator looked. That data is not given up.
         if wait.data_epoch != epoch {

@@ -360,7 +360,7 @@ impl Shared {
 
     pub(super) fn recovery_message(&self, core: &Core) -> String {
         match self.waits_for(core) {
-            Some(wait) => format!("the leader is recovering: {}", wait.message),
+            Some(wait) => format!("the leader is recovering: {}", wait.why),
             None => "the leader is recovering: bringing enough followers up to date".into(),
         }
     }

@@ -54,7 +54,9 @@ impl Shared {
                     problem: self.problem_of(&core, link).map(str::to_owned),
                 }
             });
+        let wait = self.waits_for(&core);
         ClusterView {
+            waits_for: wait.as_ref().map(|wait| wait.why.clone()),
             condition,
             message,
             role: Role::Leader,
@@ -69,11 +71,11 @@ impl Shared {
                 delays: core.delays.status(),
                 snapshots: members.iter().map(|progress| progress.snapshots()).sum(),
                 snapshots_begun: core.snapshots,
-                recovery: self.waits_for(&core).map(|wait| RecoveryStatus {
+                recovery: wait.map(|wait| RecoveryStatus {
                     epoch: wait.data_epoch,
                     missing: wait.missing.iter().map(ToString::to_string).collect(),
                     is_overdue: wait.is_overdue,
-                    message: wait.message,
+                    message: wait.why.to_string(),
                 }),
             },
         }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::address::PeerUrl;
+use crate::replication::status::Obstacle;
 use crate::wire::{CompleteState, Epoch, Incarnation, Member};
 
 /// A follower's claim, in its response to an inquiry or to the request to promise the new epoch.
@@ -66,12 +67,12 @@ pub(crate) struct Wait {
     /// Accepting a loss would end it.
     pub is_loss: bool,
     /// For people.
-    pub message: String,
+    pub why: Obstacle,
 }
 
 impl Wait {
     /// One that accepting a loss would not end.
-    pub(crate) fn without_loss(data_epoch: Epoch, missing: Vec<PeerUrl>, message: String) -> Wait {
-        Wait { data_epoch, missing, is_overdue: false, is_loss: false, message }
+    pub(crate) fn without_loss(data_epoch: Epoch, missing: Vec<PeerUrl>, why: Obstacle) -> Wait {
+        Wait { data_epoch, missing, is_overdue: false, is_loss: false, why }
     }
 }

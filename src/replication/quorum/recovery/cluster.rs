@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::claim::{Answers, Wait, distinct, holders, list, newest};
 use crate::address::PeerUrl;
+use crate::replication::status::Obstacle;
+use crate::replication::status::advice::start_followers;
 use crate::wire::{CompleteState, Epoch, Incarnation, Membership, Origin};
 
 /// The followers of this leader's cluster, and what they claim.
@@ -18,6 +20,8 @@ pub(super) struct Cluster {
     pub answers: Answers,
     /// Those that it must leave alone, with the reason.
     pub barred: BTreeMap<PeerUrl, String>,
+    /// Those of them whose data has another `CLUSTER_NAME`.
+    pub misnamed: BTreeSet<PeerUrl>,
 }
 
 impl Cluster {
@@ -29,10 +33,9 @@ impl Cluster {
             if let Some((own, other)) = new.name().zip(state.memberships.last().and_then(Membership::name))
                 && own != other
             {
-                let problem = format!(
-                    "holds data of CLUSTER_NAME {other:?}, not {own:?}: check both the name and its DATA_DIR"
-                );
+                let problem = format!("holds data of CLUSTER_NAME {other:?}, not {own:?}");
                 cluster.barred.insert(url.clone(), problem);
+                cluster.misnamed.insert(url.clone());
             }
         }
         responses.retain(|url, _| !cluster.barred.contains_key(url));
@@ -68,11 +71,11 @@ impl Cluster {
     fn leave_others_alone(&mut self, followers: &[PeerUrl]) -> Result<(), Wait> {
         let others = list(holders(&self.answers).map(|(url, _)| url).filter(|url| !followers.contains(url)));
         if let Some(state) = newest(&self.answers).filter(|_| !others.is_empty()) {
-            let message = format!(
-                "FOLLOWERS hold data of a cluster that has gone on without them, at {others}. To lead that cluster, put one of its \
-                 followers into FOLLOWERS. To begin a new one, use empty followers"
+            let why = Obstacle::new(
+                format!("FOLLOWERS hold data of a cluster that has gone on without them, at {others}"),
+                "To lead that cluster, put one of its followers into FOLLOWERS. To begin a new one, use empty followers.",
             );
-            return Err(Wait::without_loss(state.data_epoch, Vec::new(), message));
+            return Err(Wait::without_loss(state.data_epoch, Vec::new(), why));
         }
         self.answers.retain(|url, _| followers.contains(url));
         Ok(())
@@ -122,11 +125,11 @@ fn choose_cluster(followers: &[PeerUrl], responses: &Answers) -> Result<Option<I
         return Err(undecided(responses));
     }
     let silent = Vec::from_iter(silent.into_iter().cloned());
-    let message = format!(
-        "too few of FOLLOWERS have responded to tell which cluster this is. Start these, or take them out of FOLLOWERS: {}",
-        list(&silent)
+    let why = Obstacle::new(
+        "too few of FOLLOWERS have responded to tell which cluster this is",
+        format!("{} Take those that will not return out of FOLLOWERS.", start_followers(&list(&silent))),
     );
-    Err(Wait::without_loss(Epoch::ZERO, silent, message))
+    Err(Wait::without_loss(Epoch::ZERO, silent, why))
 }
 
 /// The latest history of `cluster` that may replace what `followers` hold of it. There is none after a split brain.
@@ -152,10 +155,10 @@ fn undecided(responses: &Answers) -> Wait {
             state.origin().history().map_or_else(|| "without an id".to_owned(), |id| id.to_string());
         format!("{url} has history {history} up to version {}", state.applied_through)
     });
-    let message = format!(
-        "the followers hold data of different clusters or histories ({}): check their addresses and directories, or take the wrong ones \
-         out of FOLLOWERS",
-        claims.collect::<Vec<_>>().join(", ")
+    let claims = Vec::from_iter(claims).join(", ");
+    let why = Obstacle::new(
+        format!("the followers hold data of different clusters or histories ({claims})"),
+        "Check their addresses and directories, or take the wrong ones out of FOLLOWERS.",
     );
-    Wait::without_loss(Epoch::ZERO, Vec::new(), message)
+    Wait::without_loss(Epoch::ZERO, Vec::new(), why)
 }

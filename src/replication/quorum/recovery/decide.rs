@@ -26,8 +26,15 @@ use super::cluster::Cluster;
 use super::lineage::{is_overlooked, lineage};
 use super::members::{Seat, count, seats};
 use crate::address::PeerUrl;
+use crate::replication::status::Obstacle;
+use crate::replication::status::advice::{force_recovery, start_followers};
 use crate::store::Version;
 use crate::wire::{CompleteState, Epoch, Membership, Origin};
+
+/// The advice while `RECOVERY_WAIT` lasts.
+const BE_PATIENT: &str = "Wait for it, and start the followers that are down.";
+const ONE_NODE_TWICE: &str = "two addresses in FOLLOWERS lead to the same node, or to copies of one DATA_DIR";
+const LIST_ONCE: &str = "List each follower once.";
 
 /// From what the leader builds its store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,16 +97,15 @@ pub(super) fn decide(
         let lack = (unvouched.or(stale.filter(|lack| !lack.missing.is_empty())))
             .or_else(|| requirements.iter().find_map(|old| lack_of_committers(old, answers)));
         if let Some(Lack { what, missing }) = lack {
-            let message = match waited {
-                true => format!("{what}. {}", advice(&missing, answers, data_epoch)),
-                false => format!("{what}; waiting for {}", list(&missing)),
-            };
-            return Err(Wait { data_epoch, missing, is_overdue: waited, is_loss: true, message });
+            let advice = if waited { advice(&missing, cluster, data_epoch) } else { BE_PATIENT.to_owned() };
+            let why = Obstacle::new(what, advice);
+            return Err(Wait { data_epoch, missing, is_overdue: waited, is_loss: true, why });
         }
         // The others may hold writes that were acknowledged at a smaller `quorum`.
         if !waited && unanswered.iter().any(|url| !cluster.barred.contains_key(url)) {
-            let message = "enough followers responded; waiting RECOVERY_WAIT for the others".to_owned();
-            return Err(Wait { data_epoch, missing: unanswered, is_overdue: false, is_loss: true, message });
+            let why =
+                Obstacle::new("enough followers responded, and the others have RECOVERY_WAIT", BE_PATIENT);
+            return Err(Wait { data_epoch, missing: unanswered, is_overdue: false, is_loss: true, why });
         }
         check_overlooked(answers, &lineage, data_epoch)?;
     }
@@ -196,19 +202,16 @@ fn lack_of_committers(old: &Membership, answers: &Answers) -> Option<Lack> {
 }
 
 /// Advice about followers that do not answer or have lost their memory: the mildest remedy first.
-fn advice(missing: &[PeerUrl], answers: &Answers, data_epoch: Epoch) -> String {
-    let first = match list(missing.iter().filter(|url| !answers.contains_key(url))) {
+fn advice(missing: &[PeerUrl], cluster: &Cluster, data_epoch: Epoch) -> String {
+    let is_silent = |url: &&PeerUrl| !cluster.answers.contains_key(url) && !cluster.barred.contains_key(url);
+    let first = match list(missing.iter().filter(is_silent)) {
         silent if silent.is_empty() => format!(
-            "These hold nothing, or run on another directory than the cluster has recorded; mount that one if it exists: {}",
+            "These hold nothing, or run on another directory than the cluster has recorded; mount that one if it exists: {}.",
             list(missing)
         ),
-        silent => format!(
-            "First bring back those that do not respond: reconnect or resume the ones that still run, they have kept what they hold: {silent}"
-        ),
+        silent => start_followers(&silent),
     };
-    format!(
-        "{first}. Only if what the missing ones held is permanently lost, give it up: quorate recover --accept-loss {data_epoch}"
-    )
+    format!("{first} Only if their data is permanently lost, {}", force_recovery(data_epoch))
 }
 
 /// Fails if going on from `data_epoch` would overwrite what an earlier start has overlooked.
@@ -218,11 +221,16 @@ fn check_overlooked(answers: &Answers, lineage: &[(Epoch, u64)], data_epoch: Epo
     if holding.is_empty() {
         return Ok(());
     }
-    let message = format!(
-        "an earlier leader began with directories that had been replaced, and without the writes at {holding}. To keep those, \
-         mount the newer directories again. To give them up: quorate recover --accept-loss {data_epoch}"
+    let why = Obstacle::new(
+        format!(
+            "an earlier leader began with directories that had been replaced, and without the writes at {holding}"
+        ),
+        format!(
+            "To keep those, mount the newer directories again. To give them up, {}",
+            force_recovery(data_epoch)
+        ),
     );
-    Err(Wait { data_epoch, missing: Vec::new(), is_overdue: true, is_loss: true, message })
+    Err(Wait { data_epoch, missing: Vec::new(), is_overdue: true, is_loss: true, why })
 }
 
 /// All that have responded are blank. That makes a new cluster only once every follower has.
@@ -233,25 +241,27 @@ fn check_first_start(
     waited: bool,
 ) -> Result<(), Wait> {
     let (count, data_epoch) = (new.followers.len(), Epoch::ZERO);
-    let mut message = match (unanswered.len(), distinct(&new.followers, answers)) {
+    let cause = match (unanswered.len(), distinct(&new.followers, answers)) {
         (0, nodes) if nodes == count => return Ok(()),
-        (0, _) => "two addresses in FOLLOWERS lead to the same node, or to copies of one DATA_DIR: give each follower once".to_owned(),
+        (0, _) => ONE_NODE_TWICE.to_owned(),
         (_, 0) => "no follower has responded yet".to_owned(),
-        _ => format!("every follower that responded is blank: this is a first start only if all {count} respond"),
+        _ => format!(
+            "every follower that responded is blank: this is a first start only if all {count} respond"
+        ),
     };
-    if waited && !unanswered.is_empty() {
-        message += &format!(
-            ". Start those that do not respond, or see in /health why they do not: {}",
-            list(unanswered)
-        );
+    let start = start_followers(&list(unanswered));
+    let advice = match () {
+        () if unanswered.is_empty() => LIST_ONCE.to_owned(),
+        () if !waited => BE_PATIENT.to_owned(),
         // Without any follower nothing can be written, and the data of those that are merely not started yet would be given up.
-        if !answers.is_empty() {
-            message += &format!(
-                ". Only if they will never come back, and what they may hold may be lost: quorate recover --accept-loss {data_epoch}"
-            );
-        }
-    }
-    Err(Wait { data_epoch, missing: unanswered.to_vec(), is_overdue: waited, is_loss: true, message })
+        () if answers.is_empty() => start,
+        () => format!(
+            "{start} Only if they will never return, and what they may hold may be lost, {}",
+            force_recovery(data_epoch)
+        ),
+    };
+    let why = Obstacle::new(cause, advice);
+    Err(Wait { data_epoch, missing: unanswered.to_vec(), is_overdue: waited, is_loss: true, why })
 }
 
 fn check_write_quorum(new: &Membership, answers: &Answers, data_epoch: Epoch) -> Result<(), Wait> {
@@ -260,11 +270,11 @@ fn check_write_quorum(new: &Membership, answers: &Answers, data_epoch: Epoch) ->
         return Ok(());
     }
     let missing = Vec::from_iter(new.followers.iter().filter(|url| !answers.contains_key(url)).cloned());
-    let why = match missing.is_empty() {
-        true => ": two addresses lead to one node, or to copies of one DATA_DIR".to_owned(),
-        false => format!(". Start these, or see in /health why they cannot: {}", list(&missing)),
-    };
     let (count, quorum) = (new.followers.len(), new.write_quorum);
-    let message = format!("{usable} of {count} followers can be used, and WRITE_QUORUM is {quorum}{why}");
-    Err(Wait::without_loss(data_epoch, missing, message))
+    let cause = format!("{usable} of {count} followers can be used, and WRITE_QUORUM is {quorum}");
+    let why = match missing.is_empty() {
+        true => Obstacle::new(format!("{cause}: {ONE_NODE_TWICE}"), LIST_ONCE),
+        false => Obstacle::new(cause, start_followers(&list(&missing))),
+    };
+    Err(Wait::without_loss(data_epoch, missing, why))
 }

@@ -9,6 +9,7 @@ mod cluster;
 pub(crate) mod decide;
 mod lineage;
 mod members;
+mod mismatch;
 mod record;
 mod run;
 #[cfg(test)]

@@ -24,6 +24,7 @@ use super::addition::Additions;
 use super::claim::{Answers, Wait};
 use super::cluster::Cluster;
 use super::decide::{Adoption, decide};
+use super::mismatch::{Mismatch, explain};
 use super::record::Start;
 use crate::address::PeerUrl;
 use crate::observe::REPEATED;
@@ -56,6 +57,8 @@ struct Recovery<'a> {
     settings: Membership,
     stages: BTreeMap<PeerUrl, Stage>,
     answers: Answers,
+    /// The followers that reject this leader for a setting.
+    mismatches: BTreeMap<PeerUrl, Mismatch>,
     /// What each of them knows of the keys that expire.
     ages: BTreeMap<PeerUrl, Ages>,
     /// What they know of outages, from the leader whose data they hold.
@@ -80,6 +83,7 @@ impl<'a> Recovery<'a> {
             settings: Membership { roster, ..shared.membership.clone() },
             stages: BTreeMap::new(),
             answers: BTreeMap::new(),
+            mismatches: BTreeMap::new(),
             ages: BTreeMap::new(),
             graces: BTreeMap::new(),
             outbids: 0,
@@ -130,9 +134,10 @@ impl<'a> Recovery<'a> {
 
     /// Returns the decision, unless it lacks promises, and the followers whose stage has changed, which are to be asked.
     fn decide(&mut self, waited: bool) -> (Option<Result<Adoption, Wait>>, Vec<PeerUrl>) {
+        let followers = &self.settings.followers;
         let cluster = match Cluster::of(&self.settings, self.answers.clone()) {
             Ok(cluster) => cluster,
-            Err(wait) => return (Some(Err(wait)), Vec::new()),
+            Err(wait) => return (Some(Err(explain(wait, followers, None, &self.mismatches))), Vec::new()),
         };
         for (url, problem) in &cluster.barred {
             self.record(url, |progress| _ = progress.refuses(problem.clone()));
@@ -141,11 +146,8 @@ impl<'a> Recovery<'a> {
             cluster.asked.iter().filter(|url| !self.stages.contains_key(url)).cloned().collect();
         self.stages.extend(to_ask.iter().map(|url| (url.clone(), Stage::Inquiring)));
         let accepted = self.shared.core.lock().accepted_loss;
-        let decision = decide(&self.settings, &cluster, waited, accepted).map_err(|wait| {
-            // They come first, because the rest of the message counts them as silent.
-            let barred = cluster.barred.iter().map(|(url, problem)| format!("{url} {problem}; "));
-            Wait { message: barred.chain([wait.message]).collect(), ..wait }
-        });
+        let decision = decide(&self.settings, &cluster, waited, accepted)
+            .map_err(|wait| explain(wait, followers, Some(&cluster), &self.mismatches));
         let Ok(adoption) = &decision else { return (Some(decision), to_ask) };
         // Any id makes a directory reject that was exchanged for a foreign one since its answer.
         let origin = adoption.origin_of(self.epoch);
@@ -168,9 +170,9 @@ impl<'a> Recovery<'a> {
     fn report(&self, wait: Wait) {
         let mut core = self.shared.core.lock();
         // The missing followers change with every answer. A line is logged when the reason changes.
-        if core.waiting_for.as_ref().is_none_or(|last| last.message != wait.message) {
+        if core.waiting_for.as_ref().is_none_or(|last| last.why != wait.why) {
             let missing: Vec<&str> = wait.missing.iter().map(PeerUrl::as_str).collect();
-            tracing::info!(missing = missing.join(","), "recovering: {}", wait.message);
+            tracing::info!(missing = missing.join(","), "recovering: {}", wait.why);
         }
         core.waiting_for = Some(wait);
     }

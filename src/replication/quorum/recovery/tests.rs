@@ -93,10 +93,11 @@ fn accept_loss_is_advised_only_as_the_last_resort() {
     {
         for waited in [false, true] {
             let Err(wait) = decide_all(&new, answers.clone(), waited) else { panic!("it waits") };
-            let (message, loss) = (&wait.message, wait.message.find("--accept-loss"));
+            let message = wait.why.to_string();
+            let loss = message.find("--accept-loss");
             let is_spoken_of = waited && !answers.is_empty();
             assert_eq!((wait.is_overdue, loss.is_some()), (waited, is_spoken_of), "{message}");
-            let mild = ["Start those", "First bring back", "hold nothing"];
+            let mild = ["Start or reconnect", "hold nothing"];
             let mild = mild.iter().find_map(|words| message.find(words));
             assert!(!waited || mild.is_some() && (loss.is_none() || mild < loss), "{message}");
         }
@@ -286,7 +287,7 @@ fn stale_followers_do_not_stand_in_for_one_that_may_hold_memory_writes() {
     let m = [new.clone()];
     let two = vec![holder(0, 9, 5, &m), stale(holder(1, 9, 4, &m))];
     let Err(wait) = decide_all(&new, two.clone(), true) else { panic!("the third may have more") };
-    assert!(wait.message.contains("every disk write") && wait.missing == [url(2)], "{wait:?}");
+    assert!(wait.why.cause.contains("every disk write") && wait.missing == [url(2)], "{wait:?}");
     assert_eq!(lost_above(decide_all(&new, [two, vec![holder(2, 9, 7, &m)]].concat(), true)), None);
     let older = vec![holder(0, 10, 5, &m), stale(holder(1, 9, 4, &m))];
     assert_eq!(lost_above(decide_all(&new, older, true)), None, "it never counted in epoch 10");

@@ -20,6 +20,8 @@ use crate::observe::REPEATED;
 use crate::replication::outcome::MemberView;
 use crate::replication::raft::network::addresses::Sender;
 use crate::replication::raft::network::message::{InviteReply, InviteRequest, JoinReply, JoinRequest};
+use crate::replication::status::advice::remove_members;
+use crate::replication::status::{NodeState, NodeView, Role};
 use crate::tasks::Tasks;
 use crate::wire::{Build, NAME_TAKEN, NO_CLUSTER, Refusal, RefusalReason};
 
@@ -67,12 +69,19 @@ impl Admission {
                 "the data of {} belongs to cluster {other}, this is {cluster_id}: check PEERS and DATA_DIR there",
                 request.node_id
             );
-            let who = format!("{} at {}", request.node_id, request.url);
-            self.cluster.peers.notice_foreign(Some(other), &who);
+            peers.notice_cluster(Some(other), &request.node_id, &request.url);
             return Err(Refusal::new(RefusalReason::WrongCluster, message));
         }
         if request.cluster_id.is_none() {
             cluster_name::check(request.cluster_name.as_deref(), peers.cluster_name.as_deref())?;
+            // The messages for the new node would come back to this one.
+            if request.url == peers.at.url.as_str() {
+                let message = format!(
+                    "{} has the address {} too: give each node its own ADVERTISE",
+                    peers.node_id, request.url
+                );
+                return Err(Refusal::new(RefusalReason::WrongCluster, message));
+            }
         }
         if request.start.is_none() {
             peers.versions.check_sender(&Build::protocol_1())?;
@@ -203,7 +212,17 @@ async fn admit(cluster: &Cluster, request: JoinRequest) -> Result<(), String> {
         .map_err(|_| "it does not catch up".to_owned())??;
     changes::promote(cluster, storage_id).await?;
     tracing::info!(member = member.node_id, url = member.url, "a learner became a voter");
-    remove_replaced(cluster).await
+    remove_replaced(cluster).await?;
+    // The new voter may be meant as their successor.
+    let mut down = cluster.followers();
+    down.retain(|node| {
+        node.role == Role::Follower && node.state == NodeState::Down && node.problem.is_some()
+    });
+    let names = Vec::from_iter(down.iter().map(NodeView::name).filter(|name| *name != member.node_id));
+    if let Some(advice) = remove_members(&names) {
+        tracing::warn!("{} has joined, and does not replace {}. {advice}", member.node_id, names.join(", "));
+    }
+    Ok(())
 }
 
 /// Completes when the learner holds nearly all of the leader's log. Fails if it is removed meanwhile, or does not answer.

@@ -90,7 +90,8 @@ fn decide(
         };
         return NextStep::Wait(format!(
             "{setting} forms a cluster once all nodes of PEERS have reported that they belong to none, and these do not \
-             respond: {}; start them, or take those that will not return out of PEERS",
+             respond: {}; start them, check HOST and ADVERTISE on those that run, or take those that will not return \
+             out of PEERS",
             silent.join(", ")
         ));
     }

@@ -18,6 +18,7 @@ use futures::future::join_all;
 use super::named;
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::types::StorageId;
+use crate::replication::status::advice::leave_loopback;
 use crate::replication::status::diagnosis::diagnose;
 
 /// Why a member is missing although a node answers at its address: the member lost its data, or has moved.
@@ -71,6 +72,35 @@ pub(crate) async fn greet_all(cluster: &Cluster) -> Greeted {
         }
     }
     greeted
+}
+
+/// Asks the nodes of `PEERS` for their clusters, if this node is alone in its own or has heard of another. Nodes
+/// that have each formed one exchange no other messages, and would all be healthy.
+pub(super) async fn look_for_other_clusters(cluster: &Cluster) {
+    let peers = &cluster.peers;
+    if cluster.members().len() > 1 && peers.foreign_cluster().is_none() {
+        return;
+    }
+    let named = named::find(peers, &cluster.settings.member.peers).await.urls;
+    let others = named.iter().filter(|url| **url != peers.at.url);
+    for reply in join_all(others.map(|url| peers.greet(url.as_str(), true))).await.into_iter().flatten() {
+        peers.notice_cluster(
+            reply.from.cluster_id.as_deref(),
+            &reply.from.node_id,
+            reply.from.at.url.as_str(),
+        );
+    }
+}
+
+/// The setting that keeps the nodes of `PEERS` from reaching this one, if it is on loopback and they are not.
+pub(super) fn loopback_problem(cluster: &Cluster) -> Option<String> {
+    leave_loopback(cluster.peers.listens_on_loopback, &cluster.peers.at.url, &cluster.settings.member.peers)
+}
+
+/// The same for a node that is the only voter although it expects more: it can form a cluster that nobody can join.
+pub(crate) fn founder_problem(cluster: &Cluster) -> Option<String> {
+    let problem = loopback_problem(cluster).filter(|_| cluster.settings.member.expect_nodes > Some(1))?;
+    (cluster.members().iter().filter(|member| member.is_voter).count() == 1).then_some(problem)
 }
 
 impl Greeted {

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::super::cluster::Cluster;
 use super::super::types::StorageId;
 use super::bootstrap::form_if_first;
-use super::discovery::greet_all;
+use super::discovery::{founder_problem, greet_all, look_for_other_clusters, loopback_problem};
 use super::named;
 use super::replicas::{ABOUT_VOTER, check_kind};
 use super::status::removed;
@@ -33,6 +33,8 @@ const JOIN_PAUSE: Duration = Duration::from_millis(200);
 const REPEATS_LOGGED: u32 = 5;
 /// The interval at which a member checks that it still has contact with a leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval of [`look_for_other_clusters`].
+const CLUSTER_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// This node was removed from its cluster.
 struct Removed;
@@ -44,7 +46,7 @@ pub(in super::super) async fn join(cluster: Arc<Cluster>, database: Arc<Database
         return disable_elections(&cluster);
     }
     let (mut last_outcome, mut repeats, mut greeted_at) = (String::new(), 0, None);
-    let mut missing = MissingMembers::default();
+    let (mut missing, mut looked_at) = (MissingMembers::default(), Instant::now());
     if cluster.peers.cluster_id().is_some() {
         // It has just formed its cluster, or has come back. Most likely there is nothing to ask for.
         let _ = timeout(JOIN_PAUSE, joins_at(&cluster, &url)).await;
@@ -79,6 +81,10 @@ pub(in super::super) async fn join(cluster: Arc<Cluster>, database: Arc<Database
         // A leader corrects its own address.
         if leader.is_some_and(|leader| is_in || leader.is_self) {
             cluster.peers.update_status(|status| status.waits_for = None);
+            if looked_at.elapsed() >= CLUSTER_CHECK_INTERVAL {
+                look_for_other_clusters(&cluster).await;
+                looked_at = Instant::now();
+            }
             sleep(LEADER_CHECK_INTERVAL).await;
             continue;
         }
@@ -87,6 +93,9 @@ pub(in super::super) async fn join(cluster: Arc<Cluster>, database: Arc<Database
         if was_outside && cluster.peers.cluster_id().is_some() {
             // It has formed one, as its only voter.
             let _ = timeout(JOIN_PAUSE, joins_at(&cluster, &url)).await;
+            if let Some(problem) = founder_problem(&cluster) {
+                tracing::warn!("{problem}");
+            }
             continue;
         }
         let outcome = match ask_all(&cluster, &database, &url).await {
@@ -104,9 +113,14 @@ pub(in super::super) async fn join(cluster: Arc<Cluster>, database: Arc<Database
         let waits_for = match outcome.is_empty() {
             false => Some(outcome.clone()),
             true => (!has_leader && repeats >= REPEATS_LOGGED).then(|| {
-                format!("a leader admits this node, but no message of it arrives at {url}: check ADVERTISE")
+                format!("a leader admits this node, but no message of it arrives at {url}: check HOST and ADVERTISE")
             }),
         };
+        // First, because it may be the cause of the rest.
+        let waits_for = waits_for.map(|what| match loopback_problem(&cluster) {
+            Some(problem) if !cluster.peers.was_member() => format!("{problem}. Besides, {what}"),
+            _ => what,
+        });
         if let Some(waits_for) = &waits_for
             && repeats == REPEATS_LOGGED
             && (outcome.is_empty() || !cluster.peers.was_member())
@@ -196,11 +210,14 @@ async fn ask_all(cluster: &Cluster, database: &Database, url: &str) -> Result<St
             Err(error) => Some(format!("{other} {}", diagnose(&error))),
         };
     }
-    Ok(outcome.unwrap_or_else(|| {
-        "none of PEERS belongs to a cluster yet: start all of the nodes with EXPECT_NODES, or one of them, once, with \
-         BOOTSTRAP=1, and the others will join it"
-            .to_owned()
-    }))
+    let advice = match cluster.peers.willing.is_some() || cluster.peers.cluster_id().is_some() {
+        true => "no other node of PEERS admits this one yet",
+        false => {
+            "none of PEERS belongs to a cluster yet: start all of the nodes with EXPECT_NODES, or one of them, once, with \
+             BOOTSTRAP=1, and the others will join it"
+        }
+    };
+    Ok(outcome.unwrap_or_else(|| advice.to_owned()))
 }
 
 /// How far a request to join has got.

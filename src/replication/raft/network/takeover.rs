@@ -76,7 +76,7 @@ async fn is_unreachable(cluster: &Cluster, leader: &Leader) -> bool {
     }
     tracing::warn!(
         target: REPEATED,
-        "the leader {} reaches this member, but cannot be called at {}: check the firewall and its ADVERTISE",
+        "the leader {} reaches this member, but cannot be called at {}: check the firewall, and its HOST and ADVERTISE",
         leader.node_id,
         leader.url
     );

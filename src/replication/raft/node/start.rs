@@ -92,7 +92,7 @@ pub(crate) async fn start(
 ) -> Result<MemberShared, StartError> {
     let folder = settings.member.data_dir.clone();
     let failed = |error: String| StartError::Load { folder: folder.display().to_string(), error };
-    let Joining { is_replica, lookup, cluster_name } = joining;
+    let Joining { is_replica, lookup, cluster_name, listens_on_loopback } = joining;
     // The settings of a program that embeds a node were checked without the `VOTER` of its environment.
     if is_replica
         && (settings.member.peers.is_empty() || settings.member.bootstrap || settings.restore.is_some())
@@ -129,6 +129,7 @@ pub(crate) async fn start(
         let mut peers =
             Peers::new(own_node(identity), env.transport.clone(), settings.rpc_timeout(), lease, rows);
         peers.is_replica = is_replica;
+        peers.listens_on_loopback = listens_on_loopback;
         peers.lookup.clone_from(&lookup);
         peers.cluster_name.clone_from(&cluster_name);
         peers

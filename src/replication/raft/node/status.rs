@@ -14,6 +14,7 @@ use crate::replication::outcome::millis;
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::cluster::timing::{round_trip_max, sync_time};
 use crate::replication::raft::membership::check_status;
+use crate::replication::raft::membership::discovery::founder_problem;
 use crate::replication::raft::network::peers::MembershipStatus;
 use crate::replication::raft::types::{StorageId, Types};
 use crate::replication::reason::Reason;
@@ -74,6 +75,7 @@ impl MemberShared {
             write_quorum,
             nodes: nodes(&self.cluster, &metrics, role, followers, leader.is_some(), last_contact_ms),
             leader,
+            waits_for: None,
             mode: ModeStatus::Member(Box::new(MemberStatus {
                 term: metrics.current_term,
                 leader_changes: self.cluster.leader_changes.load(Ordering::Relaxed),
@@ -124,10 +126,9 @@ impl MemberShared {
         if let Some(problem) = self.cluster.stalled_disk() {
             return Some(problem);
         }
-        if let Some((cluster_id, who)) = self.cluster.peers.foreign_cluster() {
-            return Some(format!(
-                "{who} belongs to another cluster, {cluster_id}: check PEERS and DATA_DIR on both sides"
-            ));
+        let foreign = self.cluster.peers.foreign_cluster().map(|(_, problem)| problem);
+        if let Some(problem) = foreign.or_else(|| founder_problem(&self.cluster)) {
+            return Some(problem);
         }
         let down: Vec<_> = followers.iter().filter(|follower| follower.state == NodeState::Down).collect();
         let has_majority =

@@ -34,6 +34,8 @@ pub struct Joining {
     pub(crate) lookup: Option<Lookup>,
     /// `CLUSTER_NAME`
     pub cluster_name: Option<String>,
+    /// `HOST` is a loopback address.
+    pub(crate) listens_on_loopback: bool,
 }
 
 /// What it takes to find the nodes behind a DNS name.

@@ -1,17 +1,22 @@
 //! Whether the nodes respond, and whether writes survive one more failure.
 
-use quorate_client::api::{Member, Writes};
+use quorate_client::api::{Health, Member, Writes};
 
 use super::{no_leader, too_old};
 use crate::cli::commands::doctor::report::{Check, Finding, Level, SEE_NODES};
 use crate::cli::commands::doctor::survey::Survey;
+use crate::cli::output::without;
+use crate::replication::status::advice::MERGE_CLUSTERS;
+
+const SEE_WRITES: &str = "See the writes check.";
 
 pub(super) fn nodes(survey: &Survey) -> Check {
     let mut findings = Vec::new();
     if !survey.status.is_leaders() {
         let advice = match survey.is_raft() {
+            true if !survey.status.nodes.iter().any(Member::is_voter) => SEE_WRITES,
             true => "Start or reconnect a majority of the voters.",
-            false => "Start the leader, or replace it with quorate promote.",
+            false => "If it runs, add it to --url. Otherwise start it, or replace it with quorate promote.",
         };
         findings.push(Finding::new(Level::Bad, "no leader is found", advice));
     }
@@ -22,9 +27,7 @@ pub(super) fn nodes(survey: &Survey) -> Check {
         let detail =
             format!("the nodes belong to different clusters: {}", Vec::from_iter(clusters).join("; "));
         let advice = match survey.is_raft() {
-            true => {
-                "Check --url and PEERS. Back up a node that has formed a cluster of its own, then let it join with an empty DATA_DIR."
-            }
+            true => MERGE_CLUSTERS,
             false => "Check --url, FOLLOWERS and each follower's DATA_DIR.",
         };
         findings.push(Finding::new(Level::Bad, detail, advice));
@@ -34,10 +37,10 @@ pub(super) fn nodes(survey: &Survey) -> Check {
     for node in missing.into_iter().chain(responding) {
         let (detail, advice) = match &node.own {
             Ok(own) if own.health.status == "healthy" => continue,
-            Ok(own) => (
-                own.health.message.clone().unwrap_or_else(|| own.health.status.clone()),
-                "See the log of a node that is not healthy.",
-            ),
+            Ok(own) => {
+                findings.push(unhealthy(survey, &own.health).at(node.name()));
+                continue;
+            }
             Err(why) if survey.status.is_leaders() && node.member.state != "down" => (
                 format!("in contact with the cluster, but not from here ({why})"),
                 "Set its ADVERTISE_CLIENT, or add its address to --url; all nodes need the same tokens and CA.",
@@ -58,12 +61,33 @@ pub(super) fn nodes(survey: &Survey) -> Check {
     Check::new("nodes", summary, findings)
 }
 
+/// What a node that is not healthy says, without what the check `writes` or the advice repeats.
+fn unhealthy(survey: &Survey, health: &Health) -> Finding {
+    let message = health.message.as_ref().unwrap_or(&health.status);
+    if let Some(other) = &health.foreign_cluster {
+        // A worse problem takes its place in the message.
+        let detail = without(message, [MERGE_CLUSTERS]).filter(|detail| detail.contains(other));
+        let detail =
+            detail.unwrap_or_else(|| format!("it has contact with another cluster, {other}; {message}"));
+        return Finding::new(Level::Bad, detail, MERGE_CLUSTERS);
+    }
+    let stopped = survey.status.writes.iter().filter(|writes| writes.state == "stopped");
+    match without(message, stopped.flat_map(|writes| writes.advice.iter().chain([&writes.detail]))) {
+        Some(detail) => Finding::new(Level::Warn, detail, "See the log of a node that is not healthy."),
+        None => Finding::new(Level::Warn, &health.status, SEE_WRITES),
+    }
+}
+
 /// The leader's own verdict, and its advice on restarts: a voter that may not be restarted may not fail either.
 pub(super) fn writes(survey: &Survey) -> Check {
     let status = &survey.status;
     let Some(Writes { state, headline, detail, advice }) = &status.writes else {
         return Check::new("writes", None, vec![too_old()]);
     };
+    // While writes work, the advice may be only the leader's message, which the check `nodes` shows.
+    let shown =
+        survey.leader().and_then(|leader| leader.health.message.as_ref()).filter(|_| state != "stopped");
+    let advice = advice.clone().filter(|advice| without(advice, shown).is_some());
     let advice_or = |other: &str| advice.clone().unwrap_or_else(|| other.to_owned());
     // The leader of quorum mode is never replaced, whatever is done, so it would make every such cluster bad.
     let counts = |member: &&Member| member.is_voter() && (survey.is_raft() || member.role != "leader");
@@ -76,6 +100,8 @@ pub(super) fn writes(survey: &Survey) -> Check {
         }
         "working" | "at_risk" if status.nodes.iter().filter(counts).any(is_needed) => {
             let grow = match survey.is_raft() {
+                // The voters that it lacks may have formed that other cluster.
+                true if survey.responses().any(|(_, own)| own.health.foreign_cluster.is_some()) => SEE_NODES,
                 true => "Run at least three voters, and more followers than WRITE_QUORUM.",
                 false => "Run more followers than WRITE_QUORUM.",
             };

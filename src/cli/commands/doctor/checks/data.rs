@@ -60,7 +60,7 @@ pub(super) fn backup(survey: &Survey) -> Check {
     let lost = survey.responses().filter_map(|(node, own)| {
         let file = own.health.backup.as_ref()?.lost_writes_in.last()?;
         let advice =
-            "Restore it, or move it away to accept the loss: docs/operations.md#backups-after-a-loss.";
+            "Restore it, or move it away to accept the loss: docs/backup.md#when-a-backup-has-writes-that-the-cluster-lacks.";
         Some(
             Finding::new(Level::Bad, format!("{file} has writes that the cluster lacks"), advice)
                 .at(node.name()),

@@ -27,7 +27,7 @@ pub(super) fn certificates(survey: &Survey) -> Check {
             let advice = "Replace the files, which needs no restart: docs/security.md#rotate.";
             findings.push(Finding::new(level, expiry(setting, *days), advice).at(node.name()));
         }
-        let advice = "Repair the file: docs/security.md#rotate.";
+        let advice = "Repair the file: docs/security.md#if-a-new-file-has-no-effect.";
         findings.extend(
             security
                 .problems

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::super::claim::PromiseResponse;
-use super::{Cluster, Recovery};
+use super::{Cluster, Mismatch, Recovery};
 use crate::address::PeerUrl;
 use crate::observe::REPEATED;
 use crate::replication::quorum::progress::Progress;
@@ -54,6 +54,14 @@ impl<'a> Recovery<'a> {
     /// Takes an answer in. Returns the followers to ask (again), and whether to wait before; fails if deposed.
     pub(super) fn answered(&mut self, (url, epoch, result): Asked) -> Result<Vec<(PeerUrl, bool)>, Epoch> {
         let is_inquiry = epoch == Epoch::ZERO;
+        let mismatch = match &result {
+            Err(PeerError::Refused(refusal)) => Mismatch::of(refusal, is_inquiry),
+            _ => None,
+        };
+        match mismatch {
+            Some(mismatch) => self.mismatches.insert(url.clone(), mismatch),
+            None => self.mismatches.remove(&url),
+        };
         match result {
             // It has been asked to promise since.
             _ if is_inquiry && self.stages.get(&url) != Some(&Stage::Inquiring) => return Ok(Vec::new()),

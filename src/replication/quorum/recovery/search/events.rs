@@ -59,12 +59,12 @@ impl Search {
                 Ok(adoption) => self.begin(world, (settings, up), &adoption, &cluster.unwrap().answers),
                 Err(wait) => {
                     self.require(
-                        !wait.message.contains("had been replaced") || world.beyond_limit == (true, true),
+                        !wait.why.cause.contains("had been replaced") || world.beyond_limit == (true, true),
                         "a start is said to have overlooked writes",
                     );
                     self.require(
                         up != all || !needs_nobody(world, settings, self.settings.len() == 1),
-                        &format!("an operator is needed: {}", wait.message),
+                        &format!("an operator is needed: {}", wait.why),
                     );
                     if let (Ok(cluster), true) = (cluster, wait.is_loss && world.left.forces > 0)
                         && let Ok(adoption) = decide(&new, &cluster, true, Some(wait.data_epoch))

@@ -147,9 +147,8 @@ impl Peers {
                 Err(Refusal::new(RefusalReason::Unavailable, "this node does not belong to a cluster yet"))
             }
             Some(own) if own != *cluster_id => {
-                let at =
-                    message.sender.as_ref().map_or(String::new(), |sender| format!(" at {}", sender.url));
-                self.notice_foreign(Some(cluster_id), &format!("member {from}{at}"));
+                let url = message.sender.as_ref().map_or("an unknown address", |sender| sender.url.as_str());
+                self.notice_cluster(Some(cluster_id), &format!("member {from}"), url);
                 Err(Refusal::new(
                     RefusalReason::WrongCluster,
                     format!(

@@ -47,7 +47,10 @@ impl Peers {
         let from = &request.from;
         let own = self.cluster_id();
         let is_same_cluster = own.is_some() && own == from.cluster_id;
-        self.notice_foreign(from.cluster_id.as_deref(), &format!("{} at {}", from.node_id, from.at.url));
+        // A stale address in another cluster's `PEERS` must not keep this one degraded.
+        if !request.is_probe {
+            self.notice_cluster(from.cluster_id.as_deref(), &from.node_id, from.at.url.as_str());
+        }
         if !request.is_probe && is_same_cluster {
             self.meet(from.storage_id, &from.at).await?;
         }
@@ -138,7 +141,7 @@ impl Peers {
         self.compare_with_twin(&reply.from);
         let own = self.cluster_id();
         let from = &reply.from;
-        self.notice_foreign(from.cluster_id.as_deref(), &format!("{} at {}", from.node_id, from.at.url));
+        self.notice_cluster(from.cluster_id.as_deref(), &from.node_id, from.at.url.as_str());
         if own.is_none() || own != from.cluster_id {
             return;
         }

@@ -1,6 +1,7 @@
 //! The other members: what this node knows of them, and how it reaches them.
 
 mod calls;
+mod foreign;
 mod hello;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -34,12 +35,6 @@ const UNVERIFIED_MAX: usize = 64;
 /// forgotten; what each has written to its own disk still counts.
 const VOTERS_SEEN_MAX: usize = 1_024;
 
-/// The time for which `/health` shows another cluster after its last message.
-const FOREIGN_SHOWN: Duration = Duration::from_secs(60);
-
-/// The pause before another cluster is logged again.
-const FOREIGN_LOG_INTERVAL: Duration = Duration::from_secs(600);
-
 /// This node's identity, and its connections to the others.
 pub(crate) struct Peers {
     /// This node.
@@ -56,6 +51,8 @@ pub(crate) struct Peers {
     pub cluster_name: Option<String>,
     /// It runs with `VOTER=0`.
     pub is_replica: bool,
+    /// `HOST` is a loopback address.
+    pub listens_on_loopback: bool,
     /// Finds the nodes behind a DNS name.
     pub lookup: Option<Lookup>,
     /// See [`Introduction::founders`](super::message::Introduction::founders).
@@ -100,8 +97,8 @@ pub(crate) struct Peers {
     has_unverified: Notify,
     /// Why this node must stop, once it must.
     stop_reason: watch::Sender<Option<StopReason>>,
-    /// Another cluster that this node has heard of.
-    foreign: Mutex<Option<Foreign>>,
+    /// The nodes of other clusters that this one has heard of, by their addresses.
+    foreign: Mutex<BTreeMap<String, foreign::Foreign>>,
     /// The last refusals of members that cannot work with this node.
     refusals: RwLock<BTreeMap<StorageId, String>>,
     /// The last entry that each member has acknowledged to this node as the leader of a term.
@@ -126,15 +123,6 @@ pub(crate) struct OwnNode {
     pub willing: Option<Willing>,
     /// The id of the cluster that it would form.
     pub new_cluster_id: String,
-}
-
-/// Another cluster whose messages or answers have reached this node.
-#[derive(Clone)]
-struct Foreign {
-    cluster_id: String,
-    who: String,
-    seen_at: Instant,
-    logged_at: Instant,
 }
 
 /// Why a node must stop.
@@ -181,6 +169,7 @@ impl Peers {
             new_cluster_id,
             cluster_name: None,
             is_replica: false,
+            listens_on_loopback: false,
             lookup: None,
             founders: AddressBook::default(),
             addresses: AddressBook::default(),
@@ -235,33 +224,6 @@ impl Peers {
             // The sender lives as long as `self`.
             None => std::future::pending().await,
         }
-    }
-
-    /// Records that `who` belongs to this cluster. If this node belongs to another one, that is logged.
-    pub(crate) fn notice_foreign(&self, cluster_id: Option<&str>, who: &str) {
-        let Some((own, other)) = self.cluster_id().zip(cluster_id).filter(|(own, other)| own != other) else {
-            return;
-        };
-        let now = Instant::now();
-        let mut foreign = self.foreign.lock();
-        let known = foreign.take().filter(|known| known.cluster_id == other);
-        let is_new = known.as_ref().is_none_or(|known| known.logged_at.elapsed() > FOREIGN_LOG_INTERVAL);
-        if is_new {
-            tracing::error!(
-                "{who} belongs to another cluster: it is {other}, this node's is {own}. Was the data of a first node lost \
-                 and a second cluster formed? Check PEERS and DATA_DIR on both sides"
-            );
-        }
-        let logged_at = known.filter(|_| !is_new).map_or(now, |known| known.logged_at);
-        *foreign =
-            Some(Foreign { cluster_id: other.to_owned(), who: who.to_owned(), seen_at: now, logged_at });
-    }
-
-    /// The other cluster that this node has had contact with recently, and the node it was.
-    pub(crate) fn foreign_cluster(&self) -> Option<(String, String)> {
-        let foreign = self.foreign.lock().clone();
-        let foreign = foreign.filter(|foreign| foreign.seen_at.elapsed() < FOREIGN_SHOWN);
-        foreign.map(|foreign| (foreign.cluster_id, foreign.who))
     }
 
     /// Why a member refuses this node's messages, if it does: the part of a sentence after the member's name.
