@@ -14,6 +14,7 @@ mod mode;
 mod output;
 mod process;
 mod scratch;
+mod source;
 mod target;
 mod value;
 
@@ -89,7 +90,7 @@ enum CliCommand {
     Top(commands::top::TopArgs),
     /// Check a node's liveness, or with --ready its readiness
     #[command(after_help = EXIT_CODES_SHORT)]
-    Health(commands::status::HealthArgs),
+    Health(commands::health::HealthArgs),
     /// Check a cluster for risks, and print what to do
     #[command(long_about = include_str!("commands/doctor/help.txt").trim_end())]
     #[command(after_help = commands::doctor::DOCTOR_EXIT_CODES)]
@@ -202,7 +203,7 @@ fn run_command(command: CliCommand) -> Result<(), CliError> {
         CliCommand::Import(args) => block_on(commands::import::import(args)),
         CliCommand::Status(args) => block_on(commands::status::status(args)),
         CliCommand::Top(args) => block_on(commands::top::top(args)),
-        CliCommand::Health(args) => block_on(commands::status::health(args)),
+        CliCommand::Health(args) => block_on(commands::health::health(args)),
         CliCommand::Doctor(args) => block_on(commands::doctor::doctor(args)),
         CliCommand::Backup(args) => block_on(commands::backup::backup(args)),
         CliCommand::Recover(args) => block_on(commands::recover::recover(args)),

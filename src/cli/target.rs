@@ -40,14 +40,14 @@ pub(super) struct Target {
 // A `Target` as it is typed. What a URL means depends on the other options.
 #[derive(Args)]
 struct TargetArgs {
-    /// The node's URL, which may have a path behind a proxy. Several, separated by commas, are tried in turn, the next after 250ms of silence. For a plain read, the next must be confirmed as up to date, or else waits for --timeout. With --ca or --cert, https is the default
+    /// The node's URL, which may have a path behind a proxy. Several, separated by commas, are tried in turn, the next after 250ms of silence. For a plain read, the next must be confirmed as up to date, or else waits for --timeout. Without a scheme it means http, or https with --ca or --cert
     #[arg(
         id = "url",
         long = "url",
         value_name = "URL",
         env = "QUORATE_URL",
         global = true,
-        default_value = "http://127.0.0.1:8000",
+        default_value = "127.0.0.1:8000",
         value_delimiter = ',',
         value_parser = |text: &str| BaseUrl::parse(text).map(|_| text.to_owned())
     )]
@@ -140,6 +140,19 @@ impl Target {
     pub(super) fn of_operator(mut self) -> Target {
         self.identity.is_operator = true;
         self
+    }
+
+    /// The same options for each node alone. While a cluster changes to TLS, a node is listed with both schemes.
+    pub(super) fn each_node(&self) -> Vec<Target> {
+        let address = |url: &BaseUrl| url.as_str().split_once("://").map(|(_, address)| address.to_owned());
+        let mut nodes: Vec<Target> = Vec::new();
+        for url in &self.urls {
+            match nodes.iter_mut().find(|node| node.urls.iter().any(|known| address(known) == address(url))) {
+                Some(node) => node.urls.push(url.clone()),
+                None => nodes.push(Target { urls: vec![url.clone()], ..self.clone() }),
+            }
+        }
+        nodes
     }
 
     /// Asks this node first from now on, and those last that came before it: they could not do it.
@@ -342,6 +355,19 @@ mod tests {
             let error = refused(&answer(status, body), Effect::Change);
             assert!(matches!(error, CliError::UnknownOutcome(_)), "{status} {body}: {error:?}");
         }
+    }
+
+    /// Keeps out plain HTTP to the local node although QUORATE_CA is set.
+    #[test]
+    fn a_ca_makes_the_default_url_https() {
+        let url = |args: &[&str]| {
+            let command = Target::augment_args(Command::new("quorate"));
+            let command = command.mut_args(|option| option.env(None)).no_binary_name(true);
+            Target::from_arg_matches(&command.get_matches_from(args)).unwrap().urls[0].to_string()
+        };
+        assert_eq!(url(&[]), "http://127.0.0.1:8000");
+        assert_eq!(url(&["--ca", "ca.pem"]), "https://127.0.0.1:8000");
+        assert_eq!(url(&["--ca", "ca.pem", "--url", "http://a:1"]), "http://a:1");
     }
 
     #[test]

@@ -1,14 +1,14 @@
 //! The value that `put` stores, from where its argument says: the argument itself, a file, or standard input; as JSON, as
 //! text that becomes a JSON string, or as bytes. Bad input is a usage error and sends nothing.
 
-use std::fs::File;
 use std::io::{self, IsTerminal, Read};
+use std::path::Path;
 
 use quorate_client::envelope;
 use serde_json::value::RawValue;
 
-use super::CliError;
 use super::output::remark;
+use super::{CliError, source};
 use crate::config::format_size;
 use crate::input::{Content, to_utf8};
 
@@ -59,7 +59,9 @@ impl<'a> Argument<'a> {
             Some("") => return Err(usage("the value @ names no file: write @FILE")),
             Some(escaped) if escaped.starts_with('@') => (Box::new(escaped.as_bytes()), "the argument"),
             Some(path) => {
-                let file = File::open(path).map_err(|error| usage(format!("cannot read {path}: {error}")))?;
+                // `@-` names a file.
+                let file = source::open(&Path::new(".").join(path))
+                    .map_err(|error| usage(format!("cannot read {path}: {error}")))?;
                 (Box::new(file), path)
             }
             None => (Box::new(self.text.as_bytes()), "the argument"),

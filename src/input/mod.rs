@@ -2,8 +2,10 @@
 //! one of them accepts works in all. Durations and sizes are in `units`.
 
 mod encoding;
+mod packing;
 mod words;
 
 pub(crate) use encoding::{Content, Decoder, is_utf16, reader, to_utf8};
+pub(crate) use packing::packing;
 pub(crate) use quorate_client::raw::unquote;
 pub(crate) use words::{QuorumSize, parse_bool};

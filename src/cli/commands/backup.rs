@@ -6,7 +6,6 @@
 
 mod destination;
 
-use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,10 +14,11 @@ use clap::{Args, Subcommand};
 use tempfile::NamedTempFile;
 
 use self::destination::{Destination, Output};
-use crate::cli::CliError;
 use crate::cli::output::{print, remark};
+use crate::cli::process::owner;
 use crate::cli::target::{BaseUrl, Effect, Target, check_origin, not_answered, refused};
-use crate::store::backup::{Summary, verify};
+use crate::cli::{CliError, source};
+use crate::store::backup::{Summary, verify_stream};
 use crate::wire::{Credentials, Download, Downloaded, HttpResponse};
 
 /// The time for which a node may be silent, unless --timeout says otherwise.
@@ -51,7 +51,7 @@ enum BackupCommand {
 struct VerifyArgs {
     /// The file to check; - for standard input
     file: PathBuf,
-    /// Also write it to this file, which appears only if the backup is intact. Use it to copy a backup into a container
+    /// Also write it to this file, which appears only if the backup is intact. Use it to copy a backup into a container. If root writes it, it belongs to the owner of its directory
     #[arg(long, value_name = "FILE")]
     copy_to: Option<PathBuf>,
 }
@@ -59,14 +59,16 @@ struct VerifyArgs {
 pub(crate) async fn backup(args: BackupArgs) -> Result<(), CliError> {
     let json = args.target.json;
     if let Some(BackupCommand::Verify(VerifyArgs { file, copy_to })) = args.command {
-        let source = if file == Path::new("-") { Path::new("/dev/stdin") } else { &file };
+        let mut input = source::open(&file).map_err(|error| failed(&file, &error))?;
         let Some(copy) = copy_to else {
-            let summary = verify(source).map_err(|error| failed(&file, &error))?;
+            let summary = verify_stream(input).map_err(|error| failed(&file, &error))?;
             return print(&describe(&file, &summary, json));
         };
-        let mut input = File::open(source).map_err(|error| failed(&file, &error))?;
         let destination = destination_of(&copy)?;
         let mut output = destination.begin().map_err(|error| failed(&copy, &error))?;
+        if let (Destination::File(_), Output::Part(part)) = (&destination, &output) {
+            owner::give_to_directory(part);
+        }
         io::copy(&mut input, &mut output).map_err(|error| failed(&copy, &error))?;
         return deliver(output.finish().map_err(|error| failed(&file, &error))?, &copy, &destination, json);
     }

@@ -9,6 +9,7 @@ pub(crate) mod doctor;
 pub(crate) mod elect;
 pub(crate) mod export;
 pub(crate) mod generate;
+pub(crate) mod health;
 pub(crate) mod import;
 pub(crate) mod kv;
 pub(crate) mod lease;

@@ -178,10 +178,7 @@ async fn recommend(args: PredictArgs) -> Result<(), CliError> {
 }
 
 fn read(file: &Path) -> std::io::Result<String> {
-    if file.as_os_str() == "-" {
-        return std::io::read_to_string(input::reader(std::io::stdin().lock())?);
-    }
-    std::io::read_to_string(input::reader(std::io::BufReader::new(std::fs::File::open(file)?))?)
+    std::io::read_to_string(input::reader(std::io::BufReader::new(crate::cli::source::open(file)?))?)
 }
 
 /// A line for each quorum.

@@ -8,6 +8,7 @@ use clap::Args;
 use super::kv;
 use crate::cli::CliError;
 use crate::cli::output::print;
+use crate::cli::process::owner;
 use crate::cli::target::Target;
 use crate::replication::raft::{self, RecoverError, RecoveryOutcome, Survivor};
 use crate::wire::Epoch;
@@ -15,7 +16,7 @@ use crate::wire::Epoch;
 /// Arguments of `recover`.
 #[derive(Args)]
 pub(crate) struct RecoverArgs {
-    /// Raft mode: the data directory of a stopped member; without --accept-loss it is only inspected
+    /// Raft mode: the data directory of a stopped member; without --accept-loss it is only inspected. Root acts as the owner of its files
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// The id of the cluster to abandon (raft mode), or the epoch that the leader's /health names (quorum mode)
@@ -40,6 +41,12 @@ pub(crate) async fn recover(args: RecoverArgs) -> Result<(), CliError> {
 }
 
 async fn recover_folder(folder: &Path, accept_loss: Option<&str>, json: bool) -> Result<(), CliError> {
+    owner::act_as_user_of(folder).map_err(|error| {
+        CliError::Failed(format!(
+            "cannot act as the owner of {}: {error}; nothing was changed",
+            folder.display()
+        ))
+    })?;
     let recovery = raft::recover(folder, accept_loss).await.map_err(|error| match error {
         RecoverError::NoData(_) | RecoverError::Refused(_) => CliError::Usage(error.to_string()),
         RecoverError::Open(_) | RecoverError::Unreadable { .. } | RecoverError::Failed { .. } => {

@@ -1,20 +1,16 @@
-//! `quorate status` and `quorate health`: the state of nodes, as a table or as an exit code.
+//! `quorate status`: the state of nodes, as a table.
 //!
 //! The leader knows its followers and how far they lag. Each follower is asked as well, because a node that the leader
 //! reports as down may be running but cut off.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use clap::Args;
 use futures::future::join_all;
 use quorate_client::api::{Health, Recovery, Writes};
 
 use crate::cli::output::{printable, table, without};
-use crate::cli::target::{
-    BaseUrl, Effect, NodeRequest, QueryParams, TIMEOUT_DEFAULT, Target, as_line, ask, not_understood, parse,
-    parse_timeout,
-};
+use crate::cli::target::{BaseUrl, Effect, NodeRequest, Target, as_line, ask, not_understood, parse};
 use crate::cli::{CliError, print};
 use crate::wire::{HttpClient, HttpResponse};
 
@@ -27,7 +23,7 @@ pub(crate) struct StatusArgs {
 
 pub(crate) async fn status(args: StatusArgs) -> Result<(), CliError> {
     let client = args.target.client()?;
-    let (mut url, mut answer, mut health) = first_health(&args.target).await?;
+    let (mut url, mut answer, mut health) = best_informed(&args.target).await?;
     // A follower knows where its leader is. If that one does not answer, the follower's own view is shown.
     if let Some(leader) = health.leader.clone() {
         match reach(&client, health.leader_client_url.as_deref(), &leader, Health::is_leader).await {
@@ -54,6 +50,19 @@ pub(crate) async fn status(args: StatusArgs) -> Result<(), CliError> {
     let own = join_all(asked).await;
     let all = std::iter::once(&health).chain(own.iter().flatten().map(|(_, own)| own));
     print(&(describe(&url, &health, &own) + &versions(all)))
+}
+
+/// The first node that responds. If it knows of no leader, as an empty one does, then a listed node that does.
+async fn best_informed(target: &Target) -> Result<Reached, CliError> {
+    let knows_leader = |(_, _, health): &Reached| health.is_leader() || health.leader.is_some();
+    let first = first_health(target).await?;
+    if knows_leader(&first) {
+        return Ok(first);
+    }
+    // Those before it have failed already.
+    let later = target.each_node().into_iter().skip_while(|node| !node.urls.contains(&first.0)).skip(1);
+    let others = join_all(later.map(async |node| first_health(&node).await)).await;
+    Ok(others.into_iter().flatten().find(knows_leader).unwrap_or(first))
 }
 
 /// A line for each version of the program, with the nodes that run it.
@@ -206,39 +215,6 @@ fn describe(url: &BaseUrl, health: &Health, own: &[Option<(BaseUrl, Health)>]) -
         text = text.replace(&command, &format!("{command} --url {url}"));
     }
     text
-}
-
-/// Arguments of `health`.
-#[derive(Args)]
-pub(crate) struct HealthArgs {
-    /// Check whether the node can do its job now, not only whether it works
-    #[arg(long)]
-    ready: bool,
-    /// As --ready, but the node must also catch up with its leader within this time, such as 2s (1m at most)
-    #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
-    sync: Option<Duration>,
-    #[command(flatten)]
-    target: Target,
-}
-
-pub(crate) async fn health(mut args: HealthArgs) -> Result<(), CliError> {
-    let mut query = QueryParams::default();
-    if let Some(sync) = args.sync {
-        args.ready = true;
-        args.target.timeout.get_or_insert(sync + TIMEOUT_DEFAULT);
-        query = query.with("sync", Some(format!("{}ms", sync.as_millis())));
-    }
-    let path = if args.ready { "/ready" } else { "/health" };
-    let answer = args.target.get(path, query).await?;
-    args.target.finish(&answer, Effect::Read, |answer| {
-        let health: Health = serde_json::from_slice(&answer.body)?;
-        let state = if args.ready {
-            "ready"
-        } else {
-            Some(&*health.status).filter(|status| !status.is_empty()).unwrap_or("healthy")
-        };
-        Ok(format!("{state}\n"))
-    })
 }
 
 #[cfg(test)]

@@ -9,26 +9,18 @@ use super::foreign::ETCD_FIELDS;
 use super::lines::{HEADER, OTHER_FIELDS, VALUE_FIELDS};
 use super::stream::{base64_in, shows_base64};
 use super::{Format, env, terminal};
+use crate::input::packing;
 
 /// What a row of Consul may have.
 const CONSUL_FIELDS: [&str; 9] =
     ["key", "flags", "value", "session", "lockindex", "createindex", "modifyindex", "namespace", "partition"];
-
-/// The first bytes of files that are no text.
-const PACKED: [(&[u8], &str); 5] = [
-    (b"PK\x03\x04", "a zip archive"),
-    (b"\x28\xb5\x2f\xfd", "compressed with zstd"),
-    (b"\xfd7zXZ", "compressed with xz"),
-    (b"BZh91AY", "compressed with bzip2"),
-    (b"\x1f\x8b", "gzipped twice"),
-];
 
 const AS_JSON: &str = "If every field is a key, add --format json";
 const DECODED: &str = "its rows look like those of Consul or etcd, so their base64 is decoded. To keep it, \
                        add --format jsonl, or --format json if every field is a key";
 
 pub(super) fn format_of(head: &[u8], name: &str, warnings: &mut Vec<String>) -> Result<Format, String> {
-    if let Some((_, what)) = PACKED.iter().find(|(magic, _)| head.starts_with(magic)) {
+    if let Some(what) = packing(head) {
         return Err(format!("it is {what}: unpack it first"));
     }
     match head.trim_ascii_start() {

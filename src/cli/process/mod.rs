@@ -1,6 +1,7 @@
-//! This process and its children: signals, file descriptors, the service manager, and their end.
+//! This process and its children: signals, file descriptors, its user, the service manager, and their end.
 
 pub(crate) mod child;
 pub(crate) mod descriptors;
 pub(crate) mod notify;
+pub(crate) mod owner;
 pub(crate) mod signals;

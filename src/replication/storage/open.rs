@@ -165,6 +165,7 @@ fn load(
     // The files were opened by name, and checking a long log takes time.
     directory.check().map_err(system)?;
     warn_if_public(folder, &database);
+    warn_if_borrowed(folder, &database);
     writer.set_mark(mark, synchronous);
     let start = next_start(writer.state.number(WRITE_START).unwrap_or_default(), disk);
     writer.state.put(WRITE_START, start);
@@ -217,6 +218,18 @@ fn warn_if_public(folder: &Path, database: &Path) {
         folder.canonicalize().is_ok_and(|path| path.ancestors().all(|above| allows(above, 0o001)));
     if is_reachable && allows(database, 0o004) {
         tracing::warn!("every local user can read the data in {0}: run chmod -R go= {0}", folder.display());
+    }
+}
+
+/// A node that root starts by hand on a service's directory writes its snapshots as root.
+fn warn_if_borrowed(folder: &Path, database: &Path) {
+    let owner = fs::metadata(database).map_or(0, |file| file.uid());
+    if owner != 0 && rustix::process::geteuid().is_root() {
+        tracing::warn!(
+            "this node runs as root on the data of user {owner}, who cannot read the files that it creates: before \
+             that user starts it again, run chown -R {owner} {}",
+            folder.display()
+        );
     }
 }
 

@@ -115,6 +115,9 @@ pub(crate) enum BackupError {
         "it is no backup: its first line is not a header like {{\"backup\":1,…}}; check the path, or use another backup"
     )]
     NotABackup,
+    /// It is compressed, or an archive.
+    #[error("it is {0}: unpack it first")]
+    Packed(&'static str),
     /// A newer program wrote it.
     #[error("{0}: a newer quorate wrote it; use that one to read it")]
     Newer(String),

@@ -55,7 +55,7 @@ impl<R: BufRead> BackupReader<R> {
         // No head is as long as this: what has no line breaks must not be read whole.
         input.by_ref().take(64 << 10).read_until(b'\n', &mut line)?;
         let Ok(Format { backup }) = serde_json::from_slice(&line) else {
-            return Err(BackupError::NotABackup);
+            return Err(input::packing(&line).map_or(BackupError::NotABackup, BackupError::Packed));
         };
         if backup > FORMAT {
             return Err(BackupError::Newer(format!("its format is {backup}, this program knows {FORMAT}")));

@@ -167,6 +167,17 @@ fn a_newer_format_is_called_newer() {
     assert!(matches!(read(b"\x7fELF"), Err(BackupError::NotABackup)));
 }
 
+/// Keeps out "no backup" for a sound one that was compressed.
+#[test]
+fn a_compressed_backup_is_called_so() {
+    for (start, program) in
+        [(&b"\x1f\x8b\x08\0"[..], "gzip"), (b"\x28\xb5\x2f\xfd", "zstd"), (b"\xfd7zXZ\0", "xz")]
+    {
+        let Err(error) = read(start) else { panic!("{program} was read") };
+        assert_eq!(error.to_string(), format!("it is compressed with {program}: unpack it first"));
+    }
+}
+
 #[test]
 fn a_stream_writes_one_version_amid_writes() {
     let store = Arc::new(Store::new());

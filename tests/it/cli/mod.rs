@@ -11,6 +11,7 @@ pub(crate) mod commands;
 pub(crate) mod doctor;
 pub(crate) mod etcd;
 pub(crate) mod gateways;
+pub(crate) mod health;
 pub(crate) mod import;
 pub(crate) mod lock;
 pub(crate) mod notify;

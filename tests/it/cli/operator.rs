@@ -1,14 +1,16 @@
 //! What an operator who makes a mistake is told, by the real binary: settings that nobody knows, folders that hold something
 //! else, signals that end a cluster.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Child, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::command::{Guard, quorate, run};
-use crate::support::processes::until;
+use crate::support::processes::{Cluster, TOKEN, until};
 
 fn send(child: &Child, signal: Signal) {
     kill_process(Pid::from_raw(child.id().cast_signed()).unwrap(), signal).unwrap();
@@ -116,4 +118,31 @@ fn a_folder_with_other_members_or_ports_is_refused_at_once() {
         assert_eq!(code, 2, "{stderr}");
         assert!(stderr.contains(expected), "{stderr}");
     }
+}
+
+/// Keeps out `-: Permission denied` under `sudo -u`. A socket cannot be opened anew either, not even by root.
+#[test]
+fn standard_input_is_read_without_opening_it_anew() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let url = cluster.nodes[0].url();
+    let env = [("QUORATE_URL", url.as_str()), ("CLUSTER_TOKEN", TOKEN)];
+    let with_input = |args: &[&str], input: &str| {
+        let (mut ours, theirs) = UnixStream::pair().unwrap();
+        ours.write_all(input.as_bytes()).unwrap();
+        drop(ours);
+        let output = quorate(args, &env).stdin(OwnedFd::from(theirs)).output().unwrap();
+        assert!(output.status.success(), "{args:?}: {output:?}");
+    };
+    with_input(&["put", "a", "@/dev/stdin"], "1");
+    with_input(&["import", "/dev/stdin"], r#"{"b":2}"#);
+    let backup = until("a backup is confirmed", || match run(&["backup", "-"], &env) {
+        (0, backup, _) => Ok(backup),
+        (_, _, stderr) => Err(stderr),
+    });
+    assert!(backup.contains(r#"{"key":"a""#) && backup.contains(r#"{"key":"b""#), "{backup}");
+    let directory = tempfile::tempdir().unwrap();
+    let copy = directory.path().join("copy");
+    with_input(&["backup", "verify", "-"], &backup);
+    with_input(&["backup", "verify", "-", "--copy-to", copy.to_str().unwrap()], &backup);
+    assert_eq!(std::fs::read_to_string(copy).unwrap(), backup);
 }

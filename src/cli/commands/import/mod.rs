@@ -12,7 +12,6 @@ mod spool;
 mod tally;
 
 use std::cell::RefCell;
-use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -147,7 +146,8 @@ fn open(path: &Path) -> Result<(String, Box<dyn Read + Send>), CliError> {
         return Ok(("standard input".into(), Box::new(io::stdin())));
     }
     let name = path.display().to_string();
-    let file = File::open(path).map_err(|error| CliError::Usage(format!("cannot read {name}: {error}")))?;
+    let file = crate::cli::source::open(path)
+        .map_err(|error| CliError::Usage(format!("cannot read {name}: {error}")))?;
     Ok((name, Box::new(file)))
 }
 
