@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs scripts/release.sh, which takes QUORATE_BIN, and tests what it builds: scripts/package_test.sh [PART…]
 #
-#   files         the checksums, the tarball, the licence notices (tests/package/notices.sh), and lintian
+#   files         the checksums, the tarball and its links, the licence notices (tests/package/notices.sh), and lintian
 #   service       install, run, upgrade and remove the package under systemd, in a clean Debian (tests/package/service.sh)
 #   kubernetes    contrib/kubernetes against the schemas, and its pods as plain containers (tests/package/manifests.py)
 #   overlay       contrib/kubernetes-tls, rendered, and its pods as processes (tests/package/manifests_tls.py)
@@ -41,6 +41,7 @@ part_files() {
   for file in man/quorate.1.gz completions/quorate.bash contrib/systemd/quorate.service LICENSE-MIT; do
     [ -s "$scratch/$file" ] || { echo "the tarball lacks $file" >&2 && return 1; }
   done
+  find "$scratch" -name '*.md' | conda_run lychee 0.23.0 --offline --include-fragments --no-progress --files-from -
   tests/package/notices.sh "$scratch/THIRD-PARTY-NOTICES" "$scratch/quorate"
   dpkg-deb --fsys-tarfile "$dist"/*.deb | tar --extract --to-stdout ./usr/share/doc/quorate/THIRD-PARTY-NOTICES |
     cmp - "$scratch/THIRD-PARTY-NOTICES"

@@ -62,8 +62,10 @@ CARGO_TARGET_DIR=$stage cargo-deb --package quorate --locked --no-build --no-str
 
 name=quorate-$version-$(uname -m)-linux
 mkdir "$stage/$name"
-cp -r "$built"/{quorate,man,completions,THIRD-PARTY-NOTICES} contrib docs README.md CHANGELOG.md SECURITY.md LICENSE* "$stage/$name"
-rm -r "$stage/$name/contrib/debian"
+# The same documents as in the package.
+dpkg-deb --fsys-tarfile "$stage"/dist/*.deb | tar --extract --directory "$stage/$name" --strip-components=5 ./usr/share/doc/quorate
+cp -r "$built"/{quorate,man,completions} contrib "$stage/$name"
+rm -r "$stage/$name"/{contrib/debian,changelog*,copyright}
 tar --create --directory "$stage" --sort=name --owner=0 --group=0 --numeric-owner --mode=u+rw,go=rX \
   --mtime "@$SOURCE_DATE_EPOCH" "$name" | gzip --no-name >"$stage/dist/$name.tar.gz"
 

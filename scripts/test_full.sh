@@ -6,15 +6,17 @@ cd "$(dirname "$0")/.."
 . scripts/lib/test_build.sh
 
 missing=()
-for tool in curl ip jq node openssl script setpriv setsid unshare mount; do
-  command -v "$tool" >/dev/null || missing+=("$tool")
+for tool in curl ip jq node openssl script setpriv setsid unshare mount \
+  apt dropbear ssh sudo /lib/systemd/systemd-journald /usr/bin/python3; do
+  PATH=$PATH:/usr/sbin command -v "$tool" >/dev/null || missing+=("$tool")
 done
 if command -v unshare >/dev/null && ! unshare --map-root-user --mount --pid --fork true 2>/dev/null; then
   missing+=("user namespaces")
 fi
 if [ ${#missing[@]} -gt 0 ]; then
   printf 'missing: %s\n' "${missing[@]}" >&2
-  echo "On Debian the tools are in the packages curl, iproute2, jq, nodejs, openssl, bsdutils, util-linux and mount." >&2
+  echo "On Debian the tools are in the packages curl, iproute2, jq, nodejs, openssl, bsdutils, util-linux, mount," >&2
+  echo "dropbear-bin, openssh-client, sudo, systemd and python3." >&2
   exit 2
 fi
 
@@ -23,6 +25,8 @@ fi
 
 # Other tests are ignored too, and have scripts of their own.
 mapfile -t needy < <(grep -rhA1 '^#\[ignore = .*scripts/test_full.sh' tests/it | sed -nE 's/^(async )?fn (\w+).*/::\2/p')
+# The runbooks need real users, which only root can give to their namespaces.
+[ "$(id -u)" -eq 0 ] || sudo --validate
 log=$(mktemp)
 trap 'rm "$log"' EXIT
 FULL_SIZE=1 cargo test --locked --test it -- --ignored "${needy[@]}" | tee "$log"

@@ -3,5 +3,5 @@
 mod http_api;
 pub(crate) mod lesson;
 mod quickstart;
-pub(crate) mod runbook;
+mod runbook;
 pub(crate) mod tour;

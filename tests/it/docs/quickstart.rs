@@ -1,9 +1,9 @@
 //! The shell of docs/quickstart.md, block by block as it stands there, but for the ports.
 
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
-use super::runbook::free_ports;
 use super::tour::blocks;
 use crate::support::files::Folder;
 use crate::support::processes::{PROGRAM, STEADY_TIMEOUTS};
@@ -13,6 +13,13 @@ const CLEAN_UP: &str = "trap 'kill -9 $(jobs -p) 2> /dev/null || true' EXIT\n";
 
 /// What the page asks for in prose before the failover.
 const THREE_VOTERS: &str = "until test $(quorate members | grep -cw voter) = 3; do sleep 0.1; done\n";
+
+/// What stands in place of 900 in 9000 to 9009, so that these ports are free.
+fn free_ports() -> String {
+    let is_free = |base: &u16| (0..10).all(|n| TcpListener::bind(("127.0.0.1", base * 10 + n)).is_ok());
+    let mut bases = (0..500).map(|_| fastrand::u16(1100..3000));
+    bases.find(is_free).expect("ten ports in a row are free").to_string()
+}
 
 #[test]
 fn one_node_survives_a_crash_grows_to_three_and_fails_over() {

@@ -1,113 +1,70 @@
-//! The commands of docs/operations.md, backup.md and troubleshooting.md, which `runbook/scenarios.sh` follows on real nodes.
+//! The guide docs/production.md builds a cluster, and the runbooks run on it: see `runbook/scenarios.sh`.
 
-use std::collections::BTreeSet;
-use std::net::TcpListener;
-use std::path::Path;
 use std::process::Command;
 
-use parking_lot::Mutex;
+use rustix::process::geteuid;
 
 use crate::support::files::Folder;
 use crate::support::processes::{PROGRAM, STEADY_TIMEOUTS};
-use crate::support::{size, turns};
+use crate::support::{signals, turns};
 
-/// What stands in place of 900 in 9000 to 9009, so that these ports are free.
-pub(crate) fn free_ports() -> String {
-    // A runbook's ports look free while it restarts its nodes.
-    static TAKEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    let is_free = |base: &u16| (0..10).all(|n| TcpListener::bind(("127.0.0.1", base * 10 + n)).is_ok());
-    let mut bases = (0..500).map(|_| fastrand::u16(1100..3000));
-    bases
-        .find(|base| TAKEN.lock().insert(*base) && is_free(base))
-        .expect("ten ports in a row are free")
-        .to_string()
-}
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/docs/runbook/scenarios.sh");
 
 /// Runs these steps of the script, in order.
 fn run(steps: &str) {
-    turns::take_one();
+    turns::take_a_core();
+    signals::reset_for_children();
     let folder = Folder::new();
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/docs/runbook/scenarios.sh");
-    crate::support::signals::reset_for_children();
-    let output = Command::new("timeout")
-        .args(["200", "bash", script, &free_ports()])
+    // In a user namespace, `sudo` would not become root.
+    let as_root: &[&str] = if geteuid().is_root() { &[] } else { &["sudo", "--non-interactive"] };
+    let output = Command::new("env")
+        .args(as_root)
+        .args(["timeout", "--signal=KILL", "600", "bash", SCRIPT, PROGRAM])
+        .arg(STEADY_TIMEOUTS.map(|(name, value)| format!("{name}={value}")).join(" "))
         .args(steps.split(' '))
         .current_dir(folder.path())
-        .env_clear()
-        .env("PATH", format!("{}:/usr/bin:/bin", Path::new(PROGRAM).parent().unwrap().display()))
-        .envs(STEADY_TIMEOUTS)
-        .env("RECOVERY_WAIT", size("500ms", "2s"))
         .output()
         .unwrap();
     let trace = String::from_utf8_lossy(&output.stderr);
     let lines = Vec::from_iter(trace.lines());
-    assert!(
-        output.status.success(),
-        "{}\n{}",
-        output.status,
-        lines[lines.len().saturating_sub(40)..].join("\n")
-    );
+    let end = lines[lines.len().saturating_sub(120)..].join("\n");
+    assert!(output.status.success(), "{}\n{end}", output.status);
 }
 
 #[test]
 fn every_block_of_the_pages_is_followed() {
-    run("no_block_is_left_out");
+    let output = Command::new("bash").args([SCRIPT, "--unfollowed"]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
 }
 
 #[test]
-fn a_cluster_gets_disks_grows_and_shrinks() {
-    run("quorum grow_and_shrink");
+#[ignore = "needs root: run scripts/test_full.sh"]
+fn a_raft_cluster_is_set_up_repaired_and_restored() {
+    run(
+        "raft documentation troubleshoot rolling_restart raft_replace raft_restore bootstrap_restore scheduled_restore",
+    );
 }
 
 #[test]
-fn a_quorum_cluster_is_restored() {
-    run("quorum quorum_restore");
+#[ignore = "needs root: run scripts/test_full.sh"]
+fn a_raft_cluster_grows_shrinks_and_recovers_from_a_lost_quorum() {
+    run("raft replica grow_and_retire raft_lost_quorum recovery_as_root");
 }
 
 #[test]
-fn a_follower_is_replaced() {
-    run("quorum quorum_replace");
+#[ignore = "needs root: run scripts/test_full.sh"]
+fn certificates_and_tokens_are_rotated_under_load_with_no_failed_request() {
+    run("raft rotate");
 }
 
 #[test]
-fn a_cluster_goes_on_without_lost_followers() {
-    run("quorum lost_followers");
+#[ignore = "needs root: run scripts/test_full.sh"]
+fn a_quorum_cluster_is_set_up_changed_and_restored() {
+    run("quorum turn_disks_on grow_and_shrink quorum_replace quorum_restore");
 }
 
 #[test]
-fn a_lost_leader_is_replaced() {
-    run("quorum lost_leader");
-}
-
-#[test]
-fn a_cluster_moves_to_raft_mode() {
-    run(size(
-        "quorum move_to_raft",
-        "quorum grow_and_shrink quorum_restore quorum_replace lost_followers lost_leader move_to_raft",
-    ));
-}
-
-#[test]
-fn a_raft_cluster_is_restored() {
-    run("raft raft_restore");
-}
-
-#[test]
-fn a_raft_member_is_replaced() {
-    run("raft raft_replace");
-}
-
-#[test]
-fn a_raft_cluster_grows_and_recovers_from_a_lost_quorum() {
-    run(size("raft raft_lost_quorum", "raft raft_replace raft_restore raft_lost_quorum"));
-}
-
-#[test]
-fn a_scheduled_backup_is_found_and_restored() {
-    run("single_node scheduled_restore");
-}
-
-#[test]
-fn troubleshooting_shows_the_causes() {
-    run("raft troubleshoot");
+#[ignore = "needs root: run scripts/test_full.sh"]
+fn a_quorum_cluster_outlives_its_followers_and_leader_and_moves_to_raft_mode() {
+    run("quorum lost_followers lost_leader move_to_raft");
 }

@@ -1,16 +1,13 @@
 //! Changes of a running cluster under load: to TLS, and to new certificates, CAs and tokens.
 
 use std::fs;
-use std::path::Path;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::{CLIENT_FILES, Caller, MODES, PEER_FILES, Secured, TOKEN_FILE, read_until, tls};
-use crate::docs::runbook::free_ports;
 use crate::support::command::{quorate, run};
 use crate::support::load::SetOnDrop;
 use crate::support::local::LocalCluster;
-use crate::support::processes::{PROGRAM, TOKEN, until};
+use crate::support::processes::{TOKEN, until};
 use crate::support::turns;
 
 #[test]
@@ -145,55 +142,6 @@ fn a_bad_file_is_reported_and_keeps_the_old_one_and_a_dropped_ca_ends_its_connec
             _ => Ok(()),
         }
     });
-}
-
-/// Writes at every member in turn, each time on a new connection and with the files as they are then.
-const LOAD: &str = r#"
-    touch load.on
-    while [ -e load.on ]; do for n in 0 1 2; do
-      curl --silent --show-error --fail --cacert certs/ca.pem --oauth2-bearer "$(cat app.token)" --json '{"key":"app/a","value":1}' \
-        "https://localhost:900$n/write" >> load.done 2>> load.failed || true
-      sleep 0.02
-    done; done &
-    load=$!
-    cp certs/ca.pem first-ca.pem; cp app.token first.token
-"#;
-const END_OF_LOAD: &str = r#"
-    sleep 3; rm load.on; wait $load
-    if quorate health --ca first-ca.pem || quorate get app/a --token "$(cat first.token)"; then exit 1; fi
-"#;
-
-/// The shell of docs/security.md, block by block as it stands there, but for the ports and the load.
-#[test]
-fn the_runbook_rotates_everything_under_load_with_no_failed_request() {
-    turns::take_a_core();
-    let page = include_str!("../../../docs/security.md");
-    let mut blocks: Vec<&str> =
-        page.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();
-    assert_eq!(blocks.len(), 6);
-    blocks.insert(2, LOAD);
-    blocks.insert(6, END_OF_LOAD);
-    let folder = tempfile::tempdir().unwrap();
-    // An election on a busy machine is no failure of a rotation.
-    let script = format!(
-        "export PATH={}:/usr/bin:/bin ELECTION_TIMEOUT_MIN=1s ELECTION_TIMEOUT_MAX=2s WRITE_TIMEOUT=10s\ntrap 'kill -9 $(jobs -p) 2> /dev/null || true' EXIT\n{}",
-        Path::new(PROGRAM).parent().unwrap().display(),
-        blocks.join("\n").replace("900", &free_ports())
-    );
-    let output = Command::new("/usr/bin/timeout")
-        .args(["200", "/bin/bash", "-euc", &script])
-        .current_dir(&folder)
-        .env_clear()
-        .output()
-        .unwrap();
-    let read = |name: &str| fs::read_to_string(folder.path().join(name)).unwrap_or_default();
-    assert!(output.status.success(), "{output:?}\n{}", read("n0.log"));
-    assert_eq!(read("load.failed"), "");
-    assert!(
-        read("load.done").matches("success").count() > 30 && read("n0.log").contains("reloaded PEER_TLS_CA"),
-        "{}",
-        read("n0.log")
-    );
 }
 
 #[test]

@@ -1,104 +1,113 @@
 # shellcheck shell=bash
-# Machines with the Debian package, as far as the manual's commands can tell. Machine N is the directory mN, and its 10.0.0.N:8000 is the
-# port ${ports}N of loopback. The nodes are real, and take their settings from the packaged unit and environment file.
-# Users and the unit's sandbox are not modelled.
+# Debian machines for the manual's commands. Machine N is serverN at 10.0.0.N, and machine 9 is the workstation. Each
+# has its own network, host name and root directory, in which /usr and /etc are overlays of the host's. The user `ops`
+# has sudo and ssh on all. Everything is real, except for systemctl.py.
+#
+# The caller is process 1 of new namespaces, and all files are on a tmpfs, so nothing outlasts it.
 
-: "${root:?the repository}" "${ports:?the first digits of ten free ports}"
+: "${root:?the repository}" "${machine:=}"
 work=$PWD
-declare -A pids
-# What a reader would type for each placeholder of the manual.
-declare -A typed
-trap 'kill -9 "${pids[@]}" 2> /dev/null || true' EXIT
+
+# inside COMMAND…: runs it as root on the current machine.
+inside() {
+  nsenter --net="$work/$machine/net" --uts="$work/$machine/uts" chroot "$work/$machine/root" \
+    env --ignore-environment PATH=/usr/sbin:/usr/bin "$@"
+}
+
+# enter TEXT: `ops` enters it in a new login shell on the current machine.
+enter() {
+  echo "server$machine\$ $1" >&"$trace"
+  inside setpriv --reuid ops --regid ops --init-groups env HOME=/home/ops USER=ops LOGNAME=ops \
+    bash --login -c "cd; set -euo pipefail; $1" < /dev/null
+}
 
 # at MACHINES COMMAND…
 at() {
   local machine
-  for machine in $1; do
-    mkdir -p "$work/m$machine"
-    cd "$work/m$machine" || exit
-    QUORATE_URL=http://127.0.0.1:$ports$machine "${@:2}"
+  for machine in $1; do "${@:2}"; done
+}
+
+# make_root LOWER: the current machine's namespaces and files. Its overlays lie on LOWER/usr and LOWER/etc, if given.
+make_root() {
+  local home=$work/$machine name
+  mkdir -p "$home"/{upper,work}/{usr,etc} "$home"/root/{usr,etc,dev,proc,sys/fs/cgroup,run,tmp,home,root} \
+    "$home"/root/var/{log,cache/apt,lib/dpkg,lib/apt/lists}
+  touch "$home"/{net,uts} "$home"/root/var/lib/dpkg/status
+  chmod 1777 "$home/root/tmp"
+  for name in usr etc; do
+    mount -t overlay overlay -o "lowerdir=${1:+$1/$name:}/$name,upperdir=$home/upper/$name,workdir=$home/work/$name" "$home/root/$name"
+  done
+  for name in bin sbin lib lib64; do ln -s "usr/$name" "$home/root/$name"; done
+  for name in null urandom; do cp -a "/dev/$name" "$home/root/dev/"; done
+  ln -s /proc/self/fd "$home/root/dev/fd"
+  ln -s fd/0 "$home/root/dev/stdin"
+  ln -s fd/1 "$home/root/dev/stdout"
+  mount -t proc -o ro proc "$home/root/proc"
+  mount -t cgroup2 -o ro cgroup2 "$home/root/sys/fs/cgroup"
+  unshare --net="$home/net" --uts="$home/uts" hostname "server$machine"
+}
+
+# prepare BINARY SETTINGS: the network, the package, and what all machines have before the guide begins.
+prepare() {
+  local machine=image
+  # The host's free space must not decide what `doctor` says.
+  mount -t tmpfs -o size=1T,mode=755 tmpfs "$work"
+  cd "$work" || exit
+  ip link add lan up type bridge
+  /usr/bin/python3 -B "$root/tests/it/docs/runbook/package.py" "$1" "$work"
+  make_root ''
+  install "$root/tests/it/docs/runbook/systemctl.py" image/root/usr/bin/systemctl
+  # shellcheck disable=SC2016
+  inside bash -euc '
+    rm -rf /etc/{quorate,apt,dpkg,profile.d,sudoers.d,ssh,hosts,resolv.conf,machine-id,systemd} /usr/local /usr/bin/docker
+    mkdir -p /etc/{apt/{apt.conf.d,preferences.d,sources.list.d},sudoers.d,ssh,systemd}
+    echo "Dpkg::Use-Pty 0;" > /etc/apt/apt.conf
+    echo "$1" > /etc/default-environment
+    echo 127.0.0.1 localhost server{1..9} > /etc/hosts
+    printf "[Journal]\nReadKMsg=no\nAudit=\n" > /etc/systemd/journald.conf
+    systemd-machine-id-setup 2> /dev/null
+    echo "StrictHostKeyChecking no
+          LogLevel ERROR
+          KexAlgorithms curve25519-sha256" > /etc/ssh/ssh_config
+    dropbearkey -t ed25519 -f /etc/ssh/host_key > /dev/null 2>&1
+    mkdir -m 700 /etc/skel/.ssh
+    ssh-keygen -q -t ed25519 -N "" -f /etc/skel/.ssh/id_ed25519
+    cp /etc/skel/.ssh/{id_ed25519.pub,authorized_keys}
+    echo "ops ALL=(ALL:ALL) NOPASSWD: ALL" > /etc/sudoers.d/ops' - "$2"
+  umount image/root/{usr,etc}
+}
+
+# Starts the current machine, with the package in the home of `ops`.
+boot() {
+  make_root "$work/image/upper"
+  ip link add "to$machine" up master lan type veth peer eth0 netns "$work/$machine/net"
+  inside bash -euc "
+    ip link set lo up; ip address add 10.0.0.$machine/24 dev eth0; ip link set eth0 up
+    useradd --create-home --no-log-init --key HOME_MODE=0700 --shell /bin/bash ops
+    dropbear -s -r /etc/ssh/host_key
+    /lib/systemd/systemd-journald &" < /dev/null > "$work/$machine/boot.log" 2>&1
+  ln "$work"/quorate_*.deb "$work/$machine/root/home/ops/"
+  eventually test -S "$work/$machine/root/run/systemd/journal/stdout"
+}
+
+# eventually COMMAND…
+eventually() {
+  local deadline=$((SECONDS + 120))
+  until "$@"; do
+    if [ "$SECONDS" -gt "$deadline" ]; then echo "waited in vain for: $*" >&"$trace" && exit 1; fi
+    sleep 0.2
   done
 }
 
-localize() { sed -E "s|/var/lib/quorate|$PWD/state|g; s|10\.0\.0\.([0-9]):8000|127.0.0.1:$ports\1|g"; }
-
-# blocks PAGE: each line of its code blocks, with the opening fence, behind "PAGE#ANCHOR/N ".
-blocks() {
-  awk -v page="$1" '
-    /^```/ { open = !open; n += open }
-    open { print page "#" anchor "/" n, $0; next }
-    sub(/^#+ /, "") { anchor = tolower($0); gsub(/[^a-z0-9 -]/, "", anchor); gsub(/ /, "-", anchor); n = 0 }
-  ' "$root/docs/$1.md"
+# The end of each node's log.
+show_logs() {
+  local pid
+  for pid in "$work"/*/root/run/quorate.pid; do
+    [ -e "$pid" ] || continue
+    pid=${pid#"$work"/}
+    at "${pid%%/*}" inside journalctl --no-pager --lines 8 --unit quorate || true
+  done
 }
 
-# follow PAGE#ANCHOR/N: runs the section's Nth block, or appends it to the settings if it holds settings.
-follow() {
-  local text name
-  text=$(blocks "${1%#*}" | sed -n "s|^$1 ||p" | localize)
-  for name in "${!typed[@]}"; do text=${text//$name/${typed[$name]}}; done
-  case $text in
-    '```ini'*) configure "${text#*$'\n'}" ;;
-    '```sh'*) eval "${text#*$'\n'}" ;;
-    *) echo "the manual has no $1" >&2 && exit 1 ;;
-  esac
-}
-
-configure() { printf '%s\n' "$@" | localize >> quorate.env; }
-
-# set_up SETTING…: the packaged settings, this machine's address, the cluster's token, and these.
-set_up() {
-  localize < "$root/contrib/systemd/quorate.env" > quorate.env
-  configure "PORT=$ports$machine" "ADVERTISE=10.0.0.$machine:8000" "CLUSTER_TOKEN=$QUORATE_TOKEN" "$@"
-}
-
-signal() {
-  if [ -z "${pids[$machine]:-}" ]; then return; fi
-  kill "-$1" "${pids[$machine]}"
-  wait "${pids[$machine]}" || [ "$1" = KILL ]
-  unset "pids[$machine]"
-}
-
-lose_disk() {
-  signal KILL
-  rm -r state/data/*
-}
-
-serve() {
-  set -a
-  eval "$(sed -n "s/%H/server$machine/; s/^Environment=//p" "$root/contrib/systemd/quorate.service" | localize)"
-  # shellcheck source=/dev/null
-  . ./quorate.env
-  exec quorate serve >> journal 2>&1
-}
-
-# ---- stand-ins for the programs that the manual calls
-
-systemctl() {
-  case $* in
-    'stop quorate') signal TERM ;;
-    'restart quorate') signal TERM; systemctl start quorate ;;
-    'start quorate')
-      mkdir -p state
-      serve &
-      pids[$machine]=$!
-      # Type=notify returns once the node listens.
-      until (: < "/dev/tcp/127.0.0.1/$ports$machine") 2> /dev/null; do
-        kill -0 "${pids[$machine]}" || { tail journal >&2; return 1; }
-        sleep 1
-      done
-      ;;
-    *) return 2 ;;
-  esac
-}
-
-sudo() {
-  case $* in
-    '-u quorate '*) "${@:3}" ;;
-    'install -d -o quorate -g quorate '*) install -d "${@:7}" ;;
-    'journalctl -u quorate '*) tail "${@:4}" journal ;;
-    *) "$@" ;;
-  esac
-}
-
-# Every sleep is the pause of a loop that waits for a condition.
-sleep() { command sleep 0.05; }
+# A descriptor of its own keeps the trace out of the output that the steps examine.
+exec {trace}>&2
