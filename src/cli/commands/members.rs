@@ -37,7 +37,7 @@ pub(crate) struct MembersArgs {
 
 #[derive(Subcommand)]
 enum Action {
-    /// List the members; this is the default
+    /// List the members, and their states unless all are up; this is the default
     List,
     /// Add a running node that belongs to no cluster yet, and wait until it votes or is a read replica
     Join {
@@ -45,7 +45,7 @@ enum Action {
         #[arg(id = "node_url", value_name = "NODE_URL", value_parser = PeerUrl::parse_node)]
         node: PeerUrl,
     },
-    /// Remove a member permanently
+    /// Remove a member permanently, if a majority of the others responds
     Remove {
         /// The member: its name or its storage id
         node: String,
@@ -76,6 +76,8 @@ struct MemberFields {
     replica: bool,
     is_leader: bool,
     storage_id: u64,
+    /// Nodes before 0.5.0 name none.
+    state: Option<String>,
 }
 
 impl MemberFields {
@@ -105,18 +107,22 @@ async fn list(target: &Target) -> Result<(), CliError> {
         let differs =
             |member: &MemberFields| member.client_url.as_ref().is_some_and(|url| *url != member.url);
         let has_client_urls = members.iter().any(differs);
-        let head = ["NODE", "KIND", "LEADER", "STORAGE ID", "URL", "CLIENT URL"].map(String::from);
+        let has_states =
+            members.iter().any(|member| member.state.as_ref().is_some_and(|state| state != "up"));
+        let head = ["NODE", "KIND", "LEADER", "STORAGE ID", "URL", "CLIENT URL", "STATE"].map(String::from);
         let rows = members.into_iter().map(|member| {
             let leads = if member.is_leader { "yes" } else { "-" };
-            let MemberFields { node_id, url, client_url, kind, replica, storage_id, .. } = member;
+            let MemberFields { node_id, url, client_url, kind, replica, storage_id, state, .. } = member;
             let kind = if replica { "replica".to_owned() } else { kind };
-            [node_id, kind, leads.into(), storage_id.to_string(), url, client_url.unwrap_or_default()]
+            let (client_url, state) = (client_url.unwrap_or_default(), state.unwrap_or_default());
+            [node_id, kind, leads.into(), storage_id.to_string(), url, client_url, state]
         });
-        let rows = std::iter::once(head).chain(rows);
-        Ok(match has_client_urls {
-            true => table(&rows.collect::<Vec<_>>()),
-            false => table(&rows.map(|[a, b, c, d, e, _]| [a, b, c, d, e]).collect::<Vec<_>>()),
-        })
+        let rows = std::iter::once(head).chain(rows).map(|[a, b, c, d, e, client_url, state]| {
+            let optional = [(has_client_urls, client_url), (has_states, state)];
+            let mut shown = optional.into_iter().filter_map(|(is_shown, cell)| is_shown.then_some(cell));
+            [a, b, c, d, e, shown.next().unwrap_or_default(), shown.next().unwrap_or_default()]
+        });
+        Ok(table(&rows.collect::<Vec<_>>()))
     })
 }
 

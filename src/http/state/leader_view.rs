@@ -29,6 +29,7 @@ pub(crate) struct ListedNode {
     pub role: String,
     pub url: String,
     pub client_url: Option<String>,
+    pub state: String,
 }
 
 /// The fields of `/api/status` that a follower needs.
@@ -85,6 +86,14 @@ impl LeaderView {
     pub(super) fn report(&self, leader: &str) -> LeaderReport {
         let fetched = self.0.borrow();
         if fetched.is_younger(leader, USABLE) { fetched.report.clone() } else { LeaderReport::Missing }
+    }
+
+    /// The nodes that `leader` has listed, if that is recent.
+    pub(crate) fn nodes(&self, leader: &str) -> Option<Vec<ListedNode>> {
+        let fetched = self.0.borrow();
+        let is_recent =
+            fetched.is_younger(leader, USABLE) && !matches!(fetched.report, LeaderReport::Missing);
+        is_recent.then(|| fetched.nodes.clone())
     }
 
     /// The first such node that a leader has listed last.

@@ -1,9 +1,10 @@
-//! A member that an operator has removed stays removed.
+//! A member that an operator has removed stays removed, and no removal stops the cluster.
 
 use serde_json::json;
 
+use crate::support::command::run;
 use crate::support::members::Members;
-use crate::support::processes::until;
+use crate::support::processes::{TOKEN, until};
 
 /// A learner has never voted, so its own directory does not keep it out. Only the replicated state can.
 /// Shows R10.
@@ -48,4 +49,46 @@ fn a_removed_learner_is_not_admitted_again_by_any_leader() {
         "{invited:?}"
     );
     assert_eq!(leader.get("/cluster/members").unwrap().body["members"].as_array().unwrap().len(), 3);
+}
+
+/// Keeps out a mistyped `members remove` that stopped all writes for good.
+#[test]
+fn a_change_that_would_leave_no_responding_majority_is_rejected() {
+    let mut members = Members::started(3, &[]);
+    let leader = members.leader();
+    let [dead, alive] = [1, 2].map(|nth| (leader + nth) % 3);
+    let url = members.nodes[alive].url();
+    let command = |args: &[&str]| run(args, &[("QUORATE_URL", &url), ("CLUSTER_TOKEN", TOKEN)]);
+    let name = |node: usize| format!("n{node}");
+    // At once, before the leader has missed a heartbeat.
+    members.kill(&[dead]);
+    let mistakes =
+        [(&["members", "remove"][..], alive), (&["members", "remove"], leader), (&["transfer"], dead)];
+    std::thread::scope(|threads| {
+        for (args, node) in mistakes {
+            threads.spawn(move || {
+                let (code, _, said) = command(&[args, &[&name(node)]].concat());
+                let names_it = said.contains(&format!("nothing was changed: n{dead} at "));
+                assert!(code == 5 && names_it, "{args:?} n{node}: {code} {said}");
+            });
+        }
+    });
+    members.nodes[alive].write_eventually("k", 1);
+    for asked in [leader, alive] {
+        until("the list shows who is down", || {
+            let (_, list, _) = run(&["members", "--url", &members.nodes[asked].url()], &[]);
+            let states = Vec::from_iter(list.lines().skip(1).filter_map(|line| line.split(' ').next_back()));
+            if states == [0, 1, 2].map(|node| if node == dead { "down" } else { "up" }) {
+                Ok(())
+            } else {
+                Err(list)
+            }
+        });
+    }
+
+    for node in [dead, leader] {
+        let (code, _, said) = command(&["members", "remove", &name(node)]);
+        assert_eq!(code, 0, "{said}");
+    }
+    members.nodes[alive].write_eventually("k", 2);
 }

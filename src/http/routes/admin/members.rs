@@ -16,6 +16,7 @@ use crate::http::openapi::errors::{BodyErrors, LeaderErrors, MemberErrors, Token
 use crate::http::routes::data::conditions;
 use crate::http::routes::observe::health::is_false;
 use crate::replication::outcome::MemberView;
+use crate::replication::status::{ClusterView, NodeState, Role};
 
 /// The members of a raft cluster.
 #[derive(Serialize, ToSchema)]
@@ -41,6 +42,9 @@ struct MemberResponse {
     is_leader: bool,
     /// Names its folder of data: a wiped node comes back as another member.
     storage_id: u64,
+    /// In the list of members: `up`, `catching_up` or `down` as the leader sees it, or `unknown` without one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    state: Option<String>,
 }
 
 impl MemberResponse {
@@ -55,6 +59,23 @@ impl MemberResponse {
             replica,
             is_leader,
             storage_id,
+            state: None,
+        }
+    }
+}
+
+/// The name and state of each node that does not lead. Only the leader hears from all of them.
+fn states(api: &Api, status: &ClusterView) -> Vec<(Option<String>, String)> {
+    let leader = status.leader.as_deref().filter(|_| status.role != Role::Leader);
+    match leader.and_then(|leader| api.leader_view.nodes(leader)) {
+        Some(nodes) => nodes
+            .into_iter()
+            .filter(|node| node.role != "leader")
+            .map(|node| (node.node_id, node.state))
+            .collect(),
+        None => {
+            let others = status.nodes.iter().filter(|node| node.role != Role::Leader);
+            others.map(|node| (node.node_id.clone(), node.state.as_str().to_owned())).collect()
         }
     }
 }
@@ -66,9 +87,19 @@ impl MemberResponse {
         (status = 503, description = "`unavailable`: this node runs in quorum mode"),
     ))]
 pub(crate) async fn members(State(api): State<Arc<Api>>) -> Result<Response, ApiError> {
-    api.informed_status().await;
-    let members =
-        api.replication.members()?.into_iter().map(|member| MemberResponse::new(member, &api)).collect();
+    let status = api.informed_status().await;
+    let mut states = states(&api, &status);
+    let with_state = |member: MemberView| {
+        // A wiped member and its successor share a name and an address, and have one order in both lists.
+        let is_it = |(name, _): &(Option<String>, String)| name.as_ref() == Some(&member.node_id);
+        let state = match states.iter().position(is_it) {
+            _ if member.is_leader && status.leader.is_some() => NodeState::Up.as_str().to_owned(),
+            Some(nth) if !member.is_leader => states.remove(nth).1,
+            _ => NodeState::Unknown.as_str().to_owned(),
+        };
+        MemberResponse { state: Some(state), ..MemberResponse::new(member, &api) }
+    };
+    let members = api.replication.members()?.into_iter().map(with_state).collect();
     Ok(serialized(&MembersResponse { status: "success", node_id: &api.node_id, members }, 1024))
 }
 
@@ -112,6 +143,8 @@ pub(crate) async fn add(
 }
 
 /// Remove a member for good. Asked of the leader.
+///
+/// If no majority of the remaining voters responds, the request gets 503 `followers_down`, which names those that are down.
 #[utoipa::path(delete, path = "/cluster/members/{node_id}", operation_id = "remove_member", tag = "cluster",
     params(("node_id" = String, Path, description = "The member's name")),
     security((), ("cluster_token" = [])),
@@ -139,6 +172,8 @@ struct LeaderRequest {
 }
 
 /// Transfer the leadership to a member. Asked of the leader.
+///
+/// If that member is down, the request gets 503 `followers_down`.
 #[utoipa::path(post, path = "/cluster/leader", operation_id = "transfer_leadership", tag = "cluster", request_body = LeaderRequest,
     security((), ("cluster_token" = [])),
     responses(

@@ -11,6 +11,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::super::cluster::Cluster;
 use super::super::types::{LogId, Member, StorageId, StoredMembership, Types};
+use super::majority::check_responding;
+use crate::replication::outcome::MemberError;
 use crate::wire::Feature;
 
 /// The time that a change may take, with those before it.
@@ -25,17 +27,20 @@ type MemberChange = ChangeMembers<StorageId, Member>;
 
 /// Makes a learner a voter.
 pub(super) async fn promote(cluster: &Cluster, storage_id: StorageId) -> Result<(), String> {
-    change(cluster, true, |_| Some(ChangeMembers::AddVoterIds(BTreeSet::from([storage_id])))).await
+    let promotion = |_: &StoredMembership| Some(ChangeMembers::AddVoterIds(BTreeSet::from([storage_id])));
+    change(cluster, true, promotion).await.map_err(|error| error.to_string())
 }
 
 /// Removes a member, whether it votes or not. A learner may join again.
 pub(super) async fn remove(cluster: &Cluster, storage_id: StorageId) -> Result<(), String> {
     // A voter that is no longer a member is no learner either.
-    change(cluster, false, |members| Some(removal(members, storage_id))).await
+    change(cluster, false, |members| Some(removal(members, storage_id)))
+        .await
+        .map_err(|error| error.to_string())
 }
 
 /// Removes a member, and records that in the same entry, so that no leader admits it again.
-pub(super) async fn remove_for_good(cluster: &Cluster, storage_id: StorageId) -> Result<(), String> {
+pub(super) async fn remove_for_good(cluster: &Cluster, storage_id: StorageId) -> Result<(), MemberError> {
     // Such a member could not read the snapshots from then on.
     let is_too_old = |(id, _): (&StorageId, &Member)| {
         let build = cluster.peers.addresses.find(*id).and_then(|url| cluster.peers.versions.of(&url));
@@ -111,6 +116,7 @@ pub(super) async fn record(cluster: &Cluster, storage_id: StorageId, member: &Me
         })
     })
     .await
+    .map_err(|error| error.to_string())
 }
 
 /// Finishes a change that an earlier leader began and did not complete. Until then the old and the new voters both have
@@ -128,7 +134,8 @@ pub(super) async fn finish(cluster: &Cluster, seen: Option<LogId>) -> Result<Opt
         tracing::info!("finishing a change of members that an earlier leader began");
         // openraft applies a change to the new voters of an unfinished one, so an empty change leaves only those.
         // This adds no member. A voter that the change removes does not stay as a learner.
-        change(cluster, false, |_| Some(ChangeMembers::AddVoterIds(BTreeSet::new()))).await?;
+        let nothing = |_: &StoredMembership| Some(ChangeMembers::AddVoterIds(BTreeSet::new()));
+        change(cluster, false, nothing).await.map_err(|error| error.to_string())?;
     }
     Ok(unfinished)
 }
@@ -138,16 +145,17 @@ async fn change(
     cluster: &Cluster,
     retain: bool,
     wanted: impl Fn(&StoredMembership) -> Option<MemberChange>,
-) -> Result<(), String> {
+) -> Result<(), MemberError> {
     let deadline = Instant::now() + CHANGE_TIMEOUT;
     loop {
         let same_term = timeout_at(deadline, turn(cluster)).await.map_err(|_| {
-            "another change of members, or this leader's first entry, is not committed yet".to_owned()
+            failed("another change of members, or this leader's first entry, is not committed yet")
         })?;
         let members = cluster.core.metrics().borrow_watched().membership_config.clone();
         let Some(changes) = wanted(&members) else { return Ok(()) };
         let same_members = Precondition::LastMembershipLogId { last_membership_log_id: *members.log_id() };
-        let same_term = same_term.ok_or("this node no longer leads")?;
+        let same_term = same_term.ok_or_else(|| failed("this node no longer leads"))?;
+        check_majority_remains(cluster, &members, &changes).await?;
         let changed = timeout_at(deadline, async {
             // The state machine drops the writes of a node that it has removed.
             let _turn = cluster.appends.shared_turn().await;
@@ -155,7 +163,7 @@ async fn change(
             cluster.core.change_membership_if(changes, retain, [same_term, same_members]).await
         })
         .await;
-        match changed.map_err(|_| format!("it is not committed within {CHANGE_TIMEOUT:?}"))? {
+        match changed.map_err(|_| failed(format!("it is not committed within {CHANGE_TIMEOUT:?}")))? {
             Ok(_) => return Ok(()),
             Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))) => {
                 // Another change may have begun since the wait above, because operators' requests run in tasks of their own.
@@ -164,15 +172,46 @@ async fn change(
                     ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_)
                 );
                 if !is_too_early || Instant::now() > deadline {
-                    return Err(error.to_string());
+                    return Err(failed(error));
                 }
                 sleep(RETRY_PAUSE).await;
             }
             Err(RaftError::APIError(ClientWriteError::PreconditionFailed(
                 PreconditionFailed::LastMembershipLogIdMismatch { .. },
             ))) if Instant::now() <= deadline => sleep(RETRY_PAUSE).await,
-            Err(error) => return Err(error.to_string()),
+            Err(error) => return Err(failed(error)),
         }
+    }
+}
+
+fn failed(why: impl std::fmt::Display) -> MemberError {
+    MemberError::Failed(why.to_string())
+}
+
+/// Fails if the voters change, and no majority of the old or of the new ones responds: both must commit it.
+async fn check_majority_remains(
+    cluster: &Cluster,
+    members: &StoredMembership,
+    changes: &MemberChange,
+) -> Result<(), MemberError> {
+    let Some(before) = members.get_joint_config().last() else { return Ok(()) };
+    let after = voters_after(before.clone(), changes);
+    if after == *before || after.is_empty() {
+        // openraft rejects a cluster without voters.
+        return Ok(());
+    }
+    let effect = "this change would leave no majority that responds, and stop all writes. First start what is down, \
+                  or remove it if it is gone for good and a majority is up";
+    check_responding(cluster, &[before, &after], effect).await
+}
+
+fn voters_after(voters: BTreeSet<StorageId>, changes: &MemberChange) -> BTreeSet<StorageId> {
+    match changes {
+        ChangeMembers::AddVoterIds(added) => &voters | added,
+        ChangeMembers::RemoveVoters(removed) => &voters - removed,
+        ChangeMembers::Batch(all) => all.iter().fold(voters, voters_after),
+        // This module changes the voters in no other way.
+        _ => voters,
     }
 }
 

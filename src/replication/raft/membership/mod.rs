@@ -26,6 +26,7 @@
 //! | `replicas` | the rules for read replicas, which stop at step 1 |
 //! | `operator` | adds and removes members on request |
 //! | `changes` | commits one change of the list |
+//! | `majority` | rejects a change after which no majority would respond |
 //! | `status` | whether this node may serve its data |
 //! | `transfer` | transfers the leadership |
 //!
@@ -41,6 +42,7 @@ mod changes;
 mod cluster_name;
 pub(crate) mod discovery;
 mod joining;
+mod majority;
 mod named;
 mod operator;
 pub(super) mod replicas;

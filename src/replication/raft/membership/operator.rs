@@ -111,7 +111,7 @@ pub(in super::super) async fn remove_member(cluster: &Cluster, node_id: &str) ->
     if member.is_voter && cluster.members().iter().filter(|member| member.is_voter).count() == 1 {
         return Err(MemberError::Invalid("it is the last member that votes: stop it instead".into()));
     }
-    changes::remove_for_good(cluster, member.storage_id).await.map_err(MemberError::Failed)
+    changes::remove_for_good(cluster, member.storage_id).await
 }
 
 /// Finds the member of this name, or storage id. Fails on a node that does not lead.

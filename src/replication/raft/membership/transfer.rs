@@ -1,10 +1,12 @@
 //! Transfers the leadership, so that writes do not have to wait for an election.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::timeout;
 
+use super::majority::check_responding;
 use super::member_to_change;
 use crate::replication::outcome::{MemberError, millis};
 use crate::replication::raft::cluster::Cluster;
@@ -21,6 +23,8 @@ pub(crate) async fn transfer_to(cluster: &Cluster, node_id: &str) -> Result<(), 
         // openraft would accept no more writes, and wait for itself.
         return Ok(());
     }
+    // The leader would accept no more writes, until an election.
+    check_responding(cluster, &[&BTreeSet::from([member.storage_id])], "it cannot lead").await?;
     let transferred = cluster.core.trigger().transfer_leader(member.storage_id).await;
     transferred.map_err(|error| MemberError::Failed(error.to_string()))
 }

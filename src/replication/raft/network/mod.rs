@@ -71,7 +71,7 @@ use pipeline::{Abandoned, AppendResults, pipeline};
 use problems::MessageKind;
 
 pub(super) use mute::mute_without_majority;
-pub(super) use probe::{is_majority_with, is_probe, other_voters};
+pub(super) use probe::{is_majority_with, is_probe, other_voters, responds};
 pub(super) use takeover::{agrees_to_takeover, is_passed_over, replace_unreachable_leader};
 
 /// Bytes of records in one part of a snapshot, about (a single record may be larger).

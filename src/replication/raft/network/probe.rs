@@ -47,7 +47,7 @@ pub(super) async fn probe(cluster: &Cluster, to: StorageId) -> Option<u64> {
 }
 
 /// Returns true as soon as the member responds to one of [`PROBES_LOST_MAX`] probes, within the timeout of one message.
-pub(super) async fn responds(cluster: &Cluster, member: StorageId) -> bool {
+pub(in super::super) async fn responds(cluster: &Cluster, member: StorageId) -> bool {
     let nth_probe = |nth| async move {
         sleep(probe_interval(cluster) * nth).await;
         probe(cluster, member).await.is_some()
