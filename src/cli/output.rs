@@ -3,8 +3,12 @@
 //! Keys and values are other people's data. On a line of a listing, characters that could move the cursor, reverse the
 //! text or break the line are escaped as JSON escapes them; what is left reads back as the same key or value.
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::ops::ControlFlow;
+use std::os::fd::AsFd;
+
+use tokio::io::Interest;
+use tokio::net::unix::pipe::Sender;
 
 use super::CliError;
 use super::logging::plain_line;
@@ -26,6 +30,28 @@ pub(super) fn emit_bytes(bytes: &[u8]) -> Result<ControlFlow<()>, CliError> {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(ControlFlow::Break(())),
         Err(error) => Err(CliError::Failed(format!("cannot write the output: {error}"))),
     }
+}
+
+/// Runs a command that may be silent for long, and ends it once nobody reads stdout. A write would show that
+/// too, but the shell waits for all of `quorate watch | grep -m 1 ready`.
+pub(super) async fn while_read(command: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
+    tokio::select! {
+        biased;
+        result = command => result,
+        Some(()) = reader_gone() => Ok(()),
+    }
+}
+
+/// Completes when the other end of a pipe or socket is closed. `None` for other kinds of output.
+async fn reader_gone() -> Option<()> {
+    let stdout = Some(io::stdout()).filter(|stdout| !stdout.is_terminal())?;
+    // Unchecked, so that it stays blocking, as other processes that share it expect. Nothing is written here.
+    let pipe = Sender::from_owned_fd_unchecked(stdout.as_fd().try_clone_to_owned().ok()?).ok()?;
+    while !pipe.ready(Interest::WRITABLE).await.ok()?.is_write_closed() {
+        // This clears the readiness, so that the next wait is for a change.
+        let _ = pipe.try_io::<()>(|| Err(ErrorKind::WouldBlock.into()));
+    }
+    Some(())
 }
 
 /// A remark on stderr. It is lost if nobody listens, and never waited for: `lock` must renew its key meanwhile.

@@ -16,6 +16,7 @@
 //! version that it has, and gets the rest from the feed. A node that is out of touch with a leader ends all its watches (`contact`).
 
 mod contact;
+mod gap;
 mod registry;
 
 use std::sync::Arc;
@@ -30,6 +31,7 @@ use super::reason::Reason;
 use crate::config::Limits;
 use crate::store::{Feed, Purged, Recorded, Version};
 pub(crate) use contact::ContactMonitor;
+pub(crate) use gap::Gap;
 pub use registry::{ChangeBatch, Filter};
 use registry::{Letter, Mailbox, Registry};
 
@@ -53,6 +55,8 @@ struct WatchesState {
     open: AtomicUsize,
     registry: Mutex<Registry>,
     feed: Mutex<Feed>,
+    /// The versions that the feed has skipped. No other lock is taken under this one.
+    gap: Mutex<Option<Gap>>,
     /// There are changes to hand out.
     advanced: Notify,
     /// Changes were handed out.
@@ -77,6 +81,7 @@ impl Watches {
             open: AtomicUsize::new(0),
             registry: Mutex::default(),
             feed: Mutex::new(Feed::new(0, limits.watch_history_bytes)),
+            gap: Mutex::default(),
             advanced: Notify::new(),
             dispatched: Notify::new(),
         }))
@@ -112,7 +117,13 @@ impl Watches {
 
     /// The store was replaced, and this feed is that of the new one. Watches that are not as far lose what lies between.
     pub(crate) fn replace(&self, feed: Feed) {
+        self.replace_after(None, feed);
+    }
+
+    /// The same, with what is known of the versions between the two feeds.
+    pub(crate) fn replace_after(&self, gap: Option<Gap>, feed: Feed) {
         let mut registry = self.0.registry.lock();
+        *self.0.gap.lock() = gap;
         if feed.position() < registry.dispatched {
             // Versions may have gone back, as when a follower joins another cluster. The dispatcher would skip all up to the old ones.
             registry.dispatched = feed.position();
@@ -121,6 +132,11 @@ impl Watches {
         *self.feed() = feed;
         drop(registry);
         self.0.advanced.notify_one();
+    }
+
+    /// The version from which a watch whose position is purged can go on, if it has missed no change.
+    pub(crate) fn resume_from(&self, filter: &Filter, position: Version) -> Option<Version> {
+        self.0.gap.lock().as_ref()?.resume_from(filter, position)
     }
 
     /// Ends every watch, before a feed of another history [replaces](Watches::replace) this one. Versions alone would not show that.
@@ -170,6 +186,7 @@ impl Watches {
                 is_full
             }
             Err(Purged { first }) => {
+                registry.tell_position();
                 registry.dispatched = first - 1;
                 registry.lose(first - 1);
                 true
@@ -238,6 +255,11 @@ enum WatchPhase {
 }
 
 impl WatchPlace {
+    /// The watches that it is one of.
+    pub(crate) fn watches(&self) -> Watches {
+        self.0.clone()
+    }
+
     /// From where on changes are kept.
     pub(crate) fn purged(&self) -> Purged {
         Purged { first: self.0.feed().floor() + 1 }
@@ -311,6 +333,11 @@ impl Watch {
         self.place.purged()
     }
 
+    /// After [`Watched::Lagged`]: returns true if none of the changes that it lacks is for it.
+    pub(crate) fn has_missed_nothing(&self) -> bool {
+        self.place.0.resume_from(&self.filter, self.after).is_some()
+    }
+
     /// Its reader has every change up to this version, or has just been given it.
     pub fn position(&mut self) -> Version {
         // Under this lock nothing is handed out, so whoever has an empty mailbox is as far as all others.
@@ -328,6 +355,10 @@ impl Watch {
             let mut state = self.mailbox.state.lock();
             let batch = match state.letters.pop_front()? {
                 Letter::Changes(batch) => batch,
+                Letter::Reached(version) => {
+                    self.after = self.after.max(version);
+                    continue;
+                }
                 // A reader that asked for changes from a later version on has lost nothing.
                 Letter::Lost(through) if through <= self.after => continue,
                 Letter::Lost(_) => {

@@ -120,6 +120,8 @@ pub(super) struct ErrorResponse {
     leader_peer: Option<String>,
     /// Of `purged`: the oldest version or index that is kept.
     first: Option<u64>,
+    /// Of `purged` at `/watch`: none of the watched keys has changed between the position and this version.
+    resume_from: Option<u64>,
     /// Of `not_leader` and `wrong_cluster`: the cluster of this node. Send it to the leader in the header `quorate-cluster-id`.
     cluster_id: Option<String>,
     /// Of `purged`: the history of this node, if the request has brought another one.
@@ -184,7 +186,7 @@ mod tests {
             WriteFailure::Unknown { version: 9, acks: 1, quorum: 3 }.into(),
             ReadError::NotEnoughAcks { version: 9, acks: 1, min_acks: 3 }.into(),
             ReadError::NotCaughtUp { version: 9, min_version: 10 }.into(),
-            Purged { first: 9 }.into(),
+            ApiError::from(Purged { first: 9 }).with("resume_from", 8_u64),
             refusal.into(),
             check_history(Some("new"), &HeaderMap::new(), &of_old_history).unwrap_err(),
         ];

@@ -88,6 +88,8 @@ pub(super) struct MailboxState {
 
 pub(super) enum Letter {
     Changes(Arc<ChangeBatch>),
+    /// The letters before this one have every change up to this version.
+    Reached(Version),
     /// Changes up to this version may be missing here.
     Lost(Version),
     /// This node does not learn of further changes.
@@ -147,6 +149,11 @@ impl Registry {
     /// Returns true if nobody is in it.
     pub(super) fn is_empty(&self) -> bool {
         self.keys.is_empty() && self.prefixes.is_empty() && self.prefix_lengths.is_empty()
+    }
+
+    /// Tells all watches how far they have come. One of a key that rarely changes would not know once it has lagged.
+    pub(super) fn tell_position(&self) {
+        self.mailboxes().for_each(|mailbox| mailbox.send(Letter::Reached(self.dispatched)));
     }
 
     /// Notifies all watches that changes up to this version are gone.

@@ -3,11 +3,12 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
+use rustix::process::{Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::support::command::{exit_code, quorate, run, text_of};
+use crate::support::command::{exit_code, pid_of, quorate, run, text_of};
 use crate::support::members::Members;
-use crate::support::processes::{Cluster, Process, until};
+use crate::support::processes::{Cluster, Process};
 
 /// Writes more than a node with `WATCH_HISTORY_BYTES=4KiB` keeps.
 fn put_many(node: &Process) {
@@ -91,11 +92,63 @@ fn watch_prints_a_line_for_each_change() {
         assert_eq!(lines, expected, "{args:?}");
         // Nobody reads on: that is no failure, but the end.
         watcher.lines = None;
-        let ended = until("it has noticed", || {
-            node.write("", "app/a", 0);
-            watcher.process.try_wait().unwrap().ok_or_else(|| "it runs".to_owned())
-        });
-        assert_eq!(ended.code(), Some(0), "{args:?}");
+        assert_eq!(watcher.end().0, 0, "{args:?}");
+    }
+}
+
+/// Keeps out a `quorate watch | grep -m 1 ready` that ended only at the next change.
+#[test]
+fn a_command_that_waits_for_changes_ends_with_its_reader() {
+    let cluster = Cluster::start(1, 1, &[]);
+    cluster.nodes[0].write("", "k", "ready");
+    let url = cluster.nodes[0].url();
+    for args in [&["watch", "--from", "0"][..], &["log", "--follow"]] {
+        let mut watcher = Watcher::start(quorate(args, &[("QUORATE_URL", &url)]));
+        assert!(watcher.line().contains("ready"), "{args:?}");
+        watcher.lines = None;
+        assert_eq!(watcher.end(), (0, String::new()), "{args:?}");
+    }
+}
+
+/// Keeps out a watch that ended at a restart of the leader although it had missed nothing, and one that goes on
+/// although it has.
+/// Shows G14.
+#[test]
+fn a_watch_outlasts_a_restart_of_the_leader_unless_it_misses_a_change() {
+    let mut cluster = Cluster::start(1, 1, &[]);
+    let first = cluster.nodes[0].write("", "k", 0);
+    let args = ["--key", "k", "--from", &(first - 1).to_string()];
+    let mut watchers = [0, 1].map(|node| Watcher::quorate(&args, &cluster.nodes[node].url()));
+    let mut expect = |version: u64, value: usize| {
+        for watcher in &mut watchers {
+            assert_eq!(watcher.line(), format!("{version}\tput\tk\t{value}\n"));
+        }
+    };
+    let restart_leader = |cluster: &mut Cluster| {
+        cluster.nodes[0].stop();
+        cluster.restart(&[0]);
+        cluster.wait_whole(0);
+    };
+    expect(first, 0);
+    for round in 1..=2 {
+        cluster.nodes[0].write("", "other", round);
+        restart_leader(&mut cluster);
+        expect(cluster.nodes[0].write("", "k", round), round);
+    }
+
+    let signal_all = |watchers: &[Watcher], signal| {
+        watchers.iter().for_each(|watcher| kill_process(pid_of(watcher.process.id()), signal).unwrap());
+    };
+    signal_all(&watchers, Signal::STOP);
+    // A poll that is in flight may still get the first.
+    cluster.nodes[0].write("", "k", 3);
+    restart_leader(&mut cluster);
+    cluster.nodes[0].post("/delete", &json!({"key": "k"})).unwrap().ok();
+    restart_leader(&mut cluster);
+    signal_all(&watchers, Signal::CONT);
+    for watcher in watchers {
+        let (code, said) = watcher.end();
+        assert!(code == 1 && said.contains("cannot be delivered"), "{code}: {said}");
     }
 }
 

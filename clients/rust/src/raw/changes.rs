@@ -2,6 +2,7 @@
 //!
 //! Each long poll continues from the version of the last one, so any node can give the next. A watch that began with a listing remembers
 //! the keys that it has delivered. When no node has the history any more, it lists again and delivers the differences.
+//! One without a listing goes on only if a node knows that it has missed nothing.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
@@ -80,6 +81,8 @@ pub struct Changes {
     known: Option<BTreeMap<String, u64>>,
     /// `known` holds from this version on.
     listed_at: u64,
+    /// A node has accepted `position`, so it is not that of a listing whose writes have vanished since.
+    is_accepted: bool,
     /// The history that `position` belongs to. A node with another one responds with 410.
     history_id: Option<String>,
     /// The round in flight. It outlives a caller that gives up, which would otherwise never get past a silent node. The mutex only makes
@@ -100,6 +103,7 @@ impl Changes {
             position,
             known: None,
             listed_at: 0,
+            is_accepted: false,
             history_id: None,
             round: None,
             pause: None,
@@ -138,9 +142,12 @@ impl Changes {
     /// Asks each node once.
     pub(crate) async fn round(&mut self) -> Result<Vec<Change>> {
         let round = self.round.get_or_insert_with(|| {
-            let source =
-                Source { nodes: self.nodes.quiet(self.pause.is_some()), filter: self.filter.clone() };
             let may_list = self.known.is_some() && self.position >= Some(self.listed_at);
+            let source = Source {
+                nodes: self.nodes.quiet(self.pause.is_some()),
+                filter: self.filter.clone(),
+                may_skip: self.is_accepted && !may_list,
+            };
             Mutex::new(match (self.position, self.start) {
                 (None, Start::Listing(version)) => Box::pin(source.list(self.nodes.in_order(), version)),
                 (position, _) => Box::pin(source.poll(position, self.history_id.clone(), may_list)),
@@ -159,6 +166,7 @@ impl Changes {
             // Only ever forward: this node may be behind the last one.
             self.position = self.position.max(Some(version));
             self.history_id = history_id.or(self.history_id.take());
+            self.is_accepted = true;
         }
         self.pause = None;
         self.remember(&changes);
@@ -203,6 +211,17 @@ struct Page {
 }
 
 impl Page {
+    /// An empty page up to the version that a 410 names, if the keys have not changed until then.
+    fn skipped(response: &Response) -> Option<Page> {
+        #[derive(Deserialize)]
+        struct Body {
+            resume_from: u64,
+        }
+        let body = (response.status == 410).then_some(&response.body)?;
+        let Body { resume_from } = serde_json::from_slice(body).ok()?;
+        Some(Page { changes: Vec::new(), version: resume_from, history_id: None, is_listing: false })
+    }
+
     fn of(response: Response, min_version: u64) -> Result<Page> {
         #[derive(Deserialize)]
         struct Body {
@@ -226,6 +245,8 @@ impl Page {
 struct Source {
     nodes: Nodes,
     filter: QueryParams,
+    /// The watch goes on past versions that are purged, if they changed none of its keys.
+    may_skip: bool,
 }
 
 impl Source {
@@ -283,7 +304,11 @@ impl Source {
                 None => race.next().await,
             };
             let Some((node, sent)) = landed else { break };
-            failure = match sent.and_then(|response| Page::of(response, min_version)) {
+            let page = |response| match Page::skipped(&response).filter(|_| self.may_skip) {
+                Some(page) => Ok(page),
+                None => Page::of(response, min_version),
+            };
+            failure = match sent.and_then(page) {
                 Ok(page) => {
                     self.nodes.note_reached();
                     return Ok(page);

@@ -142,6 +142,7 @@ impl WatchEvent<'_> {
 /// **History.** A node keeps WATCH_HISTORY_BYTES of changes. It loses them when it restarts or receives a snapshot, and in quorum
 /// mode when the leader restarts. A position more than one above the leader's version gets 410. A node that merely lags, or
 /// cannot ask a leader yet, waits. The stream ends if the position proves wrong, or if the node's history changes.
+/// A 410 has `resume_from` if the node knows that none of the keys has changed between the position and that version.
 ///
 /// **Isolated nodes.** A node that cannot stay current ends its watches with `unavailable`, and rejects new ones with 503. A long
 /// poll whose response has begun returns no events. The `reason` is `no_leader`; `no_quorum` or `followers_down` if its leader
@@ -207,12 +208,14 @@ pub(crate) async fn watch(State(api): State<Arc<Api>>, head: Parts) -> Result<Re
         }
         false => None,
     };
-    let mut watch = Watch::new(
-        place.open(filter.clone(), listing.as_ref().map(Listing::at).or(after))?,
-        caller,
-        history_id.clone(),
-        bytes_as,
-    );
+    let watches = place.watches();
+    let opened = place.open(filter.clone(), listing.as_ref().map(Listing::at).or(after)).map_err(
+        |purged| match after.and_then(|after| watches.resume_from(&filter, after)) {
+            Some(version) => ApiError::from(purged).with("resume_from", version),
+            None => purged.into(),
+        },
+    )?;
+    let mut watch = Watch::new(opened, caller, history_id.clone(), bytes_as);
     // From here on, the watch ends with its history.
     if api.replication.history_id() != history_id {
         return Err(ApiError::unavailable(
@@ -361,6 +364,8 @@ async fn next_page(
     };
     match watched {
         Some(Watched::Changes(batch)) => Ok(Some(batch)),
+        // The client learns how far it has come, and from there where to resume.
+        Some(Watched::Lagged) if watch.has_missed_nothing() => nothing(),
         Some(Watched::Lagged) => Err(match watch.interruption() {
             Some(cause) => cause.clone().into(),
             None => watch.purged().into(),

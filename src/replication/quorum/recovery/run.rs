@@ -34,6 +34,7 @@ use crate::replication::quorum::leader::{Adopted, LinkHandle, Phase, Shared};
 use crate::replication::quorum::progress::Progress;
 use crate::replication::quorum::tally::Tally;
 use crate::replication::quorum::{PossibleLoss, link};
+use crate::replication::watch::Gap;
 use crate::store::backup::Summary;
 use crate::store::{Ages, Graces};
 use crate::wire::{Epoch, Membership, Origin, Roster};
@@ -259,6 +260,9 @@ impl<'a> Recovery<'a> {
         let highest = shared.store.highest_version();
         assert!(version >= highest, "Q9: version {highest} would be given a second time");
         let additions = Additions::new(adoption, &self.answers, &shared.store, version);
+        let is_same_history = adoption.base.is_some() && !adoption.loss_accepted;
+        let gap = (additions.forgotten_through.filter(|_| is_same_history))
+            .map(|forgotten| Gap::new(&shared.store, adoption.applied_through, forgotten, version));
         let (urls, first_members): (Vec<_>, _) = start.links.into_iter().unzip();
         let is_first_start = adoption.base.is_none() && !adoption.loss_accepted;
         assert!(urls.len() >= shared.follower_count(), "Q10: a follower has no link");
@@ -269,7 +273,7 @@ impl<'a> Recovery<'a> {
         // What was found is in the store alone. A follower that lacks some of it gets a snapshot.
         core.backlog = Backlog::new(version + 1, shared.settings.limits.backlog_max_bytes);
         core.tally = Tally::new(version + 1, shared.settings.tally_slots());
-        shared.watches.replace(shared.watches.new_feed(version));
+        shared.watches.replace_after(gap, shared.watches.new_feed(version));
         // Only of the followers whose data was adopted: the others may be of another history.
         let sources = adoption.base.iter().chain(&adoption.others);
         let (mut ages, now) = (Ages::default(), Instant::now());

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::{Complete, Follower};
 use crate::replication::quorum::version_set::VersionSet;
+use crate::replication::watch::Gap;
 use crate::store::{Ages, Checksum, Feed, Key, Store};
 use crate::wire::{
     Membership, Refusal, RefusalReason, SnapshotPart, SnapshotReply, SnapshotRequest, Success,
@@ -135,6 +136,12 @@ impl Follower {
                         None => Arc::new(stage.store),
                     };
                     let history_id = self.history_id();
+                    // With an addition, all that it held is still there.
+                    let kept = self.complete.as_ref().filter(|_| stage.is_addition && !self.is_replaying);
+                    let gap = kept.zip(forgotten_at_start).map(|(kept, forgotten)| {
+                        let forgotten = forgotten.max(store.forgotten_through());
+                        Gap::new(&store, kept.held.through(), forgotten, stage.feed.floor())
+                    });
                     let before = self.complete.replace(Complete {
                         epoch: self.promised,
                         memberships,
@@ -150,7 +157,10 @@ impl Follower {
                     if self.history_id() != history_id {
                         self.watches.end_history();
                     }
-                    self.watches.replace(stage.feed);
+                    // Without an id, it may be another history.
+                    let is_same_history = history_id.is_some() && self.history_id() == history_id;
+                    let gap = gap.filter(|_| is_same_history);
+                    self.watches.replace_after(gap, stage.feed);
                     if let Some(complete) = &self.complete {
                         // Its own ages may be of another history.
                         self.expirations.begin(&complete.store, Ages::of(&ages, now), now);
