@@ -132,6 +132,7 @@ struct Parts {
     hosts: Mutex<Hosts>,
     /// Why certificates in force do not work.
     defects: Mutex<Vec<String>>,
+    logged_warnings: Mutex<Vec<String>>,
     handshakes: Handshakes,
     /// The peers with which TLS has failed last, and when.
     plain_peers: Mutex<BTreeMap<String, Instant>>,
@@ -167,6 +168,11 @@ impl Security {
     /// Returns true if there is an `AUTH_FILE`.
     pub(crate) fn has_tokens(&self) -> bool {
         self.0.tokens.is_some()
+    }
+
+    /// Returns true if `CLUSTER_TOKEN_FILE` has a comment.
+    pub(crate) fn has_token_comments(&self) -> bool {
+        self.0.cluster_tokens.as_ref().is_some_and(|file| !file.get().comments.is_empty())
     }
 
     /// Returns true if clients need a token or a certificate.

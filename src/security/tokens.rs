@@ -12,7 +12,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_client::raw::trim_token;
+use quorate_client::raw::tokens_and_comments;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::sync::SetOnce;
@@ -121,6 +121,20 @@ fn lines(file: &File) -> Result<Vec<(String, Option<Record>)>, String> {
     (1..).zip(file.text.lines()).map(line).collect()
 }
 
+/// A warning if the line of a client's token has `"prefixes":[]`. That reads like no key, and is what remains
+/// when the last prefix is deleted by hand. It stays valid, because a program may have written it for all keys.
+fn emptied_prefixes(line: &str, record: &Record) -> Option<String> {
+    let has_list =
+        || serde_json::from_str::<serde_json::Value>(line).is_ok_and(|line| line["prefixes"].is_array());
+    (record.role != Role::Admin && record.prefixes.is_empty() && has_list()).then(|| {
+        format!(
+            "the token of {} has an empty list of prefixes, which means all keys: give it a prefix, revoke it, or \
+             delete the field if it is to have all keys",
+            record.name
+        )
+    })
+}
+
 /// What one token grants, for as long as the file says so.
 #[derive(Debug)]
 pub(crate) struct Grant {
@@ -164,18 +178,28 @@ pub(super) struct Tokens {
     listed: HashMap<[u8; 32], Arc<Listed>>,
     /// Equal on two nodes if they accept the same tokens with the same rights.
     pub digest: String,
+    /// What may grant more than was meant.
+    pub warnings: Vec<String>,
 }
 
 impl Tokens {
     pub(super) fn parse(files: &[File], old: Option<&Tokens>) -> Result<Tokens, String> {
-        let mut tokens = HashMap::new();
+        let (mut tokens, mut warnings) = (HashMap::new(), Vec::new());
         for file in files {
-            for record in lines(file)?.into_iter().filter_map(|(_, record)| record) {
+            for (line, record) in lines(file)? {
+                let Some(record) = record else { continue };
                 let (digest, name) = (record.digest().unwrap_or_default(), record.name.clone());
-                let kept = old
-                    .and_then(|old| old.listed.get(&digest))
-                    .filter(|kept| kept.0.record == record)
-                    .cloned();
+                let before = old.and_then(|old| old.listed.get(&digest));
+                let had_prefixes = before.is_some_and(|before| !before.0.record.prefixes.is_empty());
+                match emptied_prefixes(&line, &record) {
+                    Some(warning) if had_prefixes => return Err(file.wrong(warning)),
+                    Some(warning) => warnings.push(file.wrong(warning)),
+                    None if had_prefixes && record.prefixes.is_empty() => warnings.push(file.wrong(format!(
+                        "the last change has given the token of {name} all keys instead of its prefixes"
+                    ))),
+                    None => {}
+                }
+                let kept = before.filter(|kept| kept.0.record == record).cloned();
                 let new = || Arc::new(Listed(Arc::new(Grant { record, revoked: SetOnce::new() })));
                 if tokens.insert(digest, kept.unwrap_or_else(new)).is_some() {
                     return Err(file.wrong(format!("the token of {name} is listed twice")));
@@ -184,7 +208,7 @@ impl Tokens {
         }
         let digest =
             digest(tokens.values().map(|listed| serde_json::to_vec(&listed.0.record).unwrap_or_default()));
-        Ok(Tokens { listed: tokens, digest })
+        Ok(Tokens { listed: tokens, digest, warnings })
     }
 
     pub(super) fn count(&self) -> usize {
@@ -201,25 +225,38 @@ pub(super) struct ClusterTokens {
     /// The first one, which this node shows to others.
     pub own: String,
     pub accepted: Tokens,
+    pub comments: Vec<String>,
 }
 
 impl ClusterTokens {
     pub(super) fn parse(files: &[File], old: Option<&ClusterTokens>) -> Result<ClusterTokens, String> {
         let file = files.first().ok_or("no file")?;
-        ClusterTokens::new(&file.text, old).map_err(|problem| file.wrong(problem))
+        let mut tokens = ClusterTokens::new(&file.text, old).map_err(|problem| file.wrong(problem))?;
+        let warning = if tokens.own.starts_with('#') {
+            Some("its only line begins with #, and is the token: if that is a comment, add a secret below it")
+        } else {
+            let was_token = old.is_some_and(|old| tokens.comments.contains(&old.own));
+            was_token.then_some("the token from before begins with #, so it is now a comment, and rejected")
+        };
+        tokens.accepted.warnings.extend(warning.map(|warning| file.wrong(warning)));
+        Ok(tokens)
     }
 
     pub(super) fn new(text: &str, old: Option<&ClusterTokens>) -> Result<ClusterTokens, String> {
-        let mut tokens = text.lines().map(trim_token).filter(|line| !line.is_empty());
+        let (tokens, comments) = tokens_and_comments(text);
+        // A comment does not become a token when the lines around it are deleted.
+        let was_comment =
+            |token: &str| old.is_some_and(|old| old.comments.iter().any(|comment| comment == token));
+        let own = tokens.first().filter(|own| !was_comment(own)).ok_or("it holds no token")?.to_string();
         let mut accepted = Tokens::default();
-        for token in tokens.clone() {
+        for token in tokens {
             check_token(token)?;
             let digest: [u8; 32] = Sha256::digest(token).into();
             let kept = old.and_then(|old| old.accepted.listed.get(&digest)).cloned();
             let new = || Arc::new(Listed(Grant::named(CLUSTER_NAME, Role::Admin, &[])));
             accepted.listed.insert(digest, kept.unwrap_or_else(new));
         }
-        Ok(ClusterTokens { own: tokens.next().ok_or("it holds no token")?.to_owned(), accepted })
+        Ok(ClusterTokens { own, accepted, comments: comments.into_iter().map(String::from).collect() })
     }
 }
 
@@ -252,6 +289,11 @@ impl TokenFile {
     /// Oldest first.
     pub(crate) fn records(&self) -> impl DoubleEndedIterator<Item = &Record> {
         self.lines.iter().filter_map(|(_, record)| record.as_ref())
+    }
+
+    /// What may grant more than was meant.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        self.lines.iter().filter_map(|(line, record)| emptied_prefixes(line, record.as_ref()?))
     }
 
     /// Adds a new token, and returns it.
@@ -310,6 +352,33 @@ mod tests {
         let _second = parse(&FIXTURE.replace("app/", "app/1/"), Some(&first)).unwrap();
         drop(first);
         assert_eq!([&app, &root].map(|grant| grant.revoked().now_or_never().is_some()), [true, false]);
+    }
+
+    /// Keeps out a token that got all keys in silence.
+    #[test]
+    fn deleting_the_last_prefix_is_rejected_or_reported() {
+        let (emptied, without) =
+            (FIXTURE.replace("\"app/\"", ""), FIXTURE.replace("\"prefixes\":[\"app/\"],", ""));
+        let first = parse(FIXTURE, None).unwrap();
+        assert!(parse(&emptied, Some(&first)).err().unwrap().contains("app has an empty list"));
+        assert!(parse(&emptied, None).unwrap().warnings[0].contains("app has an empty list"));
+        assert!(parse(&without, Some(&first)).unwrap().warnings[0].contains("app all keys"));
+        assert!(first.warnings.is_empty() && parse(&without, None).unwrap().warnings.is_empty());
+    }
+
+    /// Keeps out a comment that was an admin's token.
+    #[test]
+    fn a_comment_is_no_cluster_token() {
+        let first = ClusterTokens::new("#production\n # since May\nsecret\n#old\nnext", None).unwrap();
+        assert_eq!((&*first.own, first.accepted.count()), ("secret", 2));
+        assert!(first.accepted.find(b"#production").is_none());
+        assert!(ClusterTokens::new("#production\n", Some(&first)).is_err(), "its token was deleted");
+        let only = ClusterTokens::new("\n#secret\n", None).unwrap();
+        assert!(only.own == "#secret" && only.accepted.find(b"#secret").is_some());
+        assert_eq!(ClusterTokens::new("#next", Some(&only)).unwrap().own, "#next");
+        for text in ["", "#one\n#two", "# a comment"] {
+            assert!(ClusterTokens::new(text, None).is_err(), "{text:?}");
+        }
     }
 
     #[test]

@@ -40,6 +40,8 @@ pub(crate) struct SecurityStatus {
     pub rejected: Vec<String>,
     /// Why certificates in force do not work.
     pub defects: Vec<String>,
+    /// Why tokens in force may grant more than was meant.
+    pub warnings: Vec<String>,
     /// The peers to which this node has lately sent without TLS.
     pub plain_peers: Vec<String>,
 }
@@ -113,6 +115,7 @@ impl Security {
             has_tokens: self.has_tokens(),
             rejected: rejected.collect(),
             defects: defects.lock().clone(),
+            warnings: self.0.token_warnings(),
             plain_peers: lately.map(|(peer, _)| peer.clone()).collect(),
         })
     }
@@ -149,7 +152,19 @@ impl Parts {
         self.find_defects();
     }
 
+    fn token_warnings(&self) -> Vec<String> {
+        let of_clients = self.tokens.iter().flat_map(|file| file.get().warnings.clone());
+        of_clients
+            .chain(self.cluster_tokens.iter().flat_map(|file| file.get().accepted.warnings.clone()))
+            .collect()
+    }
+
     fn find_defects(&self) {
+        let warnings = self.token_warnings();
+        let logged = std::mem::replace(&mut *self.logged_warnings.lock(), warnings.clone());
+        for warning in warnings.iter().filter(|warning| !logged.contains(warning)) {
+            tracing::warn!("{warning}");
+        }
         let advertised = self.hosts.lock().advertised.clone();
         let for_clients = self.clients.iter().map(|files| files.get().identity.check_serving([].iter()));
         let for_peers = self.peers.iter().map(Reloaded::get);

@@ -87,6 +87,18 @@ def test_a_token_file_is_read_again(connect, secured, identity, secrets, tmp_pat
     assert store.put("other/z", 1)
 
 
+def test_comments_in_a_token_file_are_skipped(connect, secured, identity, secrets, tmp_path):
+    file = tmp_path / "token"
+    file.write_text(f"#production\n\n  # of the app\n{(secrets / 'app.token').read_text()}")
+    assert connect(secured.urls, **identity | {"token_file": file}).put("app/z", 1)
+    file.write_text("#only\n")
+    with pytest.raises(Rejected, match="unauthorized"):
+        connect(secured.urls, **identity | {"token_file": file}).put("app/z", 1)
+    file.write_text("#one\n#two\n")
+    with pytest.raises(ValueError, match="cannot use the token file"):
+        Client(token_file=file)
+
+
 def test_an_https_client_asks_a_leader_with_a_plain_address_over_tls(connect, secrets, identity, tmp_path):
     settings = {"TLS_CERT": secrets / "node.pem", "TLS_KEY": secrets / "node.key"}
     with Gateway(None) as plain:

@@ -207,8 +207,7 @@ fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
 
 /// The first line that is not empty.
 fn checked_token(text: &str) -> Result<String, String> {
-    let token =
-        text.trim_start_matches('\u{feff}').trim_start().lines().next().unwrap_or_default().trim_end();
+    let token = crate::raw::tokens_and_comments(text).0.first().copied().unwrap_or_default();
     match !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()) {
         true => Ok(token.to_owned()),
         false => Err("a token is one line of visible ASCII characters".into()),
@@ -219,6 +218,14 @@ fn checked_token(text: &str) -> Result<String, String> {
 mod tests {
     use super::*;
     use crate::Cause;
+
+    /// Keeps out a comment that was sent as the token.
+    #[test]
+    fn the_token_of_a_file_is_its_first_line_that_is_no_comment() {
+        assert_eq!(checked_token("\u{feff}# in production\r\n\n #old\nnew\nnext\n").unwrap(), "new");
+        assert_eq!(checked_token("\n#only\n\n").unwrap(), "#only");
+        assert!(checked_token("#one\n#two").is_err());
+    }
 
     #[test]
     fn a_wrong_setting_is_named_before_any_request() {

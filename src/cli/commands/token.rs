@@ -57,6 +57,7 @@ pub(crate) fn token(TokenArgs { action, file }: TokenArgs) -> Result<(), CliErro
     let path = file.ok_or_else(|| CliError::Usage("name the file of tokens: --file, or AUTH_FILE".into()))?;
     let may_be_new = matches!(action, Action::New { .. } | Action::Init);
     let mut file = TokenFile::open(&path, may_be_new).map_err(CliError::Usage)?;
+    file.warnings().for_each(|warning| remark(&warning));
     let newest = |name: &str| {
         let found = file.records().rfind(|record| record.name == name).cloned();
         found.ok_or_else(|| {

@@ -116,8 +116,11 @@ def _base_url(text: str, scheme: str) -> str:
 def _read_token(path: Path) -> str:
     data = path.read_bytes()
     text = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
-    # A `CLUSTER_TOKEN_FILE` has further lines while it is rotated.
-    return _checked(text.strip().partition("\n")[0])
+    lines = [line.strip() for line in text.split("\n") if line.strip()]
+    # An only line is no comment, because a token may begin with `#`.
+    tokens = (line for line in lines if len(lines) == 1 or not line.startswith("#"))
+    # A `CLUSTER_TOKEN_FILE` has further tokens while it is rotated.
+    return _checked(next(tokens, ""))
 
 
 def _checked(token: str) -> str:

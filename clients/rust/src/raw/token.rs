@@ -75,6 +75,13 @@ pub fn trim_token(text: &str) -> &str {
     text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
 }
 
+/// The tokens in a file, and its comments: the lines that begin with `#`. An only line is a token in any case,
+/// because a token may begin so.
+pub fn tokens_and_comments(text: &str) -> (Vec<&str>, Vec<&str>) {
+    let lines = Vec::from_iter(text.lines().map(trim_token).filter(|line| !line.is_empty()));
+    lines.iter().partition(|line| lines.len() == 1 || !line.starts_with('#'))
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};

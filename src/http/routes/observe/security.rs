@@ -54,23 +54,32 @@ pub(super) struct SecurityResponse {
     digests: BTreeMap<&'static str, String>,
     /// The number of cluster tokens that it accepts: more than one during a rotation.
     cluster_tokens: usize,
-    /// Why certificates in force do not work, and why files that have changed are not in force.
+    /// Why certificates in force do not work, why files that have changed are not in force, and which
+    /// tokens may grant more than was meant.
     problems: Vec<String>,
     /// Under `PEER_TLS=prefer`: the peers to which this node sends without TLS.
     plain_peers: Vec<String>,
 }
 
 impl From<SecurityStatus> for SecurityResponse {
-    fn from(
-        SecurityStatus { expiries, digests, cluster_tokens, has_tokens, rejected, defects, plain_peers }: SecurityStatus,
-    ) -> SecurityResponse {
+    fn from(status: SecurityStatus) -> SecurityResponse {
+        let SecurityStatus {
+            expiries,
+            digests,
+            cluster_tokens,
+            has_tokens,
+            rejected,
+            defects,
+            warnings,
+            plain_peers,
+        } = status;
         let days = expiries.iter().map(|expiry| (expiry.setting, expiry.days_left().floor() as i64));
         SecurityResponse {
             expires_in_days: days.collect(),
             tokens: has_tokens,
             digests,
             cluster_tokens,
-            problems: [defects, rejected].concat(),
+            problems: [defects, rejected, warnings].concat(),
             plain_peers,
         }
     }
