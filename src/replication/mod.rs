@@ -241,6 +241,14 @@ impl Replication {
         }
     }
 
+    /// The features that the Consul sessions in the store need. A follower of quorum mode leaves that to its leader.
+    pub(crate) fn session_features(&self) -> &'static [crate::wire::Feature] {
+        match self {
+            Replication::Quorum(quorum) => quorum.session_features(),
+            Replication::Raft(raft) => raft.session_features(),
+        }
+    }
+
     /// The data directory, if this node has one.
     pub(crate) fn storage(&self) -> Option<StorageStatus> {
         match self {

@@ -58,6 +58,7 @@ pub struct Health {
     pub timing: Option<Timing>,
     pub shared_settings: Option<BTreeMap<String, String>>,
     pub ignored_settings: Vec<String>,
+    pub rollback_obstacles: Option<Vec<RollbackObstacle>>,
 }
 
 impl Health {
@@ -180,6 +181,15 @@ pub struct Delays {
     pub injected_mean_us: Option<f64>,
     pub injected_p50_us: Option<f64>,
     pub injected_p99_us: Option<f64>,
+}
+
+/// Something in use that the releases before `needs` lack.
+#[derive(Clone, Debug, Deserialize)]
+#[non_exhaustive]
+pub struct RollbackObstacle {
+    pub needs: String,
+    pub reason: String,
+    pub advice: String,
 }
 
 #[derive(Clone, Debug, Deserialize)]

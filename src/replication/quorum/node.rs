@@ -371,6 +371,14 @@ impl Quorum {
         }
     }
 
+    /// The features that the sessions in a leader's store need.
+    pub(crate) fn session_features(&self) -> &'static [crate::wire::Feature] {
+        match &*self.0 {
+            Side::Leader(shared) => crate::wire::Feature::of_sessions(&shared.store),
+            Side::Follower(_) => &[],
+        }
+    }
+
     /// The rows of sampled writes, at the leader.
     pub(crate) fn rows(&self) -> Result<RecordedRows, NotLeading> {
         match &*self.0 {

@@ -97,6 +97,17 @@ impl Feature {
         }
     }
 
+    /// The release that has added it.
+    pub(crate) fn release(self) -> &'static str {
+        match self {
+            Feature::Ttl | Feature::Transactions | Feature::Idempotency | Feature::QuorumChange => "0.1.0",
+            Feature::LegacyKeys | Feature::Removals | Feature::Resolution | Feature::Replicas => "0.2.0",
+            Feature::Sessions => "0.3.0",
+            Feature::Intents | Feature::UnlistedSessions => "0.4.0",
+            Feature::KeepTtl | Feature::LateWrites => "0.5.0",
+        }
+    }
+
     /// The features that the sessions in a store need.
     pub(crate) fn of_sessions(store: &Store) -> &'static [Feature] {
         match store.has_sessions() {

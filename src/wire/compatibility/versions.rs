@@ -129,6 +129,22 @@ impl Versions {
         Err(self.conflict_with(&format!("{} rejects the messages of {build}. {}", self.own(), self.remedy())))
     }
 
+    /// Fails if this build gets no writes for lack of a feature, and so must not be told that it is up to date.
+    pub(crate) fn check_reader(&self, build: &Build) -> Result<(), Refusal> {
+        let Some(feature) = build.lacks(&self.0.state.read().in_use) else { return Ok(()) };
+        // The conflict is logged and shown with the member's address, by `check_peer`.
+        let message = format!(
+            "{INCOMPATIBLE}{build} lacks the feature `{}`, which the cluster uses: upgrade that node (docs/upgrading.md)",
+            feature.name()
+        );
+        Err(Refusal::new(RefusalReason::InvalidRequest, message))
+    }
+
+    /// The features without which a node is incompatible, until this one restarts.
+    pub(crate) fn in_use(&self) -> BTreeSet<Feature> {
+        self.0.state.read().in_use.clone()
+    }
+
     fn remedy(&self) -> &'static str {
         match self.0.mode {
             Mode::Quorum => {

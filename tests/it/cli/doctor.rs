@@ -15,7 +15,7 @@ use crate::support::proxy::Proxies;
 use crate::support::slow_links::SlowLink;
 use crate::support::terminal::Terminal;
 
-const CHECKS: [&str; 11] = [
+const CHECKS: [&str; 12] = [
     "nodes",
     "writes",
     "network",
@@ -27,6 +27,7 @@ const CHECKS: [&str; 11] = [
     "backup",
     "certificates",
     "access",
+    "rollback",
 ];
 /// A busy machine must not make a node count as down.
 const PATIENT: (&str, &str) = ("MAX_MISSED_HEARTBEATS", "20");

@@ -16,6 +16,7 @@ pub(crate) mod import;
 pub(crate) mod lock;
 pub(crate) mod notify;
 pub(crate) mod operator;
+mod rollback;
 pub(crate) mod watchers;
 
 use std::io::{BufRead, BufReader};

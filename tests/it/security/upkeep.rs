@@ -172,6 +172,41 @@ fn the_cluster_token_is_rotated_without_a_restart() {
     }
 }
 
+/// Keeps out `#production` as an admin's token, and a command that sends it.
+#[test]
+fn comments_in_the_cluster_token_file_are_no_tokens() {
+    let mut secured = Secured::new("quorum", &[]);
+    let file = secured.path("cluster");
+    fs::write(&file, format!("#production\n# since May\n{TOKEN}\n")).unwrap();
+    secured.cluster.nodes[0].unset("CLUSTER_TOKEN");
+    secured.use_files(0, &[("CLUSTER_TOKEN_FILE", "cluster")]);
+    secured.root = Caller::default();
+    secured.start();
+    let leader = secured.node(0);
+    let backup = |token| Caller::default().with_token(token).ask(leader, "GET /backup", "").0;
+    assert_eq!([None, Some("#production"), Some(TOKEN)].map(backup), [401, 401, 200]);
+    let (code, _, said) =
+        run(&["backup", &secured.path("saved"), "--url", &leader.url(), "--token-file", &file], &[]);
+    assert_eq!(code, 0, "{said}");
+    let (code, report, _) = run(&["doctor", "--url", &leader.url(), "--rollback-to", "0.4.0"], &[]);
+    assert!(code == 1 && report.contains("not safe to 0.4.0: CLUSTER_TOKEN_FILE has comments"), "{report}");
+
+    let wait_for_problem = |text: &str| {
+        until("/health shows it", || {
+            let problems = leader.health()["security"]["problems"].to_string();
+            if problems.contains(text) { Ok(()) } else { Err(problems) }
+        });
+        leader.wait_for_log(text);
+    };
+    fs::write(&file, "#production\n").unwrap();
+    wait_for_problem("it holds no token");
+    assert_eq!([None, Some("#production"), Some(TOKEN)].map(backup), [401, 401, 200]);
+    fs::write(&file, "#secret\n").unwrap();
+    wait_for_problem("its only line begins with #");
+    assert_eq!([None, Some(TOKEN)].map(backup), [401, 401]);
+    assert_ne!(backup(Some("#secret")), 401);
+}
+
 #[test]
 fn only_the_signals_that_mean_it_end_a_node_with_success() {
     let mut secured = Secured::new("quorum", &[("LOG", "info")]);

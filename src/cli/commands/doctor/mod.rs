@@ -27,12 +27,15 @@ pub(crate) struct DoctorArgs {
     /// Exit with 1 for a warning too
     #[arg(long)]
     strict: bool,
+    /// Exit with 1 unless a rollback to this release is safe
+    #[arg(long, value_name = "RELEASE", value_parser = checks::RELEASES)]
+    rollback_to: Option<String>,
     #[command(flatten)]
     target: Target,
 }
 
 pub(crate) async fn doctor(args: DoctorArgs) -> Result<(), CliError> {
-    let report = Report::new(checks::all(&Survey::take(&args.target).await?));
+    let report = Report::new(checks::all(&Survey::take(&args.target).await?, args.rollback_to.as_deref()));
     print(&match rustix::termios::tcgetwinsize(std::io::stdout()) {
         _ if args.target.json => report.json()?,
         Ok(terminal) => report.for_terminal(terminal.ws_col.into()),

@@ -12,6 +12,7 @@ use utoipa::ToSchema;
 
 use super::build::BuildResponse;
 use super::durability::{DurabilityResponse, LeaderSettingsResponse};
+use super::rollback::{RollbackObstacle, rollback_obstacles};
 use super::security::SecurityResponse;
 use super::setup::{AccessResponse, SharedSettings, TimingResponse, shared_settings};
 use super::state_hash::StateHashResponse;
@@ -87,6 +88,9 @@ pub(crate) struct HealthResponse {
     /// The backups in a follower's `DATA_DIR` of data that the cluster has gone on without.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     given_up_files: Vec<String>,
+    /// What keeps this node's cluster from going back to an older release, down to 0.2.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rollback_obstacles: Option<Vec<RollbackObstacle>>,
     #[serde(flatten)]
     detail: DetailResponse,
     /// The version of this node.
@@ -344,6 +348,7 @@ impl HealthResponse {
             shared_settings: None,
             ignored_settings: Vec::new(),
             given_up_files: Vec::new(),
+            rollback_obstacles: None,
             build: None,
             detail: DetailResponse::new(status),
         }
@@ -500,6 +505,7 @@ pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
     answer.shared_settings = Some(SharedSettings(shared_settings(&api)));
     answer.ignored_settings.clone_from(&api.ignored_settings);
     answer.given_up_files = api.replication.given_up_files();
+    answer.rollback_obstacles = Some(rollback_obstacles(&api));
     answer.build = Some(BuildResponse::new(api.replication.versions().own()));
     serialized(&answer, 1024)
 }

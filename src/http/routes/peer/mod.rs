@@ -27,7 +27,7 @@ const BUILD: HeaderName = HeaderName::from_static(BUILD_HEADER);
 
 /// Handles a POST.
 pub(crate) async fn handle(api: Arc<Api>, path: PeerPath, mut request: Request) -> Response {
-    let knows_cluster_names = match check_build(&api, request.headers()) {
+    let knows_cluster_names = match check_build(&api, path, request.headers()) {
         Ok(build) => build.is_some_and(|build| build.knows_cluster_names()),
         Err(failure) => return sign(&api, api.refuse(request, failure).await),
     };
@@ -95,10 +95,14 @@ async fn read_message(api: &Api, request: Request) -> Result<Option<Bytes>, ApiE
 }
 
 /// Rejects a sender that names an incompatible build. Older releases and people with curl name none.
-fn check_build(api: &Api, headers: &HeaderMap) -> Result<Option<Build>, ApiError> {
+fn check_build(api: &Api, path: PeerPath, headers: &HeaderMap) -> Result<Option<Build>, ApiError> {
     let Some(header) = headers.get(BUILD) else { return Ok(None) };
     let build = Build::from_header(header.as_bytes()).map_err(ApiError::invalid)?;
     api.replication.versions().check_sender(&build)?;
+    // A member of any release becomes ready only after this response, which holds one back that gets no entries.
+    if path == PeerPath::RaftReadIndex {
+        api.replication.versions().check_reader(&build)?;
+    }
     Ok(Some(build))
 }
 

@@ -5,13 +5,15 @@ mod availability;
 mod capacity;
 mod config;
 mod data;
+mod rollback;
 mod security;
 mod timing;
 
 use super::report::{Check, Finding};
 use super::survey::{Node, Responses, Survey};
+pub(super) use rollback::RELEASES;
 
-pub(super) fn all(survey: &Survey) -> Vec<Check> {
+pub(super) fn all(survey: &Survey, rollback_to: Option<&str>) -> Vec<Check> {
     vec![
         availability::nodes(survey),
         availability::writes(survey),
@@ -24,6 +26,7 @@ pub(super) fn all(survey: &Survey) -> Vec<Check> {
         data::backup(survey),
         security::certificates(survey),
         security::access(survey),
+        rollback::rollback(survey, rollback_to),
     ]
 }
 
