@@ -27,8 +27,9 @@ if [ "$1" = --unfollowed ]; then
   exit
 fi
 if [ $$ != 1 ]; then
+  # A session gets its own share of the CPU, so a busy host does not push a TLS handshake past the commands' 2 s.
   exec env --ignore-environment PATH=/usr/sbin:/usr/bin \
-    unshare --mount --net --ipc --uts --cgroup --pid --kill-child --mount-proc bash "$0" "$@"
+    unshare --mount --net --ipc --uts --cgroup --pid --kill-child --mount-proc setsid bash "$0" "$@"
 fi
 umask 022
 # shellcheck source=tests/it/docs/runbook/machines.sh
