@@ -13,6 +13,9 @@
 # shellcheck disable=SC2016 # what is quoted is for the shells that mmdebstrap runs its hooks in
 set -euo pipefail
 cd "$(dirname "$0")/.."
+# shellcheck source=scripts/lib/parts.sh
+. scripts/lib/parts.sh
+offer_help "$@"
 
 # Marks what this script has made.
 label=quorate.base-image=made-here

@@ -11,6 +11,7 @@ cd "$(dirname "$0")/.."
 . scripts/lib/test_build.sh
 # shellcheck source=scripts/lib/parts.sh
 . scripts/lib/parts.sh
+offer_help "$@"
 
 # A test that fails must not leave its seed behind in the tree.
 export PROPTEST_DISABLE_FAILURE_PERSISTENCE=true

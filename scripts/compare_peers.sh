@@ -9,13 +9,16 @@
 #   scripts/compare_peers.sh raft                    raft mode alone
 #   scripts/compare_peers.sh growth|scale            one half of scripts/how_cost_grows.sh
 #   scripts/compare_peers.sh compare --peers quorate,bare    not Valkey, so nothing is installed
-#   scripts/compare_peers.sh compare --help          rows, repetitions, seconds, where the lines of JSON go
+#   scripts/measure.sh compare --help                builds the measuring program, and lists all its options
 #
 # Installs the systems that are to be measured and are missing: Valkey with micromamba into the target directory, etcd and
 # Redis with apt-get (Debian), without letting their services start. They stay installed. VALKEY_BIN and ETCD_BIN name other
 # servers. Builds, measures on loopback alone, prints tables, and leaves no process behind. docs/bench.md has the method.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+# shellcheck source=scripts/lib/parts.sh
+. scripts/lib/parts.sh
+offer_help "$@"
 
 modes=(compare raft)
 case "${1:-}" in
@@ -26,7 +29,7 @@ case "${1:-}" in
     *)
         # They name what only one of the modes has.
         case " $* " in
-            *" --peers"* | *" --rows"* | *" --out"* | *" --list "* | *" --help "*)
+            *" --peers"* | *" --rows"* | *" --out"* | *" --list "*)
                 echo "say which first: scripts/compare_peers.sh compare|raft $*" >&2
                 exit 2
                 ;;
@@ -40,7 +43,7 @@ wants() {
     shift 2
     [[ "${modes[*]}" =~ $of_modes ]] || return 1
     case " $* " in
-        *" --help "* | *" --list "* | *" --report-only "*) false ;;
+        *" --list "* | *" --report-only "*) false ;;
         *" --peers"*) case " $* " in *"$system"*) true ;; *) false ;; esac ;;
         *) true ;;
     esac

@@ -13,6 +13,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/lib/consul.sh
 . scripts/lib/consul.sh
+offer_help "$@"
 
 tools=$target/consul-python
 selection=(--ignore tests/consul/test_programs.py)

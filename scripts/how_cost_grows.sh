@@ -5,14 +5,17 @@
 #   scripts/how_cost_grows.sh                             everything, three times: about twenty minutes
 #   scripts/how_cost_grows.sh --peers quorate,raft        without Valkey and etcd, so nothing is installed
 #   scripts/how_cost_grows.sh --markdown FILE             also writes the tables into that file, and charts
-#   scripts/how_cost_grows.sh --help                      rows, repetitions, seconds, where the lines of JSON go
+#   scripts/measure.sh growth --help                      builds the measuring program, and lists all its options
 #
 # Installs what scripts/compare_peers.sh does, builds, measures on loopback alone, prints tables, and leaves no process behind.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+# shellcheck source=scripts/lib/parts.sh
+. scripts/lib/parts.sh
+offer_help "$@"
 scripts/compare_peers.sh growth "$@"
 case " $* " in
     # These are about the rows of the first half.
-    *" --rows"* | *" --list "* | *" --help "* | *" --report-only "*) ;;
+    *" --rows"* | *" --list "* | *" --report-only "*) ;;
     *) scripts/compare_peers.sh scale "$@" ;;
 esac

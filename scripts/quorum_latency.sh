@@ -1,47 +1,66 @@
 #!/usr/bin/env bash
 # Measures what each write quorum costs in the composed cluster, and writes the report:
 #
-#   scripts/quorum_latency.sh [DIR [OPTION…]]      DIR: target/quorum_latency; OPTION: of `quorate bench`
+#   scripts/quorum_latency.sh [DIR] [OPTION…]      DIR: target/quorum_latency; OPTION: of `quorate bench` (docs/cli.md)
+#   scripts/quorum_latency.sh --writers 1          the latency of a lone write
+#   scripts/quorum_latency.sh report --quorums 1,5 --writes 1000
 #
-# The load is made by `quorate bench` in a container of its own on the cluster's network, quorum by quorum from 1 to 5. A
-# cluster that is up is measured as it is; where there is none, one is started for the measurement and taken down after it.
+# The load is made by `quorate bench` in a container of its own on the cluster's network, quorum by quorum from 1 to the number
+# of followers that are running. A quorum-mode cluster that is up is measured as it is; where there is none, one is started for
+# the measurement and taken down after it. DIR gets report.html, its charts as SVG, and results.json.
 # The keys are deleted after a successful run. Exit code 1 if a follower ends up different from the leader.
 #
 # The cluster of docker-compose.tls.yml needs QUORATE_TOKEN: a token that may write (docs/compose.md).
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/..")
+# shellcheck source=scripts/lib/parts.sh
+. "$root/scripts/lib/parts.sh"
+offer_help "$@"
 compose=$root/scripts/lib/compose.sh
 
-folder=${1:-$root/target/quorum_latency}
-shift || true
+folder=$root/target/quorum_latency
+if [ $# -gt 0 ] && [[ $1 != -* ]]; then
+  folder=${1:-$folder}
+  shift
+fi
 mkdir -p "$folder"
+
+fail() {
+  echo "$*" >&2
+  exit 1
+}
 
 bench=quorum-latency-$$
 is_ours=
 clean_up() {
   trap '' INT TERM
   docker container rm --force "$bench" >/dev/null 2>&1 || true
-  if [ -n "$is_ours" ]; then "$compose" down >/dev/null 2>&1; fi
+  # That fails for the network if the raft cluster is on it too.
+  if [ -n "$is_ours" ]; then "$compose" down >/dev/null 2>&1 || true; fi
 }
 trap clean_up EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM
 
-if [ -z "$("$compose" ps --quiet 2>/dev/null)" ]; then
-  echo "no cluster is up: starting one"
+# running SERVICE…: the containers of these services that are neither stopped nor paused.
+running() {
+  local id
+  for id in $("$compose" ps --quiet "$@" 2>/dev/null); do
+    docker inspect --format '{{if eq .State.Status "running"}}{{.Id}}{{end}}' "$id"
+  done
+}
+
+services=$("$compose" config --services)
+grep -qx leader <<<"$services" || fail "the compose file has no leader: measure raft mode with \`quorate bench --mode raft\`"
+# By name, because the members of raft mode belong to the same project.
+# shellcheck disable=SC2086 # names, one a word
+if [ -z "$(running $services)" ]; then
+  echo "no quorum-mode cluster is up: starting one for the measurement"
   is_ours=yes
   "$compose" up --build --detach
 fi
-leader=$("$compose" ps --quiet leader)
-deadline=$((SECONDS + 60))
-until docker exec "$leader" quorate health --ready >/dev/null 2>&1; do
-  if [ "$SECONDS" -ge "$deadline" ]; then
-    echo "the leader is not ready:" >&2
-    docker exec "$leader" quorate health --ready >&2 || true
-    exit 1
-  fi
-  sleep 0.2
-done
+leader=$(running leader)
+[ -n "$leader" ] || fail "the leader is not running: see \`docker compose logs leader\`, and start it with \`docker compose start\`"
 
 setting() { docker inspect --format '{{range .Config.Env}}{{println .}}{{end}}' "$leader" | sed -n "s/^$1=//p"; }
 image=$(docker inspect --format '{{.Image}}' "$leader")
@@ -52,6 +71,27 @@ access=(--env QUORATE_TOKEN)
 if [ -n "$(setting TLS_CERT)" ]; then
   scheme=https
   access+=(--volumes-from "$leader:ro" --env "QUORATE_CA=$(setting QUORATE_CA)")
+fi
+
+# The engine is asked, not the leader, to which a follower that is just starting is down too.
+reachable=$(docker container ls --filter status=running --filter "network=$network" --format '{{.Label "com.docker.compose.service"}}')
+followers='' missing=''
+for follower in $(setting FOLLOWERS | tr , ' '); do
+  if grep -qx "${follower%:*}" <<<"$reachable"; then followers+=,$scheme://$follower; else missing+=" ${follower%:*}"; fi
+done
+if [ -n "$missing" ] && [[ " $* " != *" --followers"* ]]; then
+  [ -n "$followers" ] || fail "no follower is running: start them with \`docker compose start\`"
+  echo "stopped or disconnected:$missing. Only the quorums that the other followers reach are measured"
+  set -- --followers "${followers#,}" "$@"
+fi
+
+if ! docker exec "$leader" quorate health --ready >/dev/null 2>&1; then
+  echo "waiting up to 60 s for the leader to be ready"
+  deadline=$((SECONDS + 60))
+  until reason=$(docker exec "$leader" quorate health --ready 2>&1); do
+    [ "$SECONDS" -lt "$deadline" ] || fail "the leader is not ready: $reason"
+    sleep 0.2
+  done
 fi
 
 status=0

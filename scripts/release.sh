@@ -10,6 +10,7 @@ binary=${QUORATE_BIN:+$(realpath "$QUORATE_BIN")}
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/lib/parts.sh
 . scripts/lib/parts.sh
+offer_help "$@"
 umask 022
 
 cargo_deb_version=3.8.0

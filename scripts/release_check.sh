@@ -10,6 +10,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/lib/parts.sh
 . scripts/lib/parts.sh
+offer_help "$@"
 
 need_program() {
   if [ -n "${QUORATE_BIN:-}" ]; then return; fi

@@ -7,6 +7,9 @@
 # Needs jq. QUORATE_BIN names a program that is already built.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+# shellcheck source=scripts/lib/parts.sh
+. scripts/lib/parts.sh
+offer_help "$@"
 
 [ -n "${QUORATE_BIN:-}" ] || cargo build --quiet --release --bin quorate
 program=${QUORATE_BIN:-${CARGO_TARGET_DIR:-target}/release/quorate}

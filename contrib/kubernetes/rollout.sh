@@ -7,6 +7,9 @@
 # A rolling update deletes pods, which bypasses the disruption budget. So this turns it off meanwhile, and evicts them.
 set -euo pipefail
 
+# Not with scripts/lib, because this file is copied along with the manifests.
+if [[ " $* " =~ \ (-h|--help)\  ]]; then exec sed -n -e 1d -e '/^#/!q' -e 's/^# \{0,1\}//p' "$0"; fi
+
 if [[ $# -eq 0 || $1 == -* || " $*" =~ \ (-n|-s|--namespace|--context|--cluster|--kubeconfig|--server[\ =]) ]]; then
   echo "usage: $0 KUBECTL_COMMAND…, such as: apply --filename contrib/kubernetes" >&2
   echo "It takes the cluster and the namespace only from kubectl's current context." >&2
