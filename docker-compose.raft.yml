@@ -4,7 +4,7 @@
 #
 # The data is in one volume for each member: `down` and `up` keep it, at other addresses too, and `down --volumes` removes it.
 # n0 forms the cluster once the other four have responded that they belong to none; a member whose volume was lost, n0 too,
-# joins it as a new one.
+# joins it as a new one. Settings come from .env or the shell: .env.example lists them.
 
 x-member: &member
   image: ${QUORATE_IMAGE:-quorate}
@@ -36,6 +36,17 @@ x-settings: &settings
   CLUSTER_TOKEN: ${CLUSTER_TOKEN:-local-only}
   ALLOW_FAULTS: ${ALLOW_FAULTS:-0}
   CONSUL_API: ${CONSUL_API:-0}
+  # An empty value is the node's default. The prefix keeps out what a shell has for other programs, such as LOG.
+  ELECTION_TIMEOUT_MIN: ${QUORATE_ELECTION_TIMEOUT_MIN:-}
+  ELECTION_TIMEOUT_MAX: ${QUORATE_ELECTION_TIMEOUT_MAX:-}
+  HEARTBEAT_INTERVAL: ${QUORATE_HEARTBEAT_INTERVAL:-}
+  MAX_MISSED_HEARTBEATS: ${QUORATE_MAX_MISSED_HEARTBEATS:-}
+  WRITE_TIMEOUT: ${QUORATE_WRITE_TIMEOUT:-}
+  MAX_STORE_BYTES: ${QUORATE_MAX_STORE_BYTES:-}
+  LOG: ${QUORATE_LOG:-}
+  BACKUP_DIR: ${QUORATE_BACKUP_DIR:-}
+  BACKUP_EVERY: ${QUORATE_BACKUP_EVERY:-}
+  BACKUP_KEEP: ${QUORATE_BACKUP_KEEP:-}
 
 services:
   n0:
@@ -48,36 +59,38 @@ services:
       # Not EXPECT_NODES: the member that has the backup must be the one that forms the cluster.
       BOOTSTRAP: "1"
       RESTORE_FROM: ${RESTORE_FROM:-}
-    volumes: ["n0:/data", "restore:/restore"]
+    volumes: ["n0:/data", "restore:/restore", "raft-backups:/backups"]
     ports: ["127.0.0.1:${N0_PORT:-9000}:${MEMBER_PORT:-5000}"]
 
   n1:
     <<: *member
     environment: { <<: *settings, NODE_ID: n1, ADVERTISE: "n1:${MEMBER_PORT:-5000}", ADVERTISE_CLIENT: "127.0.0.1:${N1_PORT:-9001}" }
-    volumes: ["n1:/data"]
+    volumes: ["n1:/data", "raft-backups:/backups"]
     ports: ["127.0.0.1:${N1_PORT:-9001}:${MEMBER_PORT:-5000}"]
 
   n2:
     <<: *member
     environment: { <<: *settings, NODE_ID: n2, ADVERTISE: "n2:${MEMBER_PORT:-5000}", ADVERTISE_CLIENT: "127.0.0.1:${N2_PORT:-9002}" }
-    volumes: ["n2:/data"]
+    volumes: ["n2:/data", "raft-backups:/backups"]
     ports: ["127.0.0.1:${N2_PORT:-9002}:${MEMBER_PORT:-5000}"]
 
   n3:
     <<: *member
     environment: { <<: *settings, NODE_ID: n3, ADVERTISE: "n3:${MEMBER_PORT:-5000}", ADVERTISE_CLIENT: "127.0.0.1:${N3_PORT:-9003}" }
-    volumes: ["n3:/data"]
+    volumes: ["n3:/data", "raft-backups:/backups"]
     ports: ["127.0.0.1:${N3_PORT:-9003}:${MEMBER_PORT:-5000}"]
 
   n4:
     <<: *member
     environment: { <<: *settings, NODE_ID: n4, ADVERTISE: "n4:${MEMBER_PORT:-5000}", ADVERTISE_CLIENT: "127.0.0.1:${N4_PORT:-9004}" }
-    volumes: ["n4:/data"]
+    volumes: ["n4:/data", "raft-backups:/backups"]
     ports: ["127.0.0.1:${N4_PORT:-9004}:${MEMBER_PORT:-5000}"]
 
 volumes:
-  # For the file of RESTORE_FROM: docs/deployment.md#back-up-and-restore.
+  # For the file of RESTORE_FROM: docs/backup.md#with-docker-compose.
   restore:
+  # Not `backups`: the cluster of docker-compose.yml is in the same project, and clusters may not share the directory.
+  raft-backups:
   n0:
   n1:
   n2:

@@ -4,6 +4,7 @@
 #
 # Each follower keeps its data in a volume: `restart`, and `down` and `up`, keep it, and `down --volumes` removes it. The leader has
 # no data. WRITE_QUORUM, DURABILITY, MIN_DELAY, MAX_DELAY and RESTORE_FROM belong to it alone, so a change replaces only that container.
+# Settings come from .env or the shell: .env.example lists them.
 
 x-node: &node
   image: ${QUORATE_IMAGE:-quorate}
@@ -26,12 +27,21 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
-x-follower: &follower
-  ROLE: follower
-  DATA_DIR: /data
+x-settings: &settings
   CLUSTER_TOKEN: ${CLUSTER_TOKEN:-local-only}
   ALLOW_FAULTS: ${ALLOW_FAULTS:-0}
   CONSUL_API: ${CONSUL_API:-0}
+  # An empty value is the node's default. The prefix keeps out what a shell has for other programs, such as LOG.
+  HEARTBEAT_INTERVAL: ${QUORATE_HEARTBEAT_INTERVAL:-}
+  MAX_MISSED_HEARTBEATS: ${QUORATE_MAX_MISSED_HEARTBEATS:-}
+  WRITE_TIMEOUT: ${QUORATE_WRITE_TIMEOUT:-}
+  MAX_STORE_BYTES: ${QUORATE_MAX_STORE_BYTES:-}
+  LOG: ${QUORATE_LOG:-}
+
+x-follower: &follower
+  <<: *settings
+  ROLE: follower
+  DATA_DIR: /data
 
 services:
   leader:
@@ -39,20 +49,21 @@ services:
     # Names that are there when the leader asks for them save it a try.
     depends_on: [follower1, follower2, follower3, follower4, follower5]
     environment:
+      <<: *settings
       NODE_ID: leader
       ROLE: leader
       ADVERTISE: leader:5000
       ADVERTISE_CLIENT: "127.0.0.1:${LEADER_PORT:-8000}"
       FOLLOWERS: follower1:5000,follower2:5000,follower3:5000,follower4:5000,follower5:5000
-      CLUSTER_TOKEN: ${CLUSTER_TOKEN:-local-only}
-      ALLOW_FAULTS: ${ALLOW_FAULTS:-0}
-      CONSUL_API: ${CONSUL_API:-0}
       WRITE_QUORUM: ${WRITE_QUORUM:-3}
       DURABILITY: ${DURABILITY:-memory}
       MIN_DELAY: ${MIN_DELAY:-0.1ms}
       MAX_DELAY: ${MAX_DELAY:-1ms}
       RESTORE_FROM: ${RESTORE_FROM:-}
-    volumes: ["restore:/restore"]
+      BACKUP_DIR: ${QUORATE_BACKUP_DIR:-}
+      BACKUP_EVERY: ${QUORATE_BACKUP_EVERY:-}
+      BACKUP_KEEP: ${QUORATE_BACKUP_KEEP:-}
+    volumes: ["restore:/restore", "backups:/backups"]
     ports: ["127.0.0.1:${LEADER_PORT:-8000}:5000"]
 
   follower1:
@@ -86,8 +97,9 @@ services:
     ports: ["127.0.0.1:${FOLLOWER5_PORT:-8005}:5000"]
 
 volumes:
-  # For the file of RESTORE_FROM: docs/deployment.md#back-up-and-restore.
+  # For the file of RESTORE_FROM: docs/backup.md#with-docker-compose.
   restore:
+  backups:
   follower1:
   follower2:
   follower3:

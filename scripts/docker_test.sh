@@ -15,6 +15,9 @@
 # stay: it removes what its own builds have made, by id, and lets the engine prune nothing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+# shellcheck source=scripts/lib/parts.sh
+. scripts/lib/parts.sh
+offer_help "$@"
 
 only=${1:-both}
 case $only in both | raft | tls) ;; *) echo "usage: $0 [raft|tls]" >&2 && exit 2 ;; esac
@@ -29,6 +32,8 @@ work=$(mktemp --directory)
 log=$work/log
 passed=0
 
+# Empty, not unset: compose would take an unset variable from the user's .env.
+while read -r name; do export "$name="; done < <(sed -n 's/^#\([A-Z0-9_]*\)=.*/\1/p' .env.example)
 export COMPOSE_PROJECT_NAME=$project QUORATE_IMAGE=$image
 # Eleven free ports below those that the system hands out. The nodes name them to clients, so they must be known beforehand.
 used_ports=$(cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | awk '{ sub(/.*:/, "", $2); print $2 }' || true)
@@ -38,7 +43,10 @@ for ((port = 20000 + $$ % 10000; ${#ports[@]} < 11; port++)); do
 done
 export LEADER_PORT=${ports[0]} FOLLOWER1_PORT=${ports[1]} FOLLOWER2_PORT=${ports[2]} FOLLOWER3_PORT=${ports[3]}
 export FOLLOWER4_PORT=${ports[4]} FOLLOWER5_PORT=${ports[5]} ALLOW_FAULTS=1
-unset WRITE_QUORUM DURABILITY CLUSTER_TOKEN MIN_DELAY MAX_DELAY RESTORE_FROM QUORATE_TOKEN
+export RESTORE_FROM=
+unset QUORATE_TOKEN
+# Meant for other programs. Each would stop a node.
+export LOG=/var/log/other.log BACKUP_DIR=s3://other WRITE_TIMEOUT=30
 
 # shellcheck source=scripts/docker_test/account.sh
 . scripts/docker_test/account.sh
@@ -457,6 +465,21 @@ until_true 30 "all followers to be up" is_whole
 run scripts/quorum_latency.sh "$work/there" --writes 200 --warmup 20 || fail "the composed cluster was not measured"
 is_measured "$work/there" || fail "not all five quorums were measured"
 [ -n "$(container leader)" ] || fail "the measurement has taken the cluster down"
+
+export WRITE_QUORUM=
+printf '%s\n' QUORATE_BACKUP_DIR=/backups QUORATE_BACKUP_EVERY=1s >"$work/env"
+run env --unset QUORATE_BACKUP_DIR --unset QUORATE_BACKUP_EVERY scripts/lib/compose.sh --env-file "$work/env" up --no-build --detach ||
+  fail "the settings of a file were not applied"
+has_backup() { docker cp "$(container leader):/backups" - | tar --list | grep '\.backup$' >/dev/null; }
+until_true 30 "a scheduled backup in the volume" has_backup
+ok "settings come from a file, and scheduled backups go to a volume"
+
+until_true 30 "all followers to be up" is_whole
+docker stop "$(container follower2)" >/dev/null
+run scripts/quorum_latency.sh "$work/four" --writes 50 --warmup 5 --repeats 1 || fail "nothing was measured with a stopped follower"
+if ! grep -Eq '"quorum": ?4\>' "$work/four/results.json" || is_measured "$work/four"; then fail "not quorums 1 to 4 were measured"; fi
+ok "quorum_latency.sh measures the quorums that a stopped follower leaves"
+
 run scripts/lib/compose.sh down --volumes || fail "the cluster did not go down"
 # This runs `up --build`, which would compile again from any other sources.
 QUORATE_COMPOSE=$work/sources/docker-compose.yml run scripts/quorum_latency.sh "$work/own" --writes 200 --warmup 20 ||
