@@ -14,5 +14,6 @@ mod invariants;
 mod layers;
 mod packaging;
 mod purity;
+mod scripts;
 mod settings_reference;
 mod source;

@@ -1,5 +1,6 @@
 //! What ships with the program: the crate, the container files and the vendored script.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -32,12 +33,34 @@ fn containers_are_given_settings_that_there_are() {
     let mut known: Vec<&str> = SETTINGS.iter().map(|setting| setting.name).collect();
     assert_eq!(check_environment(&read("docker-compose.yml"), &known), Vec::<String>::new());
     known.push("QUORATE_URL");
+    assert_eq!(check_environment(&read("docker-compose.raft.yml"), &known), Vec::<String>::new());
     assert_eq!(check_environment(&read("Dockerfile"), &known), Vec::<String>::new());
 
     assert!(check_environment("ENV HOST=a PORT=1\n# NO: x", &known).is_empty());
     assert_eq!(check_environment("ENV HOST=a PROT=1", &known).len(), 1);
     assert_eq!(check_environment("environment: { <<: *node, NODE: follower1 }", &known).len(), 1);
     assert_eq!(check_environment("  PORT: 1\n  WRITE_QUORUMS: ${WRITE_QUORUM:-3}", &known).len(), 1);
+}
+
+/// Keeps out a line of `.env` that has no effect, a variable that nobody can find, and a committed token.
+#[test]
+fn the_example_env_lists_the_variables_of_the_compose_files() {
+    let compose =
+        ["docker-compose.yml", "docker-compose.raft.yml", "docker-compose.tls.yml"].map(read).concat();
+    let mut used: BTreeSet<&str> =
+        compose.split("${").skip(1).filter_map(|rest| rest.split([':', '}']).next()).collect();
+    // It is for one start, so it does not belong into a file.
+    assert!(used.remove("RESTORE_FROM"));
+    let example = read(".env.example");
+    assert!(example.lines().all(|line| line.is_empty() || line.starts_with('#')), "a copy changes a setting");
+    let lines = example.lines().filter(|line| !line.starts_with("# "));
+    let listed: BTreeSet<&str> =
+        lines.filter_map(|line| Some(line.strip_prefix('#')?.split_once('=')?.0)).collect();
+    assert_eq!(listed, used);
+
+    assert!(read(".gitignore").lines().any(|line| line == "/.env"));
+    let ignored = read(".dockerignore");
+    assert!(ignored.lines().any(|line| line == "*") && !ignored.contains("!.env"));
 }
 
 /// A change belongs into the project that the file comes from (its name, version and licence are at its top).
