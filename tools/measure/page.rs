@@ -42,7 +42,7 @@ const SECTIONS: [(&str, Section); 11] = [
     ("memory", memory),
     ("more keys", more_keys),
     ("predictions", |args, programs| truth::summary(programs, args.repetitions.min(LONG_RUNS_MAX))),
-    ("disk predictions", |_, programs| truth::disk_table(programs, 1)),
+    ("disk predictions", |args, programs| truth::disk_summary(programs, args.repetitions)),
 ];
 /// The sections that are repeated with the binary of `--against`. In those of throughput, it takes turns with the other systems.
 const OF_BOTH_BUILDS: [&str; 5] = ["elections", "crowds", "memory", "more keys", "disk predictions"];

@@ -174,11 +174,17 @@ fn client_table(programs: &Programs, repetitions: usize) -> Result<String, Strin
     Ok(markdown(&rows))
 }
 
-/// A table of `disk[]` and of what clients measure afterwards. Each repetition has new clusters, which have seen no `disk` write.
-pub(super) fn disk_table(programs: &Programs, repetitions: usize) -> Result<String, String> {
-    let head =
-        ["clients", "quorum", "source", "predicted p50 (band), ms", "measured, ms", "error", "in the band"];
-    let (mut rows, mut tally) = (vec![head.map(str::to_owned).to_vec()], Tally::default());
+/// An entry of `disk[]`, and the median that clients measured afterwards.
+struct DiskCheck {
+    clients: usize,
+    quorum: usize,
+    entry: Value,
+    real_ms: f64,
+}
+
+/// Each repetition has new clusters, which have seen no `disk` write.
+fn disk_checks(programs: &Programs, repetitions: usize) -> Result<Vec<DiskCheck>, String> {
+    let mut checks = Vec::new();
     for clients in DISK_CLIENTS.repeat(repetitions) {
         let work = Work { clients, has_delay: true, disks: Disks::Background, ..BASE };
         let cluster = Cluster::start(Peer::Quorate, &work, programs)?;
@@ -186,26 +192,71 @@ pub(super) fn disk_table(programs: &Programs, repetitions: usize) -> Result<Stri
         let prediction = prediction_of(&cluster)?;
         for quorum in 1..=work.followers {
             let on_disk = Work { quorum: Some(quorum), disks: Disks::Synced, ..work };
-            let real = closed_p50_ms(&cluster, &on_disk, 2)?;
+            let real_ms = closed_p50_ms(&cluster, &on_disk, 2)?;
             let mut entries = prediction["disk"].as_array().into_iter().flatten();
-            let entry = entries.find(|entry| entry["quorum"] == quorum).unwrap_or(&Value::Null);
-            let cells = check_disk(entry, real, &mut tally);
-            rows.push([clients.to_string(), quorum.to_string()].into_iter().chain(cells).collect());
+            let entry = entries.find(|entry| entry["quorum"] == quorum).cloned().unwrap_or_default();
+            checks.push(DiskCheck { clients, quorum, entry, real_ms });
         }
     }
-    let Tally { checks, in_band, close } = tally;
-    Ok(format!(
-        "{}\nWithin 15 %: {close} of {checks}. In the band: {in_band} of {checks}.\n",
-        markdown(&rows)
-    ))
+    Ok(checks)
+}
+
+/// A row for each check of `disk[]`, and their summary.
+fn disk_table(programs: &Programs, repetitions: usize) -> Result<String, String> {
+    let head =
+        ["clients", "quorum", "source", "predicted p50 (band), ms", "measured, ms", "error", "in the band"];
+    let mut rows = vec![head.map(str::to_owned).to_vec()];
+    let checks = disk_checks(programs, repetitions)?;
+    for DiskCheck { clients, quorum, entry, real_ms } in &checks {
+        let cells = check_disk(entry, *real_ms, &mut Tally::default());
+        rows.push([clients.to_string(), quorum.to_string()].into_iter().chain(cells).collect());
+    }
+    Ok(format!("{}\n{}", markdown(&rows), summarise_disks(&checks)))
+}
+
+/// The checks of `disk[]`, summed over the repetitions: a single one depends too much on the disk's moment.
+pub(super) fn disk_summary(programs: &Programs, repetitions: usize) -> Result<String, String> {
+    Ok(summarise_disks(&disk_checks(programs, repetitions)?))
+}
+
+fn summarise_disks(checks: &[DiskCheck]) -> String {
+    let head = ["clients", "estimates", "error: median (min to max)", "within 15 %", "in the band"];
+    let row = |clients: Option<usize>| {
+        let own =
+            || checks.iter().filter(move |check| clients.is_none_or(|clients| clients == check.clients));
+        let mut tally = Tally::default();
+        for check in own() {
+            check_disk(&check.entry, check.real_ms, &mut tally);
+        }
+        let errors = own().filter_map(|check| Some(error_percent(disk_p50_ms(&check.entry)?, check.real_ms)));
+        let error =
+            spread(errors).map(|[median, min, max]| format!("{median:+.0} % ({min:+.0} to {max:+.0})"));
+        vec![
+            clients.map_or("all".to_owned(), |clients| clients.to_string()),
+            tally.checks.to_string(),
+            error.unwrap_or_else(|| "–".to_owned()),
+            Tally::share(tally.close, tally.checks),
+            Tally::share(tally.in_band, tally.checks),
+        ]
+    };
+    let rows = DISK_CLIENTS.map(Some).into_iter().chain([None]).map(row);
+    markdown(&Vec::from_iter([head.map(str::to_owned).to_vec()].into_iter().chain(rows)))
+}
+
+fn disk_p50_ms(entry: &Value) -> Option<f64> {
+    // 0.3.0 has only the latency at the leader.
+    entry.get("client_p50_ms").map_or(&entry["p50_ms"], |band| &band["value"]).as_f64()
+}
+
+fn error_percent(predicted: f64, real: f64) -> f64 {
+    100.0 * (predicted / real - 1.0)
 }
 
 /// Counts the check of one entry of `disk[]`, and returns its cells. A missing prediction counts as a wrong one.
 fn check_disk(entry: &Value, real: f64, tally: &mut Tally) -> [String; 5] {
     let band = &entry["client_p50_ms"];
-    // 0.3.0 has only the latency at the leader.
-    let predicted = entry.get("client_p50_ms").map_or(&entry["p50_ms"], |band| &band["value"]).as_f64();
-    let error = predicted.map(|predicted| 100.0 * (predicted / real - 1.0));
+    let predicted = disk_p50_ms(entry);
+    let error = predicted.map(|predicted| error_percent(predicted, real));
     let band = band["low"].as_f64().map(|low| (low, band["high"].as_f64().unwrap_or(f64::INFINITY)));
     let is_in_band = band.map(|(low, high)| (low..=high).contains(&real));
     let is_close = error.is_some_and(|error| error.abs() <= 15.0);
@@ -441,6 +492,20 @@ mod tests {
         assert_eq!(check(json!({"p50_ms": 1.8})), "–|1.80|2.00|-10 %|–");
         assert_eq!(check(json!({"p50_ms": 2.0, "client_p50_ms": null})), "–|–|2.00|–|–");
         assert_eq!((tally.checks, tally.in_band, tally.close), (3, 1, 1));
+    }
+
+    #[test]
+    fn the_summary_of_disks_counts_bad_runs_too() {
+        let entry = json!({"client_p50_ms": {"value": 2.0, "low": 1.5, "high": 3.0}});
+        let checks = [(1, 2.0), (1, 1.0), (1, 2.5), (16, 2.0), (16, 2.0)]
+            .map(|(clients, real_ms)| DiskCheck { clients, quorum: 3, entry: entry.clone(), real_ms });
+        let summary = summarise_disks(&checks).replace(' ', "");
+        let expected = [
+            "|1|3|+0%(-20to+100)|33%|67%|",
+            "|16|2|+0%(+0to+0)|100%|100%|",
+            "|all|5|+0%(-20to+100)|60%|80%|",
+        ];
+        assert_eq!(Vec::from_iter(summary.lines().skip(2)), expected);
     }
 
     #[test]
