@@ -277,12 +277,17 @@ fn the_first_screen_of_the_readme_is_true() {
     let blocks = blocks(readme.split("\n## ").next().unwrap());
     let texts = Vec::from_iter(blocks.iter().map(|block| block.text.as_str()));
     // Each block can be pasted: a command that keeps the terminal ends it.
-    let ["cargo install --locked --path .\nquorate cluster\n", session, "scripts/check.sh test\n"] =
-        texts[..]
+    // scripts/docker_test.sh runs the commands that need Docker.
+    let [
+        "docker compose up --build --detach\n",
+        session,
+        "scripts/quorum_latency.sh --writers 1\n",
+        "cargo install --locked --path .\nquorate cluster\n",
+        "scripts/check.sh test\n",
+    ] = texts[..]
     else {
         panic!("{texts:?}")
     };
-    assert!(readme.contains("`docker compose up --build`"));
     let cluster = LocalCluster::start(&[]);
     Tour::on(&cluster, "").check(session);
 }
