@@ -72,6 +72,9 @@ pub(crate) fn advise(rows: &[Arc<Row>], needs: &Needs, mode: Mode, followers: us
             format!("No quorum that withstands these failures is within the limits.{figures}")
         }
     };
+    if let Some(named) = best.or(eligible.first().filter(|_| prediction.message.is_some())) {
+        why.push_str(&size.restart_warning(named, &eligible, needs.tolerate));
+    }
     if mode == Mode::Quorum && needs.p99_ms.is_some() && !eligible.is_empty() {
         why.push_str(" The latency is that of durability=memory: with disk, an fsync comes on top.");
     }
@@ -169,6 +172,29 @@ impl ClusterSize {
         )
     }
 
+    /// Further sentences if the leader could not restart with `down` followers down; nothing otherwise.
+    ///
+    /// A leader in quorum mode has no disk. It recovers from all followers but `quorum - 1`, so that one has each write.
+    fn restart_warning(self, advised: &Candidate, eligible: &[&Candidate], down: u64) -> String {
+        let can_restart = |each: &Candidate| each.quorum as u64 > down;
+        if self.mode == Mode::Raft || down == 0 || can_restart(advised) {
+            return String::new();
+        }
+        let remedy = match eligible.iter().find(|each| can_restart(each)) {
+            Some(other) if advised.is_fast && !other.is_fast => {
+                format!("With quorum {} it can, but that is beyond the latency limit.", other.quorum)
+            }
+            Some(other) => format!("With quorum {} it can.", other.quorum),
+            None => format!("That takes {} followers, with quorum {}.", 2 * down + 1, down + 1),
+        };
+        format!(
+            " But the leader cannot restart with {} down, because it must recover the data from {} of {}. {remedy}",
+            counted(down, "follower"),
+            self.followers - advised.quorum + 1,
+            self.followers
+        )
+    }
+
     /// The cluster that `needs` would take.
     fn shortfall(self, needs: &Needs) -> String {
         let Needs { survive, tolerate, .. } = *needs;
@@ -241,6 +267,39 @@ mod tests {
             assert_eq!(advice.choice.quorum, eligible.first().copied());
             assert_eq!(advice.eligible, eligible);
         }
+    }
+
+    #[test]
+    fn the_advice_says_when_the_leader_could_not_restart() {
+        for (mode, followers, needs, ending) in [
+            (
+                Mode::Quorum,
+                5,
+                failures(2, 2),
+                Some(
+                    "with 2 followers down, because it must recover the data from 4 of 5. With quorum 3 it can.",
+                ),
+            ),
+            (Mode::Quorum, 5, failures(0, 1), Some("from 5 of 5. With quorum 2 it can.")),
+            (Mode::Quorum, 4, failures(2, 2), Some("from 3 of 4. That takes 5 followers, with quorum 3.")),
+            (Mode::Quorum, 5, failures(3, 2), None),
+            (Mode::Quorum, 5, failures(5, 0), None),
+            (Mode::Quorum, 5, failures(3, 3), None),
+            (Mode::Quorum, 0, failures(0, 0), None),
+            (Mode::Raft, 4, failures(2, 2), None),
+        ] {
+            let why = advise(&[], &needs, mode, followers).choice.why;
+            assert_eq!(why.contains("the leader cannot restart"), ending.is_some(), "{why}");
+            assert!(ending.is_none_or(|ending| why.ends_with(ending)), "{why}");
+        }
+    }
+
+    #[test]
+    fn a_quorum_that_allows_a_restart_is_held_against_the_latency_limit() {
+        let rows = rows(&SimulatedLoad::new(8), 4000, 1);
+        let ask = |p99_ms| advise(&rows, &Needs { p99_ms, ..failures(2, 2) }, Mode::Quorum, 5).choice;
+        let why = ask(ask(None).candidates[1].p99_ms.map(|p99| p99.value)).why;
+        assert!(why.contains("With quorum 3 it can, but that is beyond the latency limit."), "{why}");
     }
 
     #[test]
