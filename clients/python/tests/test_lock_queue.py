@@ -62,6 +62,19 @@ def test_a_waiter_that_gives_up_or_dies_makes_way(connect, store, cluster, key, 
 
 
 @one_mode
+def test_a_ticket_names_its_waiter(store, cluster, key):
+    def wait():
+        with store.lock(key, ttl=600, wait=PATIENCE, holder="job #" + "é" * 100):
+            pass
+
+    with ThreadPoolExecutor(1) as pool, store.lock(key, ttl=600):
+        waiter = pool.submit(wait)
+        until(lambda: tickets(cluster, key))
+        assert [ticket.rpartition("=")[2] for ticket in tickets(cluster, key)] == ["job _" + "é" * 59]
+    waiter.result()
+
+
+@one_mode
 def test_a_ticket_is_short_and_a_live_waiter_gets_its_place_back(store, cluster, key, caplog):
     with ThreadPoolExecutor(2) as pool, store.lock(key, ttl=600):
         first, second = queue_up(pool, store, key, caplog, [3600, 3600])

@@ -43,7 +43,7 @@ class LockHold(Hold):
         # Even a single try fails over for this long, like any call.
         self._timeout = session.timeout
         self._own = Leader(f"{socket.gethostname()}:{os.getpid()}" if holder is None else holder, secrets.token_hex(8))
-        self._ticket = Ticket(session, name, self._own.id, self.ttl, self.patience)
+        self._ticket = Ticket(session, name, self._own.id, self._own.value, self.ttl, self.patience)
         self._token: int | None = None
         self._held = HasValue(name, {"holder": self._own.value, "id": self._own.id})
         self._write = Put(name, self._held.value, ttl=self.ttl)

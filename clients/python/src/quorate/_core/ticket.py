@@ -21,13 +21,15 @@ from .steps import Steps
 _PREFIX = "_quorate/probe/lock/"
 # For so long at most, a dead waiter keeps others from a free lock.
 _TTL_MAX_S = 5
+# A ticket's key ends with this much of the holder's name, for people who look at the queue.
+_HOLDER_CHARS_MAX = 64
 
 
 class Ticket:
-    def __init__(self, session: Session, name: str, contender: str, ttl: float, patience: float) -> None:
+    def __init__(self, session: Session, name: str, contender: str, holder: str, ttl: float, patience: float) -> None:
         self._session, self._ttl, self._patience = session, min(ttl, _TTL_MAX_S), patience
         self._prefix = f"{_PREFIX}{name}#"
-        self.key = self._prefix + contender
+        self.key = f"{self._prefix}{contender}={holder[:_HOLDER_CHARS_MAX].replace('#', '_')}"
         # The version of its first write. Later writes carry it as their value, so it outlives even an expiry.
         self._rank = 0
         self._creation = Creation(session)

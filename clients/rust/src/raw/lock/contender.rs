@@ -82,7 +82,7 @@ impl Contender {
         let (own, ttl) = (LockValue { holder, id: random_id() }, ttl.min(TIME_MAX));
         Contender {
             nodes: nodes.clone(),
-            queue: Queue::new(&nodes.within(Contender::timeout_max(ttl)), &name, &own.id, ttl),
+            queue: Queue::new(&nodes.within(Contender::timeout_max(ttl)), &name, &own.id, &own.holder, ttl),
             name,
             ttl,
             own,

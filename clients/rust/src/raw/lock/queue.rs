@@ -18,6 +18,10 @@ pub const QUEUE_PREFIX: &str = "_quorate/probe/lock/";
 /// A dead waiter blocks a free lock for this long. A live one loses nothing but time if its ticket expires.
 const TICKET_TTL_MAX: Duration = Duration::from_secs(5);
 
+/// A ticket's key ends with this much of the holder's name, for people who look at the queue. Its value cannot
+/// carry the name, because clients of 0.4.0 ignore a ticket whose value is no number.
+const HOLDER_CHARS_MAX: usize = 64;
+
 /// One contender's place in the queue.
 pub(super) struct Queue {
     nodes: Nodes,
@@ -34,11 +38,12 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    pub(super) fn new(nodes: &Nodes, name: &str, id: &str, ttl: Duration) -> Queue {
+    pub(super) fn new(nodes: &Nodes, name: &str, id: &str, holder: &str, ttl: Duration) -> Queue {
         let prefix = format!("{QUEUE_PREFIX}{name}#");
+        let holder = holder.chars().take(HOLDER_CHARS_MAX).collect::<String>().replace('#', "_");
         Queue {
             nodes: nodes.urgent().quiet(true),
-            ticket: format!("{prefix}{id}"),
+            ticket: format!("{prefix}{id}={holder}"),
             prefix,
             ttl: ttl.min(TICKET_TTL_MAX),
             rank: None,
