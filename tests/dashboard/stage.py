@@ -38,7 +38,7 @@ RECORDER = """
     record("rect", (drawn, _, [, top, , height]) => { drawn.clip = [top, top + height]; });
     // The marks are clipped 8 px beyond the axes.
     const mark = (drawn, y) => y < drawn.clip[0] + 7 || y > drawn.clip[1] - 7 ? drawn.outside.push(y) : 0;
-    record("arc", (drawn, _, [, y]) => { drawn.circles.push(drawn.path); mark(drawn, y); });
+    record("arc", (drawn, _, [, y]) => { drawn.circles.push(Object.assign(drawn.path, { y })); mark(drawn, y); });
     record("stroke", (drawn, _, [path]) => {
       if (path || !drawn.path) return;
       drawn.path.isHollow = true;

@@ -22,11 +22,12 @@ import { positionOnMap } from "./layout.js";
 const ownStatus = (node) => views.get(nodeName(node))?.status;
 
 /**
- * The state for the style sheet, and its words. A node that responds to the page but not to the leader is not down.
+ * The state for the style sheet, and its words. A node that the leader hears is up, whether or not the page reaches it.
+ * One that responds to the page but not to the leader is not down.
  * @type {(node: ClusterNode) => [string, string]}
  */
 function stateOf(node) {
-  if (views.get(nodeName(node))?.isUnreachable) return ["down", "down"];
+  if (node.state === "down" && views.get(nodeName(node))?.isUnreachable) return ["down", "down"];
   if (isIsolated(node)) return ["isolated", "isolated"];
   if (node.state === "down") return ["down", ownStatus(node) ? "no contact" : "down"];
   if (node.state === "up" && ownStatus(node)?.term) return ["up", `term ${ownStatus(node).term}`];

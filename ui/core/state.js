@@ -7,7 +7,7 @@ import { get } from "./api.js";
 import { emit, latest, on } from "./bus.js";
 import { nodeName, positionOf } from "./nodes.js";
 import { poll } from "./poll.js";
-import { views } from "./survey.js";
+import { noteServed, views } from "./survey.js";
 
 /** @typedef {import("./nodes.js").ClusterNode} ClusterNode */
 /** @typedef {{nodes: ClusterNode[]} & Record<string, any>} Status */
@@ -97,9 +97,11 @@ on("survey", () => {
 
 const askServing = poll(
   async () => {
+    const askedAt = performance.now();
     const { status, json } = await get("/api/status", SILENCE_MAX_MS);
     if (status !== 200 || !json.nodes) return;
     hear();
+    noteServed(askedAt);
     emit("serving", json);
     if (!latest.status || Date.now() - reportedAt >= SILENCE_MAX_MS) publish();
   },

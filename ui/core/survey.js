@@ -24,7 +24,13 @@ export const faults = new Map();
 
 const pending = new Set();
 const faultsAskedAt = new Map();
-let servedAt = 0;
+/** When the last request was sent that the serving node has answered itself. */
+let servedSince = 0;
+
+/** @type {(askedAt: number) => void} */
+export function noteServed(askedAt) {
+  servedSince = askedAt;
+}
 
 /**
  * Returns whether the node told its faults.
@@ -50,8 +56,9 @@ async function ask(node) {
   pending.add(name);
   const askedAt = performance.now();
   const { status, json } = await get(atNode(node, "/api/status"), TIMEOUT_MS);
-  // Silence says something about that node only if the one that relays has responded meanwhile.
-  const isUnreachable = status === 0 ? servedAt > askedAt + 200 : json.reason === "unreachable";
+  // Silence says something about that node only if the one that relays has answered a later request meanwhile.
+  // Otherwise the way from the browser may be slow.
+  const isUnreachable = status === 0 ? servedSince > askedAt + 200 : json.reason === "unreachable";
   if (status !== 0 || isUnreachable) views.set(name, { status: json.nodes ? json : null, isUnreachable });
   emit("survey");
   const isDue = performance.now() - (faultsAskedAt.get(name) ?? -Infinity) > FAULTS_EVERY_MS;
@@ -78,6 +85,3 @@ const survey = poll(
   () => (isShown("cluster") && latest.status?.mode === "raft" ? 300 : 1000), // an election is over in half a second
 );
 on("view", survey);
-on("serving", () => {
-  servedAt = performance.now();
-});

@@ -4,7 +4,7 @@ import { count, counted, listed } from "../core/numbers.js";
 import { holderOf, readCopy } from "./store.js";
 
 /**
- * `waiters` has their ids, the next one first. Consul's locks have no queue, and a token may be unable to read one.
+ * `waiters` has their names, the next one first. Consul's locks have no queue, and a token may be unable to read one.
  * @typedef {{holder: string, waiters?: string[]}} Lock
  */
 
@@ -37,8 +37,12 @@ export async function lockOf(key, { session, value, expiresAt }) {
   const { data } = await listValues("/data", prefix, 5000);
   // A ticket's value is its rank, or 0 while its version is. Another `#` belongs to the name of another lock.
   const tickets = Object.entries(data ?? {}).sort(([, a], [, b]) => (a.value || a.version) - (b.value || b.version));
-  const ids = tickets.map(([name]) => name.slice(prefix.length)).filter((id) => id !== own.id && !id.includes("#"));
-  return { holder: own.holder, waiters: data && ids };
+  const waiters = tickets.flatMap(([name]) => {
+    // Clients before 0.5.0 give only their id.
+    const [, id, holder] = /^([^#=]*)=?([^#]*)$/.exec(name.slice(prefix.length)) ?? [];
+    return id === undefined || id === own.id ? [] : [holder || `id ${id.slice(0, 8)}`];
+  });
+  return { holder: own.holder, waiters: data && waiters };
 }
 
 /** @type {(lock: Lock) => string} */
@@ -49,8 +53,7 @@ export const describeLock = ({ holder, waiters }) =>
  * A further sentence with the queue, if there is one.
  * @type {(lock?: Lock) => string}
  */
-export const describeQueue = (lock) =>
-  lock?.waiters?.length ? ` Next in line, by id: ${firstOf(lock.waiters.map((id) => id.slice(0, 8)))}.` : "";
+export const describeQueue = (lock) => (lock?.waiters?.length ? ` Next in line: ${firstOf(lock.waiters)}.` : "");
 
 /**
  * Asks whether a change may take a lock from its holder.

@@ -3,13 +3,14 @@ import { atLeader, call } from "../core/api.js";
 import { latest, on } from "../core/bus.js";
 import { $, el, keepRows, say, set } from "../core/dom.js";
 import { followerNodes } from "../core/nodes.js";
-import { ms, percent } from "../core/numbers.js";
+import { counted, ms, percent } from "../core/numbers.js";
 import { notify } from "../shell/notice.js";
 import { cell, chart, fromZero, shares } from "./chart.js";
-import { box, estimate, labelAll, line, px, square } from "./marks.js";
+import { box, circle, estimate, labelAll, line, px, square } from "./marks.js";
 import { isReached, pick, picked, quorums, READS_MIN, smallestQuorum } from "./prediction.js";
 
 const QUANTILES = ["p50_ms", "p95_ms", "p99_ms"];
+const SATURATED = "The cluster is saturated: writes mostly wait for each other, not for their quorum.";
 const extras = $("extras");
 
 /** @type {(each: import("./prediction.js").Quorum) => string} */
@@ -147,8 +148,17 @@ const showFreshness = byQuorum("fresh", {
     line(plot, values, 1.5, "faint");
     for (const each of quorums().filter(isReached)) {
       const [{ p, low, high }] = each.stale;
-      const measured = readsOf(each) && { value: 1 - readsOf(each).p };
-      estimate(plot, each.quorum, { value: 1 - p, low: 1 - high, high: 1 - low }, measured, styleOf(each));
+      estimate(plot, each.quorum, { value: 1 - p, low: 1 - high, high: 1 - low }, null, styleOf(each));
+    }
+    // No read can arrive at the very instant of the response, so real reads have a prediction of their own.
+    const expected = series((each) => readsOf(each) && 1 - readsOf(each).expected);
+    plot.ctx.setLineDash([px(3), px(3)]);
+    line(plot, expected, 1.5, "faint");
+    plot.ctx.setLineDash([]);
+    for (const each of quorums().filter(readsOf)) {
+      const { p, expected } = readsOf(each);
+      circle(plot, each.quorum, 1 - expected, 5.5, styleOf(each), false);
+      circle(plot, each.quorum, 1 - p, 2.75, styleOf(each), true);
     }
   },
   big: () => (isReached(picked()) ? [percent(1 - picked().stale[0].p), picked().stale[0].p] : ["–"]),
@@ -156,11 +166,9 @@ const showFreshness = byQuorum("fresh", {
     if (!isReached(picked())) return "Every write would time out.";
     const soon = picked().fresh_99_ms ? `; 99 % do ${ms(picked().fresh_99_ms)} later` : "";
     const reads = readsOf(picked());
-    // No read can arrive at the very instant of the response.
-    const measured = reads
-      ? ` Real reads took ${ms(reads.read_ms)} to arrive, and ${percent(1 - reads.p)} saw it.`
-      : "";
-    return `of reads at connected followers see it at the response${soon}.${measured}`;
+    if (!reads) return `of reads at connected followers see it at the response${soon}.`;
+    const comparison = `${percent(1 - reads.expected)} predicted, ${percent(1 - reads.p)} measured`;
+    return `of reads at connected followers see it at the response. Real reads (dashed) come ${ms(reads.read_ms)} later: ${comparison}.`;
   },
   table() {
     const row = ({ quorum, stale: [first] }, reads) => [
@@ -218,7 +226,8 @@ function showPicker() {
     Object.assign(firstChild, { checked: quorum === chosen, disabled: quorum < smallest });
   });
   $("pick").disabled = !picked();
-  const floor = smallest > 1 ? ` A majority needs ${smallest}.` : "";
+  const majority = `The leader and ${counted(smallest, "follower")} are a majority: ${smallest + 1} of ${followers + 1} members.`;
+  const floor = status.mode === "raft" && followers > 0 ? ` ${majority}` : "";
   say($("pick-note"), `of ${followers} followers.${floor}${running ? ` The cluster runs with ${running}.` : ""}`);
   say($("adopt"), `Switch the cluster to ${chosen}`).classList.toggle("invisible", chosen === running);
 }
@@ -227,7 +236,7 @@ function showPicker() {
 function show() {
   if (!latest.prediction || !latest.status) return;
   const { predict, receivedAt, shortage, isOutage } = latest.prediction;
-  const saturation = predict?.saturated ? "The cluster is saturated: a lower quorum would barely help clients." : "";
+  const saturation = predict?.saturated ? SATURATED : "";
   const reason = shortage.replace(/\.?$/, ".");
   set($("curves"), { class: !predict ? "empty" : shortage ? "old" : null });
   say($("too-few"), isOutage || !predict ? reason : "");

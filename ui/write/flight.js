@@ -3,7 +3,7 @@
 import { atLeader, get } from "../core/api.js";
 import { emit, latest, on } from "../core/bus.js";
 import { $, onArrows, reducedMotion, say, set } from "../core/dom.js";
-import { clamp, count, nearest } from "../core/numbers.js";
+import { clamp, count, listed, nearest } from "../core/numbers.js";
 import { notify } from "../shell/notice.js";
 import { planOf, responseAt } from "./plan.js";
 import { drawFrame, drawMarker, layOut, numberPositions } from "./scene.js";
@@ -26,6 +26,7 @@ let isPlaying = !reducedMotion.matches;
 let isSeen = false;
 let frame = 0;
 let frameAt = 0;
+let source = "";
 
 /** @type {() => number} */
 const markedQuorum = () => Math.min(latest.pick ?? plan.flight.quorum, plan.acks.length);
@@ -33,6 +34,17 @@ const markedQuorum = () => Math.min(latest.pick ?? plan.flight.quorum, plan.acks
 const markedInstant = () => Math.min(responseAt(plan, markedQuorum()), plan.end);
 /** @type {() => void} */
 const draw = () => drawFrame(plan, markedQuorum(), now);
+
+/**
+ * Without newer writes, the one that is shown may be from a cluster that had more followers.
+ * @type {() => void}
+ */
+function showSource() {
+  const isDown = (name) => latest.status?.nodes.some(({ node_id, state }) => node_id === name && state === "down");
+  const lost = plan.flight.followers.filter(({ node_id, ack_us }) => ack_us !== null && isDown(node_id));
+  const age = lost.length ? `, from before ${listed(lost.map(({ node_id }) => node_id))} went down` : "";
+  say($("flight-source"), source + age, plan.flight.version);
+}
 
 /** @type {(flight: import("./plan.js").Flight, reason?: string) => void} */
 function load(flight, reason) {
@@ -42,7 +54,8 @@ function load(flight, reason) {
   waterfall.closest("figure").hidden = false;
   const which = `version ${count(flight.version)}, key ${flight.key}`;
   const sample = `A sample, ${flight.sampled} writes${reason ? ` (${reason})` : ""}`;
-  say($("flight-source"), `${flight === own ? "Your write" : sample}: ${which}`, flight.version);
+  source = `${flight === own ? "Your write" : sample}: ${which}`;
+  showSource();
   say($("clock"), `${count(plan.slower)} times slower`, plan.slower);
   layOut(plan);
   drawMarker(plan, markedQuorum());
@@ -128,6 +141,9 @@ on("flight", (next) => {
   if (recent.length > RECENT_MAX) recent.shift();
   if (!plan) load(next);
 });
+// The replay stands still in other views, while newer writes come.
+on("view", ({ name }) => name === "write" && plan && load(own ?? recent.at(-1)));
+on("status", () => plan && showSource());
 // Under load the stream brings only a sample, so the row is asked for.
 on("sent", async (version) => {
   for (const end = Date.now() + ROW_WAIT_MS; version && latest.sent === version; ) {

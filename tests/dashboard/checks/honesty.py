@@ -78,7 +78,24 @@ def a_share_measured_by_few_reads_is_no_dot(page: Page, cluster: Cluster) -> Non
         until(lambda: page.attribute("#choice .sample", "data-value"), PREDICTION_S, "there is no chart")
         until(lambda: circles(page, "stale")[1] == 1, what="there is not exactly one dot")
         assert "from at least 20 reads" in page.text("#stale figcaption"), page.text("#stale figcaption")
-        assert circles(page, "fresh") == (5, 5) and "90\xa0% saw it" in page.text("#fresh figcaption")
+        assert circles(page, "fresh")[1] == 5 and "90\xa0% measured" in page.text("#fresh figcaption")
+
+
+@check("tradeoff", "quorum")
+def reads_that_were_predicted_well_are_dots_inside_their_rings(page: Page, cluster: Cluster) -> None:
+    prediction = prediction_of(page)
+    for each in prediction["quorums"]:
+        each["stale"][0].update(p=0.8, low=0.8, high=0.8)
+        stale = 0.5 / each["quorum"]
+        reads = {"t_ms": 0, "read_ms": 0.3, "p": stale, "low": 0, "high": 1, "probes": 100, "expected": stale}
+        each["measured"] = {"writes": 100, "p50_ms": None, "p99_ms": None, "stale": [reads]}
+    with prepared(page, STAGE, RECORDER):
+        feed(page, "predict", prediction)
+        until(lambda: circles(page, "fresh")[1] == 5, what="the reads are not drawn")
+        found = drawn(page, "fresh")["circles"]
+        rings, dots = ({each["y"] for each in found if each["isHollow"] == is_hollow} for is_hollow in (True, False))
+        assert dots < rings, (dots, rings)
+        assert "83\xa0% predicted, 83\xa0% measured" in page.text("#fresh figcaption"), page.text("#fresh figcaption")
 
 
 @check("tradeoff", "quorum")

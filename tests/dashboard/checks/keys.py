@@ -189,13 +189,14 @@ def a_lock_shows_its_holder_and_waiters_and_no_change_takes_it_unasked(page: Pag
     put(page, "jobs/account", '{"holder":"Ada","id":"7"}')
     browse(page, prefix="jobs/", key="jobs/nightly")
     with ExitStack() as contenders:
-        for waiting in ("", ", 1 waiting"):
-            command = [leader.program, "lock", "--url", leader.url, "--ttl", "5m", "jobs/nightly", "--", "sleep", "300"]
+        for holder, waiting in (("first", ""), ("<b>job</b> #2=b", ", 1 waiting")):
+            options = ["--url", leader.url, "--ttl", "5m", "--holder", holder]
+            command = [leader.program, "lock", *options, "jobs/nightly", "--", "sleep", "300"]
             contenders.callback(contenders.enter_context(subprocess.Popen(command, stderr=cluster.log)).terminate)
             held = until(lambda: json.loads(stored(page, "jobs/nightly")).get("value"), what="the lock is not taken")
             words = f"locked by {held['holder']}{waiting}"
             await_names(page, ["account", f"nightly{words}"])
-        until(lambda: "Next in line" in page.text("#editor-state"), what="the queue is not shown")
+        until(lambda: "Next in line: <b>job</b> _2=b." in page.text("#editor-state"), what="the waiter is not named")
         page.type("#editor [name=value]", "1")
         for button in ("#editor-save", "#editor-delete", "#key-delete", "#send"):
             if button == "#send":
@@ -206,6 +207,15 @@ def a_lock_shows_its_holder_and_waiters_and_no_change_takes_it_unasked(page: Pag
             question(page).dismiss()
             assert words in asked and "Ada" not in asked, asked
         assert json.loads(stored(page, "jobs/nightly"))["value"] == held
+        # Clients of 0.4.0 give no name.
+        nameless = "_quorate/probe/lock/jobs/nightly#0123456789abcdef"
+        put(page, nameless, "0", "ttl=1m")
+        page.view("keys")
+        browse(page, prefix="jobs/", key="jobs/nightly")
+        until(lambda: "_2=b and id 01234567." in page.text("#editor-state"), what="a nameless waiter is left out")
+        page.post("/api/nodes/leader/delete", {"key": nameless})
+        page.view("write")
+        page.prepare("delete", "jobs/nightly")
         page.click("#send")
         question(page).accept()
         until(lambda: held["id"] not in stored(page, "jobs/nightly"), what="a confirmed delete is not sent")

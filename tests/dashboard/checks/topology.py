@@ -9,6 +9,28 @@ from selenium.webdriver.common.keys import Keys
 from stage import STAGE, prepared
 from suite import check, follower_of, number, until_same
 
+# Once the page has a status, responses take longer than it waits for another node's.
+SLOW_NETWORK = """
+    const ask = window.fetch;
+    window.timeouts = 0;
+    window.fetch = async (url, options) => {
+      const isSlow = document.querySelector("#fact-version").dataset.value;
+      if (isSlow) await new Promise((resolve) => setTimeout(resolve, 1600));
+      if (options?.signal?.aborted) window.timeouts++;
+      return ask(url, options);
+    };
+    """
+# The serving node reaches no other node for the page.
+NO_RELAY = """
+    const ask = window.fetch;
+    const unreachable = () => Response.json({ reason: "unreachable" }, { status: 503 });
+    window.fetch = async (url, options) => (url.includes("/api/nodes/") ? unreachable() : ask(url, options));
+    """
+UNREACHABLE = """
+    const { views } = await import("/dashboard/core/survey.js");
+    return [...views.values()].filter(({ isUnreachable }) => isUnreachable).length;
+    """
+
 
 def on_map(node: Node) -> str:
     return f"#map-nodes [data-key='{node.name}']"
@@ -101,6 +123,17 @@ def the_map_has_every_link_and_messages_in_flight(page: Page, cluster: Cluster) 
     until(lambda: page.boxes("#map .message-entry") and page.boxes("#map .message-ack"), what="no write is drawn")
     with cluster.quiet():
         until(lambda: page.boxes("#map .message-heartbeat"), what="no heartbeat is drawn")
+
+
+@check("cluster", "quorum")
+def a_node_that_the_leader_hears_is_up_whether_or_not_the_page_reaches_it(page: Page, cluster: Cluster) -> None:
+    with prepared(page, SLOW_NETWORK):
+        until(lambda: page.js("return window.timeouts") >= 3 * len(cluster.nodes), 30, "no request times out")
+        assert page.js(UNREACHABLE) == 0, "a slow network passes for silent nodes"
+    with prepared(page, NO_RELAY):
+        until(lambda: page.js(UNREACHABLE) == 5, what="the followers are not asked")
+        for node in cluster.nodes:
+            await_map(page, node, "up")
 
 
 @check("cluster", "quorum", "raft")

@@ -109,6 +109,9 @@ def the_advice_considers_every_quorum_of_the_chart(page: Page, cluster: Cluster)
     until(lambda: page.text("#plane figcaption > span").startswith(wanted), PREDICTION_S, "a quorum is left out")
     until(lambda: page.attribute("#advice", "data-value") == "1", PREDICTION_S, "quorum 1 is not advised")
     assert "runs with 3, which also withstands" in page.text("#advice"), page.text("#advice")
+    for name in ("survive", "tolerate"):
+        page.type(f"#slo [name={name}]", "2" + Keys.TAB)
+    until(lambda: "cannot restart with 2 followers down" in page.text("#advice"), what="a restart is not considered")
     page.type("#slo [name=p99_ms]", "fast" + Keys.TAB)
     until(lambda: "The limits must be" in page.text("#advice"), what="a word passes for a time")
 
@@ -132,6 +135,7 @@ def raft_is_neither_offered_nor_advised_less_than_its_majority(page: Page, clust
     assert page.attribute("#advice", "data-value") == "2", page.text("#advice")
     offered = page.js("return [...document.querySelectorAll('#pick input:enabled')].map(({ value }) => value)")
     assert offered == ["2", "3", "4"] and "not safer" in page.text("#quorums h2")
+    assert "The leader and 2 followers are a majority: 3 of 5 members." in page.text("#pick-note")
 
 
 @check("tradeoff", "quorum")

@@ -6,7 +6,7 @@ import time
 from cluster import Cluster
 from page import Page, until
 from selenium.webdriver.common.keys import Keys
-from stage import STAGE, complete_rows, feed_writes, prepared
+from stage import STAGE, complete_rows, feed, feed_writes, prepared
 from suite import MARKUP, check, follower_of
 
 
@@ -66,6 +66,24 @@ def space_pauses_and_the_next_interesting_write_is_shown_to_the_digit(page: Page
             assert page.values("#flight-table") == times(wanted) and reason in page.text("#flight-source")
         marker.send_keys(Keys.SPACE)
         until(moves, what="the replay does not go on")
+
+
+@check("cluster", "quorum")
+def the_replay_begins_with_the_newest_write_and_says_who_has_failed_since(page: Page, cluster: Cluster) -> None:
+    rows = until(lambda: (found := complete_rows(page))[1:] and found, what="no writes were recorded")
+    status = page.get("/api/status")
+    for node in status["nodes"][-2:]:
+        node["state"] = "down"
+    with prepared(page, STAGE):
+        feed_writes(page, rows)
+        page.view("write")
+        assert page.attribute("#flight-source", "data-value") == str(rows[-1]["version"]), "an old write is replayed"
+        # In one call, because the page's own requests bring the real status back.
+        script = "window.feed('status', arguments[0]); return document.querySelector('#flight-source').textContent"
+        source = page.js(script, status)
+        assert source.endswith(", from before follower4 and follower5 went down"), source
+        feed(page, "status", page.get("/api/status"))
+        assert "went down" not in page.text("#flight-source")
 
 
 @check("write", "quorum", "raft")
