@@ -144,14 +144,18 @@ async fn list(call: &Call) -> Result<Response, Early> {
         let may_be_empty = names.is_some() && asked.is_empty();
         let (version, mut listing) =
             (scan.version, KeyListing { scan, names, is_pretty, last: None, is_done: false });
-        let first = listing.chunk().map_err(cut_off)?;
+        let first = listing.chunk().await.map_err(cut_off)?;
         let response = match listing.is_done {
             true if listing.last.is_none() && !may_be_empty => StatusCode::NOT_FOUND.into_response(),
             true => json(first.into()),
             false => {
                 // An error cuts the connection, so that nobody takes a part for the whole.
-                let next = move || (!listing.is_done).then(|| listing.chunk().map_err(io::Error::other));
-                let rest = stream::iter(std::iter::from_fn(next));
+                let rest = stream::unfold(listing, |mut listing| async {
+                    if listing.is_done {
+                        return None;
+                    }
+                    Some((listing.chunk().await.map_err(io::Error::other), listing))
+                });
                 json(Body::from_stream(stream::iter([Ok(first)]).chain(rest)))
             }
         };
@@ -173,11 +177,11 @@ struct KeyListing {
 }
 
 impl KeyListing {
-    fn chunk(&mut self) -> Result<Bytes, ListingCut> {
+    async fn chunk(&mut self) -> Result<Bytes, ListingCut> {
         let mut json = Vec::from_iter(self.last.is_none().then_some(b'['));
         let closing: &[u8] = if self.is_pretty { b"\n]\n" } else { b"]" };
         while json.len() < CHUNK_BYTES {
-            let Some(entry) = self.scan.next()? else {
+            let Some(entry) = self.scan.next().await? else {
                 self.is_done = true;
                 json.extend(closing);
                 break;

@@ -38,9 +38,6 @@ const PAGES_AT_ONCE: usize = 16;
 /// Pages of a listing that needs no turn. They hold the queue of a lock with a hundred waiters.
 const SMALL_PAGES: usize = 5;
 
-/// Keys that are counted between two looks at the turn's time.
-const COUNTED_AT_ONCE: u64 = 256;
-
 /// Bytes that are collected before they are sent (one more entry may be added).
 pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 
@@ -167,7 +164,7 @@ pub(crate) async fn data(State(api): State<Arc<Api>>, head: Parts) -> Result<Res
     let answer = DataStream { scan, last: None, left: limit, has_values, bytes_as, count: 0, buffer };
     let body = Body::from_stream(stream::unfold(Some(answer), |answer| async {
         let mut answer = answer?;
-        match answer.fill() {
+        match answer.fill().await {
             Ok(Filled::More) => Some((Ok(Bytes::from(std::mem::take(&mut answer.buffer))), Some(answer))),
             Ok(Filled::Done) => Some((Ok(Bytes::from(answer.buffer)), None)),
             // The connection is cut off, and the client sees that the answer is incomplete.
@@ -205,11 +202,8 @@ async fn count(
     let mut scan = api.replication.list_with(options, Scan::open(api, prefix, None, u64::MAX, false)).await?;
     check_history(scan.history_id.as_deref(), headers, query)?;
     let mut count = 0_u64;
-    while scan.next().map_err(cut_off)?.is_some() {
+    while scan.next().await.map_err(cut_off)?.is_some() {
         count += 1;
-        if count.is_multiple_of(COUNTED_AT_ONCE) {
-            bulk_turn(usize::MAX).await;
-        }
     }
     let (status, node_id, role) = (SuccessStatus::Success, &*api.node_id, api.replication.role().as_str());
     let (version, history_id) = (scan.version, scan.history_id.as_deref());
@@ -331,8 +325,8 @@ impl Scan {
         })
     }
 
-    /// The next live entry in key order.
-    pub(crate) fn next(&mut self) -> Result<Option<Entry>, ListingCut> {
+    /// The next live entry in key order. Each page waits for a turn, because a response may show little of what is read.
+    pub(crate) async fn next(&mut self) -> Result<Option<Entry>, ListingCut> {
         loop {
             for entry in self.page.by_ref() {
                 if is_listed(&entry, &self.prefix, &self.caller) {
@@ -340,6 +334,7 @@ impl Scan {
                 }
             }
             let Some(rest) = &self.rest else { return Ok(None) };
+            bulk_turn(PAGE_BYTES).await;
             let page = rest.next_page()?;
             if page.is_empty() {
                 self.rest = None;
@@ -371,9 +366,9 @@ enum Filled {
 
 impl DataStream {
     /// Fills the buffer with the next chunk of the answer.
-    fn fill(&mut self) -> Result<Filled, ListingCut> {
+    async fn fill(&mut self) -> Result<Filled, ListingCut> {
         while self.buffer.len() < CHUNK_BYTES {
-            match self.scan.next()? {
+            match self.scan.next().await? {
                 Some(entry) if self.left > 0 => self.put(entry),
                 beyond => {
                     self.finish(beyond.is_some());
@@ -411,5 +406,53 @@ impl DataStream {
             write_json(&mut self.buffer, &**last);
         }
         self.buffer.push(b'}');
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::config::Limits;
+    use crate::http::state::listing::Listings;
+    use crate::http::turns::{Turns, Work};
+    use crate::store::{Change, Value};
+    use crate::tasks::Tasks;
+
+    /// Keeps out a listing of a few directories that reads a million keys in one step, and costs its leader the lease.
+    /// Shows G29.
+    #[tokio::test]
+    async fn a_scan_takes_turns_although_it_sends_nothing() {
+        const PAGES: u64 = 20;
+        let (store, listings) = (Arc::new(Store::new()), Listings::new(&Limits::default()));
+        for version in 1..=PAGES {
+            let change = Change::put(Value::from_json_text(&"1".repeat(PAGE_BYTES)));
+            store.apply(&Entry { key: format!("k{version}").into(), version, change });
+        }
+        let listing = listings.wait(&Tasks::new()).await.unwrap().read(store.open_listing("", None, 0));
+        let mut scan = Scan {
+            version: PAGES,
+            history_id: None,
+            prefix: String::new(),
+            caller: Caller::Anybody,
+            page: Vec::new().into_iter(),
+            rest: Some(listing),
+            expiry: None,
+        };
+        let mut read = pin!(async {
+            while scan.next().await.unwrap().is_some() {
+                // Work that uses a turn up.
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        });
+        let mut turns = 0;
+        let counted = std::future::poll_fn(|context| {
+            turns += 1;
+            read.as_mut().poll(context)
+        });
+        Turns::default().pace(pin!(counted), Work::Small).await;
+        assert!(turns > PAGES, "{PAGES} pages in {turns} turns");
     }
 }
