@@ -106,7 +106,7 @@ fn with_stale_follower() -> Cluster {
     cluster
 }
 
-/// Keeps out the old value of a follower that responded sooner than the leader.
+/// Keeps out the old value of a follower that responded sooner than the leader, and a whole timeout for a frozen leader.
 #[test]
 fn a_stale_node_does_not_overtake_a_slow_one() {
     let (cluster, proxies) = (with_stale_follower(), Proxies::new());
@@ -118,7 +118,9 @@ fn a_stale_node_does_not_overtake_a_slow_one() {
     let urls = format!("{slow},{}", cluster.nodes[1].url());
     assert_eq!(run(&["get", "k", "--url", &urls], &[]).1, "100\n");
     cluster.nodes[0].freeze();
-    for options in [&["--timeout", "2s"][..], &["--timeout", "1h", "--min-version", "1"]] {
+    for options in
+        [&["--timeout", "1h"][..], &["--timeout", "2s"], &["--timeout", "1h", "--min-version", "1"]]
+    {
         let (_, value, said) = run(&[&["get", "k"][..], options].concat(), &[("QUORATE_URL", urls.as_str())]);
         assert!(value == "45\n" && said.contains(&slow.to_string()), "{options:?}: {value}{said}");
     }
