@@ -19,6 +19,7 @@ const BACKTICKS: &str = "the backticks are read as quotes, as by Node";
 const LONE_BACKTICK: &str = "the backtick is kept, although Node reads it as a quote";
 const ESCAPE: &str = "a backslash is read as an escape, although some parsers keep it";
 const BACKSLASH: &str = "a backslash is kept, although some parsers read it as an escape";
+const OPEN_PEM: &str = "it has -----BEGIN and no -----END, but ends with its line: several lines need quotes";
 const INNER_QUOTES: &str = "quotes within the value are kept, although a shell removes them";
 
 const QUOTING_ADVICE: &str = r#"write one pair of double quotes around all of it, as in "it's \"on\"""#;
@@ -76,9 +77,13 @@ pub(super) fn read(input: impl BufRead, name: &str, sink: &mut Sink<'_>) -> Resu
     Ok(())
 }
 
+fn is_open_pem(text: &str) -> bool {
+    without_comment(text).contains("-----BEGIN") && !text.contains("-----END")
+}
+
 /// Its further lines would pass for names, and its padding for an assignment.
 fn is_continued_pem(text: &str, lines: &mut Lines<impl BufRead>) -> Result<bool, String> {
-    if !without_comment(text).contains("-----BEGIN") || text.contains("-----END") {
+    if !is_open_pem(text) {
         return Ok(false);
     }
     lines.look_ahead(|line| match assignment(line) {
@@ -147,6 +152,7 @@ fn unquoted<'a>(text: &'a str, choices: &mut Choices) -> &'a str {
             let value = without_comment(text).trim_matches([' ', '\t']);
             choices.extend(value.starts_with('`').then_some(LONE_BACKTICK));
             choices.extend(value.contains('#').then_some(HASH));
+            choices.extend(is_open_pem(value).then_some(OPEN_PEM));
             choices.extend(value.ends_with('\\').then_some(BACKSLASH));
             // JSON has its own quotes and escapes.
             if !value.starts_with(['{', '[']) {

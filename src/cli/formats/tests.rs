@@ -175,7 +175,8 @@ fn the_values_of_an_env_file_stay_strings_with_a_note_where_parsers_differ() {
     }
     check("A='C:\\'\nB=1\nC='#f'", Format::Env, &[r#"A="C:\\""#, r#"B="1""#, "C=\"#f\""]);
     check("A=-----BEGIN\nB=1", Format::Env, &[r#"A="-----BEGIN""#, r#"B="1""#]);
-    check("A=-----BEGIN\nB=", Format::Env, &[r#"A="-----BEGIN""#, r#"B="""#]);
+    let notes = check("A=-----BEGIN\nB=", Format::Env, &[r#"A="-----BEGIN""#, r#"B="""#]);
+    assert!(notes.concat().contains("several lines need quotes"), "{notes:?}");
     check("A='C:\\'\nB=\"x\n5'\n\"", Format::Env, &[r#"A="C:\\""#, r#"B="x\n5'\n""#]);
     for (name, warnings) in [("a.properties", 1), ("a.TOML.gz", 1), ("a.yaml", 1), ("a.toml/.env", 0)] {
         let (_, notes) = read(&b"a = 1"[..], None, name, &mut |_| Ok(())).unwrap();
