@@ -17,7 +17,7 @@ from page import Page, until
 
 FOLDER = Path(__file__).parents[2] / "docs/dashboard"
 MARGIN = 12
-# The defaults of a node, with which the README's table is measured. The checks use longer delays.
+# The defaults of a node, with which docs/bench.md measures each quorum. The checks use longer delays.
 DELAYS = {"MIN_DELAY": "0.1ms", "MAX_DELAY": "1ms"}
 # The load replaces all 4,096 recorded writes in this time.
 RECORDING_S = 18
@@ -57,7 +57,7 @@ def main(program):
         until(lambda: "Real reads" in page.text("#fresh figcaption"), 30, "there is no measured prediction")
         until(lambda: page.attribute("#fact-writes", "data-value"), what="there are no rates")
         take(page, "quorums", "header", "#quorums")
-        print(f"  quorum 3: {page.text('#cost strong')}; compare it with the README's table")
+        print(f"  quorum 3: {page.text('#cost strong')}; compare it with docs/bench.md")
         page.js("document.querySelector('#evidence').open = true")
         until(lambda: "your needs" in page.text("#plane figcaption > span"), 30, "there is no p99")
         until(lambda: page.attribute("#advice", "data-value"), what="there is no advice")
