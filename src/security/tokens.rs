@@ -12,7 +12,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_client::raw::tokens_and_comments;
+use quorate_client::raw::{tokens_and_comments, trim_token};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::sync::SetOnce;
@@ -187,12 +187,18 @@ impl Tokens {
         let (mut tokens, mut warnings) = (HashMap::new(), Vec::new());
         for file in files {
             for (line, record) in lines(file)? {
-                let Some(record) = record else { continue };
+                let Some(mut record) = record else { continue };
                 let (digest, name) = (record.digest().unwrap_or_default(), record.name.clone());
                 let before = old.and_then(|old| old.listed.get(&digest));
-                let had_prefixes = before.is_some_and(|before| !before.0.record.prefixes.is_empty());
+                let old_prefixes = before.map_or(&[][..], |before| &before.0.record.prefixes);
+                let had_prefixes = !old_prefixes.is_empty();
                 match emptied_prefixes(&line, &record) {
-                    Some(warning) if had_prefixes => return Err(file.wrong(warning)),
+                    // The rest of the file still applies, because it may revoke a token.
+                    Some(warning) if had_prefixes => {
+                        record.prefixes = old_prefixes.to_vec();
+                        warnings
+                            .push(file.wrong(format!("{warning}. It keeps its prefixes until a restart")));
+                    }
                     Some(warning) => warnings.push(file.wrong(warning)),
                     None if had_prefixes && record.prefixes.is_empty() => warnings.push(file.wrong(format!(
                         "the last change has given the token of {name} all keys instead of its prefixes"
@@ -232,22 +238,30 @@ impl ClusterTokens {
     pub(super) fn parse(files: &[File], old: Option<&ClusterTokens>) -> Result<ClusterTokens, String> {
         let file = files.first().ok_or("no file")?;
         let mut tokens = ClusterTokens::new(&file.text, old).map_err(|problem| file.wrong(problem))?;
-        let warning = if tokens.own.starts_with('#') {
-            Some("its only line begins with #, and is the token: if that is a comment, add a secret below it")
+        let is_token = |comment: &String| tokens.accepted.find(comment.as_bytes()).is_some();
+        let warning = if tokens.comments.iter().any(is_token) {
+            Some(
+                "a line that begins with # stays a token until a restart, because it was the only line: delete it",
+            )
         } else {
-            let was_token = old.is_some_and(|old| tokens.comments.contains(&old.own));
-            was_token.then_some("the token from before begins with #, so it is now a comment, and rejected")
+            let warning =
+                "its only line begins with #, and is the token: if that is a comment, replace it by a secret";
+            tokens.own.starts_with('#').then_some(warning)
         };
         tokens.accepted.warnings.extend(warning.map(|warning| file.wrong(warning)));
         Ok(tokens)
     }
 
     pub(super) fn new(text: &str, old: Option<&ClusterTokens>) -> Result<ClusterTokens, String> {
-        let (tokens, comments) = tokens_and_comments(text);
-        // A comment does not become a token when the lines around it are deleted.
-        let was_comment =
-            |token: &str| old.is_some_and(|old| old.comments.iter().any(|comment| comment == token));
-        let own = tokens.first().filter(|own| !was_comment(own)).ok_or("it holds no token")?.to_string();
+        let (fresh, comments) = tokens_and_comments(text);
+        // A line stays what it was when the lines around it change: a token during its rotation, or a comment.
+        let is_token = |line: &&str| match old {
+            Some(old) if old.accepted.find(line.as_bytes()).is_some() => true,
+            Some(old) if old.comments.iter().any(|comment| comment == line) => false,
+            _ => fresh.contains(line),
+        };
+        let tokens = Vec::from_iter(text.lines().map(trim_token).filter(is_token));
+        let own = tokens.first().ok_or("it holds no token")?.to_string();
         let mut accepted = Tokens::default();
         for token in tokens {
             check_token(token)?;
@@ -356,11 +370,14 @@ mod tests {
 
     /// Keeps out a token that got all keys in silence.
     #[test]
-    fn deleting_the_last_prefix_is_rejected_or_reported() {
+    fn deleting_the_last_prefix_is_ignored_or_reported() {
         let (emptied, without) =
             (FIXTURE.replace("\"app/\"", ""), FIXTURE.replace("\"prefixes\":[\"app/\"],", ""));
         let first = parse(FIXTURE, None).unwrap();
-        assert!(parse(&emptied, Some(&first)).err().unwrap().contains("app has an empty list"));
+        let edited = parse(&emptied, Some(&first)).unwrap();
+        assert!(edited.digest == first.digest && edited.warnings[0].contains("app has an empty list"));
+        let only_app = emptied.lines().find(|line| line.contains("[]")).unwrap();
+        assert_eq!(parse(only_app, Some(&edited)).unwrap().count(), 1, "the others are revoked");
         assert!(parse(&emptied, None).unwrap().warnings[0].contains("app has an empty list"));
         assert!(parse(&without, Some(&first)).unwrap().warnings[0].contains("app all keys"));
         assert!(first.warnings.is_empty() && parse(&without, None).unwrap().warnings.is_empty());
@@ -376,6 +393,13 @@ mod tests {
         let only = ClusterTokens::new("\n#secret\n", None).unwrap();
         assert!(only.own == "#secret" && only.accepted.find(b"#secret").is_some());
         assert_eq!(ClusterTokens::new("#next", Some(&only)).unwrap().own, "#next");
+        let mut rotated = only;
+        for (text, own, count) in
+            [("#secret\nnew", "#secret", 2), ("new\n#secret", "new", 2), ("new", "new", 1)]
+        {
+            rotated = ClusterTokens::new(text, Some(&rotated)).unwrap();
+            assert_eq!((&*rotated.own, rotated.accepted.count()), (own, count), "{text:?}");
+        }
         for text in ["", "#one\n#two", "# a comment"] {
             assert!(ClusterTokens::new(text, None).is_err(), "{text:?}");
         }
