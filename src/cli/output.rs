@@ -3,10 +3,11 @@
 //! Keys and values are other people's data. On a line of a listing, characters that could move the cursor, reverse the
 //! text or break the line are escaped as JSON escapes them; what is left reads back as the same key or value.
 
-use std::io::{self, ErrorKind, IsTerminal, Write};
+use std::io::{self, ErrorKind, Write};
 use std::ops::ControlFlow;
 use std::os::fd::AsFd;
 
+use rustix::fs::{FsWord, fstatfs};
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
 
@@ -42,9 +43,13 @@ pub(super) async fn while_read(command: impl Future<Output = Result<(), CliError
     }
 }
 
-/// Completes when the other end of a pipe or socket is closed. `None` for other kinds of output.
+/// Completes when the other end of a pipe or socket is closed. `None` for other kinds of output, such as a named
+/// pipe, which may get another reader.
 async fn reader_gone() -> Option<()> {
-    let stdout = Some(io::stdout()).filter(|stdout| !stdout.is_terminal())?;
+    const PIPEFS_MAGIC: FsWord = 0x5049_5045;
+    const SOCKFS_MAGIC: FsWord = 0x534f_434b;
+    let stdout = io::stdout();
+    fstatfs(&stdout).ok().filter(|system| [PIPEFS_MAGIC, SOCKFS_MAGIC].contains(&system.f_type))?;
     // Unchecked, so that it stays blocking, as other processes that share it expect. Nothing is written here.
     let pipe = Sender::from_owned_fd_unchecked(stdout.as_fd().try_clone_to_owned().ok()?).ok()?;
     while !pipe.ready(Interest::WRITABLE).await.ok()?.is_write_closed() {

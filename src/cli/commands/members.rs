@@ -104,25 +104,27 @@ async fn list(target: &Target) -> Result<(), CliError> {
     let answer = target.get("/cluster/members", QueryParams::default()).await?;
     target.finish(&answer, Effect::Read, |answer| {
         let Members { members } = serde_json::from_slice(&answer.body)?;
+        // Not a column: scripts take the last one for the URL.
+        for MemberFields { node_id, state, .. } in &members {
+            if let Some(state) = state.as_ref().filter(|state| *state != "up") {
+                remark(&format!("{node_id} is {}", state.replace('_', " ")));
+            }
+        }
         let differs =
             |member: &MemberFields| member.client_url.as_ref().is_some_and(|url| *url != member.url);
         let has_client_urls = members.iter().any(differs);
-        let has_states =
-            members.iter().any(|member| member.state.as_ref().is_some_and(|state| state != "up"));
-        let head = ["NODE", "KIND", "LEADER", "STORAGE ID", "URL", "CLIENT URL", "STATE"].map(String::from);
+        let head = ["NODE", "KIND", "LEADER", "STORAGE ID", "URL", "CLIENT URL"].map(String::from);
         let rows = members.into_iter().map(|member| {
             let leads = if member.is_leader { "yes" } else { "-" };
-            let MemberFields { node_id, url, client_url, kind, replica, storage_id, state, .. } = member;
+            let MemberFields { node_id, url, client_url, kind, replica, storage_id, .. } = member;
             let kind = if replica { "replica".to_owned() } else { kind };
-            let (client_url, state) = (client_url.unwrap_or_default(), state.unwrap_or_default());
-            [node_id, kind, leads.into(), storage_id.to_string(), url, client_url, state]
+            [node_id, kind, leads.into(), storage_id.to_string(), url, client_url.unwrap_or_default()]
         });
-        let rows = std::iter::once(head).chain(rows).map(|[a, b, c, d, e, client_url, state]| {
-            let optional = [(has_client_urls, client_url), (has_states, state)];
-            let mut shown = optional.into_iter().filter_map(|(is_shown, cell)| is_shown.then_some(cell));
-            [a, b, c, d, e, shown.next().unwrap_or_default(), shown.next().unwrap_or_default()]
-        });
-        Ok(table(&rows.collect::<Vec<_>>()))
+        let rows = std::iter::once(head).chain(rows);
+        Ok(match has_client_urls {
+            true => table(&rows.collect::<Vec<_>>()),
+            false => table(&rows.map(|[a, b, c, d, e, _]| [a, b, c, d, e]).collect::<Vec<_>>()),
+        })
     })
 }
 

@@ -16,7 +16,7 @@ use crate::wire::Epoch;
 /// Arguments of `recover`.
 #[derive(Args)]
 pub(crate) struct RecoverArgs {
-    /// Raft mode: the data directory of a stopped member; without --accept-loss it is only inspected. Root acts as the owner of its files
+    /// Raft mode: the data directory of a stopped member; without --accept-loss it is only inspected. Root acts as the owner of its database
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// The id of the cluster to abandon (raft mode), or the epoch that the leader's /health names (quorum mode)

@@ -77,7 +77,7 @@ use disk::Disk;
 use crate::mode::Mode;
 
 /// The database within the folder. Its name keeps each mode, also of an earlier release, out of the other's directories.
-const fn database_file(mode: Mode) -> &'static str {
+pub(crate) const fn database_file(mode: Mode) -> &'static str {
     match mode {
         Mode::Quorum => "quorum.sqlite",
         Mode::Raft => "raft.sqlite",

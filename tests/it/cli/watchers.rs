@@ -110,6 +110,31 @@ fn a_command_that_waits_for_changes_ends_with_its_reader() {
     }
 }
 
+/// Keeps out a watch that ended with the first `read < FIFO` of a loop.
+#[test]
+fn a_watch_outlasts_a_reader_of_a_named_pipe() {
+    let (cluster, directory) = (Cluster::start(1, 1, &[]), tempfile::tempdir().unwrap());
+    let path = directory.path().join("fifo");
+    assert!(Command::new("mkfifo").arg(&path).status().unwrap().success());
+    // Opened for writing too, so that it waits for no writer.
+    let open = || std::fs::File::options().read(true).write(true).open(&path).unwrap();
+    let (first, output) = (open(), std::fs::File::create(&path).unwrap());
+    let mut command = quorate(&["watch", "--from", "0", "--url", &cluster.nodes[0].url()], &[]);
+    let mut watcher = command.stdout(output).spawn().unwrap();
+    drop(command);
+    cluster.nodes[0].write("", "k", 1);
+    assert!(BufReader::new(first).lines().next().unwrap().unwrap().ends_with("k\t1"));
+    // Meanwhile the pipe has no reader.
+    cluster.wait_whole(0);
+    assert_eq!(run(&["get", "k", "--url", &cluster.nodes[0].url()], &[]).1, "1\n");
+    let next = open();
+    assert!(watcher.try_wait().unwrap().is_none(), "it has ended with its first reader");
+    cluster.nodes[0].write("", "k", 2);
+    assert!(BufReader::new(next).lines().next().unwrap().unwrap().ends_with("k\t2"));
+    watcher.kill().unwrap();
+    watcher.wait().unwrap();
+}
+
 /// Keeps out a watch that ended at a restart of the leader although it had missed nothing, and one that goes on
 /// although it has.
 /// Shows G14.

@@ -76,13 +76,9 @@ fn a_change_that_would_leave_no_responding_majority_is_rejected() {
     members.nodes[alive].write_eventually("k", 1);
     for asked in [leader, alive] {
         until("the list shows who is down", || {
-            let (_, list, _) = run(&["members", "--url", &members.nodes[asked].url()], &[]);
-            let states = Vec::from_iter(list.lines().skip(1).filter_map(|line| line.split(' ').next_back()));
-            if states == [0, 1, 2].map(|node| if node == dead { "down" } else { "up" }) {
-                Ok(())
-            } else {
-                Err(list)
-            }
+            let (_, list, said) = run(&["members", "--url", &members.nodes[asked].url()], &[]);
+            let is_shown = said == format!("n{dead} is down\n") && list.lines().count() == 4;
+            if is_shown { Ok(()) } else { Err(list + &said) }
         });
     }
 

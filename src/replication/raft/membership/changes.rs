@@ -81,6 +81,11 @@ fn removed_from(members: &StoredMembership) -> &[StorageId] {
         .unwrap_or_default()
 }
 
+/// Returns true if an operator has ever removed a member.
+pub(super) fn has_removed_any(cluster: &Cluster) -> bool {
+    !removed_from(&cluster.core.metrics().borrow_watched().membership_config).is_empty()
+}
+
 /// Returns true if the removal of this node is recorded and committed.
 pub(super) fn is_removed_for_good(cluster: &Cluster, storage_id: StorageId) -> bool {
     let metrics = cluster.core.metrics();

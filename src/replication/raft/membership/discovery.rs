@@ -74,11 +74,13 @@ pub(crate) async fn greet_all(cluster: &Cluster) -> Greeted {
     greeted
 }
 
-/// Asks the nodes of `PEERS` for their clusters, if this node is alone in its own or has heard of another. Nodes
+/// Asks the nodes of `PEERS` for their clusters, if this node was always alone in its own or has heard of another. Nodes
 /// that have each formed one exchange no other messages, and would all be healthy.
 pub(super) async fn look_for_other_clusters(cluster: &Cluster) {
     let peers = &cluster.peers;
-    if cluster.members().len() > 1 && peers.foreign_cluster().is_none() {
+    // The address of a removed member may belong to another cluster by now.
+    let has_had_others = cluster.members().len() > 1 || super::changes::has_removed_any(cluster);
+    if has_had_others && peers.foreign_cluster().is_none() {
         return;
     }
     let named = named::find(peers, &cluster.settings.member.peers).await.urls;
