@@ -352,7 +352,8 @@ impl ClusterView {
         let steps: Vec<String> = [
             evidence.has_faults.then(|| REMOVE_FAULTS.to_owned()),
             (!down.is_empty()).then(|| format!("Start or reconnect {}.", down.join(", "))),
-            self.replacement_advice(census, &silent),
+            // A node that a fault cuts off needs no successor.
+            self.replacement_advice(census, &silent).filter(|_| !evidence.has_faults),
             (!behind.is_empty()).then(|| format!("Wait for {} to catch up.", behind.join(", "))),
         ]
         .into_iter()
