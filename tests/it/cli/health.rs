@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 use crate::support::command::{Guard, exit_code, quorate, run};
-use crate::support::processes::Cluster;
+use crate::support::processes::{Cluster, until};
 
 /// Keeps out a gate that passes for a dead node, because another one responds.
 #[test]
@@ -51,6 +51,7 @@ fn wait_ends_when_the_node_is_back_or_the_time_is_over() {
 fn status_passes_a_node_that_knows_of_no_leader() {
     let mut cluster = Cluster::start(1, 1, &[]);
     let empty = cluster.add_follower(&[]);
+    until("it listens", || cluster.nodes[empty].get("/health"));
     let [leader, empty] = [0, empty].map(|node| cluster.nodes[node].url());
     let (code, stdout, stderr) = run(&["status", "--url", &format!("{empty},{leader}")], &[]);
     assert!(code == 0 && stdout.contains(&leader), "{stdout}{stderr}");
