@@ -3,10 +3,12 @@
 //! A command makes one round through the nodes, by the rules of `quorate_client::raw::Nodes`. No redirect is followed silently.
 
 mod identity;
+mod local;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use quorate_client::raw::{Attempts, Failure, Fence, Nodes, Response};
 pub(super) use quorate_client::raw::{BaseUrl, Effect, NodeRequest, QueryParams, Retry};
@@ -40,14 +42,14 @@ pub(super) struct Target {
 // A `Target` as it is typed. What a URL means depends on the other options.
 #[derive(Args)]
 struct TargetArgs {
-    /// The node's URL, which may have a path behind a proxy. Several, separated by commas, are tried in turn, the next after 250ms of silence. For a plain read, the next must be confirmed as up to date, or have heard no leader for 2s; otherwise it waits for --timeout. Without a scheme it means http, or https with --ca or --cert
+    /// The node's URL, which may have a path behind a proxy. Several, separated by commas, are tried in turn, the next after 250ms of silence. For a plain read, the next must be confirmed as up to date, or have heard no leader for 2s; otherwise it waits for --timeout. Without a scheme it means http, or https with --ca or --cert, unless it is the default and that node has no TLS
     #[arg(
         id = "url",
         long = "url",
         value_name = "URL",
         env = "QUORATE_URL",
         global = true,
-        default_value = "127.0.0.1:8000",
+        default_value = local::ADDRESS,
         value_delimiter = ',',
         value_parser = |text: &str| BaseUrl::parse(text).map(|_| text.to_owned())
     )]
@@ -65,8 +67,10 @@ struct TargetArgs {
 impl FromArgMatches for Target {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Target, clap::Error> {
         let TargetArgs { urls, json, timeout, identity } = TargetArgs::from_arg_matches(matches)?;
-        let urls =
-            urls.iter().map(|url| BaseUrl::parse_for(url, identity.expects_tls())).collect::<Result<_, _>>();
+        let expects_tls = identity.expects_tls();
+        let is_default = matches.value_source("url") == Some(ValueSource::DefaultValue);
+        let urls = if is_default && expects_tls { local::urls() } else { urls };
+        let urls = urls.iter().map(|url| BaseUrl::parse_for(url, expects_tls)).collect::<Result<_, _>>();
         let urls = urls.map_err(|problem| clap::Error::raw(clap::error::ErrorKind::InvalidValue, problem))?;
         Ok(Target { urls, json, timeout, has_reached_node: false, identity })
     }
@@ -355,19 +359,6 @@ mod tests {
             let error = refused(&answer(status, body), Effect::Change);
             assert!(matches!(error, CliError::UnknownOutcome(_)), "{status} {body}: {error:?}");
         }
-    }
-
-    /// Keeps out plain HTTP to the local node although QUORATE_CA is set.
-    #[test]
-    fn a_ca_makes_the_default_url_https() {
-        let url = |args: &[&str]| {
-            let command = Target::augment_args(Command::new("quorate"));
-            let command = command.mut_args(|option| option.env(None)).no_binary_name(true);
-            Target::from_arg_matches(&command.get_matches_from(args)).unwrap().urls[0].to_string()
-        };
-        assert_eq!(url(&[]), "http://127.0.0.1:8000");
-        assert_eq!(url(&["--ca", "ca.pem"]), "https://127.0.0.1:8000");
-        assert_eq!(url(&["--ca", "ca.pem", "--url", "http://a:1"]), "http://a:1");
     }
 
     #[test]

@@ -3,14 +3,14 @@
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::Value;
 
 use crate::support::command::run;
 use crate::support::durable::Durable;
 use crate::support::members::Members;
-use crate::support::processes::{Cluster, Process, TOKEN, text_knob, until};
+use crate::support::network::has_own_network;
+use crate::support::processes::{Cluster, Process, TOKEN, until};
 
 /// Waits until the text at `pointer` in the node's `/health` has these words, and returns it.
 fn says(node: &Process, pointer: &str, words: &str) -> String {
@@ -119,23 +119,6 @@ fn machine(node: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 0, 0, 1 + node as u8)
 }
 
-/// Returns true in a network namespace that has the addresses of three machines. Otherwise it runs the calling
-/// test in one.
-fn has_own_network() -> bool {
-    if text_knob("OWN_NETWORK").is_some() {
-        return true;
-    }
-    let addresses = [0, 1, 2].map(|node| format!("ip address add {} dev lo", machine(node))).join(" && ");
-    let script =
-        format!(r#"ip link set lo up && {addresses} && OWN_NETWORK=1 exec "$0" --ignored --exact "$1""#);
-    let mut again = Command::new("unshare");
-    again.args(["--map-root-user", "--net", "sh", "-c", &script]).arg(std::env::current_exe().unwrap());
-    let output = again.arg(std::thread::current().name().unwrap()).output().unwrap();
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert!(said.contains("ok. 1 passed"), "{said}");
-    false
-}
-
 /// Where the other machines call a node.
 fn address(cluster: &Cluster, node: usize) -> String {
     format!("{}:{}", machine(node), cluster.nodes[node].addr().port())
@@ -173,7 +156,7 @@ fn correct_addresses(named: [bool; 2], mistake: impl Fn(&mut Members, usize)) {
 #[test]
 #[ignore = "needs ip and user namespaces: run scripts/test_full.sh"]
 fn raft_members_on_loopback_name_the_setting() {
-    if !has_own_network() {
+    if !has_own_network(&[0, 1, 2].map(machine)) {
         return;
     }
     correct_addresses([true, true], |_, _| {});
@@ -191,7 +174,7 @@ fn raft_members_on_loopback_name_the_setting() {
 #[test]
 #[ignore = "needs ip and user namespaces: run scripts/test_full.sh"]
 fn followers_on_loopback_and_their_leader_name_the_setting() {
-    if !has_own_network() {
+    if !has_own_network(&[0, 1, 2].map(machine)) {
         return;
     }
     let mut cluster = Durable::new(2, 1, &[]);

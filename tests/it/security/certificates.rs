@@ -1,12 +1,13 @@
 //! Certificates as openssl makes them, those that must be rejected, and handshakes that never end.
 
-use std::io::{Read, Write};
-use std::process::Command;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::process::{Command, Stdio};
 
 use tokio::net::TcpSocket;
 
 use super::{CLIENT_FILES, Caller, PEER_FILES, Secured, tls};
-use crate::support::command::run;
+use crate::support::command::{exit_code, quorate, run};
+use crate::support::network::has_own_network;
 use crate::support::processes::{Process, TIME_LIMIT, TOKEN, until};
 
 /// `issue NAME ISSUER DAYS EXTENSIONS` signs `NAME.key`. `self` is self-signed, as most people begin.
@@ -238,4 +239,35 @@ fn a_node_that_is_open_beyond_loopback_warns() {
     let mut secured = Secured::new("quorum", &[("HOST", "0.0.0.0")]);
     secured.cluster.nodes[1].start();
     secured.node(1).wait_for_log("can read and delete every key");
+}
+
+/// Keeps out plain HTTP to a node with TLS, a trial node that `QUORATE_CA` puts out of reach, and a named node that is trusted without TLS.
+#[test]
+#[ignore = "needs ip and user namespaces: run scripts/test_full.sh"]
+fn with_a_ca_the_default_url_has_the_scheme_of_its_node() {
+    if !has_own_network(&[]) {
+        return;
+    }
+    let mut secured = Secured::new("raft", &[]);
+    let ca = secured.path("ca.pem");
+    let env = [("QUORATE_CA", ca.as_str())];
+    let run = |args: &[&str]| run(args, &env);
+    assert_eq!(run(&["health"]).0, 7);
+
+    secured.cluster.nodes[0].set("PORT", "8000");
+    for (files, scheme) in [(&[][..], "http"), (PEER_FILES, "http"), (CLIENT_FILES, "https")] {
+        let mut early = quorate(&["health", "--ready", "--wait", "1m"], &env);
+        let mut early = early.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut said = BufReader::new(early.stderr.as_mut().unwrap()).lines();
+        assert!(said.any(|line| line.unwrap().contains("waiting: ")));
+        secured.use_files(0, files);
+        secured.cluster.nodes[0].start();
+        assert_eq!(exit_code(&mut early), 0, "{scheme}");
+        for args in [&["put", "k", "1"][..], &["get", "k"], &["members"]] {
+            let (code, _, error) = run(args);
+            assert_eq!((code, error.as_str()), (0, ""), "{args:?} over {scheme}");
+        }
+        assert_eq!(run(&["get", "k", "--url", "127.0.0.1:8000"]).0 == 0, scheme == "https");
+        secured.cluster.nodes[0].stop();
+    }
 }

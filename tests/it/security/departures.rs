@@ -2,14 +2,14 @@
 
 use std::io::Read;
 use std::net::{Shutdown, TcpStream};
-use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
 use socket2::{SockFilter, SockRef};
 
 use super::{Caller, Rest, Secured, read_until};
-use crate::support::processes::{Process, text_knob, until};
+use crate::support::network::has_own_network;
+use crate::support::processes::{Process, until};
 
 /// Each takes a slot of `MAX_WATCHES`.
 const WAITS: [&str; 3] = ["GET /watch?key=k&wait=10m", "GET /watch?key=k", "GET /v1/kv/k?index=1&wait=10m"];
@@ -87,13 +87,8 @@ fn a_watcher_that_pauses_reads_on_until_lagged() {
 #[ignore = "needs ip and user namespaces: run scripts/test_full.sh"]
 fn a_vanished_client_frees_its_slot_and_a_quiet_one_keeps_it() {
     // A packet filter on a TCP socket needs privileges, which the test has in a network of its own.
-    if text_knob("OWN_NETWORK").is_none() {
-        let script = r#"ip link set lo up && OWN_NETWORK=1 exec "$0" --ignored --exact "$1""#;
-        let mut again = Command::new("unshare");
-        again.args(["--map-root-user", "--net", "sh", "-c", script]).arg(std::env::current_exe().unwrap());
-        let output = again.arg(std::thread::current().name().unwrap()).output().unwrap();
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        return assert!(said.contains("ok. 1 passed"), "{said}");
+    if !has_own_network(&[]) {
+        return;
     }
     with_and_without_tls(&[("HEADER_TIMEOUT", "2s")], |node, caller| {
         let [_quiet, watches] = [(); 2].map(|()| WAITS.map(|request| begin(node, caller, request)));

@@ -16,6 +16,7 @@ pub(crate) mod in_process;
 pub(crate) mod load;
 pub(crate) mod local;
 pub(crate) mod members;
+pub(crate) mod network;
 pub(crate) mod processes;
 pub(crate) mod proxy;
 pub(crate) mod raw;
