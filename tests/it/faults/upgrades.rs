@@ -13,12 +13,12 @@ use parking_lot::Mutex;
 
 use super::disks::save_backup;
 use super::versions::{use_features, wait_for_conflict};
-use crate::support::consul::{ask, done, session};
+use crate::support::consul::{Consul, ask, done, session};
 use crate::support::durable::Durable;
-use crate::support::files::files_in;
+use crate::support::files::{Folder, files_in};
 use crate::support::members::Members;
 use crate::support::processes::{
-    Client, Cluster, PROGRAM, Process, Silence, TIME_LIMIT, say, text_knob, until,
+    Client, Cluster, PROGRAM, Process, Silence, TIME_LIMIT, TOKEN, say, text_knob, until,
 };
 use crate::support::raw::send_with_key;
 
@@ -379,6 +379,64 @@ fn consuls_api_works_at_every_step_from_7a9db291_and_back() {
 fn consuls_api_works_at_every_step_from_d15c8fc9_and_back() {
     // A larger session would bring a feature into use that bars the way back.
     check_consuls_api("d15c8fc9", 16);
+}
+
+/// The gate of a rolling restart must stop the rollback while the others can still write.
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn a_member_that_is_rolled_back_too_far_to_d15c8fc9_is_not_ready() {
+    let mut consul = Consul::start("raft", &[]);
+    let (leader, member) = (consul.leader(), (consul.leader() + 1) % 3);
+    let nodes = &mut consul.cluster.nodes;
+    let id = session(&nodes[leader], "");
+    for nth in 0..17 {
+        assert_eq!(done(&nodes[leader], &format!("PUT /v1/kv/lock{nth}?acquire={id}"), ""), true);
+    }
+    replace(&mut nodes[member], &released("d15c8fc9"));
+    nodes[leader].wait_for_log("unlisted_sessions");
+    // The read gives the member time to become ready. No write comes before, so it lacks no entry.
+    for target in ["/read?key=lock0&consistency=linearizable", "/ready"] {
+        let response = until("the member listens", || nodes[member].get(target));
+        assert!(response.status >= 500, "{target}: {response:?}");
+    }
+    let version = nodes[leader].write("", "k", 1);
+    replace(&mut nodes[member], PROGRAM);
+    nodes[member].wait_ready();
+    assert_eq!(nodes[member].get(&format!("/read?key=k&min_version={version}")).unwrap().ok()["value"], 1);
+}
+
+/// That release sends the first line of `CLUSTER_TOKEN_FILE` even if it is a comment, which proves nothing.
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn an_upgrade_from_7a9db291_waits_until_the_token_comes_before_its_comment() {
+    let check = |cluster: &mut Cluster, folder: &Path| {
+        let (file, old) = (folder.join("token"), released("7a9db291"));
+        fs::write(&file, format!("#production\n{TOKEN}\n")).unwrap();
+        for node in &mut cluster.nodes {
+            node.unset("CLUSTER_TOKEN");
+            node.set("CLUSTER_TOKEN_FILE", &file.to_string_lossy());
+            node.program.clone_from(&old);
+            node.start();
+        }
+        cluster.nodes.iter().for_each(Process::wait_ready);
+        let leader = until("one leads, and two follow", || {
+            let roles = Vec::from_iter(cluster.nodes.iter().map(|node| node.health()["role"].clone()));
+            let leader = roles.iter().position(|role| role == "leader");
+            leader.filter(|_| roles.iter().all(|role| role != "learner")).ok_or(format!("{roles:?}"))
+        });
+        let (order, writers) = (order(3, leader, false), Writers::start(&cluster.nodes[leader..=leader]));
+        replace(&mut cluster.nodes[order[0]], PROGRAM);
+        cluster.nodes[order[0]].wait_for_log("move the comments to the end");
+        writers.wait_for_progress();
+
+        fs::write(&file, format!("{TOKEN}\n#production\n")).unwrap();
+        cluster.nodes[order[0]].wait_ready();
+        roll(cluster, &writers, &order[1..], PROGRAM, |cluster, node| cluster.nodes[node].wait_ready());
+        writers.check(cluster, "a comment in the token file");
+    };
+    let folder = Folder::new();
+    check(&mut Cluster::with_disks(2, 1, folder.path(), &[]), folder.path());
+    check(&mut Cluster::members(3, folder.path(), &[]), folder.path());
 }
 
 /// That release ignores the variable, so it may be set for another program.
