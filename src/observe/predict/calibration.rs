@@ -12,6 +12,7 @@ use super::bands::{
     LEVELS, LatencyBand, Quantiles, SeriesMean, ShareBand, Z_95, at_rank, mean, round_ms, round_share,
 };
 use super::sample::{Sample, Visibility};
+use crate::mode::Mode;
 use crate::observe::rows::{NEVER, Probe, Row};
 
 /// About how many rows the forecast for a read is made from. Its error of 3 % at most is small beside that of a single read.
@@ -202,7 +203,12 @@ fn forecast<'a>(rows: &[Arc<Row>], sample: &Sample, row: &Row, probe: &'a Probe)
         probe,
         quorum,
         after_us: read_at_us.saturating_sub(answered_us),
-        probability: probability(read_at_us, Visibility::Halfway)?,
+        probability: match row.mode {
+            // The read takes the way of the write's message, so it misses the write only if it leaves first.
+            Mode::Quorum => probability(probe.sent_us, Visibility::Earliest)?,
+            // A member applies an entry at an unknown time after the message that commits it.
+            Mode::Raft => probability(read_at_us, Visibility::Halfway)?,
+        },
         bounds: (
             probability(probe.seen_us, Visibility::Earliest)?,
             probability(probe.sent_us, Visibility::Latest)?,

@@ -69,8 +69,6 @@ struct SimulatedWrite {
     acks: usize,
     cycle_us: Option<u64>,
     row: Row,
-    /// The time at which each follower really shows it, which no leader knows.
-    visible_us: Vec<u64>,
 }
 
 struct SimulatedLeader<'a> {
@@ -157,13 +155,7 @@ impl SimulatedLeader<'_> {
             probes: Vec::new(),
         };
         let cycle_us = self.wrote_at[client].replace(now_us).map(|before_us| now_us - before_us);
-        self.entries.push(SimulatedWrite {
-            client,
-            acks: 0,
-            cycle_us,
-            row,
-            visible_us: vec![0; self.links.len()],
-        });
+        self.entries.push(SimulatedWrite { client, acks: 0, cycle_us, row });
     }
 
     /// Sends what is due, unless a message is under way.
@@ -176,13 +168,11 @@ impl SimulatedLeader<'_> {
         link.messages += 1;
         let (shortest, longer) = self.load.round_trip_us;
         let round_trip = shortest + exponential(&mut self.rng, longer) + link.under_way.len() as f64;
-        let way_there = round_trip * self.rng.f64();
         for entry in &link.under_way {
-            let SimulatedWrite { row, visible_us, .. } = &mut self.entries[*entry];
+            let row = &mut self.entries[*entry].row;
             let sent_us = now_us - row.arrived_us;
             row.followers[follower].sent_us = Some(sent_us);
             row.followers[follower].batch = Some(link.messages);
-            visible_us[follower] = sent_us + way_there as u64;
         }
         self.events.push(Reverse((now_us + round_trip as u64, Event::Acked { follower })));
     }
@@ -207,13 +197,14 @@ impl SimulatedLeader<'_> {
 
 /// The row, for every tenth write with a read at some follower.
 fn probed(entry: SimulatedWrite, rng: &mut Rng) -> Row {
-    let SimulatedWrite { mut row, visible_us, .. } = entry;
+    let mut row = entry.row;
     if let (Some(answered_us), 0) = (row.answered_us, rng.u8(0..10)) {
-        let follower = rng.usize(0..visible_us.len());
+        let follower = rng.usize(0..row.followers.len());
         let t_us = PROBE_TIMES_US[rng.usize(0..PROBE_TIMES_US.len())];
         let sent_us = answered_us + t_us + rng.u64(0..50);
         let seen_us = sent_us + rng.u64(50..150);
-        let stale = visible_us[follower] > rng.u64(sent_us..=seen_us);
+        // The read takes the way of the write's message, and does not overtake it.
+        let stale = row.followers[follower].sent_us.is_none_or(|left_us| left_us > sent_us);
         row.probes.push(Probe {
             follower: row.followers[follower].node_id.clone(),
             t_us,
