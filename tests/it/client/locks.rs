@@ -186,6 +186,21 @@ fn a_lock_from_before_an_empty_start_leaves_the_next_one_alone() {
     });
 }
 
+#[test]
+fn a_waiter_queues_without_its_name_if_that_does_not_fit() {
+    let (cluster, name) = (Cluster::start(1, 1, &[]), "n".repeat(960));
+    let (store, tickets) = (builder(urls(&cluster)).build().unwrap(), TICKETS.replace("job", &name));
+    run(async {
+        let first = store.lock(&name).ttl(HOUR).await.unwrap();
+        let (second, ()) = tokio::join!(store.elect(&name, "h".repeat(64)).ttl(HOUR).into_future(), async {
+            keys_become(&store, &tickets, 1).await;
+            first.release().await.unwrap();
+        });
+        second.unwrap().release().await.unwrap();
+        assert_eq!(store.list(&tickets).await, Ok(Vec::new()));
+    });
+}
+
 /// The name fits into `MAX_KEY_BYTES`, and its tickets do not.
 #[test]
 fn a_waiter_that_cannot_queue_says_so_and_gets_the_lock() {

@@ -29,7 +29,8 @@ class Ticket:
     def __init__(self, session: Session, name: str, contender: str, holder: str, ttl: float, patience: float) -> None:
         self._session, self._ttl, self._patience = session, min(ttl, _TTL_MAX_S), patience
         self._prefix = f"{_PREFIX}{name}#"
-        self.key = f"{self._prefix}{contender}={holder[:_HOLDER_CHARS_MAX].replace('#', '_')}"
+        self._shorter = self._prefix + contender
+        self.key = f"{self._shorter}={holder[:_HOLDER_CHARS_MAX].replace('#', '_')}"
         # The version of its first write. Later writes carry it as their value, so it outlives even an expiry.
         self._rank = 0
         self._creation = Creation(session)
@@ -100,4 +101,8 @@ class Ticket:
         except Unavailable:
             raise
         except Rejected as error:
-            self.give_up(error)
+            # The holder's name may be what exceeds MAX_KEY_BYTES.
+            if error.status == 400 and not self._rank and self.key != self._shorter:
+                self.key = self._shorter
+            else:
+                self.give_up(error)

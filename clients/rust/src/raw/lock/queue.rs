@@ -10,7 +10,7 @@ use super::Moment;
 use super::requests::{Creation, send, transact};
 use crate::raw::{Attempts, Effect, NodeRequest, Nodes, QueryParams, millis};
 use crate::read::Listing;
-use crate::{Compare, Entry, Error, Op, Result, Txn};
+use crate::{Cause, Compare, Entry, Error, Op, Result, Txn};
 
 /// Nodes of every release let clients write below `_quorate/probe/`, and leave those keys out of listings and watches.
 pub const QUEUE_PREFIX: &str = "_quorate/probe/lock/";
@@ -27,6 +27,8 @@ pub(super) struct Queue {
     nodes: Nodes,
     prefix: String,
     ticket: String,
+    /// The ticket's key without the holder, until it is needed.
+    shorter: Option<String>,
     ttl: Duration,
     /// It outlasts the ticket, so that an outage costs nobody their place.
     rank: Option<u64>,
@@ -44,6 +46,7 @@ impl Queue {
         Queue {
             nodes: nodes.urgent().quiet(true),
             ticket: format!("{prefix}{id}={holder}"),
+            shorter: Some(format!("{prefix}{id}")),
             prefix,
             ttl: ttl.min(TICKET_TTL_MAX),
             rank: None,
@@ -81,7 +84,14 @@ impl Queue {
 
     /// Creates or renews the ticket, if that is due.
     pub(super) async fn stay(&mut self) -> Result<()> {
-        let written = self.write().await;
+        let mut written = self.write().await;
+        // The holder's name may be what exceeds `MAX_KEY_BYTES`.
+        let is_unfit = self.rank.is_none() && written.as_ref().is_err_and(|error| error.is(Cause::Invalid));
+        if let Some(shorter) = self.shorter.take_if(|_| is_unfit) {
+            self.ticket = shorter;
+            self.join()?;
+            written = self.write().await;
+        }
         self.unless_rejected(written).await.map(drop)
     }
 
