@@ -46,7 +46,7 @@ trap 'exit 143' TERM
 running() {
   local id
   for id in $("$compose" ps --quiet "$@" 2>/dev/null); do
-    docker inspect --format '{{if eq .State.Status "running"}}{{.Id}}{{end}}' "$id"
+    docker inspect --format '{{if eq .State.Status "running" "restarting"}}{{.Id}}{{end}}' "$id"
   done
 }
 
@@ -77,7 +77,14 @@ fi
 reachable=$(docker container ls --filter status=running --filter "network=$network" --format '{{.Label "com.docker.compose.service"}}')
 followers='' missing=''
 for follower in $(setting FOLLOWERS | tr , ' '); do
-  if grep -qx "${follower%:*}" <<<"$reachable"; then followers+=,$scheme://$follower; else missing+=" ${follower%:*}"; fi
+  address=${follower#*://}
+  host=${address%:*}
+  # The engine knows nothing of a follower outside of the compose file.
+  if grep -qxF "$host" <<<"$services" && ! grep -qxF "$host" <<<"$reachable"; then
+    missing+=" $host"
+  else
+    followers+=,$scheme://$address
+  fi
 done
 if [ -n "$missing" ] && [[ " $* " != *" --followers"* ]]; then
   [ -n "$followers" ] || fail "no follower is running: start them with \`docker compose start\`"
