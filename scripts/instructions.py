@@ -2,7 +2,8 @@
 """Counts the user-space instructions per request at a quorum-mode leader with five followers, and fails above a budget.
 
 Callgrind's counts repeat within a few percent on a busy machine, where times do not. Each figure is the difference
-between a long and a short run, so the start-up cancels out. It needs valgrind.
+between runs of many and of few requests that last equally long. So the start-up cancels out, and so does work on a
+timer, such as the hash check, whose share would grow with valgrind's slowness. It needs valgrind.
 """
 
 import argparse
@@ -78,12 +79,16 @@ def wait_until_ready(port: int) -> None:
     sys.exit("the leader is not ready")
 
 
-def count(leader: int, directory: Path, port: int, work: Work, requests: int) -> int:
+def count(leader: int, directory: Path, port: int, work: Work, requests: int, seconds_min: float) -> tuple[int, float]:
+    """Returns the instructions of a run, and its seconds."""
     subprocess.run(["callgrind_control", "--zero", str(leader)], capture_output=True, check=True)
+    begun = time.monotonic()
     asyncio.run(load(port, work, requests))
+    seconds = time.monotonic() - begun
+    time.sleep(max(0, seconds_min - seconds))
     subprocess.run(["callgrind_control", "--dump", str(leader)], capture_output=True, check=True)
     newest = max(directory.iterdir(), key=lambda dump: dump.stat().st_mtime_ns)
-    return int(re.findall(r"^(?:summary|totals): (\d+)", newest.read_text(), re.MULTILINE)[0])
+    return int(re.findall(r"^(?:summary|totals): (\d+)", newest.read_text(), re.MULTILINE)[0]), seconds
 
 
 def main() -> int:
@@ -111,8 +116,9 @@ def main() -> int:
         wait_until_ready(port)
         asyncio.run(load(port, WORK[1], 2_000))
         for work in WORK:
-            short, long = (count(leader, directory, port, work, n) for n in (work.requests // 4, work.requests))
-            each = (long - short) / (work.requests - work.requests // 4)
+            many, seconds = count(leader, directory, port, work, work.requests, 0)
+            few, _ = count(leader, directory, port, work, work.requests // 4, seconds)
+            each = (many - few) / (work.requests - work.requests // 4)
             print(f"{work.name}: {each:,.0f} instructions; the budget is {work.budget:,}")
             is_over |= each > work.budget
     return int(is_over)
