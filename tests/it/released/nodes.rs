@@ -168,6 +168,15 @@ impl Nodes {
         }
     }
 
+    /// Kills the others, until the first node is not ready. It has no metric of refusals before the first one.
+    pub(super) fn provoke_refusal(&mut self) {
+        self.cluster.kill(&[1, 2]);
+        until("a request is refused", || {
+            let ready = self.get(0, "/ready");
+            if ready.status == 503 { Ok(()) } else { Err(ready.text) }
+        });
+    }
+
     pub(super) fn get(&self, node: usize, target: &str) -> Response {
         self.send(node, "GET", target, &Headers::new(), None)
     }

@@ -134,11 +134,13 @@ fn settings_keep_their_defaults() {
 #[test]
 fn metrics_keep_their_types() {
     let now = MODES.map(|mode| {
-        let nodes = Nodes::start(mode, None);
+        let mut nodes = Nodes::start(mode, None);
         assert_eq!(nodes.post("/write?quorum=2", &json!({"key": "k", "value": 1})).status, 200);
         let accept = [("accept".into(), "application/openmetrics-text".into())].into();
         nodes.wait_until_measured();
-        let text = nodes.send(0, "GET", "/metrics", &accept, None).text;
+        let mut text = nodes.send(0, "GET", "/metrics", &accept, None).text;
+        nodes.provoke_refusal();
+        text += &nodes.send(0, "GET", "/metrics", &accept, None).text;
         let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
         (mode, types.collect::<Value>())
     });
