@@ -168,13 +168,11 @@ impl Nodes {
         }
     }
 
-    /// Kills the others, until the first node is not ready. It has no metric of refusals before the first one.
+    /// Starts the first node anew and alone, so that it is not ready. The metric of refusals exists only after the first one.
     pub(super) fn provoke_refusal(&mut self) {
-        self.cluster.kill(&[1, 2]);
-        until("a request is refused", || {
-            let ready = self.get(0, "/ready");
-            if ready.status == 503 { Ok(()) } else { Err(ready.text) }
-        });
+        self.cluster.kill(&[0, 1, 2]);
+        self.cluster.restart(&[0]);
+        assert_eq!(until("the node listens", || self.cluster.nodes[0].get("/ready")).status, 503);
     }
 
     pub(super) fn get(&self, node: usize, target: &str) -> Response {
