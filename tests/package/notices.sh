@@ -4,7 +4,8 @@ set -euo pipefail
 notices=$1 binary=$2
 [ -s "$notices" ] || { echo "$notices is missing" >&2 && exit 1; }
 
-linked=$(cargo tree --locked --prune rustls-graviola --edges normal,no-proc-macro --prefix none --color never | sed 1d | cut -d ' ' -f 1,2)
+linked=$(cargo tree --locked --package quorate --prune rustls-graviola --edges normal,no-proc-macro --prefix none --color never |
+  cut -d ' ' -f 1,2 | grep --invert-match --extended-regexp '^quorate(-client)? ')
 # A second witness: panic messages name their source files. Those of the standard library's crates are not in a registry.
 named=$(grep --text --only-matching --perl-regexp '/registry/src/[^/]+/\K[\w-]+?-\d+\.\d+\.\d+[\w.+-]*(?=/)' "$binary" |
   sed -E 's/-([0-9]+\.[0-9]+\.)/ v\1/') || { echo "$binary names no crate" >&2 && exit 1; }
