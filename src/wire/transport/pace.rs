@@ -5,7 +5,7 @@
 //! that its bytes take at [`MIN_BYTES_PER_SECOND`]. After a timeout the next batch is half as large, down to one entry;
 //! a single entry that timed out gets more time instead. Answers undo both slowly, because each attempt with a batch
 //! that is too large costs a timeout. Small messages show how long an answer takes, including the receiver's disk, and
-//! the timeout is at least twice that.
+//! the timeout is at least twice that. One that timed out gets more time for its bytes too, until one of its size is answered.
 //!
 //! The answer to a repeated message shows nothing (Karn's algorithm, RFC 6298): the peer may have been at work on the first
 //! copy for long, or have never got it. So only the next message gets as much time as both took together. If that was a
@@ -20,7 +20,7 @@ pub(crate) const MIN_BYTES_PER_SECOND: u64 = 100_000;
 /// The factor by which a message that cannot be made smaller may exceed the time that [`MIN_BYTES_PER_SECOND`] gives it.
 const SLOWNESS_MAX: u32 = 16;
 
-/// Messages below this size take hardly any time to transfer: if there is no answer, the size is not the reason.
+/// Below this size, a message without an answer was most likely lost: that changes nothing for the bytes of larger ones.
 const SMALL_BYTES: usize = 16 << 10;
 
 /// The factor by which the answer may take longer than usual after time-outs in a row.
@@ -51,6 +51,10 @@ pub(crate) struct Pace {
     batch_bytes: usize,
     /// `1 <= slowness <= SLOWNESS_MAX`
     slowness: u32,
+    /// The same for small messages, and for as many bytes of larger ones.
+    small_slowness: u32,
+    /// The largest of the small messages that have raised `small_slowness`.
+    unanswered_bytes: usize,
     /// `1 <= backoff <= BACKOFF_MAX`
     backoff: u32,
     /// The longest time of an answer lately.
@@ -71,6 +75,8 @@ impl Pace {
             batch_bytes_max,
             batch_bytes: batch_bytes_max,
             slowness: 1,
+            small_slowness: 1,
+            unanswered_bytes: 0,
             backoff: 1,
             slowest: Duration::ZERO,
             waited: Duration::ZERO,
@@ -87,7 +93,8 @@ impl Pace {
     /// The time that a message of `bytes` may take when its answer alone may take `answer`, unless answers take longer here.
     pub(crate) fn timeout(&self, answer: Duration, bytes: usize) -> Duration {
         let measured = (self.slowest.max(self.repeated) * 2).min(ANSWER_MAX);
-        measured.max(answer * self.backoff) + transfer_time(bytes) * self.slowness
+        let small = transfer_time(bytes.min(SMALL_BYTES)) * self.small_slowness;
+        measured.max(answer * self.backoff) + small.max(transfer_time(bytes) * self.slowness)
     }
 
     /// Records that a batch of `bytes` with that many entries got no answer in time. `waited`: how long the peer's disk
@@ -100,9 +107,9 @@ impl Pace {
         }
         self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
         if bytes < SMALL_BYTES {
-            return;
-        }
-        if entries > 1 {
+            self.small_slowness = (self.small_slowness * 2).min(SLOWNESS_MAX);
+            self.unanswered_bytes = self.unanswered_bytes.max(bytes);
+        } else if entries > 1 {
             self.batch_bytes = (self.batch_bytes.min(bytes) / 2).max(1);
         } else {
             self.slowness = (self.slowness * 2).min(SLOWNESS_MAX);
@@ -113,6 +120,9 @@ impl Pace {
     /// larger ones.
     pub(crate) fn answered(&mut self, bytes: usize, took: Duration) {
         self.backoff = 1;
+        if bytes >= self.unanswered_bytes / 2 {
+            (self.small_slowness, self.unanswered_bytes) = (1, 0);
+        }
         let waited = std::mem::take(&mut self.waited);
         self.repeated = if waited.is_zero() { Duration::ZERO } else { waited + took };
         if bytes < SMALL_BYTES && waited.is_zero() {
@@ -169,6 +179,37 @@ mod tests {
         assert_eq!(pace.timeout(SECOND, MB), SECOND * BACKOFF_MAX + Duration::from_secs(160));
         assert!(pace.timeout(SECOND, 100) < SECOND * 5, "a small one is not given up much later");
         (0..9 * ANSWERS_TO_GROW).for_each(|_| pace.answered(MB, SECOND));
+        assert_eq!(pace, Pace::new(MB));
+    }
+
+    /// Keeps out a batch that is cut off for ever: too small to be halved, and too large for its link.
+    #[test]
+    fn a_message_of_any_size_arrives_on_the_slowest_link() {
+        let (answer, probe) = (SECOND / 50, 330);
+        for bytes in (probe..4 * SMALL_BYTES).step_by(97) {
+            // Raft mode sends an append without entries before each repetition.
+            for probes in [false, true] {
+                let mut pace = Pace::new(MB);
+                let mut timeouts = 0;
+                while pace.timeout(answer, bytes) < transfer_time_max(bytes) {
+                    timeouts += 1;
+                    assert!(timeouts <= SLOWNESS_MAX.ilog2(), "{bytes} bytes: {pace:?}");
+                    pace.timed_out(1, bytes, Duration::ZERO);
+                    if probes {
+                        pace.answered(probe, transfer_time_max(probe));
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn lost_small_messages_cost_little_time_and_none_after_an_answer() {
+        let mut pace = Pace::new(MB);
+        (0..50).for_each(|_| pace.timed_out(3, 1_000, Duration::ZERO));
+        assert_eq!(pace.timeout(SECOND, 1_000), SECOND * BACKOFF_MAX + transfer_time_max(1_000));
+        assert_eq!(pace.timeout(SECOND, MB), SECOND * BACKOFF_MAX + transfer_time(MB));
+        pace.answered(1_000, Duration::ZERO);
         assert_eq!(pace, Pace::new(MB));
     }
 
