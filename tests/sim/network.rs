@@ -340,7 +340,9 @@ impl<Node: Addressee> Network<Node> {
         if fate.lost {
             return lose(answer);
         }
-        sleep(fate.delay + self.half_round_trip() + self.passage(&from, &to, body.len())).await;
+        // Heartbeats are five times as frequent here as by default, and would fill the slowest ways by themselves.
+        let bytes = if path == PeerPath::Heartbeat { body.len().min(SMALL_BYTES) } else { body.len() };
+        sleep(fate.delay + self.half_round_trip() + self.passage(&from, &to, bytes)).await;
         if !self.passable(&from, &to).await {
             return;
         }
@@ -400,7 +402,7 @@ impl<Node: Addressee> Network<Node> {
         if fate.reply_lost || node.is_dead() {
             return lose(answer);
         }
-        // A node that is killed meanwhile must not be dropped after its restart: it would delete the snapshot that its successor stages.
+        // A node that is stopped meanwhile must let go of its directory.
         let mark = node.mark();
         drop(node);
         if !self.passable(&to, &from).await {

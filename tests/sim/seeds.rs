@@ -69,7 +69,12 @@ pub fn run_all(
                     }
                     match std::panic::catch_unwind(|| run_seed(seed, false)) {
                         Ok(outcome) => counts.lock().merge(&outcome.counts),
-                        Err(_) => failed.lock().push(seed),
+                        Err(_) => {
+                            // At once, because a search can take an hour.
+                            let _ =
+                                writeln!(std::io::stderr(), "simulation: {mode} mode: SIM_SEED={seed} fails");
+                            failed.lock().push(seed);
+                        }
                     }
                 }
             });

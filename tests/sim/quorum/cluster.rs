@@ -208,6 +208,8 @@ struct Inner {
     follower_tasks: BTreeMap<PeerUrl, Tasks>,
     /// The followers that were complete when the cluster was last whole and have kept their memory since.
     holders: Vec<PeerUrl>,
+    /// `FOLLOWERS` and `WRITE_QUORUM` of the last start.
+    settings: (Vec<PeerUrl>, usize),
     oracle: Oracle,
     transactions: Transactions,
     history: History,
@@ -313,6 +315,7 @@ impl Sim {
             usurped: None,
             follower_tasks: BTreeMap::new(),
             holders: Vec::new(),
+            settings: (pool[..plan.followers].to_vec(), plan.write_quorum),
             oracle: Oracle::default(),
             transactions: Transactions::default(),
             history: History::default(),
@@ -394,15 +397,14 @@ impl Sim {
         }
     }
 
-    /// Starts a leader at an address of its own, with the plan's settings or others. A list may change as it likes, but
+    /// Starts a leader at an address of its own, with the last settings or others. A list may change as it likes, but
     /// one follower of the last one whose memory was not lost must be in it: blank followers alone know of nothing.
     fn start_leader(&self) {
         let (members, write_quorum, url) = {
             let mut inner = self.inner.lock();
             inner.starts += 1;
             let url = leader_url(inner.starts);
-            let mut members = self.pool[..self.plan.followers].to_vec();
-            let mut write_quorum = self.plan.write_quorum;
+            let (mut members, mut write_quorum) = inner.settings.clone();
             if let Some(change) = self.plan.settings_change
                 && !inner.holders.is_empty()
             {
@@ -421,6 +423,7 @@ impl Sim {
                 }
             }
             members.sort();
+            inner.settings = (members.clone(), write_quorum);
             (members, write_quorum, url)
         };
         let tasks = Tasks::new();

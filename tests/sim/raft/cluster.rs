@@ -295,6 +295,8 @@ struct Inner {
     /// The newest version of a key that each member, named by its folder, has shown: it must never show an older one, after
     /// a restart neither.
     shown: BTreeMap<(u64, Key), Version>,
+    /// A crash runs no destructor. If a client dropped one of these late, it would delete the snapshot that its successor stages.
+    killed: Vec<Member>,
     trace: Vec<String>,
 }
 
@@ -378,6 +380,7 @@ impl Sim {
             operations_left: plan.operations,
             leader: None,
             shown: BTreeMap::new(),
+            killed: Vec::new(),
             trace: Vec::new(),
         };
         Sim {
@@ -467,6 +470,7 @@ impl Sim {
         member.disk.join(Duration::ZERO).await;
         assert!(member.tasks.join(Duration::from_secs(10)).await, "n{nth} does not end");
         self.count_tails(&member);
+        self.inner.lock().killed.push(member);
     }
 
     fn count_tails(&self, member: &Member) {

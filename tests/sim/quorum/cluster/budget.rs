@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::{LeaderHandle, Sim};
 
 impl Sim {
-    /// W of a whole cluster, or a smaller one that a follower still has on record: of an earlier leader, or of a failed change.
+    /// W of a whole cluster, or less if a follower still has another on record: of an earlier leader, or of a change.
     /// Beyond that the next leader waits for an operator. At W = F it needs a majority.
     pub(super) fn losable(&self, leader: &LeaderHandle) -> usize {
         let outdated = leader.members.iter().filter_map(|url| self.outdated_quorum(leader, url));
@@ -44,7 +44,10 @@ impl Sim {
             });
             quorum.saturating_sub(replaced.count()).max(1)
         };
-        earlier.iter().chain(undone).map(losable).min()
+        // A change returns before all have its end on record, and one from W = F asks for a majority until then.
+        let changing =
+            own["larger_quorum"].as_u64().map(|larger| with_leader(leader.members.len(), larger as usize));
+        earlier.iter().chain(undone).map(losable).chain(changing).min()
     }
 }
 
