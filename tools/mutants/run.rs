@@ -18,7 +18,7 @@ use crate::switch;
 /// The longest run of one test, and of a whole target: a mutant may also make its test hang. A test that takes longer without
 /// a mutant would seem to catch it.
 const TEST_MAX: Duration = Duration::from_secs(300);
-const TARGET_MAX: Duration = Duration::from_secs(600);
+const TARGET_MAX: Duration = Duration::from_secs(1_200);
 /// Stands for none of the mutants, whose ids all differ from it.
 const NO_MUTANT: &str = "no-mutant";
 
@@ -227,7 +227,7 @@ impl Bench {
         }
         for (target, filter) in targets {
             let run = self.run_tests(&mutant.id, target, &BTreeSet::from([filter]), false, TARGET_MAX);
-            let failed = self.without_unrelated(target, run.failed);
+            let failed = self.without_unrelated(target, filter, run.failed);
             if !failed.is_empty() {
                 return Caught::ByOthers(failed);
             }
@@ -237,14 +237,15 @@ impl Bench {
 
     /// Leaves out the tests that fail without any mutant too. There are some: one limits the size of a future, and futures that hold the
     /// bodies of all mutants are larger.
-    fn without_unrelated(&self, target: &str, failed: Vec<String>) -> Vec<String> {
-        let paths = failed.iter().filter_map(|test| test.strip_prefix(target)?.strip_prefix("::"));
-        let paths: BTreeSet<&str> = paths.collect();
-        // A target that was aborted names no test.
-        if paths.is_empty() {
+    fn without_unrelated(&self, target: &str, filter: &str, failed: Vec<String>) -> Vec<String> {
+        if failed.is_empty() {
             return failed;
         }
-        let unrelated = self.run_tests(NO_MUTANT, target, &paths, true, TARGET_MAX).failed;
+        let paths = failed.iter().filter_map(|test| test.strip_prefix(target)?.strip_prefix("::"));
+        let paths: BTreeSet<&str> = paths.collect();
+        // A target that was aborted or ran out of time names no test.
+        let (tests, exact) = if paths.is_empty() { (BTreeSet::from([filter]), false) } else { (paths, true) };
+        let unrelated = self.run_tests(NO_MUTANT, target, &tests, exact, TARGET_MAX).failed;
         failed.into_iter().filter(|test| !unrelated.contains(test)).collect()
     }
 

@@ -6,7 +6,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use rustix::process::{Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::support::command::{exit_code, pid_of, quorate, run, text_of};
+use crate::support::command::{Guard, exit_code, pid_of, quorate, run, text_of, wait_until};
 use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process};
 
@@ -197,6 +197,21 @@ fn check_losses(cluster: &mut Cluster, writer: usize, order: [usize; 2]) {
     let urls = self::urls([order[0], writer].map(|node| &cluster.nodes[node]));
     let mut watcher = Watcher::quorate(&["--key", "k", "--from", &(first - 1).to_string()], &urls);
     assert_eq!(watcher.line(), format!("{first}\tput\tk\t0\n"));
+}
+
+/// Keeps out a watch that waits a silent node out.
+#[test]
+fn a_watch_begins_past_a_frozen_node() {
+    let (cluster, output) = (Cluster::start(2, 1, &[]), tempfile::NamedTempFile::new().unwrap());
+    cluster.nodes[1].freeze();
+    let urls = urls([1, 0].map(|node| &cluster.nodes[node]));
+    let mut command = quorate(&["watch", "--timeout", "1h", "--url", &urls], &[]);
+    let _watcher = Guard(command.stdout(output.reopen().unwrap()).spawn().unwrap());
+    // It prints only what is written after it has begun.
+    assert!(wait_until(|| {
+        cluster.nodes[0].write("", "k", 1);
+        std::fs::read_to_string(&output).unwrap().contains("\tput\tk\t1\n")
+    }));
 }
 
 #[test]

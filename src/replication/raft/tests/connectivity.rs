@@ -6,7 +6,7 @@ use openraft::Membership;
 use openraft::entry::RaftEntry;
 use tokio::time::{Instant, sleep};
 
-use super::super::format::rpc::{AppendEntriesResponse, VoteRequest, VoteResponse};
+use super::super::format::rpc::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use super::super::types::{LogEntry, Vote};
 use super::played::*;
 use super::{log_id, put};
@@ -113,4 +113,36 @@ async fn a_takeover_needs_an_unreachable_leader_and_a_reachable_candidate() {
     assert_eq!(asked_for_takeover(&[3]).await, (true, false));
     assert_eq!(asked_for_takeover(&[2, 3]).await, (false, true));
     assert_eq!(asked_for_takeover(&[]).await, (false, false));
+}
+
+/// Keeps out a takeover that is left to the usual election, which fails while the other voters hear the leader.
+#[tokio::test(start_paused = true)]
+async fn a_member_takes_over_from_a_leader_that_a_majority_cannot_call() {
+    let (play, vote) = (Play::start().await, Vote::new_committed(1, 2));
+    play.heartbeat(2, 1).await;
+    play.peers(move |message| match (message.to, message.path) {
+        (2, _) => None,
+        (_, PeerPath::RaftPreVote | PeerPath::RaftVote) if !message.vote().leadership_transfer => {
+            Some(voted(vote, false))
+        }
+        _ => obedient(message),
+    });
+    let leading = async {
+        loop {
+            let heartbeat =
+                AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+            // The member rejects it while the lease runs out.
+            let _ = play.tell::<_, AppendEntriesResponse>(2, PeerPath::RaftAppend, heartbeat).await;
+            sleep(HEARTBEAT).await;
+        }
+    };
+    let taking_over = async {
+        // Only a call shows that the leader does not respond.
+        let _ = play.raft.write(put("k", "1")).await;
+        play.until("it leads", |play| play.role() == Role::Leader).await;
+    };
+    tokio::select! {
+        () = taking_over => assert_eq!(play.term(), 2),
+        never = leading => never,
+    }
 }

@@ -99,7 +99,12 @@ async fn a_leader_follows_a_member_to_its_new_address() {
 async fn a_silent_member_stays_when_another_uses_its_address() {
     let play = Play::leading().await;
     // Member 2 answers wherever it is, member 3 does not.
-    play.peers(|message| if message.addressee() == Some(2) { obedient(message) } else { None });
+    play.peers(|message| match (message.addressee(), message.path) {
+        // A probe, which precedes a removal. `obedient` would insist on the member's first address.
+        (Some(2), PeerPath::RaftPreVote) => Some(voted(Vote::new(0, ME), false)),
+        (Some(2), _) => obedient(message),
+        _ => None,
+    });
     let moved = JoinRequest {
         cluster_name: None,
         cluster_id: Some(CLUSTER.into()),
