@@ -1,7 +1,7 @@
 //! Whether a rollback is safe: `quorate doctor` says so beforehand, and a member that is too old is not ready.
 
 use crate::support::command::run;
-use crate::support::consul::{Consul, done, session};
+use crate::support::consul::{Consul, done};
 use crate::support::processes::{TOKEN, until};
 use crate::support::raw::exchange;
 
@@ -19,23 +19,13 @@ fn wait_for_verdict(consul: &Consul, args: &[&str], text: &str) -> String {
     })
 }
 
-/// Returns the session.
-fn hold_17_locks(consul: &Consul) -> String {
-    let leader = &consul.cluster.nodes[consul.leader()];
-    let id = session(leader, "");
-    for nth in 0..17 {
-        assert_eq!(done(leader, &format!("PUT /v1/kv/lock{nth}?acquire={id}"), ""), true);
-    }
-    id
-}
-
 /// Keeps out a rollback that stopped all writes without a warning.
 #[test]
 fn the_doctors_advice_leads_to_a_safe_rollback() {
     Consul::in_both_modes(&[], |consul| {
         let to_0_3_0 = ["--rollback-to", "0.3.0"];
         wait_for_verdict(consul, &to_0_3_0, "  safe to 0.3.0");
-        let id = hold_17_locks(consul);
+        let id = consul.hold_17_locks();
         assert!(wait_for_verdict(consul, &[], "safe to 0.4.0, but to no older").starts_with("ok"));
         assert!(wait_for_verdict(consul, &to_0_3_0, "End the sessions").starts_with("bad"));
         wait_for_verdict(consul, &["--rollback-to", "0.4.0"], "  safe to 0.4.0");
@@ -65,6 +55,6 @@ fn a_member_that_lacks_a_feature_in_use_gets_no_read_index() {
         exchange(leader.addr(), "POST /raft/read_index", &headers, "{}").body.contains("`unlisted_sessions`")
     };
     assert!(!is_rejected_for_its_build());
-    hold_17_locks(&consul);
+    consul.hold_17_locks();
     assert!(is_rejected_for_its_build());
 }

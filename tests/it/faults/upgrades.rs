@@ -387,11 +387,8 @@ fn consuls_api_works_at_every_step_from_d15c8fc9_and_back() {
 fn a_member_that_is_rolled_back_too_far_to_d15c8fc9_is_not_ready() {
     let mut consul = Consul::start("raft", &[]);
     let (leader, member) = (consul.leader(), (consul.leader() + 1) % 3);
+    consul.hold_17_locks();
     let nodes = &mut consul.cluster.nodes;
-    let id = session(&nodes[leader], "");
-    for nth in 0..17 {
-        assert_eq!(done(&nodes[leader], &format!("PUT /v1/kv/lock{nth}?acquire={id}"), ""), true);
-    }
     replace(&mut nodes[member], &released("d15c8fc9"));
     nodes[leader].wait_for_log("unlisted_sessions");
     // The read gives the member time to become ready. No write comes before, so it lacks no entry.
@@ -418,12 +415,7 @@ fn an_upgrade_from_7a9db291_waits_until_the_token_comes_before_its_comment() {
             node.program.clone_from(&old);
             node.start();
         }
-        cluster.nodes.iter().for_each(Process::wait_ready);
-        let leader = until("one leads, and two follow", || {
-            let roles = Vec::from_iter(cluster.nodes.iter().map(|node| node.health()["role"].clone()));
-            let leader = roles.iter().position(|role| role == "leader");
-            leader.filter(|_| roles.iter().all(|role| role != "learner")).ok_or(format!("{roles:?}"))
-        });
+        let leader = cluster.leader_of_all();
         let (order, writers) = (order(3, leader, false), Writers::start(&cluster.nodes[leader..=leader]));
         replace(&mut cluster.nodes[order[0]], PROGRAM);
         cluster.nodes[order[0]].wait_for_log("move the comments to the end");

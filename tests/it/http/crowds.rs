@@ -99,12 +99,16 @@ fn watches_on_every_connection_leave_room_for_other_nodes() {
     };
     let mut watches: Vec<Vec<TcpStream>> = members.nodes.iter().map(watch).collect();
     for of_node in &mut watches {
-        // The first ones watch, and the last ones are told that there is no place for them.
-        for (stream, expected) in [(0, "HTTP/1.1 200"), (31, "HTTP/1.1 503")] {
+        // Any of the late ones may get the place of an idle connection. The others are told that there is none.
+        of_node.retain_mut(|stream| {
             let mut begun = [0; 12];
-            of_node[stream].read_exact(&mut begun).unwrap();
-            assert_eq!(String::from_utf8_lossy(&begun), expected);
-        }
+            stream.set_read_timeout(Some(TIME_LIMIT)).unwrap();
+            stream.read_exact(&mut begun).unwrap();
+            let begun = String::from_utf8_lossy(&begun);
+            assert!(begun == "HTTP/1.1 200" || begun == "HTTP/1.1 503", "{begun}");
+            begun == "HTTP/1.1 200"
+        });
+        assert!((1..=24).contains(&of_node.len()), "{} watches, although 8 places are kept", of_node.len());
     }
     members.kill(&[leader]);
     let other = (leader + 1) % 3;

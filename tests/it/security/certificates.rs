@@ -268,6 +268,8 @@ fn with_a_ca_the_default_url_has_the_scheme_of_its_node() {
             assert_eq!((code, error.as_str()), (0, ""), "{args:?} over {scheme}");
         }
         assert_eq!(run(&["get", "k", "--url", "127.0.0.1:8000"]).0 == 0, scheme == "https");
+        assert_eq!(run(&["get", "k", "--url", "http://127.0.0.1:8000"]).0 == 0, scheme == "http");
+        assert_eq!(exit_code(&mut quorate(&["get", "k"], &[]).spawn().unwrap()) == 0, scheme == "http");
         secured.cluster.nodes[0].stop();
     }
 }

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
 use super::files::Folder;
-use super::processes::{Cluster, Process, until};
+use super::processes::{Cluster, Process};
 use super::raw::{Raw, exchange};
 
 /// Three nodes of either mode, with disks.
@@ -33,23 +33,18 @@ impl Consul {
         consul
     }
 
-    /// Waits until all nodes are up and know their leader.
     pub(crate) fn leader(&self) -> usize {
-        until("the cluster is whole", || {
-            let mut leader = Err("no leader".to_owned());
-            for (nth, node) in self.cluster.nodes.iter().enumerate() {
-                let health = node.get("/health")?.body;
-                if node.get("/ready")?.status != 200 || health["role"] == "learner" {
-                    return Err(health.to_string());
-                }
-                if health["role"] == "leader"
-                    && health["followers"].as_array().is_some_and(|all| all.len() == 2)
-                {
-                    leader = Ok(nth);
-                }
-            }
-            leader
-        })
+        self.cluster.leader_of_all()
+    }
+
+    /// Takes one lock more than 0.3.0 can list in a session. Returns the session.
+    pub(crate) fn hold_17_locks(&self) -> String {
+        let leader = &self.cluster.nodes[self.leader()];
+        let id = session(leader, "");
+        for nth in 0..17 {
+            assert_eq!(done(leader, &format!("PUT /v1/kv/lock{nth}?acquire={id}"), ""), true);
+        }
+        id
     }
 
     pub(crate) fn follower(&self) -> &Process {

@@ -532,6 +532,25 @@ impl Cluster {
         nodes.iter().for_each(|node| self.nodes[*node].start());
     }
 
+    /// Waits until all nodes are up and know their leader.
+    pub(crate) fn leader_of_all(&self) -> usize {
+        until("the cluster is whole", || {
+            let mut leader = Err("no leader".to_owned());
+            for (nth, node) in self.nodes.iter().enumerate() {
+                let health = node.get("/health")?.body;
+                if node.get("/ready")?.status != 200 || health["role"] == "learner" {
+                    return Err(health.to_string());
+                }
+                if health["role"] == "leader"
+                    && health["followers"].as_array().is_some_and(|all| all.len() + 1 == self.nodes.len())
+                {
+                    leader = Ok(nth);
+                }
+            }
+            leader
+        })
+    }
+
     /// Waits until `leader` serves and all its followers are up and complete.
     pub(crate) fn wait_whole(&self, leader: usize) {
         let begun = Instant::now();
