@@ -12,10 +12,9 @@
 # Needs mmdebstrap, and rustc of the version that the Dockerfile names.
 # shellcheck disable=SC2016 # what is quoted is for the shells that mmdebstrap runs its hooks in
 set -euo pipefail
+# shellcheck source=scripts/lib/help.sh
+. "$(dirname "$0")/lib/help.sh"
 cd "$(dirname "$0")/.."
-# shellcheck source=scripts/lib/parts.sh
-. scripts/lib/parts.sh
-offer_help "$@"
 
 # Marks what this script has made.
 label=quorate.base-image=made-here

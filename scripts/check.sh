@@ -6,12 +6,13 @@
 #
 # It writes nothing outside cargo's target directory; scripts/fix.sh is the one that writes.
 set -euo pipefail
+# shellcheck source=scripts/lib/help.sh
+. "$(dirname "$0")/lib/help.sh"
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/lib/test_build.sh
 . scripts/lib/test_build.sh
 # shellcheck source=scripts/lib/parts.sh
 . scripts/lib/parts.sh
-offer_help "$@"
 
 # A test that fails must not leave its seed behind in the tree.
 export PROPTEST_DISABLE_FAILURE_PERSISTENCE=true

@@ -15,10 +15,9 @@
 # Redis with apt-get (Debian), without letting their services start. They stay installed. VALKEY_BIN and ETCD_BIN name other
 # servers. Builds, measures on loopback alone, prints tables, and leaves no process behind. docs/bench.md has the method.
 set -euo pipefail
+# shellcheck source=scripts/lib/help.sh
+. "$(dirname "$0")/lib/help.sh"
 cd "$(dirname "$0")/.."
-# shellcheck source=scripts/lib/parts.sh
-. scripts/lib/parts.sh
-offer_help "$@"
 
 modes=(compare raft)
 case "${1:-}" in

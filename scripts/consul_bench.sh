@@ -8,11 +8,12 @@
 #
 # The data goes into the target directory, or `--directory`. Installs Consul there with micromamba, and wrk with apt-get (Debian).
 set -euo pipefail
+# shellcheck source=scripts/lib/help.sh
+. "$(dirname "$0")/lib/help.sh"
 binary=$(realpath --canonicalize-missing -- "${1:?usage: $0 BINARY [--keys N] [--seconds N] [--directory DIR]}")
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/lib/consul.sh
 . scripts/lib/consul.sh
-offer_help "$@"
 
 tools=$target/consul-python
 prepare "$binary"

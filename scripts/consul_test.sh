@@ -10,10 +10,11 @@
 #
 # Installs the programs with micromamba and pip into the target directory.
 set -euo pipefail
+# shellcheck source=scripts/lib/help.sh
+. "$(dirname "$0")/lib/help.sh"
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/lib/consul.sh
 . scripts/lib/consul.sh
-offer_help "$@"
 
 tools=$target/consul-python
 selection=(--ignore tests/consul/test_programs.py)

@@ -14,10 +14,9 @@
 # happens it leaves no container, network, volume or image behind. Images and layers of the build cache that were there before
 # stay: it removes what its own builds have made, by id, and lets the engine prune nothing.
 set -euo pipefail
+# shellcheck source=scripts/lib/help.sh
+. "$(dirname "$0")/lib/help.sh"
 cd "$(dirname "$0")/.."
-# shellcheck source=scripts/lib/parts.sh
-. scripts/lib/parts.sh
-offer_help "$@"
 
 only=${1:-both}
 case $only in both | raft | tls) ;; *) echo "usage: $0 [raft|tls]" >&2 && exit 2 ;; esac

@@ -1,13 +1,12 @@
-#!/usr/bin/env bash
+#!/bin/sh
 # Raft mode when leaders are killed or frozen (compared with etcd, if that is installed), when a node comes back 10,000 entries behind,
 # and under full load on a quiet and on a busy machine.
 #
 #   scripts/failover.sh [--markdown FILE]               everything: about five minutes
 #   scripts/failover.sh --rows busy --against BINARY    needless elections of two builds, with busy cores and a slow disk
 #   scripts/measure.sh failover --help                  builds the measuring program, and lists all its options
-set -euo pipefail
+set -eu
+# shellcheck source=scripts/lib/help.sh
+. "$(dirname "$0")/lib/help.sh"
 cd "$(dirname "$0")/.."
-# shellcheck source=scripts/lib/parts.sh
-. scripts/lib/parts.sh
-offer_help "$@"
 exec scripts/measure.sh failover "$@"

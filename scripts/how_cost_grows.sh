@@ -9,10 +9,9 @@
 #
 # Installs what scripts/compare_peers.sh does, builds, measures on loopback alone, prints tables, and leaves no process behind.
 set -euo pipefail
+# shellcheck source=scripts/lib/help.sh
+. "$(dirname "$0")/lib/help.sh"
 cd "$(dirname "$0")/.."
-# shellcheck source=scripts/lib/parts.sh
-. scripts/lib/parts.sh
-offer_help "$@"
 scripts/compare_peers.sh growth "$@"
 case " $* " in
     # These are about the rows of the first half.

@@ -8,10 +8,9 @@
 #
 # Needs jq and curl. QUORATE_BIN names a program that is already built. The data is in TMPDIR.
 set -euo pipefail
+# shellcheck source=scripts/lib/help.sh
+. "$(dirname "$0")/lib/help.sh"
 cd "$(dirname "$0")/.."
-# shellcheck source=scripts/lib/parts.sh
-. scripts/lib/parts.sh
-offer_help "$@"
 
 [ $# -gt 0 ] || set -- 3+0 5+0 7+0 3+2
 for size in "$@"; do

@@ -8,10 +8,9 @@
 #
 # Everything happens in target/mutants, which is kept: the next run builds only what has changed.
 set -euo pipefail
+# shellcheck source=scripts/lib/help.sh
+. "$(dirname "$0")/lib/help.sh"
 cd "$(dirname "$0")/.."
-# shellcheck source=scripts/lib/parts.sh
-. scripts/lib/parts.sh
-offer_help "$@"
 # shellcheck source=scripts/lib/test_build.sh
 . scripts/lib/test_build.sh
 MUTANTS="$*" cargo test --quiet --test mutants -- --exact --ignored --nocapture every_mutant_is_caught || exit 1

@@ -12,10 +12,9 @@
 #
 # The cluster of docker-compose.tls.yml needs QUORATE_TOKEN: a token that may write (docs/compose.md).
 set -euo pipefail
+# shellcheck source=scripts/lib/help.sh
+. "$(dirname "$0")/lib/help.sh"
 root=$(realpath "$(dirname "$0")/..")
-# shellcheck source=scripts/lib/parts.sh
-. "$root/scripts/lib/parts.sh"
-offer_help "$@"
 compose=$root/scripts/lib/compose.sh
 
 folder=$root/target/quorum_latency

@@ -6,11 +6,12 @@
 #
 # Installs cargo-deb into the target directory, unless PATH has the pinned version. Prints the paths of the three files.
 set -euo pipefail
+# shellcheck source=scripts/lib/help.sh
+. "$(dirname "$0")/lib/help.sh"
 binary=${QUORATE_BIN:+$(realpath "$QUORATE_BIN")}
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/lib/parts.sh
 . scripts/lib/parts.sh
-offer_help "$@"
 umask 022
 
 cargo_deb_version=3.8.0

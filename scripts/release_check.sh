@@ -7,10 +7,11 @@
 # SIM_SEEDS (5000), SIM_FIRST_SEED (random) and FUZZ_SECONDS (60 per target) size the searches.
 # The parts prometheus, openapi, consul, measure, instructions, package and cluster_soak test QUORATE_BIN if it is set, and a release build otherwise.
 set -euo pipefail
+# shellcheck source=scripts/lib/help.sh
+. "$(dirname "$0")/lib/help.sh"
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/lib/parts.sh
 . scripts/lib/parts.sh
-offer_help "$@"
 
 need_program() {
   if [ -n "${QUORATE_BIN:-}" ]; then return; fi

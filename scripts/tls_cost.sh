@@ -6,10 +6,9 @@
 #
 # Needs jq. QUORATE_BIN names a program that is already built.
 set -euo pipefail
+# shellcheck source=scripts/lib/help.sh
+. "$(dirname "$0")/lib/help.sh"
 cd "$(dirname "$0")/.."
-# shellcheck source=scripts/lib/parts.sh
-. scripts/lib/parts.sh
-offer_help "$@"
 
 [ -n "${QUORATE_BIN:-}" ] || cargo build --quiet --release --bin quorate
 program=${QUORATE_BIN:-${CARGO_TARGET_DIR:-target}/release/quorate}

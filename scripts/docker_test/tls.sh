@@ -10,12 +10,15 @@ leader_tls=https://127.0.0.1:$LEADER_PORT
 run "${secured[@]}" up --no-build --detach || fail "the secured cluster did not come up"
 run docker cp "$(container leader):/secrets/ca.pem" "$work/ca.pem" || fail "there is no CA"
 token=$("${secured[@]}" run --rm --no-deps -T tokens token new --name me --role admin 2>>"$log") || fail "no token was made"
+# Each node reads the file of tokens in its own time.
+knows_token() { ask_tls --fail --output /dev/null --oauth2-bearer "$token" "https://127.0.0.1:$1/data"; }
+for port in "${ports[@]:0:6}"; do until_true 60 "the node at port $port to accept the token" knows_token "$port"; done
 is_written() { ask_tls --fail --output /dev/null --oauth2-bearer "$token" --json '{"key":"k","value":1}' "$leader_tls/write?quorum=5"; }
 until_true 60 "a write over TLS" is_written
 ask_tls "$leader_tls/data" | grep -q '"unauthorized"' || fail "the secured cluster shows its data without a token"
 curl --silent --max-time 5 "http://127.0.0.1:$LEADER_PORT/data" | grep -q '"tls_required"' || fail "it serves plain requests"
-ask_tls --oauth2-bearer "$token" --json '{"key":"k","value":2}' "https://127.0.0.1:$FOLLOWER1_PORT/write" |
-  grep -qF "\"leader\":\"$leader_tls\"" || fail "a follower does not name the leader's address for clients"
+answer=$(ask_tls --oauth2-bearer "$token" --json '{"key":"k","value":2}' "https://127.0.0.1:$FOLLOWER1_PORT/write" || true)
+[[ $answer == *'"leader":"'"$leader_tls"'"'* ]] || fail "a follower does not name the leader's address for clients: $answer"
 until_true 30 "the secured leader to be healthy" is_healthy leader
 scripts/quorum_latency.sh "$work/denied" >"$work/denied.log" 2>&1 && fail "the secured cluster was measured without a token"
 grep -q "the report is in" "$work/denied.log" && fail "a report is announced that does not exist"

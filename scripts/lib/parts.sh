@@ -1,15 +1,7 @@
 # shellcheck shell=bash
-# What the scripts share: their help, installing tools, and running a list of checks. A part named NAME is a function part_NAME.
+# What the scripts share: installing tools, and running a list of checks. A part named NAME is a function part_NAME.
 
-# The realpath of macOS, where quorum_latency.sh runs too, lacks the option.
-target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}" 2>/dev/null) || target=$PWD/target
-
-# offer_help ARGUMENT…: if one of them asks for help, prints the comment at the top of the script and exits.
-offer_help() {
-  is_among --help "$@" || is_among -h "$@" || return 0
-  sed -n -e 1d -e '/^# shellcheck/d' -e '/^#/!q' -e 's/^# \{0,1\}//p' "$(dirname "${BASH_SOURCE[0]}")/../${0##*/}"
-  exit 0
-}
+target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
 # install_packages PACKAGE…: installs Debian packages.
 install_packages() {

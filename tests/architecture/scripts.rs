@@ -8,7 +8,7 @@ use std::process::Command;
 use crate::files::{files, read, root};
 
 /// All that a script may run for its help. With no other program on the `PATH`, a wrong one does no harm.
-const PROGRAMS: [&str; 4] = ["bash", "dirname", "realpath", "sed"];
+const PROGRAMS: [&str; 3] = ["bash", "dirname", "sed"];
 
 /// The scripts whose file names occur in the README or the manual.
 fn named_scripts() -> BTreeSet<PathBuf> {
@@ -31,6 +31,10 @@ fn scripts_of_the_manual_print_their_header_for_help_and_do_nothing_else() {
     }
     let scripts = named_scripts();
     assert!(scripts.contains(Path::new("scripts/quorum_latency.sh")), "{scripts:?}");
+    // Releases had these for any POSIX shell, so a caller may put `sh` in front.
+    for script in ["scripts/distance.sh", "scripts/failover.sh"] {
+        assert!(scripts.contains(Path::new(script)) && read(script).starts_with("#!/bin/sh\n"), "{script}");
+    }
     for script in scripts {
         let text = read(&script);
         let summary = text.lines().nth(1).unwrap().strip_prefix("# ").unwrap();
