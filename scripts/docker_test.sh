@@ -24,7 +24,7 @@ case $only in both | raft | tls) ;; *) echo "usage: $0 [raft|tls]" >&2 && exit 2
 nodes=(leader follower1 follower2 follower3 follower4 follower5)
 writers=3
 project=quorate-test-$$
-network=${project}_quorate
+network=${project}_kept
 image=$project
 build_image=$project-build
 work=$(mktemp --directory)
@@ -71,12 +71,20 @@ base_ids() {
   for base in "${base_images[@]}"; do docker image ls --quiet "$base"; done | sort --unique
 }
 
+# Its own, and the one that compose makes for quorum_latency.sh.
+networks() { docker network ls --filter "name=^${project}_" --format '{{.Name}}'; }
+
 # What there is of this run, a line each.
 left_behind() {
-  local kind
+  local name
   docker container ls --all --filter "label=com.docker.compose.project=$project" --format 'container {{.Names}}'
-  for kind in network volume; do
-    docker "$kind" ls --filter "label=com.docker.compose.project=$project" --format "$kind {{.Name}}"
+  docker volume ls --filter "label=com.docker.compose.project=$project" --format 'volume {{.Name}}'
+  for name in $(networks); do
+    if [ "$(docker network inspect --format '{{len .Containers}}' "$name")" = 0 ]; then
+      echo "warning: the engine keeps the empty network $name: restart it, then remove that" >&2
+    else
+      echo "network $name"
+    fi
   done
   made | sed 's/^/image /'
 }
@@ -90,13 +98,14 @@ clean_up() {
   if [ -n "$child" ]; then kill -TERM -- "-$child"; fi
   if [ "$status" -ne 0 ] && [ "$status" -lt 128 ] && [ -s "$log" ]; then
     echo "--- the last of the log" >&2
-    tail -n 40 "$log" >&2
+    grep -Ev ' \.\.\. (done)?\s*$' "$log" | tail -n 40 >&2
     scripts/lib/compose.sh logs --tail=30 2>&1 | tail -n 120 >&2
   fi
   wait
   {
     if [ -n "${secured:-}" ]; then "${secured[@]}" down --volumes --remove-orphans --timeout 5; fi
     scripts/lib/compose.sh down --volumes --remove-orphans --timeout 5
+    networks | xargs --no-run-if-empty docker network rm
     left=$(made)
     # Without pruning, which would take layers of the user's build cache as well. Each is in the way of the one below.
     docker image rm --no-prune "$image" "$build_image"
@@ -133,6 +142,14 @@ run() {
   child=
   return "$status"
 }
+
+# When containers start and stop side by side, the engine can miscount the endpoints of their network, and then refuses to remove it
+# (https://github.com/moby/moby/issues/42119). So that `down` need not, the clusters run in a network of this script.
+docker network create "$network" >/dev/null
+for file in docker-compose.yml docker-compose.raft.yml; do
+  sed "s/^    driver: bridge\$/    external: true\n    name: $network/" "$file" >"$work/$file"
+done
+export QUORATE_COMPOSE=$work/docker-compose.yml
 
 # ---- looking at the cluster -------------------------------------------------------------------------------------------
 
