@@ -272,7 +272,7 @@ async fn save(
         let saved = (!same.is_some_and(|same| is_sound(&same))).then(|| {
             fs::create_dir_all(&folder).map_err(text)?;
             room.check(&folder, &replication, store_bytes)?;
-            write(&folder, &backup)
+            write(&folder, backup)
         });
         // Nobody waits for it any more if the node stops.
         let _ = done.send(saved);
@@ -289,7 +289,7 @@ fn is_sound(path: &Path) -> bool {
 }
 
 /// Blocks.
-fn write(folder: &Path, backup: &Backup) -> Result<Saved, String> {
+fn write(folder: &Path, backup: Backup) -> Result<Saved, String> {
     let version = backup.version();
     let name = format!("{PREFIX}{}-v{version}", timestamp(SystemTime::now()));
     let (part, path) = (folder.join(format!("{name}{PART_SUFFIX}")), folder.join(format!("{name}{SUFFIX}")));
@@ -310,7 +310,7 @@ fn write(folder: &Path, backup: &Backup) -> Result<Saved, String> {
     written
 }
 
-fn write_part(part: &Path, backup: &Backup) -> Result<(), String> {
+fn write_part(part: &Path, backup: Backup) -> Result<(), String> {
     let mut file =
         File::options().write(true).create(true).truncate(true).mode(0o600).open(part).map_err(text)?;
     backup.read(|chunk| file.write_all(&chunk)).map_err(text)?;

@@ -257,7 +257,8 @@ impl Backup {
     }
 
     /// Reads the backup to its tail and gives it to `take` chunk by chunk, with pauses. Blocks.
-    pub(crate) fn read(&self, mut take: impl FnMut(Bytes) -> io::Result<()>) -> Result<(), BackupCut> {
+    /// The place is free before the caller can report the end, so a backup that follows at once is not refused.
+    pub(crate) fn read(self, mut take: impl FnMut(Bytes) -> io::Result<()>) -> Result<(), BackupCut> {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         loop {
             let bytes_max = chunk.len() + PART_BYTES;

@@ -58,7 +58,7 @@ pub(crate) async fn backup(State(api): State<Arc<Api>>, NoBody(head): NoBody) ->
     let backup = backup.begin(viewed, &api.node_id);
     let name = format!("attachment; filename=\"quorate-{}.backup\"", backup.version());
     let (chunks, sent) = mpsc::channel(1);
-    spawn_background_thread("backup", move || send(&backup, &chunks))
+    spawn_background_thread("backup", move || send(backup, &chunks))
         .map_err(|error| ApiError::new(Code::Internal, format!("cannot start a thread: {error}")))?;
     let chunks = stream::unfold(sent, |mut sent| async { sent.recv().await.map(|chunk| (chunk, sent)) });
     let mut response = Response::new(Body::from_stream(chunks));
@@ -71,7 +71,7 @@ pub(crate) async fn backup(State(api): State<Arc<Api>>, NoBody(head): NoBody) ->
 }
 
 /// Sends the backup until its tail is sent, or the client is gone.
-fn send(backup: &Backup, chunks: &mpsc::Sender<io::Result<Bytes>>) {
+fn send(backup: Backup, chunks: &mpsc::Sender<io::Result<Bytes>>) {
     let gone = |_| io::Error::from(io::ErrorKind::BrokenPipe);
     if let Err(cut) = backup.read(|chunk| chunks.blocking_send(Ok(chunk)).map_err(gone)) {
         let message = cut.to_string();
