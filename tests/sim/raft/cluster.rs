@@ -1102,17 +1102,24 @@ impl Sim {
     /// A majority takes a write, in any weather. Not with any disk: what is asked of a slow one, in batches as small as some
     /// seeds have them, may be more than it can do. Where a message holds one entry, or the way is long or slow, the clients may send more
     /// than the members can pass on. Then a write takes longer than `WRITE_TIMEOUT`, but writes are committed all the same.
+    /// There a member may also have to catch up first, so the time counts from its last progress.
     /// Each attempt is made at that many `writers` at once.
     async fn goes_on(&self, majority: &[usize], writers: usize) {
         self.heal_disks();
-        let deadline = Instant::now() + GOING_ON + self.plan.ways() * 4;
-        let committed = || {
-            let members = majority.iter().filter_map(|nth| self.places[*nth].member());
-            members.map(|member| member.raft.version()).max()
+        let (begun, time_max) = (Instant::now(), GOING_ON + self.plan.ways() * 4);
+        let mut deadline = begun + time_max;
+        let members = || majority.iter().filter_map(|nth| self.places[*nth].member());
+        let committed = || members().map(|member| member.raft.version()).max();
+        // The longest log may be a leader's, which grows with every attempt.
+        let shorter_logs = || {
+            let mut ends = Vec::from_iter(members().map(|member| member_status(&member.raft).last_index));
+            ends.sort_unstable();
+            ends.pop();
+            ends
         };
         let is_narrow = self.plan.way != Way::default() || self.plan.batch_max_bytes <= 1_000;
         loop {
-            let before = committed();
+            let (before, logs_before) = (committed(), shorter_logs());
             let (asked, key) = self.draw(|rng| (rng.choose_multiple(majority, writers), rng.usize(..KEYS)));
             let writes = asked.into_iter().map(async |nth| {
                 let member = self.places[*nth].member().expect("nobody is down");
@@ -1125,6 +1132,9 @@ impl Sim {
             if is_narrow && committed() > before {
                 self.network.count("majority goes on slowly");
                 return;
+            }
+            if is_narrow && shorter_logs() != logs_before {
+                deadline = (Instant::now() + time_max).min(begun + CONVERGENCE);
             }
             assert!(Instant::now() < deadline, "a majority does not go on: {}", self.describe());
             sleep(Duration::from_millis(10)).await;
