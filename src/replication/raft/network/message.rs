@@ -71,7 +71,7 @@ pub(crate) struct PartRecord(pub String, pub Box<RawValue>);
 /// The answer to a part.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SnapshotPartReply {
-    /// The receiver's vote once it has installed the snapshot; none before.
+    /// The receiver's vote once it has installed the snapshot, or if that vote is higher than the sender's. None otherwise.
     #[serde(default, with = "values")]
     pub vote: Option<Vote>,
 }

@@ -258,9 +258,15 @@ impl Receiver {
         )
     }
 
-    /// Receives a part of a snapshot, and installs the snapshot after the last part.
+    /// Receives a part of a snapshot, and installs the snapshot after the last part. A deposed leader gets the newer vote at once, as
+    /// it does for entries. Otherwise it and its successor could replace each other's staged snapshot for ever.
     pub(crate) async fn snapshot(&self, body: &[u8]) -> Result<Bytes, Refusal> {
         let RaftSnapshotPart { vote, sending, number, records, is_last } = self.peers.receive(body)?;
+        let own_vote = self.core.metrics().borrow_watched().vote;
+        // The sender takes any vote that is not higher than its own to confirm the installation.
+        if own_vote > vote {
+            return Ok(encode(&SnapshotPartReply { vote: Some(own_vote) }));
+        }
         self.peers.lease.renew(vote.leader_id.term)?;
         let disk = |error: io::Error| Refusal::new(RefusalReason::Unavailable, format!("snapshot: {error}"));
         let discarded =

@@ -170,6 +170,29 @@ async fn snapshot_is_installed_after_its_last_part() {
     assert_eq!(play.raft.version(), 34);
 }
 
+/// Keeps out two leaders that replace each other's snapshot for ever. One that transfers its leadership sends no heartbeats, so it has no
+/// other way to learn of its successor.
+/// Shows R55.
+#[tokio::test(start_paused = true)]
+async fn a_deposed_leader_learns_the_vote_instead_of_replacing_a_staged_snapshot() {
+    let vote = Vote::new_committed(2, 2);
+    let play = Play::with_log(log_of(&[(1, 1)]), vote).await;
+    play.heartbeat(2, 2).await;
+    let records = snapshot_records();
+    let send = async |from, part| {
+        let reply: SnapshotPartReply = play.tell(from, PeerPath::RaftSnapshot, part).await.unwrap();
+        reply.vote
+    };
+    assert_eq!(send(2, part(0, &records, false)).await, None);
+    for number in [0, 1] {
+        let stale = part(number, &records[..1], false);
+        let stale = RaftSnapshotPart { vote: Vote::new_committed(1, 3), sending: 8, ..stale };
+        assert_eq!(send(3, stale).await, Some(vote));
+    }
+    assert_eq!(send(2, part(1, &[], true)).await, Some(vote));
+    assert_eq!(play.state().await.applied, 40);
+}
+
 /// Keeps out a panic of openraft, which applied entries that a queued snapshot had replaced.
 #[tokio::test(start_paused = true)]
 async fn late_appends_between_two_snapshots_do_not_stop_the_member() {
