@@ -132,9 +132,10 @@ fn a_watch_outlives_the_rotation_of_its_token_file() {
     assert!(lines.any(|line| line.contains("before")));
     fs::write(&file, secured.command(&["token", "rotate", "--name", "app"])).unwrap();
     secured.command(&["token", "revoke", "--name", "app", "--old"]);
-    until("the old token is revoked", || match old.ask(secured.node(0), "GET /data", "") {
-        (401, _) => Ok(()),
-        other => Err(other.1),
+    // The revocation cuts off a listing that has begun.
+    until("the old token is revoked", || match old.try_ask(secured.node(0).addr(), "GET /data", "") {
+        Ok((401, _)) => Ok(()),
+        other => Err(format!("{other:?}")),
     });
     secured.root.done(secured.node(0), "PUT /kv/after", "1");
     assert!(lines.any(|line| line.contains("after")), "the watch has ended");
