@@ -32,11 +32,12 @@ x-settings: &settings
   ALLOW_FAULTS: ${ALLOW_FAULTS:-0}
   CONSUL_API: ${CONSUL_API:-0}
   # An empty value is the node's default. The prefix keeps out what a shell has for other programs, such as LOG.
-  HEARTBEAT_INTERVAL: ${QUORATE_HEARTBEAT_INTERVAL:-}
-  MAX_MISSED_HEARTBEATS: ${QUORATE_MAX_MISSED_HEARTBEATS:-}
-  WRITE_TIMEOUT: ${QUORATE_WRITE_TIMEOUT:-}
-  MAX_STORE_BYTES: ${QUORATE_MAX_STORE_BYTES:-}
-  LOG: ${QUORATE_LOG:-}
+  # With the suffix, a setting from an override's env_file wins.
+  HEARTBEAT_INTERVAL_IF_UNSET: ${QUORATE_HEARTBEAT_INTERVAL:-}
+  MAX_MISSED_HEARTBEATS_IF_UNSET: ${QUORATE_MAX_MISSED_HEARTBEATS:-}
+  WRITE_TIMEOUT_IF_UNSET: ${QUORATE_WRITE_TIMEOUT:-}
+  MAX_STORE_BYTES_IF_UNSET: ${QUORATE_MAX_STORE_BYTES:-}
+  LOG_IF_UNSET: ${QUORATE_LOG:-}
 
 x-follower: &follower
   <<: *settings
@@ -60,9 +61,9 @@ services:
       MIN_DELAY: ${MIN_DELAY:-0.1ms}
       MAX_DELAY: ${MAX_DELAY:-1ms}
       RESTORE_FROM: ${RESTORE_FROM:-}
-      BACKUP_DIR: ${QUORATE_BACKUP_DIR:-}
-      BACKUP_EVERY: ${QUORATE_BACKUP_EVERY:-}
-      BACKUP_KEEP: ${QUORATE_BACKUP_KEEP:-}
+      BACKUP_DIR_IF_UNSET: ${QUORATE_BACKUP_DIR:-}
+      BACKUP_EVERY_IF_UNSET: ${QUORATE_BACKUP_EVERY:-}
+      BACKUP_KEEP_IF_UNSET: ${QUORATE_BACKUP_KEEP:-}
     volumes: ["restore:/restore", "backups:/backups"]
     ports: ["127.0.0.1:${LEADER_PORT:-8000}:5000"]
 

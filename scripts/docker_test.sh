@@ -486,9 +486,15 @@ export WRITE_QUORUM=
 printf '%s\n' QUORATE_BACKUP_DIR=/backups QUORATE_BACKUP_EVERY=1s >"$work/env"
 run env --unset QUORATE_BACKUP_DIR --unset QUORATE_BACKUP_EVERY scripts/lib/compose.sh --env-file "$work/env" up --no-build --detach ||
   fail "the settings of a file were not applied"
-has_backup() { docker cp "$(container leader):/backups" - | tar --list | grep '\.backup$' >/dev/null; }
-until_true 30 "a scheduled backup in the volume" has_backup
+has_backup() { docker cp "$(container leader):$1" - | tar --list | grep '\.backup$' >/dev/null; }
+until_true 30 "a scheduled backup in the volume" has_backup /backups
 ok "settings come from a file, and scheduled backups go to a volume"
+
+printf '%s\n' BACKUP_DIR=/restore/own BACKUP_EVERY=1s >"$work/own.env"
+echo "services: { leader: { env_file: own.env } }" >"$work/override.yml"
+run scripts/lib/compose.sh --file "$work/override.yml" up --no-build --detach || fail "the override was not applied"
+until_true 30 "a scheduled backup where the override's env_file says" has_backup /restore/own
+ok "the compose file leaves the settings of an override's env_file in force"
 
 until_true 30 "all followers to be up" is_whole
 docker stop "$(container follower2)" >/dev/null

@@ -23,6 +23,8 @@ mod tests;
 mod unknown;
 mod values;
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -282,11 +284,13 @@ pub(crate) struct Loaded {
 impl Loaded {
     /// The settings in this process's environment; those in `overrides`, by name, win.
     pub(crate) fn from_env(overrides: &[(&'static str, &str)]) -> Result<Loaded, ConfigErrors> {
-        let (mut errors, mut vars, mut warnings) = (ConfigErrors::default(), Vec::new(), Vec::new());
         // Not `vars()`: that panics at the first variable of anyone that is not UTF-8.
-        for (name, value) in std::env::vars_os() {
-            let Some(setting) = SETTINGS.iter().find(|setting| name == setting.name) else {
-                warnings.extend(name.to_str().and_then(unknown::check_name));
+        let mut env: BTreeMap<String, OsString> =
+            std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect();
+        let mut warnings: Vec<String> = env.keys().filter_map(|name| unknown::check_name(name)).collect();
+        let (mut errors, mut vars) = (ConfigErrors::default(), Vec::new());
+        for setting in SETTINGS {
+            let Some(value) = variables(setting.name).iter().find_map(|name| env.remove(name)) else {
                 continue;
             };
             match value.into_string() {
@@ -301,6 +305,13 @@ impl Loaded {
     }
 }
 
+/// The variables that give a setting. The first that exists counts, even if it is empty.
+///
+/// Compose cannot leave out a variable that has no value, so under the setting's own name it would override a user's `env_file`.
+pub(crate) fn variables(setting: &str) -> [String; 2] {
+    [setting.to_owned(), format!("{setting}_IF_UNSET")]
+}
+
 /// The value of a variable in this process's environment, unless it is empty.
 pub(crate) fn env_value(name: &str) -> Option<String> {
     let value = std::env::var_os(name)?.into_string().ok()?;
@@ -310,7 +321,7 @@ pub(crate) fn env_value(name: &str) -> Option<String> {
 fn read(vars: impl IntoIterator<Item = (String, String)>) -> RawConfig {
     // envy ignores case and would trip over `host` beside `HOST`: only the exact names get through. Of a name given
     // twice the last counts.
-    let known: std::collections::BTreeMap<String, String> =
+    let known: BTreeMap<String, String> =
         vars.into_iter().filter(|(name, _)| SETTINGS.iter().any(|setting| setting.name == name)).collect();
     // Optional texts under names that are there once each: nothing is left that could fail.
     let mut raw: RawConfig = envy::from_iter(known).unwrap_or_default();

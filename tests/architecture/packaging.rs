@@ -23,7 +23,7 @@ fn check_environment(file: &str, known: &[&str]) -> Vec<String> {
     assert!(!named.is_empty(), "no variable is given");
     named
         .into_iter()
-        .filter(|name| !known.contains(name))
+        .filter(|name| !known.contains(&name.strip_suffix("_IF_UNSET").unwrap_or(name)))
         .map(|name| format!("{name} is no setting"))
         .collect()
 }
@@ -40,6 +40,19 @@ fn containers_are_given_settings_that_there_are() {
     assert_eq!(check_environment("ENV HOST=a PROT=1", &known).len(), 1);
     assert_eq!(check_environment("environment: { <<: *node, NODE: follower1 }", &known).len(), 1);
     assert_eq!(check_environment("  PORT: 1\n  WRITE_QUORUMS: ${WRITE_QUORUM:-3}", &known).len(), 1);
+}
+
+/// An empty value under the setting's own name would override a user's `env_file`, and so turn off their backups.
+#[test]
+fn compose_passes_prefixed_variables_only_as_fallbacks() {
+    let compose = ["docker-compose.yml", "docker-compose.raft.yml"].map(read).concat();
+    let mut passed: Vec<(&str, &str)> =
+        compose.lines().filter_map(|line| line.trim().split_once(": ${QUORATE_")).collect();
+    passed.retain(|(key, _)| *key != "image");
+    assert!(!passed.is_empty());
+    for (key, variable) in passed {
+        assert_eq!(key, variable.replace(":-}", "_IF_UNSET"));
+    }
 }
 
 /// Keeps out a line of `.env` that has no effect, a variable that nobody can find, and a committed token.

@@ -14,7 +14,7 @@ use crate::cli::output::{printable, remark, shell_word};
 use crate::cli::process::child::own_program;
 use crate::cli::target::Target;
 use crate::cli::{CliError, print};
-use crate::config::env_value;
+use crate::config::{env_value, variables};
 use crate::replication::quorum::recovery::recovery_quorum;
 use crate::wire::{Epoch, HttpClient, PeerUrl};
 
@@ -96,7 +96,7 @@ pub(crate) async fn promote(mut args: PromoteArgs) -> Result<(), CliError> {
     }
     remark(&format!("the old leader does not respond: starting a new one with {}", words.join(" ")));
     let mut serve = Command::new(own_program());
-    for name in OF_FOLLOWER.into_iter().filter(|_| is_beside_follower) {
+    for name in OF_FOLLOWER.into_iter().filter(|_| is_beside_follower).flat_map(variables) {
         serve.env_remove(name);
     }
     // Without AUTH_FILE, the only token there is, is the cluster's.

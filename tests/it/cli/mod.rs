@@ -260,7 +260,14 @@ fn dead_nodes_are_reported_until_none_is_left() {
 fn settings_of_the_shell_do_not_reach_the_nodes_of_a_cluster() {
     let Output { status, stderr, .. } = quorate(
         &["cluster", "--base-port", "0", "--followers", "1", "--log", "nonsense"],
-        &[("ROLE", "boss"), ("PORT", "x"), ("FOLLOWERS", "?"), ("MAX_TAIL", "0"), ("LOG", "info")],
+        &[
+            ("ROLE", "boss"),
+            ("PORT", "x"),
+            ("FOLLOWERS", "?"),
+            ("MAX_TAIL", "0"),
+            ("LOG", "info"),
+            ("READ_TIMEOUT_IF_UNSET", "x"),
+        ],
     )
     .output()
     .unwrap();

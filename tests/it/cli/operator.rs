@@ -37,6 +37,25 @@ fn the_settings_in_force_are_printed_without_secrets() {
     assert!(stdout.lines().any(|line| line.starts_with("BOOTSTRAP") && line.ends_with("given")), "{stdout}");
 }
 
+#[test]
+fn a_fallback_variable_counts_only_without_the_settings_own() {
+    let in_force = |env: &[(&str, &str)]| {
+        let (code, stdout, stderr) =
+            run(&["serve", "--print-settings"], &[&[("ROLE", "follower")], env].concat());
+        assert!(code == 0 && !stdout.contains("not a setting"), "{stdout}{stderr}");
+        let line = stdout.lines().find_map(|line| line.strip_prefix("WRITE_TIMEOUT ")).unwrap();
+        line.split_whitespace().collect::<Vec<_>>().join(" ")
+    };
+    let (own, fallback) = ("WRITE_TIMEOUT", "WRITE_TIMEOUT_IF_UNSET");
+    assert_eq!(in_force(&[(fallback, "7s")]), "7s given");
+    assert_eq!(in_force(&[(fallback, "")]), "2s default");
+    assert_eq!(in_force(&[(own, "3s"), (fallback, "")]), "3s given");
+    assert_eq!(in_force(&[(own, "3s"), (fallback, "nonsense")]), "3s given");
+    assert_eq!(in_force(&[(own, ""), (fallback, "7s")]), "2s default");
+    let (code, _, stderr) = run(&["serve"], &[("ROLE", "follower"), (fallback, "nonsense")]);
+    assert!(code == 2 && stderr.contains("WRITE_TIMEOUT=nonsense"), "{stderr}");
+}
+
 /// Keeps out a cluster that runs with another quorum than its operator believes.
 #[test]
 fn a_setting_that_nobody_knows_is_named_with_the_nearest() {

@@ -28,7 +28,7 @@ use crate::cli::commands::serve::PORT_TAKEN;
 use crate::cli::logging::plain_line;
 use crate::cli::process::child::{own_program, terminate};
 use crate::cli::process::notify::NOTIFY_SOCKET;
-use crate::config::{SETTINGS, format_duration, format_size, memory_of_each};
+use crate::config::{SETTINGS, format_duration, format_size, memory_of_each, variables};
 use crate::security::random_hex;
 use crate::wire::{Credentials, HttpClient, PeerUrl};
 
@@ -248,8 +248,8 @@ impl LocalCluster {
     fn spawn(&mut self, id: String, url: PeerUrl, env: Vec<(String, String)>) -> Result<NodeProcess, String> {
         let executable = own_program();
         let mut command = Command::new(&executable);
-        for setting in SETTINGS {
-            command.env_remove(setting.name);
+        for name in SETTINGS.iter().flat_map(|setting| variables(setting.name)) {
+            command.env_remove(name);
         }
         let mut child = command
             .args(["serve", "--die-with-parent", &std::process::id().to_string()])

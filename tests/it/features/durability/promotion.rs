@@ -37,6 +37,7 @@ fn a_replacement_takes_a_followers_settings_but_not_while_the_old_leader_respond
         ("ROLE", "follower"),
         ("PORT", "1"),
         ("NODE_ID", "f2"),
+        ("NODE_ID_IF_UNSET", "f2"),
         ("WRITE_QUORUM", "1"),
         ("CLUSTER_TOKEN", TOKEN),
     ];
@@ -45,6 +46,7 @@ fn a_replacement_takes_a_followers_settings_but_not_while_the_old_leader_respond
     durable.cluster.wait_whole(0);
     let health = durable.leader().health();
     assert_eq!((&health["write_quorum"], &health["durability"]["default"]), (&3.into(), &"disk".into()));
+    assert_ne!(health["node_id"].as_str().unwrap(), "f2");
     durable.leader().write("", "b", 1);
     assert_eq!(durable.cluster.converged(&[0, 1, 2, 3]).len(), 2);
 }
