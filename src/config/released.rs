@@ -5,7 +5,7 @@ use super::raw::names::*;
 use super::values::Check;
 use super::{
     Complaints, Config, ConfigErrors, Loaded, NodeConfig, SETTINGS, available_memory, fallback, member,
-    paths, quotes, read, security,
+    paths, quotes, read, security, variables,
 };
 use crate::mode::Durability;
 
@@ -73,7 +73,10 @@ fn released(loaded: Result<Loaded, ConfigErrors>) -> Result<Config, Complaints> 
 }
 
 fn of_process() -> RawConfig {
-    let value = |name: &str| Some((name.to_owned(), std::env::var_os(name)?.to_string_lossy().into_owned()));
+    let value = |name: &str| {
+        let value = variables(name).iter().find_map(std::env::var_os)?;
+        Some((name.to_owned(), value.to_string_lossy().into_owned()))
+    };
     let mut vars = Vec::from_iter(SETTINGS.iter().filter_map(|setting| value(setting.name)));
     quotes::remove(&mut vars);
     read(vars)

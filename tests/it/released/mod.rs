@@ -3,6 +3,7 @@
 mod conversations;
 mod difference;
 mod edited;
+mod embedded;
 mod invocations;
 mod legacy_keys;
 mod library_2e27b1b;
