@@ -32,7 +32,7 @@ COPY --from=build /build/LICENSE* /build/THIRD-PARTY-NOTICES /usr/share/doc/quor
 # For volumes with a node's data, its backups, and one to restore: a new one takes the owner of the folder that it is mounted over.
 COPY --from=build --chown=65532:65532 /build/empty /data
 COPY --from=build --chown=65532:65532 /build/empty /restore
-COPY --from=build --chown=65532:65532 /build/empty /backups
+COPY --from=build --chown=65532:65532 /build/empty /scheduled-backups
 # Within a container loopback reaches nobody. On any other address a node wants CLUSTER_TOKEN.
 ENV HOST=0.0.0.0 PORT=5000
 # Which node the client commands ask: `docker compose exec leader quorate status`.

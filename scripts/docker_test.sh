@@ -483,11 +483,11 @@ is_measured "$work/there" || fail "not all five quorums were measured"
 [ -n "$(container leader)" ] || fail "the measurement has taken the cluster down"
 
 export WRITE_QUORUM=
-printf '%s\n' QUORATE_BACKUP_DIR=/backups QUORATE_BACKUP_EVERY=1s >"$work/env"
+printf '%s\n' QUORATE_BACKUP_DIR=/scheduled-backups QUORATE_BACKUP_EVERY=1s >"$work/env"
 run env --unset QUORATE_BACKUP_DIR --unset QUORATE_BACKUP_EVERY scripts/lib/compose.sh --env-file "$work/env" up --no-build --detach ||
   fail "the settings of a file were not applied"
 has_backup() { docker cp "$(container leader):$1" - | tar --list | grep '\.backup$' >/dev/null; }
-until_true 30 "a scheduled backup in the volume" has_backup /backups
+until_true 30 "a scheduled backup in the volume" has_backup /scheduled-backups
 ok "settings come from a file, and scheduled backups go to a volume"
 
 printf '%s\n' BACKUP_DIR=/restore/own BACKUP_EVERY=1s >"$work/own.env"
