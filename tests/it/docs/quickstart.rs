@@ -17,7 +17,7 @@ const THREE_VOTERS: &str = "until test $(quorate members | grep -cw voter) = 3; 
 /// What stands in place of 900 in 9000 to 9009, so that these ports are free.
 fn free_ports() -> String {
     let is_free = |base: &u16| (0..10).all(|n| TcpListener::bind(("127.0.0.1", base * 10 + n)).is_ok());
-    let mut bases = (0..500).map(|_| fastrand::u16(1100..3000));
+    let mut bases = (0..500).map(|_| fastrand::u16(1800..3000));
     bases.find(is_free).expect("ten ports in a row are free").to_string()
 }
 

@@ -7,7 +7,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::ops::Range;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -68,12 +70,23 @@ pub(crate) struct Port {
 }
 
 impl Port {
+    /// From below the ports that the system hands out. One of those may belong to a node of `quorate cluster --base-port 0` that is
+    /// down or has yet to start, which would bind it all the same too.
     pub(crate) fn take() -> Port {
-        let held = TcpSocket::new_v4().unwrap();
-        held.set_reuseaddr(true).unwrap();
-        // On all addresses: some nodes listen at others than 127.0.0.1, and some clients connect from others.
-        held.bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))).unwrap();
-        Port { number: held.local_addr().unwrap().port(), _held: Arc::new(held) }
+        // Tests that choose their own ports begin above these.
+        const PORTS: Range<u16> = 11_000..17_000;
+        // In turn, so that a port is not reused while nodes still call it. Each process begins elsewhere.
+        static NEXT: LazyLock<AtomicUsize> = LazyLock::new(|| fastrand::usize(..PORTS.len()).into());
+        let next = || PORTS.clone().nth(NEXT.fetch_add(1, Ordering::Relaxed) % PORTS.len());
+        let take = |number| {
+            let held = TcpSocket::new_v4().unwrap();
+            // On all addresses: some nodes listen at others than 127.0.0.1, and some clients connect from others.
+            held.bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, number))).ok()?;
+            // Only now, so that binding fails for a port that another test holds.
+            held.set_reuseaddr(true).unwrap();
+            Some(Port { number, _held: Arc::new(held) })
+        };
+        PORTS.into_iter().find_map(|_| take(next()?)).expect("a free port")
     }
 }
 
