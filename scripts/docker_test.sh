@@ -264,9 +264,9 @@ are_equal() {
   done
 }
 
+# is_measured DIR [HIGHEST]: its report has the quorums from 1 to HIGHEST, by default 5, and no others.
 is_measured() {
-  local quorum
-  for quorum in 1 2 3 4 5; do grep -Eq "\"quorum\": ?$quorum\>" "$1/results.json" || return 1; done
+  [ "$(grep -Eo '"quorum": ?[0-9]+' "$1/results.json" | grep -Eo '[0-9]+' | sort --unique)" = "$(seq "${2:-5}")" ]
 }
 
 # at NODE ARGUMENT…: as in_node, with QUORATE_TOKEN, and with its remarks in the log.
@@ -499,8 +499,26 @@ ok "the compose file leaves the settings of an override's env_file in force"
 until_true 30 "all followers to be up" is_whole
 docker stop "$(container follower2)" >/dev/null
 run scripts/quorum_latency.sh "$work/four" --writes 50 --warmup 5 --repeats 1 || fail "nothing was measured with a stopped follower"
-if ! grep -Eq '"quorum": ?4\>' "$work/four/results.json" || is_measured "$work/four"; then fail "not quorums 1 to 4 were measured"; fi
+is_measured "$work/four" 4 || fail "not quorums 1 to 4 were measured"
 ok "quorum_latency.sh measures the quorums that a stopped follower leaves"
+
+echo 'services: { leader: { environment: { FOLLOWERS: "http://follower1:5000, follower2:5000, follower3:5000/,follower4:5000" } } }' \
+  >"$work/override.yml"
+run scripts/lib/compose.sh --file "$work/override.yml" up --no-build --no-deps --detach leader || fail "FOLLOWERS was not changed"
+run scripts/quorum_latency.sh "$work/three" --writes 50 --warmup 5 --repeats 1 || fail "nothing was measured with other FOLLOWERS"
+is_measured "$work/three" 3 || fail "not quorums 1 to 3 were measured"
+ok "quorum_latency.sh measures only the followers that the leader has"
+
+# With one of its four followers, the leader cannot recover.
+docker stop "$(container follower3)" "$(container follower4)" >/dev/null
+restart leader
+scripts/quorum_latency.sh "$work/late" --writes 50 --warmup 5 --repeats 1 >"$work/late.log" 2>&1 &
+measurement=$!
+until_true 30 "the measurement to wait for the leader" grep -qs '^waiting up to' "$work/late.log"
+docker start "$(container follower3)" "$(container follower4)" >/dev/null
+wait "$measurement" || fail "nothing was measured with a restarting leader: $(<"$work/late.log")"
+is_measured "$work/late" 1 || fail "not the quorum of the one running follower was measured"
+ok "quorum_latency.sh waits for a leader that restarts"
 
 run scripts/lib/compose.sh down --volumes || fail "the cluster did not go down"
 # This runs `up --build`, which would compile again from any other sources.
