@@ -60,38 +60,38 @@ services:
       # Not EXPECT_NODES: the member that has the backup must be the one that forms the cluster.
       BOOTSTRAP: "1"
       RESTORE_FROM: ${RESTORE_FROM:-}
-    volumes: ["n0:/data", "restore:/restore", "raft-backups:/scheduled-backups"]
+    volumes: ["n0:/data", "restore:/restore", "raft-scheduled-backups:/scheduled-backups"]
     ports: ["127.0.0.1:${N0_PORT:-9000}:${MEMBER_PORT:-5000}"]
 
   n1:
     <<: *member
     environment: { <<: *settings, NODE_ID: n1, ADVERTISE: "n1:${MEMBER_PORT:-5000}", ADVERTISE_CLIENT: "127.0.0.1:${N1_PORT:-9001}" }
-    volumes: ["n1:/data", "raft-backups:/scheduled-backups"]
+    volumes: ["n1:/data", "raft-scheduled-backups:/scheduled-backups"]
     ports: ["127.0.0.1:${N1_PORT:-9001}:${MEMBER_PORT:-5000}"]
 
   n2:
     <<: *member
     environment: { <<: *settings, NODE_ID: n2, ADVERTISE: "n2:${MEMBER_PORT:-5000}", ADVERTISE_CLIENT: "127.0.0.1:${N2_PORT:-9002}" }
-    volumes: ["n2:/data", "raft-backups:/scheduled-backups"]
+    volumes: ["n2:/data", "raft-scheduled-backups:/scheduled-backups"]
     ports: ["127.0.0.1:${N2_PORT:-9002}:${MEMBER_PORT:-5000}"]
 
   n3:
     <<: *member
     environment: { <<: *settings, NODE_ID: n3, ADVERTISE: "n3:${MEMBER_PORT:-5000}", ADVERTISE_CLIENT: "127.0.0.1:${N3_PORT:-9003}" }
-    volumes: ["n3:/data", "raft-backups:/scheduled-backups"]
+    volumes: ["n3:/data", "raft-scheduled-backups:/scheduled-backups"]
     ports: ["127.0.0.1:${N3_PORT:-9003}:${MEMBER_PORT:-5000}"]
 
   n4:
     <<: *member
     environment: { <<: *settings, NODE_ID: n4, ADVERTISE: "n4:${MEMBER_PORT:-5000}", ADVERTISE_CLIENT: "127.0.0.1:${N4_PORT:-9004}" }
-    volumes: ["n4:/data", "raft-backups:/scheduled-backups"]
+    volumes: ["n4:/data", "raft-scheduled-backups:/scheduled-backups"]
     ports: ["127.0.0.1:${N4_PORT:-9004}:${MEMBER_PORT:-5000}"]
 
 volumes:
   # For the file of RESTORE_FROM: docs/backup.md#with-docker-compose.
   restore:
-  # Not `backups`: the cluster of docker-compose.yml is in the same project, and clusters may not share the directory.
-  raft-backups:
+  # Its own: the cluster of docker-compose.yml is in the same project, and clusters may not share the directory.
+  raft-scheduled-backups:
   n0:
   n1:
   n2:

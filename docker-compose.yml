@@ -64,7 +64,7 @@ services:
       BACKUP_DIR_IF_UNSET: ${QUORATE_BACKUP_DIR:-}
       BACKUP_EVERY_IF_UNSET: ${QUORATE_BACKUP_EVERY:-}
       BACKUP_KEEP_IF_UNSET: ${QUORATE_BACKUP_KEEP:-}
-    volumes: ["restore:/restore", "backups:/scheduled-backups"]
+    volumes: ["restore:/restore", "quorum-scheduled-backups:/scheduled-backups"]
     ports: ["127.0.0.1:${LEADER_PORT:-8000}:5000"]
 
   follower1:
@@ -100,8 +100,8 @@ services:
 volumes:
   # For the file of RESTORE_FROM: docs/backup.md#with-docker-compose.
   restore:
-  # Not mounted at /backups, where an override may have a mount of its own.
-  backups:
+  # Neither `backups` nor at /backups: an override may have such a volume, which `down --volumes` would then remove.
+  quorum-scheduled-backups:
   follower1:
   follower2:
   follower3:

@@ -520,7 +520,11 @@ wait "$measurement" || fail "nothing was measured with a restarting leader: $(<"
 is_measured "$work/late" 1 || fail "not the quorum of the one running follower was measured"
 ok "quorum_latency.sh waits for a leader that restarts"
 
+docker volume create "${project}_backups" >/dev/null
 run scripts/lib/compose.sh down --volumes || fail "the cluster did not go down"
+docker volume rm "${project}_backups" >/dev/null || fail "down has removed the volume of another compose file"
+ok "down --volumes keeps a volume that an override has named backups"
+
 # This runs `up --build`, which would compile again from any other sources.
 QUORATE_COMPOSE=$work/sources/docker-compose.yml run scripts/quorum_latency.sh "$work/own" --writes 200 --warmup 20 ||
   fail "no cluster was started and measured"
