@@ -105,6 +105,7 @@ clean_up() {
   {
     if [ -n "${secured:-}" ]; then "${secured[@]}" down --volumes --remove-orphans --timeout 5; fi
     scripts/lib/compose.sh down --volumes --remove-orphans --timeout 5
+    docker volume rm "${project}_backups"
     networks | xargs --no-run-if-empty docker network rm
     left=$(made)
     # Without pruning, which would take layers of the user's build cache as well. Each is in the way of the one below.
