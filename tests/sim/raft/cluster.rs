@@ -8,6 +8,7 @@
 mod failover;
 mod intents;
 mod joining;
+mod moving;
 mod partial;
 mod swaps;
 

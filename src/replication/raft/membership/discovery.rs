@@ -3,7 +3,8 @@
 //!
 //! A node greets every node that it can find when it starts, and repeats this while it knows no leader. So members that
 //! all came back at other addresses find each other through `PEERS` alone, before there is a leader. Each greeted node
-//! answers with the addresses that it knows.
+//! answers with the addresses that it knows. Of two members, only the one that started later may know where the other is,
+//! so even with a leader a node looks for each member until it has greeted it once.
 //!
 //! A copied data folder makes two processes with one storage id. Both would vote as one member, so one of them has to
 //! stop. A node that learns of another address for a member asks at the old one first. If the member still answers
@@ -41,8 +42,8 @@ pub(crate) struct Missing {
     pub text: String,
 }
 
-/// Introduces this node to every node it knows of: the members, the nodes of `PEERS`, and the one that invited it.
-pub(crate) async fn greet_all(cluster: &Cluster) -> Greeted {
+/// The addresses of all other nodes that this one knows of: the members, the nodes of `PEERS`, and the one that invited it.
+async fn known_urls(cluster: &Cluster) -> BTreeSet<String> {
     let peers = &cluster.peers;
     let own = peers.at.url.as_str();
     let members = cluster.members();
@@ -53,9 +54,14 @@ pub(crate) async fn greet_all(cluster: &Cluster) -> Greeted {
     let named = named::find(peers, &cluster.settings.member.peers).await.urls;
     let named = named.iter().map(ToString::to_string);
     let all = named.chain(peers.status().invited_by).chain(learnt).chain(recorded);
-    let all: BTreeSet<String> = all.filter(|url| url != own).collect();
+    all.filter(|url| url != own).collect()
+}
+
+/// Introduces this node to every node it knows of.
+pub(crate) async fn greet_all(cluster: &Cluster) -> Greeted {
+    let peers = &cluster.peers;
     // All are asked at once, because each address that does not answer takes a whole timeout.
-    let answers = join_all(all.into_iter().map(async |url| {
+    let answers = join_all(known_urls(cluster).await.into_iter().map(async |url| {
         let answer = peers.greet(&url, false).await;
         (url, answer)
     }));
@@ -72,6 +78,23 @@ pub(crate) async fn greet_all(cluster: &Cluster) -> Greeted {
         }
     }
     greeted
+}
+
+/// Introduces this node to the members that are not in `met` yet, and adds those it has reached. One that was lost then finds the
+/// leader through this node.
+pub(super) async fn greet_unmet(cluster: &Cluster, met: &mut BTreeSet<StorageId>) {
+    let peers = &cluster.peers;
+    let ids = cluster.members().into_iter().map(|member| member.storage_id);
+    let unmet: BTreeSet<StorageId> = ids.filter(|id| *id != peers.storage_id && !met.contains(id)).collect();
+    if unmet.is_empty() {
+        return;
+    }
+    let greeted = join_all(known_urls(cluster).await.into_iter().map(async |url| {
+        // A probe comes first: the address may belong to another cluster by now, which a greeting would degrade.
+        let id = peers.greet(&url, true).await.ok()?.from.storage_id;
+        (unmet.contains(&id) && peers.greet(&url, false).await.is_ok()).then_some(id)
+    }));
+    met.extend(greeted.await.into_iter().flatten());
 }
 
 /// Asks the nodes of `PEERS` for their clusters, if this node was always alone in its own or has heard of another. Nodes

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::super::cluster::Cluster;
 use super::super::types::StorageId;
 use super::bootstrap::form_if_first;
-use super::discovery::{founder_problem, greet_all, look_for_other_clusters, loopback_problem};
+use super::discovery::{founder_problem, greet_all, greet_unmet, look_for_other_clusters, loopback_problem};
 use super::named;
 use super::replicas::{ABOUT_VOTER, check_kind};
 use super::status::removed;
@@ -33,7 +33,7 @@ const JOIN_PAUSE: Duration = Duration::from_millis(200);
 const REPEATS_LOGGED: u32 = 5;
 /// The interval at which a member checks that it still has contact with a leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval of [`look_for_other_clusters`].
+/// The interval of [`look_for_other_clusters`] and [`greet_unmet`].
 const CLUSTER_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// This node was removed from its cluster.
@@ -46,7 +46,7 @@ pub(in super::super) async fn join(cluster: Arc<Cluster>, database: Arc<Database
         return disable_elections(&cluster);
     }
     let (mut last_outcome, mut repeats, mut greeted_at) = (String::new(), 0, None);
-    let (mut missing, mut looked_at) = (MissingMembers::default(), Instant::now());
+    let (mut missing, mut met, mut looked_at) = (MissingMembers::default(), BTreeSet::new(), Instant::now());
     if cluster.peers.cluster_id().is_some() {
         // It has just formed its cluster, or has come back. Most likely there is nothing to ask for.
         let _ = timeout(JOIN_PAUSE, joins_at(&cluster, &url)).await;
@@ -83,6 +83,7 @@ pub(in super::super) async fn join(cluster: Arc<Cluster>, database: Arc<Database
             cluster.peers.update_status(|status| status.waits_for = None);
             if looked_at.elapsed() >= CLUSTER_CHECK_INTERVAL {
                 look_for_other_clusters(&cluster).await;
+                greet_unmet(&cluster, &mut met).await;
                 looked_at = Instant::now();
             }
             sleep(LEADER_CHECK_INTERVAL).await;

@@ -238,6 +238,7 @@ async fn another_cluster_is_named_in_health() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_reaches_nobody_looks_for_the_others() {
     let mut play = Play::leading().await;
+    play.peers(present(|place| Some(introduction(place, sender(place, 1, 7)))));
     let greets = |play: &mut Play| play.take_sent().iter().any(|message| message.path == PeerPath::RaftHello);
     sleep(LONG).await;
     greets(&mut play);
@@ -246,6 +247,29 @@ async fn a_leader_that_reaches_nobody_looks_for_the_others() {
     play.peers(|_| None);
     sleep(LONG).await;
     assert!(greets(&mut play));
+}
+
+/// Member 3 is down, and another cluster has its address.
+#[tokio::test(start_paused = true)]
+async fn the_search_for_a_member_degrades_no_cluster() {
+    let play = Play::leading().await;
+    let greetings = Arc::new(Mutex::new(Vec::new()));
+    let seen = greetings.clone();
+    let stranger = Introduction { cluster_id: Some("another".into()), ..introduction(7, sender(3, 1, 7)) };
+    let mut part = present(move |place| {
+        Some(if place == 3 { stranger.clone() } else { introduction(2, sender(2, 1, 7)) })
+    });
+    play.peers(move |message| {
+        if message.path == PeerPath::RaftHello {
+            seen.lock().push((message.to, message.greeting().is_probe));
+        }
+        part(message).filter(|_| message.to == 2 || message.path == PeerPath::RaftHello)
+    });
+    sleep(LONG).await;
+    let count = |greeting| greetings.lock().iter().filter(|other| **other == greeting).count();
+    assert!(count((3, true)) > 1, "it goes on looking");
+    assert_eq!((count((2, false)), count((3, false))), (1, 0));
+    assert_eq!(play.raft.0.cluster.peers.foreign_cluster(), None);
 }
 
 /// Keeps out learners that stay members for ever: each one costs messages, and the health of the cluster.

@@ -29,7 +29,7 @@ use super::{At, at, log_id};
 use crate::address::PeerUrl;
 use crate::config::{Limits, MemberConfig, Synchronous};
 use crate::observe::Observer;
-use crate::replication::raft::network::message::{JoinRequest, Message, RaftHeader};
+use crate::replication::raft::network::message::{HelloRequest, JoinRequest, Message, RaftHeader};
 use crate::replication::raft::storage::log::Log;
 use crate::replication::raft::storage::{Opened, open};
 use crate::replication::status::{MemberStatus, ModeStatus, NodeStatus, Role};
@@ -136,6 +136,10 @@ impl SentMessage {
     /// The member that it is meant for, which may have moved to another's address.
     pub(super) fn addressee(&self) -> Option<StorageId> {
         addressee(&self.body)
+    }
+
+    pub(super) fn greeting(&self) -> HelloRequest {
+        serde_json::from_slice(&self.body).unwrap()
     }
 
     pub(super) fn vote(&self) -> VoteRequest {
