@@ -91,8 +91,9 @@ pub(super) async fn greet_unmet(cluster: &Cluster, met: &mut BTreeSet<StorageId>
     }
     let greeted = join_all(known_urls(cluster).await.into_iter().map(async |url| {
         // A probe comes first: the address may belong to another cluster by now, which a greeting would degrade.
-        let id = peers.greet(&url, true).await.ok()?.from.storage_id;
-        (unmet.contains(&id) && peers.greet(&url, false).await.is_ok()).then_some(id)
+        let there = peers.greet(&url, true).await.ok()?.from;
+        let is_unmet = there.cluster_id == peers.cluster_id() && unmet.contains(&there.storage_id);
+        (is_unmet && peers.greet(&url, false).await.is_ok()).then_some(there.storage_id)
     }));
     met.extend(greeted.await.into_iter().flatten());
 }

@@ -249,13 +249,13 @@ async fn a_leader_that_reaches_nobody_looks_for_the_others() {
     assert!(greets(&mut play));
 }
 
-/// Member 3 is down, and another cluster has its address.
+/// `quorate recover` has made another cluster of member 3, which keeps its storage id.
 #[tokio::test(start_paused = true)]
 async fn the_search_for_a_member_degrades_no_cluster() {
     let play = Play::leading().await;
     let greetings = Arc::new(Mutex::new(Vec::new()));
     let seen = greetings.clone();
-    let stranger = Introduction { cluster_id: Some("another".into()), ..introduction(7, sender(3, 1, 7)) };
+    let stranger = Introduction { cluster_id: Some("another".into()), ..introduction(3, sender(3, 1, 7)) };
     let mut part = present(move |place| {
         Some(if place == 3 { stranger.clone() } else { introduction(2, sender(2, 1, 7)) })
     });
