@@ -171,6 +171,8 @@ struct Overheard {
     snapshots: AtomicU64,
     /// Who sent each write on to another member.
     forwarders: Mutex<BTreeMap<Number, BTreeSet<u64>>>,
+    /// The terms whose leaders have asked a member to take over.
+    transfers: Mutex<BTreeSet<u64>>,
 }
 
 /// The part of `POST /raft/write` that has values.
@@ -226,6 +228,13 @@ impl Addressee for Member {
         let member = self.clone();
         if path == PeerPath::RaftWrite {
             self.overheard.forwarded(&body);
+        }
+        if path == PeerPath::RaftTransfer {
+            let message: Message<serde_json::Value> =
+                serde_json::from_slice(&body).expect("messages are JSON");
+            let term =
+                message.body["from_leader"]["leader_id"]["term"].as_u64().expect("it names its leader");
+            self.overheard.transfers.lock().insert(term);
         }
         let is_last_part = path == PeerPath::RaftSnapshot
             && body.windows(14).any(|window| window == b"\"is_last\":true".as_slice());
@@ -1095,7 +1104,14 @@ impl Sim {
         if is_whole {
             self.goes_on(majority, 1).await;
         }
-        assert_eq!(before, term(), "seed {}: a minority has gone on to another term", self.plan.seed);
+        // The target of a transfer stands without a pre-vote, once, whenever the request arrives.
+        let transferred = before.filter(|term| self.overheard.transfers.lock().contains(term));
+        let term_max = transferred.map(|term| term + 1).or(before);
+        assert!(
+            (before..=term_max).contains(&term()),
+            "seed {}: a minority has gone on to another term",
+            self.plan.seed
+        );
         self.network.mend();
         self.trace("mended".into());
     }
