@@ -95,7 +95,9 @@ if ! docker exec "$leader" quorate health --ready >/dev/null 2>&1; then
   echo "waiting up to 60 s for the leader to be ready"
   deadline=$((SECONDS + 60))
   until reason=$(docker exec "$leader" quorate health --ready 2>&1); do
-    [ "$SECONDS" -lt "$deadline" ] || fail "the leader is not ready: $reason"
+    # With the log, because a cluster that was started here is taken down with it.
+    [ "$SECONDS" -lt "$deadline" ] ||
+      fail "the leader is not ready: $reason"$'\nits log ends with:\n'"$(docker logs --tail 10 "$leader" 2>&1)"
     sleep 0.2
   done
 fi
