@@ -29,8 +29,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
+use crate::input::QuorumSize;
 use crate::observe::Acknowledgement;
 use crate::store::{Key, LeaseId, PointInTimeView, Store, Version};
 use crate::wire::{Epoch, PeerMark, PeerPath, Refusal, Versions};
@@ -76,8 +78,22 @@ impl Replication {
         }
     }
 
+    /// The wait for a quorum-mode leader that has just started, unless it serves. `needed` says how many of
+    /// its followers must be in sync too.
+    pub(crate) fn wait_for_start(&self, needed: impl FnOnce(usize) -> usize) -> Option<BoxFuture<'_, ()>> {
+        match self {
+            Replication::Quorum(quorum) => quorum.wait_for_start(needed),
+            Replication::Raft(_) => None,
+        }
+    }
+
     /// Carries out a change and waits for its quorum. Every change of the data enters here.
     pub(crate) async fn submit(&self, request: Request) -> Result<Committed, WriteFailure> {
+        if let Some(asked) = request.quorum
+            && let Some(start) = self.wait_for_start(|all| QuorumSize(asked).of(all))
+        {
+            start.await;
+        }
         match self {
             Replication::Quorum(quorum) => quorum.submit(request).await,
             Replication::Raft(raft) => Box::pin(raft.submit(request)).await,
@@ -98,6 +114,12 @@ impl Replication {
                 Replication::Quorum(quorum) => quorum.read_own_copy(key),
                 Replication::Raft(raft) => raft.read_own_copy(key),
             };
+        }
+        // The quorum of a read counts the leader too.
+        if let Some(asked) = options.quorum
+            && let Some(start) = self.wait_for_start(|all| QuorumSize(asked).of(all + 1).saturating_sub(1))
+        {
+            start.await;
         }
         match self {
             Replication::Quorum(quorum) => Box::pin(quorum.read(key, options)).await,

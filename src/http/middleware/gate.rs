@@ -51,6 +51,7 @@ struct Route {
     operations: Vec<(Method, Principal)>,
     has_events: bool,
     is_consul: bool,
+    needs_store: bool,
 }
 
 impl Gate {
@@ -66,6 +67,7 @@ impl Gate {
                     .collect(),
                 has_events: event_source::STREAM_PATHS.contains(&&*pattern),
                 is_consul: pattern.starts_with("/v1/"),
+                needs_store: needs_store(&pattern),
                 pattern: pattern.clone(),
             };
             // The router has accepted the same patterns.
@@ -213,6 +215,16 @@ impl Respond for Gate {
             }
             None => true,
         };
+        // Before the check of the cluster's id, which a leader learns only during its start.
+        if route.is_some_and(|route| route.needs_store)
+            && let Some(start) = api.replication.wait_for_start(|_| 0)
+            && checked.is_ok()
+            && has_slot
+            && operation.is_some()
+            && auth::principal(api, access, &request) == required
+        {
+            start.await;
+        }
         let mut response = match checked {
             Err(failure) => failure.closing().into_response(),
             Ok(()) if !has_slot => Box::pin(reject_crowded(api, request)).await.into_response(),
@@ -246,6 +258,13 @@ impl Respond for Gate {
         *response.status_mut() = sent_status(&traffic.path, response.status());
         response
     }
+}
+
+/// Returns true if the route with this pattern reads or changes the store.
+fn needs_store(pattern: &str) -> bool {
+    let first = pattern.trim_start_matches("/v1").split('/').nth(1).unwrap_or_default();
+    matches!(first, "write" | "delete" | "delete_prefix" | "txn" | "kv" | "lease" | "session")
+        || matches!(pattern, "/read" | "/data" | "/leases" | "/watch" | "/backup" | "/api/command")
 }
 
 /// The rules of HTTP that `hyper` leaves to its user.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::delay::DelayRange;
@@ -225,6 +226,15 @@ impl Quorum {
         match &*self.0 {
             Side::Leader(_) => None,
             Side::Follower(node) => node.storage(),
+        }
+    }
+
+    /// See [`Shared::wait_for_start`]. `needed` gets the number of all followers. At a follower nothing waits,
+    /// because its clients can ask another node.
+    pub(crate) fn wait_for_start(&self, needed: impl FnOnce(usize) -> usize) -> Option<BoxFuture<'_, ()>> {
+        match &*self.0 {
+            Side::Leader(shared) => shared.wait_for_start(needed(shared.follower_count())),
+            Side::Follower(_) => None,
         }
     }
 

@@ -126,6 +126,9 @@ pub(crate) async fn change(
     }
     // The quorum first: it is the part that can fail.
     if let Some(wanted) = write_quorum {
+        if let Some(start) = quorum.wait_for_start(|_| wanted) {
+            start.await;
+        }
         quorum.set_write_quorum(wanted).await?;
     }
     if min_delay.is_some() || max_delay.is_some() {

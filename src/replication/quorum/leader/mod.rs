@@ -17,6 +17,7 @@ mod precondition;
 mod probe;
 mod quorum_change;
 mod read;
+mod starting;
 mod status;
 mod transaction;
 mod wait;
@@ -27,6 +28,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
 
 use super::backlog::Backlog;
 use super::delay::{DelayRange, Delays};
@@ -157,6 +159,8 @@ pub(super) struct Shared {
     pub(super) membership: Membership,
     /// True while the phase is `Serving`, for reads, which then take no lock. It changes together with the phase.
     is_serving: AtomicBool,
+    /// From then on, no request waits for this start.
+    start_wait_ends: Instant,
     /// W. It changes only under the lock of `core`.
     write_quorum: AtomicUsize,
     /// Writes may be acknowledged from memory: it is the default, or W followers have recorded it.
@@ -273,6 +277,7 @@ impl Shared {
             store: Arc::new(Store::new()),
             memory,
             is_serving: AtomicBool::new(false),
+            start_wait_ends: Instant::now() + starting::START_WAIT,
             write_quorum: AtomicUsize::new(membership.write_quorum),
             allows_memory: AtomicBool::new(durability == Durability::Memory),
             quorum_turn: tokio::sync::Mutex::default(),

@@ -2,6 +2,7 @@
 
 mod disks;
 mod leases;
+mod starting;
 
 use std::cell::Cell;
 

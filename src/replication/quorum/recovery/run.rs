@@ -175,6 +175,9 @@ impl<'a> Recovery<'a> {
             let missing: Vec<&str> = wait.missing.iter().map(PeerUrl::as_str).collect();
             tracing::info!(missing = missing.join(","), "recovering: {}", wait.why);
         }
+        if wait.is_overdue {
+            self.shared.notify_reads();
+        }
         core.waiting_for = Some(wait);
     }
 
