@@ -3,6 +3,7 @@
 //! Most variables of a process are not meant for this program, so a name is only taken for a mistake if it is very close
 //! to a setting's.
 
+use super::parse_duration;
 use super::raw::SETTINGS;
 
 /// Names up to this length differ from too many ordinary ones: a single difference is tolerated.
@@ -13,6 +14,17 @@ const DISTANCE_MAX: usize = 2;
 const PREFIX: &str = "QUORATE_";
 /// Ordinary variables that are close to a setting by chance.
 const ORDINARY: [&str; 1] = ["NODE"];
+/// Units that people append to a name, each with the one that a value takes.
+const UNITS: [(&[&str], &str); 8] = [
+    (&["US", "MICROS", "MICROSECONDS"], "us"),
+    (&["MS", "MSEC", "MILLIS", "MILLISECONDS"], "ms"),
+    (&["S", "SEC", "SECS", "SECONDS"], "s"),
+    (&["MINS", "MINUTES"], "m"),
+    (&["HOURS"], "h"),
+    (&["KB", "KIB"], "KiB"),
+    (&["MB", "MIB"], "MiB"),
+    (&["GB", "GIB"], "GiB"),
+];
 
 /// Returns the fault in the name of this variable, if it seems to be meant as a setting.
 pub(super) fn check_name(name: &str) -> Option<String> {
@@ -28,6 +40,11 @@ pub(super) fn check_name(name: &str) -> Option<String> {
         ));
     }
     let capitals = name.to_ascii_uppercase();
+    if let Some((setting, unit)) = split_unit(capitals.trim_start_matches(PREFIX)) {
+        return Some(format!(
+            "{name} is not a setting and was ignored: the unit belongs in the value, as in {setting}=100{unit}"
+        ));
+    }
     // Short words in small letters are common names of other programs' variables.
     if is_setting(&capitals) && name.len() > SHORT_NAME_CHARS {
         return Some(format!("{name} is not a setting and was ignored: write {capitals}"));
@@ -43,6 +60,19 @@ pub(super) fn check_name(name: &str) -> Option<String> {
     let near = SETTINGS.iter().filter_map(|setting| Some((is_near(setting.name)?, setting.name)));
     let (_, nearest) = near.min()?;
     Some(format!("{name} is not a setting and was ignored: did you mean {nearest}?"))
+}
+
+/// The setting and the unit of a name such as `MAX_DELAY_MS` or `MAX_STORE_MB`.
+fn split_unit(name: &str) -> Option<(&'static str, &'static str)> {
+    let (stem, suffix) = name.rsplit_once('_')?;
+    let (_, unit) = UNITS.iter().find(|(suffixes, _)| suffixes.contains(&suffix))?;
+    let setting =
+        SETTINGS.iter().find(|setting| matches!(setting.name.strip_prefix(stem), Some("" | "_BYTES")))?;
+    let fits = match unit.ends_with('B') {
+        true => setting.name.ends_with("_BYTES"),
+        false => parse_duration(setting.example).is_ok_and(|example| !example.is_zero()),
+    };
+    fits.then_some((setting.name, unit))
 }
 
 #[cfg(test)]
@@ -61,6 +91,11 @@ mod tests {
             ("CLUSTER_TOKENS", "CLUSTER_TOKEN"),
             ("write_quorum", "WRITE_QUORUM"),
             ("QUORATE_MODE", "MODE"),
+            ("MAX_DELAY_MS", "MAX_DELAY=100ms"),
+            ("min_delay_s", "MIN_DELAY=100s"),
+            ("QUORATE_WRITE_TIMEOUT_SECONDS", "as in WRITE_TIMEOUT=100s"),
+            ("HEARTBEAT_INTERVAL_MS", "HEARTBEAT_INTERVAL=100ms"),
+            ("MAX_STORE_MB", "MAX_STORE_BYTES=100MiB"),
         ] {
             let warning = check_name(name).unwrap_or_default();
             assert!(warning.contains(name) && warning.contains(expected), "{name}: {warning:?}");
@@ -119,6 +154,9 @@ mod tests {
             "GOPATH",
             "SSH_TTY",
             "DISPLAY",
+            "HOST_US",
+            "LOG_MB",
+            "TIMEOUT_MS",
         ] {
             assert_eq!(check_name(name), None, "{name}");
         }

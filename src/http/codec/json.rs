@@ -242,7 +242,7 @@ pub(crate) fn parse_value(body: &[u8], bounds: Bounds) -> Result<&RawValue, Stri
         return Err("the body is empty: send a JSON value; null is one too".into());
     }
     scan(text, bounds)?;
-    serde_json::from_str(text).map_err(|error| error.to_string())
+    serde_json::from_str(text).map_err(|error| explain(text, error))
 }
 
 /// The text of a body.
@@ -261,11 +261,26 @@ pub(crate) fn object<'a, T: Deserialize<'a>>(body: &'a [u8], bounds: Bounds) -> 
     // An array would otherwise be accepted too: serde reads structs from sequences.
     match text.bytes().enumerate().find(|(_, byte)| !byte.is_ascii_whitespace()) {
         Some((_, b'{')) => {}
-        Some((at, _)) => return Err(format!("the body must be a JSON object, {}", place(text, at))),
+        Some((at, _)) => {
+            return Err(explain(text, format!("the body must be a JSON object, {}", place(text, at))));
+        }
         None => return Err("the body is empty: send a JSON object".into()),
     }
     scan(text, bounds)?;
-    serde_json::from_str(text).map_err(|error| error.to_string())
+    serde_json::from_str(text).map_err(|error| explain(text, error))
+}
+
+/// Adds the likely cause to an error about JSON without quotes. PowerShell before 7.3 sends `{key:k}` for
+/// `'{"key":"k"}'`, and cmd sends `'{key:k}'`.
+fn explain(text: &str, error: impl fmt::Display) -> String {
+    let is_object = text.trim_start().trim_start_matches(['\'', '[']).starts_with('{') && text.contains(':');
+    if !is_object || text.contains('"') {
+        return error.to_string();
+    }
+    format!(
+        "{error}: the JSON has no double quotes. A Windows shell strips them from a command line, so use WSL, or put \
+         the JSON into a file and give curl --json \"@FILE\""
+    )
 }
 
 /// Finds nesting and numbers beyond `bounds` and escapes of half a surrogate pair, in one pass that does not recurse.
@@ -369,6 +384,21 @@ mod tests {
 
     fn parse(body: &str) -> Result<WriteBody<'_>, String> {
         WriteBody::parse(body.as_bytes(), 8, BOUNDS)
+    }
+
+    #[test]
+    fn quotes_that_a_windows_shell_has_stripped_are_named_as_the_cause() {
+        for (body, is_named) in [
+            ("{key:k,value:hi}", true),
+            ("'{key:k,value:hi}'", true),
+            (r#"{key:"k"}"#, false),
+            ("{", false),
+            ("a:b", false),
+        ] {
+            for error in [parse(body).unwrap_err(), parse_value(body.as_bytes(), BOUNDS).unwrap_err()] {
+                assert_eq!(error.contains("Windows shell"), is_named, "{body}: {error}");
+            }
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use rusqlite::ErrorCode;
+use rustix::process::{getegid, geteuid};
 
 use super::database_file;
 use crate::mode::Mode;
@@ -76,12 +77,19 @@ pub enum OpenError {
 )]
 pub(super) struct OtherMode(pub &'static str);
 
-fn advice(error: &io::Error) -> &'static str {
+fn advice(error: &io::Error) -> String {
+    let (user, group) = (geteuid().as_raw(), getegid().as_raw());
     match error.get_ref() {
-        Some(cause) if cause.is::<NewerFormat>() || cause.is::<OtherMode>() => "",
-        _ => {
-            "; check DATA_DIR, its owner and its permissions, those of its files, and the free space and inodes of its disk"
-        }
+        Some(cause) if cause.is::<NewerFormat>() || cause.is::<OtherMode>() => String::new(),
+        _ if error.kind() == io::ErrorKind::PermissionDenied => format!(
+            "; the node runs as user {user}: check DATA_DIR, its owner and its permissions, and those of its files. To give \
+             it to that user, run chown -R {user}:{group} on it"
+        ),
+        // SQLite does not say whether it lacked a permission.
+        _ => format!(
+            "; check DATA_DIR, its owner and its permissions, those of its files, and the free space and inodes of its \
+             disk. The node runs as user {user}"
+        ),
     }
 }
 
