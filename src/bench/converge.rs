@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use super::compare::{Cursor, StoreComparison};
 use super::health;
+use super::settings::Settings;
 use crate::wire::{DataPage, HttpClient, PeerUrl};
 
 /// Between two looks at the versions.
@@ -83,14 +84,18 @@ impl Convergence {
     }
 }
 
-/// Waits, at most `deadline`, until all followers have reached the leader's version; then compares all they hold.
-pub(super) async fn converge(
-    client: &HttpClient,
-    leader: &PeerUrl,
-    followers: &[PeerUrl],
-    value_bytes: usize,
-    deadline: Duration,
-) -> Convergence {
+/// The keys that are compared.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Scope {
+    /// All that the nodes hold.
+    Store,
+    /// The first page of the run's own keys, with at most so many.
+    Sample(u64),
+}
+
+/// Waits, at most `converge_timeout`, until all followers have reached the leader's version; then compares them with it.
+pub(super) async fn converge(client: &HttpClient, settings: &Settings, scope: Scope) -> Convergence {
+    let (leader, followers, deadline) = (&settings.leader, &settings.followers, settings.converge_timeout);
     let start = Instant::now();
     loop {
         let version = match reach(client, leader, followers, start, deadline).await {
@@ -98,11 +103,10 @@ pub(super) async fn converge(
             Err(message) => return Convergence::NotReached { message },
         };
         let waited_ms = start.elapsed().as_secs_f64() * 1e3;
-        let StoreComparison { keys, different, described } =
-            match compare(client, leader, followers, page_entries(value_bytes)).await {
-                Ok(comparison) => comparison,
-                Err(message) => return Convergence::NotReached { message },
-            };
+        let StoreComparison { keys, different, described } = match compare(client, settings, scope).await {
+            Ok(comparison) => comparison,
+            Err(message) => return Convergence::NotReached { message },
+        };
         if different == 0 {
             return Convergence::Equal { keys, version, waited_ms };
         }
@@ -155,19 +159,19 @@ async fn version(client: &HttpClient, node: &PeerUrl) -> Result<u64, String> {
     health::fetch(client, node).await?.version.ok_or_else(|| format!("{node}/health reports no version"))
 }
 
-async fn compare(
-    client: &HttpClient,
-    leader: &PeerUrl,
-    followers: &[PeerUrl],
-    limit: usize,
-) -> Result<StoreComparison, String> {
-    let nodes: Vec<&PeerUrl> = std::iter::once(leader).chain(followers).collect();
+async fn compare(client: &HttpClient, settings: &Settings, scope: Scope) -> Result<StoreComparison, String> {
+    let (prefix, limit) = match (scope, page_entries(settings.value_bytes)) {
+        (Scope::Store, limit) => (None, limit),
+        (Scope::Sample(keys), limit) => (Some(&*settings.key_prefix), (keys as usize).clamp(1, limit)),
+    };
+    let nodes: Vec<&PeerUrl> = std::iter::once(&settings.leader).chain(&settings.followers).collect();
     let mut cursors: Vec<Cursor> = nodes.iter().map(|node| Cursor::new(node.to_string())).collect();
     let mut comparison = StoreComparison::default();
     while !comparison.advance(&mut cursors) {
         let pages = cursors.iter_mut().zip(&nodes).map(async |(cursor, node)| match cursor.wants() {
             Some(after) => {
-                let page = fetch(client, node, limit, after).await?;
+                let mut page = fetch(client, node, prefix, limit, after).await?;
+                page.next.take_if(|_| matches!(scope, Scope::Sample(_)));
                 cursor.take(page)
             }
             None => Ok(()),
@@ -180,11 +184,13 @@ async fn compare(
 async fn fetch(
     client: &HttpClient,
     node: &PeerUrl,
+    prefix: Option<&str>,
     limit: usize,
     after: Option<&str>,
 ) -> Result<DataPage, String> {
     let (url, limit) = (format!("{node}/data"), limit.to_string());
     let mut query = vec![("limit", limit.as_str())];
+    query.extend(prefix.map(|prefix| ("prefix", prefix)));
     query.extend(after.map(|after| ("after", after)));
     let answer = client.get(&url, &query).await.map_err(|error| format!("{url}: {error}"))?;
     if answer.status != 200 {

@@ -38,6 +38,8 @@ type Script = dyn Fn(u64) -> FakeReply + Send + Sync;
 pub(crate) struct FakeStore {
     pub version: u64,
     pub data: BTreeMap<String, Value>,
+    /// Entries that `/data` has returned.
+    pub listed: usize,
 }
 
 /// Nodes in one process: the first is the leader. They share nothing but what the leader copies to the others.
@@ -144,12 +146,15 @@ impl Fake {
         };
         let limit: usize = parameter("limit").unwrap().parse().unwrap();
         let after = parameter("after");
-        let store = self.stores[node].lock();
+        let prefix = parameter("prefix").unwrap_or_default();
+        let mut store = self.stores[node].lock();
+        let matching = store.data.iter().filter(|(key, _)| key.starts_with(&prefix));
         let rest: Vec<_> =
-            store.data.iter().filter(|(key, _)| after.as_ref().is_none_or(|after| *key > after)).collect();
+            matching.filter(|(key, _)| after.as_ref().is_none_or(|after| *key > after)).collect();
         let page: serde_json::Map<_, _> =
             rest.iter().take(limit).map(|(key, cell)| ((*key).clone(), (*cell).clone())).collect();
         let next = (rest.len() > limit).then(|| page.keys().next_back().cloned());
+        store.listed += page.len();
         json!({"status": "success", "data": page, "next": next})
     }
 }

@@ -7,6 +7,8 @@
 //!
 //! ```text
 //!  run        every quorum in turn         load       clients, requests, answers, the schedule
+//!    turn     one of these turns           progress   how far the run has come
+//!    plan     their length (pure)
 //!  settings   what is measured, and how    report     table, JSON, page, pictures                  (pure)
 //!  nodes      which cluster that is        cost       processor time
 //!  health     what nodes report            machine    the machine and the build
@@ -37,18 +39,22 @@ pub mod load;
 pub mod machine;
 mod nodes;
 mod others;
+mod plan;
+mod progress;
 pub mod report;
 mod run;
 mod settings;
+mod turn;
 
 use std::time::Duration;
 
 #[cfg(test)]
 pub(crate) use converge::Convergence;
 pub(crate) use nodes::MeasuredNodes;
+pub(crate) use progress::BenchProgress;
 pub(crate) use report::{PAGE, Report};
-pub(crate) use run::{BenchProgress, measure};
-pub(crate) use settings::Settings;
+pub(crate) use run::measure;
+pub(crate) use settings::{Settings, TimePlan};
 
 /// The time that a node has to answer a question about itself, or for a page of its keys.
 pub(crate) const QUESTION_TIMEOUT: Duration = Duration::from_secs(10);

@@ -11,6 +11,8 @@ pub(super) const SHARE_MAX: f64 = 0.125;
 
 /// The shortest time over which ticks of 10 ms give a useful share.
 const SAMPLE_TIME: Duration = Duration::from_millis(250);
+/// Samples in one pause of the load.
+const SAMPLES_MAX: usize = 6;
 
 /// CPU time since the machine started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,15 +52,39 @@ impl CpuClocks {
 
 /// The share that others use during a pause of the load. Only then can nodes whose processes are unknown be told from others.
 pub(super) async fn share_in_pause() -> Option<f64> {
-    let before = CpuClocks::read(&[])?;
-    // A little longer, because the last tick may not be counted yet.
-    tokio::time::sleep(SAMPLE_TIME + 2 * TICK).await;
-    CpuClocks::read(&[])?.share_since(before)
+    lasting_share(async || {
+        let before = CpuClocks::read(&[])?;
+        // A little longer, because the last tick may not be counted yet.
+        tokio::time::sleep(SAMPLE_TIME + 2 * TICK).await;
+        CpuClocks::read(&[])?.share_since(before)
+    })
+    .await
+}
+
+/// A burst can fill one sample, such as Docker's start of this container or its health checks of the nodes.
+/// So a high share counts only if it lasts.
+async fn lasting_share(mut sample: impl AsyncFnMut() -> Option<f64>) -> Option<f64> {
+    let mut least = sample().await?;
+    for _ in 1..SAMPLES_MAX {
+        if least > SHARE_MAX {
+            least = least.min(sample().await?);
+        }
+    }
+    Some(least)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Keeps out a warning on a machine that runs nothing but the cluster's health checks.
+    #[tokio::test]
+    async fn a_burst_does_not_count_but_a_lasting_load_does() {
+        for (samples, expected) in [(&[0.9, 0.4, 0.05][..], 0.05), (&[0.9, 0.5, 0.6, 0.5, 0.7, 0.6], 0.5)] {
+            let mut samples = samples.iter().copied();
+            assert_eq!(lasting_share(async || samples.next()).await, Some(expected));
+        }
+    }
 
     #[test]
     fn others_are_what_is_neither_idle_nor_ours() {

@@ -56,6 +56,9 @@ pub(crate) struct Report {
     pub disk_quorums: Vec<QuorumFigures>,
     /// The share (0 to 1) of all cores that other processes used: during the run, or around it if the cluster is not its own.
     pub others_cpu_share: Option<f64>,
+    /// The whole stores were compared only at the end, and a sample after each turn.
+    #[serde(skip)]
+    pub is_sampled: bool,
     /// Why it did not come to its end, if so.
     pub failure: Option<String>,
 }
@@ -221,7 +224,7 @@ impl Report {
 }
 
 #[cfg(test)]
-mod sample;
+pub(super) mod sample;
 
 #[cfg(test)]
 mod tests {

@@ -26,6 +26,9 @@ pub(crate) struct Settings {
     pub followers: Vec<PeerUrl>,
     /// The cluster was started for this run.
     pub is_own_cluster: bool,
+    /// If no length was named. Then the run itself sets `repeats`, `length` and `warmup_writes`.
+    #[serde(skip)]
+    pub time_plan: Option<TimePlan>,
     /// The number of measurements of every quorum.
     pub repeats: u64,
     /// The length of each.
@@ -54,6 +57,15 @@ pub(crate) struct Settings {
     /// The time that the followers have to become equal.
     #[serde(rename = "converge_timeout_s", serialize_with = "as_seconds")]
     pub converge_timeout: Duration,
+}
+
+/// What is given of a run that is planned by time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct TimePlan {
+    /// The time for all turns together.
+    pub total: Duration,
+    /// `--warmup`, if it was named.
+    pub warmup_writes: Option<u64>,
 }
 
 /// The field that does not apply is null, and never missing.

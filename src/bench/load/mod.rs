@@ -166,6 +166,11 @@ impl Load {
         Ok(Load { poll, timer, timeout, workload, request, read_answer, clients, sent: 0, buffer })
     }
 
+    /// The same clients and connections, with other requests.
+    pub(super) fn with_requests(self, workload: Workload, request: RequestTemplate) -> Load {
+        Load { workload, request, ..self }
+    }
+
     /// Makes the clients speak TLS with a server of this name.
     pub(crate) fn use_tls(&mut self, tls: &ClientTls, host: &str) -> Result<(), String> {
         let name = ServerName::try_from(host.to_owned()).map_err(|error| format!("{host}: {error}"))?;

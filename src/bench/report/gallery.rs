@@ -17,6 +17,8 @@ pub(super) const NAMES: [&str; 5] = ["latency", "distribution", "tail", "through
 const CURVES_MAX: usize = SHADES;
 /// Shares of the writes at which a curve has its markers, if it goes so far.
 const MARKED: [f64; 8] = [0.1, 0.3, 0.5, 0.7, 0.9, 0.99, 0.999, 0.9999];
+/// The numbers of repetitions that a line spans. The extremes of many short ones would flatten the curve.
+const SPANNED: RangeInclusive<usize> = 2..=10;
 const LATENCY_LABEL: &str = "latency of a write, ms";
 
 /// All of them.
@@ -37,6 +39,7 @@ fn latency(rows: &[QuorumFigures]) -> Picture {
             .spanning(rows, |repeat| repeat.p99_us),
         millis("p95", solid(2, Marker::Square), rows, |row| Some(row.latency?.p95_us))
             .spanning(rows, |repeat| repeat.p95_us),
+        millis("mean", solid(7, Marker::Diamond), rows, |row| Some(row.latency?.mean_us)),
         millis("p50", solid(0, Marker::Disc), rows, |row| Some(row.latency?.p50_us))
             .spanning(rows, |repeat| repeat.p50_us),
         millis("p50, ideal", dashed(), rows, |row| Some(row.ideal?.p50_us)),
@@ -48,9 +51,9 @@ fn latency(rows: &[QuorumFigures]) -> Picture {
         title: "What waiting for one more follower costs".into(),
         subtitle: String::new(),
         caption:
-            "Percentiles of the successful writes. The ideal is the median that the injected delays alone \
+            "The mean and percentiles of the successful writes. The ideal is the median that the injected delays alone \
                   would cause; the gap is the cost of the implementation. \
-                  A vertical line spans the repetitions."
+                  A vertical line spans the repetitions, if there are up to ten."
                 .into(),
         x: quorums(rows),
         y: Axis::fitting(LATENCY_LABEL, &values),
@@ -211,7 +214,7 @@ impl Series {
     fn spanning(mut self, rows: &[QuorumFigures], figure_us: fn(&RepeatFigures) -> f64) -> Series {
         let span = |(slot, row): (usize, &QuorumFigures)| {
             let [_, least, most] = spread(row.repeats.iter().map(figure_us))?;
-            (row.repeats.len() > 1).then_some((slot as f64, least / 1e3, most / 1e3))
+            SPANNED.contains(&row.repeats.len()).then_some((slot as f64, least / 1e3, most / 1e3))
         };
         self.spans = rows.iter().enumerate().filter_map(span).collect();
         self
@@ -269,15 +272,16 @@ mod tests {
     fn latency_and_delay_are_in_milliseconds_and_in_their_slots() {
         let [latency, .., throughput, delay] = of(vec![delayed_row(1), failed_row(2), delayed_row(4)]);
         let names: Vec<&str> = latency.series.iter().map(|series| series.name.as_str()).collect();
-        assert_eq!(names, ["p99", "p95", "p50", "p50, ideal"]);
-        let p50 = values(&latency.series[2]);
+        assert_eq!(names, ["p99", "p95", "mean", "p50", "p50, ideal"]);
+        assert_eq!(values(&latency.series[2]), [Some(0.5005), None, Some(2.002)]);
+        let p50 = values(&latency.series[3]);
         assert!(
             matches!(p50[..], [Some(a), None, Some(b)] if (a - 0.5).abs() < 0.001 && (b - 2.0).abs() < 0.004),
             "{p50:?}"
         );
         let first = |series: &Series| values(series)[0].map(|ms| (ms * 100.0).round() / 100.0);
         assert_eq!([first(&latency.series[0]), first(&latency.series[1])], [Some(0.99), Some(0.95)]);
-        assert_eq!(values(&latency.series[3]), [Some(0.4); 3]);
+        assert_eq!(values(&latency.series[4]), [Some(0.4); 3]);
         assert_eq!(latency.series[2].points[2].map(|(x, _)| latency.x.name_at(x)).as_deref(), Some("4"));
         assert_eq!(values(&throughput.series[0]), [Some(12_345.6), Some(0.0), Some(12_345.6)]);
         assert_eq!(values(&delay.series[0]), [Some(2.3), None, Some(2.3)]);
@@ -308,8 +312,8 @@ mod tests {
         let repeat = |p50_us| RepeatFigures { p50_us, p95_us: 900.0, p99_us: 1000.0, writes_per_s: 1.0 };
         let repeated = QuorumFigures { repeats: vec![repeat(480.0), repeat(520.0), repeat(500.0)], ..row(1) };
         let [latency, ..] = of(vec![row(1), repeated]);
-        assert_eq!(latency.series[2].spans, [(1.0, 0.48, 0.52)]);
-        assert!(latency.series[3].spans.is_empty());
+        assert_eq!(latency.series[3].spans, [(1.0, 0.48, 0.52)]);
+        assert!(latency.series[4].spans.is_empty());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! `report.html`: all results of a run, on one page that needs no other file. The verdict and the latency come first; the rest is folded.
+//! `report.html`: all results of a run, on one page that needs no other file. The latency and the verdict come first; the rest is folded.
 //!
 //! Pure, and maud's one address, which escapes whatever is put into the page: error messages and names of machines are
 //! other people's text. Owns the order of the results. Refuses to run anything: there are no scripts in it.
@@ -38,21 +38,27 @@ pub(super) fn page(report: &Report, pictures: &[(Picture, String)]) -> String {
             }
             body {
                 h1 { "What each write quorum costs" }
-                p.settings { (describe(&report.settings)) }
-                (verdict(report))
-                @for warning in warnings(report) { p.warning { (warning) } }
+                @if report.failure.is_some() { (verdict(report)) }
+                @if let Some(means) = ends(rows, |latency| latency.mean_us) {
+                    p.result { "On average, a write took " (means) "." }
+                }
                 section.lead {
                     (figure("latency"))
                     div {
                         h2 { "Latency by quorum" }
-                        @if let Some(summary) = summary(rows) { p { (summary) } }
+                        @if let Some(medians) = ends(rows, |latency| latency.p50_us) {
+                            p { "Half of the writes took at most " (medians) "." }
+                        }
                         (overview(rows))
                         @if !report.disk_quorums.is_empty() {
                             h2 { "With durability=disk" }
                             (overview(&report.disk_quorums))
                         }
+                        p.settings { (describe(&report.settings)) }
                     }
                 }
+                @for warning in warnings(report) { p.warning { (warning) } }
+                @if report.failure.is_none() { (verdict(report)) }
                 (folded("Latency in detail", &html! {
                     (latency(rows))
                     div.pair { (figure("distribution")) (figure("tail")) }
@@ -104,7 +110,7 @@ fn folded(title: &str, content: &Markup) -> Markup {
 fn verdict(report: &Report) -> Markup {
     let rows = [&report.quorums[..], &report.disk_quorums].concat();
     let differs = rows.iter().any(|row| matches!(row.convergence, Convergence::Different { .. }));
-    let (state, headline, detail) = match (&report.failure, equality(&rows)) {
+    let (state, headline, detail) = match (&report.failure, equality(&rows, report.is_sampled)) {
         (None, Some(equal)) => ("good", "Consistent", format!("Checked that {equal}.")),
         (failure, _) => (
             "bad",
@@ -141,18 +147,19 @@ fn warnings(report: &Report) -> Vec<String> {
     warnings
 }
 
-/// The first and the last quorum in one sentence.
-fn summary(rows: &[QuorumFigures]) -> Option<String> {
-    let median = |row: &QuorumFigures| Some((row.quorum, row.latency?.p50_us));
+/// The first and the last quorum with one figure each.
+fn ends(rows: &[QuorumFigures], figure_us: fn(LatencySummary) -> f64) -> Option<String> {
+    let figure = |row: &QuorumFigures| Some((row.quorum, figure_us(row.latency?)));
     let describe = |(quorum, us)| format!("{} ms with quorum {quorum}", millis(Some(us)));
-    let (first, last) = (rows.iter().find_map(median)?, rows.iter().rev().find_map(median)?);
+    let (first, last) = (rows.iter().find_map(figure)?, rows.iter().rev().find_map(figure)?);
     let and_last = if first == last { String::new() } else { format!(" and {}", describe(last)) };
-    Some(format!("Half of the writes took at most {}{and_last}.", describe(first)))
+    Some(format!("{}{and_last}", describe(first)))
 }
 
 fn overview(rows: &[QuorumFigures]) -> Markup {
-    table(&["p50, ms", "ideal p50, ms", "p99, ms", "writes/s"], rows, |row| {
+    table(&["mean, ms", "p50, ms", "ideal p50, ms", "p99, ms", "writes/s"], rows, |row| {
         vec![
+            millis(row.latency.map(|latency| latency.mean_us)),
             millis(row.latency.map(|latency| latency.p50_us)),
             millis(row.ideal.map(|ideal| ideal.p50_us)),
             millis(row.latency.map(|latency| latency.p99_us)),
@@ -401,7 +408,9 @@ mod tests {
         }
         assert!(!page.contains("class=\"warning\""));
         let (first_screen, _) = page.split_once("<details>").unwrap();
-        assert!(first_screen.contains("<strong>Consistent</strong>"), "{first_screen}");
+        let in_order =
+            ["and 1.001 ms with quorum 2.", "<svg ", "<th>mean, ms</th>", "<strong>Consistent</strong>"];
+        assert!(in_order.map(|text| first_screen.find(text).expect(text)).is_sorted(), "{first_screen}");
         assert_eq!(first_screen.matches("<svg ").count(), 1);
         report.machine.build = Some("debug");
         assert!(page_of(&report).contains("debug build"));

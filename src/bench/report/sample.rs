@@ -62,7 +62,7 @@ pub(super) fn failed_row(quorum: usize) -> QuorumFigures {
     }
 }
 
-pub(super) fn report(quorums: Vec<QuorumFigures>) -> Report {
+pub(in crate::bench) fn report(quorums: Vec<QuorumFigures>) -> Report {
     let node = |nth| PeerUrl::parse(&format!("127.0.0.1:800{nth}")).unwrap();
     let settings = Settings {
         mode: Mode::Quorum,
@@ -71,6 +71,7 @@ pub(super) fn report(quorums: Vec<QuorumFigures>) -> Report {
         leader: node(0),
         followers: (1..=5).map(node).collect(),
         is_own_cluster: true,
+        time_plan: None,
         repeats: 1,
         length: RunLength::Requests(10_000),
         rate_per_s: None,
@@ -105,6 +106,7 @@ pub(super) fn report(quorums: Vec<QuorumFigures>) -> Report {
         quorums,
         disk_quorums: Vec::new(),
         others_cpu_share: Some(0.02),
+        is_sampled: false,
         failure: None,
     }
 }

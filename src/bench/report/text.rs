@@ -41,7 +41,7 @@ impl Report {
                 text.push_str(&format!("quorum {quorum}: {}\n", describe_problem(open_loop)));
             }
         }
-        if let Some(line) = equality(quorums) {
+        if let Some(line) = equality(quorums, self.is_sampled) {
             text.push_str(&line);
             text.push('\n');
         }
@@ -161,7 +161,7 @@ pub(super) fn least_and_most(row: &QuorumFigures, of: fn(&RepeatFigures) -> f64)
 }
 
 /// That all followers equal the leader, if they do after each quorum.
-pub(super) fn equality(rows: &[QuorumFigures]) -> Option<String> {
+pub(super) fn equality(rows: &[QuorumFigures], is_sampled: bool) -> Option<String> {
     let mut slowest_ms: f64 = 0.0;
     let mut last = None;
     for row in rows {
@@ -169,8 +169,9 @@ pub(super) fn equality(rows: &[QuorumFigures]) -> Option<String> {
         slowest_ms = slowest_ms.max(waited_ms);
         last = Some(keys);
     }
+    let scope = if is_sampled { "; a sample each time, and all at the end" } else { "" };
     Some(format!(
-        "every follower equals the leader after each quorum: {} keys, values and versions (waited at most {} ms)",
+        "every follower equals the leader after each quorum: {} keys, values and versions (waited at most {} ms){scope}",
         thousands(last? as f64),
         round(slowest_ms.ceil(), 0)
     ))

@@ -391,6 +391,24 @@ fn a_bench_writes_its_report_to_a_folder() {
     std::fs::remove_dir_all(&scratch).unwrap();
 }
 
+/// Keeps out hours of silence, and a Ctrl-C that replaces a report with an empty one.
+#[test]
+fn a_long_bench_says_so_and_its_interruption_keeps_the_earlier_report() {
+    turns::take_one();
+    let directory = tempfile::tempdir().unwrap();
+    let page = directory.path().join("report.html");
+    std::fs::write(&page, "earlier").unwrap();
+    let line = "bench --follower-count 1 --writers 1 --max-delay 1s --writes 10000 --report .";
+    let mut command = quorate(&Vec::from_iter(line.split(' ')), &[]);
+    let mut bench = command.current_dir(&directory).stderr(Stdio::piped()).spawn().unwrap();
+    let mut said = BufReader::new(bench.stderr.take().unwrap()).lines();
+    let first = said.next();
+    kill_process(pid_of(bench.id()), Signal::INT).unwrap();
+    assert_eq!(exit_code(&mut bench), 1);
+    assert_eq!(first.unwrap().unwrap(), "measuring for about 4 hours; Ctrl-C ends it early");
+    assert_eq!(std::fs::read_to_string(page).unwrap(), "earlier");
+}
+
 /// Keeps out a bench that overwrites a user's key `bench-0`, and one that has no ideal for a running cluster.
 #[test]
 fn a_bench_of_a_running_cluster_leaves_its_keys_as_they_were() {
@@ -447,7 +465,8 @@ fn the_raft_bench_measures_a_majority_and_cleans_up() {
         ],
         &[("TMPDIR", &place)],
     );
-    assert_eq!((code, stderr.as_str()), (0, ""), "{stdout}");
+    assert_eq!((code, stderr.lines().count()), (0, 1), "{stdout}{stderr}");
+    assert!(stderr.starts_with("measuring for about "), "{stderr}");
     assert!(stdout.contains("a raft cluster of its own: 3 members, each with its log on disk"), "{stdout}");
     assert!(stdout.contains("every follower equals the leader after each quorum"), "{stdout}");
     assert!(!stdout.contains("delay"), "{stdout}");

@@ -11,7 +11,7 @@ use clap::builder::RangedU64ValueParser;
 use crate::address::PeerUrl;
 use crate::bench::ideal::Uniform;
 use crate::bench::load::{KEY_PREFIX, RunLength};
-use crate::bench::{MeasuredNodes, Settings};
+use crate::bench::{MeasuredNodes, Settings, TimePlan};
 use crate::cli::target::Identity;
 use crate::config::parse_duration;
 use crate::mode::{Durability, Mode};
@@ -23,6 +23,12 @@ const DEFAULT_FOLLOWERS: u64 = 5;
 const DEFAULT_MEMBERS: u64 = 5;
 /// `MIN_DELAY` and `MAX_DELAY` of a cluster of its own.
 const DEFAULT_DELAY: Uniform = Uniform { min: Duration::from_micros(100), max: Duration::from_millis(1) };
+/// The time of a run whose length is not named.
+const DEFAULT_TIME: Duration = Duration::from_secs(20);
+/// The parts of a length that is named in part.
+const DEFAULT_REPEATS: u64 = 3;
+const DEFAULT_WRITES: u64 = 10_000;
+const DEFAULT_WARMUP: u64 = 300;
 
 /// Arguments of `bench`.
 #[derive(Clone, Debug, clap::Args)]
@@ -34,12 +40,13 @@ pub(crate) struct BenchArgs {
     /// [default: the cluster's; its own has no disks]
     #[arg(long, value_enum, ignore_case = true)]
     pub durability: Option<Durabilities>,
-    /// Repetitions of each quorum. The quorums take turns, and the report shows the spread
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = count(1, 1000))]
-    pub repeats: u64,
-    /// Writes for each quorum and repetition
-    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = count(1, 1_000_000_000_000))]
-    pub writes: u64,
+    /// Repetitions of each quorum. The quorums take turns, and the report shows the spread [default: as many short
+    /// ones as fit into 20s, and at least 100 writes for each quorum; 3 with --writes, --duration or --rate]
+    #[arg(long, value_name = "N", value_parser = count(1, 1000))]
+    pub repeats: Option<u64>,
+    /// Writes for each quorum and repetition [default: by the cluster's speed; 10000 with --repeats or --rate]
+    #[arg(long, value_name = "N", value_parser = count(1, 1_000_000_000_000))]
+    pub writes: Option<u64>,
     /// Write for this long for each quorum and repetition, instead of a number of writes (10s)
     #[arg(long, value_name = "TIME", value_parser = positive_duration, conflicts_with = "writes")]
     pub duration: Option<Duration>,
@@ -62,9 +69,10 @@ pub(crate) struct BenchArgs {
     /// The seed of the key choices and the values
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub seed: u64,
-    /// Warm-up writes before each measurement
-    #[arg(long, value_name = "N", default_value_t = 300)]
-    pub warmup: u64,
+    /// Warm-up writes before each measurement [default: at most one for each writer; 300 with --repeats,
+    /// --writes, --duration or --rate]
+    #[arg(long, value_name = "N")]
+    pub warmup: Option<u64>,
     /// The time after which a write counts as an error
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = positive_duration)]
     pub request_timeout: Duration,
@@ -97,6 +105,10 @@ pub(crate) struct BenchArgs {
     /// Write a report to this directory: report.html, its charts as SVG, and results.json
     #[arg(long, value_name = "DIR")]
     pub report: Option<PathBuf>,
+    /// For scripts/quorum_latency.sh, which copies the report out of a container. It sets the variable, because
+    /// the image of an older release would reject the flag.
+    #[arg(long, env = "QUORATE_OMIT_REPORT_PATH", hide = true)]
+    pub omit_report_path: bool,
     /// Secure its own cluster: TLS for clients and between nodes, and a token
     #[arg(long, conflicts_with = "leader")]
     pub tls: bool,
@@ -161,6 +173,8 @@ pub(super) struct Plan {
     /// The injected delays; `None` for a foreign cluster about which nothing was said.
     pub delay: Option<Uniform>,
     pub amount: RunLength,
+    /// It replaces `amount`, if no count, duration or rate is named.
+    pub by_time: Option<TimePlan>,
 }
 
 impl BenchArgs {
@@ -215,8 +229,12 @@ impl BenchArgs {
         if let Some(Uniform { min, max }) = delay.filter(|delay| delay.min > delay.max) {
             return Err(format!("--min-delay {min:?} is above --max-delay {max:?}"));
         }
-        let amount = self.duration.map_or(RunLength::Requests(self.writes), RunLength::Duration);
-        let plan = Plan { target, delay, amount };
+        let writes = RunLength::Requests(self.writes.unwrap_or(DEFAULT_WRITES));
+        let amount = self.duration.map_or(writes, RunLength::Duration);
+        let by_time =
+            matches!((self.repeats, self.writes, self.duration, self.rate), (None, None, None, None))
+                .then_some(TimePlan { total: DEFAULT_TIME, warmup_writes: self.warmup });
+        let plan = Plan { target, delay, amount, by_time };
         // Of a foreign cluster whose leader is still to be asked, the number of followers is not known yet.
         match &plan.target {
             MeasuredCluster::Own { followers } => self.quorums_of(*followers).map(|_| plan),
@@ -238,10 +256,11 @@ impl BenchArgs {
             leader: nodes.leader,
             followers: nodes.followers,
             is_own_cluster: matches!(plan.target, MeasuredCluster::Own { .. }),
-            repeats: self.repeats,
+            time_plan: plan.by_time,
+            repeats: self.repeats.unwrap_or(DEFAULT_REPEATS),
             length: plan.amount,
             rate_per_s: self.rate,
-            warmup_writes: self.warmup,
+            warmup_writes: self.warmup.unwrap_or(DEFAULT_WARMUP),
             writers: self.writers as usize,
             keys: self.keys,
             key_prefix: KEY_PREFIX.to_owned(),
@@ -294,9 +313,28 @@ mod tests {
     fn without_flags_it_is_as_documented() {
         let (args, plan) = read("").unwrap();
         assert_eq!(plan.target, MeasuredCluster::Own { followers: 5 });
-        assert_eq!((plan.amount, plan.delay), (RunLength::Requests(10_000), Some(DEFAULT_DELAY)));
+        assert_eq!((plan.by_time.unwrap().total.as_secs(), plan.delay), (20, Some(DEFAULT_DELAY)));
         assert_eq!((args.writers, args.keys, args.value_bytes), (16, 100, 64));
         assert_eq!(args.quorums_of(5).unwrap(), [1, 2, 3, 4, 5]);
+    }
+
+    #[test]
+    fn a_length_that_is_named_in_part_has_the_released_defaults() {
+        let (writes, second) = (RunLength::Requests, RunLength::Duration(Duration::from_secs(1)));
+        for (line, repeats, length) in [
+            ("--repeats 1", 1, writes(10_000)),
+            ("--writes 7", 3, writes(7)),
+            ("--duration 1s", 3, second),
+            ("--rate 5", 3, writes(10_000)),
+        ] {
+            let (args, plan) = read(line).unwrap();
+            let nodes = MeasuredNodes { leader: PeerUrl::parse("a:1").unwrap(), followers: Vec::new() };
+            let set = args.settings(&plan, nodes);
+            assert_eq!(
+                (set.time_plan, set.repeats, set.length, set.warmup_writes),
+                (None, repeats, length, 300)
+            );
+        }
     }
 
     #[test]

@@ -10,18 +10,16 @@ mod running;
 mod tests;
 
 use std::convert::Infallible;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::{HumanDuration, ProgressBar, ProgressStyle};
 
 pub(crate) use args::BenchArgs;
 
 use super::cluster::{ClusterOptions, LocalCluster, Ports, Secrets, Temporary};
 use crate::bench::ideal::Uniform;
-use crate::bench::load::RunLength;
 use crate::bench::machine::{self, MachineInfo};
-use crate::bench::{BenchProgress, MeasuredNodes, PAGE, QUESTION_TIMEOUT, Report, Settings, measure};
+use crate::bench::{BenchProgress, MeasuredNodes, PAGE, QUESTION_TIMEOUT, Report, measure};
 use crate::cli::output::{remark, shell_word};
 use crate::cli::process::signals::StopSignals;
 use crate::cli::{CliError, print};
@@ -32,6 +30,7 @@ use output::ReportOutput;
 
 /// Between two looks of the progress bar. Each costs the nodes some CPU.
 const BAR_INTERVAL: Duration = Duration::from_millis(100);
+const BAR_STEPS: u64 = 1000;
 
 /// Runs the benchmark, prints its report, and fails if a follower differed from the leader.
 pub(crate) async fn run(args: BenchArgs) -> Result<(), CliError> {
@@ -80,12 +79,15 @@ async fn bench(args: BenchArgs, text: &mut String) -> Result<(), CliError> {
         }
         if !report.quorums.is_empty() {
             text.push_str(&format!("{}\n", report.text().trim_end()));
+        } else if output.has_earlier_report() {
+            remark("nothing was measured, so the earlier report stays");
+            return outcome;
         }
         match (output.write(&report), &args.report) {
-            (Ok(()), None) => {}
-            (Ok(()), Some(folder)) => {
+            (Ok(()), Some(folder)) if !args.omit_report_path => {
                 text.push_str(&format!("report: {}\n", folder.join(PAGE).display()));
             }
+            (Ok(()), _) => {}
             (Err(error), _) if outcome.is_err() => text.push_str(&format!("{error}\n")),
             (Err(error), _) => return Err(CliError::Failed(error)),
         }
@@ -164,14 +166,22 @@ async fn measure_all(
         quorums: Vec::new(),
         disk_quorums: Vec::new(),
         others_cpu_share: None,
+        is_sampled: false,
         failure: None,
     });
     let pids = cluster.map(LocalCluster::pids).unwrap_or_default();
     let progress = BenchProgress::default();
+    // Hidden by itself where standard error is no terminal.
+    let bar = Bar(ProgressBar::new(BAR_STEPS));
+    let announce = |time: Duration| {
+        let time = HumanDuration(time.max(Duration::from_secs(1)));
+        bar.0.suspend(|| remark(&format!("measuring for about {time}; Ctrl-C ends it early")));
+    };
     tokio::select! {
-        outcome = measure(&client, &quorums, &pids, &progress, report) => outcome.map_err(CliError::Failed)?,
-        never = show_progress(&settings, &progress) => match never {},
+        outcome = measure(&client, &quorums, &pids, &progress, announce, report) => outcome.map_err(CliError::Failed)?,
+        never = show_progress(&bar.0, &progress) => match never {},
     }
+    drop(bar);
     if !settings.is_own_cluster {
         running::delete_keys(&client, &settings).await;
     }
@@ -197,33 +207,15 @@ async fn find(
     }
 }
 
-/// Shows how far a run has come, on a terminal, until it is dropped.
-async fn show_progress(settings: &Settings, progress: &BenchProgress) -> Infallible {
-    let length = match settings.length {
-        RunLength::Requests(writes) => writes,
-        RunLength::Duration(duration) => duration.as_millis() as u64,
-    };
-    // Hidden by itself where standard error is no terminal.
-    let bar = Bar(ProgressBar::new(length));
-    if let Ok(style) = ProgressStyle::with_template("{prefix} {wide_bar} {percent:>3} %  {msg}") {
-        bar.0.set_style(style);
+/// Shows how far a run has come, until it is dropped.
+async fn show_progress(bar: &ProgressBar, progress: &BenchProgress) -> Infallible {
+    if let Ok(style) = ProgressStyle::with_template("{wide_bar} {percent:>3} %  {msg:28}") {
+        bar.set_style(style);
     }
     loop {
-        let round = *progress.round.lock();
-        if let Some(round) = round {
-            let repeat = format!("{} of {}", round.repeat, settings.repeats);
-            bar.0.set_prefix(format!("quorum {}, repetition {repeat}", round.quorum));
-            let done = progress.load.done.load(Ordering::Relaxed);
-            match round.began {
-                None => bar.0.set_message("warming up"),
-                Some(began) => {
-                    bar.0.set_message(format!("{done} writes"));
-                    bar.0.set_position(match settings.length {
-                        RunLength::Requests(_) => done,
-                        RunLength::Duration(_) => (began.elapsed().as_millis() as u64).min(length),
-                    });
-                }
-            }
+        if let Some((share, activity)) = progress.now() {
+            bar.set_position((share * BAR_STEPS as f64) as u64);
+            bar.set_message(activity);
         }
         tokio::time::sleep(BAR_INTERVAL).await;
     }

@@ -31,6 +31,13 @@ impl ReportOutput {
         Ok(ReportOutput { json: json.map(Path::to_owned), folder: folder.map(Path::to_owned) })
     }
 
+    /// Returns true if writing would replace something.
+    pub(super) fn has_earlier_report(&self) -> bool {
+        let in_folder =
+            self.folder.iter().flat_map(|folder| Report::file_names().map(|name| folder.join(name)));
+        in_folder.chain(self.json.clone()).any(|path| fs::metadata(path).is_ok_and(|file| file.len() > 0))
+    }
+
     /// Writes the files. The error names the one that could not be written.
     pub(super) fn write(&self, report: &Report) -> Result<(), String> {
         let write = |path: &Path, text: &str| {

@@ -1,5 +1,7 @@
 //! The whole flow against a cluster that only pretends.
 
+use std::sync::atomic::Ordering;
+
 use clap::Parser;
 use serde_json::{Value, json};
 
@@ -72,9 +74,9 @@ async fn quorums_take_turns_and_their_repetitions_are_told_apart() {
         |_| AT_ONCE,
         async |fake| {
             let mut args = args(&fake, "--quorums 2,1");
-            args.repeats = 3;
+            args.repeats = Some(3);
             // Long enough for the load to look whether the measurement before has cancelled it.
-            args.writes = 2000;
+            args.writes = Some(2000);
             let (outcome, report) = measured(&args).await;
             outcome.unwrap();
             // The order was 2 1, 1 2, 2 1, and each measurement makes 2,005 writes.
@@ -88,6 +90,57 @@ async fn quorums_take_turns_and_their_repetitions_are_told_apart() {
             assert!(report.quorums.iter().all(|row| row.repeats.len() == 3));
             let text = report.text();
             assert!(text.starts_with("3 × 2,000 writes") && text.contains("(least–most)"), "{text}");
+        },
+    )
+    .await;
+}
+
+/// A run of two quorums without a named length, and with no time to spare.
+async fn measured_by_time(fake: &Fake) -> (Result<(), CliError>, Report) {
+    let args = BenchArgs { repeats: None, writes: None, warmup: None, writers: 1, ..args(fake, "") };
+    let (mut plan, mut report) = (args.check().unwrap(), None);
+    plan.by_time.as_mut().unwrap().total = Duration::from_millis(1);
+    (measure_all(&args, &plan, None, &mut report).await, report.unwrap())
+}
+
+/// Keeps out a comparison of a large store after each short turn.
+#[tokio::test]
+async fn a_run_by_time_reports_its_turns_and_lists_the_whole_store_once() {
+    Fake::with(
+        2,
+        |_| FakeReply::After(Duration::from_millis(1)),
+        async |fake| {
+            for store in &*fake.stores {
+                let others = (0..900).map(|n| (format!("a{n}"), json!({"value": 1, "version": 0})));
+                store.lock().data.extend(others);
+            }
+            let (outcome, report) = measured_by_time(&fake).await;
+            outcome.unwrap();
+            let json: Value = serde_json::from_str(&report.json().unwrap()).unwrap();
+            let [repeats, writes] =
+                ["repeats", "writes"].map(|name| json["settings"][name].as_u64().unwrap());
+            assert!(repeats > 3 && repeats * writes >= 100, "{repeats} × {writes}");
+            let leader = fake.stores[0].lock();
+            for row in json["quorums"].as_array().unwrap() {
+                assert_eq!(row["latency"]["count"], repeats * writes);
+                assert_eq!(row["convergence"]["keys"], leader.data.len());
+            }
+            assert!(leader.listed < 2 * leader.data.len(), "{}", leader.listed);
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_run_by_time_finds_a_difference_outside_of_its_samples() {
+    Fake::with(
+        2,
+        |_| AT_ONCE,
+        async |fake| {
+            fake.stores[2].lock().data.insert("other".into(), json!({"value": 1, "version": 0}));
+            let (outcome, report) = measured_by_time(&fake).await;
+            assert!(failure(outcome).contains("other: the leader has nothing"));
+            assert!(!report.text().contains("equals"), "{}", report.text());
         },
     )
     .await;
