@@ -12,7 +12,7 @@ fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     if env::var_os("CARGO_CFG_TARGET_OS").is_some_and(|system| system != "linux") {
         println!(
-            "cargo::error=quorate runs only on Linux. On this system, start it in containers: run `docker compose up --build` in a clone. \
+            "cargo::error=quorate runs only on Linux. On this system, start it in containers: run `docker compose build leader` and `docker compose up --wait` in a clone. \
              The client libraries in clients/ do not need Linux."
         );
     }

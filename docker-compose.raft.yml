@@ -1,6 +1,7 @@
 # Five members of raft mode on one network, reachable from this machine alone: http://127.0.0.1:9000 to 9004.
 #
-#   docker compose --file docker-compose.raft.yml up --build --detach
+#   docker compose build leader
+#   docker compose --file docker-compose.raft.yml up --wait
 #
 # The data is in one volume for each member: `down` and `up` keep it, at other addresses too, and `down --volumes` removes it.
 # n0 forms the cluster once the other four have responded that they belong to none; a member whose volume was lost, n0 too,

@@ -1,6 +1,7 @@
 # Secures the cluster of docker-compose.yml: TLS for clients and between nodes, and tokens. docs/compose.md says how to get in.
 #
-#   docker compose --file docker-compose.yml --file docker-compose.tls.yml up --build --detach
+#   docker compose build leader
+#   docker compose --file docker-compose.yml --file docker-compose.tls.yml up --wait
 #
 # The volume `secrets` holds the CA, the certificates and the file of tokens, which begins empty. All nodes can read all of it, as is
 # fitting for one machine. The nodes know each other by their certificates, so there is no CLUSTER_TOKEN.

@@ -1,6 +1,7 @@
 # A leader and five followers on one network, reachable from this machine alone: http://127.0.0.1:8000 to 8005.
 #
-#   docker compose up --build --detach
+#   docker compose build leader
+#   docker compose up --wait
 #
 # Each follower keeps its data in a volume: `restart`, and `down` and `up`, keep it, and `down --volumes` removes it. The leader has
 # no data. WRITE_QUORUM, DURABILITY, MIN_DELAY, MAX_DELAY and RESTORE_FROM belong to it alone, so a change replaces only that container.
@@ -60,6 +61,9 @@ services:
       DURABILITY: ${DURABILITY:-memory}
       MIN_DELAY: ${MIN_DELAY:-0.1ms}
       MAX_DELAY: ${MAX_DELAY:-1ms}
+      # No settings, but a common guess. The leader can only warn of what it gets.
+      MIN_DELAY_MS:
+      MAX_DELAY_MS:
       RESTORE_FROM: ${RESTORE_FROM:-}
       BACKUP_DIR_IF_UNSET: ${QUORATE_BACKUP_DIR:-}
       BACKUP_EVERY_IF_UNSET: ${QUORATE_BACKUP_EVERY:-}

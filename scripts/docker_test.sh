@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Brings the composed cluster up for real and hurts it: builds the image, writes and reads with curl, kills a follower,
+# Brings the composed cluster up for real and hurts it: builds the image, runs the README's commands, kills a follower,
 # cuts one off from the network and joins it again, restarts and kills the leader, changes the quorum. Meanwhile writers
 # write and delete, and keep an account of every answer. At the end all six nodes must be equal, with every acknowledged
 # write and none that was refused. Then a secured cluster (scripts/docker_test/tls.sh), and the five members of raft mode (scripts/docker_test/raft.sh).
@@ -9,7 +9,7 @@
 #   scripts/docker_test.sh raft        only the one of raft mode
 #   scripts/docker_test.sh tls         only the secured one
 #
-# Needs a Docker engine, curl, Python with `requests`, and `docker compose` or `docker-compose`; where no registry of images is in
+# Needs a Docker engine, curl, Python with `requests`, `docker compose` and `docker-compose`; where no registry of images is in
 # reach, also what scripts/base_images.sh needs. Image, project and ports are its own, so it runs beside a cluster that is up. Whatever
 # happens it leaves no container, network, volume or image behind. Images and layers of the build cache that were there before
 # stay: it removes what its own builds have made, by id, and lets the engine prune nothing.
@@ -357,20 +357,25 @@ fi
 
 # ---- a cluster as it should be ----------------------------------------------------------------------------------------
 
-run scripts/lib/compose.sh up --no-build --detach || fail "the cluster did not come up"
-for node in "${nodes[@]}"; do until_true 60 "$node to be healthy" is_healthy "$node"; done
-ok "all six are healthy"
-until_true 30 "the leader to be ready" is_ready leader
+# shellcheck source=scripts/docker_test/readme.sh
+. scripts/docker_test/readme.sh
+
 for node in "${nodes[@]}"; do
+  is_healthy "$node" || fail "$node is not healthy after the measurement"
   [ "$(docker top "$(container "$node")" -o pid,uid | awk 'NR > 1 && $2 == 0' | wc -l)" -eq 0 ] || fail "$node runs as root"
 done
-ok "none runs as root"
+ok "all six are healthy, and none runs as root"
+
+answer=$(docker run --rm --network none --user 1234:1235 -e ROLE=follower -e HOST=127.0.0.1 -e DATA_DIR=/data "$image" 2>&1 || true)
+[[ $answer == *'chown -R 1234:1235'* ]] || fail "a directory of another owner was rejected with $answer"
+ok "a node names the owner that its directory needs"
 
 answer=$(curl --silent --json '{"key":"greeting","value":{"text":"hello","n":1.0}}' "$(url leader)/write")
-[[ $answer == *'"version":1,"acks":3,"quorum":3,"node_id":"leader"'* ]] || fail "the first write was answered with $answer"
+[[ $answer =~ '"version":'([0-9]+)',"acks":3,"quorum":3,"node_id":"leader"' ]] || fail "a write was answered with $answer"
+version=${BASH_REMATCH[1]}
 for node in "${nodes[@]}"; do
-  answer=$(curl --silent "$(url "$node")/read?key=greeting&min_version=1")
-  [[ $answer == *'"value":{"text":"hello","n":1.0},"version":1,"node_id":"'"$node"'"'* ]] || fail "$node answered a read with $answer"
+  answer=$(curl --silent "$(url "$node")/read?key=greeting&min_version=$version")
+  [[ $answer == *'"value":{"text":"hello","n":1.0},"version":'"$version"',"node_id":"'"$node"'"'* ]] || fail "$node answered a read with $answer"
 done
 answer=$(curl --silent --json '{"key":"greeting","value":1}' "$(url follower1)/write")
 [[ $answer == *'"error":"not_leader"'* ]] || fail "a follower answered a write with $answer"
@@ -432,6 +437,7 @@ ok "a node that exits cleanly, as before a reboot, is started again"
 # ---- another quorum ---------------------------------------------------------------------------------------------------
 
 containers >"$work/containers_before"
+WRITE_QUORUM=9 run scripts/lib/compose.sh up --wait && fail "up --wait has passed a wrong setting"
 WRITE_QUORUM=5 run scripts/lib/compose.sh up --detach || fail "the quorum was not changed"
 export WRITE_QUORUM=5
 containers >"$work/containers_after"
@@ -479,10 +485,6 @@ until_true 30 "all followers to be up" is_whole
 
 # ---- the measurement --------------------------------------------------------------------------------------------------
 
-run scripts/quorum_latency.sh "$work/there" --writes 200 --warmup 20 || fail "the composed cluster was not measured"
-is_measured "$work/there" || fail "not all five quorums were measured"
-[ -n "$(container leader)" ] || fail "the measurement has taken the cluster down"
-
 export WRITE_QUORUM=
 printf '%s\n' QUORATE_BACKUP_DIR=/scheduled-backups QUORATE_BACKUP_EVERY=1s >"$work/env"
 run env --unset QUORATE_BACKUP_DIR --unset QUORATE_BACKUP_EVERY scripts/lib/compose.sh --env-file "$work/env" up --no-build --detach ||
@@ -526,13 +528,23 @@ run scripts/lib/compose.sh down --volumes || fail "the cluster did not go down"
 docker volume rm "${project}_backups" >/dev/null || fail "down has removed the volume of another compose file"
 ok "down --volumes keeps a volume that an override has named backups"
 
-# This runs `up --build`, which would compile again from any other sources.
-QUORATE_COMPOSE=$work/sources/docker-compose.yml run scripts/quorum_latency.sh "$work/own" --writes 200 --warmup 20 ||
-  fail "no cluster was started and measured"
+# This builds, and would compile again from any other sources.
+echo 'services: { leader: { environment: { MAX_DELAY: 3ms } } }' >"$work/sources/docker-compose.override.yml"
+MAX_DELAY_MS=1000 QUORATE_COMPOSE=$work/sources/docker-compose.yml \
+  run scripts/quorum_latency.sh "$work/own" --writes 50 --warmup 5 --repeats 1 || fail "no cluster was started and measured"
 is_measured "$work/own" || fail "not all five quorums were measured"
+grep -q '"max_delay_us": 3000' "$work/own/results.json" || fail "the override was ignored"
+grep -q '^warning: MAX_DELAY_MS is not a setting' "$log" || fail "MAX_DELAY_MS was ignored without a word"
 [ -z "$(container leader)" ] || fail "the measurement has left its cluster behind"
-run scripts/lib/compose.sh down --volumes || fail "the volumes were not removed"
-ok "quorum_latency.sh measures a cluster that is there, and one that it starts and takes down"
+ok "quorum_latency.sh starts a cluster with its override, warns of a mistyped delay, and takes it down"
+
+old=(env COMPOSE=docker-compose scripts/lib/compose.sh)
+run "${old[@]}" --file docker-compose.tls.yml --file "$work/docker-compose.raft.yml" config --quiet || fail "compose 1 rejects a file"
+run "${old[@]}" up --no-build --detach || fail "the cluster did not come up with compose 1"
+COMPOSE=docker-compose run scripts/quorum_latency.sh "$work/old" --writes 50 --warmup 5 --repeats 1 ||
+  fail "nothing was measured with compose 1"
+run "${old[@]}" down --volumes || fail "the volumes were not removed"
+ok "compose 1 reads the files, and runs a cluster that can be measured"
 
 # shellcheck source=scripts/docker_test/tls.sh
 . scripts/docker_test/tls.sh

@@ -8,6 +8,7 @@
 # The load is made by `quorate bench` in a container of its own on the cluster's network, quorum by quorum from 1 to the number
 # of followers that are running. A quorum-mode cluster that is up is measured as it is; where there is none, one is started for
 # the measurement and taken down after it. DIR gets report.html, its charts as SVG, and results.json.
+# Without --repeats, --writes, --duration and --rate, it takes about 20 s, or as long as 100 writes for each quorum need.
 # The keys are deleted after a successful run. Exit code 1 if a follower ends up different from the leader.
 #
 # The cluster of docker-compose.tls.yml needs QUORATE_TOKEN: a token that may write (docs/compose.md).
@@ -23,6 +24,7 @@ if [ $# -gt 0 ] && [[ $1 != -* ]]; then
   shift
 fi
 mkdir -p "$folder"
+folder=$(realpath "$folder")
 
 fail() {
   echo "$*" >&2
@@ -30,12 +32,14 @@ fail() {
 }
 
 bench=quorum-latency-$$
-is_ours=
+# The arguments of compose that undo a start by this script.
+undo=
 clean_up() {
   trap '' INT TERM
   docker container rm --force "$bench" >/dev/null 2>&1 || true
   # That fails for the network if the raft cluster is on it too.
-  if [ -n "$is_ours" ]; then "$compose" down >/dev/null 2>&1 || true; fi
+  # shellcheck disable=SC2086 # arguments, one a word
+  if [ -n "$undo" ]; then "$compose" $undo >/dev/null 2>&1 || true; fi
 }
 trap clean_up EXIT
 trap 'exit 130' INT
@@ -51,25 +55,32 @@ running() {
 
 services=$("$compose" config --services)
 grep -qx leader <<<"$services" || fail "the compose file has no leader: measure raft mode with \`quorate bench --mode raft\`"
-# By name, because the members of raft mode belong to the same project.
+# By name, because the members of raft mode and the services of an override belong to the same project.
+nodes=$(grep -E '^(leader|follower.*)$' <<<"$services")
 # shellcheck disable=SC2086 # names, one a word
-if [ -z "$(running $services)" ]; then
+if [ -z "$(running $nodes)" ]; then
   echo "no quorum-mode cluster is up: starting one for the measurement"
-  is_ours=yes
-  "$compose" up --build --detach
+  # Services that build one image at the same time can collide.
+  "$compose" build leader
+  if [ -z "$(running $services)" ]; then undo=down; else undo="rm --stop --force $nodes"; fi
+  "$compose" up --detach
 fi
 leader=$(running leader)
 [ -n "$leader" ] || fail "the leader is not running: see \`docker compose logs leader\`, and start it with \`docker compose start\`"
 
 setting() { docker inspect --format '{{range .Config.Env}}{{println .}}{{end}}' "$leader" | sed -n "s/^$1=//p"; }
 image=$(docker inspect --format '{{.Image}}' "$leader")
-network=$(docker inspect --format '{{range $name, $_ := .NetworkSettings.Networks}}{{$name}}{{end}}' "$leader")
+# An override may add networks that the followers are not on.
+networks=$(docker inspect --format '{{range $name, $_ := .NetworkSettings.Networks}}{{println $name}}{{end}}' "$leader")
+network=$(grep -m 1 '_quorate$' <<<"$networks" || head -n 1 <<<"$networks")
 
 scheme=http
-access=(--env QUORATE_TOKEN)
+options=(--env QUORATE_TOKEN --env QUORATE_OMIT_REPORT_PATH=true)
+# For the progress bar. A terminal merges the two streams.
+if [ -t 1 ] && [ -t 2 ]; then options+=(--tty); fi
 if [ -n "$(setting TLS_CERT)" ]; then
   scheme=https
-  access+=(--volumes-from "$leader:ro" --env "QUORATE_CA=$(setting QUORATE_CA)")
+  options+=(--volumes-from "$leader:ro" --env "QUORATE_CA=$(setting QUORATE_CA)")
 fi
 
 # The engine is asked, not the leader, to which a follower that is just starting is down too.
@@ -102,16 +113,19 @@ if ! docker exec "$leader" quorate health --ready >/dev/null 2>&1; then
   done
 fi
 
+# A mistyped delay spoils the measurement. The leader warns of it at its start.
+docker logs "$leader" 2>&1 | head -n 50 | grep -o '[A-Za-z_]* is not a setting[^"]*' | sort -u | sed 's/^/warning: /' >&2 || true
+
 status=0
 # Ctrl-C reaches the bench too, which ends with a report of what it has measured: that is still worth something.
 trap : INT
-docker run --name "$bench" --network "$network" --workdir /home/nonroot "${access[@]}" "$image" bench \
+docker run --name "$bench" --network "$network" --workdir /home/nonroot "${options[@]}" "$image" bench \
   --leader "$scheme://leader:5000" --report . "$@" || status=$?
 # In the container, because the directory may hold the report of an earlier run.
-if ! docker cp "$bench:/home/nonroot/report.html" - >/dev/null 2>&1; then
-  echo "nothing was measured, so there is no report" >&2
+if ! docker cp "$bench:/home/nonroot/results.json" - 2>/dev/null | grep -a '"quorum":' >/dev/null; then
+  echo "nothing was measured, so there is no new report" >&2
   exit 1
 fi
 docker cp "$bench:/home/nonroot/." "$folder" >/dev/null
-echo "the report is in $folder"
+echo "report: $folder/report.html"
 [ "$status" -eq 0 ]

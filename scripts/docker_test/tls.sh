@@ -7,7 +7,7 @@ secured=(scripts/lib/compose.sh --file "$PWD/docker-compose.tls.yml")
 ask_tls() { curl --silent --max-time 5 --cacert "$work/ca.pem" "$@"; }
 leader_tls=https://127.0.0.1:$LEADER_PORT
 
-run "${secured[@]}" up --no-build --detach || fail "the secured cluster did not come up"
+run "${secured[@]}" up --no-build --wait || fail "the secured cluster did not come up"
 run docker cp "$(container leader):/secrets/ca.pem" "$work/ca.pem" || fail "there is no CA"
 token=$("${secured[@]}" run --rm --no-deps -T tokens token new --name me --role admin 2>>"$log") || fail "no token was made"
 # Each node reads the file of tokens in its own time.
@@ -19,9 +19,8 @@ ask_tls "$leader_tls/data" | grep -q '"unauthorized"' || fail "the secured clust
 curl --silent --max-time 5 "http://127.0.0.1:$LEADER_PORT/data" | grep -q '"tls_required"' || fail "it serves plain requests"
 answer=$(ask_tls --oauth2-bearer "$token" --json '{"key":"k","value":2}' "https://127.0.0.1:$FOLLOWER1_PORT/write" || true)
 [[ $answer == *'"leader":"'"$leader_tls"'"'* ]] || fail "a follower does not name the leader's address for clients: $answer"
-until_true 30 "the secured leader to be healthy" is_healthy leader
 scripts/quorum_latency.sh "$work/denied" >"$work/denied.log" 2>&1 && fail "the secured cluster was measured without a token"
-grep -q "the report is in" "$work/denied.log" && fail "a report is announced that does not exist"
+grep -q "report.html" "$work/denied.log" && fail "a report is announced that does not exist"
 QUORATE_TOKEN=$token run scripts/quorum_latency.sh "$work/secured" --writes 200 --warmup 20 --repeats 1 || fail "the secured cluster was not measured"
 is_measured "$work/secured" || fail "not all five quorums were measured over TLS"
 QUORATE_TOKEN=$token exports_and_imports leader

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# `docker compose` or `docker-compose`, whichever is installed, on this repository's docker-compose.yml:
-# scripts/lib/compose.sh up --build --detach. COMPOSE=docker-compose insists on that one, and
+# `docker compose` or `docker-compose`, whichever is installed, on this repository's docker-compose.yml and its override:
+# scripts/lib/compose.sh up --detach. COMPOSE=docker-compose insists on that one, and
 # QUORATE_COMPOSE=docker-compose.raft.yml takes the cluster of raft mode.
 set -euo pipefail
 file=$(cd "$(dirname "$0")/../.." >/dev/null && realpath "${QUORATE_COMPOSE:-docker-compose.yml}")
@@ -16,4 +16,12 @@ if [ -z "${COMPOSE:-}" ]; then
   fi
 fi
 read -ra command <<<"$COMPOSE"
-exec "${command[@]}" --file "$file" "$@"
+command+=(--file "$file")
+# With --file, compose does not look for an override itself.
+for override in "${file%/*}"/{compose,docker-compose}.override.{yml,yaml}; do
+  if [[ $file == */docker-compose.yml && -f $override ]]; then
+    command+=(--file "$override")
+    break
+  fi
+done
+exec "${command[@]}" "$@"

@@ -35,7 +35,13 @@ conda_run() {
 
 need_docker() {
   docker info >/dev/null
-  docker compose version >/dev/null 2>&1 || need docker-compose
+  # Debian 12 has only compose 1.
+  need docker-compose
+  if ! docker compose version >/dev/null 2>&1; then
+    local version=5.5.1
+    conda_run docker-compose "$version" version
+    install -D --target-directory "${DOCKER_CONFIG:-$HOME/.docker}/cli-plugins" "$target/docker-compose-$version/bin/docker-compose"
+  fi
   need curl
   # Makes the base images where none can be pulled.
   need mmdebstrap

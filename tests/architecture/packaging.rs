@@ -31,7 +31,8 @@ fn check_environment(file: &str, known: &[&str]) -> Vec<String> {
 #[test]
 fn containers_are_given_settings_that_there_are() {
     let mut known: Vec<&str> = SETTINGS.iter().map(|setting| setting.name).collect();
-    assert_eq!(check_environment(&read("docker-compose.yml"), &known), Vec::<String>::new());
+    let warned_of = [&known[..], &["MIN_DELAY_MS", "MAX_DELAY_MS"]].concat();
+    assert_eq!(check_environment(&read("docker-compose.yml"), &warned_of), Vec::<String>::new());
     known.push("QUORATE_URL");
     assert_eq!(check_environment(&read("docker-compose.raft.yml"), &known), Vec::<String>::new());
     assert_eq!(check_environment(&read("Dockerfile"), &known), Vec::<String>::new());

@@ -279,7 +279,7 @@ fn the_first_screen_of_the_readme_is_true() {
     // Each block can be pasted: a command that keeps the terminal ends it.
     // scripts/docker_test.sh runs the commands that need Docker.
     let [
-        "docker compose up --build --detach\n",
+        "docker compose build leader\ndocker compose up --wait\n",
         session,
         "scripts/quorum_latency.sh --writers 1\n",
         "cargo install --locked --path .\nquorate cluster\n",
