@@ -1,6 +1,6 @@
 # Five members of raft mode on one network, reachable from this machine alone: http://127.0.0.1:9000 to 9004.
 #
-#   docker compose build leader
+#   docker compose --file docker-compose.raft.yml build n0
 #   docker compose --file docker-compose.raft.yml up --wait
 #
 # The data is in one volume for each member: `down` and `up` keep it, at other addresses too, and `down --volumes` removes it.

@@ -62,8 +62,13 @@ if [ -z "$(running $nodes)" ]; then
   echo "no quorum-mode cluster is up: starting one for the measurement"
   # Services that build one image at the same time can collide.
   "$compose" build leader
-  if [ -z "$(running $services)" ]; then undo=down; else undo="rm --stop --force $nodes"; fi
-  "$compose" up --detach
+  if [ -z "$(running $services)" ]; then
+    undo=down
+    "$compose" up --detach
+  else
+    undo="rm --stop --force $nodes"
+    "$compose" up --detach $nodes
+  fi
 fi
 leader=$(running leader)
 [ -n "$leader" ] || fail "the leader is not running: see \`docker compose logs leader\`, and start it with \`docker compose start\`"

@@ -56,7 +56,7 @@ pub(crate) struct Report {
     pub disk_quorums: Vec<QuorumFigures>,
     /// The share (0 to 1) of all cores that other processes used: during the run, or around it if the cluster is not its own.
     pub others_cpu_share: Option<f64>,
-    /// The whole stores were compared only at the end, and a sample after each turn.
+    /// The whole stores are compared only at the end, and a sample after each turn.
     #[serde(skip)]
     pub is_sampled: bool,
     /// Why it did not come to its end, if so.
@@ -74,7 +74,7 @@ pub(crate) struct QuorumFigures {
     pub quantiles_us: Vec<(f64, f64)>,
     /// Successful writes a second.
     pub writes_per_s: f64,
-    /// From the first write to the last answer.
+    /// From the first write to the last answer; in short turns, the mean time for which a writer was busy.
     pub seconds: f64,
     /// The repetitions one by one, without those in which no write succeeded.
     pub repeats: Vec<RepeatFigures>,
@@ -115,6 +115,8 @@ pub(super) struct Round {
     pub nodes_cpu: Option<Duration>,
     pub delay: Option<Injected>,
     pub convergence: Convergence,
+    /// Only a sample of the keys was compared.
+    pub is_sampled: bool,
 }
 
 impl Round {
@@ -249,7 +251,13 @@ mod tests {
             let mut load = LoadFigures { elapsed: Duration::from_secs(1), ..LoadFigures::default() };
             ms.iter().for_each(|ms| load.latency.record(Duration::from_millis(*ms)));
             let convergence = Convergence::Equal { keys: 1, version: 1, waited_ms: 1.0 };
-            Round { load, nodes_cpu: Some(Duration::from_millis(10)), delay: None, convergence }
+            Round {
+                load,
+                nodes_cpu: Some(Duration::from_millis(10)),
+                delay: None,
+                convergence,
+                is_sampled: false,
+            }
         };
         let figures = QuorumFigures::of(2, None, &[round(&[1, 1, 9]), round(&[]), round(&[4, 5])]).unwrap();
         assert_eq!((figures.latency.unwrap().count, figures.writes_per_s), (5, 5.0 / 3.0));

@@ -88,7 +88,7 @@ pub(crate) async fn measure(
             break;
         }
     }
-    if turns.has_sampled {
+    if results.is_sampled() {
         progress.compare();
         results.conclude(last, converge(client, &settings, Scope::Store).await)?;
     }
@@ -117,6 +117,10 @@ struct Results<'a> {
 }
 
 impl Results<'_> {
+    fn is_sampled(&self) -> bool {
+        self.rounds.iter().flatten().any(|round| round.is_sampled)
+    }
+
     /// Fails if the last turn of this case ends the run.
     fn check(&self, case: usize) -> Result<(), String> {
         let (quorum, rounds) = (self.quorums[case % self.quorums.len()], &self.rounds[case]);
@@ -133,7 +137,6 @@ impl Results<'_> {
 
     /// Adds the comparison of the whole stores, which came after the turn of the case `last`.
     fn conclude(&mut self, last: usize, whole: Convergence) -> Result<(), String> {
-        self.report.is_sampled = true;
         for round in self.rounds.iter_mut().filter_map(|rounds| rounds.last_mut()) {
             let both = Convergence::sum(&[round.convergence.clone(), whole.clone()]);
             round.convergence = both.unwrap_or_else(|| whole.clone());
@@ -144,6 +147,7 @@ impl Results<'_> {
 
 impl Drop for Results<'_> {
     fn drop(&mut self) {
+        self.report.is_sampled = self.is_sampled();
         let figures = |rounds: &[Vec<Round>]| {
             let of_quorums = self.quorums.iter().copied().zip(rounds);
             let ideal = |quorum| ideal_of(&self.report.settings, quorum);

@@ -37,8 +37,6 @@ pub(super) struct Turns<'a> {
     progress: &'a BenchProgress,
     /// The connections of short turns. With new ones for each, many writers would use up the ports.
     kept: Option<Load>,
-    /// A turn was followed by the comparison of a sample only.
-    pub has_sampled: bool,
 }
 
 impl<'a> Turns<'a> {
@@ -48,14 +46,7 @@ impl<'a> Turns<'a> {
         pids: &'a [u32],
         progress: &'a BenchProgress,
     ) -> Result<Turns<'a>, String> {
-        Ok(Turns {
-            client,
-            address: reachable(leader).await?,
-            pids,
-            progress,
-            kept: None,
-            has_sampled: false,
-        })
+        Ok(Turns { client, address: reachable(leader).await?, pids, progress, kept: None })
     }
 
     /// Writes for `time`, in no figure of the report, and returns how long a write of the cases takes.
@@ -84,18 +75,28 @@ impl<'a> Turns<'a> {
     ) -> Result<Round, String> {
         self.progress.begin_turn(case.quorum, repeat);
         let before = health::fetch(self.client, &settings.leader).await?;
-        let (load, nodes_cpu) = self.write(settings, case, repeat).await?;
-        self.has_sampled |=
+        let (mut load, nodes_cpu) = self.write(settings, case, repeat).await?;
+        // At the end, writers are idle until the last one is done. In a short turn, that would lower the rate.
+        if let (Some(_), Some(mean), 0) = (settings.time_plan, load.latency.mean(), load.errors.count()) {
+            load.elapsed = mean.mul_f64(load.latency.count() as f64 / settings.writers as f64);
+        }
+        let is_sampled =
             settings.time_plan.is_some() || before.store.is_some_and(|store| store.bytes > SMALL_STORE_BYTES);
         // To compare a key costs less than to write it, so a sample takes less time than its turn.
-        let scope = if self.has_sampled { Scope::Sample(load.latency.count()) } else { Scope::Store };
+        let scope = if is_sampled { Scope::Sample(load.latency.count()) } else { Scope::Store };
         let convergence = converge(self.client, settings, scope).await;
         // After convergence: by then the slowest followers' delays have been counted too.
         let delays_after = match convergence {
             Convergence::NotReached { .. } => None,
             _ => health::fetch(self.client, &settings.leader).await?.delays,
         };
-        Ok(Round { load, nodes_cpu, delay: health::injected(before.delays, delays_after), convergence })
+        Ok(Round {
+            load,
+            nodes_cpu,
+            delay: health::injected(before.delays, delays_after),
+            convergence,
+            is_sampled,
+        })
     }
 
     /// Returns the figures of the writes after the warm-up, and the CPU time of the nodes.

@@ -110,7 +110,7 @@ fn folded(title: &str, content: &Markup) -> Markup {
 fn verdict(report: &Report) -> Markup {
     let rows = [&report.quorums[..], &report.disk_quorums].concat();
     let differs = rows.iter().any(|row| matches!(row.convergence, Convergence::Different { .. }));
-    let (state, headline, detail) = match (&report.failure, equality(&rows, report.is_sampled)) {
+    let (state, headline, detail) = match (&report.failure, equality(&rows, report)) {
         (None, Some(equal)) => ("good", "Consistent", format!("Checked that {equal}.")),
         (failure, _) => (
             "bad",

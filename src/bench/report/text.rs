@@ -41,7 +41,7 @@ impl Report {
                 text.push_str(&format!("quorum {quorum}: {}\n", describe_problem(open_loop)));
             }
         }
-        if let Some(line) = equality(quorums, self.is_sampled) {
+        if let Some(line) = equality(quorums, self) {
             text.push_str(&line);
             text.push('\n');
         }
@@ -161,7 +161,7 @@ pub(super) fn least_and_most(row: &QuorumFigures, of: fn(&RepeatFigures) -> f64)
 }
 
 /// That all followers equal the leader, if they do after each quorum.
-pub(super) fn equality(rows: &[QuorumFigures], is_sampled: bool) -> Option<String> {
+pub(super) fn equality(rows: &[QuorumFigures], report: &Report) -> Option<String> {
     let mut slowest_ms: f64 = 0.0;
     let mut last = None;
     for row in rows {
@@ -169,7 +169,11 @@ pub(super) fn equality(rows: &[QuorumFigures], is_sampled: bool) -> Option<Strin
         slowest_ms = slowest_ms.max(waited_ms);
         last = Some(keys);
     }
-    let scope = if is_sampled { "; a sample each time, and all at the end" } else { "" };
+    let scope = match (report.is_sampled, &report.failure) {
+        (false, _) => "",
+        (true, None) => "; a sample each time, and all at the end",
+        (true, Some(_)) => "; only a sample, because the run ended early",
+    };
     Some(format!(
         "every follower equals the leader after each quorum: {} keys, values and versions (waited at most {} ms){scope}",
         thousands(last? as f64),
@@ -258,6 +262,12 @@ the load took 0.02 s CPU, 10.0 µs a write; all nodes together 0.05 s, 25.0 µs 
                 assert_eq!(text.contains("used 47 % of this machine"), is_warned, "{text}");
             }
         }
+    }
+
+    #[test]
+    fn the_sample_of_an_interrupted_run_is_called_one() {
+        let report = Report { is_sampled: true, failure: Some("interrupted".into()), ..report(vec![row(1)]) };
+        assert!(report.text().contains("only a sample"), "{}", report.text());
     }
 
     #[test]

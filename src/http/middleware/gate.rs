@@ -14,7 +14,7 @@ use axum::http::header::{ALLOW, CACHE_CONTROL, CONTENT_LENGTH, EXPECT, HOST};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
 use axum::response::{IntoResponse, Response};
 use futures::FutureExt;
-use futures::future::Either;
+use futures::future::{Either, select};
 use tower::{Layer, Service, service_fn};
 use tower_http::cors::CorsLayer;
 use tracing::Level;
@@ -223,7 +223,8 @@ impl Respond for Gate {
             && operation.is_some()
             && auth::principal(api, access, &request) == required
         {
-            start.await;
+            // A node that stops would soon close a connection whose body is unread, and leave the outcome unknown.
+            select(start, api.tasks.stopping().boxed()).await;
         }
         let mut response = match checked {
             Err(failure) => failure.closing().into_response(),

@@ -398,7 +398,7 @@ fn a_long_bench_says_so_and_its_interruption_keeps_the_earlier_report() {
     let directory = tempfile::tempdir().unwrap();
     let page = directory.path().join("report.html");
     std::fs::write(&page, "earlier").unwrap();
-    let line = "bench --follower-count 1 --writers 1 --max-delay 1s --writes 10000 --report .";
+    let line = "bench --follower-count 1 --writers 1 --max-delay 1s --writes 10000 --report . --json new";
     let mut command = quorate(&Vec::from_iter(line.split(' ')), &[]);
     let mut bench = command.current_dir(&directory).stderr(Stdio::piped()).spawn().unwrap();
     let mut said = BufReader::new(bench.stderr.take().unwrap()).lines();
@@ -407,6 +407,7 @@ fn a_long_bench_says_so_and_its_interruption_keeps_the_earlier_report() {
     assert_eq!(exit_code(&mut bench), 1);
     assert_eq!(first.unwrap().unwrap(), "measuring for about 4 hours; Ctrl-C ends it early");
     assert_eq!(std::fs::read_to_string(page).unwrap(), "earlier");
+    assert!(std::fs::read_to_string(directory.path().join("new")).unwrap().contains("interrupted"));
 }
 
 /// Keeps out a bench that overwrites a user's key `bench-0`, and one that has no ideal for a running cluster.

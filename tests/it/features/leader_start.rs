@@ -2,6 +2,7 @@
 
 use std::thread;
 
+use crate::support::command::text_of;
 use crate::support::processes::{Cluster, until};
 
 /// Keeps out a sweep over `WRITE_QUORUM` whose first writes all get 503.
@@ -63,4 +64,20 @@ fn the_probes_do_not_wait_for_the_start() {
         read if read.status == 200 => Ok(()),
         read => Err(format!("{read:?}")),
     });
+}
+
+/// Keeps out a closed connection, after which a client cannot know that nothing was stored.
+#[test]
+fn a_leader_that_is_stopped_rejects_the_writes_that_wait() {
+    let mut cluster = Cluster::start(1, 1, &[("RECOVERY_WAIT", "30s")]);
+    cluster.kill(&[0, 1]);
+    cluster.restart(&[0]);
+    let leader = &cluster.nodes[0];
+    until("it responds", || leader.get("/health"));
+    let mut write = leader.begin_write(r#"{"key":"k","value":1}"#);
+    // Connections are accepted in order.
+    assert_eq!(leader.get("/ready").unwrap().status, 503);
+    leader.terminate();
+    let response = text_of(&mut write);
+    assert!(response.starts_with("HTTP/1.1 503"), "{response}");
 }

@@ -43,7 +43,8 @@ pub(crate) async fn run(args: BenchArgs) -> Result<(), CliError> {
 /// Runs it and writes its files. What is to be printed, however it ends, is in `text`.
 async fn bench(args: BenchArgs, text: &mut String) -> Result<(), CliError> {
     let plan = args.check().map_err(CliError::Usage)?;
-    let output = ReportOutput::open(args.json.as_deref(), args.report.as_deref()).map_err(CliError::Usage)?;
+    let mut output =
+        ReportOutput::open(args.json.as_deref(), args.report.as_deref()).map_err(CliError::Usage)?;
     let mut interrupt = StopSignals::catch()?;
     // Outlives the nodes that write there.
     let data = (args.mode == Mode::Raft || args.durability.is_some())
@@ -79,11 +80,10 @@ async fn bench(args: BenchArgs, text: &mut String) -> Result<(), CliError> {
         }
         if !report.quorums.is_empty() {
             text.push_str(&format!("{}\n", report.text().trim_end()));
-        } else if output.has_earlier_report() {
-            remark("nothing was measured, so the earlier report stays");
-            return outcome;
+        } else if outcome == Err(interrupted()) {
+            output.keep_earlier();
         }
-        match (output.write(&report), &args.report) {
+        match (output.write(&report), &output.folder) {
             (Ok(()), Some(folder)) if !args.omit_report_path => {
                 text.push_str(&format!("report: {}\n", folder.join(PAGE).display()));
             }

@@ -15,7 +15,7 @@ const PROBE: &str = ".quorate-report";
 /// The file and the folder that were asked for beside the table.
 pub(super) struct ReportOutput {
     json: Option<PathBuf>,
-    folder: Option<PathBuf>,
+    pub folder: Option<PathBuf>,
 }
 
 impl ReportOutput {
@@ -31,11 +31,11 @@ impl ReportOutput {
         Ok(ReportOutput { json: json.map(Path::to_owned), folder: folder.map(Path::to_owned) })
     }
 
-    /// Returns true if writing would replace something.
-    pub(super) fn has_earlier_report(&self) -> bool {
-        let in_folder =
-            self.folder.iter().flat_map(|folder| Report::file_names().map(|name| folder.join(name)));
-        in_folder.chain(self.json.clone()).any(|path| fs::metadata(path).is_ok_and(|file| file.len() > 0))
+    /// Leaves out the places that hold an earlier report.
+    pub(super) fn keep_earlier(&mut self) {
+        let has_content = |path: &Path| fs::metadata(path).is_ok_and(|file| file.len() > 0);
+        self.json.take_if(|path| has_content(path));
+        self.folder.take_if(|folder| Report::file_names().any(|name| has_content(&folder.join(name))));
     }
 
     /// Writes the files. The error names the one that could not be written.

@@ -123,6 +123,9 @@ async fn a_run_by_time_reports_its_turns_and_lists_the_whole_store_once() {
             let leader = fake.stores[0].lock();
             for row in json["quorums"].as_array().unwrap() {
                 assert_eq!(row["latency"]["count"], repeats * writes);
+                let busy_us =
+                    row["writes_per_s"].as_f64().unwrap() * row["latency"]["mean_us"].as_f64().unwrap();
+                assert!((busy_us - 1e6).abs() < 10.0, "idle time counts: {row}");
                 assert_eq!(row["convergence"]["keys"], leader.data.len());
             }
             assert!(leader.listed < 2 * leader.data.len(), "{}", leader.listed);
