@@ -17,7 +17,13 @@ fn doubled_slashes_are_merged_unless_they_name_stored_keys() {
                 for read in [path, "/v1/kv/a/b"] {
                     assert_eq!(ask(node, &format!("GET {read}?raw"), "").body, path);
                 }
-                done(node, &format!("DELETE {path}{query}"), "");
+                if query.is_empty() || path == "/v1/kv//a/b" {
+                    done(node, &format!("DELETE {path}{query}"), "");
+                } else {
+                    assert_eq!(ask(node, &format!("DELETE {path}{query}"), "").status, 400, "{path}");
+                    assert_eq!(ask(node, "GET /v1/kv/a/b?raw", "").body, path);
+                    done(node, "DELETE /v1/kv/a/b", "");
+                }
             }
         }
         assert!(done(node, "PUT /v1//session/create", "")["ID"].is_string());

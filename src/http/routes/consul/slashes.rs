@@ -52,9 +52,11 @@ impl Call {
         if caller.narrow(single).is_err() {
             return Ok(true);
         }
-        // `app/$UNSET/` must not become all of `app/`.
-        let would_widen =
-            head.method == Method::DELETE && parameters.has("recurse") && head.uri.path().ends_with("//");
+        // `app/$UNSET/` must not become all of `app/`, nor `app/$UNSET/db` another tree. A leading slash is a habit.
+        let path = head.uri.path();
+        let key = path.strip_prefix("/v1/kv").unwrap_or(path).trim_start_matches('/');
+        let has_gap = key.contains("//") || path.ends_with("//");
+        let would_widen = head.method == Method::DELETE && parameters.has("recurse") && has_gap;
         // A caller learns nothing about the trees of others.
         if !caller.sees(literal) {
             return Ok(would_widen);
@@ -70,8 +72,8 @@ impl Call {
         }
         if would_widen && caller.sees(single) && has_keys(single) {
             return Err(ApiError::invalid(format!(
-                "the path ends with a doubled slash, and nothing was deleted: to delete all keys that begin \
-                 with {single:?}, end it with one"
+                "the path has a doubled slash, and nothing was deleted: to delete all keys that begin \
+                 with {single:?}, write single ones"
             )));
         }
         Ok(would_widen)
