@@ -18,7 +18,7 @@ use utoipa::ToSchema;
 
 use crate::config::parse_duration;
 use crate::input::{Content, to_utf8};
-use crate::store::{ClientTransaction, OpLeases, Transaction};
+use crate::store::{ClientTransaction, OpLeases, Transaction, value_or_bytes};
 use crate::wire::Epoch;
 
 /// How a condition is sent.
@@ -43,7 +43,7 @@ pub(crate) struct WriteBody<'a> {
     /// Any JSON; it is kept and given back as the exact text that was sent. A write needs this or `value_base64`.
     #[schema(value_type = Option<serde_json::Value>)]
     pub(crate) value: Option<&'a RawValue>,
-    /// Bytes, in a write without `value`.
+    /// Bytes, in a write whose `value` is missing or null.
     pub(crate) value_base64: Option<Cow<'a, str>>,
     /// It belongs in the query. Releases accept any such field, so it is not rejected.
     #[schema(ignore)]
@@ -89,8 +89,11 @@ impl<'de> Visitor<'de> for WriteBodyVisitor {
             }
         }
         // Up to 0.3.0 it is an unknown field, which a body may have with any content.
-        let value_base64 = match (value, &*bytes) {
-            (None, [bytes]) => serde_json::from_str(bytes.get()).ok().map(|Text(text)| text),
+        let value_base64 = match (value.map(RawValue::get), &*bytes) {
+            (None | Some("null"), [bytes]) => {
+                let text = serde_json::from_str(bytes.get()).ok().map(|Text(text)| text);
+                text.filter(|text| value.is_none() || value_or_bytes(None, Some(text)).is_ok())
+            }
             _ => None,
         };
         Ok(WriteBody {

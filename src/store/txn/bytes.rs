@@ -58,15 +58,17 @@ impl Transaction {
     }
 }
 
-/// The value that one of the two fields gives, if any does.
+/// The value that one of the two fields gives, if any does. A struct that has both sends `null` for the other.
 pub(crate) fn value_or_bytes(
     value: Option<Value>,
     value_base64: Option<&str>,
 ) -> Result<Option<Value>, String> {
     match (value, value_base64) {
         (value, None) => Ok(value),
-        (None, Some(text)) => Ok(Some(Value::from_json_text(&envelope::wrap(&decode(text)?)))),
-        (Some(_), Some(_)) => Err("`value` and `value_base64` exclude each other: send one of them".into()),
+        (Some(value), Some(_)) if value.as_str() != "null" => {
+            Err("`value` and `value_base64` exclude each other: send one of them".into())
+        }
+        (_, Some(text)) => Ok(Some(Value::from_json_text(&envelope::wrap(&decode(text)?)))),
     }
 }
 
