@@ -29,7 +29,8 @@ use crate::input;
 use crate::store::{PROBE_PREFIX, Ttl, is_reserved};
 pub(super) use lines::ExportWriter;
 pub(super) use notes::Notes;
-pub(super) use values::{has_session, is_lock, may_be_lock};
+use values::is_lock;
+pub(super) use values::{has_session, is_held_lock, may_be_lock};
 
 /// Bytes at the start of the input that decide its format.
 const HEAD_BYTES: u64 = 64 << 10;

@@ -24,11 +24,21 @@ fn lock_of(json: &[u8]) -> Option<(String, usize)> {
 }
 
 /// Whether it is exactly what our clients write for a lock. A key that is known to have no TTL is none.
-pub(in crate::cli) fn is_lock(json: &str) -> bool {
-    let is_hex = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-    let is_random = |id: &str| matches!(id.len(), 16 | 32) && id.bytes().all(is_hex);
+pub(super) fn is_lock(json: &str) -> bool {
     json.contains("holder")
         && lock_of(json.as_bytes()).is_some_and(|(id, count)| count == 2 && is_random(&id))
+}
+
+/// The same for a key that an import would overwrite, where a mistake makes a second holder. Other clients may
+/// have a UUID as their `id`.
+pub(in crate::cli) fn is_held_lock(json: &str) -> bool {
+    json.contains("holder")
+        && lock_of(json.as_bytes())
+            .is_some_and(|(id, count)| count == 2 && is_random(&id.replace('-', "").to_ascii_lowercase()))
+}
+
+fn is_random(id: &str) -> bool {
+    matches!(id.len(), 16 | 32) && id.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
 /// Whether it has the fields of a lock, as other data may too. A Consul dump has them as text.

@@ -71,8 +71,9 @@ fn import_in_a_race(leader: &Process, file: &str, value: &'static str) -> (i32, 
 #[test]
 fn a_lock_that_is_acquired_during_an_import_stays_but_data_is_overwritten() {
     in_both_modes(&[], |leader, _| {
-        let lock = r#"{"holder":"h","id":"0123456789abcdef"}"#;
-        for file in ["raced=x", "a=1\nraced=x\nb=1"] {
+        let own = r#"{"holder":"h","id":"0123456789abcdef"}"#;
+        let with_uuid = r#"{"holder":"h","id":"123E4567-e89b-42d3-a456-426614174000"}"#;
+        for (file, lock) in [("raced=x", own), ("a=1\nraced=x\nb=1", own), ("raced=x", with_uuid)] {
             let (code, stderr) = import_in_a_race(leader, file, lock);
             assert_eq!(contents(leader)["raced"], lock, "{stderr}");
             assert!(code == 0 && stderr.contains("\"raced\": left alone"), "{stderr}");

@@ -13,7 +13,7 @@ use super::spool::{Put, Spool, store_bytes};
 use crate::cli::CliError;
 use crate::cli::bulk::{Session, progress};
 use crate::cli::commands::kv::AckOptions;
-use crate::cli::formats::{Format, has_session, is_lock, may_be_lock};
+use crate::cli::formats::{Format, has_session, is_held_lock, may_be_lock};
 use crate::cli::target::{Effect, NodeRequest, QueryParams, Retry, parse};
 use crate::config::format_size;
 use crate::store::consul::Item;
@@ -68,7 +68,7 @@ impl Planner<'_> {
                 Some(json) if has_session(json) => Action::Held,
                 Some(json) => match self.lifetimes.of(&put.key, version).await? {
                     Lifetime::Leased => Action::Held,
-                    Lifetime::MayExpire if is_lock(json) => Action::Held,
+                    Lifetime::MayExpire if is_held_lock(json) => Action::Held,
                     Lifetime::MayExpire if may_be_lock(json) => {
                         warning = Some("its value in the cluster is taken for data, but may be a lock");
                         Action::Write
