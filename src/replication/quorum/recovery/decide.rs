@@ -226,7 +226,8 @@ fn check_overlooked(answers: &Answers, lineage: &[(Epoch, u64)], data_epoch: Epo
             "an earlier leader began with directories that had been replaced, and without the writes at {holding}"
         ),
         format!(
-            "To keep those, mount the newer directories again. To give them up, {}",
+            "Either way loses writes, so first run `quorate backup FILE --allow-stale` at a follower of each side. To keep \
+             those and lose the ones made since, mount the newer directories again. To give them up, {}",
             force_recovery(data_epoch)
         ),
     );
