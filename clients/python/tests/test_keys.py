@@ -175,6 +175,12 @@ def test_an_update_keeps_the_expiry_or_the_lease(store, key):
     assert store.get(key) is None
 
 
+def test_an_update_with_keep_ttl_begins_a_window_and_does_not_extend_it(store, key):
+    assert store.update(key, str, ttl=600, keep_ttl=True).ttl == 600
+    assert 300 < store.update(key, str, ttl="1h", keep_ttl=True).ttl < 700
+    assert 300 < store.get(key).ttl < 700
+
+
 def test_a_key_expires_although_it_is_updated_all_the_time(store, key):
     store.put(key, "first", ttl=1.2)
     until(lambda: store.update(key, lambda value: value or "second").value == "second")

@@ -163,6 +163,7 @@ def update(
     *,
     ttl: Duration | None = None,
     lease: HasId | str | None = None,
+    keep_ttl: bool = False,
     quorum: Quorum | None = None,
     durability: Durability | None = None,
     timeout: Duration | None = None,
@@ -175,6 +176,8 @@ def update(
     Without `ttl` and `lease`, the key keeps its expiry or its lease. If it ends during the call, it is created with its
     lease if that lives, or else the TTL that it had left, at least 1 s. A key that was missing from the start is
     created without a TTL. At nodes up to 0.4.0 each update leaves at least 1 s, so frequent ones keep a key alive.
+
+    With `keep_ttl`, `ttl` or `lease` applies only to a key that has neither, as in `put`.
 
     A `timeout` covers all rounds. Without one, each request has that of the client.
     """
@@ -212,7 +215,10 @@ def update(
             value = yield Await(value)
         try:
             if not keeps_expiry:
-                return (yield from swap(found, value, ttl=ttl, lease=lease))
+                entry = yield from swap(found, value, ttl=ttl, lease=lease, keep_ttl=keep_ttl)
+                if keep_ttl and (is_leased or left is not None):
+                    return replace(entry, ttl=None if left is None else max(read_at + left - now(), 0))
+                return entry
             if last_lease and not found:
                 return (yield from swap(found, value, lease=last_lease))
             if left is None and not is_leased:
