@@ -76,6 +76,8 @@ def test_a_lock_that_another_one_has_taken_is_lost_and_left_alone(store, key):
     store.delete(key)
     with lock:
         assert not lock.lost.is_set()
+        with pytest.raises(RuntimeError, match="in use"):
+            lock.acquire()
         store.delete(key)
     assert lock.lost.is_set(), "the release has found it gone"
 
@@ -247,5 +249,54 @@ def test_a_holder_does_not_wait_for_itself_nor_for_a_cancelled_task(cluster, key
                 assert lock.owned()
             assert await lock.acquire(False)
             await lock.release()
+
+    asyncio.run(main())
+
+
+@one_mode
+def test_the_end_of_a_block_releases_only_its_own_turn(cluster, key):
+    with Client(cluster.urls, timeout=PATIENCE) as store, ThreadPoolExecutor(1) as other:
+        lock = store.lock(key, ttl=600)
+        for begin, end in [(lock.acquire, lock.release), (lock.__enter__, lock.__exit__)]:
+            with lock:
+                lock.release()
+                other.submit(begin).result()
+            assert lock.owned() and lock.locked()
+            # Any thread may end it.
+            end()
+            assert not lock.locked()
+        with lock:
+            lock.release()
+            lock.acquire()
+        assert not lock.locked()
+
+
+@one_mode
+def test_tasks_share_a_lock_object_with_early_releases_and_timeouts(cluster, key):
+    async def early(lock):
+        async with lock:
+            await lock.release()
+            while not lock.owned():
+                await asyncio.sleep(0.001)
+
+    async def after(lock, task):
+        async with lock:
+            await task
+            assert lock.owned()
+
+    async def timed(lock):
+        await asyncio.wait_for(lock.acquire(), PATIENCE)
+        await lock.release()
+
+    async def main():
+        async with asyncio.timeout(PATIENCE), AsyncClient(cluster.urls, timeout=PATIENCE) as store:
+            lock = store.lock(key, ttl=600)
+            await asyncio.create_task(after(lock, asyncio.create_task(early(lock))))
+            await asyncio.create_task(lock.acquire())
+            done, waiting = await asyncio.wait([asyncio.create_task(timed(lock))], timeout=0.01)
+            assert not done
+            await lock.release()
+            await waiting.pop()
+            assert not await lock.locked()
 
     asyncio.run(main())

@@ -8,7 +8,7 @@ from typing import Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar,
 from ._base import BaseClient, BaseHeld, BaseLease, BaseLock, describe
 from ._core import election, kv, lease, lock, txn
 from ._core.fork import PerProcess
-from ._core.hold import Hold
+from ._core.hold import Hold, log
 from ._core.session import Session
 from ._core.steps import Steps, Stop, Stopped, public_errors
 from ._core.watch import Changes, Feed
@@ -218,11 +218,16 @@ class _Held(BaseHeld[H]):
         return self._worker
 
     async def __aenter__(self) -> Self:
-        await self.acquire()
+        await self._acquire(hold := self._new_hold())
+        self._blocks.get()[hold] = asyncio.current_task()
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self.release()
+        if self._end_block(self._hold, asyncio.current_task()):
+            await self.release()
+
+    def _has_ended(self, caller: object) -> bool:
+        return isinstance(caller, asyncio.Task) and caller.done()
 
 
 class AsyncLock(_Held[lock.LockHold], BaseLock):
@@ -232,6 +237,11 @@ class AsyncLock(_Held[lock.LockHold], BaseLock):
         """See `Lock.acquire`. A waiter that is cancelled leaves the queue."""
         hold = self._new_hold()
         is_limited = hold.limit_wait(blocking, timeout)
+        if not (is_limited or self._hold.stop.is_set) and self._has_ended(self._line.get().get(self._hold)):
+            if self._hold in self._blocks.get():
+                raise RuntimeError(f"this object for the {hold} is in use: release it first")
+            # Tasks that share it under `asyncio.wait_for` look just like one that waits for itself.
+            log.warning("waiting for the %s, which a task that has ended has acquired with this object", hold)
         try:
             await self._acquire(hold)
         except LockHeld:

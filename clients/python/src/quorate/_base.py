@@ -78,6 +78,8 @@ class BaseHeld(Generic[H]):
         self._hold.stop.set()
         # Each acquisition with its caller, the present one first. Without a mutex, so a signal handler may release.
         self._line = PerProcess(dict[H, object])
+        # The same for the `with` blocks that have not ended, even if they have released early.
+        self._blocks = PerProcess(dict[H, object])
 
     def owned(self) -> bool:
         """Whether this object has acquired it in this process, and has neither released nor lost it."""
@@ -96,6 +98,20 @@ class BaseHeld(Generic[H]):
 
     def _begin(self, hold: H, on_lost: Callable[[], None]) -> None:
         self._hold.on_lost, hold.on_lost, self._hold = lambda: None, on_lost, hold
+
+    def _end_block(self, present: H, caller: object) -> bool:
+        """Returns whether the block has the present acquisition. After an early release, another caller may."""
+        blocks = self._blocks.get()
+        begun = blocks.copy()
+        # A block may end in another thread or task than it began in.
+        own = next((hold for hold in reversed(begun) if begun[hold] is caller), next(iter(begun), present))
+        blocks.pop(own, None)
+        holder = self._line.get().get(present)
+        return own is present or (present not in begun and (holder is caller or self._has_ended(holder)))
+
+    def _has_ended(self, caller: object) -> bool:
+        """Whether it was a task that has acquired for another one, as under `asyncio.wait_for`."""
+        return False
 
     def _leave(self, hold: H) -> None:
         line = self._line.get()

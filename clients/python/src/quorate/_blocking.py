@@ -222,10 +222,14 @@ class _Held(BaseHeld[H]):
 
     def __enter__(self) -> Self:
         self.acquire()
+        self._blocks.get()[self._hold] = threading.current_thread()
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.release()
+        # Once the block's own acquisition is released, the next one may begin at any moment.
+        hold = self._hold
+        if self._end_block(hold, threading.current_thread()) and not hold.stop.is_set:
+            self.release()
 
 
 class Lock(_Held[lock.LockHold], BaseLock):
@@ -234,8 +238,10 @@ class Lock(_Held[lock.LockHold], BaseLock):
     The event `lost` is set if the key is gone, or was not renewed for two thirds of `ttl`: stop working then, because
     another holder may begin after the last third. It stays set after the block, which raises nothing for it.
 
-    Threads that share the object take turns, and `token`, `lost` and `release` refer to the present holder. It is not
-    reentrant: a second `acquire` by the thread that holds it raises `RuntimeError`.
+    Threads that share the object take turns, and `token`, `lost` and `release` refer to the present holder. The end
+    of a block leaves another thread's turn alone.
+
+    It is not reentrant: a second `acquire` by the thread that holds it raises `RuntimeError`.
     """
 
     def acquire(self, blocking: bool = True, timeout: Duration | None = None) -> bool:
