@@ -48,6 +48,22 @@ def test_calls_wait_for_a_turn_but_locks_renewals_and_watches_do_not(cluster, ke
     assert cluster.data(key) == {key: True}
 
 
+def test_reads_do_not_queue_behind_writes_that_wait_for_the_leader(cluster, key):
+    leader, follower = cluster.leader(), cluster.followers()[0]
+
+    async def main():
+        async with AsyncClient([follower.url, leader.url], timeout=FOR_EVER) as store:
+            await store.put(key, 1, quorum="all")
+            with leader.frozen():
+                writes = asyncio.gather(*(store.put(key + "other", nth) for nth in range(120)))
+                await asyncio.sleep(0)
+                for consistency in ("session", "stale"):
+                    assert (await store.get(key, consistency=consistency, timeout=PATIENCE)).value == 1
+            await writes
+
+    asyncio.run(main())
+
+
 def test_a_call_wakes_the_next_one_in_another_event_loop(cluster, key, monkeypatch):
     monkeypatch.setattr("quorate._core.turns.CALLS_MAX", 1)
     # No timer ends the wait for a turn.

@@ -23,7 +23,9 @@ pub(crate) const NODES_PER_TIMEOUT: u32 = 3;
 pub struct Client {
     pub(crate) nodes: Nodes,
     pub(crate) timeout: Duration,
-    pub(crate) turns: Arc<Turns>,
+    turns: Arc<Turns>,
+    /// Any node serves reads, so they do not queue behind calls that wait for a leader.
+    pub(crate) read_turns: Arc<Turns>,
     /// The highest version that it has written or read: the `min_version` of its reads.
     seen: Arc<AtomicU64>,
     /// It has seen that something is absent, and could not learn at which version.
@@ -90,6 +92,7 @@ impl Client {
             nodes,
             timeout,
             turns: Arc::new(Turns::new()),
+            read_turns: Arc::new(Turns::new()),
             seen: Arc::default(),
             must_catch_up: Arc::default(),
             is_in_doubt: Arc::default(),

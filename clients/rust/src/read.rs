@@ -102,7 +102,7 @@ impl Client {
             self.catch_up(deadline).await?;
             self.must_catch_up.fetch_and(!is_owed, Ordering::Relaxed);
         }
-        self.turns.run(deadline, Box::pin(self.read_at_once(path, query, consistency, deadline))).await
+        self.read_turns.run(deadline, Box::pin(self.read_at_once(path, query, consistency, deadline))).await
     }
 
     async fn read_at_once(

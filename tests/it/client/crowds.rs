@@ -29,11 +29,14 @@ fn a_crowd_of_calls_takes_turns() {
             assert!(tunnel.requests() < 300);
             let error = hasty.keep_alive("1").await.unwrap_err();
             assert!(!error.message().contains("other calls"), "a renewal takes no turn: {error}");
+            let error = hasty.get("k").await.unwrap_err();
+            assert!(!error.message().contains("other calls"), "reads have a line of their own: {error}");
         };
         tokio::select! {
             _ = &mut crowd => panic!("the leader is frozen"),
             () = latecomers => leader.thaw(),
         }
+        store.put("past the crowd", 1).await.unwrap();
         assert!(store.get("late").await.unwrap().is_none());
         assert_eq!(crowd.await.into_iter().find_map(Result::err), None);
     });

@@ -32,6 +32,8 @@ class Session:
         self.settings = settings
         self.nodes = Nodes(settings)
         self._hedges, self._turns = Hedges(), PerProcess(Turns)
+        # Any node serves these, so they do not queue behind calls that wait for a leader.
+        self._read_turns = PerProcess(Turns)
         self.timeout = timeout
         # A dead connection must leave time for a new one.
         self.patience = timeout / 3
@@ -61,7 +63,7 @@ class Session:
         # A watch would keep its turn for long. A repeat could not say that nothing was stored.
         if request.is_urgent or request.path == "/watch" or request.may_be_applied:
             return steps
-        return self._turns.get().run(steps, deadline)
+        return (self._read_turns if request.body is None else self._turns).get().run(steps, deadline)
 
     def _send(self, request: Request, deadline: float) -> Steps[Json]:
         with closing(Call(self.nodes, self._hedges, request, deadline, self.patience)) as call:
@@ -88,7 +90,8 @@ class Session:
             return (yield from self.send(request, deadline))
         if self._stalled >= len(self.nodes.order):
             yield from self.check_version(deadline)
-        while (body := (yield from self._turns.get().run(self._read_at_version(request, deadline), deadline))) is None:
+        turns = self._read_turns.get()
+        while (body := (yield from turns.run(self._read_at_version(request, deadline), deadline))) is None:
             pass
         self._stalled = 0
         self.observe(body["version"])
