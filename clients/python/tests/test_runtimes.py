@@ -1,15 +1,18 @@
 """Calls run on their caller's thread, also where no other one can."""
 
 import asyncio
+import logging
+import random
 import socket
 import subprocess
 import sys
 import threading
+import time
 
 import pytest
 from cluster import PATIENCE, PROGRAMS, one_mode
 
-from quorate import AsyncClient, Client
+from quorate import AsyncClient, Client, Unavailable
 
 pytestmark = one_mode
 
@@ -72,3 +75,44 @@ def test_the_error_of_a_signal_handler_reaches_the_caller(cluster, key, monkeypa
             with pytest.raises(TimeoutError, match="alarm"):
                 store.get(key)
             assert store.get(key) is None
+
+
+def test_a_lookup_needs_neither_the_loops_clock_nor_the_programs_random_numbers(cluster, key, monkeypatch):
+    class AsUnderFreezegun(asyncio.SelectorEventLoop):
+        def time(self):
+            return 0
+
+    async def main():
+        watchdog = threading.Timer(PATIENCE, runner.get_loop().call_soon_threadsafe, [asyncio.current_task().cancel])
+        watchdog.start()
+        async with AsyncClient(url, timeout=PATIENCE) as store:
+            assert await store.put(key, 1)
+        watchdog.cancel()
+
+    url, resolve, state = f"localhost:{cluster.leader().port}", socket.getaddrinfo, random.getstate()
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *args: time.sleep(0.05) or resolve(*args))
+    with asyncio.Runner(loop_factory=AsUnderFreezegun) as runner:
+        runner.run(main())
+    assert random.getstate() == state
+
+
+def test_calls_share_a_silent_lookup_only_for_a_moment(connect, cluster, key, monkeypatch):
+    store, resolve = connect(f"localhost:{cluster.leader().port}"), socket.getaddrinfo
+    is_asked, responds, clock = threading.Event(), threading.Event(), time.clock_gettime
+    monkeypatch.setattr("quorate._http.dialer._SHARED_S", 600)
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_: is_asked.set() or responds.wait(2 * PATIENCE))
+    for _ in range(2):
+        with pytest.raises(Unavailable):
+            store.put(key, 1, timeout=0.1)
+        assert is_asked.wait(PATIENCE)
+        monkeypatch.setattr(socket, "getaddrinfo", resolve)
+    monkeypatch.setattr(time, "clock_gettime", lambda which: clock(which) + 600)
+    assert store.put(key, 1)
+    responds.set()
+
+
+def test_each_request_is_logged_without_its_token_and_value(connect, cluster, key, caplog):
+    url = cluster.leader().url
+    with caplog.at_level(logging.DEBUG, "quorate.http"):
+        connect(url, token="secret-token").put(key, "secret-value")
+    assert f"POST {url}/write: 200 after " in caplog.text and "secret" not in caplog.text

@@ -41,7 +41,7 @@ class Client(BaseClient):
 
     Durations are seconds, a `timedelta`, or a string such as "30s". If the cluster has lost all its data, the client
     warns, and goes on with the new versions. The loggers `quorate.lock` and `quorate.watch` warn once of a wait for a
-    lock or a node, and of a lost lock or lease.
+    lock or a node, and of a lost lock or lease. `quorate.http` logs each request at DEBUG, without tokens or values.
     """
 
     get = _method(kv.get)

@@ -5,6 +5,7 @@ import os
 import socket
 import sys
 import threading
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
@@ -14,13 +15,19 @@ from .readiness import Interest, Io, block, check_time, pass_on_foreign
 
 # The head start of an address before the next one of its host, as in RFC 8305.
 _STAGGER_S = 0.25
+# A lookup that takes longer may have lost its packet, and a new one may be quick.
+_SHARED_S = 0.5
 
 _Address = tuple[socket.AddressFamily, Any]
+Wake = Callable[[], object]
 
 
 class _Lookup:
     def __init__(self, host: bytes, port: int) -> None:
         self.result: list[_Address] | str | None = None
+        self.shared_until = now() + _SHARED_S
+        # For event loops, whose timers stand still under a frozen clock, such as freezegun's.
+        self.wakers: list[Wake] = []
         # While Python exits, the start of a thread hangs in 3.11, and fails from 3.12 on.
         if not sys.is_finalizing():
             with suppress(RuntimeError):
@@ -36,6 +43,10 @@ class _Lookup:
             self.result = [(family, address) for family, *_, address in found]
         except Exception as error:
             self.result = str(error)
+        while self.wakers:
+            # Its event loop may be closed.
+            with suppress(RuntimeError):
+                self.wakers.pop()()
 
 
 class Dialer:
@@ -43,9 +54,9 @@ class Dialer:
         # Requests share a lookup in flight, or a silent resolver would collect a thread for each.
         self._lookups: dict[tuple[bytes, int], _Lookup] = {}
 
-    def connect(self, host: bytes, port: int, patience: float) -> Io[socket.socket]:
+    def connect(self, host: bytes, port: int, patience: float, wake: Wake | None) -> Io[socket.socket]:
         """Returns a non-blocking socket to the first address that accepts."""
-        addresses = yield from self._resolve(host, port)
+        addresses = yield from self._resolve(host, port, wake)
         pending: list[socket.socket] = []
         failure, until = OSError(errno.EHOSTUNREACH, "the name has no address"), 0.0
         try:
@@ -70,14 +81,16 @@ class Dialer:
             for sock in pending:
                 sock.close()
 
-    def _resolve(self, host: bytes, port: int) -> Io[list[_Address]]:
+    def _resolve(self, host: bytes, port: int, wake: Wake | None) -> Io[list[_Address]]:
         for family in (socket.AF_INET, socket.AF_INET6):
             with suppress(OSError):
                 socket.inet_pton(family, host.decode())
                 return [(family, (host.decode(), port))]
         lookup, backoff = self._lookups.get((host, port)), pauses(0.001, 0.02)
-        if lookup is None or lookup.result is not None or sys.is_finalizing():
+        if lookup is None or lookup.result is not None or now() >= lookup.shared_until or sys.is_finalizing():
             lookup = self._lookups[host, port] = _Lookup(host, port)
+        if wake:
+            lookup.wakers.append(wake)
         while lookup.result is None:
             yield Interest(now() + next(backoff))
         if isinstance(lookup.result, str):

@@ -2,6 +2,7 @@
 
 import errno
 import functools
+import logging
 import ssl
 import zlib
 from contextlib import suppress
@@ -13,8 +14,11 @@ import h11
 from .._core.clock import now
 from .._core.steps import Failure, Reply, Send, Wait
 from .connection import Connection
+from .dialer import Wake
 from .pool import Pool
 from .readiness import Interest, Io, pass_on_foreign
+
+log = logging.getLogger("quorate.http")
 
 # A call keeps its deadline by abandoning its requests, so a short one need not give up on a slow node sooner.
 _PATIENCE_MIN_S = 1
@@ -42,7 +46,7 @@ def _origin(url: str) -> _Origin:
 
 
 class HttpExchange:
-    def __init__(self, send: Send, pool: Pool, tls: ssl.SSLContext) -> None:
+    def __init__(self, send: Send, pool: Pool, tls: ssl.SSLContext, wake: Wake | None = None) -> None:
         self.result: Reply | Failure | None = None
         self.heard_at = 0.0
         self._send, self._patience = send, max(send.patience, _PATIENCE_MIN_S)
@@ -50,7 +54,7 @@ class HttpExchange:
         self._searched = 0
         # Set before the first byte of the request goes to the socket. "Nothing was stored" rests on it.
         self._is_sent = False
-        self._steps = self._run(pool, tls)
+        self._steps = self._logged(self._run(pool, tls, wake))
 
     def step(self) -> Interest | None:
         """Does what it can without waiting. Returns `None` once it has a result, or is abandoned."""
@@ -65,10 +69,26 @@ class HttpExchange:
         self._steps.close()
         return self._is_sent
 
-    def _run(self, pool: Pool, tls: ssl.SSLContext) -> Io[None]:
+    def _logged(self, steps: Io[None]) -> Io[None]:
+        send, began_at, outcome = self._send, now(), "abandoned"
+        try:
+            yield from steps
+        except Exception as error:
+            # Its message may quote a header, and so the token.
+            outcome = type(error).__name__
+            raise
+        finally:
+            if log.isEnabledFor(logging.DEBUG):
+                status = self.result.status if isinstance(self.result, Reply) else outcome
+                method, ms = "GET" if send.body is None else "POST", 1000 * (now() - began_at)
+                log.debug("%s %s%s: %s after %.1f ms", method, send.node, send.path, status, ms)
+
+    def _run(self, pool: Pool, tls: ssl.SSLContext, wake: Wake | None) -> Io[None]:
         route, origin = (self._send.node, tls), _origin(self._send.node)
         idle = pool.take(route)
-        connection = idle or Connection((yield from pool.dialer.connect(origin.host, origin.port, self._patience)))
+        connection = idle or Connection(
+            (yield from pool.dialer.connect(origin.host, origin.port, self._patience, wake))
+        )
         http = connection.http
         try:
             if origin.is_tls and not idle:

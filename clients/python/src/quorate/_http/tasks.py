@@ -49,15 +49,16 @@ class Driver:
     async def _perform(self, effect: Effect, exchanges: list[HttpExchange], stop: Stop, woken: asyncio.Event) -> Any:
         if isinstance(effect, Await):
             return await effect.awaitable
+        # A lookup ends in another thread, and so may the call that makes room.
+        wake = functools.partial(asyncio.get_running_loop().call_soon_threadsafe, woken.set)
         while True:
             self._closed.check()
             stop.check()
             if isinstance(effect, Send):
-                exchanges.append(HttpExchange(effect, self._pool, self._settings.tls()))
+                exchanges.append(HttpExchange(effect, self._pool, self._settings.tls(), wake))
                 return exchanges[-1]
             if effect.turn:
-                # The call that makes room may belong to the event loop of another thread.
-                effect.turn.wake = functools.partial(asyncio.get_running_loop().call_soon_threadsafe, woken.set)
+                effect.turn.wake = wake
             if not (interest := advance(exchanges, effect)):
                 return None
             await self._sleep(interest, woken)
