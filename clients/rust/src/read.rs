@@ -125,10 +125,12 @@ impl Client {
             self.check_seen(deadline).await;
             (self.seen() < asked).then_some(())
         };
+        let mut reader = self.clone();
+        reader.nodes = self.nodes.for_reads();
         let done = tokio::select! {
             biased;
-            done = self.call_at_once(deadline, request) => done,
-            Some(()) = went_back => self.call_at_once(deadline, request).await,
+            done = reader.call_at_once(deadline, request) => done,
+            Some(()) = went_back => reader.call_at_once(deadline, request).await,
         };
         doubt.0.take_if(|_| !done.as_ref().is_err_and(Error::is_transient));
         done

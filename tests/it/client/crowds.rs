@@ -41,3 +41,24 @@ fn a_crowd_of_calls_takes_turns() {
         assert_eq!(crowd.await.into_iter().find_map(Result::err), None);
     });
 }
+
+/// Keeps out reads that find all turns and hedges taken by writes which no node can serve.
+#[test]
+fn a_read_gets_past_the_writes_that_wait_for_a_frozen_leader() {
+    let cluster = Store::quorum();
+    let (leader, tunnel) = (&cluster.nodes[0], Tunnel::to(&cluster.nodes[0]));
+    leader.write("?quorum=all", "k", 1);
+    run(async {
+        let store = builder([tunnel.url.clone(), cluster.nodes[1].url()]).build().unwrap();
+        let patient = store.with_timeout(HOUR);
+        leader.freeze();
+        let read = async {
+            within(|| tunnel.requests() >= 100).await;
+            store.get("k").await
+        };
+        tokio::select! {
+            _ = join_all((0..120).map(|nth| patient.put("other", nth).into_future())) => panic!("it is frozen"),
+            read = read => assert!(read.unwrap().is_some()),
+        }
+    });
+}

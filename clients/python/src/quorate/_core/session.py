@@ -32,8 +32,8 @@ class Session:
         self.settings = settings
         self.nodes = Nodes(settings)
         self._hedges, self._turns = Hedges(), PerProcess(Turns)
-        # Any node serves these, so they do not queue behind calls that wait for a leader.
-        self._read_turns = PerProcess(Turns)
+        # Any node serves reads, so they do not compete with calls that wait for a leader.
+        self._read_hedges, self._read_turns = Hedges(), PerProcess(Turns)
         self.timeout = timeout
         # A dead connection must leave time for a new one.
         self.patience = timeout / 3
@@ -66,7 +66,8 @@ class Session:
         return (self._read_turns if request.body is None else self._turns).get().run(steps, deadline)
 
     def _send(self, request: Request, deadline: float) -> Steps[Json]:
-        with closing(Call(self.nodes, self._hedges, request, deadline, self.patience)) as call:
+        hedges = self._read_hedges if request.is_local else self._hedges
+        with closing(Call(self.nodes, hedges, request, deadline, self.patience)) as call:
             try:
                 while (body := (yield from call.round())) is None:
                     pass
@@ -111,7 +112,7 @@ class Session:
         """Returns `None` if the cluster has lost `version`, for which every node would wait in vain."""
         version = self.version
         request.query["min_version"] = version or None
-        with closing(Call(self.nodes, self._hedges, request, deadline, self.patience)) as call:
+        with closing(Call(self.nodes, self._read_hedges, request, deadline, self.patience)) as call:
             try:
                 while (body := (yield from call.round())) is None:
                     if call.is_kept_waiting():

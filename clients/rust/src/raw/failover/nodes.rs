@@ -29,6 +29,7 @@ pub struct Nodes {
     given: Arc<[BaseUrl]>,
     order: Arc<Mutex<Order>>,
     hedges: Arc<Mutex<Hedges>>,
+    read_hedges: Arc<Mutex<Hedges>>,
     pub(super) is_urgent: bool,
     notify: Notify,
     believes_gateways: bool,
@@ -52,6 +53,7 @@ impl Nodes {
             given: urls.into(),
             order,
             hedges: Arc::default(),
+            read_hedges: Arc::default(),
             is_urgent: false,
             notify,
             believes_gateways: false,
@@ -96,6 +98,11 @@ impl Nodes {
     /// The same nodes, for requests that a lock or a lease depends on. Their hedges need no budget.
     pub(crate) fn urgent(&self) -> Nodes {
         Nodes { is_urgent: true, ..self.clone() }
+    }
+
+    /// The same nodes, with the budget of reads: writes that wait for a frozen leader use up theirs in vain.
+    pub(crate) fn for_reads(&self) -> Nodes {
+        Nodes { hedges: self.read_hedges.clone(), ..self.clone() }
     }
 
     pub(super) fn hedges(&self) -> MutexGuard<'_, Hedges> {
