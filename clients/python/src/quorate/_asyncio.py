@@ -218,8 +218,8 @@ class _Held(BaseHeld[H]):
         return self._worker
 
     async def __aenter__(self) -> Self:
-        await self._acquire(hold := self._new_hold())
-        self._blocks.get()[hold] = asyncio.current_task()
+        await self.acquire()
+        self._blocks.get()[self._hold] = asyncio.current_task()
         return self
 
     async def __aexit__(self, *_: object) -> None:
