@@ -42,7 +42,7 @@ pub(super) struct Target {
 // A `Target` as it is typed. What a URL means depends on the other options.
 #[derive(Args)]
 struct TargetArgs {
-    /// The node's URL, which may have a path behind a proxy. Several, separated by commas, are tried in turn, the next after 250ms of silence. For a plain read, the next must be confirmed as up to date, or have heard no leader for 2s; otherwise it waits for --timeout. Without a scheme it means http, or https with --ca or --cert, unless it is the default and that node has no TLS
+    /// The node's URL, which may have a path behind a proxy. Several, separated by commas, are tried in turn, the next after 250ms of silence. A plain read waits 2s more, unless the next is confirmed as up to date. Without a scheme it means http, or https with --ca or --cert, unless it is the default and that node has no TLS
     #[arg(
         id = "url",
         long = "url",

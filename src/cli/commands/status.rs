@@ -4,15 +4,21 @@
 //! reports as down may be running but cut off.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use clap::Args;
 use futures::future::join_all;
 use quorate_client::api::{Health, Recovery, Writes};
+use tokio::time::timeout;
 
 use crate::cli::output::{printable, table, without};
 use crate::cli::target::{BaseUrl, Effect, NodeRequest, Target, as_line, ask, not_understood, parse};
 use crate::cli::{CliError, print};
 use crate::wire::{HttpClient, HttpResponse};
+
+/// The wait for nodes that may well be silent: those that their leader counts as down, and those listed after
+/// one that has no leader.
+const DOUBTFUL_WAIT: Duration = Duration::from_secs(1);
 
 /// Arguments of `status`.
 #[derive(Args)]
@@ -42,10 +48,9 @@ pub(crate) async fn status(args: StatusArgs) -> Result<(), CliError> {
     }
     let asked = health.followers.iter().map(async |follower| {
         let is_it = |found: &Health| Some(&found.node_id) == follower.node_id.as_ref();
-        reach(&client, follower.client_url.as_deref(), &follower.url, is_it)
-            .await
-            .ok()
-            .map(|(url, _, own)| (url, own))
+        let reached = reach(&client, follower.client_url.as_deref(), &follower.url, is_it);
+        let wait = if follower.state == "down" { DOUBTFUL_WAIT } else { Duration::MAX };
+        timeout(wait, reached).await.ok()?.ok().map(|(url, _, own)| (url, own))
     });
     let own = join_all(asked).await;
     let all = std::iter::once(&health).chain(own.iter().flatten().map(|(_, own)| own));
@@ -61,8 +66,8 @@ async fn best_informed(target: &Target) -> Result<Reached, CliError> {
     }
     // Those before it have failed already.
     let later = target.each_node().into_iter().skip_while(|node| !node.urls.contains(&first.0)).skip(1);
-    let others = join_all(later.map(async |node| first_health(&node).await)).await;
-    Ok(others.into_iter().flatten().find(knows_leader).unwrap_or(first))
+    let others = join_all(later.map(async |node| timeout(DOUBTFUL_WAIT, first_health(&node)).await)).await;
+    Ok(others.into_iter().flatten().flatten().find(knows_leader).unwrap_or(first))
 }
 
 /// A line for each version of the program, with the nodes that run it.

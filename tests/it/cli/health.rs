@@ -55,4 +55,12 @@ fn status_passes_a_node_that_knows_of_no_leader() {
     let [leader, empty] = [0, empty].map(|node| cluster.nodes[node].url());
     let (code, stdout, stderr) = run(&["status", "--url", &format!("{empty},{leader}")], &[]);
     assert!(code == 0 && stdout.contains(&leader), "{stdout}{stderr}");
+
+    cluster.nodes[1].freeze();
+    cluster.nodes[0].wait_for_log("down: heartbeats");
+    assert!(run(&["status", "--timeout=1h", "--url", &leader], &[]).1.contains("down, no response"));
+
+    cluster.nodes[0].freeze();
+    let (code, stdout, stderr) = run(&["status", "--timeout=1h", "--url", &format!("{empty},{leader}")], &[]);
+    assert!(code == 0 && stdout.contains(&empty), "{stdout}{stderr}");
 }

@@ -126,6 +126,16 @@ fn a_stale_node_does_not_overtake_a_slow_one() {
     }
 }
 
+/// No node can be confirmed as up to date then, although the leader is up.
+#[test]
+fn a_read_passes_a_frozen_node_while_writes_are_stopped() {
+    let cluster = Cluster::start(2, 2, &[]);
+    cluster.nodes[0].write("", "k", 1);
+    cluster.nodes[1].freeze();
+    let urls = format!("{},{}", cluster.nodes[1].url(), cluster.nodes[2].url());
+    assert_eq!(run(&["get", "k", "--timeout=1h", "--url", &urls], &[]).1, "1\n");
+}
+
 /// Keeps out a locked increment that began with the value of a node that was cut off.
 #[test]
 fn reads_under_locks_reflect_earlier_writes_of_their_own_cluster() {

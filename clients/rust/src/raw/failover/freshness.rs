@@ -11,13 +11,12 @@ use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::sleep;
 
 use super::{Attempts, Node, Nodes};
-use crate::api::Health;
 use crate::client::barrier;
 use crate::error::Result;
 use crate::raw::{BaseUrl, Effect, NodeRequest, QueryParams, Transport};
 use crate::read::first_key;
 
-/// The silence from which a leader counts as frozen, if its follower notices it too.
+/// The silence from which a node counts as frozen.
 const FROZEN: Duration = Duration::from_secs(2);
 
 /// The version at which a lock was acquired. It means nothing in another history, such as another cluster's.
@@ -60,7 +59,7 @@ impl<'a> Freshness<'a> {
     }
 
     /// Waits until the nodes before this one have failed, or it has every acknowledged write: a silent node
-    /// may only be slow, and have newer data. Without a leader nobody can tell, and the wait ends sooner.
+    /// may only be slow, and have newer data. A plain read promises no freshness, so it waits [`FROZEN`] at most.
     pub(crate) async fn admit(&self, transport: &Transport, url: &BaseUrl) -> Result<Admission<'_>> {
         let turn = match &self.turn {
             Some(turn) => tokio::select! {
@@ -69,7 +68,7 @@ impl<'a> Freshness<'a> {
                 Ok(version) = self.catch_up(transport, url) => {
                     return Ok(Admission { min_version: Some(version), _turn: None });
                 }
-                Ok(true) = has_lost_leader(transport, url) => None,
+                () = sleep(FROZEN) => None,
             },
             None => None,
         };
@@ -114,12 +113,4 @@ impl<'a> Freshness<'a> {
         let request = position(self.prefix, Some(version));
         request.send(transport, url).await?.version(Effect::Read).map(drop)
     }
-}
-
-/// Waits for [`FROZEN`], and returns true if the node has not heard its leader meanwhile.
-async fn has_lost_leader(transport: &Transport, url: &BaseUrl) -> Result<bool> {
-    sleep(FROZEN).await;
-    let health: Health = NodeRequest::get("/health").send(transport, url).await?.parse(Effect::Read)?;
-    let is_unheard = health.last_contact_ms.is_none_or(|ms| Duration::from_millis(ms) >= FROZEN);
-    Ok(is_unheard && !health.is_leader() && health.status != "healthy")
 }
