@@ -55,7 +55,8 @@ part_service() {
   # systemd needs CAP_SYS_ADMIN for the mounts of a hardened unit, and a writable cgroup: the container's own.
   docker run --detach --name "$name" --hostname db1 --network none --cgroupns private --cap-add SYS_ADMIN \
     --security-opt apparmor=unconfined --tmpfs /run --tmpfs /tmp --env container=docker \
-    --volume "$dist:/mnt/dist:ro" --volume "$PWD/tests/package:/mnt/test:ro" "$name" \
+    --volume "$dist:/mnt/dist:ro" --volume "$PWD/tests/package:/mnt/test:ro" \
+    --volume "$PWD/tests/fixtures/settings:/mnt/settings:ro" "$name" \
     sh -c 'umount --recursive /sys/fs/cgroup && mount --types cgroup2 cgroup2 /sys/fs/cgroup && exec /sbin/init' >/dev/null
   docker exec "$name" bash /mnt/test/service.sh /mnt/dist
 }

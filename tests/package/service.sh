@@ -41,6 +41,27 @@ has_data() {
 
 eventually systemctl is-active multi-user.target
 
+step "an upgrade from a release with a conffile, and its rollback, ask nothing and keep the settings"
+for file in /mnt/settings/*.env; do
+  rm -rf /tmp/released
+  dpkg-deb --raw-extract "$package" /tmp/released
+  rm -r /tmp/released/usr/share/quorate
+  install -D -m 600 "$file" /tmp/released$settings
+  echo $settings >/tmp/released/DEBIAN/conffiles
+  sed -i "s/^Version: .*/Version: $(basename "$file" .env)-1/" /tmp/released/DEBIAN/control
+  dpkg-deb -Znone --build /tmp/released /tmp/released.deb >/dev/null
+  for edit in "" CLUSTER_TOKEN=secret; do
+    apt_get install /tmp/released.deb
+    printf %s "$edit" >>$settings
+    for next in "$package" /tmp/released.deb "$package"; do
+      apt_get install --allow-downgrades "$next" </dev/null
+      same "$(stat --format %a $settings) $(cat $settings)" "600 $(cat "$file" && echo "$edit")"
+    done
+    apt_get purge quorate
+    test ! -e /etc/quorate
+  done
+done
+
 step "installation starts nothing"
 # The same files under a lower version, to upgrade from.
 dpkg-deb --raw-extract "$package" /tmp/old
