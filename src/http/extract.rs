@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use axum::body::{Body, Bytes};
+use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::http::header::EXPECT;
 use axum::http::request::Parts;
 use futures::FutureExt;
 use serde::de::DeserializeOwned;
@@ -12,6 +13,7 @@ use super::Api;
 use super::codec::body;
 use super::codec::error::ApiError;
 use super::codec::media_type::{self, MediaType};
+use super::turns::SMALL_BYTES_MAX;
 use crate::input::Content;
 
 /// A request whose body means nothing. That is read all the same, so that the connection can be used again.
@@ -43,13 +45,14 @@ impl FromRequest<Arc<Api>> for JsonBody {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, api: &Arc<Api>) -> Result<JsonBody, ApiError> {
-        let (head, body) = request.into_parts();
+        let (mut head, mut body) = request.into_parts();
+        read_ahead(api, &mut head, &mut body).await?;
         let (headers, bytes_max) = (&head.headers, api.limits.max_body_bytes);
         let read = |body| {
             body::read(headers, body, bytes_max, api.limits.header_timeout)
                 .map(move |read| body::decode(headers, read?, Content::Json, bytes_max))
         };
-        let body = api.bodies.read(headers, body, read).await?;
+        let body = api.bodies.read(&head, body, read).await?;
         Ok(JsonBody(head, body))
     }
 }
@@ -58,7 +61,8 @@ impl FromRequest<Arc<Api>> for ValueBody {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, api: &Arc<Api>) -> Result<ValueBody, ApiError> {
-        let (head, body) = request.into_parts();
+        let (mut head, mut body) = request.into_parts();
+        read_ahead(api, &mut head, &mut body).await?;
         let (headers, bytes_max) = (&head.headers, api.limits.max_body_bytes);
         let kind = match media_type::of_value(headers) {
             Ok(kind) => kind,
@@ -72,7 +76,7 @@ impl FromRequest<Arc<Api>> for ValueBody {
             }
         };
         let read = |body| read_any(api, &head, body).map(decode);
-        let body = api.bodies.read(headers, body, read).await?;
+        let body = api.bodies.read(&head, body, read).await?;
         Ok(ValueBody(head, body, kind))
     }
 }
@@ -81,10 +85,22 @@ impl FromRequest<Arc<Api>> for AnyBody {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, api: &Arc<Api>) -> Result<AnyBody, ApiError> {
-        let (head, body) = request.into_parts();
-        let body = api.bodies.read(&head.headers, body, |body| read_any(api, &head, body)).await?;
+        let (mut head, mut body) = request.into_parts();
+        read_ahead(api, &mut head, &mut body).await?;
+        let body = api.bodies.read(&head, body, |body| read_any(api, &head, body)).await?;
         Ok(AnyBody(head, body))
     }
+}
+
+/// A chunked body takes the largest share of the budget, so first find out whether it is small.
+async fn read_ahead(api: &Api, head: &mut Parts, body: &mut Body) -> Result<(), ApiError> {
+    if body.size_hint().exact().is_none() {
+        // Reading sends `100 Continue`.
+        head.headers.remove(EXPECT);
+        *body = Box::pin(body::read_ahead(std::mem::take(body), SMALL_BYTES_MAX, api.limits.header_timeout))
+            .await?;
+    }
+    Ok(())
 }
 
 fn read_any<'a>(

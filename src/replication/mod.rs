@@ -41,8 +41,8 @@ use hash_check::HashCheck;
 use history::{LogError, LogPage, LogRange};
 use measure::rows::{NotLeading, RecordedRows};
 use outcome::{
-    Committed, Found, Guarantees, MemberError, MemberView, ReadError, ReadOptions, Request, Unavailable,
-    WriteFailure,
+    Committed, Found, Guarantees, MemberError, MemberView, ReadError, ReadOptions, Reads, Request,
+    Unavailable, WriteFailure,
 };
 use reason::Reason;
 pub(crate) use status::verdict::{Evidence, LeaderReport, RestartAdvice, Writes, WritesState};
@@ -109,7 +109,7 @@ impl Replication {
         let Guarantees { options, trusts_lease } = guarantees.into();
         // Most reads ask for no guarantee. They seldom wait, so they need not hold the state of a wait.
         if options == ReadOptions::default() {
-            self.apply_own_writes(Some(key)).await;
+            self.apply_own_writes(Reads::Key(key)).await;
             return match self {
                 Replication::Quorum(quorum) => quorum.read_own_copy(key),
                 Replication::Raft(raft) => raft.read_own_copy(key),
@@ -128,10 +128,10 @@ impl Replication {
         }
     }
 
-    /// Waits briefly until this node shows the writes that it has acknowledged, of one key or of all.
-    pub(crate) async fn apply_own_writes(&self, key: Option<&str>) {
+    /// Waits briefly until this node shows the writes that it has acknowledged, in that part of the store.
+    pub(crate) async fn apply_own_writes(&self, reads: Reads<'_>) {
         if let Replication::Raft(raft) = self
-            && let Some(applied) = raft.wait_for_own_writes(key)
+            && let Some(applied) = raft.wait_for_own_writes(reads)
         {
             applied.await;
         }
@@ -176,6 +176,7 @@ impl Replication {
     /// Calls `open`, which opens a listing, so that the listing has the guarantees asked for. `quorum` is none of them.
     pub(crate) async fn list_with<T, E: From<ReadError>>(
         &self,
+        reads: Reads<'_>,
         Guarantees { options, trusts_lease }: Guarantees,
         open: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
@@ -194,7 +195,7 @@ impl Replication {
             }
         }
         if !options.is_linearizable {
-            self.apply_own_writes(None).await;
+            self.apply_own_writes(reads).await;
         }
         let listing = open.await?;
         if let Some(confirm) = confirm {
@@ -213,7 +214,7 @@ impl Replication {
 
     /// Opens a view of this node's keys that begin with `prefix`, at one version.
     pub(crate) async fn view(&self, prefix: &str, preserved_bytes_max: usize) -> Result<Viewed, Unavailable> {
-        self.apply_own_writes(None).await;
+        self.apply_own_writes(Reads::Prefix(prefix)).await;
         match self {
             Replication::Quorum(quorum) => quorum.view(prefix, preserved_bytes_max).await,
             Replication::Raft(raft) => raft.view(prefix, preserved_bytes_max),

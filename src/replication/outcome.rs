@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::reason::Reason;
 use crate::input::QuorumSize;
 use crate::mode::Durability;
-use crate::store::consul::Report;
+use crate::store::consul::{Op, Report};
 use crate::store::{
     Action, Change, Entry, Key, Operation, TransactionError, TransactionOutcome, Value, Version, Versioned,
 };
@@ -50,6 +50,22 @@ impl Written {
     /// A write that this node has done.
     pub(crate) fn here(version: Version, acks: usize, quorum: usize) -> Written {
         Written { version, acks, quorum, done_by: None, transaction: None }
+    }
+}
+
+/// The part of the store that a request reads.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Reads<'a> {
+    Key(&'a str),
+    /// What a listing of this prefix shows.
+    Prefix(&'a str),
+    /// With a node's own records.
+    All,
+}
+
+impl<'a> From<&'a Op> for Reads<'a> {
+    fn from(Op { verb, key, .. }: &'a Op) -> Reads<'a> {
+        if verb.is_of_tree() { Reads::Prefix(key) } else { Reads::Key(key) }
     }
 }
 

@@ -323,6 +323,16 @@ impl Watch {
         }
     }
 
+    /// After [`Watched::Lagged`]: goes on from the feed, and returns true, if a full mailbox was the only cause.
+    pub(crate) fn resume_if_overflowed(&mut self) -> bool {
+        let state = std::mem::take(&mut *self.mailbox.state.lock());
+        let has_overflowed = state.is_full && state.letters.is_empty();
+        if has_overflowed {
+            self.phase = WatchPhase::CatchingUp;
+        }
+        has_overflowed
+    }
+
     /// After [`Watched::Lagged`]: why this node cannot go on, if the watch has not ended for lack of changes that were dropped.
     pub(crate) fn interruption(&self) -> Option<&Unavailable> {
         self.interruption.as_deref()

@@ -72,7 +72,7 @@ pub use idempotency::key::RetryKey;
 pub(crate) use idempotency::record::{Companion, RETRY_PREFIX};
 use idempotency::table::Requests;
 pub use lease::LeaseId;
-pub(crate) use lease::{Tied, lease_of};
+pub(crate) use lease::{LEASE_PREFIX, Tied, lease_of};
 use pages::Scanned;
 use reserved::{RecordKind, record_of, shows_records};
 pub(crate) use reserved::{Ties, is_legacy_name, is_reserved, is_shown};

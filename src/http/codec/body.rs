@@ -87,12 +87,36 @@ async fn read_checked(
     if announced_bytes(headers).is_some_and(|bytes| bytes > bytes_max) {
         return Err(Box::pin(refuse(headers, body, time_limit, too_large(bytes_max))).await);
     }
-    tokio::time::timeout(time_limit, collect(body, bytes_max)).await.unwrap_or_else(|_| {
-        Err(ApiError::new(
-            Code::RequestTimeout,
-            format!("the body did not arrive within {time_limit:?} (see HEADER_TIMEOUT); nothing was stored"),
-        ))
-    })
+    tokio::time::timeout(time_limit, collect(body, bytes_max)).await.map_err(|_| too_late(time_limit))?
+}
+
+/// Waits for more than `bytes` of a body, and returns all of it. If it has no more, its length is then known.
+pub(crate) async fn read_ahead(body: Body, bytes: usize, time_limit: Duration) -> Result<Body, ApiError> {
+    let read = async {
+        let (mut start, mut rest) = (Vec::new(), body.into_data_stream());
+        while let Some(chunk) = rest.try_next().await.map_err(ended_early)? {
+            if start.len() + chunk.len() > bytes {
+                return Ok(Body::from_stream(
+                    futures::stream::iter([Ok(start.into()), Ok(chunk)]).chain(rest),
+                ));
+            }
+            start.extend_from_slice(&chunk);
+        }
+        Ok(start.into())
+    };
+    tokio::time::timeout(time_limit, read).await.map_err(|_| too_late(time_limit))?
+}
+
+fn too_late(time_limit: Duration) -> ApiError {
+    ApiError::new(
+        Code::RequestTimeout,
+        format!("the body did not arrive within {time_limit:?} (see HEADER_TIMEOUT); nothing was stored"),
+    )
+}
+
+fn ended_early(error: axum::Error) -> ApiError {
+    ApiError::invalid(format!("the body ended early: {error}; nothing was stored, send the request again"))
+        .closing()
 }
 
 /// The length that the head of a request announces for its body.
@@ -158,10 +182,7 @@ async fn drain<E>(stream: impl Stream<Item = Result<Bytes, E>>) -> bool {
 
 async fn collect(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     let expected = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
-    let mut stream = body.into_data_stream().map_err(|error| {
-        let message = format!("the body ended early: {error}; nothing was stored, send the request again");
-        ApiError::invalid(message).closing()
-    });
+    let mut stream = body.into_data_stream().map_err(ended_early);
     // A small body is one chunk, which is then taken as it is.
     let Some(first) = stream.try_next().await? else { return Ok(Bytes::new()) };
     let Some(second) = stream.try_next().await? else {

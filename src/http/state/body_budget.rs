@@ -4,15 +4,19 @@
 //! by TCP, and its body stays outside the process.
 //!
 //! A whole body then waits for its share of [`IN_FLIGHT_BYTES`], because small writes queue behind it on their way to the followers.
+//! Each `quorum` and `durability` has its own line for that: writes that wait for a slow follower or disk hold
+//! up none that do without it.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
-use axum::http::HeaderMap;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, Uri};
 use futures::future::Either;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
@@ -36,8 +40,8 @@ pub(crate) struct BodyBudget {
     bytes_max: usize,
     body_bytes_max: usize,
     time_limit: Duration,
-    /// With the time at which a share was last taken.
-    in_flight: Mutex<(Arc<Semaphore>, Instant)>,
+    /// By [`line_of`], with the time at which a share was last taken.
+    in_flight: Mutex<BTreeMap<String, (Arc<Semaphore>, Instant)>>,
     turns: Arc<Turns>,
     pub waits: DurationBuckets,
 }
@@ -64,7 +68,7 @@ impl BodyBudget {
             bytes_max,
             body_bytes_max: limits.max_body_bytes,
             time_limit: limits.header_timeout,
-            in_flight: Mutex::new((Arc::new(Semaphore::new(IN_FLIGHT_BYTES)), Instant::now())),
+            in_flight: Mutex::default(),
             turns,
             waits: DurationBuckets::default(),
         }
@@ -78,14 +82,14 @@ impl BodyBudget {
     /// Reads a body with `read`, once it has its share.
     pub(crate) fn read<Read: Future<Output = Result<Bytes, ApiError>>>(
         &self,
-        headers: &HeaderMap,
+        head: &Parts,
         body: Body,
         read: impl FnOnce(Body) -> Read,
     ) -> impl Future<Output = Result<Bytes, ApiError>> {
         match self.share_of(&body) {
             None => Either::Left(read(body)),
             // In a box, or the future of every request would hold room for it.
-            Some(share) => Either::Right(Box::pin(self.read_large(share, headers, body, read))),
+            Some(share) => Either::Right(Box::pin(self.read_large(share, head, body, read))),
         }
     }
 
@@ -98,10 +102,11 @@ impl BodyBudget {
     async fn read_large<Read: Future<Output = Result<Bytes, ApiError>>>(
         &self,
         share: u32,
-        headers: &HeaderMap,
+        Parts { headers, uri, .. }: &Parts,
         body: Body,
         read: impl FnOnce(Body) -> Read,
     ) -> Result<Bytes, ApiError> {
+        let since = Instant::now();
         let announced = body.size_hint().lower() as usize;
         let admitted = match self.turns.rejection().filter(|_| announced > 0) {
             Some(cause) => Err(cause),
@@ -113,6 +118,7 @@ impl BodyBudget {
                     format!("other requests' bodies have taken the {} bytes kept for them", self.bytes_max)
                 }),
         };
+        self.turns.overload.note(since.elapsed());
         let mut share = match admitted {
             Ok(share) => share,
             Err(cause) => {
@@ -128,15 +134,22 @@ impl BodyBudget {
             bulk_turn(body.len()).await;
             let cause = "large values arrive faster than they are replicated";
             in_flight = Some(
-                self.wait(self.take_in_flight(body.len())).await.ok_or_else(|| overloaded(headers, cause))?,
+                self.wait(self.take_in_flight(&line_of(uri), body.len()))
+                    .await
+                    .ok_or_else(|| overloaded(headers, cause))?,
             );
         }
         Ok(Bytes::from_owner(Charged { body, _share: share, _in_flight: in_flight }))
     }
 
-    async fn take_in_flight(&self, bytes: usize) -> OwnedSemaphorePermit {
-        let acquire =
-            || self.in_flight.lock().0.clone().acquire_many_owned(bytes.min(IN_FLIGHT_BYTES / 2) as u32);
+    /// Waits for a share in the line of this name.
+    pub(crate) async fn take_in_flight(&self, name: &str, bytes: usize) -> OwnedSemaphorePermit {
+        // Each share and each waiter refers to its line.
+        self.in_flight.lock().retain(|_, (free, _)| Arc::strong_count(free) > 1);
+        let empty = || (Arc::new(Semaphore::new(IN_FLIGHT_BYTES)), Instant::now());
+        let line =
+            || MutexGuard::map(self.in_flight.lock(), |lines| lines.entry(name.into()).or_insert_with(empty));
+        let acquire = || line().0.clone().acquire_many_owned(bytes.min(IN_FLIGHT_BYTES / 2) as u32);
         let mut waiting = pin!(acquire());
         loop {
             let waited = timeout(STALL, waiting.as_mut()).await;
@@ -144,7 +157,7 @@ impl BodyBudget {
                 waiting.set(acquire());
                 continue;
             }
-            let (free, taken_at) = &mut *self.in_flight.lock();
+            let (free, taken_at) = &mut *line();
             if let Ok(Ok(share)) = waited {
                 *taken_at = Instant::now();
                 return share;
@@ -160,9 +173,15 @@ impl BodyBudget {
         let since = Instant::now();
         let share = timeout(self.time_limit, share).await;
         self.waits.record(since.elapsed());
-        self.turns.overload.note(since.elapsed());
-        share.ok()
+        // A wait for the followers is no overload of this node, unless it ends in a rejection.
+        share.inspect_err(|_| self.turns.overload.note(since.elapsed())).ok()
     }
+}
+
+/// The parameters that say whom a write waits for.
+fn line_of(uri: &Uri) -> String {
+    let pairs = uri.query().unwrap_or_default().split('&');
+    pairs.filter(|pair| pair.starts_with("quorum=") || pair.starts_with("durability=")).collect()
 }
 
 fn overloaded(headers: &HeaderMap, cause: &str) -> ApiError {
@@ -182,14 +201,49 @@ mod tests {
     async fn a_body_waits_for_those_in_flight_unless_they_are_stuck() {
         let (budget, begun) = (BodyBudget::new(0, &Limits::default(), Arc::default()), Instant::now());
         let (first, _stuck) =
-            (budget.take_in_flight(usize::MAX).await, budget.take_in_flight(usize::MAX).await);
+            (budget.take_in_flight("", usize::MAX).await, budget.take_in_flight("", usize::MAX).await);
         let done = async {
             tokio::time::sleep(STALL / 2).await;
             drop(first);
         };
-        let _also_stuck = tokio::join!(budget.take_in_flight(usize::MAX), done);
+        let _also_stuck = tokio::join!(budget.take_in_flight("", usize::MAX), done);
         assert_eq!(begun.elapsed(), STALL / 2);
-        drop(budget.take_in_flight(1).await);
+        drop(budget.take_in_flight("", 1).await);
         assert_eq!(begun.elapsed(), STALL / 2 + STALL);
+    }
+
+    /// Writes that many bytes, which take that long. Returns the wait before.
+    async fn write(budget: &BodyBudget, target: &str, bytes: usize, takes: Duration) -> Duration {
+        let (begun, request) =
+            (Instant::now(), axum::http::Request::put(target).body(Body::from(vec![0; bytes])));
+        let (head, body) = request.unwrap().into_parts();
+        let read = |body| body::read_text(&head.headers, body, bytes, STALL);
+        let (_body, waited) = (budget.read(&head, body, read).await.ok().unwrap(), begun.elapsed());
+        tokio::time::sleep(takes).await;
+        waited
+    }
+
+    /// Shows G29.
+    #[tokio::test(start_paused = true)]
+    async fn slow_writes_are_bounded_and_hold_up_none_with_another_quorum() {
+        let takes = Duration::from_millis(200);
+        for (slow, other) in
+            [("/?quorum=all", "/"), ("/", "/?quorum=1"), ("/?ttl=9s&durability=disk", "/?ttl=9s")]
+        {
+            let budget = BodyBudget::new(64 << 20, &Limits::default(), Arc::default());
+            let writer = async |_| {
+                for _ in 0..5 {
+                    write(&budget, slow, 1 << 20, takes).await;
+                }
+            };
+            let bystander = async {
+                tokio::time::sleep(takes * 35).await;
+                (write(&budget, other, 9_000, Duration::ZERO).await, budget.turns.overload.problem())
+            };
+            let begun = Instant::now();
+            let (_, noticed) = tokio::join!(futures::future::join_all((0..32).map(writer)), bystander);
+            assert_eq!(noticed, (Duration::ZERO, None), "{other} next to {slow}");
+            assert_eq!(begun.elapsed(), takes * 5 * 32 / 4, "four are in flight at a time");
+        }
     }
 }

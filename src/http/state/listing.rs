@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::config::Limits;
 use crate::http::codec::error::ApiError;
+use crate::http::turns::Work;
 use crate::replication::reason::Reason;
 use crate::store::{Entry, PointInTimeView, Version, ViewBudget, ViewError};
 use crate::tasks::Tasks;
@@ -34,6 +35,8 @@ pub(crate) const PAGE_BYTES: usize = 64 << 10;
 /// The places of all listings.
 pub(crate) struct Listings {
     free: Arc<Semaphore>,
+    /// As many again for listings without a view: those that were read in one go, and those of leases.
+    free_without_view: Arc<Semaphore>,
     /// For those who wait longer than `read_timeout`. Each holds a connection, and perhaps a watch slot, even if its client has left.
     long_waits: Semaphore,
     read_timeout: Duration,
@@ -92,6 +95,7 @@ impl Listings {
             long_waits: Semaphore::new(limits.max_connections.min(limits.max_watches).div_ceil(4)),
             read_timeout: limits.read_timeout,
             free: Arc::new(Semaphore::new(LISTINGS_MAX)),
+            free_without_view: Arc::new(Semaphore::new(LISTINGS_MAX)),
             read: Mutex::default(),
             preserved_bytes_max: preserved_bytes / LISTINGS_MAX,
             budget: Arc::new(Mutex::new(ViewBudget::new(preserved_bytes))),
@@ -116,6 +120,11 @@ impl Listings {
         };
         let message = format!("{LISTINGS_MAX} long listings are being read, and {problem}: ask another node");
         Err(ApiError::unavailable(Reason::Overloaded, message))
+    }
+
+    /// Nobody waits for such a slot: without one, each piece queues for its turn.
+    pub(crate) fn slot_if_free(&self) -> Option<OwnedSemaphorePermit> {
+        self.free_without_view.clone().try_acquire_owned().ok().inspect(|_| Work::Slotted.follow(Work::Bulk))
     }
 
     /// Ends the listing that has not been read for the longest time, if that is too long.
@@ -143,6 +152,7 @@ impl Turn<'_> {
 
     /// Begins to read a view.
     pub(crate) fn read(self, view: Arc<PointInTimeView>) -> Listing {
+        Work::Slotted.begin();
         let at = view.at();
         view.charge_to(self.listings.budget.clone());
         let open = OpenListing { view, asked_at: Instant::now(), _permit: self.permit };

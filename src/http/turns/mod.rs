@@ -8,6 +8,16 @@
 //! | of other nodes | never |
 //! | small | in its own lane, and only in a crowd |
 //! | bulk: a stream of events, or more than [`SMALL_BYTES_MAX`] | in the other lane, so that neither starves |
+//! | bulk, with a slot: a listing or backup that has begun | in no lane, but yields |
+//!
+//! The routes whose work grows with the store take their turn first:
+//!
+//! | route | |
+//! |---|---|
+//! | `/data`, `/watch?initial`, `/backup`, Consul's `recurse` and `keys` | page by page, with a slot |
+//! | `/leases`, `GET /lease` | page by page |
+//! | `/api/logs`, `/predict/rows` | alone in the lane |
+//! | `/delete_prefix`, Consul's transactions, recursive deletes and lists of sessions | alone, if large |
 //!
 //! `work` tells which kind a connection does, and `overload` what the waits amount to.
 
@@ -17,6 +27,7 @@ mod tests;
 mod work;
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -29,7 +40,7 @@ use super::codec::error::ApiError;
 use crate::observe::DurationBuckets;
 use crate::replication::reason::Reason;
 use overload::{Overload, WAIT_MAX};
-pub(crate) use work::{SMALL_BYTES_MAX, Work, bulk_turn, paced_response};
+pub(crate) use work::{SMALL_BYTES_MAX, Work, bulk_turn, paced_response, whole_turn};
 
 /// Polls of small work that need no turn, after a moment at which none had to wait for one.
 const FREE_POLLS: usize = 512;
@@ -50,6 +61,8 @@ pub(crate) struct Turns {
     pub small: Lane,
     pub bulk: Lane,
     pub overload: Overload,
+    /// The turns that were not free at once, in either lane.
+    queued: AtomicUsize,
 }
 
 pub(crate) struct Lane {
@@ -91,6 +104,11 @@ impl Turns {
                 Work::Small => self.turn(&self.small, SMALL_US).await,
                 Work::Handshake => self.turn(&self.small, UNKNOWN_US).await,
                 Work::Bulk | Work::Flush => self.turn(&self.bulk, bulk_us).await,
+                Work::Whole => self.turn(&self.bulk, LANE_US).await,
+                Work::Slotted => {
+                    yield_now().await;
+                    None
+                }
             };
             if turn.is_some() && !work.is_bulk() && !self.small.is_full() {
                 self.free_polls.store(FREE_POLLS, Relaxed);
@@ -116,6 +134,7 @@ impl Turns {
             turn = lane.permits.acquire_many(us).await.ok();
             waited = since.elapsed();
             lane.waits.record(waited);
+            self.queued.fetch_add(1, Relaxed);
             self.overload.note(waited);
         }
         lane.last_wait_ms.store(waited.as_millis() as usize, Relaxed);
@@ -127,15 +146,28 @@ impl Turns {
     /// Waits for a turn before work on that many bytes, unless they are few. Fails at once if others wait too long already.
     pub(crate) async fn admit(&self, bytes: usize) -> Result<(), ApiError> {
         if bytes > SMALL_BYTES_MAX {
-            if let Some(cause) = self.rejection() {
-                return Err(ApiError::unavailable(
-                    Reason::Overloaded,
-                    format!("{cause}: try again, or ask another node"),
-                ));
-            }
+            self.check_room()?;
             bulk_turn(bytes).await;
         }
         Ok(())
+    }
+
+    /// The same for a [`whole_turn`].
+    pub(crate) async fn admit_whole(&self) -> Result<(), ApiError> {
+        self.check_room()?;
+        whole_turn().await;
+        Ok(())
+    }
+
+    fn check_room(&self) -> Result<(), ApiError> {
+        let Some(cause) = self.rejection() else { return Ok(()) };
+        Err(ApiError::unavailable(Reason::Overloaded, format!("{cause}: try again, or ask another node")))
+    }
+
+    /// Returns a function that tells whether anybody has had to queue since its last call.
+    pub(crate) fn queueing(self: &Arc<Turns>) -> impl FnMut() -> bool + use<> {
+        let (turns, mut seen) = (self.clone(), self.queued.load(Relaxed));
+        move || std::mem::replace(&mut seen, turns.queued.load(Relaxed)) != seen
     }
 
     /// Why no further bulk work may begin now.

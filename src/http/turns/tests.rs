@@ -1,5 +1,4 @@
 use std::pin::pin;
-use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -33,10 +32,12 @@ async fn served_before(crowd: Work, other: Work) -> usize {
 /// Shows G29.
 #[tokio::test(start_paused = true)]
 async fn no_crowd_keeps_another_kind_of_work_waiting() {
-    use Work::{Bulk, Handshake, OfNode, Small};
+    use Work::{Bulk, Handshake, OfNode, Slotted, Small, Whole};
     for (crowd, other, at_most) in [
         (Bulk, OfNode, 0),
         (Bulk, Small, 150),
+        (Bulk, Slotted, 150),
+        (Whole, Small, 2),
         (Handshake, OfNode, 0),
         (Small, OfNode, FREE_POLLS),
         (Small, Bulk, FREE_POLLS + 300),

@@ -24,6 +24,10 @@ pub(crate) enum Work {
     Handshake,
     Small,
     Bulk,
+    /// Bulk work that holds one of a few slots. Those bound it already, so it only yields between its turns.
+    Slotted,
+    /// Bulk work whose steps may take far longer than a turn. It takes the whole lane, so they never add up.
+    Whole,
     /// The end of a bulk response, until the socket has taken it. The next request may be small.
     Flush,
 }
@@ -36,7 +40,7 @@ thread_local! {
 
 impl Work {
     pub(super) fn is_bulk(self) -> bool {
-        matches!(self, Work::Bulk | Work::Flush)
+        matches!(self, Work::Bulk | Work::Slotted | Work::Whole | Work::Flush)
     }
 
     pub(super) fn enter(self, turn_since: Option<Instant>) {
@@ -68,11 +72,27 @@ pub(crate) fn bulk_turn(bytes: usize) -> impl Future<Output = ()> {
     poll_fn(move |context| poll_turn(bytes, &mut has_waited, context))
 }
 
+/// Precedes work that grows with the store, and cannot be divided. The rest of the handler is [`Work::Whole`].
+pub(crate) async fn whole_turn() {
+    Work::Whole.begin();
+    TURN_SINCE.set(None);
+    bulk_turn(usize::MAX).await;
+}
+
+/// All of the response is there.
+fn end_bulk_work() {
+    if WORK.get().is_some_and(Work::is_bulk) {
+        Work::Flush.begin();
+    }
+}
+
 fn poll_turn(bytes: usize, has_waited: &mut bool, context: &Context<'_>) -> Poll<()> {
     if bytes <= SMALL_BYTES_MAX || matches!(WORK.get(), None | Some(Work::OfNode)) {
         return Poll::Ready(());
     }
-    Work::Bulk.begin();
+    if !matches!(WORK.get(), Some(Work::Slotted | Work::Whole)) {
+        Work::Bulk.begin();
+    }
     // However slow the machine, each turn does a piece.
     if TURN_SINCE.get().is_some_and(|since| *has_waited || since.elapsed() < TURN) {
         *has_waited = false;
@@ -88,10 +108,11 @@ fn poll_turn(bytes: usize, has_waited: &mut bool, context: &Context<'_>) -> Poll
 /// Has a response sent in turns, unless it is small.
 pub(crate) fn paced_response(response: Response, is_endless: bool) -> Response {
     let Some(bytes) = response.body().size_hint().exact() else {
+        Work::Bulk.follow(Work::Whole);
         let sent = if is_endless { usize::MAX } else { 0 };
         return response.map(|body| body::Body::new(PacedBody { body, sent, has_waited: false }));
     };
-    Work::Flush.follow(Work::Bulk);
+    end_bulk_work();
     if bytes > SMALL_BYTES_MAX as u64 {
         Work::Flush.follow(Work::Small);
     }
@@ -128,6 +149,6 @@ impl Body for PacedBody {
 
 impl Drop for PacedBody {
     fn drop(&mut self) {
-        Work::Flush.follow(Work::Bulk);
+        end_bulk_work();
     }
 }

@@ -83,7 +83,7 @@ pub(super) struct MailboxState {
     pub(super) letters: VecDeque<Letter>,
     pub(super) bytes: usize,
     /// The reader was too slow, and gets nothing any more.
-    is_full: bool,
+    pub(super) is_full: bool,
 }
 
 pub(super) enum Letter {

@@ -69,6 +69,11 @@ impl Watcher {
                 }
                 true
             }
+            Some(Watched::Lagged)
+                if self.seen.len().is_multiple_of(2) && self.watch.resume_if_overflowed() =>
+            {
+                true
+            }
             Some(Watched::Lagged) => {
                 let last = self.watch.position();
                 assert!(self.seen.last().is_none_or(|seen| *seen <= last));

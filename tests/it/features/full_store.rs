@@ -270,7 +270,20 @@ fn large_bodies_wait_for_memory_and_small_ones_do_not() {
     let stalled: Vec<_> = (0..6).map(stall).collect();
     until("the budget is taken", || (bodies() == 4 << 20).then_some(()).ok_or(bodies().to_string()));
     assert_eq!(status(leader, "PUT", "/kv/small", "1"), 200);
+    let chunked = |value: String| {
+        let mut stream = std::net::TcpStream::connect(leader.addr()).unwrap();
+        let chunks =
+            String::from_iter(["\"", &value, "\"", ""].map(|part| format!("{:x}\r\n{part}\r\n", part.len())));
+        let head = "PUT /kv/k HTTP/1.1\r\nhost: x\r\nconnection: close\r\ntransfer-encoding: chunked\r\n\r\n";
+        stream.write_all(format!("{head}{chunks}").as_bytes()).unwrap();
+        move || assert!(std::io::read_to_string(stream).unwrap().starts_with("HTTP/1.1 200"))
+    };
+    let large = chunked("y".repeat(9_000));
+    chunked("x".repeat(8_190))();
+    assert_eq!(bodies(), 4 << 20);
     drop(stalled);
+    large();
+    assert_eq!(leader.get("/read?key=k").unwrap().ok()["value"], "y".repeat(9_000));
     assert_eq!(status(leader, "PUT", "/kv/large", &json!("x".repeat(100_000)).to_string()), 200);
     until("the budget is free", || (bodies() == 0).then_some(()).ok_or(bodies().to_string()));
 }

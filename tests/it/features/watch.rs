@@ -316,6 +316,26 @@ fn a_slow_reader_resumes_where_it_was_in_raft_mode() {
     check_slow_reader(&members.nodes[(leader + 1) % 3], &members.nodes[leader]);
 }
 
+/// Small writes overtake the watchers, whose sockets have room for all of them.
+fn check_queued_readers(node: &Process) {
+    const WRITES: usize = 40;
+    let mut crowd = Vec::from_iter((0..300).map(|_| Events::open(node, "key=k", None)));
+    let mut writer = TcpStream::connect(node.addr()).unwrap();
+    let write = format!("PUT /kv/k HTTP/1.1\r\nhost: x\r\ncontent-length: 600\r\n\r\n{}", "x".repeat(600));
+    writer.write_all(write.repeat(WRITES).as_bytes()).unwrap();
+    for events in &mut crowd {
+        let versions = Vec::from_iter(events.read(WRITES).into_iter().map(|event| event.id));
+        assert_eq!(versions, Vec::from_iter((1..=WRITES as u64).map(Some)));
+    }
+}
+
+#[test]
+fn readers_that_wait_for_their_turn_are_not_cut_off() {
+    let settings = [("WATCH_BUFFER_BYTES", "1KiB")];
+    check_queued_readers(&Cluster::start(1, 1, &settings).nodes[0]);
+    check_queued_readers(&Members::started(1, &settings).nodes[0]);
+}
+
 /// A stream that shows nothing says how far it is: its reader could otherwise come back with a version that is not kept any more.
 /// And nobody would notice a client that has left, if a long wait gave no sign of life.
 fn check_keep_alive(reader: &Process, writer: &Process) {

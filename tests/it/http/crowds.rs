@@ -169,9 +169,12 @@ fn read_through(stream: &mut TcpStream, end: &str) -> String {
     text
 }
 
+/// A second line is the body.
 fn ask_on(stream: &mut TcpStream, request: &str) {
     stream.set_read_timeout(Some(TIME_LIMIT)).unwrap();
-    stream.write_all(format!("{request} HTTP/1.1\r\nhost: x\r\n\r\n").as_bytes()).unwrap();
+    let (request, body) = request.split_once('\n').unwrap_or((request, ""));
+    let head = format!("{request} HTTP/1.1\r\nhost: x\r\ncontent-length: {}\r\n\r\n", body.len());
+    stream.write_all((head + body).as_bytes()).unwrap();
 }
 
 /// Keeps out a renewal that waits for every listing before it, also on a connection that has done bulk work itself.
@@ -184,9 +187,12 @@ fn a_small_request_overtakes_a_crowd_of_listings() {
     for nth in 0..10 {
         leader.write("", &format!("tree/{nth}"), "x".repeat(4_000));
     }
-    for listing in
-        ["GET /data?prefix=tree/", "GET /watch?prefix=tree/&initial=true", "GET /v1/kv/tree/?recurse&stale"]
-    {
+    for listing in [
+        "GET /data?prefix=tree/",
+        "GET /watch?prefix=tree/&initial=true",
+        "GET /v1/kv/tree/?recurse&stale",
+        concat!("PUT /v1/txn\n", r#"[{"KV":{"Verb":"get-tree","Key":"tree/"}}]"#),
+    ] {
         leader.write("", "tree/0-marker", 1);
         let connect = |_| {
             let mut stream = TcpStream::connect(leader.addr()).unwrap();
@@ -224,4 +230,54 @@ fn clients_that_do_not_read_hold_no_turn() {
     let _stalled = Vec::from_iter((0..20).map(stall));
     assert_eq!(leader.try_write("", "other", &value).ok()["value"], value);
     assert_eq!(leader.get("/read?key=other").unwrap().ok()["value"], value);
+}
+
+/// Eight listings fill the lane twice, so each of their pages would queue.
+/// Shows G29.
+#[test]
+fn a_listing_that_has_begun_does_not_queue_again() {
+    const LISTINGS: usize = 8;
+    let cluster = Cluster::start(1, 1, &[("MAX_MISSED_HEARTBEATS", "100")]);
+    let leader = &cluster.nodes[0];
+    for nth in 0..200 {
+        let put = |key| json!({"op": "write", "key": format!("{}/{nth}/{key}", nth % 3), "value": 1});
+        leader.post("/txn", &json!({"then": Vec::from_iter((0..100).map(put))})).unwrap().ok();
+    }
+    let queued = || leader.metric(r#"quorate_turn_wait_seconds_count{queue="bulk"}"#) as usize;
+    for (request, end) in [
+        ("GET /data", r#""count":20000"#),
+        ("GET /data?prefix=0/", r#""count":6700"#),
+        ("GET /watch?initial=true", "event: synced"),
+    ] {
+        let (before, connect) = (queued(), |_| TcpStream::connect(leader.addr()).unwrap());
+        let mut streams = Vec::from_iter((0..LISTINGS).map(connect));
+        leader.freeze();
+        streams.iter_mut().for_each(|stream| ask_on(stream, request));
+        leader.thaw();
+        streams.iter_mut().for_each(|stream| drop(read_through(stream, end)));
+        let queued = queued() - before;
+        assert!(queued <= 3 * LISTINGS, "{request} has queued {queued} times");
+    }
+}
+
+/// Shows G29.
+#[test]
+fn a_small_request_overtakes_readers_of_the_log() {
+    const CROWD: usize = 50;
+    let cluster = Cluster::start(1, 1, &[("MAX_MISSED_HEARTBEATS", "100")]);
+    let leader = &cluster.nodes[0];
+    let connect = |_| {
+        let mut stream = TcpStream::connect(leader.addr()).unwrap();
+        ask_on(&mut stream, "GET /api/logs");
+        read_through(&mut stream, "]}");
+        stream
+    };
+    let (mut crowd, mut bystander) = (Vec::from_iter((0..CROWD).map(connect)), connect(0));
+    leader.freeze();
+    crowd.iter_mut().for_each(|stream| ask_on(stream, "GET /api/logs"));
+    ask_on(&mut bystander, "PUT /kv/marker\n1");
+    leader.thaw();
+    let pages = crowd.iter_mut().map(|stream| read_through(stream, "]}"));
+    let earlier = pages.filter(|page| !page.contains("marker")).count();
+    assert!(earlier < CROWD / 2, "{earlier} came first");
 }

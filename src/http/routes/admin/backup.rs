@@ -19,9 +19,11 @@ use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::query::Query;
 use crate::http::extract::NoBody;
 use crate::http::openapi::errors::TokenErrors;
+use crate::http::turns::Work;
 use crate::replication::Replication;
 use crate::replication::backup::Backup;
 use crate::replication::backup::freshness::confirm_fresh;
+use crate::replication::outcome::Reads;
 use crate::tasks::spawn_background_thread;
 
 /// One state of this node's store, as a file: see docs/backup.md.
@@ -43,6 +45,8 @@ pub(crate) async fn backup(State(api): State<Arc<Api>>, NoBody(head): NoBody) ->
         return Err("a backup with gaps is never fresh: leave out fresh or gaps".to_owned().into());
     }
     let backup = api.backups.enter()?;
+    Work::Slotted.begin();
+    api.replication.apply_own_writes(Reads::All).await;
     if is_fresh {
         confirm_fresh(&api.replication, api.limits.read_timeout).await?;
     }

@@ -20,6 +20,7 @@ use super::session::parse_id;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::query::decode_path;
 use crate::http::codec::response::{json, typed};
+use crate::http::routes::data::large::admit_trees;
 use crate::http::routes::data::list::{CHUNK_BYTES, Scan, cut_off};
 use crate::http::state::listing::ListingCut;
 use crate::replication::watch::Filter;
@@ -103,6 +104,7 @@ pub(super) async fn delete(call: Call) -> Result<Response, Early> {
     if call.parameters.one_of(&["recurse", "cas"])? == Some("recurse") {
         let prefix = prefix_of(&call.head.uri)?;
         call.check_key(Role::Write, &prefix, true)?;
+        let _share = admit_trees(&call.api, &[&prefix]).await;
         call.submit(Intent::DeletePrefix { prefix, retry: None }).await?;
         return Ok(call.json(&true));
     }

@@ -18,7 +18,7 @@ use super::call::{Call, Early};
 use super::relay::{INDEX, KNOWN_LEADER, LAST_CONTACT};
 use crate::http::codec::error::ApiError;
 use crate::http::server::departure::Departure;
-use crate::replication::outcome::{ReadOptions, Unavailable, Write};
+use crate::replication::outcome::{ReadOptions, Reads, Unavailable, Write};
 use crate::replication::reason::Reason;
 use crate::replication::watch::{Filter, Watched};
 use crate::store::{Change, Entry, PROBE_PREFIX, Value, Version};
@@ -52,13 +52,14 @@ impl Call {
             let departure = Departure::of(&self.head);
             tokio::select! {
                 biased;
-                changed = Box::pin(self.changed(filter, is_relevant, index)) => unchanged = changed.map(|()| None)?,
+                changed = Box::pin(self.changed(filter.clone(), is_relevant, index)) => unchanged = changed.map(|()| None)?,
                 () = sleep(wait) => {}
                 () = self.api.tasks.stopping() => {}
                 () = departure.wait() => {}
             }
         }
-        let mut response = self.read_now(is_stale, open).await?;
+        let reads = if is_of_key { Reads::Key(filter.prefix()) } else { Reads::Prefix(filter.prefix()) };
+        let mut response = self.read_now(reads, is_stale, open).await?;
         // Some programs reload at every new index. If a change has come since the wait, the next query returns at once.
         let has_own_index = is_of_key && response.status() == StatusCode::OK;
         if let Some((asked, header)) =
@@ -72,6 +73,7 @@ impl Call {
 
     async fn read_now(
         &self,
+        reads: Reads<'_>,
         is_stale: bool,
         open: impl Future<Output = Result<(Version, Response), ApiError>>,
     ) -> Result<Response, ApiError> {
@@ -82,7 +84,7 @@ impl Call {
         }
         self.spend_first_index().await?;
         let options = if is_local { ReadOptions::default() } else { replication.linearizable() };
-        let (index, mut response) = replication.list_with(options.into(), open).await?;
+        let (index, mut response) = replication.list_with(reads, options.into(), open).await?;
         let (has_leader, silent_ms) =
             is_local.then(|| contact(&self.api)).map_or((true, 0), |(leader, ms)| (leader.is_some(), ms));
         response.headers_mut().insert(INDEX, index.into());

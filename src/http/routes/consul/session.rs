@@ -13,8 +13,10 @@ use serde_json::{Value, json};
 use super::call::{Call, Early};
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::extract::Path;
+use crate::http::routes::data::large::is_large;
 use crate::http::routes::data::lease::check_room;
 use crate::replication::intents::end_session;
+use crate::replication::outcome::Reads;
 use crate::replication::watch::Filter;
 use crate::store::consul::{Behavior, SESSION_BYTES_MAX, SESSION_PREFIX, Session, SessionEnd, SessionId};
 use crate::store::{Entry, Intent, Version, Versioned};
@@ -206,7 +208,9 @@ async fn sessions(call: &Call, node: Option<&str>) -> Result<Response, Early> {
     let own_id =
         |key: &str| SessionId::of_key(key).filter(|id| caller.check_owner(id.number, "sessions").is_ok());
     let open = async {
-        call.api.turns.admit(usize::MAX).await?;
+        if is_large(&call.api, [Reads::Prefix(SESSION_PREFIX)]) {
+            call.api.turns.admit_whole().await?;
+        }
         let version = call.api.replication.version();
         let records = call.api.replication.own_store()?.page(SESSION_PREFIX, None, usize::MAX);
         let views = records.into_iter().filter_map(|Entry { key, version, change }| {

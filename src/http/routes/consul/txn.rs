@@ -4,18 +4,19 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use super::call::{Call, Early};
 use super::kv::KeyView;
 use super::not_supported;
 use super::read::tell_contact;
 use crate::http::codec::error::{ApiError, Code};
+use crate::http::routes::data::large::{admit_trees, is_large};
 use crate::http::turns::bulk_turn;
-use crate::store::Key;
-use crate::store::consul::{Item, Op, OpError, Report, Verb};
+use crate::replication::outcome::Reads;
+use crate::store::consul::{Op, OpError, Report, Verb};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -42,6 +43,21 @@ struct KeyFields {
     _partition: Option<String>,
 }
 
+#[derive(Serialize)]
+struct ResultView<'a> {
+    #[serde(rename = "KV")]
+    kv: KeyView<'a>,
+}
+
+/// As a `Value`, a large tree would take several times as long.
+#[derive(Serialize)]
+struct ReportView<'a> {
+    #[serde(rename = "Results")]
+    results: Option<Vec<ResultView<'a>>>,
+    #[serde(flatten)]
+    rest: Value,
+}
+
 pub(super) async fn transact(call: Call) -> Result<Response, Early> {
     let (fields, ops_max): (Vec<OpFields>, _) = (call.fields()?, call.api.limits.txn_ops_max);
     if fields.len() > ops_max {
@@ -51,23 +67,29 @@ pub(super) async fn transact(call: Call) -> Result<Response, Early> {
     let ops =
         fields.into_iter().filter_map(|fields| op_of(fields).transpose()).collect::<Result<Vec<_>, _>>()?;
     let only_reads = !ops.iter().any(|op| op.verb.writes());
+    let trees =
+        Vec::from_iter(ops.iter().filter(|op| !only_reads && op.verb.is_of_tree()).map(|op| &*op.key));
+    let _share = admit_trees(&call.api, &trees).await;
+    let is_large_read = only_reads && is_large(&call.api, ops.iter().map(Reads::from));
+    if is_large_read {
+        call.api.turns.admit_whole().await?;
+    }
     let lost = "the transaction has succeeded, but its results were lost with the leader's response";
     let Report { results, errors } =
         call.run(ops).await?.ok_or_else(|| ApiError::new(Code::Internal, lost))?;
-    bulk_turn(results.iter().map(|(_, item)| item.bytes.len()).sum()).await;
-    let result = |(key, item): &(Key, Item)| json!({"KV": KeyView::new(key, item)});
+    // With a second turn, a crowd would hold all its copies of a tree before it got the first response.
+    if !is_large_read {
+        bulk_turn(results.iter().map(|(_, item)| item.bytes.len()).sum()).await;
+    }
+    let results =
+        Vec::from_iter(results.iter().map(|(key, item)| ResultView { kv: KeyView::new(key, item) }));
     let error = |(at, OpError::Unmet(what) | OpError::Invalid(what) | OpError::TooLarge(what)): &(
         usize,
         _,
     )| { json!({"OpIndex": at, "What": what}) };
-    let (status, mut body) = match errors.is_empty() {
-        true => {
-            (StatusCode::OK, json!({"Results": Vec::from_iter(results.iter().map(result)), "Errors": null}))
-        }
-        false => (
-            StatusCode::CONFLICT,
-            json!({"Results": null, "Errors": Vec::from_iter(errors.iter().map(error))}),
-        ),
+    let (status, results, mut rest) = match errors.is_empty() {
+        true => (StatusCode::OK, Some(results), json!({"Errors": null})),
+        false => (StatusCode::CONFLICT, None, json!({"Errors": Vec::from_iter(errors.iter().map(error))})),
     };
     if only_reads {
         for (name, value) in [
@@ -76,10 +98,10 @@ pub(super) async fn transact(call: Call) -> Result<Response, Early> {
             ("KnownLeader", json!(true)),
             ("ConsistencyLevel", json!("")),
         ] {
-            body[name] = value;
+            rest[name] = value;
         }
     }
-    let mut response = call.json(&body);
+    let mut response = call.json(&ReportView { results, rest });
     *response.status_mut() = status;
     if only_reads {
         tell_contact(&mut response, true, 0);

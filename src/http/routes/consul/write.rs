@@ -8,7 +8,7 @@ use super::call::{Call, Early};
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::routes::data::reserved;
 use crate::replication::intents::group_limits;
-use crate::replication::outcome::{Committed, Request, WriteFailure};
+use crate::replication::outcome::{Committed, Reads, Request, WriteFailure};
 use crate::security::Role as TokenRole;
 use crate::store::consul::{Op, OpError, Report, SessionId, Verb, plan};
 use crate::store::{Action, Draft, Intent, PROBE_PREFIX, is_reserved};
@@ -74,7 +74,7 @@ impl Call {
             let (_, report) = plan(ops, &draft, group_limits(&self.api.limits, &|| false));
             Ok::<_, ApiError>((store.highest_version() == draft.version()).then_some(report))
         };
-        Ok(replication.list_with(replication.linearizable().into(), read).await?)
+        Ok(replication.list_with(Reads::All, replication.linearizable().into(), read).await?)
     }
 
     pub(super) async fn submit(&self, action: impl Into<Action>) -> Result<Committed, Early> {

@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 
 use super::conditions;
 use super::idempotency::{retry_key, transact_once};
+use super::large::admit_trees;
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json;
@@ -75,6 +76,7 @@ pub(crate) async fn delete_prefix(
     let prefix = checked_prefix(json::object(&body, api.bounds())?, api.limits.max_key_bytes)?;
     api.caller().check(Role::Write, &prefix)?;
     let retry = retry_key(&api, &head, &body)?.map(|retry| *retry);
+    let _share = admit_trees(&api, &[&prefix]).await;
     let intent = Intent::DeletePrefix { prefix: prefix.clone(), retry };
     let written = transact_once(&api, Request { quorum, durability, ..Request::new(intent) }).await?;
     let Some(outcome) = written.transaction.as_deref().filter(|outcome| outcome.succeeded) else {

@@ -11,6 +11,7 @@ use utoipa::ToSchema;
 
 use super::conditions;
 use super::idempotency::{retry_key, transact_once};
+use super::large::SMALL_KEYS_MAX;
 use super::reserved::check_lease;
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
@@ -20,8 +21,9 @@ use crate::http::codec::response::{DoneBy, SuccessStatus, mark_replayed, seriali
 use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaderErrors, LeaseErrors, ServiceErrors};
 use crate::http::openapi::parameters::{IdempotencyKey, WithDurability};
+use crate::http::turns::bulk_turn;
 use crate::mode::Durability;
-use crate::replication::outcome::{Request, Unavailable, WriteFailure, Written};
+use crate::replication::outcome::{Reads, Request, Unavailable, WriteFailure, Written};
 use crate::replication::reason::Reason;
 use crate::store::{Key, LeaseId, RetryKey, Transaction, Ttl};
 
@@ -160,11 +162,19 @@ pub(crate) async fn get(State(api): State<Arc<Api>>, uri: Uri) -> Result<Respons
     let lease = parse_lease(lease)?;
     let caller = api.caller();
     caller.check_lease(lease)?;
-    api.replication.apply_own_writes(None).await;
+    api.replication.apply_own_writes(Reads::All).await;
     let store = api.replication.own_store()?;
     let Some(left) = api.replication.time_left(&lease.key()) else {
         return Err(ApiError::no_such_lease(lease));
     };
+    if store
+        .tied_to(lease, SMALL_KEYS_MAX, usize::MAX)
+        .next()
+        .is_some_and(|page| page.ties.len() >= SMALL_KEYS_MAX)
+    {
+        bulk_turn(usize::MAX).await;
+    }
+    let _slot = api.listings.slot_if_free();
     let mut keys: Vec<Key> = Vec::new();
     for page in store.tied_to(lease, KEYS_AT_ONCE, usize::MAX) {
         keys.extend(page.keys.into_iter().map(|(key, _)| key).filter(|key| caller.sees(key)));

@@ -8,13 +8,15 @@ use axum::response::Response;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::large::SMALL_KEYS_MAX;
 use crate::http::Api;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{SuccessStatus, serialized};
 use crate::http::openapi::errors::ServiceErrors;
 use crate::http::turns::bulk_turn;
-use crate::replication::outcome::millis;
+use crate::replication::outcome::{Reads, millis};
+use crate::store::LEASE_PREFIX;
 
 /// Leases that are looked at before other requests get their turn.
 const LEASES_AT_ONCE: usize = 512;
@@ -51,8 +53,12 @@ pub(crate) async fn leases(State(api): State<Arc<Api>>, uri: Uri) -> Result<Resp
     let query = Query::parse(uri.query(), &["limit", "after"])?;
     let limit = query.number("limit", 1)?.map_or(usize::MAX, |limit| limit as usize);
     let mut after = query.text("after").unwrap_or_default().to_owned();
-    api.replication.apply_own_writes(None).await;
+    api.replication.apply_own_writes(Reads::Prefix(LEASE_PREFIX)).await;
     let (store, caller) = (api.replication.own_store()?, api.caller());
+    if store.count_leases() > SMALL_KEYS_MAX {
+        bulk_turn(usize::MAX).await;
+    }
+    let _slot = api.listings.slot_if_free();
     let mut leases = Vec::new();
     while leases.len() <= limit {
         let page = store.leases(&after, LEASES_AT_ONCE);
@@ -68,7 +74,6 @@ pub(crate) async fn leases(State(api): State<Arc<Api>>, uri: Uri) -> Result<Resp
                 })
             },
         ));
-        bulk_turn(leases.len() * size_of::<ListedLease>()).await;
         tokio::task::yield_now().await;
     }
     let next = (leases.len() > limit).then(|| leases[limit - 1].lease.clone());

@@ -12,6 +12,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use futures::stream;
 use serde::Serialize;
+use tokio::sync::OwnedSemaphorePermit;
 use utoipa::ToSchema;
 
 use super::read_write::parse_read_options;
@@ -28,7 +29,7 @@ use crate::http::openapi::parameters::{
 use crate::http::state::listing::{Listing, ListingCut, PAGE_BYTES};
 use crate::http::turns::{SMALL_BYTES_MAX, bulk_turn};
 use crate::replication::Replication;
-use crate::replication::outcome::{Guarantees, millis};
+use crate::replication::outcome::{Guarantees, Reads, millis};
 use crate::replication::reason::Reason;
 use crate::store::{Entry, Key, Store, Ties, Version, is_shown};
 
@@ -144,8 +145,8 @@ pub(crate) async fn data(State(api): State<Arc<Api>>, head: Parts) -> Result<Res
     let prefix = api.caller().narrow(query.text("prefix").unwrap_or_default())?;
     let after: Option<Key> = query.text("after").map(Key::from);
     // Opened before the answer begins, because its HTTP status cannot change afterwards.
-    let open = Scan::open(&api, prefix, after.as_deref(), limit, query.flag("expiry")?);
-    let scan = api.replication.list_with(options, open).await?;
+    let open = Scan::open(&api, prefix.clone(), after.as_deref(), limit, query.flag("expiry")?);
+    let scan = api.replication.list_with(Reads::Prefix(&prefix), options, open).await?;
     let (role, version, history_id) = (api.replication.role(), scan.version, scan.history_id.clone());
     check_history(history_id.as_deref(), &head.headers, &query)?;
 
@@ -199,7 +200,8 @@ async fn count(
         )));
     }
     let prefix = api.caller().narrow(query.text("prefix").unwrap_or_default())?;
-    let mut scan = api.replication.list_with(options, Scan::open(api, prefix, None, u64::MAX, false)).await?;
+    let open = Scan::open(api, prefix.clone(), None, u64::MAX, false);
+    let mut scan = api.replication.list_with(Reads::Prefix(&prefix), options, open).await?;
     check_history(scan.history_id.as_deref(), headers, query)?;
     let mut count = 0_u64;
     while scan.next().await.map_err(cut_off)?.is_some() {
@@ -230,6 +232,7 @@ pub(crate) struct Scan {
     /// The rest of the listing behind the page, if there is one.
     rest: Option<Listing>,
     expiry: Option<Expiry>,
+    _slot: Option<OwnedSemaphorePermit>,
 }
 
 /// Tells when the keys of a listing end.
@@ -297,6 +300,7 @@ impl Scan {
                 entries.extend(page);
                 if is_last || count > limit {
                     drop(view);
+                    let slot = (page_bytes == PAGE_BYTES).then(|| api.listings.slot_if_free()).flatten();
                     let values = entries.iter().take(limit as usize).filter_map(|entry| entry.change.value());
                     bulk_turn(values.map(|value| value.as_str().len()).sum()).await;
                     return Ok(Scan {
@@ -307,6 +311,7 @@ impl Scan {
                         page: entries.into_iter(),
                         rest: None,
                         expiry,
+                        _slot: slot,
                     });
                 }
             }
@@ -322,6 +327,7 @@ impl Scan {
             page: Vec::new().into_iter(),
             rest: Some(turn.read(view)),
             expiry,
+            _slot: None,
         })
     }
 
@@ -440,6 +446,7 @@ mod tests {
             page: Vec::new().into_iter(),
             rest: Some(listing),
             expiry: None,
+            _slot: None,
         };
         let mut read = pin!(async {
             while scan.next().await.unwrap().is_some() {

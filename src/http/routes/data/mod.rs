@@ -4,6 +4,7 @@ pub(crate) mod conditions;
 pub(crate) mod delete_prefix;
 pub(crate) mod idempotency;
 pub(crate) mod kv;
+pub(crate) mod large;
 pub(crate) mod lease;
 pub(crate) mod lease_list;
 pub(crate) mod list;

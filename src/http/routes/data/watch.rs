@@ -39,7 +39,7 @@ use crate::http::openapi::errors::ServiceErrors;
 use crate::http::openapi::parameters::{Base64, HistoryId, HistoryIdHeader};
 use crate::http::server::departure::Departure;
 use crate::http::state::listing::{Listing, ListingCut};
-use crate::http::turns::bulk_turn;
+use crate::http::turns::{Work, bulk_turn};
 use crate::replication::Replication;
 use crate::replication::reason::Reason;
 use crate::replication::watch::{ChangeBatch, Filter, Watched};
@@ -235,7 +235,7 @@ pub(crate) async fn watch(State(api): State<Arc<Api>>, head: Parts) -> Result<Re
         return Ok(with_history(poll(&api, watch, ends, Departure::of(&head)).await?, history_id.as_deref()));
     }
     let preamble = event_source::preamble(listing.is_none().then(|| watch.position()));
-    let events = events(watch, listing.map(|listing| (listing, filter)));
+    let events = events(watch, listing.map(|listing| (listing, filter)), api.turns.queueing());
     // Its client resumes from the same position, and gets the 410.
     let events = events.take_until(doubt.map_or_else(|| Either::Left(pending()), Either::Right));
     let events = stream::iter([Bytes::from(preamble)]).chain(events).take_until(api.tasks.stopping());
@@ -425,6 +425,7 @@ async fn initial_events(
             write_event(&mut text, entry, None, watch.bytes_as);
         }
         if is_last {
+            Work::Bulk.follow(Work::Slotted);
             let at = listing.at();
             text.extend_from_slice(
                 format!("id: {at}\nevent: synced\ndata: {{\"version\":{at}}}\n\n").as_bytes(),
@@ -438,28 +439,32 @@ async fn initial_events(
 }
 
 /// The `initial` keys, then the changes and signs of life between them, until the reader is too slow or this node is out of touch.
-fn events(watch: Watch, initial: Option<(Listing, Filter)>) -> impl Stream<Item = Bytes> {
-    stream::unfold(Some((watch, initial)), |state| async {
-        let (mut watch, initial) = state?;
+/// While clients queue for their turns, a full buffer need not be the reader's fault.
+fn events(
+    watch: Watch,
+    initial: Option<(Listing, Filter)>,
+    has_queued: impl FnMut() -> bool,
+) -> impl Stream<Item = Bytes> {
+    stream::unfold(Some((watch, initial, has_queued)), |state| async {
+        let (mut watch, initial, mut has_queued) = state?;
         if let Some((listing, filter)) = &initial {
             return Some(match initial_events(listing, filter, &watch).await {
-                Ok((text, is_last)) => (text, Some((watch, initial.filter(|_| !is_last)))),
+                Ok((text, is_last)) => (text, Some((watch, initial.filter(|_| !is_last), has_queued))),
                 // No change may follow: the reader begins again only as long as it has no id.
                 Err(_) => (lagged(0).into(), None),
             });
         }
-        match timeout(KEEP_ALIVE, watch.next()).await {
-            Ok(Watched::Changes(batch)) => {
-                let text = batch
-                    .encoded(watch.bytes_as == BytesAs::Base64, |changes| encode(changes, watch.bytes_as));
-                Some((text, Some((watch, None))))
-            }
-            Ok(Watched::Lagged) => Some((last_event(&mut watch).into(), None)),
-            // With an id: a watch of a key that rarely changes would otherwise come back with one that is too old.
-            Err(_) => {
-                Some((format!("id: {}\n: keep-alive\n\n", watch.position()).into(), Some((watch, None))))
-            }
-        }
+        let text = loop {
+            break match timeout(KEEP_ALIVE, watch.next()).await {
+                Ok(Watched::Changes(batch)) => batch
+                    .encoded(watch.bytes_as == BytesAs::Base64, |changes| encode(changes, watch.bytes_as)),
+                Ok(Watched::Lagged) if has_queued() && watch.resume_if_overflowed() => continue,
+                Ok(Watched::Lagged) => return Some((last_event(&mut watch).into(), None)),
+                // With an id: a watch of a key that rarely changes would otherwise come back with one that is too old.
+                Err(_) => format!("id: {}\n: keep-alive\n\n", watch.position()).into(),
+            };
+        };
+        Some((text, Some((watch, None, has_queued))))
     })
 }
 

@@ -21,6 +21,7 @@ use crate::http::codec::relay::relay;
 use crate::http::codec::response::{SuccessStatus, serialized, typed};
 use crate::http::extract::NoBody;
 use crate::http::openapi::errors::PredictErrors;
+use crate::http::turns::whole_turn;
 use crate::observe::predict::{
     DiskLatency, Needs, Outlook, Question, Recommendation, WhatIf, advise, outlook, recommend as choose,
 };
@@ -281,6 +282,7 @@ fn parse_needs(query: &Query<'_>) -> Result<Needs, String> {
     ))]
 pub(crate) async fn rows(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Result<Response, ApiError> {
     let version = Query::parse(head.uri.query(), &["version"])?.number("version", 0)?;
+    whole_turn().await;
     let mut rows: Vec<_> = match api.replication.rows() {
         Ok(recorded) => recorded.rows.into_iter().zip(recorded.cycles_us).collect(),
         Err(not_leading) => return forward_to_leader(&api, not_leading, &head).await,

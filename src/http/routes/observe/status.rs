@@ -467,6 +467,7 @@ impl From<LogLine> for LineResponse {
         (status = 410, description = "`purged`, with `first`: the log no longer goes back that far"),
         (status = 421, description = "`not_leader`, with `leader`: in quorum mode only the leader keeps a log"),
         (status = 500, description = "`internal`: the log cannot be read"),
+        (status = 503, description = "`unavailable`, with `reason`: `overloaded`"),
     ))]
 pub(crate) async fn logs(State(api): State<Arc<Api>>, uri: Uri) -> Result<Response, ApiError> {
     let query = Query::parse(uri.query(), &["from", "limit", "base64"])?;
@@ -481,6 +482,7 @@ pub(crate) async fn logs(State(api): State<Arc<Api>>, uri: Uri) -> Result<Respon
         }
     };
     let range = LogRange { from: query.number("from", 0)?, lines_max };
+    api.turns.admit_whole().await?;
     let LogPage { first, end, next, lines } = api.replication.log(range).await?;
     let caller = api.caller();
     let answer = LogsResponse {

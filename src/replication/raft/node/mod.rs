@@ -38,7 +38,7 @@ use crate::replication::capacity::MemoryUse;
 use crate::replication::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
 use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::outcome::{
-    Committed, Found, MemberError, MemberView, Page, ReadError, ReadOptions, Request, Unavailable,
+    Committed, Found, MemberError, MemberView, Page, ReadError, ReadOptions, Reads, Request, Unavailable,
     WriteFailure,
 };
 use crate::replication::reason::Reason;
@@ -111,9 +111,9 @@ impl Raft {
         Ok(committed)
     }
 
-    /// The wait for the writes that this member has acknowledged, of one key or of all, if it has not applied them.
-    pub(crate) fn wait_for_own_writes(&self, key: Option<&str>) -> Option<BoxFuture<'_, ()>> {
-        self.0.writes.own.wait(key)
+    /// The wait for the writes that this member has acknowledged in that part of the store, if it has not applied them.
+    pub(crate) fn wait_for_own_writes(&self, reads: Reads<'_>) -> Option<BoxFuture<'_, ()>> {
+        self.0.writes.own.wait(reads)
     }
 
     /// Reads a key from this node's store.
@@ -164,7 +164,7 @@ impl Raft {
             }
         }
         if !options.is_linearizable
-            && let Some(applied) = self.wait_for_own_writes(Some(key))
+            && let Some(applied) = self.wait_for_own_writes(Reads::Key(key))
         {
             applied.await;
         }

@@ -7,8 +7,11 @@ use tokio::time::{Instant, sleep};
 use super::played::*;
 use super::{entry, put, write};
 use crate::replication::Replication;
-use crate::replication::outcome::{ReadError, ReadOptions};
+use crate::replication::outcome::{ReadError, ReadOptions, Reads};
 use crate::replication::raft::network::message::{RaftWriteRequest, WriteReply, WriteResult};
+use crate::replication::raft::read::own_writes::OwnWrites;
+use crate::store::consul::{Op, SessionEnd, SessionId, Verb};
+use crate::store::{Action, Change, Intent, KeptKeys, LeaseId, Transaction, Ttl, Value};
 use crate::wire::{PeerPath, encode};
 
 /// Beats as member 2, which led the last term.
@@ -68,7 +71,9 @@ async fn a_member_reads_its_own_writes_unless_it_is_cut_off() {
     play.raft.write(put("k", "1")).await.unwrap();
     let written_at = Instant::now();
     assert_eq!((read("other").await, written_at.elapsed()), (None, Duration::ZERO));
-    let list = node.list_with(ReadOptions::default().into(), async { Ok::<_, ReadError>(node.version()) });
+    let list = node.list_with(Reads::Prefix(""), ReadOptions::default().into(), async {
+        Ok::<_, ReadError>(node.version())
+    });
     let commit = async {
         sleep(HEARTBEAT).await;
         play.append((2, 1), Some((1, 1)), vec![entry((1, 2), vec![write("k", "1")])], Some((1, 2))).await
@@ -80,4 +85,36 @@ async fn a_member_reads_its_own_writes_unless_it_is_cut_off() {
     let written_at = Instant::now();
     assert_eq!([read("k").await, read("k").await], [Some(1); 2]);
     assert_eq!(written_at.elapsed().as_secs(), 1);
+}
+
+/// Shows R58.
+#[tokio::test(start_paused = true)]
+async fn a_read_waits_only_for_writes_that_may_have_changed_it() {
+    use Reads::{All, Key, Prefix};
+    let reads = [Key("a/1"), Key("a/2"), Key("b"), Prefix("a"), Prefix("a/2/"), Prefix("b"), Prefix(""), All];
+    let (lease, id) = (LeaseId::new(Ttl::parse("9s").unwrap(), 1), SessionId { random: 1, number: 1 });
+    let consul = |verb, key: &str| Intent::Consul(vec![Op { verb, key: key.into(), ..Op::default() }]);
+    let mut leased = Transaction::default();
+    leased.change_with(lease, "a/1".into(), Change::put(Value::from_json_text("1")));
+    let kept = Intent::KeepTtl(KeptKeys::default(), Intent::RequireLeases(0, leased.clone()).into());
+    let cases: [(Action, &str); _] = [
+        (leased.into(), "x--x--xx"),
+        (kept.into(), "x--x--xx"),
+        (consul(Verb::Set, "a/1").into(), "x--x--xx"),
+        (consul(Verb::DeleteTree, "a/").into(), "xx-xx-xx"),
+        (Intent::DeletePrefix { prefix: "a/".into(), retry: None }.into(), "xx-xx-xx"),
+        (lease.renewal(true).into(), "-------x"),
+        (Intent::RenewSession(id).into(), "-------x"),
+        (lease.revocation().into(), "xxxxxxxx"),
+        (Intent::EndSession(SessionEnd { id, expired: None }).into(), "xxxxxxxx"),
+    ];
+    let play = Play::start().await;
+    for (action, expected) in cases {
+        let own = OwnWrites::new(play.raft.0.reader.clone());
+        own.note(&action, 1);
+        // Later writes do not displace it.
+        (2..50).for_each(|nth| own.note(&LeaseId::new(lease.ttl(), nth).renewal(false).into(), nth));
+        let waits = String::from_iter(reads.map(|reads| if own.wait(reads).is_some() { 'x' } else { '-' }));
+        assert_eq!(waits, expected, "{action:?}");
+    }
 }
