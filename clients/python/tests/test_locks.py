@@ -6,6 +6,7 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from unittest import mock
 
 import pytest
 from cluster import PATIENCE, PROGRAM, Cluster, Gateway, http, one_mode, run, until
@@ -269,6 +270,10 @@ def test_the_end_of_a_block_releases_only_its_own_turn(cluster, key):
             lock.release()
             lock.acquire()
         assert not lock.locked()
+        with lock:
+            # The first step of a release in another thread.
+            lock._hold.stop.set()
+        assert not lock.locked()
 
 
 @one_mode
@@ -297,6 +302,9 @@ def test_tasks_share_a_lock_object_with_early_releases_and_timeouts(cluster, key
             assert not done
             await lock.release()
             await waiting.pop()
+            with mock.patch.object(lock, "acquire", wraps=lock.acquire) as acquire:
+                async with lock:
+                    acquire.assert_awaited_once()
             assert not await lock.locked()
 
     asyncio.run(main())

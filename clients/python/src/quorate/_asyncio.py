@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from contextvars import ContextVar
 from typing import Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar, overload
 
 from ._base import BaseClient, BaseHeld, BaseLease, BaseLock, describe
@@ -154,6 +155,10 @@ async def _outlast(cleanup: asyncio.Task[None], timeout: float | None = None) ->
             raise
 
 
+# Blocks always take turns, because a bridge from threads begins each in a task of its own.
+_begins_block = ContextVar("begins_block", default=False)
+
+
 class _Held(BaseHeld[H]):
     """Something that a task renews between `acquire` and `release`."""
 
@@ -218,7 +223,11 @@ class _Held(BaseHeld[H]):
         return self._worker
 
     async def __aenter__(self) -> Self:
-        await self.acquire()
+        _begins_block.set(True)
+        try:
+            await self.acquire()
+        finally:
+            _begins_block.set(False)
         self._blocks.get()[self._hold] = asyncio.current_task()
         return self
 
@@ -237,7 +246,8 @@ class AsyncLock(_Held[lock.LockHold], BaseLock):
         """See `Lock.acquire`. A waiter that is cancelled leaves the queue."""
         hold = self._new_hold()
         is_limited = hold.limit_wait(blocking, timeout)
-        if not (is_limited or self._hold.stop.is_set) and self._has_ended(self._line.get().get(self._hold)):
+        may_hang = not (is_limited or _begins_block.get() or self._hold.stop.is_set)
+        if may_hang and self._has_ended(self._line.get().get(self._hold)):
             if self._hold in self._blocks.get():
                 raise RuntimeError(f"this object for the {hold} is in use: release it first")
             # Tasks that share it under `asyncio.wait_for` look just like one that waits for itself.

@@ -226,9 +226,13 @@ class _Held(BaseHeld[H]):
         return self
 
     def __exit__(self, *_: object) -> None:
-        # Once the block's own acquisition is released, the next one may begin at any moment.
-        hold = self._hold
-        if self._end_block(hold, threading.current_thread()) and not hold.stop.is_set:
+        keeper, hold = self._keeper, self._hold
+        if not self._end_block(hold, threading.current_thread()):
+            return
+        if hold.stop.is_set:
+            # Another thread may still be releasing it, and the next acquisition may begin at any moment.
+            self._release(hold, keeper)
+        else:
             self.release()
 
 
