@@ -92,7 +92,10 @@ impl<'de> Visitor<'de> for WriteBodyVisitor {
         let value_base64 = match (value.map(RawValue::get), &*bytes) {
             (None | Some("null"), [bytes]) => {
                 let text = serde_json::from_str(bytes.get()).ok().map(|Text(text)| text);
-                text.filter(|text| value.is_none() || value_or_bytes(None, Some(text)).is_ok())
+                // A struct may send an empty string for a field that is not set.
+                text.filter(|text| {
+                    value.is_none() || (!text.is_empty() && value_or_bytes(None, Some(text)).is_ok())
+                })
             }
             _ => None,
         };

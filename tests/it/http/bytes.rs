@@ -165,9 +165,12 @@ fn every_route_takes_base64_and_gives_it_to_those_who_ask() {
             assert_eq!(post("/write", &body)["value"], 1, "as in 0.3.0");
             assert_eq!(post("/delete", &body)["status"], "success");
         }
-        for (sent, stored) in
-            [(json!("AAEC"), &b"\0\x01\x02"[..]), (json!("no base64"), b"null"), (Value::Null, b"null")]
-        {
+        for (sent, stored) in [
+            (json!("AAEC"), &b"\0\x01\x02"[..]),
+            (json!("no base64"), b"null"),
+            (json!(""), b"null"),
+            (Value::Null, b"null"),
+        ] {
             post("/write", &json!({"key": "both", "value": null, "value_base64": sent}));
             assert_eq!(get_bytes(leader, "/kv/both", "").1, stored);
         }
