@@ -142,8 +142,12 @@ impl BodyBudget {
         Ok(Bytes::from_owner(Charged { body, _share: share, _in_flight: in_flight }))
     }
 
-    /// Waits for a share in the line of this name.
-    pub(crate) async fn take_in_flight(&self, name: &str, bytes: usize) -> OwnedSemaphorePermit {
+    /// A share for the stored bytes that a write visits. It has another line than the body of the same request.
+    pub(crate) async fn take_for_trees(&self, uri: &Uri, bytes: usize) -> OwnedSemaphorePermit {
+        self.take_in_flight(&format!("trees {}", line_of(uri)), bytes).await
+    }
+
+    async fn take_in_flight(&self, name: &str, bytes: usize) -> OwnedSemaphorePermit {
         // Each share and each waiter refers to its line.
         self.in_flight.lock().retain(|_, (free, _)| Arc::strong_count(free) > 1);
         let empty = || (Arc::new(Semaphore::new(IN_FLIGHT_BYTES)), Instant::now());

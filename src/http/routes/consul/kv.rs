@@ -104,7 +104,7 @@ pub(super) async fn delete(call: Call) -> Result<Response, Early> {
     if call.parameters.one_of(&["recurse", "cas"])? == Some("recurse") {
         let prefix = prefix_of(&call.head.uri)?;
         call.check_key(Role::Write, &prefix, true)?;
-        let _share = admit_trees(&call.api, &[&prefix]).await;
+        let _share = admit_trees(&call.api, &call.head.uri, &[&prefix]).await;
         call.submit(Intent::DeletePrefix { prefix, retry: None }).await?;
         return Ok(call.json(&true));
     }

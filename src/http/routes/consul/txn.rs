@@ -69,7 +69,7 @@ pub(super) async fn transact(call: Call) -> Result<Response, Early> {
     let only_reads = !ops.iter().any(|op| op.verb.writes());
     let trees =
         Vec::from_iter(ops.iter().filter(|op| !only_reads && op.verb.is_of_tree()).map(|op| &*op.key));
-    let _share = admit_trees(&call.api, &trees).await;
+    let _share = admit_trees(&call.api, &call.head.uri, &trees).await;
     let is_large_read = only_reads && is_large(&call.api, ops.iter().map(Reads::from));
     if is_large_read {
         call.api.turns.admit_whole().await?;

@@ -76,7 +76,7 @@ pub(crate) async fn delete_prefix(
     let prefix = checked_prefix(json::object(&body, api.bounds())?, api.limits.max_key_bytes)?;
     api.caller().check(Role::Write, &prefix)?;
     let retry = retry_key(&api, &head, &body)?.map(|retry| *retry);
-    let _share = admit_trees(&api, &[&prefix]).await;
+    let _share = admit_trees(&api, &head.uri, &[&prefix]).await;
     let intent = Intent::DeletePrefix { prefix: prefix.clone(), retry };
     let written = transact_once(&api, Request { quorum, durability, ..Request::new(intent) }).await?;
     let Some(outcome) = written.transaction.as_deref().filter(|outcome| outcome.succeeded) else {

@@ -1,9 +1,11 @@
 //! Small requests that work on much of the store in one step.
 
+use axum::http::Uri;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::http::Api;
 use crate::http::turns::whole_turn;
+use crate::replication::Replication;
 use crate::replication::outcome::Reads;
 use crate::store::Entry;
 
@@ -11,8 +13,9 @@ use crate::store::Entry;
 pub(super) const SMALL_KEYS_MAX: usize = 100;
 const SMALL_TREE_BYTES_MAX: usize = 20 << 10;
 
-/// Among the writes in flight, one of a large tree counts as this many bytes.
-const TREE_SHARE_BYTES: usize = 1 << 20;
+/// Keys of a tree that are counted for its share of the bytes in flight, and what each adds to its size.
+const COUNTED_KEYS_MAX: usize = 4_096;
+const KEY_SHARE_BYTES: usize = 128;
 
 /// Returns true if these keys and prefixes hold more than a listing that needs no turn.
 pub(crate) fn is_large<'a>(api: &Api, parts: impl IntoIterator<Item = Reads<'a>>) -> bool {
@@ -35,13 +38,17 @@ pub(crate) fn is_large<'a>(api: &Api, parts: impl IntoIterator<Item = Reads<'a>>
     })
 }
 
-/// Precedes a write that visits these trees. A raft leader does that in the queue of all writes, so only a few
-/// large ones may be in flight: keep the share until the write is done.
-pub(crate) async fn admit_trees(api: &Api, prefixes: &[&str]) -> Option<OwnedSemaphorePermit> {
+/// Precedes a write that visits these trees. A raft leader does that in the queue of all writes, so there they
+/// count as bytes in flight: keep the share until the write is done.
+pub(crate) async fn admit_trees(api: &Api, uri: &Uri, prefixes: &[&str]) -> Option<OwnedSemaphorePermit> {
     if !is_large(api, prefixes.iter().copied().map(Reads::Prefix)) {
         return None;
     }
-    let share = api.bodies.take_in_flight("trees", TREE_SHARE_BYTES).await;
     whole_turn().await;
-    Some(share)
+    let Replication::Raft(raft) = &api.replication else { return None };
+    let bytes = raft.own_store().map_or(0, |store| {
+        let entries = prefixes.iter().flat_map(|prefix| store.page(prefix, None, COUNTED_KEYS_MAX));
+        entries.take(COUNTED_KEYS_MAX).map(|entry| entry.size_bytes() + KEY_SHARE_BYTES).sum()
+    });
+    Some(api.bodies.take_for_trees(uri, bytes).await)
 }
