@@ -13,6 +13,7 @@ mod intents;
 mod lease;
 #[cfg(test)]
 mod openraft_suite;
+mod panics;
 mod played;
 mod restart;
 mod routes;

@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::super::format::rpc::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use super::super::types::{LogEntry, LogId, Member, StorageId, Vote};
 use super::super::{Disk, Environment, Raft, Settings, SimulatedDisk};
+use super::panics::NoPanic;
 use super::{At, at, log_id};
 use crate::address::PeerUrl;
 use crate::config::{Limits, MemberConfig, Synchronous};
@@ -240,6 +241,7 @@ pub(super) struct Play {
     latency_ms: Arc<AtomicU64>,
     disk: Tasks,
     tasks: Tasks,
+    _no_panic: NoPanic,
 }
 
 impl Play {
@@ -285,6 +287,7 @@ impl Play {
     async fn open(folder: Folder) -> Play {
         // Election time-outs are drawn from it.
         fastrand::seed(7);
+        let no_panic = NoPanic::from_now();
         let (tasks, disk, latency_ms) = (Tasks::new(), Tasks::new(), Arc::new(AtomicU64::new(0)));
         let (sender, message) = mpsc::unbounded_channel();
         let stage = Arc::new(ScriptedPeers {
@@ -326,7 +329,7 @@ impl Play {
         let raft = Raft::start(settings, env).await.unwrap_or_else(|error| panic!("{error}"));
         // In the very moment of its start it takes the leader of its last vote for alive.
         sleep(WAY).await;
-        Play { raft, folder, stage, message, latency_ms, disk, tasks }
+        Play { raft, folder, stage, message, latency_ms, disk, tasks, _no_panic: no_panic }
     }
 
     /// From now on an answer is on its way for so long.
@@ -521,4 +524,12 @@ impl Play {
             sleep(WAY).await;
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+#[should_panic(expected = "a task has panicked")]
+async fn a_panic_in_a_task_of_openraft_fails_the_test() {
+    let play = Play::start().await;
+    play.raft.0.cluster.core.external_request(|_| panic!("in the core")).await.unwrap();
+    sleep(WAY).await;
 }
