@@ -1,5 +1,6 @@
-//! Crowds within the documented limits: whether the leader stays, and how long a small write waits next to them.
+//! Crowds within the documented limits: whether the leader stays, and how long a small write and a listing wait next to them.
 
+use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -21,6 +22,9 @@ use crate::{Clients, clients, watches};
 
 const MEASURED: Duration = Duration::from_secs(5);
 const BYSTANDER_PAUSE: Duration = Duration::from_millis(20);
+/// The keys of the listing that is timed, and the bytes of each.
+const LISTED_KEYS: usize = 500;
+const LISTED_BYTES: usize = 10_000;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
@@ -41,7 +45,15 @@ const CROWDS: [(&str, Kind, usize, u64, usize); 5] = [
 ];
 
 pub(super) fn table(programs: &Programs, peers: &[Peer], repetitions: usize) -> Result<String, String> {
-    let head = ["crowd", "system", "requests/s", "elections", "bystander's longest wait, ms", "its failures"];
+    let head = [
+        "crowd",
+        "system",
+        "requests/s",
+        "elections",
+        "bystander's longest wait, ms",
+        "its failures",
+        "listing, ms",
+    ];
     let mut rows = vec![Vec::from(head.map(String::from))];
     for (title, kind, clients, keys, value_bytes) in CROWDS {
         for peer in peers.iter().copied().filter(|peer| peer.is_durable()) {
@@ -54,7 +66,8 @@ pub(super) fn table(programs: &Programs, peers: &[Peer], repetitions: usize) -> 
             let total = |nth| {
                 column(nth).reduce(|sum, count| sum + count).map_or("–".to_owned(), |sum| sum.to_string())
             };
-            let figures = [with_spread(column(0)), total(1), with_spread(column(2)), total(3)];
+            let figures =
+                [with_spread(column(0)), total(1), with_spread(column(2)), total(3), with_spread(column(4))];
             rows.push([title.to_owned(), peer.to_string()].into_iter().chain(figures).collect());
         }
     }
@@ -66,7 +79,7 @@ fn over_http(peer: Peer) -> Peer {
 }
 
 /// The figures of a row. A load that breaks off has no rate.
-fn measure(peer: Peer, kind: Kind, work: &Work, programs: &Programs) -> Result<[Option<f64>; 4], String> {
+fn measure(peer: Peer, kind: Kind, work: &Work, programs: &Programs) -> Result<[Option<f64>; 5], String> {
     let cluster = Cluster::start(peer, work, programs)?;
     let (leader, failed) = (cluster.leader, |error: io::Error| error.to_string());
     let fill = LoadPhase { is_fill: true, ..LoadPhase::closed(RunLength::Requests(work.keys)) };
@@ -86,20 +99,26 @@ fn measure(peer: Peer, kind: Kind, work: &Work, programs: &Programs) -> Result<[
     let (first_term, is_over) = (term(peer, &cluster), &AtomicBool::new(false));
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed);
     let (of_watches, of_bystander) = (runtime()?, runtime()?);
-    let client = of_bystander.block_on(Client::connect(over_http(peer), leader)).map_err(failed)?;
-    let (seen, waited) = thread::scope(|scope| {
+    let mut client = of_bystander.block_on(Client::connect(over_http(peer), leader)).map_err(failed)?;
+    for nth in 0..LISTED_KEYS {
+        of_bystander
+            .block_on(client.write(&format!("list{nth:04}"), &"x".repeat(LISTED_BYTES), None))
+            .map_err(failed)?;
+    }
+    let (seen, waited, listed) = thread::scope(|scope| {
         scope.spawn(|| of_watches.block_on(drain(watches, is_over)));
         let waited = scope.spawn(|| of_bystander.block_on(bystander(client, is_over)));
+        let listed = scope.spawn(|| listing_ms(peer, leader));
         let seen = crowd(LoadPhase::closed(RunLength::Duration(MEASURED)));
         is_over.store(true, Ordering::Relaxed);
-        (seen, waited.join())
+        (seen, waited.join(), listed.join())
     });
     drop(crowd);
     let (longest, failures) = waited.map_err(|_| "the bystander has panicked")?;
     let seen = seen.inspect_err(|error| eprintln!("{peer}: {error}")).ok();
     let rate = seen.map(|seen| seen.latency.count() as f64 / seen.elapsed.as_secs_f64());
     let elections = term(peer, &cluster).zip(first_term).map(|(last, first)| (last - first) as f64);
-    Ok([rate, elections, Some(longest.as_secs_f64() * 1e3), Some(failures.into())])
+    Ok([rate, elections, Some(longest.as_secs_f64() * 1e3), Some(failures.into()), listed.ok().flatten()])
 }
 
 /// Writes a small key again and again. Returns its longest wait, and its failures.
@@ -113,6 +132,22 @@ async fn bystander(mut client: Client, is_over: &AtomicBool) -> (Duration, u32) 
         sleep(BYSTANDER_PAUSE).await;
     }
     (longest, failures)
+}
+
+/// The time of one listing that begins in the midst of the crowd, unless it fails.
+fn listing_ms(peer: Peer, leader: SocketAddr) -> Option<f64> {
+    thread::sleep(MEASURED / 3);
+    let begun = Instant::now();
+    let (target, body) = match peer.is_etcd() {
+        true => ("POST /v3/kv/range", r#"{"key":"list","range_end":"lisu","serializable":true}"#),
+        false => ("GET /data?prefix=list", ""),
+    };
+    let head = format!("{target} HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {}", body.len());
+    let mut stream = TcpStream::connect(leader).ok()?;
+    stream.set_read_timeout(Some(TIME_LIMIT)).ok()?;
+    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).ok()?;
+    let bytes = io::copy(&mut stream, &mut io::sink()).ok()? as usize;
+    (bytes > LISTED_KEYS * LISTED_BYTES).then(|| begun.elapsed().as_secs_f64() * 1e3)
 }
 
 async fn drain(watches: Vec<TcpStream>, is_over: &AtomicBool) {
