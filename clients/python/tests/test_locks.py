@@ -308,3 +308,28 @@ def test_tasks_share_a_lock_object_with_early_releases_and_timeouts(cluster, key
             assert not await lock.locked()
 
     asyncio.run(main())
+
+
+@one_mode
+def test_a_block_releases_what_its_own_helper_task_has_acquired_and_no_other(cluster, key):
+    async def other(lock, released):
+        await released.wait()
+        # As `wait_for` does on Python 3.11.
+        await asyncio.create_task(lock.acquire())
+
+    async def main():
+        async with asyncio.timeout(PATIENCE), AsyncClient(cluster.urls, timeout=PATIENCE) as store:
+            lock, released = store.lock(key, ttl=600), asyncio.Event()
+            async with lock, store.lock(key + "inner", ttl=600):
+                await lock.release()
+                await asyncio.create_task(lock.acquire())
+            assert not await lock.locked()
+            task = asyncio.create_task(other(lock, released))
+            async with lock:
+                await lock.release()
+                released.set()
+                await task
+            assert lock.owned() and await lock.locked()
+            await lock.release()
+
+    asyncio.run(main())

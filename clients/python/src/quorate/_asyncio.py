@@ -1,10 +1,11 @@
 """The client for asyncio. It mirrors `_blocking`, whose docs apply."""
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Collection, Coroutine
 from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar, overload
+from weakref import WeakSet
 
 from ._base import BaseClient, BaseHeld, BaseLease, BaseLock, describe
 from ._core import election, kv, lease, lock, txn
@@ -157,6 +158,8 @@ async def _outlast(cleanup: asyncio.Task[None], timeout: float | None = None) ->
 
 # Blocks always take turns, because a bridge from threads begins each in a task of its own.
 _begins_block = ContextVar("begins_block", default=False)
+# The blocks that this task has begun, or its creator before it.
+_begun_blocks = ContextVar[Collection[Hold]]("begun_blocks", default=())
 
 
 class _Held(BaseHeld[H]):
@@ -164,6 +167,7 @@ class _Held(BaseHeld[H]):
 
     def __init__(self, client: AsyncClient, new_hold: Callable[[], H]) -> None:
         super().__init__(new_hold)
+        self._acquired_within: Collection[Hold] = ()
         self._client = client
         # The task that acquires, renews or releases the present hold.
         self._worker: asyncio.Task[None] | None = None
@@ -188,6 +192,7 @@ class _Held(BaseHeld[H]):
             self._leave(hold)
             raise
         self._begin(hold, self.lost.set)
+        self._acquired_within = _begun_blocks.get()
         self.lost.clear()
         worker = self._start(hold, hold.acquire())
         try:
@@ -229,11 +234,16 @@ class _Held(BaseHeld[H]):
         finally:
             _begins_block.set(False)
         self._blocks.get()[self._hold] = asyncio.current_task()
+        _begun_blocks.set(WeakSet([*_begun_blocks.get(), self._hold]))
         return self
 
     async def __aexit__(self, *_: object) -> None:
         if self._end_block(self._hold, asyncio.current_task()):
             await self.release()
+
+    def _acts_for(self, holder: object, block: H, opener: object) -> bool:
+        # A block that has outlived its task passes no context on.
+        return self._has_ended(holder) and (block in self._acquired_within or self._has_ended(opener))
 
     def _has_ended(self, caller: object) -> bool:
         return isinstance(caller, asyncio.Task) and caller.done()

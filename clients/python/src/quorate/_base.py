@@ -105,12 +105,12 @@ class BaseHeld(Generic[H]):
         begun = blocks.copy()
         # A block may end in another thread or task than it began in.
         own = next((hold for hold in reversed(begun) if begun[hold] is caller), next(iter(begun), present))
-        blocks.pop(own, None)
+        opener = blocks.pop(own, caller)
         holder = self._line.get().get(present)
-        return own is present or (present not in begun and (holder is caller or self._has_ended(holder)))
+        return own is present or (present not in begun and (holder is caller or self._acts_for(holder, own, opener)))
 
-    def _has_ended(self, caller: object) -> bool:
-        """Whether it was a task that has acquired for another one, as under `asyncio.wait_for`."""
+    def _acts_for(self, holder: object, block: H, opener: object) -> bool:
+        """Whether `holder` was a task that has acquired for this block, as under `asyncio.wait_for`."""
         return False
 
     def _leave(self, hold: H) -> None:
