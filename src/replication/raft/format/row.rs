@@ -6,7 +6,7 @@ use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::super::types::{Command, Member, Membership, StorageId};
+use super::super::types::{Command, Membership};
 use super::unknown::explain;
 use super::values;
 
@@ -27,7 +27,7 @@ enum MembershipOp {
 
 /// The text of an entry in the database: a JSON array of proposals. It is empty for the blank entry of a new leader,
 /// and a membership is a single operation of its own kind.
-pub(crate) fn command_text(payload: &EntryPayload<Command, StorageId, Member>) -> Arc<RawValue> {
+pub(crate) fn command_text(payload: &EntryPayload<Command, Membership>) -> Arc<RawValue> {
     let made = match payload {
         EntryPayload::Normal(command) => return command.text().clone(),
         EntryPayload::Blank => serde_json::value::to_raw_value::<[u8; 0]>(&[]),
@@ -41,7 +41,7 @@ pub(crate) fn command_text(payload: &EntryPayload<Command, StorageId, Member>) -
 }
 
 /// The inverse of [`command_text`]. The error says what is wrong with the text.
-pub(crate) fn parse_command(json: Arc<RawValue>) -> Result<EntryPayload<Command, StorageId, Member>, String> {
+pub(crate) fn parse_command(json: Arc<RawValue>) -> Result<EntryPayload<Command, Membership>, String> {
     #[derive(Deserialize)]
     struct Tagged {
         op: MembershipOp,

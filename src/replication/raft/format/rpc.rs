@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::types::{LogEntry, LogId, StorageId, Types, Vote};
 use super::values;
+use crate::wire::PeerError;
 
 /// `POST /raft/append`, and without entries `POST /raft/heartbeat`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -53,25 +54,34 @@ pub(crate) enum AppendEntriesResponse {
     HigherVote(#[serde(with = "values")] Vote),
 }
 
-impl From<raft::AppendEntriesResponse<Types>> for AppendEntriesResponse {
-    fn from(response: raft::AppendEntriesResponse<Types>) -> Self {
-        match response {
-            raft::AppendEntriesResponse::Success => Self::Success,
-            raft::AppendEntriesResponse::PartialSuccess(through) => Self::PartialSuccess(through),
-            raft::AppendEntriesResponse::Conflict => Self::Conflict,
-            raft::AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote),
+impl From<raft::AppendResult<Types>> for AppendEntriesResponse {
+    fn from(result: raft::AppendResult<Types>) -> Self {
+        match result {
+            // A member accepts all entries of an append, or none.
+            Ok(_) => Self::Success,
+            Err(raft::AppendError::Conflict { log_id: _, hint: _ }) => Self::Conflict,
+            Err(raft::AppendError::HigherVote(vote)) => Self::HigherVote(vote),
         }
     }
 }
 
-impl From<AppendEntriesResponse> for raft::AppendEntriesResponse<Types> {
-    fn from(response: AppendEntriesResponse) -> Self {
-        match response {
-            AppendEntriesResponse::Success => Self::Success,
-            AppendEntriesResponse::PartialSuccess(through) => Self::PartialSuccess(through),
-            AppendEntriesResponse::Conflict => Self::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote),
-        }
+impl AppendEntriesResponse {
+    /// What this says about an append of the entries after `prev`, up to `last`.
+    pub(crate) fn into_result(
+        self,
+        prev: Option<LogId>,
+        last: Option<LogId>,
+    ) -> Result<raft::AppendResult<Types>, PeerError> {
+        Ok(match self {
+            Self::Success => Ok(last.or(prev)),
+            Self::PartialSuccess(through) => Ok(through),
+            Self::Conflict => {
+                let log_id =
+                    prev.ok_or_else(|| PeerError::Garbled("a conflict before the first entry".into()))?;
+                Err(raft::AppendError::Conflict { log_id, hint: None })
+            }
+            Self::HigherVote(vote) => Err(raft::AppendError::HigherVote(vote)),
+        })
     }
 }
 
@@ -89,24 +99,28 @@ pub(crate) struct VoteRequest {
     pub leadership_transfer: bool,
 }
 
-#[cfg(test)]
 impl VoteRequest {
+    #[cfg(test)]
     pub(crate) fn new(vote: Vote, last_log_id: Option<LogId>) -> Self {
         Self { vote, last_log_id, leadership_transfer: false }
+    }
+
+    /// The request for a voter whose vote is `own`.
+    ///
+    /// openraft wants the leader that asked for a transfer, and ignores the lease of only that one. It is the leader
+    /// of the term before the candidate's, and a term has only one.
+    pub(crate) fn for_voter(self, own: Vote) -> raft::VoteRequest<Types> {
+        let Self { vote, last_log_id, leadership_transfer } = self;
+        let follows_it = own.committed && own.leader_id.term + 1 == vote.leader_id.term;
+        let leadership_transfer_from = (leadership_transfer && follows_it).then_some(own);
+        raft::VoteRequest { vote, last_log_id, leadership_transfer_from }
     }
 }
 
 impl From<raft::VoteRequest<Types>> for VoteRequest {
     fn from(request: raft::VoteRequest<Types>) -> Self {
-        let raft::VoteRequest { vote, last_log_id, leadership_transfer } = request;
-        Self { vote, last_log_id, leadership_transfer }
-    }
-}
-
-impl From<VoteRequest> for raft::VoteRequest<Types> {
-    fn from(request: VoteRequest) -> Self {
-        let VoteRequest { vote, last_log_id, leadership_transfer } = request;
-        Self { vote, last_log_id, leadership_transfer }
+        let raft::VoteRequest { vote, last_log_id, leadership_transfer_from } = request;
+        Self { vote, last_log_id, leadership_transfer: leadership_transfer_from.is_some() }
     }
 }
 

@@ -67,29 +67,37 @@ fn appends_keep_their_json() {
     );
     assert!(matches!(&request.entries[2].payload, EntryPayload::Membership(read) if *read == membership()));
 
-    let response = pinned::<AppendEntriesResponse, raft::AppendEntriesResponse<Types>>;
-    assert_eq!(response(r#""Success""#), raft::AppendEntriesResponse::Success);
-    assert_eq!(response(r#""Conflict""#), raft::AppendEntriesResponse::Conflict);
-    assert_eq!(
-        response(&format!(r#"{{"PartialSuccess":{LOG_ID}}}"#)),
-        raft::AppendEntriesResponse::PartialSuccess(log_id())
-    );
-    assert_eq!(
-        response(&format!(r#"{{"HigherVote":{CANDIDATE}}}"#)),
-        raft::AppendEntriesResponse::HigherVote(Vote::new(4, 8))
-    );
+    let (prev, last) = (LogId::new_term_index(3, 10), Some(LogId::new_term_index(3, 30)));
+    let response = pinned::<AppendEntriesResponse, AppendEntriesResponse>;
+    for (json, result) in [
+        (r#""Success""#, Ok(last)),
+        (r#""Conflict""#, Err(raft::AppendError::Conflict { log_id: prev, hint: None })),
+        (&format!(r#"{{"HigherVote":{CANDIDATE}}}"#), Err(raft::AppendError::HigherVote(Vote::new(4, 8)))),
+    ] {
+        assert_eq!(response(json).into_result(Some(prev), last).unwrap(), result);
+        assert_eq!(response(json), result.into());
+    }
+    let partial = response(&format!(r#"{{"PartialSuccess":{LOG_ID}}}"#));
+    assert_eq!(partial.into_result(Some(prev), last).unwrap(), Ok(log_id()));
+    assert_eq!(AppendEntriesResponse::Success.into_result(last, None).unwrap(), Ok(last));
+    assert!(AppendEntriesResponse::Conflict.into_result(None, last).is_err());
 }
 
 #[test]
 fn votes_keep_their_json() {
     for flag in [false, true] {
-        let request = pinned::<VoteRequest, raft::VoteRequest<Types>>(&format!(
-            r#"{{"vote":{CANDIDATE},"last_log_id":{LOG_ID},"leadership_transfer":{flag}}}"#
-        ));
+        let json = format!(r#"{{"vote":{CANDIDATE},"last_log_id":{LOG_ID},"leadership_transfer":{flag}}}"#);
+        let read_by = |own| pinned::<VoteRequest, VoteRequest>(&json).for_voter(own);
+        let leader = Vote::new_committed(3, 7);
+        let request = read_by(leader);
         assert_eq!(
-            (request.vote, request.last_log_id, request.leadership_transfer),
-            (Vote::new(4, 8), log_id(), flag)
+            (request.vote, request.last_log_id, request.leadership_transfer_from),
+            (Vote::new(4, 8), log_id(), flag.then_some(leader))
         );
+        assert_eq!(serde_json::to_string(&VoteRequest::from(request)).unwrap(), json);
+        for other in [Vote::new_committed(2, 7), Vote::new(3, 9), Vote::new_committed(4, 9)] {
+            assert_eq!(read_by(other).leadership_transfer_from, None, "{other}");
+        }
         let response = pinned::<VoteResponse, raft::VoteResponse<Types>>(&format!(
             r#"{{"vote":{CANDIDATE},"vote_granted":{flag},"last_log_id":null}}"#
         ));

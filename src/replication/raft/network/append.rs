@@ -158,7 +158,7 @@ impl MemberLink {
     pub(super) fn finish(
         &mut self,
         exchange: Exchange,
-    ) -> Result<raft::AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<raft::AppendResult<Types>, RPCError<Types>> {
         let Exchange { vote, prev, last, count, sent, size, allowed, sent_at, ended_at, .. } = exchange;
         let result = exchange.result.ok_or_else(|| rpc_error(held_back()))?;
         self.is_refused = matches!(result, Err(PeerError::Refused(_) | PeerError::NotThePeer(_)));
@@ -191,12 +191,7 @@ impl MemberLink {
             let answered = AppendAck { through: through.index, committed, sent_at, answered_at: ended_at };
             self.peers.rows.answered(self.to, answered);
         }
-        match result {
-            // The rest follows in the next message.
-            Ok(AppendEntriesResponse::Success) if sent < count => {
-                Ok(AppendEntriesResponse::PartialSuccess(last).into())
-            }
-            result => result.map(Into::into).map_err(rpc_error),
-        }
+        // Entries behind `last` that were left out follow in the next message.
+        result.and_then(|response| response.into_result(prev, last)).map_err(rpc_error)
     }
 }

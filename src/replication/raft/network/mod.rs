@@ -146,7 +146,7 @@ pub(super) struct MemberLink {
     peers: Arc<Peers>,
     disk: Disk,
     to: StorageId,
-    /// The address that the membership had when this link was made. openraft keeps links for as long as it leads, so the
+    /// The address that the membership had when this link was made. A member may have moved since, so the
     /// address book counts first ([`Peers::send`]).
     url: String,
     part_bytes_max: usize,
@@ -309,10 +309,11 @@ impl RaftNetworkV2<Types> for MemberLink {
         &mut self,
         rpc: raft::AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Result<raft::AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<raft::AppendResult<Types>, RPCError<Types>> {
         if let Some(heartbeats) = &mut self.heartbeats {
+            let prev = rpc.prev_log_id;
             let response = send_heartbeat(heartbeats, &self.peers, (self.to, &self.url), rpc.into()).await;
-            return response.map(Into::into).map_err(rpc_error);
+            return response.and_then(|response| response.into_result(prev, None)).map_err(rpc_error);
         }
         let exchange = self.begin(rpc.into(), None).0.await;
         self.finish(exchange)

@@ -17,7 +17,7 @@ use futures::stream::{BoxStream, FuturesOrdered, FuturesUnordered, unfold};
 use futures::{FutureExt, Stream, StreamExt};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RPCError;
-use openraft::raft::{self, StreamAppendResult};
+use openraft::raft::{self, AppendError};
 
 use super::append::Exchange;
 use super::piggyback::Piggyback;
@@ -27,7 +27,7 @@ use crate::replication::raft::storage::log::size_of_entry;
 use crate::replication::raft::types::{LogId, Types};
 
 type Append = raft::AppendEntriesRequest<Types>;
-type AppendResult = Result<StreamAppendResult<Types>, RPCError<Types>>;
+type AppendResult = Result<raft::AppendResult<Types>, RPCError<Types>>;
 
 /// The responses to a stream of appends, in its order.
 pub(super) type AppendResults<'s> = BoxStream<'s, AppendResult>;
@@ -63,11 +63,10 @@ struct Pipeline<'a, S> {
 }
 
 struct SentAppend {
-    prev: Option<LogId>,
-    /// `prev`, if it has no entries.
+    /// The entry before it, if it has none.
     last: Option<LogId>,
     bytes: usize,
-    /// The entry `prev` was still in flight when it left.
+    /// The entry before it was still in flight when it left.
     may_overtake: bool,
 }
 
@@ -81,18 +80,18 @@ impl<S: Stream<Item = Append> + Send + Unpin> Pipeline<'_, S> {
             }
             let response = self.link.finish(exchange);
             match &response {
-                Ok(raft::AppendEntriesResponse::Success) => {
+                Ok(Ok(through)) if *through == sent.last => {
                     if self.in_flight.front().is_some_and(|next| next.last == sent.last) {
                         continue;
                     }
                 }
-                Ok(raft::AppendEntriesResponse::Conflict) if sent.may_overtake => {
+                Ok(Err(AppendError::Conflict { .. })) if sent.may_overtake => {
                     self.abandon();
                     return None;
                 }
                 _ => self.abandon(),
             }
-            return Some(response.map(|response| response.into_stream_result(sent.prev, sent.last)));
+            return Some(response);
         }
     }
 
@@ -129,13 +128,12 @@ impl<S: Stream<Item = Append> + Send + Unpin> Pipeline<'_, S> {
     }
 
     fn send(&mut self, append: Append) {
-        let prev = append.prev_log_id;
-        let last = append.entries.last().map(|entry| entry.log_id).or(prev);
+        let last = append.entries.last().map(|entry| entry.log_id).or(append.prev_log_id);
         let (bytes, ahead) = (append.entries.iter().map(size_of_entry).sum(), self.window.bytes());
         let overlaps = !self.in_flight.is_empty() || !self.link.abandoned.get_mut().is_empty();
         let (exchange, is_whole) = self.link.begin(append.into(), overlaps.then_some(ahead));
         self.exchanges.push_back(exchange);
-        self.in_flight.push_back(SentAppend { prev, last, bytes, may_overtake: ahead > 0 });
+        self.in_flight.push_back(SentAppend { last, bytes, may_overtake: ahead > 0 });
         if bytes > 0 {
             self.window.open(bytes);
         }

@@ -228,7 +228,11 @@ impl Receiver {
             true => Some(self.peers.lease.outlast(term).await),
             false => None,
         };
-        answer(self.core.vote(request.into()).await.map(VoteResponse::from))
+        let voted = async {
+            let own = self.core.with_raft_state(|state| *state.vote_ref()).await?;
+            self.core.vote(request.for_voter(own)).await
+        };
+        answer(voted.await.map(VoteResponse::from))
     }
 
     /// Responds whether it would vote, without voting.
@@ -241,7 +245,8 @@ impl Receiver {
         } else if request.leadership_transfer {
             agrees_to_takeover(cluster, candidate).await
         } else {
-            return answer(self.core.pre_vote(request.into()).await.map(VoteResponse::from));
+            let request = openraft::raft::VoteRequest::new(request.vote, request.last_log_id);
+            return answer(self.core.pre_vote(request).await.map(VoteResponse::from));
         };
         let vote = self.core.metrics().borrow_watched().vote;
         Ok(encode(&VoteResponse { vote, vote_granted, last_log_id: None }))

@@ -48,7 +48,7 @@ impl Desk {
         self.reader.outcome(self.index, 0).0
     }
 
-    async fn apply_payload(&mut self, payload: EntryPayload<Command, u64, super::super::types::Member>) {
+    async fn apply_payload(&mut self, payload: EntryPayload<Command, super::super::types::Membership>) {
         self.index += 1;
         self.apply_entry(LogEntry { log_id: log_id((1, self.index)), payload }).await;
     }
@@ -362,7 +362,7 @@ async fn desk_of(members_of: &[u64]) -> Desk {
     desk
 }
 
-fn membership_of(ids: &[u64]) -> EntryPayload<Command, u64, super::super::types::Member> {
+fn membership_of(ids: &[u64]) -> EntryPayload<Command, super::super::types::Membership> {
     let voters = BTreeSet::from_iter(ids.iter().copied());
     EntryPayload::Membership(Membership::new(vec![voters], members(ids.iter().copied())).unwrap())
 }
