@@ -223,8 +223,8 @@ fn voters_after(voters: BTreeSet<StorageId>, changes: &MemberChange) -> BTreeSet
 /// Waits until this leader may change the members, and returns the condition that it still leads in the same term. `None`: it does
 /// not lead.
 ///
-/// The newest membership must be committed, or openraft logs an error. So must an entry of this term, which openraft does not check:
-/// otherwise two leaders could leave one joint membership for different halves, and commit both with disjoint majorities.
+/// The newest membership and an entry of this term must be committed. Before that openraft rejects a change, and
+/// logs an error.
 async fn turn(cluster: &Cluster) -> Option<Precondition<Types>> {
     let mut metrics = cluster.core.metrics();
     loop {

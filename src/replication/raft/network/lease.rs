@@ -1,12 +1,18 @@
 //! What a leader's lease needs beyond openraft, so that `consistency=lease` can rely on it.
 //!
-//! A voter that responds to its leader promises to help elect no other for `ELECTION_TIMEOUT_MAX`. openraft keeps that promise, with
-//! three exceptions:
+//! A voter that responds to its leader promises to help elect no other for `ELECTION_TIMEOUT_MAX`, and after a
+//! restart it begins that time anew. The leader counts from the earlier moment at which it sent the message, and
+//! serves reads only while a majority is bound. Every election needs one of that majority. So a read can be stale
+//! only if a voter votes within its promise, which it does in four cases:
 //!
-//! - It forgets it at a restart: [`resume_lease`].
-//! - It ignores it for a vote that is marked as a transfer of the leadership, as those of a `takeover` are too: [`Lease::outlast`].
-//! - The voter may have a shorter timeout than its leader, or run a release that knows none of this. So a [`Heartbeat`] names the
-//!   leader's lease, and the leader uses it only while no voter declines.
+//! - **The candidate is that leader.** openraft ends its leadership, and fails its waiting reads, before it asks
+//!   for a vote. A restarted leader does not lead either. If it wins, its new term begins without a lease.
+//! - **The leader transfers the leadership** ([`Lease::release`]). It has stopped serving reads before it says so,
+//!   and never resumes in that term: if the transfer times out, it stands for election, as in the first case.
+//! - **The vote is marked as a transfer,** but the leader has not said so. That is a `takeover`, or its message was
+//!   lost. The voter keeps its promise first: [`Lease::outlast`].
+//! - **The voter has a shorter timeout** than its leader, or runs a release that knows none of this. So a
+//!   [`Heartbeat`] names the leader's lease, and the leader uses it only while no voter declines.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,9 +23,8 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use crate::replication::outcome::millis;
-use crate::replication::raft::Consensus;
 use crate::replication::raft::format::rpc::{AppendEntriesRequest, AppendEntriesResponse};
-use crate::replication::raft::types::{StorageId, Vote};
+use crate::replication::raft::types::StorageId;
 use crate::wire::{Refusal, RefusalReason};
 
 /// `POST /raft/heartbeat`.
@@ -162,18 +167,4 @@ impl Drop for Withheld<'_> {
             elections.swap_remove(nth);
         }
     }
-}
-
-/// Makes a member that has just started treat the leader of its last `vote` as heard now. It may have responded to it a moment ago.
-pub(crate) async fn resume_lease(
-    core: &Consensus,
-    own_id: StorageId,
-    vote: Option<Vote>,
-) -> Result<(), String> {
-    let Some(vote) = vote.filter(|vote| vote.committed && vote.leader_id.voted_for != own_id) else {
-        return Ok(());
-    };
-    let heartbeat =
-        AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
-    core.append_entries(heartbeat.into()).await.map(drop).map_err(|error| error.to_string())
 }

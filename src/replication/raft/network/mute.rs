@@ -3,8 +3,8 @@
 //! It probes the voters instead, and resumes in the same term as soon as a majority responds. Probes begin before it is muted, and their
 //! responses wait for no disk, so slow disks and long round trips do not mute a leader.
 //!
-//! openraft's `quorum_loss_probe_interval` is not enough. It holds back no repeated appends, which put off an election as heartbeats do.
-//! And it counts from the time at which the last acknowledged heartbeat was *sent*, so it would mute a leader whose members are distant.
+//! openraft's `quorum_loss_probe_interval` is not enough. It counts from the time at which the last acknowledged
+//! heartbeat was *sent*, so it would mute a leader whose members are distant.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

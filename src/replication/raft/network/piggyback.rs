@@ -43,7 +43,7 @@ impl<S: Stream<Item = Append> + Unpin> Piggyback<S> {
         self.appends.next().await
     }
 
-    /// Only while no append is in flight: openraft would take its acknowledgement to cover one that is replaced here (see `pipeline`).
+    /// The next append that is needed. Not cancel safe: one that is held back would be lost.
     pub(super) async fn next(&mut self) -> Option<Append> {
         let mut append = self.appends.next().await?;
         while append.entries.is_empty() {

@@ -3,10 +3,8 @@
 //! Each append in flight has a connection of its own, so one may overtake another. The member then reports a conflict that is none. That
 //! ends the stream without a result, and openraft begins a new one behind the last acknowledged entry.
 //!
-//! openraft takes an acknowledgement to confirm the time at which it handed out the *last* append that it covers, and the leader's lease
-//! counts from that time. An append without entries is covered by the acknowledgement of the one before it, which may have been sent
-//! earlier. So while appends are in flight, the next one is taken only once the log has entries for it. If it has none all the same, the
-//! earlier acknowledgement is left out.
+//! While appends are in flight, the next one is taken only once the log has entries for it. They carry the commit
+//! index too.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -72,27 +70,21 @@ struct SentAppend {
 
 impl<S: Stream<Item = Append> + Send + Unpin> Pipeline<'_, S> {
     async fn next(&mut self) -> Option<AppendResult> {
-        loop {
-            let exchange = self.next_exchange().await?;
-            let sent = self.in_flight.pop_front()?;
-            if sent.bytes > 0 {
-                self.window.close(sent.bytes);
-            }
-            let response = self.link.finish(exchange);
-            match &response {
-                Ok(Ok(through)) if *through == sent.last => {
-                    if self.in_flight.front().is_some_and(|next| next.last == sent.last) {
-                        continue;
-                    }
-                }
-                Ok(Err(AppendError::Conflict { .. })) if sent.may_overtake => {
-                    self.abandon();
-                    return None;
-                }
-                _ => self.abandon(),
-            }
-            return Some(response);
+        let exchange = self.next_exchange().await?;
+        let sent = self.in_flight.pop_front()?;
+        if sent.bytes > 0 {
+            self.window.close(sent.bytes);
         }
+        let response = self.link.finish(exchange);
+        match &response {
+            Ok(Ok(through)) if *through == sent.last => {}
+            Ok(Err(AppendError::Conflict { .. })) if sent.may_overtake => {
+                self.abandon();
+                return None;
+            }
+            _ => self.abandon(),
+        }
+        Some(response)
     }
 
     /// Sends what may leave until the oldest exchange has ended.

@@ -15,7 +15,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError;
 use parking_lot::Mutex;
 use serde::Serialize;
-use tokio::sync::{RwLock, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::lease::Heartbeat;
@@ -49,9 +49,6 @@ pub(crate) struct Receiver {
     peers: Arc<Peers>,
     log: Log,
     incoming: Mutex<Incoming>,
-    /// Appends share it, and the installation of a snapshot has it alone. openraft forgets the entries that a snapshot covers when it
-    /// queues the snapshot. If that then waits behind other work, openraft goes on to apply those entries, and panics.
-    turn: Arc<RwLock<()>>,
     directory: Directory,
     disk: Disk,
     tasks: Tasks,
@@ -88,26 +85,16 @@ impl Receiver {
         disk: Disk,
         tasks: Tasks,
     ) -> Receiver {
-        Receiver {
-            core,
-            peers,
-            log,
-            incoming: Mutex::default(),
-            turn: Arc::default(),
-            directory,
-            disk,
-            tasks,
-        }
+        Receiver { core, peers, log, incoming: Mutex::default(), directory, disk, tasks }
     }
 
     /// Takes entries. A stale term gets 200 with the newer vote, not 409, because its sender must learn that term.
     pub(crate) async fn append(&self, body: &[u8]) -> Result<Bytes, Refusal> {
         let mut message = self.peers.receive_whole::<AppendEntriesRequest>(body).map_err(explain_refusal)?;
-        // openraft reads the commit index after it has checked that the stream's term still lasts. With several threads the sender may
-        // lead a later term by then, whose commits say nothing about the entries of this one.
+        // Releases up to 0.5.0 read the commit index after they have checked that the stream's term still lasts. The
+        // sender may lead a later term by then, whose commits say nothing about the entries of this one.
         let term = message.body.vote.leader_id.term;
         message.body.leader_commit.take_if(|committed| committed.leader_id.term > term);
-        let _turn = self.turn.read().await;
         self.check_reversion(message.acknowledged, message.body.vote).await?;
         self.check_committed(&message.body).await?;
         self.peers.lease.renew(term)?;
@@ -180,7 +167,7 @@ impl Receiver {
     }
 
     /// Handles a heartbeat. The answer says that this node follows that leader now, and nothing about the log. So it
-    /// does not wait until earlier entries are on disk, as openraft's own answer does.
+    /// does not wait for the disk or the installation of a snapshot, as openraft's own answer may.
     pub(crate) async fn heartbeat(&self, body: &[u8]) -> Result<Bytes, Refusal> {
         let message = self.peers.receive_whole::<Heartbeat>(body)?;
         let Heartbeat { append: rpc, lease_ms } = message.body;
@@ -340,7 +327,6 @@ impl Receiver {
         stage: IncomingSnapshot,
     ) -> impl Future<Output = Result<Vote, Refusal>> + Send + 'static {
         let (core, peers, disk) = (self.core.clone(), self.peers.clone(), self.disk.clone());
-        let turn = self.turn.clone();
         async move {
             // Checked before openraft gets it, because a damaged snapshot can still be refused here.
             let check = move || {
@@ -357,15 +343,18 @@ impl Receiver {
                 return Err(Refusal::new(RefusalReason::WrongCluster, message));
             }
             let snapshot = SnapshotOf::<Types, _> { meta: head.meta, snapshot };
-            let _turn = turn.write().await;
-            // Entries may have overtaken the snapshot, and its installation would take openraft's I/O
-            // progress backwards. Then it only shows how far they are committed, and openraft skips it.
-            let held = if_overtaken(&core, snapshot.meta.last_log_id).await;
-            // An append whose sender has given up may still be queued. The response to this one comes after it.
-            let barrier =
-                AppendEntriesRequest { vote, prev_log_id: held, entries: Vec::new(), leader_commit: held };
-            // The installation reports a newer vote or a failure itself.
-            let _ = core.append_entries(barrier.into()).await;
+            // If entries have overtaken the snapshot, it only shows how far they are committed. Then openraft skips
+            // it, and the store and its watches stay.
+            if let held @ Some(_) = if_overtaken(&core, snapshot.meta.last_log_id).await {
+                let commit = AppendEntriesRequest {
+                    vote,
+                    prev_log_id: held,
+                    entries: Vec::new(),
+                    leader_commit: held,
+                };
+                // The installation reports a newer vote or a failure itself.
+                let _ = core.append_entries(commit.into()).await;
+            }
             let installed = core.install_full_snapshot(vote, snapshot).await;
             let response =
                 installed.map_err(|fatal| Refusal::new(RefusalReason::Unavailable, fatal.to_string()))?;

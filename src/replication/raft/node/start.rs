@@ -37,7 +37,6 @@ use crate::replication::raft::membership::bootstrap::{form, may_found};
 use crate::replication::raft::membership::transfer::step_down;
 use crate::replication::raft::membership::{Admission, join, replicas, track_addresses};
 use crate::replication::raft::network::addresses::{Sender, Start};
-use crate::replication::raft::network::lease::resume_lease;
 use crate::replication::raft::network::message::Willing;
 use crate::replication::raft::network::peers::{OwnNode, Peers};
 use crate::replication::raft::network::receiver::Receiver;
@@ -163,7 +162,7 @@ pub(crate) async fn start(
     peers.update_status(|status| {
         (status.was_member, status.is_removed) = (identity.was_member, identity.was_removed);
     });
-    let (metrics, last_vote) = (MetricsSlot::default(), log.vote());
+    let metrics = MetricsSlot::default();
     let network = Network {
         peers: peers.clone(),
         disk: env.disk.clone(),
@@ -176,7 +175,6 @@ pub(crate) async fn start(
     let core = Consensus::new(storage_id, config, network, log.clone(), machine).await;
     let core = core.map_err(|error| failed(error.to_string()))?;
     metrics.get_or_init(|| core.metrics());
-    resume_lease(&core, storage_id, last_vote).await.map_err(failed)?;
     let cluster = Arc::new(Cluster::new(settings, core.clone(), peers.clone(), database.clone()));
     replicas::start(&cluster).await.map_err(failed)?;
     find_cluster(&cluster, &database).await.map_err(failed)?;

@@ -152,3 +152,38 @@ async fn a_lease_needs_recent_replies_that_honour_it() {
     sleep(TICK).await;
     assert!(matches!(lease_read(&play).await, Err(ReadError::Unavailable(_))));
 }
+
+/// Shows R56.
+#[tokio::test(start_paused = true)]
+async fn within_the_lease_only_the_leader_itself_gets_a_vote() {
+    let play = Play::start().await;
+    beat(&play, Some(LEASE)).await.unwrap();
+    assert!(!play.ask_vote(3, 2, (1, 1)).await.vote_granted);
+    assert!(play.ask_vote(2, 2, (1, 1)).await.vote_granted);
+    assert_ne!(beat(&play, Some(LEASE)).await.unwrap(), HeartbeatReply::Leased);
+}
+
+/// Shows R56.
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_transfer_fails_serves_reads_again_only_in_a_new_term() {
+    let play = leading_with(leasing).await;
+    play.peers(|message| leasing(message).filter(|_| message.path != PeerPath::RaftPreVote));
+    play.raft.0.cluster.core.trigger().transfer_leader(2).await.unwrap();
+    assert!(matches!(lease_read(&play).await, Err(ReadError::Unavailable(_))));
+    assert_eq!(play.term(), 2);
+    play.peers(leasing);
+    lease_read(&play).await.unwrap();
+    assert_eq!(play.term(), 3);
+}
+
+/// With two voters up, a handover needs this vote.
+#[tokio::test(start_paused = true)]
+async fn a_leader_votes_for_the_target_of_its_transfer_at_once() {
+    let play = leading_with(leasing).await;
+    let begun = Instant::now();
+    play.raft.0.cluster.core.trigger().transfer_leader(2).await.unwrap();
+    let request =
+        VoteRequest { leadership_transfer: true, ..VoteRequest::new(Vote::new(3, 2), Some(log_id((2, 3)))) };
+    let response: VoteResponse = play.tell(2, PeerPath::RaftVote, request).await.unwrap();
+    assert!(response.vote_granted && begun.elapsed() < HEARTBEAT);
+}

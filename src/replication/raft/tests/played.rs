@@ -48,7 +48,7 @@ pub(super) const ELECTION_MAX: Duration = Duration::from_millis(300);
 /// The time for which a member that heard from a leader votes for nobody else.
 pub(super) const LEASE: Duration = ELECTION_MAX;
 pub(super) const MISSED_MAX: u32 = 3;
-/// The delay with which the member may do something that is due: it looks at its timers that often.
+/// The delay with which the member may do something that is due.
 pub(super) const TICK: Duration = Duration::from_millis(12);
 /// Longer than anything takes.
 pub(super) const LONG: Duration = Duration::from_secs(20);

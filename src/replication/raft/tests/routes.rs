@@ -214,7 +214,7 @@ async fn late_appends_between_two_snapshots_do_not_stop_the_member() {
     assert!(!play.is_stopping());
 }
 
-/// Keeps out a snapshot that takes openraft's I/O progress backwards, which its debug assertions do not survive.
+/// Keeps out a snapshot that replaces the store, and ends its watches, although the log has all of it.
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_that_the_log_has_overtaken_only_commits_its_entries() {
     let play = Play::start().await;

@@ -159,7 +159,7 @@ async fn envelopes_may_have_unknown_fields() {
             assert_eq!(play.raft.handle(path, encode(&message)).await.unwrap(), r#""Success""#);
         }
     }
-    // The leader's lease runs, so only a transfer gets the vote. Later releases of openraft name the leader that asked for it.
+    // The leader's lease runs, so only a transfer gets the vote. A later release may name the leader that asked for it.
     let request = json!({
         "vote": {"leader_id": {"term": 2, "voted_for": 3}, "committed": false},
         "last_log_id": log_id(1),

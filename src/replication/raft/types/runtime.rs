@@ -3,7 +3,7 @@
 //! openraft draws its election timeouts from its runtime. Here that is the thread's [`fastrand`] generator: random in
 //! production, seeded in a simulation. Tokio's watch channel wakes the tasks that wait for a value in a random order;
 //! [`WatchChannel`] wakes them in the order in which they began to wait. So a cluster on tokio's paused clock repeats
-//! the same run from the same seed. Timeouts are also longer than requested ([`TIMEOUT_STRETCH`]).
+//! the same run from the same seed.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -16,11 +16,6 @@ use openraft::async_runtime::watch::{self as contract, RecvError, SendError};
 use openraft_rt_tokio::TokioRuntime;
 use rand_core::TryRng;
 use tokio::sync::{Notify, watch};
-
-/// The factor by which timeouts are longer than openraft requests. It limits heartbeats to one heartbeat interval and
-/// votes to the shortest election timeout, and both take longer on a slow network. The links know how long an answer
-/// may take, and end each call themselves. This factor only matters for a link that does not.
-const TIMEOUT_STRETCH: u32 = 64;
 
 /// The runtime. Never built: openraft uses the functions only.
 #[derive(Debug)]
@@ -60,14 +55,13 @@ impl AsyncRuntime for Runtime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration * TIMEOUT_STRETCH, future)
+        TokioRuntime::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
         deadline: Self::Instant,
         future: F,
     ) -> Self::Timeout<R, F> {
-        // Not stretched: openraft limits its calls to other nodes with `timeout`, and only its own waits with this.
         TokioRuntime::timeout_at(deadline, future)
     }
 
