@@ -46,6 +46,14 @@ pub(crate) async fn step_down(cluster: &Cluster) {
     let _ = timeout(cluster.settings.member.election_timeout_max, is_over).await;
 }
 
+/// [`step_down`] for a node that stops. It must not stand for election if the transfer times out.
+pub(crate) async fn resign(cluster: &Cluster) {
+    if cluster.is_leader() {
+        cluster.bar_elections();
+    }
+    step_down(cluster).await;
+}
+
 fn transfer_target(cluster: &Cluster) -> Option<StorageId> {
     // The metrics are released at the end of this block: `time_since_answer` borrows them too, and two borrows at a
     // time could deadlock.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RPCError;
 use openraft::raft;
 use tokio::time::Instant;
@@ -16,7 +17,7 @@ use super::lease::Heartbeat;
 use super::peers::Peers;
 use super::problems::MessageKind;
 use super::samples::AppendAck;
-use super::{MemberLink, check_addressee, rpc_error};
+use super::{MemberLink, MetricsSlot, check_addressee, rpc_error};
 use crate::replication::flow::window::{is_distant, overlapping_timeout};
 use crate::replication::outcome::millis;
 use crate::replication::raft::format::rpc::{AppendEntriesRequest, AppendEntriesResponse};
@@ -49,10 +50,19 @@ fn held_back() -> PeerError {
     PeerError::NotSent("no majority responds to this leader".into())
 }
 
+/// Returns true if this node knows a later term, or has stopped.
+fn has_ended(metrics: &MetricsSlot, term: u64) -> bool {
+    metrics.get().is_some_and(|metrics| {
+        let metrics = metrics.borrow_watched();
+        metrics.current_term > term || metrics.running_state.is_err()
+    })
+}
+
 /// Sends a heartbeat. Its response acknowledges no entries, because a member responds before its log is synced.
 pub(super) async fn send_heartbeat(
     heartbeats: &mut Heartbeats,
     peers: &Arc<Peers>,
+    metrics: &MetricsSlot,
     (to, url): (StorageId, &str),
     append: AppendEntriesRequest,
 ) -> HeartbeatResult {
@@ -64,8 +74,12 @@ pub(super) async fn send_heartbeat(
         let (peers, url, round) = (peers.clone(), url.to_owned(), peers.confirmations.round());
         let heartbeat = Heartbeat { append: append.clone(), lease_ms: Some(millis(peers.lease.duration)) };
         last_round.store(round, Ordering::Relaxed);
+        let has_ended = has_ended(metrics, term);
         async move {
-            // Checked for each copy: they are sent for as long as a response is missing.
+            // Checked for each copy: they are sent for as long as a response is missing, and put off elections.
+            if has_ended {
+                return Err(PeerError::NotSent("this node no longer leads".into()));
+            }
             if peers.is_muted_in(term) {
                 return Err(held_back());
             }
@@ -184,7 +198,10 @@ impl MemberLink {
             Err(_) => count == 0,
         };
         let kind = if is_contact { MessageKind::Contact } else { MessageKind::Entries };
-        self.peers.problems.record(self.to, kind, &result, self.peers.rpc_timeout);
+        // An append outlives its stream, and may time out after that of a new term or address has succeeded.
+        if result.is_ok() || !self.peers.problems.has_accepted_since(self.to, sent_at) {
+            self.peers.problems.record(self.to, kind, &result, self.peers.rpc_timeout);
+        }
         if let Some(through) = through {
             self.peers.acknowledge(self.to, vote, through);
             let committed = exchange.committed;

@@ -108,7 +108,7 @@ pub(super) struct Network {
     /// The time for the answer to entries, beside the time for their bytes, until measurements show that it takes
     /// longer.
     pub append_timeout: Duration,
-    /// Tells links of new entries.
+    /// Tells links of new entries and terms.
     pub metrics: MetricsSlot,
 }
 
@@ -312,7 +312,9 @@ impl RaftNetworkV2<Types> for MemberLink {
     ) -> Result<raft::AppendResult<Types>, RPCError<Types>> {
         if let Some(heartbeats) = &mut self.heartbeats {
             let prev = rpc.prev_log_id;
-            let response = send_heartbeat(heartbeats, &self.peers, (self.to, &self.url), rpc.into()).await;
+            let response =
+                send_heartbeat(heartbeats, &self.peers, &self.metrics, (self.to, &self.url), rpc.into())
+                    .await;
             return response.and_then(|response| response.into_result(prev, None)).map_err(rpc_error);
         }
         let exchange = self.begin(rpc.into(), None).0.await;

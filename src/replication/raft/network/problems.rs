@@ -28,6 +28,8 @@ struct Failures {
     entries: Option<FailingEntries>,
     /// The term in which this node leads, and the time at which the oldest entries were sent that the member has not accepted in it.
     unaccepted_since: Option<(u64, Instant)>,
+    /// When it last accepted entries.
+    accepted_at: Option<Instant>,
 }
 
 /// Entries that are not accepted.
@@ -70,6 +72,7 @@ impl Problems {
                 failures.contact = None;
                 if sent == MessageKind::Entries {
                     (failures.entries, failures.unaccepted_since) = (None, None);
+                    failures.accepted_at = Some(now);
                 }
             }
             (MessageKind::Contact, Err(error)) => failures.contact = Some(diagnose(error)),
@@ -84,6 +87,11 @@ impl Problems {
                 failing.is_down |= now.saturating_duration_since(failing.since) >= down_after;
             }
         }
+    }
+
+    /// Returns true if this member has accepted entries after that moment.
+    pub(crate) fn has_accepted_since(&self, member: StorageId, since: Instant) -> bool {
+        self.0.lock().get(&member).is_some_and(|failures| failures.accepted_at > Some(since))
     }
 
     /// Why this member did not accept the last message, if it did not.

@@ -6,6 +6,7 @@
 mod connectivity;
 mod distance;
 mod elections;
+mod end_of_term;
 mod forwarding;
 mod heartbeats;
 mod identity;

@@ -276,7 +276,8 @@ impl Peers {
         let mut acknowledged = self.acknowledged.write();
         let known = acknowledged.entry(id).or_insert((vote, through));
         // No acknowledged entry is truncated while the same leader leads, so a lower position is old news.
-        if known.0 != vote || known.1 < through {
+        // So is a late response to an earlier term.
+        if *known < (vote, through) {
             *known = (vote, through);
         }
     }

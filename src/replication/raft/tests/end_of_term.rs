@@ -1,0 +1,44 @@
+//! A leader whose term ends while its calls are in flight.
+
+use tokio::time::sleep;
+
+use super::played::*;
+use super::put;
+use crate::replication::status::Role;
+use crate::wire::PeerPath;
+
+/// Shows R55.
+#[tokio::test(start_paused = true)]
+async fn a_deposed_leader_repeats_no_heartbeat() {
+    let mut play = Play::leading().await;
+    play.peers(|_| None);
+    play.next(PeerPath::RaftHeartbeat).await;
+    play.heartbeat(2, 3).await;
+    assert_eq!(play.state().await.role, Role::Follower);
+    play.take_sent();
+    sleep(LEASE).await;
+    assert!(play.take_sent().iter().all(|message| message.path != PeerPath::RaftHeartbeat));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_append_of_an_earlier_term_that_times_out_is_no_problem_of_its_member() {
+    let play = Play::leading().await;
+    sleep(HEARTBEAT).await;
+    play.peers(|message| obedient(message).filter(|_| message.to == 2));
+    play.raft.write(put("k", "1")).await.unwrap();
+    play.heartbeat(2, 3).await;
+    play.peers(obedient);
+    play.raft.0.cluster.core.trigger().elect(false).await.unwrap();
+    sleep(LEASE * 4).await;
+    assert_eq!((play.term(), play.raft.0.cluster.problems()), (4, Vec::new()));
+}
+
+/// Shows G3.
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_stops_does_not_stand_when_its_transfer_fails() {
+    let mut play = Play::leading().await;
+    play.raft.step_down().await;
+    play.next(PeerPath::RaftTransfer).await;
+    sleep(LEASE * 4).await;
+    assert_eq!(play.term(), 2);
+}
