@@ -29,6 +29,7 @@ use crate::replication::raft::format::rpc::{
     VoteResponse,
 };
 use crate::replication::raft::format::unknown::explain_refusal;
+use crate::replication::raft::machine::Reader;
 use crate::replication::raft::snapshot::IncomingSnapshot;
 use crate::replication::raft::storage::log::Log;
 use crate::replication::raft::types::{LogId, Types, Vote};
@@ -48,6 +49,7 @@ pub(crate) struct Receiver {
     core: Consensus,
     peers: Arc<Peers>,
     log: Log,
+    reader: Reader,
     incoming: Mutex<Incoming>,
     directory: Directory,
     disk: Disk,
@@ -81,11 +83,12 @@ impl Receiver {
         core: Consensus,
         peers: Arc<Peers>,
         log: Log,
+        reader: Reader,
         directory: Directory,
         disk: Disk,
         tasks: Tasks,
     ) -> Receiver {
-        Receiver { core, peers, log, incoming: Mutex::default(), directory, disk, tasks }
+        Receiver { core, peers, log, reader, incoming: Mutex::default(), directory, disk, tasks }
     }
 
     /// Takes entries. A stale term gets 200 with the newer vote, not 409, because its sender must learn that term.
@@ -95,6 +98,7 @@ impl Receiver {
         // sender may lead a later term by then, whose commits say nothing about the entries of this one.
         let term = message.body.vote.leader_id.term;
         message.body.leader_commit.take_if(|committed| committed.leader_id.term > term);
+        self.wait_for_machine().await;
         self.check_reversion(message.acknowledged, message.body.vote).await?;
         self.check_committed(&message.body).await?;
         self.peers.lease.renew(term)?;
@@ -104,6 +108,16 @@ impl Receiver {
             self.peers.note_contact();
         }
         answer(appended)
+    }
+
+    /// Waits until the committed entries that have left the log's cache are applied. openraft holds in memory what
+    /// waits for the state machine, whatever its size.
+    async fn wait_for_machine(&self) {
+        let committed = self.log.committed().map_or(0, |committed| committed.index);
+        let needed = committed.min(self.log.first_cached().saturating_sub(1));
+        if self.reader.applied().index < needed {
+            self.reader.wait_until(|applied| applied.index >= needed).await;
+        }
     }
 
     /// Refuses the message and stops the node if it holds less than it has acknowledged to the leader of this vote. Its

@@ -199,6 +199,7 @@ pub(crate) async fn start(
             core,
             peers,
             log.clone(),
+            reader.clone(),
             database.directory().clone(),
             env.disk.clone(),
             env.tasks.clone(),

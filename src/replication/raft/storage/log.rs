@@ -277,7 +277,7 @@ impl RaftLogReader<Types> for Log {
         Ok(entries)
     }
 
-    /// For the state machine. In parts, because one that has fallen behind may have more to apply than fits into memory.
+    /// For the state machine. In parts, so that appends reach the database in between. A missing entry is an error.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,

@@ -438,3 +438,23 @@ async fn a_slow_disk_does_not_start_an_election() {
     assert!(play.take_sent().iter().all(|message| message.path != PeerPath::RaftPreVote));
     assert_eq!((play.role(), play.term()), (Role::Follower, 1));
 }
+
+/// Keeps out a member that catches up while it applies a large delete, and holds all that follows in memory.
+/// Shows G2.
+#[tokio::test(start_paused = true)]
+async fn appends_wait_for_a_machine_that_is_further_behind_than_the_cache() {
+    const BUSY: Duration = Duration::from_secs(5);
+    let play = Play::start().await;
+    play.append((2, 1), Some((1, 1)), Vec::new(), Some((1, 1))).await;
+    play.until("its log is applied", |play| play.applied() == 1).await;
+    let cluster = &play.raft.0.cluster;
+    cluster.core.external_state_machine_request(|_| Box::pin(sleep(BUSY))).await.unwrap();
+    let value = format!("\"{}\"", "x".repeat(cluster.settings.log_cache_bytes() / 2));
+    for index in [2, 3] {
+        let entries = vec![entry((1, index), vec![write("k", &value)])];
+        play.append((2, 1), Some((1, index - 1)), entries, Some((1, index))).await;
+    }
+    assert_eq!((play.beat((2, 1), Some((1, 3))).await, play.applied()), (Success, 1));
+    let response = play.append((2, 1), Some((1, 3)), vec![entry((1, 4), vec![write("k", "1")])], None).await;
+    assert_eq!((response, play.applied()), (Success, 3));
+}
