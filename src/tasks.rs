@@ -28,6 +28,7 @@
 //! | `arrivals` | raft | notices a pause of the process, during which writes have waited |
 //! | `join`, `joins` | raft | this node's request to join, until it is removed; the leader's queue of such requests, and the removal of replaced members |
 //! | `introductions`, `addresses` | raft | the address book, from greetings and from the membership |
+//! | `roles` | raft | openraft's role, vote and members, for the tasks that wait for them |
 //! | `restart` | raft | the read barrier after a start |
 //! | `mute`, `takeover` | raft | partial partitions |
 //! | `snapshot installation` | raft | a snapshot whose last part has arrived |

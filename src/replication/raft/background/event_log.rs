@@ -28,7 +28,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>) {
 /// Logs who leads, whenever that changes.
 async fn log_roles(cluster: &Cluster) {
     // These metrics change with a role, a term or a membership, and not with every entry.
-    let mut metrics = cluster.core.server_metrics();
+    let mut metrics = cluster.roles.clone();
     let mut logged = (ServerState::Learner, 0, None);
     let mut led_in = None;
     loop {

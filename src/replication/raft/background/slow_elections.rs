@@ -22,7 +22,7 @@ const WAIT_PERCENT: std::ops::Range<u32> = 150..300;
 /// Runs until openraft ends, or until this member must not stand for election any more.
 pub(crate) async fn run(cluster: Arc<Cluster>, database: Arc<Database>) {
     // They change with every vote, and not with every entry.
-    let mut metrics = cluster.core.server_metrics();
+    let mut metrics = cluster.roles.clone();
     let mut is_timed_here = false;
     while !cluster.is_barred() {
         let has_leader = metrics.borrow_and_update().current_leader.is_some();

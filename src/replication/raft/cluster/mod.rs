@@ -6,6 +6,7 @@
 //! `voters` reads the voters from those metrics, and `timing` checks the settings against the measured round trips and syncs.
 
 pub(crate) mod barrier;
+pub(crate) mod roles;
 pub(crate) mod timing;
 pub(crate) mod voters;
 
@@ -50,6 +51,8 @@ pub(super) struct Cluster {
     pub settings: Settings,
     /// Consensus itself.
     pub core: Consensus,
+    /// Changes with a role, a vote or a membership.
+    pub roles: roles::Roles,
     /// The way to the others.
     pub peers: Arc<Peers>,
     /// The log on disk.
@@ -93,12 +96,14 @@ impl Cluster {
     pub(super) fn new(
         settings: Settings,
         core: Consensus,
+        roles: roles::Roles,
         peers: Arc<Peers>,
         database: Arc<Database>,
     ) -> Cluster {
         Cluster {
             settings,
             core,
+            roles,
             peers,
             database,
             leads: Mutex::default(),

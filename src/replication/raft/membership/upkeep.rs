@@ -125,7 +125,7 @@ async fn correct_own_address(cluster: &Cluster) -> Result<(), String> {
 
 /// Keeps the address book up to date with the list of members, on every node, until openraft ends.
 pub(in super::super) async fn track_addresses(cluster: Arc<Cluster>) {
-    let mut metrics = cluster.core.server_metrics();
+    let mut metrics = cluster.roles.clone();
     let mut seen = None;
     loop {
         let members: Option<Vec<_>> = {

@@ -30,8 +30,8 @@ use crate::replication::raft::background::compaction;
 use crate::replication::raft::background::disk_watch::watch_disk;
 use crate::replication::raft::background::event_log;
 use crate::replication::raft::background::{ages, failover, slow_elections, snapshot_repair};
-use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::cluster::timing::sync_time;
+use crate::replication::raft::cluster::{Cluster, roles};
 use crate::replication::raft::machine::Machine;
 use crate::replication::raft::membership::bootstrap::{form, may_found};
 use crate::replication::raft::membership::transfer::resign;
@@ -175,7 +175,8 @@ pub(crate) async fn start(
     let core = Consensus::new(storage_id, config, network, log.clone(), machine).await;
     let core = core.map_err(|error| failed(error.to_string()))?;
     metrics.get_or_init(|| core.metrics());
-    let cluster = Arc::new(Cluster::new(settings, core.clone(), peers.clone(), database.clone()));
+    let roles = roles::track(&core, &env.tasks);
+    let cluster = Arc::new(Cluster::new(settings, core.clone(), roles, peers.clone(), database.clone()));
     replicas::start(&cluster).await.map_err(failed)?;
     find_cluster(&cluster, &database).await.map_err(failed)?;
     check_sole_voter(&cluster).await.map_err(failed)?;
@@ -386,7 +387,7 @@ async fn run_until_stopped(cluster: Arc<Cluster>, database: Arc<Database>, env: 
                 sleep(cluster.peers.rpc_timeout).await;
             }
         }
-        reason = core_failed(&cluster.core) => tracing::error!("consensus has failed, the node stops: {reason}"),
+        reason = core_failed(&cluster) => tracing::error!("consensus has failed, the node stops: {reason}"),
         () = env.tasks.stopping() => resign(&cluster).await,
     }
     env.tasks.cancel();
@@ -434,11 +435,11 @@ async fn warn_of_timing(cluster: Arc<Cluster>, database: Arc<Database>) {
 }
 
 /// Completes with the reason when openraft has stopped by itself.
-async fn core_failed(core: &Consensus) -> String {
+async fn core_failed(cluster: &Cluster) -> String {
     // These metrics change seldom, and end with openraft.
-    let mut metrics = core.server_metrics();
+    let mut metrics = cluster.roles.clone();
     while metrics.changed().await.is_ok() {}
-    match &core.metrics().borrow_watched().running_state {
+    match &cluster.core.metrics().borrow_watched().running_state {
         Err(fatal) => fatal.to_string(),
         Ok(()) => "its task has ended".to_owned(),
     }
