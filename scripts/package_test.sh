@@ -41,7 +41,9 @@ part_files() {
   for file in man/quorate.1.gz completions/quorate.bash contrib/systemd/quorate.service LICENSE-MIT; do
     [ -s "$scratch/$file" ] || { echo "the tarball lacks $file" >&2 && return 1; }
   done
-  find "$scratch" -name '*.md' | conda_run lychee 0.23.0 --offline --include-fragments --no-progress --files-from -
+  # The sources are not shipped. tests/architecture/docs.rs checks the links to them.
+  find "$scratch" -name '*.md' |
+    conda_run lychee 0.23.0 --offline --include-fragments --no-progress --exclude '/src/.*\.rs$' --files-from -
   tests/package/notices.sh "$scratch/THIRD-PARTY-NOTICES" "$scratch/quorate"
   dpkg-deb --fsys-tarfile "$dist"/*.deb | tar --extract --to-stdout ./usr/share/doc/quorate/THIRD-PARTY-NOTICES |
     cmp - "$scratch/THIRD-PARTY-NOTICES"

@@ -88,6 +88,8 @@ impl Replication {
     }
 
     /// Carries out a change and waits for its quorum. Every change of the data enters here.
+    ///
+    /// At a quorum-mode leader, a plain write goes on to `Shared::write` in `quorum/leader/write.rs`.
     pub(crate) async fn submit(&self, request: Request) -> Result<Committed, WriteFailure> {
         if let Some(asked) = request.quorum
             && let Some(start) = self.wait_for_start(|all| QuorumSize(asked).of(all))

@@ -1,14 +1,14 @@
-//! The docs match the code: errors, routes, and the files and constants that they name.
+//! The docs match the code: errors, routes, and the files, functions and constants that they name.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use quorate::config::SETTINGS;
 use quorate::replication::reason::Reason;
 
 use crate::files::{files, read, root};
-use crate::source::defined;
+use crate::source::{Source, defined, module_of};
 
 /// What stands between single backticks in a page, paragraph by paragraph, outside of fenced blocks.
 pub(crate) fn quoted(page: &str) -> Vec<String> {
@@ -37,6 +37,33 @@ fn check_files(page: &str, all: &BTreeSet<String>) -> Vec<String> {
         })
     };
     quoted.filter(|path| !exists(path)).map(|path| format!("{path} is not there")).collect()
+}
+
+/// The text and the file of each link into `src/`.
+fn source_links(page: &str) -> impl Iterator<Item = (&str, &str)> {
+    let links = page.split('[').filter_map(|rest| rest.split_once("]("));
+    links
+        .filter_map(|(text, rest)| Some((text, rest.split_once(')')?.0.trim_start_matches("../"))))
+        .filter(|(_, path)| path.starts_with("src/"))
+}
+
+/// The text of a link into `src/` quotes the file last, because the link leads nowhere in the package. What
+/// it quotes before that must be defined in this file, outside of its tests.
+fn check_source_links(page: &str) -> Vec<String> {
+    let mut wrong = Vec::new();
+    for (text, path) in source_links(page) {
+        let mut names = quoted(text);
+        if !names.pop().is_some_and(|file| Path::new(path).ends_with(file)) {
+            wrong.push(format!("the link [{text}] does not name its file, {path}"));
+        } else if !root().join(path).is_file() {
+            wrong.push(format!("{path} is not there"));
+        } else {
+            let defined = Source::parse(&module_of(Path::new(path)), &read(path)).production.defined;
+            names.retain(|name| !defined.contains(name));
+            wrong.extend(names.iter().map(|name| format!("{path} does not define {name}")));
+        }
+    }
+    wrong
 }
 
 /// Routes in a page: `POST /write`, `localhost:8000/read?…`.
@@ -123,6 +150,23 @@ fn what_the_docs_name_is_there() {
     }
     assert!(check_routes("POST /write localhost:8001/read?key=k GET /openapi.json", &routes).is_empty());
     assert!(check_routes("localhost:8000/kv/a/b GET /kv/{key}", &routes).is_empty());
+}
+
+#[test]
+fn links_to_sources_name_their_file_and_what_it_defines() {
+    let wrong: Vec<String> = pages().iter().flat_map(|page| check_source_links(page)).collect();
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(source_links(&read("docs/architecture/2-quorum.md")).count() >= 10);
+
+    assert!(check_source_links("[`main` in `main.rs`](../src/main.rs), [a page](faq.md)").is_empty());
+    for page in [
+        "[`no.rs`](../src/no.rs)",
+        "[the code](src/main.rs)",
+        "[`lib.rs`](src/main.rs)",
+        "[`main` and `submit` in `main.rs`](../../src/main.rs)",
+    ] {
+        assert_eq!(check_source_links(page).len(), 1, "{page}");
+    }
 }
 
 #[test]

@@ -79,7 +79,7 @@ pub(crate) fn defined() -> &'static BTreeSet<String> {
     &DEFINED
 }
 
-fn module_of(path: &Path) -> String {
+pub(crate) fn module_of(path: &Path) -> String {
     let path = path.with_extension("");
     let mut parts: Vec<&str> = path.iter().skip(1).map(|part| part.to_str().unwrap()).collect();
     parts.pop_if(|last| ["mod", "lib"].contains(last));

@@ -249,6 +249,7 @@ pub(crate) async fn store(
     let traced_since = is_traced.then(Instant::now);
     let written = match (&retry, lease) {
         (None, None) if !must_exist && !keeps_ttl => {
+            // Returns once the quorum holds it: docs/architecture/2-quorum.md#the-life-of-a-write.
             api.replication.submit(write.into_request(durability)).await?.written
         }
         _ => {

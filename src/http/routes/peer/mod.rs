@@ -69,7 +69,8 @@ fn with_cluster_name(path: PeerPath, message: &[u8], name: &str) -> Option<Bytes
     serde_json::to_vec(&fields).ok().map(Bytes::from)
 }
 
-/// Handles a message, however it came.
+/// Handles a message, however it came. One for `/replicate` goes on to `FollowerNode::replicate` in
+/// `replication/quorum/follower/node/messages.rs`.
 async fn reply(api: &Api, path: PeerPath, message: Bytes) -> Result<Bytes, ApiError> {
     Ok(api.replication.handle(path, message).await?)
 }

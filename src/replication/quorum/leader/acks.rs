@@ -183,6 +183,7 @@ fn count_ack(tally: &mut Tally<oneshot::Sender<usize>>, link: usize, version: Ve
     if let Some(arrival) = tally.ack(link, version, now)
         && let Some(waiter) = arrival.answer
     {
+        // Wakes the client's task in `held_by_quorum` (`write.rs`).
         // The client may have disconnected. Its write stays all the same.
         let _ = waiter.send(arrival.rank);
     }

@@ -385,7 +385,8 @@ impl Shared {
         ))
     }
 
-    /// Wakes all links to send.
+    /// Wakes all links to send. The task of each goes on in `Link::next_batch` (`link/stream.rs`), whose
+    /// outbox takes the new entries from the backlog and draws their delays (`Outbox::take_in`).
     fn wake_streams(&self) {
         for link in self.links() {
             link.stream.notify_one();

@@ -17,6 +17,11 @@
 //!
 //! If that does not succeed in time, the old W holds again. A start goes by the newest record that it finds. A record of both
 //! asks for more than necessary, never for less.
+//!
+//! After a start or a failed change, followers keep the previous record until the next heartbeat. Suppose
+//! that a leader of five has just started with W = 3 instead of 2, and fails in that moment with two of them.
+//! The writes survive, but the next leader still wants data from four, and waits for a forced recovery.
+//! Likewise, a change from W = F can leave its majority in effect for that long.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -58,6 +58,8 @@ impl Shared {
         if !self.waiting_reads.is_empty() {
             self.changed.notify_waiters();
         }
+        // The links take over in `Link::next_batch`. The one that completes the quorum wakes this task from
+        // `count_ack` (`acks.rs`).
         match timeout_at(deadline, &mut answer).await {
             Ok(Ok(acks)) => {
                 assert!(

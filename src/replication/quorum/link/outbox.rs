@@ -189,6 +189,8 @@ impl Outbox {
         self.overdue_through = backlog.next() - 1;
     }
 
+    /// Schedules the new entries of the backlog, each group with its own delay. `Link::next_batch` sleeps
+    /// until one is due, and `Link::send` sends it (`stream.rs`).
     fn take_in(&mut self, progress: &Progress, backlog: &Backlog, delays: &mut Delays) {
         assert!(self.cursor >= backlog.floor(), "Q15: an entry that the follower lacks is skipped");
         let end = backlog.next().min(self.cursor + SCHEDULE_CHUNK);

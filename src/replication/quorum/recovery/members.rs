@@ -6,7 +6,9 @@
 //! epoch or a new member, is first recorded by a *commit quorum*.
 //!
 //! Until then a new member is *pending*. It has no data and vouches for nothing, so its predecessor may return
-//! and count at once.
+//! and count at once. A starting leader cannot tell whether a replacement that it finds on record has
+//! counted, so it distrusts the old directory. A running leader therefore records a new directory only once
+//! enough members to commit it have responded.
 //!
 //! **The limit.** If so many directories are replaced at once that the rest are no commit quorum, all of the rest will do, so that empty
 //! followers are refilled without an operator. Should the replaced directories return, only the present members can tell that they are old.

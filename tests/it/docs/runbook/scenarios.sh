@@ -122,11 +122,11 @@ add_machines() {
   at "$1" configure_machine
 }
 
-# The package has the alerts, and all that its pages link to.
+# The package has the alerts, and all that its pages link to except the sources.
 documentation() {
   at 1 enter 'cd /usr/share/doc/quorate
     test -s contrib/prometheus/rules.yml
-    grep -rEo --include="*.md" "\]\([^)#:]+[)#]" . | while IFS=: read -r page link; do
+    grep -rEo --include="*.md" "\]\([^)#:]+[)#]" . | grep -v "/src/.*\.rs)" | while IFS=: read -r page link; do
       test -e "${page%/*}/${link:2:-1}" || echo "$page links to $link"
     done | diff - /dev/null'
 }

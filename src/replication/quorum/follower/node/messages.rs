@@ -26,6 +26,8 @@ impl FollowerNode {
         }
     }
 
+    /// Stores a batch with `Follower::replicate`. The leader takes the response in `Link::report`
+    /// (`link/stream.rs`).
     async fn replicate(&self, body: &[u8]) -> Result<Bytes, Refusal> {
         let arrived_at = Instant::now();
         let request: ReplicateRequest = parse_message(body)?;
