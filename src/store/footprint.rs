@@ -2,6 +2,10 @@
 //!
 //! `MAX_STORE_BYTES` limits the live keys alone. Tombstones are bounded by the backlog, and only further writes retire them: if they
 //! counted, a store that was emptied could stay full. Idempotency records have a limit of their own, so that a delete may have one.
+//!
+//! For comparison, a key of 13 bytes with a string of 100 really takes 173 bytes (docs/bench.md). Its slot
+//! has 40, for the key, the version, the TTL and a pointer, and its share of the tree is 5. The value has 102
+//! with its quotes, a header of 16, and 10 that the allocator rounds up.
 
 use super::consul::{SESSION_BYTES_MAX, is_record_name, named_holder};
 use super::lease::LEASE_PREFIX;

@@ -2,6 +2,8 @@
 //!
 //! The log has no such write, so that every release can read it. The leader gives each the key's lease, or the time that it has left,
 //! rounded up to the shortest TTL. Its own deadline stays as it was, so neither the rounding nor the time of a commit adds up.
+//! Followers know only the rounded time. If a key is written with 200 ms left, they show 1 s, and a leader
+//! that takes over then gives it that second.
 //!
 //! Each of these writes follows a tie or a [placeholder](TransactionOp::no_tie) for one. So the results keep their positions, whatever
 //! the key holds when a retry is resolved.

@@ -2,7 +2,13 @@
 //! far behind. Entries flow meanwhile, so a snapshot need not outrun the backlog.
 //!
 //! Two kinds of follower get only what they lack: one whose store a starting leader has read ([`Addition`]), and one that returns with a
-//! part of the leader's history ([`is_behind_only`]).
+//! part of the leader's history ([`is_behind_only`]). One that returns from its disk still gets all if:
+//!
+//! - it is quarantined;
+//! - the leader started more than once while it was down;
+//! - it may hold writes that the leader did not recover;
+//! - it missed a delete that the leader has forgotten. A leader remembers deletes since its own start, up to
+//!   `BACKLOG_MAX_BYTES`.
 
 use std::time::Duration;
 

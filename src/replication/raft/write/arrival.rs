@@ -2,6 +2,7 @@
 //!
 //! Its client may have retried it at another member meanwhile. That attempt has a version above the one that this member had applied
 //! when the write arrived. So a late write is forwarded with that version, and the leader checks that it has all records after it.
+//! If it has not, the write gets 504, and is not applied.
 //!
 //! A prompt write is not checked, or a member that lags by more than the records last could not take any.
 
