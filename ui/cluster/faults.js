@@ -10,8 +10,6 @@ import { notify } from "../shell/notice.js";
 /** @typedef {import("../core/survey.js").Fault} Fault */
 /** @typedef {[sender: ClusterNode, method: string, path: string, body?: object]} Change */
 
-export const NOT_ALLOWED = "To inject faults, start the nodes with ALLOW_FAULTS=1.";
-
 /** @type {() => boolean} */
 export const areFaultsOff = () => faults.size > 0 && [...faults.values()].every((list) => list === null);
 
@@ -68,7 +66,6 @@ async function apply(changes, done) {
  * @type {(node: ClusterNode) => Promise<void>}
  */
 export async function toggleIsolation(node) {
-  if (areFaultsOff()) return notify(NOT_ALLOWED);
   const directions = (others) => [...others.map((other) => [node, other]), ...others.map((other) => [other, node])];
   if (!isIsolated(node)) {
     const pairs = directions(neighbours(node)).filter(([from]) => sends(from));
@@ -87,7 +84,6 @@ export async function toggleIsolation(node) {
  * @type {() => Promise<void>}
  */
 export async function repairAll() {
-  if (areFaultsOff()) return notify(NOT_ALLOWED);
   const nodes = latest.status.nodes.filter((node) => faults.get(nodeName(node)) !== null);
   const changes = nodes.map((node) => [node, "DELETE", "/faults"]);
   return apply(changes, "All faults are cleared.");

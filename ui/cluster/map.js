@@ -4,16 +4,7 @@ import { $, el, keepRows, say, set, svg } from "../core/dom.js";
 import { nodeClass, nodeIcon, nodeName, roleOf } from "../core/nodes.js";
 import { counted, listed, percent } from "../core/numbers.js";
 import { views } from "../core/survey.js";
-import {
-  areFaultsOff,
-  faultsBetween,
-  isCut,
-  isIsolated,
-  NOT_ALLOWED,
-  neighbours,
-  repairAll,
-  toggleIsolation,
-} from "./faults.js";
+import { areFaultsOff, faultsBetween, isCut, isIsolated, neighbours, repairAll, toggleIsolation } from "./faults.js";
 import { positionOnMap } from "./layout.js";
 
 /** @typedef {import("../core/nodes.js").ClusterNode} ClusterNode */
@@ -50,10 +41,11 @@ function fillNode(button, node) {
   // A leader that is cut off does not learn that it was replaced.
   const role = claimed === "leader" && ownStatus(node)?.term < latest.status.term ? "old leader" : claimed;
   const { x, y } = positionOnMap(node);
-  const action = isIsolated(node) ? "Repair" : "Isolate";
+  button.disabled = areFaultsOff();
+  const title = button.disabled ? nodeName(node) : `${isIsolated(node) ? "Repair" : "Isolate"} ${nodeName(node)}`;
   Object.assign(button.style, { left: `${x}%`, top: `${y}%` });
-  set(button, { "data-state": state, "data-role": role, title: `${action} ${nodeName(node)}` });
-  set(button, { "aria-label": `${action} ${nodeName(node)}: ${[role, words].filter(Boolean).join(", ")}` });
+  set(button, { "data-state": state, "data-role": role, title });
+  set(button, { "aria-label": `${title}: ${[role, words].filter(Boolean).join(", ")}` });
   say(button.querySelector("i"), role === "follower" ? "" : role);
   say(button.lastChild, words);
 }
@@ -96,7 +88,8 @@ function show() {
   keepRows($("map-nodes"), nodes, nodeName, makeNode, fillNode);
   $("map").classList.toggle("crowded", nodes.length > 8);
   say($("election"), election());
-  say($("map-hint"), areFaultsOff() ? NOT_ALLOWED : "Click a node to isolate it, and again to repair it.");
+  $("map-hint").hidden = areFaultsOff();
+  $("faults-off").hidden = !areFaultsOff();
   $("heal").disabled = areFaultsOff();
 }
 

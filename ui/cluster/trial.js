@@ -5,7 +5,7 @@ import { $, fillTable, say } from "../core/dom.js";
 import { keepNodes, leaderNode, nodeName } from "../core/nodes.js";
 import { median, ms, percent } from "../core/numbers.js";
 import { askFaults, faults } from "../core/survey.js";
-import { areFaultsOff, NOT_ALLOWED } from "./faults.js";
+import { areFaultsOff } from "./faults.js";
 
 /** @typedef {{low: string, high: string, loss: string, cut: string}} Fields */
 
@@ -70,7 +70,7 @@ function showLinks() {
   // What the reader has typed stays until the faults in force change.
   if (shownFaults !== JSON.stringify(followers.map(nodeName).map((name) => [name, inForce(name)]))) showInForce();
   $("apply").disabled = areFaultsOff() || !leaderNode();
-  say($("fault-note"), areFaultsOff() ? NOT_ALLOWED : leaderNode() ? "" : "There is no leader.");
+  say($("fault-note"), areFaultsOff() ? "Faults need ALLOW_FAULTS=1." : leaderNode() ? "" : "There is no leader.");
 }
 
 /**

@@ -62,7 +62,8 @@ async function ask(node) {
   if (status !== 0 || isUnreachable) views.set(name, { status: json.nodes ? json : null, isUnreachable });
   emit("survey");
   const isDue = performance.now() - (faultsAskedAt.get(name) ?? -Infinity) > FAULTS_EVERY_MS;
-  if (status === 200 && isShown("cluster") && isDue && faults.get(name) !== null) await askFaults(node);
+  // Also if its faults were off: the reader may have restarted it with ALLOW_FAULTS=1.
+  if (status === 200 && isShown("cluster") && isDue) await askFaults(node);
   setTimeout(() => pending.delete(name), status === 200 ? 0 : 1000);
 }
 

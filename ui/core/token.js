@@ -22,9 +22,6 @@ function takeFromAddress() {
 // Pasted into an open page, a link changes only the fragment.
 addEventListener("hashchange", () => LINK.test(location.hash) && location.reload());
 
-/** `quorate cluster` prints such links, so it probably runs this cluster. */
-export const isFromLink = token !== null;
-
 /** @type {() => string | null} */
 export const currentToken = () => token;
 

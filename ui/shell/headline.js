@@ -4,7 +4,6 @@ import { $, el, keepRows, say, set } from "../core/dom.js";
 import { leaderNode, nodeName } from "../core/nodes.js";
 import { count } from "../core/numbers.js";
 import { views } from "../core/survey.js";
-import { isFromLink } from "../core/token.js";
 
 /** Rates come each second, and only from a leader. */
 const RATES_VALID_MS = 2500;
@@ -16,7 +15,9 @@ function showWrites({ state, headline, detail, advice }) {
   set($("headline"), { "data-state": state });
   say(strong, headline);
   say($("announcement"), headline); // the detail changes too often for a screen reader
-  say(span, detail);
+  const [sentence] = detail.split(/(?<=\.) /);
+  say(span, sentence);
+  say($("explanation"), detail.slice(sentence.length));
   say($("remedy"), advice ?? "");
   const title = `${headline.replace(/\.$/, "")} · quorate`;
   if (document.title !== title) document.title = title;
@@ -46,15 +47,11 @@ function offerNodes(nodes) {
   keepRows($("other-nodes"), others, nodeName, (node) => el("a", { href: address(node) }, nodeName(node)));
 }
 
-/** @type {(name?: string) => string} */
-const startHint = (name) => (name && isFromLink ? ` If quorate cluster runs it, type “start ${name}” there.` : "");
-
-on("status", ({ writes, isCutOff, nodes }) => {
-  const dead = nodes.find((node) => node.state === "down" && views.get(nodeName(node))?.isUnreachable);
+on("status", ({ writes, isCutOff }) => {
   const aside = isCutOff ? `${latest.serving.node_id}, which serves this page, is cut off. ` : "";
   // The server's advice is for a shell too, and the page has a button for that.
   const advice = writes.advice?.replace("DELETE /faults", "“Repair all” under Cluster") ?? "";
-  showWrites({ ...writes, advice: aside + advice + startHint(dead?.node_id) });
+  showWrites({ ...writes, advice: aside + advice });
   showFacts();
 });
 
@@ -80,7 +77,7 @@ on("contact", ({ isLost, silenceMs }) => {
     state: "unknown",
     headline: `No contact with ${latest.serving?.node_id ?? "this node"}.`,
     detail: `It has been silent for ${count(silenceMs / 1000)} s, so this page cannot tell whether writes work. What is shown below is the last known state.`,
-    advice: `The page reconnects by itself.${startHint(latest.serving?.node_id)}${$("other-nodes").children.length ? " Or open another node:" : ""}`,
+    advice: `The page reconnects by itself.${$("other-nodes").children.length ? " Or open another node:" : ""}`,
   });
   showFacts();
 });

@@ -114,7 +114,7 @@ const showCosts = byQuorum("cost", {
   text() {
     const { p99_ms, client_p50_ms, not_in_time, measured } = picked();
     if (not_in_time.value > 0.5) return `${percent(not_in_time.value)} of writes would time out.`;
-    const disk = onDisk(picked());
+    const disk = extras.disk.checked && onDisk(picked());
     const sentences = [
       `is predicted at the leader${measured?.p50_ms ? `, and ${ms(measured.p50_ms.value)} was measured` : ""}.`,
       extras.tails.checked && p99_ms && `p99: ${ms(p99_ms.value)}.`,
@@ -150,25 +150,27 @@ const showFreshness = byQuorum("fresh", {
       const [{ p, low, high }] = each.stale;
       estimate(plot, each.quorum, { value: 1 - p, low: 1 - high, high: 1 - low }, null, styleOf(each));
     }
+    if (!extras.reads.checked) return;
     // No read can arrive at the very instant of the response, so real reads have a prediction of their own.
     const expected = series((each) => readsOf(each) && 1 - readsOf(each).expected);
     plot.ctx.setLineDash([px(3), px(3)]);
-    line(plot, expected, 1.5, "faint");
+    line(plot, expected, 1.5, "client");
     plot.ctx.setLineDash([]);
     for (const each of quorums().filter(readsOf)) {
       const { p, expected } = readsOf(each);
-      circle(plot, each.quorum, 1 - expected, 5.5, styleOf(each), false);
-      circle(plot, each.quorum, 1 - p, 2.75, styleOf(each), true);
+      circle(plot, each.quorum, 1 - expected, 5.5, "client", false);
+      circle(plot, each.quorum, 1 - p, 2.75, "client", true);
     }
   },
   big: () => (isReached(picked()) ? [percent(1 - picked().stale[0].p), picked().stale[0].p] : ["–"]),
   text() {
     if (!isReached(picked())) return "Every write would time out.";
-    const soon = picked().fresh_99_ms ? `; 99 % do ${ms(picked().fresh_99_ms)} later` : "";
+    const sentence = "of reads at connected followers see it at the response.";
+    if (!extras.reads.checked) return sentence;
     const reads = readsOf(picked());
-    if (!reads) return `of reads at connected followers see it at the response${soon}.`;
+    if (!reads) return `${sentence} Too few real reads are recorded: Load and Race send them.`;
     const comparison = `${percent(1 - reads.expected)} predicted, ${percent(1 - reads.p)} measured`;
-    return `of reads at connected followers see it at the response. Real reads (dashed) come ${ms(reads.read_ms)} later: ${comparison}.`;
+    return `${sentence} Real reads (dashed) come ${ms(reads.read_ms)} later: ${comparison}.`;
   },
   table() {
     const row = ({ quorum, stale: [first] }, reads) => [

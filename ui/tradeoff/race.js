@@ -109,6 +109,7 @@ form.onsubmit = async (event) => {
   showCount(reads);
   say($("race-sentence"), "reads missed the write.");
   say($("race-error"), names.length ? "" : "No follower is up.");
+  $("overtake").scrollIntoView({ block: "nearest" }); // the first result appears below the end of the page
   while (names.length && reads.length < RUNS) {
     const body = { follower: names[reads.length % names.length], after: `${after}ms`, quorum };
     const { status, json } = await call("POST", atLeader("/predict/probe"), body);

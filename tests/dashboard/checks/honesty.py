@@ -73,6 +73,7 @@ def a_share_measured_by_few_reads_is_no_dot(page: Page, cluster: Cluster) -> Non
     with prepared(page, STAGE, RECORDER):
         feed(page, "status", page.get("/api/status"))
         page.unfold()
+        page.click("#extras [name=reads]")
         # The page asks for the curve when a prediction comes.
         feed(page, "predict", prediction)
         until(lambda: page.attribute("#choice .sample", "data-value"), PREDICTION_S, "there is no chart")
@@ -82,7 +83,7 @@ def a_share_measured_by_few_reads_is_no_dot(page: Page, cluster: Cluster) -> Non
 
 
 @check("tradeoff", "quorum")
-def reads_that_were_predicted_well_are_dots_inside_their_rings(page: Page, cluster: Cluster) -> None:
+def real_reads_are_shown_on_request_as_dots_inside_their_rings(page: Page, cluster: Cluster) -> None:
     prediction = prediction_of(page)
     for each in prediction["quorums"]:
         each["stale"][0].update(p=0.8, low=0.8, high=0.8)
@@ -91,11 +92,18 @@ def reads_that_were_predicted_well_are_dots_inside_their_rings(page: Page, clust
         each["measured"] = {"writes": 100, "p50_ms": None, "p99_ms": None, "stale": [reads]}
     with prepared(page, STAGE, RECORDER):
         feed(page, "predict", prediction)
-        until(lambda: circles(page, "fresh")[1] == 5, what="the reads are not drawn")
+        until(lambda: circles(page, "fresh") == (5, 0), what="there is not exactly one series")
+        assert page.text("#fresh figcaption").count("%") == 1, page.text("#fresh figcaption")
+        page.click("#extras [name=reads]")
+        until(lambda: circles(page, "fresh") == (10, 5), what="the reads are not drawn")
         found = drawn(page, "fresh")["circles"]
         rings, dots = ({each["y"] for each in found if each["isHollow"] == is_hollow} for is_hollow in (True, False))
         assert dots < rings, (dots, rings)
         assert "83\xa0% predicted, 83\xa0% measured" in page.text("#fresh figcaption"), page.text("#fresh figcaption")
+        for each in prediction["quorums"]:
+            each["measured"] = None
+        feed(page, "predict", prediction)
+        assert "Too few real reads" in page.text("#fresh figcaption"), page.text("#fresh figcaption")
 
 
 @check("tradeoff", "quorum")
@@ -167,10 +175,12 @@ def medians_fill_the_chart_and_no_point_leaves_it_whatever_is_added(page: Page, 
         feed(page, "predict", prediction)
         await_top("6 ms")
         assert "disk" not in page.text("#cost figcaption") and not page.find("#disk-legend").is_displayed()
+        feed(page, "predict", {**prediction, "disk": disk})
+        assert "disk" not in page.text("#cost figcaption")
+        page.click("#extras [name=disk]")
         for source, ending in (("estimated", ", only an estimate."), ("measured", ".")):
             feed(page, "predict", {**prediction, "disk": [{**each, "source": source} for each in disk]})
             assert f"On disk, at a client: 15.0\xa0ms (10.0–20.0){ending}" in page.text("#cost figcaption")
-        page.click("#extras [name=disk]")
         await_top("20 ms")
         for name in ("client", "ideal", "tails"):
             page.click(f"#extras [name={name}]")

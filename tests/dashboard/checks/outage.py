@@ -15,9 +15,11 @@ def assert_is_alarming(page: Page) -> None:
     assert red > 2 * green, (red, green)
     assert page.text("#remedy") and page.text("#verdict strong").rstrip(".") in page.driver.title
     until(lambda: page.text("#fact-writes") in ("–", "0"), what="the rate of writes is frozen")
+    page.click("#more")
     for view in VIEWS:
         page.view(view)
         assert not re.search(r"NaN|undefined|Infinity|\bLive\b", page.find("body").text), view
+    page.click("#more")
 
 
 @check("cluster", "quorum")
@@ -48,7 +50,8 @@ def a_link_brings_the_token_and_rejected_load_is_counted(page: Page, cluster: Cl
     with cluster.quiet():
         until(lambda: page.text("#fact-writes") == "0", what="the load gets through")
         until(lambda: page.text("#fact-refused") not in ("0", "–"), what="the rejected writes are not counted")
-    until(lambda: "“start follower3”" in page.text("#remedy"), what="the page does not say how to start a node")
+    until(lambda: "follower3" in page.text("#remedy"), what="the page does not say which node to start")
+    assert "quorate cluster" not in page.text("#headline"), "a link does not tell what runs the cluster"
     page.click("#load")
     for node in cluster.nodes[3:]:
         node.start()
@@ -58,25 +61,44 @@ def a_link_brings_the_token_and_rejected_load_is_counted(page: Page, cluster: Cl
 
 
 @check("cluster", "quorum", "raft")
-def only_a_node_that_does_not_run_is_to_be_started(page: Page, cluster: Cluster) -> None:
+def with_faults_off_the_map_offers_no_click_until_they_are_allowed(page: Page, cluster: Cluster) -> None:
+    def restart(own: Cluster, allow_faults: str) -> None:
+        for node in own.nodes:
+            node.kill()
+        for node in own.nodes:
+            node.settings["ALLOW_FAULTS"] = allow_faults
+            node.start()
+        own.wait_until_ready()
+
+    mode, file = ("raft", "-f docker-compose.raft.yml ") if cluster.is_raft else ("quorum", "")
+    with Cluster(cluster.nodes[0].program, mode, is_loaded=False, has_disks=True) as own:
+        restart(own, "0")
+        page.open(own.nodes[0].url + "/")
+        hint = until(lambda: page.find("#faults-off").text, what="the page does not say that faults are off")
+        assert "ALLOW_FAULTS=1" in hint and f".env and run docker compose {file}up --wait" in hint, hint
+        assert not page.boxes("#topology :is(button:enabled, [title^=Isolate], [aria-label^=Isolate])")
+        assert not page.find("#map-hint").is_displayed()
+        restart(own, "1")
+        until(lambda: len(page.boxes("#map button:enabled")) == len(own.nodes), 15, "the map stays disabled")
+        assert page.find("#map-hint").is_displayed() and not page.find("#faults-off").is_displayed()
+
+
+@check("cluster", "quorum", "raft")
+def the_headline_is_the_verdict_and_one_sentence_until_it_is_unfolded(page: Page, cluster: Cluster) -> None:
     leader = until(cluster.leader, what="there is no leader")
-    isolated, killed = [node for node in cluster.nodes[1:] if node is not leader][:2]
-    page.driver.get(f"{page.url}#token={cluster.token}")
-    page.view("cluster")
-    until(lambda: page.boxes("#map-nodes button"), what="there is no map")
-    page.click(f"#map-nodes [data-key={isolated.name}]")
-    until(lambda: page.state() == "at_risk", what="the headline does not warn")
-    page.view("keys")
-    killed.kill()
-    until(lambda: "“start " in page.text("#remedy"), what="the page does not say how to start a node")
-    remedy = page.text("#remedy")
-    killed.start()
-    until(lambda: killed.get("/health"), what="the node does not start")
-    page.view("cluster")
-    page.click("#heal")
+    first, second = [node for node in cluster.nodes[1:] if node is not leader][:2]
+    members = "members" if cluster.is_raft else "followers"
+    wanted = [
+        "Writes work, but 2 nodes are down.",
+        f"A write needs 3 of 5 {members}; 3 are up: one more failure stops writes.",
+        "Details",
+    ]
+    with first.frozen(), second.frozen():
+        until(lambda: page.find("#headline").text.splitlines() == wanted, what="the headline says something else")
+        page.click("#more")
+        assert all(page.find(css).text for css in ("#explanation", "#remedy", "#facts"))
+        page.click("#more")
     until(lambda: page.state() == "working", 15, "the cluster is not back")
-    assert f"“start {killed.name}”" in remedy, remedy
-    page.load()
 
 
 @check("tradeoff", "quorum", "raft")

@@ -35,6 +35,7 @@ def axe_finds_nothing_serious_and_nothing_scrolls_sideways(page: Page, cluster: 
     page.driver.execute_script(axe)
     await_curves(page)
     page.await_write()
+    page.click("#more")
     page.js("for (const details of document.querySelectorAll('details')) details.open = true")
     for view in VIEWS:
         page.resize(1400, 900)

@@ -64,6 +64,7 @@ def at_a_follower_the_load_brings_three_charts_and_moves_nothing(page: Page, clu
         return bool(quorums) and all(each["measured"] and each["measured"]["p50_ms"] for each in quorums)
 
     until(is_all_measured, PREDICTION_S, "the load does not measure every quorum")
+    page.click("#extras [name=reads]")
     until(lambda: "Real reads" in page.text("#fresh figcaption"), PREDICTION_S, "the load measures no reads")
     assert page.js("return localStorage.length + sessionStorage.length + document.cookie.length") == 0
     page.click("#load")

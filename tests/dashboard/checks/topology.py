@@ -73,7 +73,7 @@ def shows_the_headline_and_every_node_to_the_digit(page: Page, cluster: Cluster)
         ]
         shown = [
             [row[1:4] + row[5:] for row in page.values("#nodes-table")],
-            page.text("#verdict"),
+            page.text("#verdict") + page.text("#explanation"),
             page.attribute("#fact-version", "data-value"),
             page.attribute("#fact-term" if cluster.is_raft else "#fact-epoch", "data-value"),
         ]
@@ -101,6 +101,20 @@ def a_node_has_one_colour_everywhere(page: Page, cluster: Cluster) -> None:
     colours = [set(marks) for marks in found.values()]
     assert all(len(marks) == 1 for marks in colours), found
     assert len(set.union(*colours)) == len(colours), f"two nodes look the same: {found}"
+
+
+@check("cluster", "quorum")
+def no_node_has_red_as_its_colour(page: Page, cluster: Cluster) -> None:
+    colours = page.js("""
+        return Array.from({ length: 8 }, (_, slot) => {
+          const mark = document.body.appendChild(document.createElement("i"));
+          mark.className = `mark node-${slot}`;
+          const { fill } = getComputedStyle(mark);
+          mark.remove();
+          return fill.match(/\\d+/g).map(Number);
+        });
+        """)
+    assert len(set(map(tuple, colours))) == 8 and all(red < 2 * green for red, green, _ in colours), colours
 
 
 @check("cluster", "quorum")

@@ -169,7 +169,10 @@ def at_a_follower_a_race_is_compared_with_the_prediction_for_its_reads(page: Pag
     quorum = 2 if cluster.is_raft else 1
     page.click(f"#pick input[value='{quorum}'] + span")
     page.keep_answers()
+    assert not page.find("#overtake figure").is_displayed(), "there is a result before the race"
     stale = race(page, "", "0")
+    top = page.js("return document.querySelector('#race-track').getBoundingClientRect().top / innerHeight")
+    assert 0 < top < 1, "the result is out of sight"
     responses = [(path, json.loads(text)) for path, text in page.js("return window.answers")]
     reads = [body for path, body in responses if path.endswith("/predict/probe")]
     assert len(reads) == 100 and sum(read["stale"] for read in reads) == stale
