@@ -3,10 +3,12 @@
 
     tests/dashboard/pictures.py QUORATE
 
-QUORATE is the program. scripts/dashboard_pictures.sh installs what this needs, and calls it.
+The charts are those of the compose cluster, which must be running. The other views need keys and faults, so
+they get a cluster of the program QUORATE. scripts/dashboard_pictures.sh installs what this needs.
 """
 
 import base64
+import os
 import signal
 import sys
 import time
@@ -40,28 +42,36 @@ def take(page, name, first, last):
     print(f"docs/dashboard/{name}.png")
 
 
-def main(program):
-    FOLDER.mkdir(parents=True, exist_ok=True)
-    with Cluster(program, "quorum", **DELAYS) as cluster, Page(cluster.nodes[0].url + "/") as page:
+def take_charts():
+    url = f"http://127.0.0.1:{os.environ.get('LEADER_PORT', '8000')}/"
+    token = os.environ.get("CLUSTER_TOKEN", "local-only")
+    with Page(url) as page:
         page.open(motion="reduce")
-        # The cluster's own load leaves keys to show. The charts are those that a reader gets from the switch.
-        until(lambda: page.get("/read?key=user/10").get("version") and page.get("/data")["count"] > 90, 30, "no keys")
-        cluster.is_loaded.clear()
-        page.operate("#load", cluster.token)
+        page.operate("#load", token)
         until(lambda: page.attribute("#load", "aria-checked") == "true", what="the load does not start")
         # A browser that draws competes with the nodes for the cores.
         page.driver.get("about:blank")
         time.sleep(RECORDING_S)
         page.resize(1280, 900, scale=1.5)
         page.load()
-        until(lambda: "Real reads" in page.text("#fresh figcaption"), 30, "there is no measured prediction")
-        until(lambda: page.attribute("#fact-writes", "data-value"), what="there are no rates")
+        until(lambda: "measured" in page.text("#cost figcaption"), 30, "there is no measured prediction")
         take(page, "quorums", "header", "#quorums")
         print(f"  quorum 3: {page.text('#cost strong')}; compare it with docs/bench.md")
         page.js("document.querySelector('#evidence').open = true")
         until(lambda: "your needs" in page.text("#plane figcaption > span"), 30, "there is no p99")
         until(lambda: page.attribute("#advice", "data-value"), what="there is no advice")
         take(page, "choice", "#choice", "#choice")
+        page.operate("#load", token)
+        until(lambda: page.text("#load-state") == "off", what="the load does not stop")
+
+
+def main(program):
+    FOLDER.mkdir(parents=True, exist_ok=True)
+    take_charts()
+    with Cluster(program, "quorum", **DELAYS) as cluster, Page(cluster.nodes[0].url + "/") as page:
+        page.open(motion="reduce")
+        page.resize(1280, 900, scale=1.5)
+        until(lambda: page.get("/read?key=user/10").get("version") and page.get("/data")["count"] > 90, 30, "no keys")
         page.view("write")
         page.await_write()
         take(page, "write", "#flight", "#flight")
@@ -72,6 +82,7 @@ def main(program):
         until(lambda: not page.text("#notice"), 10, "the notice stays")
         take(page, "fault", "header", "#topology")
 
+        cluster.is_loaded.clear()
         page.js("location.hash = '#keys?prefix=user/&key=user/10'")
         until(lambda: page.text("#copies") and page.text("#key-rows"), what="there are no keys")
         take(page, "keys", "#key-list", "#key-list")
