@@ -141,16 +141,17 @@ fn quorum_table(programs: &Programs, settings_max: usize, repetitions: usize) ->
 pub(super) fn summary(programs: &Programs, repetitions: usize) -> Result<String, String> {
     let (_, clients, rate, kept) = LOADS[0];
     let delays_us = (DELAY.min.as_micros() as u64, DELAY.max.as_micros() as u64);
-    let [latency, floor, stale] =
+    // A repetition has only one check of the staleness, which is too few for a share.
+    let [latency, floor, _] =
         Run::start(programs, clients, rate, kept)?.check_quorums(delays_us, repetitions)?;
-    let row = |name: &str, tally: Tally, close: String| {
+    let row = |name: &str, tally: Tally| {
+        let close = Tally::share(tally.close, tally.checks);
         vec![name.to_owned(), tally.checks.to_string(), Tally::share(tally.in_band, tally.checks), close]
     };
     let checks = markdown(&[
         ["check", "count", "in the 95 % band", "within 10 %"].map(str::to_owned).to_vec(),
-        row("latency", latency, Tally::share(latency.close, latency.checks)),
-        row("noise floor", floor, Tally::share(floor.close, floor.checks)),
-        row("staleness", stale, "–".to_owned()),
+        row("latency", latency),
+        row("noise floor", floor),
     ]);
     Ok(format!("{checks}\n{}", client_table(programs, repetitions)?))
 }
