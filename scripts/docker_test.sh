@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Brings the composed cluster up for real and hurts it: builds the image, runs the README's commands, kills a follower,
+# Brings the composed cluster up for real and hurts it: builds the image, follows the tutorials, kills a follower,
 # cuts one off from the network and joins it again, restarts and kills the leader, changes the quorum. Meanwhile writers
 # write and delete, and keep an account of every answer. At the end all six nodes must be equal, with every acknowledged
 # write and none that was refused. Then a secured cluster (scripts/docker_test/tls.sh), and the five members of raft mode (scripts/docker_test/raft.sh).
@@ -9,7 +9,7 @@
 #   scripts/docker_test.sh raft        only the one of raft mode
 #   scripts/docker_test.sh tls         only the secured one
 #
-# Needs a Docker engine, curl, Python with `requests`, `docker compose` and `docker-compose`; where no registry of images is in
+# Needs a Docker engine, curl, jq, Python with `requests`, `docker compose` and `docker-compose`; where no registry of images is in
 # reach, also what scripts/base_images.sh needs. Image, project and ports are its own, so it runs beside a cluster that is up. Whatever
 # happens it leaves no container, network, volume or image behind. Images and layers of the build cache that were there before
 # stay: it removes what its own builds have made, by id, and lets the engine prune nothing.
@@ -42,6 +42,7 @@ for ((port = 20000 + $$ % 10000; ${#ports[@]} < 11; port++)); do
 done
 export LEADER_PORT=${ports[0]} FOLLOWER1_PORT=${ports[1]} FOLLOWER2_PORT=${ports[2]} FOLLOWER3_PORT=${ports[3]}
 export FOLLOWER4_PORT=${ports[4]} FOLLOWER5_PORT=${ports[5]} ALLOW_FAULTS=1
+export N0_PORT=${ports[6]} N1_PORT=${ports[7]} N2_PORT=${ports[8]} N3_PORT=${ports[9]} N4_PORT=${ports[10]}
 export RESTORE_FROM=
 unset QUORATE_TOKEN
 # Meant for other programs. Each would stop a node.
@@ -357,11 +358,11 @@ fi
 
 # ---- a cluster as it should be ----------------------------------------------------------------------------------------
 
-# shellcheck source=scripts/docker_test/readme.sh
-. scripts/docker_test/readme.sh
+# shellcheck source=scripts/docker_test/docs.sh
+. scripts/docker_test/docs.sh
 
 for node in "${nodes[@]}"; do
-  is_healthy "$node" || fail "$node is not healthy after the measurement"
+  is_healthy "$node" || fail "$node is not healthy"
   [ "$(docker top "$(container "$node")" -o pid,uid | awk 'NR > 1 && $2 == 0' | wc -l)" -eq 0 ] || fail "$node runs as root"
 done
 ok "all six are healthy, and none runs as root"

@@ -7,7 +7,6 @@
 
 members=(n0 n1 n2 n3 n4)
 export QUORATE_COMPOSE=$work/docker-compose.raft.yml
-export N0_PORT=${ports[6]} N1_PORT=${ports[7]} N2_PORT=${ports[8]} N3_PORT=${ports[9]} N4_PORT=${ports[10]}
 rm -f "$work"/account.[0-9] "$work/stop" "$work"/data*
 
 # Whom a member takes for the leader.

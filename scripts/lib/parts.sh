@@ -43,6 +43,7 @@ need_docker() {
     install -D --target-directory "${DOCKER_CONFIG:-$HOME/.docker}/cli-plugins" "$target/docker-compose-$version/bin/docker-compose"
   fi
   need curl
+  need jq
   # Makes the base images where none can be pulled.
   need mmdebstrap
 }

@@ -7,12 +7,21 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde_json::{Value, json};
 
-use super::tour::{PRINTED, Tour, blocks, interrupt, start_cluster, temporary_file};
+use super::tour::{Tour, blocks, interrupt, start_cluster, temporary_file};
 use crate::support::command::Guard;
 use crate::support::turns;
 
 /// How often a step is tried whose outcome is a time.
 const ATTEMPTS_MAX: u32 = 5;
+
+/// From the tour's "Without Docker". scripts/docker_test/docs.sh runs the page with compose.
+const EQUIVALENTS: [(&str, &str); 5] = [
+    ("leader:5000", "localhost:8000"),
+    ("local-only", "$token"),
+    ("n0:5000", "localhost:9000"),
+    ("n2:5000", "localhost:9002"),
+    ("kill n0", "kill node1"),
+];
 
 /// The second terminal, and what the first one runs.
 struct Lesson {
@@ -25,30 +34,31 @@ struct Lesson {
 impl Lesson {
     /// Runs a block of the page. Returns what it prints.
     fn run(&mut self, block: &str) -> String {
-        if let Some(command) = block.trim().strip_suffix(&format!(" | tee {PRINTED}")) {
+        if block.contains(" up --wait") || block.contains(" down ") {
             if let Some(mut cluster) = self.cluster.take() {
                 assert_eq!(interrupt(&mut cluster.0), 0, "Ctrl-C stops it");
             }
-            let first = if command.contains("--mode raft") { 9000 } else { 8000 };
-            let (cluster, ports) = start_cluster(&self.terminal, command);
-            (self.cluster, self.ports) = (Some(cluster), (first, ports));
+            if block.contains("MAX_DELAY=30ms ") {
+                self.start("--max-delay 30ms", 8000);
+            } else if block.contains("raft.yml up") {
+                self.start("--mode raft", 9000);
+            }
             return String::new();
         }
+        let block =
+            &EQUIVALENTS.iter().fold(block.to_owned(), |block, (with, without)| block.replace(with, without));
         let output = self.terminal.shell(&self.renumbered(block)).output().unwrap();
         let (shown, errors) =
             (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         assert!(output.status.success(), "{block}\n{shown}\n{errors}");
-        if block.contains("pid() ") {
-            // The next blocks are typed in the same terminal: it keeps the functions, and the token of the first cluster.
-            let token =
-                self.terminal.shell(&format!("{block}\necho $CLUSTER_TOKEN")).output().unwrap().stdout;
-            let token = String::from_utf8(token).unwrap();
-            let url = format!("http://localhost:{}", self.ports.1[0]);
-            let typed = self.terminal.translate(block);
-            self.terminal.prelude =
-                format!("{typed}\nexport CLUSTER_TOKEN={}\nexport QUORATE_URL={url}\n", token.trim());
-        }
         shown.into_owned()
+    }
+
+    fn start(&mut self, options: &str, first_port: usize) {
+        let (cluster, ports) = start_cluster(&self.terminal, &format!("quorate cluster {options}"));
+        let token = self.terminal.last_word_of("CLUSTER_TOKEN");
+        self.terminal.prelude = format!("token={token}\nexport QUORATE_URL=http://localhost:{}\n", ports[0]);
+        (self.cluster, self.ports) = (Some(cluster), (first_port, ports));
     }
 
     /// The text with the ports of this run, and fewer writes.
@@ -121,14 +131,13 @@ fn the_lesson_works_word_for_word() {
             attempt();
         }
     }
-    assert_eq!(interrupt(&mut lesson.cluster.unwrap().0), 0);
     std::fs::remove_file(printed).unwrap();
 }
 
 /// Compares what the commands of a step have shown with what the page says of it. `predicted` is kept from step to step.
 fn check(number: usize, shown: &[&str], predicted: &mut BTreeMap<usize, Vec<f64>>) {
     match (number, shown) {
-        (1, ["", "", shown]) => writes_and_reads(&answers(shown)),
+        (1, ["", shown]) => writes_and_reads(&answers(shown)),
         (2, [shown]) => traces(&answers(shown)),
         (3, [shown]) => *predicted = predicts(shown),
         (4, [shown]) => {
@@ -142,7 +151,7 @@ fn check(number: usize, shown: &[&str], predicted: &mut BTreeMap<usize, Vec<f64>
         (5, [stale, fresh]) => catches_stale_reads(&answers(stale), &answers(fresh)),
         (6, [shown]) => slows_down_one_follower(shown),
         (7, [outage, after]) => takes_the_quorum_away(&answers(outage), &answers(after)),
-        (8, ["", shown]) => elects_a_leader(shown),
+        (8, ["", shown, ""]) => elects_a_leader(shown),
         _ => panic!("step {number} has other blocks than this test knows: {shown:?}"),
     }
 }

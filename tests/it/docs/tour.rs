@@ -1,6 +1,8 @@
 //! The tour in the papers, run as it is written: each command by a shell, on a cluster on free ports, and each answer
 //! compared with the one that the page shows. Times, epochs and ports may differ, and an answer may have more members
 //! than the page shows of it; all else is the same, or this fails and names the line.
+//!
+//! Here the cluster is that of "Without Docker". scripts/docker_test/docs.sh runs the page with compose.
 
 use std::io::Write;
 use std::path::Path;
@@ -12,8 +14,8 @@ use serde_json::Value;
 use crate::support::command::{Guard, exit_code, pid_of, wait_until};
 use crate::support::local::LocalCluster;
 
-/// Where the tour keeps what `cluster` prints.
-pub(crate) const PRINTED: &str = "/tmp/quorate-cluster.txt";
+/// The signals that stand for commands of compose.
+const SIGNALS: [(&str, &str); 3] = [(" pause ", "STOP"), (" unpause ", "CONT"), (" kill ", "KILL")];
 
 /// A block of the page: its language and its text.
 pub(crate) struct Block {
@@ -42,7 +44,7 @@ pub(crate) fn blocks(section: &str) -> Vec<Block> {
 pub(crate) struct Tour {
     /// The ports that stand for 8000, 8001, …
     pub(crate) ports: Vec<String>,
-    /// The file that stands for [`PRINTED`].
+    /// The file with what `quorate cluster` has printed.
     pub(crate) printed: String,
     /// Definitions that the second terminal has heard so far.
     pub(crate) prelude: String,
@@ -59,11 +61,28 @@ impl Tour {
 
     /// A command of the page as it must be for this run.
     pub(crate) fn translate(&self, command: &str) -> String {
-        let mut text = command.replace(PRINTED, &self.printed);
+        let lines =
+            command.lines().map(|line| self.as_signal(line).unwrap_or_else(|| line.to_owned()) + "\n");
+        let mut text: String = lines.collect();
         for (nth, port) in self.ports.iter().enumerate() {
             text = text.replace(&format!(":{}", 8000 + nth), &format!(":{port}"));
         }
         text
+    }
+
+    fn as_signal(&self, line: &str) -> Option<String> {
+        let command = line.strip_prefix("docker compose")?;
+        let (nodes, signal) =
+            SIGNALS.iter().find_map(|(verb, signal)| Some((command.split_once(verb)?.1, signal)))?;
+        let pids = Vec::from_iter(nodes.split(' ').map(|node| self.last_word_of(&format!("{node} "))));
+        Some(format!("kill -{signal} {}", pids.join(" ")))
+    }
+
+    /// The end of the first line with this text that `quorate cluster` has printed.
+    pub(crate) fn last_word_of(&self, text: &str) -> String {
+        let printed = std::fs::read_to_string(&self.printed).unwrap();
+        let line = printed.lines().find(|line| line.contains(text)).unwrap();
+        line.split_whitespace().last().unwrap().to_owned()
     }
 
     /// What was printed, with the ports of the page.
@@ -217,8 +236,7 @@ pub(crate) fn temporary_file(purpose: &str) -> String {
     std::env::temp_dir().join(name).to_string_lossy().into_owned()
 }
 
-/// Starts the cluster of the first terminal, and returns its ports once it is ready. `command` is the program alone, without the pipe to
-/// `tee`, so that a signal reaches it.
+/// Starts the cluster of the first terminal, and returns its ports once it is ready.
 pub(crate) fn start_cluster(tour: &Tour, command: &str) -> (Guard, Vec<String>) {
     let output = std::fs::File::create(&tour.printed).unwrap();
     let mut shell = tour.shell(&format!("exec {command} --base-port 0 --log warn"));
@@ -240,24 +258,14 @@ fn the_tour_is_true() {
     let printed = temporary_file("tour");
     let mut tour =
         Tour { ports: Vec::new(), printed: printed.clone(), prelude: String::new(), counts_followers: true };
-    let mut cluster: Option<Guard> = None;
+    let (mut cluster, ports) = start_cluster(&tour, "quorate cluster");
+    tour.ports = ports;
     let mut checked = 0;
     for Block { language, text } in &blocks(section) {
         match language.as_str() {
-            "sh" if text.starts_with("quorate cluster") => {
-                let command = text.trim().strip_suffix(&format!(" | tee {PRINTED}"));
-                let command = command.expect("what `cluster` prints is kept for later");
-                let (started, ports) = start_cluster(&tour, command);
-                assert_eq!(ports.len(), 6);
-                (cluster, tour.ports) = (Some(started), ports);
-            }
             "sh" => {
-                let definitions = tour.translate(text);
-                tour.prelude.push_str(&definitions);
-            }
-            "text" => {
-                let first_terminal = cluster.as_mut().unwrap().0.stdin.as_mut().unwrap();
-                first_terminal.write_all(text.as_bytes()).unwrap();
+                let typed = text.strip_prefix("docker compose ").unwrap();
+                cluster.0.stdin.as_mut().unwrap().write_all(typed.as_bytes()).unwrap();
             }
             "console" => {
                 tour.check(text);
@@ -266,15 +274,15 @@ fn the_tour_is_true() {
             _ => {}
         }
     }
-    assert!(checked > 30, "only {checked} commands were found");
-    assert_eq!(interrupt(&mut cluster.unwrap().0), 0);
+    assert!(checked > 28, "only {checked} commands were found");
+    assert_eq!(interrupt(&mut cluster.0), 0);
     std::fs::remove_file(&printed).unwrap();
 }
 
 #[test]
 fn the_first_screen_of_the_readme_is_true() {
     let readme = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/README.md")).unwrap();
-    let blocks = blocks(readme.split("\n## ").next().unwrap());
+    let blocks = blocks(readme.split("\n## Choose a mode").next().unwrap());
     let texts = Vec::from_iter(blocks.iter().map(|block| block.text.as_str()));
     // Each block can be pasted: a command that keeps the terminal ends it.
     // scripts/docker_test.sh runs the commands that need Docker.
@@ -293,28 +301,21 @@ fn the_first_screen_of_the_readme_is_true() {
 }
 
 #[test]
-#[ignore = "needs jq: run scripts/test_full.sh"]
 fn the_commands_at_a_shell_do_what_the_tour_says() {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/tour.md")).unwrap();
     let (_, section) = page.split_once("\n## At a shell\n").expect("there is such a section");
     let blocks = blocks(section.split("\n## ").next().unwrap());
     let cluster = LocalCluster::start(&["--followers", "3"]);
     let tour = Tour::on(&cluster, "set -o pipefail\n");
-    let name = format!("quorate-shell-{}-{:x}", std::process::id(), fastrand::u64(..));
-    let folder = std::env::temp_dir().join(name);
-    std::fs::create_dir(&folder).unwrap();
-    std::fs::write(folder.join("limits.json"), "{\"users\": 3}\n").unwrap();
-    tour.require_jq();
-    let commands: Vec<&str> = blocks[0].text.lines().collect();
+    let commands: Vec<&str> = blocks[1].text.lines().collect();
     assert!(commands.len() > 6, "only {commands:?}");
     for command in commands {
-        let output = tour.shell(command).current_dir(&folder).output().unwrap();
+        let output = tour.shell(command).output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "$ {command}\n{said}");
     }
-    assert_eq!(cluster.ask(0, &["get", "limits"]).1, "{\"users\": 3}\n");
+    assert_eq!(cluster.ask(0, &["get", "counts"]).1, "[1,2,3]\n");
     assert_eq!(cluster.ask(0, &["get", "motto"]).1, "\"as you like it\"\n");
-    std::fs::remove_dir_all(&folder).unwrap();
 }
 
 /// A shell's function that carries out each write of the key `visits`, but loses the first answers to the first few.
