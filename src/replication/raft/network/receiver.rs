@@ -357,17 +357,8 @@ impl Receiver {
                 return Err(Refusal::new(RefusalReason::WrongCluster, message));
             }
             let snapshot = SnapshotOf::<Types, _> { meta: head.meta, snapshot };
-            // If entries have overtaken the snapshot, it only shows how far they are committed. Then openraft skips
-            // it, and the store and its watches stay.
-            if let held @ Some(_) = if_overtaken(&core, snapshot.meta.last_log_id).await {
-                let commit = AppendEntriesRequest {
-                    vote,
-                    prev_log_id: held,
-                    entries: Vec::new(),
-                    leader_commit: held,
-                };
-                // The installation reports a newer vote or a failure itself.
-                let _ = core.append_entries(commit.into()).await;
+            if let Some(last) = snapshot.meta.last_log_id {
+                align_log(&core, vote, last).await;
             }
             let installed = core.install_full_snapshot(vote, snapshot).await;
             let response =
@@ -377,12 +368,31 @@ impl Receiver {
     }
 }
 
-/// `last`, if the log has that entry and later ones.
-async fn if_overtaken(core: &Consensus, last: Option<LogId>) -> Option<LogId> {
-    let overtaken = core.with_raft_state(move |state| {
-        last.filter(|last| state.log_ids.get(last.index) == Some(*last) && state.log_ids.last() > Some(last))
+/// Prepares a log that reaches to `last`, the end of a snapshot, with an empty append behind that entry.
+///
+/// - If entries have overtaken the snapshot, that commits them. openraft then skips the snapshot, and the store
+///   and its watches stay.
+/// - If the log has another entry there, that truncates it. openraft would truncate all that this member does
+///   not know to be committed, and after a crash it would start with a membership that was replaced long ago.
+///
+/// The installation reports a newer vote or a failure itself.
+async fn align_log(core: &Consensus, vote: Vote, last: LogId) {
+    let is_needed = core.with_raft_state(move |state| {
+        state.local_committed().is_none_or(|committed| committed.index < last.index)
+            && state
+                .log_ids
+                .get(last.index)
+                .is_some_and(|own| own != last || state.log_ids.last() > Some(&last))
     });
-    overtaken.await.ok().flatten()
+    if is_needed.await.unwrap_or(false) {
+        let append = AppendEntriesRequest {
+            vote,
+            prev_log_id: Some(last),
+            entries: Vec::new(),
+            leader_commit: Some(last),
+        };
+        let _ = core.append_entries(append.into()).await;
+    }
 }
 
 fn answer<T: Serialize>(result: Result<T, RaftError<Types>>) -> Result<Bytes, Refusal> {

@@ -531,5 +531,5 @@ impl Play {
 async fn a_panic_in_a_task_of_openraft_fails_the_test() {
     let play = Play::start().await;
     play.raft.0.cluster.core.external_request(|_| panic!("in the core")).await.unwrap();
-    sleep(WAY).await;
+    play.until("it stops", Play::is_stopping).await;
 }

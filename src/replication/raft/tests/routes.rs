@@ -226,6 +226,18 @@ async fn a_snapshot_that_the_log_has_overtaken_only_commits_its_entries() {
     assert_eq!((play.value("k").as_deref(), play.is_stopping()), (Some("3"), false));
 }
 
+/// Keeps out a truncation of committed memberships, at a member that has started without its commit index.
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_truncates_only_from_its_conflict_on() {
+    let mut log = log_of(&[(1, 1)]);
+    log.extend([half_a_removal((1, 2)), entry((1, 3), vec![write("k", "1")])]);
+    let play = Play::with_log(log, Vote::new_committed(1, 2)).await;
+    let whole = part(0, &snapshot_records_through((2, 3)), true);
+    let _: SnapshotPartReply = play.tell(2, PeerPath::RaftSnapshot, whole).await.unwrap();
+    play.until("it is installed", |play| play.applied() == 3).await;
+    assert_eq!((play.value("k"), play.is_stopping()), (None, false));
+}
+
 /// Keeps out entries of a deposed leader that count as committed, because its stream carried the commit index of a later term.
 #[tokio::test(start_paused = true)]
 async fn a_commit_index_of_a_later_term_commits_nothing() {
