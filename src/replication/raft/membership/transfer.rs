@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::timeout;
 
@@ -10,7 +11,10 @@ use super::majority::check_responding;
 use super::member_to_change;
 use crate::replication::outcome::{MemberError, millis};
 use crate::replication::raft::cluster::Cluster;
-use crate::replication::raft::types::StorageId;
+use crate::replication::raft::types::{StorageId, Types};
+
+/// The time that the target of a transfer has to catch up first, well within the timeout of a command.
+const CATCH_UP_MAX: Duration = Duration::from_secs(3);
 
 /// Transfers the leadership to the member with this name. The transfer is under way when this returns.
 pub(crate) async fn transfer_to(cluster: &Cluster, node_id: &str) -> Result<(), MemberError> {
@@ -25,8 +29,23 @@ pub(crate) async fn transfer_to(cluster: &Cluster, node_id: &str) -> Result<(), 
     }
     // The leader would accept no more writes, until an election.
     check_responding(cluster, &[&BTreeSet::from([member.storage_id])], "it cannot lead").await?;
+    // openraft gives a transfer one election timeout, which a target that lags would spend on catching up.
+    let _ = timeout(CATCH_UP_MAX, caught_up(cluster, member.storage_id)).await;
+    // The leader or the members may have changed meanwhile.
+    member_to_change(cluster, node_id)?;
     let transferred = cluster.core.trigger().transfer_leader(member.storage_id).await;
     transferred.map_err(|error| MemberError::Failed(error.to_string()))
+}
+
+/// Completes once a member holds the log as it is now, or this node no longer replicates to it.
+async fn caught_up(cluster: &Cluster, member: StorageId) {
+    let mut metrics = cluster.core.metrics();
+    let last = metrics.borrow_watched().last_log_index;
+    let lags = |metrics: &RaftMetrics<Types>| {
+        let matching = metrics.replication.as_ref().and_then(|members| members.get(&member));
+        matching.is_some_and(|matching| matching.map(|at| at.index) < last)
+    };
+    while lags(&metrics.borrow_and_update()) && metrics.changed().await.is_ok() {}
 }
 
 /// If this node leads, transfers the leadership to the voter that is up and has the longest log, and waits until

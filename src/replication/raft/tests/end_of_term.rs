@@ -1,7 +1,8 @@
-//! A leader whose term ends while its calls are in flight.
+//! A leader whose term ends: its calls in flight, and its transfers.
 
 use tokio::time::sleep;
 
+use super::super::membership::transfer::transfer_to;
 use super::played::*;
 use super::put;
 use crate::replication::status::Role;
@@ -41,4 +42,21 @@ async fn a_leader_that_stops_does_not_stand_when_its_transfer_fails() {
     play.next(PeerPath::RaftTransfer).await;
     sleep(LEASE * 4).await;
     assert_eq!(play.term(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transfer_begins_once_its_target_has_caught_up() {
+    let mut play = Play::leading().await;
+    play.peers(|message| {
+        obedient(message).filter(|_| (message.to, message.path) != (3, PeerPath::RaftAppend))
+    });
+    play.raft.write(put("k", "1")).await.unwrap();
+    let meanwhile = async {
+        sleep(ELECTION_MAX).await;
+        play.raft.write(put("k", "2")).await.unwrap();
+        play.peers(obedient);
+    };
+    tokio::join!(transfer_to(&play.raft.0.cluster, "n3"), meanwhile).0.unwrap();
+    assert_eq!((play.follower(3).lag, play.term()), (Some(0), 2));
+    play.next(PeerPath::RaftTransfer).await;
 }
