@@ -28,6 +28,7 @@ def a_silent_node_is_told_and_the_page_finds_back(page: Page, cluster: Cluster) 
         until(lambda: "No contact with leader" in page.text("#verdict"), what="the silence is not noticed")
         assert page.state() == "unknown" and page.text("#fact-writes") == "–"
         assert page.attribute("#other-nodes a", "href").rstrip("/") == cluster.nodes[1].url
+        assert page.js("return document.querySelector('#other-nodes a').checkVisibility()"), "it is behind Details"
     until(lambda: page.state() == "working", what="the page does not find back")
 
 
