@@ -46,8 +46,9 @@ async fn bench(args: BenchArgs, text: &mut String) -> Result<(), CliError> {
     let mut output =
         ReportOutput::open(args.json.as_deref(), args.report.as_deref()).map_err(CliError::Usage)?;
     let mut interrupt = StopSignals::catch()?;
+    let is_own = matches!(plan.target, MeasuredCluster::Own { .. });
     // Outlives the nodes that write there.
-    let data = (args.mode == Mode::Raft || args.durability.is_some())
+    let data = (is_own && (args.mode == Mode::Raft || args.durability.is_some()))
         .then(|| Temporary::new("bench"))
         .transpose()?;
     let for_secrets = args.tls.then(|| Temporary::new("secrets")).transpose()?;
