@@ -11,6 +11,7 @@ cp "$work"/docker-compose{,.raft}.yml "$clone"
 # The commands keep the README's ports, and reach those of this test.
 for nth in {0..5}; do echo "connect-to = \":800$nth::${ports[nth]}\""; done >"$work/.curlrc"
 echo "connect-to = \":9002::$N2_PORT\"" >>"$work/.curlrc"
+echo no-progress-meter >>"$work/.curlrc"
 
 awk -v commands="$work/readme.sh" -v responses="$work/responses" '
   /^## Install/ { exit }
@@ -70,17 +71,18 @@ for step in "$work"/steps/*.sh; do
     responds_as_shown "$step" || fail "the tour's $(<"$step") has returned $(<"$work/shown")"
   fi
 done
-grep -qx 'as you like it' "$work/screen" || fail "the tour's alias has not run quorate"
+grep -qx '"as you like it"' "$work/screen" || fail "the tour's alias has not run quorate"
 ok "the tour works as it is written"
 
-has_five_voters() { [ "$(in_node n0 members 2>/dev/null | grep -cw voter)" -eq 5 ]; }
+# n0 forms the cluster, but may lose an election on a busy machine.
+n0_leads_five() { [ "$(at n0 members | grep -cw voter)" -eq 5 ] && at n0 transfer n0 >/dev/null; }
 
 split_page docs/lesson.md
 for step in "$work"/steps/*.sh; do
   enter "$step" || fail "the lesson has failed at $(<"$step") with $(<"$work/shown")"
   case $(<"$step") in
     *'compose up'*) until_true 30 "all followers to be up" is_whole ;;
-    *'raft.yml up'*) until_true 90 "five voters" has_five_voters ;;
+    *'raft.yml up'*) until_true 90 "n0 to lead five voters" n0_leads_five ;;
   esac
 done
 # A stale read may miss its key. All other requests succeed, except those of Ada and Bob.
