@@ -222,7 +222,8 @@ fn a_data_folder_put_back_from_an_old_copy_is_found_out() {
     let health = members.nodes[leader].health();
     let message = health["message"].as_str().unwrap();
     // The leader quotes the member, which is found out by its log or by its start, whichever is compared first.
-    assert!(message.contains("says: this ") && message.contains("an older copy"), "{health}");
+    let is_quoted = message.contains("says: this member") || message.contains("says: this is start");
+    assert!(is_quoted && message.contains("an older copy"), "{health}");
     assert!(members.nodes[leader].log().contains("an older copy"));
     // With an empty folder it takes its place again.
     std::fs::remove_dir_all(&folder).unwrap();
