@@ -230,8 +230,11 @@ impl Receiver {
             false => None,
         };
         let voted = async {
-            let own = self.core.with_raft_state(|state| *state.vote_ref()).await?;
-            self.core.vote(request.for_voter(own)).await
+            let request = match request.leadership_transfer {
+                true => request.for_voter(self.core.with_raft_state(|state| *state.vote_ref()).await?),
+                false => openraft::raft::VoteRequest::new(request.vote, request.last_log_id),
+            };
+            self.core.vote(request).await
         };
         answer(voted.await.map(VoteResponse::from))
     }
