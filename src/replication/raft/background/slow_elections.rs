@@ -4,11 +4,15 @@
 //! a vote takes longer to be synced and to arrive, each election is taken back before it can be won, and there is never a
 //! leader. So once votes are seen to take that long, here or at a majority, this task begins the elections in place of openraft, until
 //! there is a leader. It waits longer in between, and again after each vote that this member gives: whoever stands gets the time to win.
+//!
+//! So does the target of a transfer. openraft's leader would stand against it after one election timeout, even a
+//! leader that stops or whose disk hangs. So a leader begins no election: if its transfer fails, the others do.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::timeout;
 
@@ -23,18 +27,18 @@ const WAIT_PERCENT: std::ops::Range<u32> = 150..300;
 pub(crate) async fn run(cluster: Arc<Cluster>, database: Arc<Database>) {
     // They change with every vote, and not with every entry.
     let mut metrics = cluster.roles.clone();
-    let mut is_timed_here = false;
     while !cluster.is_barred() {
-        let has_leader = metrics.borrow_and_update().current_leader.is_some();
+        let (has_leader, leads) = {
+            let metrics = metrics.borrow_and_update();
+            (metrics.current_leader.is_some(), metrics.state == ServerState::Leader)
+        };
         // A member votes for itself first. What others take is known once they have voted for it, or supposed to be as much.
         let own_vote = database.stats().vote;
         let election =
             (own_vote + cluster.vote_time().max(own_vote)).min(cluster.peers.rpc_timeout * VOTE_TIMEOUTS);
         let is_slow = election > cluster.settings.member.election_timeout_min;
-        if is_timed_here != (is_slow && !has_leader) {
-            is_timed_here = !is_timed_here;
-            cluster.set_automatic_elections(!is_timed_here);
-        }
+        let is_timed_here = is_slow && !has_leader;
+        cluster.set_automatic_elections(!is_timed_here && !leads);
         let wait = if is_timed_here { election * fastrand::u32(WAIT_PERCENT) / 100 } else { Duration::MAX };
         match timeout(wait, metrics.changed()).await {
             Ok(Ok(())) => {}

@@ -29,7 +29,7 @@ pub(crate) async fn transfer_to(cluster: &Cluster, node_id: &str) -> Result<(), 
     }
     // The leader would accept no more writes, until an election.
     check_responding(cluster, &[&BTreeSet::from([member.storage_id])], "it cannot lead").await?;
-    // openraft gives a transfer one election timeout, which a target that lags would spend on catching up.
+    // Writes wait from the start of the transfer, and a target that lags for an election timeout gives it up.
     let _ = timeout(CATCH_UP_MAX, caught_up(cluster, member.storage_id)).await;
     // The leader or the members may have changed meanwhile.
     member_to_change(cluster, node_id)?;
@@ -63,14 +63,6 @@ pub(crate) async fn step_down(cluster: &Cluster) {
     let is_elsewhere = || cluster.leader().is_some_and(|leader| !leader.is_self);
     let is_over = async { while !is_elsewhere() && metrics.changed().await.is_ok() {} };
     let _ = timeout(cluster.settings.member.election_timeout_max, is_over).await;
-}
-
-/// [`step_down`] for a node that stops. It must not stand for election if the transfer times out.
-pub(crate) async fn resign(cluster: &Cluster) {
-    if cluster.is_leader() {
-        cluster.bar_elections();
-    }
-    step_down(cluster).await;
 }
 
 fn transfer_target(cluster: &Cluster) -> Option<StorageId> {

@@ -8,7 +8,7 @@
 //! - **The candidate is that leader.** openraft ends its leadership, and fails its waiting reads, before it asks
 //!   for a vote. A restarted leader does not lead either. If it wins, its new term begins without a lease.
 //! - **The leader transfers the leadership** ([`Lease::release`]). It has stopped serving reads before it says so,
-//!   and never resumes in that term: if the transfer times out, it stands for election, as in the first case.
+//!   and never resumes in that term, even if the transfer fails.
 //! - **The vote is marked as a transfer,** but the leader has not said so. That is a `takeover`, or its message was
 //!   lost. The voter keeps its promise first: [`Lease::outlast`].
 //! - **The voter has a shorter timeout** than its leader, or runs a release that knows none of this. So a

@@ -22,7 +22,7 @@ use super::Environment;
 use super::background::ages::AgesReply;
 use super::background::snapshot_repair;
 use super::format::unknown::explain_refusal;
-use super::membership::transfer::{resign, transfer_to};
+use super::membership::transfer::{step_down, transfer_to};
 use super::membership::{add_member, check_complete, remove_member};
 use super::network::forwarded::ForwardedBatch;
 use super::network::message::{ReadIndexReply, ReadIndexRequest};
@@ -375,7 +375,7 @@ impl Raft {
 
     /// Transfers the leadership, if this node leads, and waits until another node is known to lead.
     pub(crate) async fn step_down(&self) {
-        resign(&self.0.cluster).await;
+        step_down(&self.0.cluster).await;
     }
 
     /// Writes the files again that the next start would miss.

@@ -34,7 +34,7 @@ use crate::replication::raft::cluster::timing::sync_time;
 use crate::replication::raft::cluster::{Cluster, roles};
 use crate::replication::raft::machine::Machine;
 use crate::replication::raft::membership::bootstrap::{form, may_found};
-use crate::replication::raft::membership::transfer::resign;
+use crate::replication::raft::membership::transfer::step_down;
 use crate::replication::raft::membership::{Admission, join, replicas, track_addresses};
 use crate::replication::raft::network::addresses::{Sender, Start};
 use crate::replication::raft::network::message::Willing;
@@ -388,7 +388,7 @@ async fn run_until_stopped(cluster: Arc<Cluster>, database: Arc<Database>, env: 
             }
         }
         reason = core_failed(&cluster) => tracing::error!("consensus has failed, the node stops: {reason}"),
-        () = env.tasks.stopping() => resign(&cluster).await,
+        () = env.tasks.stopping() => step_down(&cluster).await,
     }
     env.tasks.cancel();
     // The database is closed last, because openraft hands entries and votes to it until it has stopped.

@@ -44,6 +44,19 @@ async fn a_leader_that_stops_does_not_stand_when_its_transfer_fails() {
     assert_eq!(play.term(), 2);
 }
 
+/// Its silence lets the others stand, should the target never do.
+#[tokio::test(start_paused = true)]
+async fn a_leader_stays_silent_for_a_target_that_is_slow_to_stand() {
+    let mut play = Play::leading().await;
+    transfer_to(&play.raft.0.cluster, "n3").await.unwrap();
+    sleep(HEARTBEAT).await;
+    play.take_sent();
+    sleep(LEASE * 4).await;
+    let silenced = [PeerPath::RaftVote, PeerPath::RaftHeartbeat, PeerPath::RaftAppend];
+    assert!(play.take_sent().iter().all(|message| !silenced.contains(&message.path)));
+    assert_eq!(play.term(), 2);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_transfer_begins_once_its_target_has_caught_up() {
     let mut play = Play::leading().await;
