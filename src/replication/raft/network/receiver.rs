@@ -93,15 +93,11 @@ impl Receiver {
 
     /// Takes entries. A stale term gets 200 with the newer vote, not 409, because its sender must learn that term.
     pub(crate) async fn append(&self, body: &[u8]) -> Result<Bytes, Refusal> {
-        let mut message = self.peers.receive_whole::<AppendEntriesRequest>(body).map_err(explain_refusal)?;
-        // Releases up to 0.5.0 read the commit index after they have checked that the stream's term still lasts. The
-        // sender may lead a later term by then, whose commits say nothing about the entries of this one.
-        let term = message.body.vote.leader_id.term;
-        message.body.leader_commit.take_if(|committed| committed.leader_id.term > term);
+        let message = self.peers.receive_whole::<AppendEntriesRequest>(body).map_err(explain_refusal)?;
         self.wait_for_machine().await;
         self.check_reversion(message.acknowledged, message.body.vote).await?;
         self.check_committed(&message.body).await?;
-        self.peers.lease.renew(term)?;
+        self.peers.lease.renew(message.body.vote.leader_id.term)?;
         let appended = self.core.append_entries(message.body.into()).await.map(AppendEntriesResponse::from);
         // A higher vote in the answer means that the sender no longer leads, so this was no contact with a leader.
         if let Ok(AppendEntriesResponse::Success | AppendEntriesResponse::Conflict) = &appended {

@@ -214,6 +214,29 @@ async fn late_appends_between_two_snapshots_do_not_stop_the_member() {
     assert!(!play.is_stopping());
 }
 
+/// Shows G5.
+#[tokio::test(start_paused = true)]
+async fn a_heartbeat_does_not_wait_for_the_installation_of_a_snapshot() {
+    let play = Play::start().await;
+    play.heartbeat(2, 2).await;
+    play.slow_down_disk(HEARTBEAT * 10);
+    // The installation waits for the sync of this entry.
+    let appending = play.append((2, 2), Some((1, 1)), vec![entry((2, 2), vec![write("k", "1")])], None);
+    let installing = async {
+        sleep(HEARTBEAT).await;
+        let whole = part(0, &snapshot_records_through((2, 40)), true);
+        let _: SnapshotPartReply = play.tell(2, PeerPath::RaftSnapshot, whole).await.unwrap();
+    };
+    let meanwhile = async {
+        sleep(HEARTBEAT * 3).await;
+        let begun = Instant::now();
+        assert_eq!(play.beat((2, 2), Some((1, 1))).await, AppendEntriesResponse::Success);
+        assert!(begun.elapsed() < HEARTBEAT && play.applied() < 40, "{:?}", begun.elapsed());
+    };
+    tokio::join!(biased; appending, installing, meanwhile);
+    play.until("it is installed", |play| play.applied() == 40).await;
+}
+
 /// Keeps out a snapshot that replaces the store, and ends its watches, although the log has all of it.
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_that_the_log_has_overtaken_only_commits_its_entries() {
@@ -239,6 +262,7 @@ async fn a_snapshot_truncates_only_from_its_conflict_on() {
 }
 
 /// Keeps out entries of a deposed leader that count as committed, because its stream carried the commit index of a later term.
+/// Leaders of releases up to 0.5.0 may send one.
 #[tokio::test(start_paused = true)]
 async fn a_commit_index_of_a_later_term_commits_nothing() {
     let play = Play::start().await;
