@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::CliError;
-use super::target::{BaseUrl, Effect, NodeRequest, QueryParams, Retry, TIMEOUT_DEFAULT, Target, parse};
+use super::remote::{BaseUrl, Effect, NodeRequest, QueryParams, Retry, TIMEOUT_DEFAULT, Target, parse};
 use crate::wire::HttpResponse;
 
 /// A request is retried for this many times `--timeout`, so that it outlasts a node that hangs and an election.

@@ -13,9 +13,9 @@ mod logging;
 mod mode;
 mod output;
 mod process;
+mod remote;
 mod scratch;
 mod source;
-mod target;
 mod value;
 
 use clap::{Parser, Subcommand};

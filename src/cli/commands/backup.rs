@@ -16,7 +16,7 @@ use tempfile::NamedTempFile;
 use self::destination::{Destination, Output};
 use crate::cli::output::{print, remark};
 use crate::cli::process::owner;
-use crate::cli::target::{BaseUrl, Effect, Target, check_origin, not_answered, refused};
+use crate::cli::remote::{BaseUrl, Effect, Target, check_origin, not_answered, refused};
 use crate::cli::{CliError, source};
 use crate::store::backup::{Summary, verify_stream};
 use crate::wire::{Credentials, Download, Downloaded, HttpResponse};

@@ -13,7 +13,7 @@ use super::lock::{contender, reason};
 use crate::cli::CliError;
 use crate::cli::output::{print, shown_key};
 use crate::cli::process::signals::StopSignals;
-use crate::cli::target::Target;
+use crate::cli::remote::Target;
 use crate::units::parse_duration;
 
 /// Arguments of `elect`.

@@ -12,8 +12,8 @@ use crate::cli::bulk::Session;
 use crate::cli::formats::{self, ExportWriter};
 use crate::cli::logging::flush_plain_lines;
 use crate::cli::output::remark;
+use crate::cli::remote::{Effect, TIMEOUT_DEFAULT, Target, check_origin, not_answered, refused};
 use crate::cli::scratch::Scratch;
-use crate::cli::target::{Effect, TIMEOUT_DEFAULT, Target, check_origin, not_answered, refused};
 use crate::wire::{Download, Downloaded};
 
 #[derive(Args)]

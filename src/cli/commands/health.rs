@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::cli::CliError;
 use crate::cli::output::remark;
-use crate::cli::target::{Effect, QueryParams, TIMEOUT_DEFAULT, Target, is_success, parse_timeout, refused};
+use crate::cli::remote::{Effect, QueryParams, TIMEOUT_DEFAULT, Target, is_success, parse_timeout, refused};
 use crate::wire::HttpResponse;
 
 /// The pause between the attempts of `--wait`.

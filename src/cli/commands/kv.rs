@@ -15,7 +15,7 @@ use serde_json::value::RawValue;
 
 use self::ls::raw_key;
 use crate::cli::output::{emit, emit_bytes, remark, shell_word, shown_json, shown_key};
-use crate::cli::target::{
+use crate::cli::remote::{
     Effect, NodeRequest, QueryParams, Target, is_success, not_understood, parse, refused,
 };
 use crate::cli::{CliError, value};

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::cli::CliError;
 use crate::cli::output::shown_key;
 use crate::cli::process::signals::StopSignals;
-use crate::cli::target::{Effect, NodeRequest, QueryParams, TIMEOUT_DEFAULT, Target, error_code};
+use crate::cli::remote::{Effect, NodeRequest, QueryParams, TIMEOUT_DEFAULT, Target, error_code};
 use crate::store::LeaseId;
 use crate::units::format_duration;
 use crate::wire::HttpResponse;

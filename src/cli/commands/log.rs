@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use crate::cli::CliError;
 use crate::cli::output::{emit, remark, shown_json, shown_key};
-use crate::cli::target::{
+use crate::cli::remote::{
     Effect, NodeRequest, QueryParams, Target, as_line, is_success, not_understood, refused,
 };
 use crate::wire::HttpResponse;

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::cli::output::{printable, remark, table};
-use crate::cli::target::{
+use crate::cli::remote::{
     Effect, NodeRequest, QueryParams, Target, ask, error_code, is_success, not_understood, refused,
 };
 use crate::cli::{CliError, print};

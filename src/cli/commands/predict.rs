@@ -6,7 +6,7 @@ use clap::{ArgGroup, Args};
 use serde::Deserialize;
 
 use crate::cli::output::table;
-use crate::cli::target::{Effect, QueryParams, Target};
+use crate::cli::remote::{Effect, QueryParams, Target};
 use crate::cli::{CliError, print};
 use crate::input;
 use crate::observe::predict::{Needs, Question, ROWS_MIN, WhatIf, advise, outlook};

@@ -12,7 +12,7 @@ use quorate_client::api::{Health, LeaderSettings, Security};
 use super::status::first_health;
 use crate::cli::output::{printable, remark, shell_word};
 use crate::cli::process::child::own_program;
-use crate::cli::target::Target;
+use crate::cli::remote::Target;
 use crate::cli::{CliError, print};
 use crate::config::{env_value, variables};
 use crate::replication::quorum::recovery::recovery_quorum;

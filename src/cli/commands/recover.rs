@@ -9,7 +9,7 @@ use super::kv;
 use crate::cli::CliError;
 use crate::cli::output::print;
 use crate::cli::process::owner;
-use crate::cli::target::Target;
+use crate::cli::remote::Target;
 use crate::replication::raft::{self, RecoverError, RecoveryOutcome, Survivor};
 use crate::wire::Epoch;
 

@@ -12,7 +12,7 @@ use quorate_client::api::{Health, Recovery, Writes};
 use tokio::time::timeout;
 
 use crate::cli::output::{printable, table, without};
-use crate::cli::target::{BaseUrl, Effect, NodeRequest, Target, as_line, ask, not_understood, parse};
+use crate::cli::remote::{BaseUrl, Effect, NodeRequest, Target, as_line, ask, not_understood, parse};
 use crate::cli::{CliError, print};
 use crate::wire::{HttpClient, HttpResponse};
 

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use crate::cli::CliError;
 use crate::cli::output::{printable, wrap};
 use crate::cli::process::signals::StopSignals;
-use crate::cli::target::Target;
+use crate::cli::remote::Target;
 use crate::wire::{Credentials, Download, Downloaded};
 
 /// A node sends an event at least every second. After a silence of this length the next node is asked.

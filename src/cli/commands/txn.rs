@@ -5,7 +5,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use crate::cli::output::{shown_json, shown_key};
-use crate::cli::target::{Effect, NodeRequest, QueryParams, Target};
+use crate::cli::remote::{Effect, NodeRequest, QueryParams, Target};
 use crate::cli::{CliError, value};
 use crate::input::{Content, QuorumSize};
 use crate::mode::Durability;

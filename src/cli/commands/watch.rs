@@ -6,7 +6,7 @@ use quorate_client::raw::{Change, Changes, Start};
 
 use crate::cli::CliError;
 use crate::cli::output::{emit, shown_json, shown_key};
-use crate::cli::target::Target;
+use crate::cli::remote::Target;
 
 /// Arguments of `watch`.
 #[derive(Args)]

@@ -12,7 +12,7 @@ use crate::address::PeerUrl;
 use crate::bench::ideal::Uniform;
 use crate::bench::load::{KEY_PREFIX, RunLength};
 use crate::bench::{MeasuredNodes, Settings, TimePlan};
-use crate::cli::target::Identity;
+use crate::cli::remote::Identity;
 use crate::config::parse_duration;
 use crate::mode::{Durability, Mode};
 

@@ -11,7 +11,7 @@ use clap::Args;
 
 use crate::cli::CliError;
 use crate::cli::output::print;
-use crate::cli::target::Target;
+use crate::cli::remote::Target;
 use report::{Level, Report};
 use survey::Survey;
 

@@ -10,7 +10,7 @@ use quorate_client::api::{Health, Member, Status};
 
 use crate::cli::CliError;
 use crate::cli::commands::status::{first_health, reach};
-use crate::cli::target::{self, BaseUrl, Effect, NodeRequest, Target, is_success, parse};
+use crate::cli::remote::{self, BaseUrl, Effect, NodeRequest, Target, is_success, parse};
 use crate::wire::{HttpClient, HttpResponse};
 
 /// A cluster, as far as it could be asked.
@@ -79,7 +79,7 @@ impl Survey {
         let client = target.client()?;
         let (url, _, health) = first_health(target).await?;
         let own: Status =
-            parse(&target::ask(&client, &url, &NodeRequest::get("/api/status")).await?, Effect::Read)?;
+            parse(&remote::ask(&client, &url, &NodeRequest::get("/api/status")).await?, Effect::Read)?;
         // Through this node, because the leader's own addresses may lead nowhere from here.
         let relayed = match own.is_leaders() {
             true => None,

@@ -12,7 +12,7 @@ use super::spool::Spool;
 use crate::cli::CliError;
 use crate::cli::bulk::Session;
 use crate::cli::output::remark;
-use crate::cli::target::{Effect, NodeRequest, QueryParams, parse};
+use crate::cli::remote::{Effect, NodeRequest, QueryParams, parse};
 use crate::wire::DataPage;
 
 /// An import of up to this many keys asks about each, because the store may have millions.

@@ -6,7 +6,7 @@ use super::spool::BatchLimits;
 use crate::cli::CliError;
 use crate::cli::bulk::{Session, Token};
 use crate::cli::formats::Record;
-use crate::cli::target::NodeRequest;
+use crate::cli::remote::NodeRequest;
 use crate::config::{SETTINGS, format_size, parse_size};
 use crate::http::{Bounds, check_key, parse_value};
 use crate::store::{is_reserved, json_len};

@@ -30,7 +30,7 @@ use crate::cli::bulk::{Session, keys, progress};
 use crate::cli::formats::{self, Format};
 use crate::cli::output::{print, printable, remark};
 use crate::cli::process::signals::{StopSignals, die_of, ignored};
-use crate::cli::target::Target;
+use crate::cli::remote::Target;
 use crate::cli::{CliError, print_error};
 
 /// Batches at a time: enough to hide the round trips and the fsyncs.

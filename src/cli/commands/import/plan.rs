@@ -14,7 +14,7 @@ use crate::cli::CliError;
 use crate::cli::bulk::{Session, progress};
 use crate::cli::commands::kv::AckOptions;
 use crate::cli::formats::{Format, has_session, is_held_lock, may_be_lock};
-use crate::cli::target::{Effect, NodeRequest, QueryParams, Retry, parse};
+use crate::cli::remote::{Effect, NodeRequest, QueryParams, Retry, parse};
 use crate::config::format_size;
 use crate::store::consul::Item;
 use crate::store::{Comparison, Expected, Transaction, TransactionOp, Value, present};

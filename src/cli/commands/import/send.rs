@@ -23,7 +23,7 @@ use super::spool::{Put, Spool};
 use super::tally::Tally;
 use crate::cli::CliError;
 use crate::cli::bulk::{idempotent, keys, progress, stopped_midway};
-use crate::cli::target::{Effect, NodeRequest, parse};
+use crate::cli::remote::{Effect, NodeRequest, parse};
 use crate::store::{Comparison, Expected};
 
 /// Of the compare-and-swap of a key that others write too.

@@ -8,7 +8,7 @@ use super::AckOptions;
 use crate::cli::CliError;
 use crate::cli::bulk::{Session, idempotent, keys, progress, stopped_midway};
 use crate::cli::output::print;
-use crate::cli::target::{Effect, NodeRequest, QueryParams, Target, parse};
+use crate::cli::remote::{Effect, NodeRequest, QueryParams, Target, parse};
 use crate::store::{PROBE_PREFIX, is_reserved};
 use crate::wire::DataPage;
 

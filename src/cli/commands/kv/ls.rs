@@ -9,7 +9,7 @@ use serde::de::IgnoredAny;
 use super::ConsistencyOptions;
 use crate::cli::CliError;
 use crate::cli::output::{emit, shown_key};
-use crate::cli::target::{Effect, NodeRequest, Target, parse};
+use crate::cli::remote::{Effect, NodeRequest, Target, parse};
 use crate::wire::DataPage;
 
 /// Keys that are asked for at a time.

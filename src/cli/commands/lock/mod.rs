@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::cli::CliError;
 use crate::cli::output::remark;
 use crate::cli::process::signals::die_of;
-use crate::cli::target::{FENCES, TIMEOUT_DEFAULT, Target, fences};
+use crate::cli::remote::{FENCES, TIMEOUT_DEFAULT, Target, fences};
 use crate::units::parse_duration;
 pub(crate) use guard::guard;
 use guard::{GuardedCommand, HolderSignals};
