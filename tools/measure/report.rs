@@ -151,9 +151,6 @@ pub(super) fn summary(rows: &[Row], lines: &[Line]) -> String {
     if errors > 0 {
         let _ = writeln!(text, "\nFailed requests: {errors}.");
     }
-    if let disturbed @ 1.. = disturbed(&lines) {
-        let _ = writeln!(text, "\nDisturbed runs: {disturbed} of {}.", lines.len());
-    }
     text
 }
 
@@ -282,8 +279,7 @@ mod tests {
         let text = summary(&compare(), &lines);
         assert!(text.contains("| quorate | 200,000 (100,000–300,000) |"), "{text}");
         assert!(text.contains("| redis*  |"), "{text}");
-        assert!(text.ends_with("|\n\nDisturbed runs: 2 of 5.\n"), "{text}");
-        assert!(summary(&compare(), &lines[..3]).ends_with("|\n"));
+        assert!(text.ends_with("|\n"), "{text}");
     }
 
     #[test]
