@@ -174,11 +174,11 @@ fn every_route_takes_base64_and_gives_it_to_those_who_ask() {
             post("/write", &json!({"key": "both", "value": null, "value_base64": sent}));
             assert_eq!(get_bytes(leader, "/kv/both", "").1, stored);
         }
-        post(
-            "/txn",
-            &json!({"then": [{"op": "write", "key": "both", "value": null, "value_base64": "YWJj"}]}),
-        );
-        assert_eq!(get_bytes(leader, "/kv/both", "").1, b"abc");
+        for (sent, stored) in [("YWJj", &b"abc"[..]), ("", b"")] {
+            let write = json!({"op": "write", "key": "both", "value": null, "value_base64": sent});
+            post("/txn", &json!({"then": [write]}));
+            assert_eq!(get_bytes(leader, "/kv/both", "").1, stored);
+        }
         let version = get("/read?key=k")["version"].take();
         for (route, body) in [
             ("/write", json!({"key": "k", "value_base64": "no base64"})),
