@@ -119,7 +119,7 @@ settings! {
         peer_tls_cert PEER_TLS_CERT = "", "certs/node1.pem", "PEM file of the certificate for other nodes, with its chain";
         peer_tls_key PEER_TLS_KEY = "", "certs/node1.key", "PEM file of its private key";
         peer_tls_ca PEER_TLS_CA = "", "certs/ca.pem", "PEM file of the CAs whose certificates make their holders nodes";
-        allowed_hosts ALLOWED_HOSTS = "", "store.example.org", "names under which browsers may open this node, besides localhost, addresses, names without a dot, ADVERTISE and ADVERTISE_CLIENT. A request is a browser's if it has Origin or a browser's Accept-Language; that of Node's fetch is not";
+        allowed_hosts ALLOWED_HOSTS = "", "store.example.org", "host names under which browsers may open this node, such as store.example.org. IP addresses, names without a dot, ADVERTISE and ADVERTISE_CLIENT are always allowed";
         cors_origins CORS_ORIGINS = "", "https://app.example.org", "origins whose pages may use this node through any visitor's browser, separated by commas; * for all";
     }
 

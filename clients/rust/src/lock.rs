@@ -248,6 +248,9 @@ impl Lock {
 
     /// Whether the key is gone, or was not renewed for two thirds of the TTL, which includes any time for which the machine was
     /// suspended. Another holder may begin after the last third.
+    ///
+    /// If somebody deletes the key, another holder may begin at once. This one notices at its next renewal:
+    /// within a third of the TTL, or two thirds if no node responds.
     pub fn is_lost(&self) -> bool {
         current(&self.state.borrow(), self.ttl).is_err()
     }

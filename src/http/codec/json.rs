@@ -37,13 +37,13 @@ pub(crate) struct Bounds {
 #[derive(Debug, ToSchema)]
 #[schema(as = WriteRequest, description = "A write.")]
 pub(crate) struct WriteBody<'a> {
-    /// Not empty, at most `MAX_KEY_BYTES` bytes.
+    /// The key: not empty, and at most `MAX_KEY_BYTES` bytes.
     #[schema(example = "k")]
     pub(crate) key: Cow<'a, str>,
     /// Any JSON; it is kept and given back as the exact text that was sent. A write needs this or `value_base64`.
     #[schema(value_type = Option<serde_json::Value>)]
     pub(crate) value: Option<&'a RawValue>,
-    /// Bytes, in a write whose `value` is missing or null.
+    /// The bytes of a write whose `value` is missing or null. An empty string next to null stores null.
     pub(crate) value_base64: Option<Cow<'a, str>>,
     /// It belongs in the query. Releases accept any such field, so it is not rejected.
     #[schema(ignore)]
@@ -200,7 +200,7 @@ pub(crate) fn parse_transaction(
 /// An epoch to give up.
 #[derive(Deserialize, ToSchema)]
 pub(crate) struct RecoverRequest {
-    /// As `/health` of the recovering leader names it: `number-id`.
+    /// The epoch as `/health` of the recovering leader shows it: `number-id`.
     #[schema(value_type = String)]
     epoch: Epoch,
 }

@@ -30,7 +30,7 @@ pub(crate) enum SuccessStatus {
     Success,
 }
 
-/// It was done.
+/// The request has succeeded.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct DoneResponse<'a> {
     status: SuccessStatus,

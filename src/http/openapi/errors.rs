@@ -106,25 +106,27 @@ pub(super) struct ErrorResponse {
     reason: Option<String>,
     /// The version of the key, the one that the write was given, or the one up to which the node holds everything.
     version: Option<u64>,
-    /// Followers that had it in time.
+    /// The number of followers that acknowledged the write in time.
     acks: Option<usize>,
-    /// Of `quorum_timeout`: the number of followers that was required.
+    /// The number of followers that the write required, in `quorum_timeout`.
     quorum: Option<usize>,
-    /// Of `not_enough_acks`: the same.
+    /// The number of followers that the read required, in `not_enough_acks`.
     min_acks: Option<usize>,
-    /// Of `not_caught_up`: the version that was waited for.
+    /// The version that the read waited for, in `not_caught_up`.
     min_version: Option<u64>,
-    /// Of `not_leader`: the leader's URL for clients, if it is known.
+    /// The leader's URL for clients, in `not_leader`, if it is known.
     leader: Option<String>,
-    /// Of `not_leader`: its URL among the nodes, if that is another one.
+    /// The leader's URL among the nodes, in `not_leader`, if it differs from `leader`.
     leader_peer: Option<String>,
-    /// Of `purged`: the oldest version or index that is kept.
+    /// The oldest version or index that is kept, in `purged`.
     first: Option<u64>,
-    /// Of `purged` at `/watch`: none of the watched keys has changed between the position and this version.
+    /// The version from which a watch can resume after `purged`: none of its keys has changed between its
+    /// position and this version.
     resume_from: Option<u64>,
-    /// Of `not_leader` and `wrong_cluster`: the cluster of this node. Send it to the leader in the header `quorate-cluster-id`.
+    /// This node's cluster, in `not_leader` and `wrong_cluster`. Send it to the leader in the header
+    /// `quorate-cluster-id`.
     cluster_id: Option<String>,
-    /// Of `purged`: the history of this node, if the request has brought another one.
+    /// This node's history id, in `purged`, if the request had another one.
     history_id: Option<String>,
     /// Between nodes: the newest epoch that the node has promised to follow.
     promised: Option<String>,
@@ -133,11 +135,14 @@ pub(super) struct ErrorResponse {
 }
 
 fn error_codes() -> Object {
-    one_of("A word for programs.", Code::WORDS.iter().copied())
+    one_of("The error code, for programs.", Code::WORDS.iter().copied())
 }
 
 fn reasons() -> Object {
-    one_of("Of `unavailable`: why.", Reason::ALL.iter().map(|reason| reason.code()))
+    one_of(
+        "The code that says why the node is `unavailable`.",
+        Reason::ALL.iter().map(|reason| reason.code()),
+    )
 }
 
 /// A text that is one of these words.

@@ -15,7 +15,7 @@ parameters! {
     /// This write alone waits for that many followers, or `all`; below WRITE_QUORUM it promises only that many copies
     #[param(minimum = 1)]
     WriteQuorum(Query, "quorum", u64);
-    /// Only if the key's version is this one now (0: the key must not exist)
+    /// The version that the key must have now (0: the key must not exist)
     IfVersion(Query, "if_version", u64);
     /// Delete the key after that time, such as 30s, unless it is written again: from 1s to 2592000s
     WithTtl(Query, "ttl", String);
@@ -33,7 +33,7 @@ parameters! {
     IdempotencyKey(Header, "idempotency-key", String);
     /// `memory` or `disk`: where the quorum must hold the write; the leader's DURABILITY if not given. Raft mode always waits for the disk
     WithDurability(Query, "durability", String);
-    /// Ask that many complete nodes or `all`, this one included, and return the newest
+    /// Ask that many nodes that are in sync, or `all`, this one included, and return the newest value
     #[param(minimum = 1)]
     ReadQuorum(Query, "quorum", u64);
     /// On the leader: wait until that many followers, or `all`, hold the version and have confirmed this leader since the read began
@@ -50,6 +50,6 @@ parameters! {
     Base64(Query, "base64", bool);
     /// 410 unless the node has this history: `history_id` of the response that this request continues
     HistoryId(Query, "history_id", String);
-    /// As `history_id`; releases before 0.4.0 ignore it
+    /// The parameter `history_id` as a header; releases before 0.4.0 ignore it
     HistoryIdHeader(Header, "quorate-history-id", String);
 }

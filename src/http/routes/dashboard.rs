@@ -141,7 +141,7 @@ fn nodes(status: &ClusterView) -> Markup {
 
 /// A file of the dashboard.
 #[utoipa::path(get, path = "/dashboard/{file}", operation_id = "dashboard_file", tag = "cluster",
-    params(("file" = String, Path, description = "As the page names it")),
+    params(("file" = String, Path, description = "The name that the page uses")),
     responses(
         (status = 200, description = "A script, a style sheet or a licence", content_type = "text/javascript", body = String),
         (status = 404, description = "`not_found`"),
@@ -153,8 +153,8 @@ pub(crate) async fn asset(name: Result<Path<String>, ApiError>) -> Result<Respon
 /// A file in a directory of the dashboard.
 #[utoipa::path(get, path = "/dashboard/{directory}/{file}", operation_id = "dashboard_module", tag = "cluster",
     params(
-        ("directory" = String, Path, description = "As the page names it"),
-        ("file" = String, Path, description = "As the page names it"),
+        ("directory" = String, Path, description = "The name that the page uses"),
+        ("file" = String, Path, description = "The name that the page uses"),
     ),
     responses(
         (status = 200, description = "A script or a style sheet", content_type = "text/javascript", body = String),

@@ -29,7 +29,7 @@ pub(super) const LEVELS: [f64; 3] = [0.50, 0.95, 0.99];
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, ToSchema)]
 #[schema(as = BandResponse, description = "A latency or a share with its 95 % band.")]
 pub struct LatencyBand {
-    /// The estimate; of a latency, in milliseconds.
+    /// The estimate. A latency is in milliseconds.
     pub value: f64,
     /// The lower end of the band.
     pub low: f64,

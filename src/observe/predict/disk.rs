@@ -29,7 +29,7 @@ pub(crate) struct DiskLatency {
     writes: usize,
     /// The median at the leader.
     p50_ms: f64,
-    /// `null` with too few writes.
+    /// The 95th percentile at the leader; `null` with too few writes.
     p95_ms: Option<f64>,
     /// The median at a client next to the leader, if all clients wrote with `disk` and this quorum. Its band is the range that the
     /// model leaves open, not a confidence interval. `null` with too few recorded writes.

@@ -111,7 +111,7 @@ pub struct Prediction {
     pub since_regime_s: Option<f64>,
     /// The number of followers that a read asks.
     pub r: usize,
-    /// One for each quorum, from 1. Empty if there is a `message`.
+    /// The prediction for each quorum, from 1. Empty if there is a `message`.
     pub quorums: Vec<QuorumPrediction>,
     /// The agreement of such predictions with measurements.
     pub calibration: Calibration,
@@ -161,7 +161,8 @@ pub struct QuorumPrediction {
     /// The share of stale reads at each time of the question. Empty if too few writes are answered in time.
     #[schema(value_type = Vec<serde_json::Value>)]
     pub stale: Vec<StaleReads>,
-    /// The same as measured at the leader; `None` if no client asked for this quorum, and for hypothetical changes.
+    /// The latencies and stale reads that the leader has measured; `None` if no client asked for this quorum,
+    /// and for hypothetical changes.
     #[schema(value_type = Option<serde_json::Value>, required = true)]
     pub measured: Option<Measured>,
 }

@@ -36,7 +36,7 @@ pub(crate) struct Outlook {
     r: usize,
     /// Writes spend most of their time behind other writes, so a lower quorum would gain little.
     pub saturated: bool,
-    /// One for each quorum, from 1. Empty if there is a `message`.
+    /// The prediction for each quorum, from 1. Empty if there is a `message`.
     pub quorums: Vec<QuorumOutlook>,
     /// The agreement of such predictions with measurements.
     #[schema(value_type = serde_json::Value)]

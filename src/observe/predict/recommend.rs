@@ -31,7 +31,7 @@ pub struct Slo {
 /// The smallest quorum that meets an [`Slo`], as `GET /predict/recommend` gives it.
 #[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
 pub struct Recommendation {
-    /// `None` if no quorum does.
+    /// The recommended quorum; `None` if no quorum meets the request.
     #[schema(value_type = Option<u64>, required = true)]
     pub quorum: Option<usize>,
     /// The reason, in words and figures.

@@ -109,7 +109,7 @@ pub(super) async fn read_quorum(
     Err(ReadError::Unavailable(Unavailable::new(
         Reason::QuorumNotReached,
         format!(
-            "{reached} complete nodes of the newest epoch responded, but quorum={wanted} needs {wanted}: try again, or ask for fewer"
+            "{reached} of the nodes responded and are in sync, but quorum={wanted} needs {wanted}: try again, or ask for fewer"
         ),
     )))
 }

@@ -41,11 +41,11 @@ pub struct Transaction {
     #[serde(default, rename = "if", skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Option<Vec<WireComparison>>)]
     pub comparisons: Vec<Comparison>,
-    /// The operations if all of them hold. At most `TXN_OPS_MAX`; each key is written or deleted once.
+    /// The operations if all comparisons hold. At most `TXN_OPS_MAX`; each key is written or deleted once.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Option<Vec<WireTransactionOp>>)]
     pub then: Vec<TransactionOp>,
-    /// The operations if one does not, with the same limits.
+    /// The operations if a comparison fails, with the same limits as `then`.
     #[serde(default, rename = "else", skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Option<Vec<WireTransactionOp>>)]
     pub otherwise: Vec<TransactionOp>,
@@ -401,20 +401,21 @@ struct WireTransactionOp {
     op: OpName,
     #[schema(value_type = String, example = "k")]
     key: Key,
-    /// Of a `write`: any JSON.
+    /// The value of a `write`: any JSON.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "super::present")]
     value: Option<Value>,
-    /// Of a `write`: bytes, in place of `value`.
+    /// The bytes of a `write`, in place of `value`. Even an empty string wins over a `value` of null.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
-    /// Of a `write`: the key is deleted after that time, such as `30s`, unless it is written again.
+    /// The TTL of a `write`, such as `30s`. The key is deleted after that time, unless it is written again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(example = "30s")]
     ttl: Option<String>,
-    /// Of a `write`: the key is deleted when this lease ends, unless it is written again without it.
+    /// The lease of a `write`. The key is deleted when it ends, unless the key is written again without it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lease: Option<String>,
-    /// Of a `write`: the key keeps its expiry or lease. `ttl` or `lease` then applies only if it has neither.
+    /// Whether a `write` keeps the key's expiry or lease. `ttl` or `lease` then applies only if the key has
+    /// neither.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     keep_ttl: Option<bool>,
 }

@@ -62,7 +62,7 @@ impl Api {
 /// The write quorum and the injected delays that hold now.
 #[utoipa::path(get, path = "/config", tag = "cluster",
     responses(
-        (status = 200, description = "What holds now", body = ConfigResponse),
+        (status = 200, description = "The settings in effect", body = ConfigResponse),
         (status = 400, description = "`invalid_request`: raft mode has no such settings"),
         (status = 503, description = "`unavailable`: only a leader has them"),
     ))]
@@ -84,7 +84,7 @@ fn show(api: &Api) -> Result<Response, ApiError> {
 #[utoipa::path(put, path = "/config", operation_id = "change_config", tag = "cluster", request_body = ConfigRequest,
     security((), ("cluster_token" = [])),
     responses(
-        (status = 200, description = "It holds", body = ConfigResponse),
+        (status = 200, description = "The change is in effect", body = ConfigResponse),
         TokenErrors, BodyErrors,
         (status = 503, description = "`unavailable`: only a leader has them, or too few followers are up to change the quorum"),
     ))]

@@ -20,13 +20,13 @@ use crate::http::routes::data::conditions;
 use crate::replication::status::{ClusterView, ModeStatus};
 use crate::wire::{Cut, Fault, Faults};
 
-/// The faults in force.
+/// The faults in effect.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct FaultsResponse<'a> {
     /// `success`
     status: &'static str,
     node_id: &'a str,
-    /// One for each other node that this one knows of.
+    /// The fault for each other node that this one knows of.
     faults: Vec<FaultResponse>,
 }
 
@@ -49,15 +49,15 @@ struct FaultResponse {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct FaultRequest {
-    /// Each is held back at least that long.
+    /// The shortest delay of a message.
     #[schema(example = "5ms")]
     delay_min: Option<String>,
-    /// And at most that long.
+    /// The longest delay of a message.
     #[schema(example = "9ms")]
     delay_max: Option<String>,
-    /// The share of them that is lost, from 0 to 1.
+    /// The share of messages that is lost, from 0 to 1.
     loss: Option<f64>,
-    /// `none`, `to` (they do not arrive), `from` (their answers do not come back) or `both`
+    /// The direction to cut: `none`, `to` (messages are lost), `from` (responses are lost) or `both`.
     #[schema(value_type = Option<String>, example = "none")]
     cut: Option<Cut>,
 }
@@ -145,7 +145,7 @@ impl Api {
 /// The faults that were set by hand.
 #[utoipa::path(get, path = "/faults", tag = "cluster",
     responses(
-        (status = 200, description = "The faults in force", body = FaultsResponse),
+        (status = 200, description = "The faults in effect", body = FaultsResponse),
         (status = 404, description = "`not_found`: ALLOW_FAULTS is not set"),
     ))]
 pub(crate) async fn faults(State(api): State<Arc<Api>>) -> Result<Response, ApiError> {
@@ -173,7 +173,7 @@ pub(crate) async fn faults(State(api): State<Arc<Api>>) -> Result<Response, ApiE
     params(("node_id" = String, Path, description = "The other node")),
     security((), ("cluster_token" = [])),
     responses(
-        (status = 200, description = "It holds for all messages from now on", body = DoneResponse),
+        (status = 200, description = "The fault applies to all messages from now on", body = DoneResponse),
         TokenErrors, BodyErrors,
         (status = 404, description = "`not_found`: no such node, or ALLOW_FAULTS is not set"),
     ))]
@@ -197,7 +197,7 @@ pub(crate) async fn set(
     params(("node_id" = String, Path, description = "The other node")),
     security((), ("cluster_token" = [])),
     responses(
-        (status = 200, description = "Its messages are sent as usual", body = DoneResponse),
+        (status = 200, description = "Messages to the node are sent as usual", body = DoneResponse),
         TokenErrors,
         (status = 404, description = "`not_found`: no such node, or ALLOW_FAULTS is not set"),
     ))]

@@ -32,17 +32,18 @@ pub(crate) struct MembersResponse<'a> {
 struct MemberResponse {
     node_id: String,
     url: String,
-    /// Its URL for clients.
+    /// The node's URL for clients.
     client_url: String,
     /// `voter` or `learner`
     kind: &'static str,
-    /// It is a read replica: a learner that never votes. Absent otherwise.
+    /// `true` for a read replica: a learner that never votes. Absent otherwise.
     #[serde(skip_serializing_if = "is_false")]
     replica: bool,
     is_leader: bool,
-    /// Names its folder of data: a wiped node comes back as another member.
+    /// The id of the member's data directory: a wiped node comes back as another member.
     storage_id: u64,
-    /// In the list of members: `up`, `catching_up` or `down` as the leader sees it, or `unknown` without one.
+    /// The member's state as the leader sees it: `up`, `catching_up` or `down`, or `unknown` without a
+    /// leader. Only in the list of members.
     #[serde(skip_serializing_if = "Option::is_none")]
     state: Option<String>,
 }
@@ -107,7 +108,7 @@ pub(crate) async fn members(State(api): State<Arc<Api>>) -> Result<Response, Api
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct MemberRequest {
-    /// Its address.
+    /// The node's address.
     #[schema(example = "10.0.0.7:5000")]
     url: String,
 }
@@ -125,7 +126,7 @@ pub(crate) struct AddedResponse<'a> {
 #[utoipa::path(post, path = "/cluster/members", operation_id = "add_member", tag = "cluster", request_body = MemberRequest,
     security((), ("cluster_token" = [])),
     responses(
-        (status = 200, description = "It is a voter or a read replica", body = AddedResponse),
+        (status = 200, description = "The node is a voter or a read replica", body = AddedResponse),
         TokenErrors, BodyErrors, LeaderErrors,
         (status = 400, description = "`invalid_request`: no address, a name that another member has, or not a node in raft mode"),
         (status = 409, description = "`already_member`, `wrong_cluster` (it belongs to another), or `removed` (its data must be removed first)"),
@@ -149,7 +150,7 @@ pub(crate) async fn add(
     params(("node_id" = String, Path, description = "The member's name")),
     security((), ("cluster_token" = [])),
     responses(
-        (status = 200, description = "It is no longer a member", body = DoneResponse),
+        (status = 200, description = "The node is no longer a member", body = DoneResponse),
         TokenErrors, MemberErrors,
         (status = 400, description = "`invalid_request`: it is the last that votes"),
     ))]
@@ -167,7 +168,7 @@ pub(crate) async fn remove(
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct LeaderRequest {
-    /// Its name.
+    /// The member's name.
     to: String,
 }
 

@@ -53,7 +53,7 @@ struct DeletePrefixResponse<'a> {
 
 /// Delete all keys with a prefix atomically. A prefix with too many keys is 400, and nothing is deleted.
 ///
-/// It is a transaction with one delete per key, so a concurrent write is either deleted or has a higher version than the
+/// This is a transaction with one delete per key, so a concurrent write is either deleted or has a higher version than the
 /// response. `deleted` may be 0. Leases and the node's own records stay. An empty prefix is 400.
 ///
 /// It deletes at most 32,768 keys, at most one for every 32 bytes of MAX_BODY_BYTES, and in quorum mode at most MAX_TAIL. The

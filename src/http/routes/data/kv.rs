@@ -122,7 +122,7 @@ pub(crate) async fn get(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Re
         ("key" = String, Path, description = "The key, percent-encoded once; it may hold slashes"),
         WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability, Base64, KeepTtl,
     ),
-    responses((status = 200, description = "On the leader and on the quorum", body = WriteResponse), WriteErrors))]
+    responses((status = 200, description = "The leader and the quorum hold the change", body = WriteResponse), WriteErrors))]
 pub(crate) async fn put(
     State(api): State<Arc<Api>>,
     ValueBody(head, body, kind): ValueBody,
@@ -166,7 +166,7 @@ fn text_value(body: &[u8], bytes_max: usize) -> Result<Value, ApiError> {
         ("key" = String, Path, description = "The key, percent-encoded once; it may hold slashes"),
         WriteQuorum, IfVersion, Trace, IfMatch, IdempotencyKey, WithDurability,
     ),
-    responses((status = 200, description = "On the leader and on the quorum", body = DeleteResponse), DeleteErrors))]
+    responses((status = 200, description = "The leader and the quorum hold the change", body = DeleteResponse), DeleteErrors))]
 pub(crate) async fn delete(
     State(api): State<Arc<Api>>,
     AnyBody(head, body): AnyBody,

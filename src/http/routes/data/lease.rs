@@ -34,7 +34,7 @@ const KEYS_AT_ONCE: usize = 1_024;
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct NewLeaseRequest {
-    /// From `1s` to `2592000s`
+    /// The lease's TTL, from `1s` to `2592000s`.
     #[schema(example = "10s")]
     ttl: String,
 }
@@ -43,7 +43,7 @@ struct NewLeaseRequest {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct LeaseRequest {
-    /// As `POST /lease` has answered it
+    /// The lease's id, as `POST /lease` returned it.
     #[schema(example = "10000-00000000000000ff")]
     lease: String,
 }
@@ -54,10 +54,10 @@ struct LeaseResponse<'a> {
     status: SuccessStatus,
     lease: String,
     ttl_ms: u64,
-    /// Of `GET /lease`: how long it lives unless it is kept alive.
+    /// The time until the lease expires unless it is renewed. Only in `GET /lease`.
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_in_ms: Option<u64>,
-    /// Of `GET /lease`: the keys that are deleted with it.
+    /// The keys that are deleted with the lease. Only in `GET /lease`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<String>>)]
     keys: Option<Vec<Key>>,
@@ -79,7 +79,7 @@ impl LeaseResponse<'_> {
 #[utoipa::path(post, path = "/lease", operation_id = "grant_lease", tag = "store", request_body = NewLeaseRequest,
     params(IdempotencyKey, WithDurability),
     responses(
-        (status = 200, description = "It has begun", body = LeaseResponse),
+        (status = 200, description = "The lease was created", body = LeaseResponse),
         CommitErrors, LeaderErrors, GrowthErrors,
         (status = 501, description = "`not_supported`: only from a quorum-mode node of a release before 0.3.0; nothing was stored"),
         (status = 504, description = "`quorum_timeout`: it may have begun, and then ends by itself"),
@@ -107,7 +107,7 @@ pub(crate) async fn grant(State(api): State<Arc<Api>>, request: JsonBody) -> Res
 #[utoipa::path(post, path = "/lease/keep_alive", operation_id = "keep_lease_alive", tag = "store", request_body = LeaseRequest,
     params(IdempotencyKey, WithDurability),
     responses(
-        (status = 200, description = "Its time begins again", body = LeaseResponse),
+        (status = 200, description = "The lease's TTL begins again", body = LeaseResponse),
         CommitErrors, LeaderErrors, LeaseErrors,
         (status = 504, description = "`quorum_timeout`: its time may have begun again"),
     ))]
@@ -135,7 +135,7 @@ pub(crate) async fn keep_alive(State(api): State<Arc<Api>>, request: JsonBody) -
 #[utoipa::path(post, path = "/lease/revoke", operation_id = "revoke_lease", tag = "store", request_body = LeaseRequest,
     params(IdempotencyKey, WithDurability),
     responses(
-        (status = 200, description = "It has ended, and its keys are deleted", body = LeaseResponse),
+        (status = 200, description = "The lease has ended, and its keys are deleted", body = LeaseResponse),
         CommitErrors, LeaderErrors, LeaseErrors,
         (status = 504, description = "`quorum_timeout`: it may have ended"),
     ))]
@@ -155,7 +155,7 @@ pub(crate) async fn revoke(State(api): State<Arc<Api>>, request: JsonBody) -> Re
 /// The state of a lease, as this node knows it: the time that is left, and its keys.
 #[utoipa::path(get, path = "/lease", operation_id = "get_lease", tag = "store",
     params(("lease" = String, Query, description = "The lease")),
-    responses((status = 200, description = "It is there", body = LeaseResponse), ServiceErrors, LeaseErrors))]
+    responses((status = 200, description = "The lease exists", body = LeaseResponse), ServiceErrors, LeaseErrors))]
 pub(crate) async fn get(State(api): State<Arc<Api>>, uri: Uri) -> Result<Response, ApiError> {
     let query = Query::parse(uri.query(), &["lease"])?;
     let lease = query.text("lease").ok_or_else(|| ApiError::invalid("the parameter `lease` is missing"))?;

@@ -26,9 +26,9 @@ const LEASES_AT_ONCE: usize = 512;
 struct LeasesResponse<'a> {
     status: SuccessStatus,
     node_id: &'a str,
-    /// In the order of their names.
+    /// The leases, in the order of their ids.
     leases: Vec<ListedLease>,
-    /// There are more: pass this as `after`.
+    /// The `after` of the next page, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
 }
@@ -38,14 +38,14 @@ struct LeasesResponse<'a> {
 struct ListedLease {
     lease: String,
     ttl_ms: u64,
-    /// How long it lives unless it is kept alive.
+    /// The time until the lease expires unless it is renewed.
     expires_in_ms: u64,
 }
 
 /// The leases as this node knows them. A token with prefixes sees only its own.
 #[utoipa::path(get, path = "/leases", operation_id = "list_leases", tag = "store",
     params(
-        ("limit" = Option<u64>, Query, minimum = 1, description = "At most that many leases"),
+        ("limit" = Option<u64>, Query, minimum = 1, description = "The maximum number of leases"),
         ("after" = Option<String>, Query, description = "Only leases after this one: `next` of the page before"),
     ),
     responses((status = 200, description = "The leases", body = LeasesResponse), ServiceErrors))]
@@ -55,13 +55,17 @@ pub(crate) async fn leases(State(api): State<Arc<Api>>, uri: Uri) -> Result<Resp
     let mut after = query.text("after").unwrap_or_default().to_owned();
     api.replication.apply_own_writes(Reads::Prefix(LEASE_PREFIX)).await;
     let (store, caller) = (api.replication.own_store()?, api.caller());
-    if store.count_leases() > SMALL_KEYS_MAX {
+
+    // A token with prefixes may have to pass all other leases to find its own.
+    let visited_max = if caller.is_restricted() { usize::MAX } else { limit };
+    if store.count_leases().min(visited_max) > SMALL_KEYS_MAX {
         bulk_turn(usize::MAX).await;
     }
+
     let _slot = api.listings.slot_if_free();
     let mut leases = Vec::new();
     while leases.len() <= limit {
-        let page = store.leases(&after, LEASES_AT_ONCE);
+        let page = store.leases(&after, LEASES_AT_ONCE.min(visited_max.saturating_add(1)));
         let Some(last) = page.last() else { break };
         after = last.to_string();
         leases.extend(page.into_iter().filter(|lease| caller.check_lease(*lease).is_ok()).filter_map(

@@ -76,7 +76,7 @@ struct DataResponse<'a> {
     data: Option<BTreeMap<String, DataEntry<'a>>>,
     /// Entries in `data`, or all there are with `count_only`.
     count: u64,
-    /// There are more: pass this as `after`.
+    /// The `after` of the next page, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<&'a str>,
 }
@@ -84,7 +84,7 @@ struct DataResponse<'a> {
 /// An entry of `/data`.
 #[derive(Serialize, ToSchema)]
 struct DataEntry<'a> {
-    /// Not with `keys_only`.
+    /// The key's value. Absent with `keys_only`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<serde_json::Value>)]
     value: Option<Raw<'a>>,
@@ -95,7 +95,7 @@ struct DataEntry<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     binary: Option<bool>,
     version: u64,
-    /// With `expiry`, of a key with a TTL: how long it has left on this node.
+    /// The time that a key with a TTL has left on this node. Only with `expiry`.
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_in_ms: Option<u64>,
     /// With `expiry`, `true` for a key with a lease.
@@ -115,11 +115,11 @@ struct DataEntry<'a> {
 #[utoipa::path(get, path = "/data", tag = "store",
     params(
         ("prefix" = Option<String>, Query, description = "Only keys that begin with this"),
-        ("limit" = Option<u64>, Query, minimum = 1, description = "At most that many entries"),
+        ("limit" = Option<u64>, Query, minimum = 1, description = "The maximum number of entries"),
         ("after" = Option<String>, Query, description = "Only keys after this one: `next` of the page before"),
-        ("keys_only" = Option<bool>, Query, description = "Without the values"),
-        ("count_only" = Option<bool>, Query, description = "Only how many there are, without `data`"),
-        ("expiry" = Option<bool>, Query, description = "With `expires_in_ms` and `leased`, for the keys that have them"),
+        ("keys_only" = Option<bool>, Query, description = "Leave out the values"),
+        ("count_only" = Option<bool>, Query, description = "Return only the number of keys, without `data`"),
+        ("expiry" = Option<bool>, Query, description = "Add `expires_in_ms` and `leased` to the keys that have them"),
         MinAcks, MinVersion, Consistency, HistoryId, HistoryIdHeader, Base64,
     ),
     responses(
@@ -128,7 +128,7 @@ struct DataEntry<'a> {
         InputErrors,
         (status = 410, description = "`purged`, with `history_id`: this node has another history"),
         (status = 421, description = "`not_leader`, with `leader`: only the leader serves min_acks"),
-        (status = 503, description = "`unavailable`, with `reason`: for example, this node was never complete since its start"),
+        (status = 503, description = "`unavailable`, with `reason`: for example, this node has not been in sync since its start"),
         (status = 504, description = "`not_enough_acks` or `not_caught_up`"),
     ))]
 pub(crate) async fn data(State(api): State<Arc<Api>>, head: Parts) -> Result<Response, ApiError> {

@@ -43,11 +43,11 @@ use crate::store::{Change, Expected, Key, RetryKey, Ttl, Value, Version, value_o
 pub(crate) struct WriteResponse<'a> {
     status: SuccessStatus,
     key: &'a str,
-    /// As it was sent.
+    /// The value, exactly as it was written.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<serde_json::Value>)]
     value: Option<Raw<'a>>,
-    /// With `base64`, or if it was sent so: bytes, in place of `value`.
+    /// The bytes, in place of `value`, if the request had `base64` or `value_base64`.
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
     #[serde(flatten)]
@@ -76,7 +76,7 @@ struct Stored<'a> {
     /// With `trace`: the time that it took.
     #[serde(skip_serializing_if = "Option::is_none")]
     latency_ms: Option<f64>,
-    /// With `trace`, if this node did it: the followers in the order of their acknowledgements.
+    /// The followers in the order of their acknowledgements. Only with `trace`, at the leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     acknowledged_by: Option<Vec<AckResponse>>,
     #[serde(flatten)]
@@ -118,7 +118,7 @@ struct AckResponse {
 /// **Quorum.** In raft mode, `quorum=all` counts the voters of that moment.
 #[utoipa::path(post, path = "/write", tag = "store", request_body = WriteBody,
     params(WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability, Base64, KeepTtl),
-    responses((status = 200, description = "On the leader and on the quorum", body = WriteResponse), WriteErrors))]
+    responses((status = 200, description = "The leader and the quorum hold the change", body = WriteResponse), WriteErrors))]
 pub(crate) async fn write(
     State(api): State<Arc<Api>>,
     JsonBody(head, body): JsonBody,
@@ -138,7 +138,7 @@ struct DeleteRequest {
 /// Delete a key; answered once the quorum of followers knows.
 #[utoipa::path(post, path = "/delete", tag = "store", request_body = DeleteRequest,
     params(WriteQuorum, IfVersion, Trace, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability),
-    responses((status = 200, description = "On the leader and on the quorum", body = DeleteResponse), DeleteErrors))]
+    responses((status = 200, description = "The leader and the quorum hold the change", body = DeleteResponse), DeleteErrors))]
 pub(crate) async fn delete(
     State(api): State<Arc<Api>>,
     JsonBody(head, body): JsonBody,
@@ -293,7 +293,7 @@ pub(crate) async fn store(
 struct ReadResponse<'a> {
     status: SuccessStatus,
     key: &'a str,
-    /// As it was sent.
+    /// The value, exactly as it was written.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<serde_json::Value>)]
     value: Option<Raw<'a>>,
@@ -304,13 +304,13 @@ struct ReadResponse<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     binary: Option<bool>,
     version: u64,
-    /// Of a key that expires: how long it has left on this node.
+    /// The time that a key with a TTL has left on this node.
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_in_ms: Option<u64>,
     /// `true` for a key with a lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     leased: Option<bool>,
-    /// That lease, if the caller may use it.
+    /// The key's lease, if the caller may use it.
     #[serde(skip_serializing_if = "Option::is_none")]
     lease: Option<String>,
     node_id: &'a str,
@@ -395,7 +395,7 @@ struct CommandRequest {
     /// `write`, `delete` or `read`
     #[schema(example = "write")]
     op: String,
-    /// Not empty, at most `MAX_KEY_BYTES` bytes.
+    /// The key: not empty, and at most `MAX_KEY_BYTES` bytes.
     #[schema(example = "k")]
     key: String,
     /// The value to write: any JSON.
@@ -410,16 +410,16 @@ struct CommandRequest {
 struct CommandResponse {
     status: SuccessStatus,
     key: String,
-    /// Of a write or a read: as it was sent.
+    /// The value that was written or read, exactly as it was sent.
     value: Option<serde_json::Value>,
-    /// With `base64`, or if it was sent so: bytes, in place of `value`.
+    /// The bytes, in place of `value`, if the request had `base64` or `value_base64`.
     value_base64: Option<String>,
-    /// Of a read: `true` if `value` is an envelope of bytes.
+    /// `true` if the `value` of a read is an envelope of bytes.
     binary: Option<bool>,
     version: u64,
-    /// Of a write or a delete: followers that had it when this was answered.
+    /// The number of followers that held the write or delete at the time of the response.
     acks: Option<usize>,
-    /// Of a write or a delete: the number of followers that was required.
+    /// The number of followers that the write or delete required.
     quorum: Option<usize>,
     /// The node that did it.
     node_id: String,
@@ -430,14 +430,14 @@ struct CommandResponse {
 /// Write, delete or read, as the body says.
 #[utoipa::path(post, path = "/api/command", operation_id = "command", tag = "store", request_body = CommandRequest,
     params(
-        ("quorum" = Option<u64>, Query, minimum = 1, description = "As for /write, /delete or /read"),
+        ("quorum" = Option<u64>, Query, minimum = 1, description = "The quorum, as for /write, /delete or /read"),
         IfVersion, MinAcks, MinVersion, Consistency, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability, Base64,
     ),
     responses(
-        (status = 200, description = "As /write, /delete or /read respond", body = CommandResponse),
+        (status = 200, description = "The response of /write, /delete or /read", body = CommandResponse),
         WriteErrors,
         (status = 404, description = "`key_not_found`: nothing was stored"),
-        (status = 504, description = "As /write, /delete or /read respond"),
+        (status = 504, description = "The response of /write, /delete or /read"),
     ))]
 pub(crate) async fn command(
     State(api): State<Arc<Api>>,
@@ -467,7 +467,7 @@ pub(crate) async fn command(
 #[utoipa::path(post, path = "/recover", tag = "cluster", request_body = RecoverRequest,
     security((), ("cluster_token" = [])),
     responses(
-        (status = 200, description = "It continues", body = DoneResponse),
+        (status = 200, description = "The leader continues its recovery", body = DoneResponse),
         TokenErrors, BodyErrors,
         (status = 503, description = "`unavailable`, with `reason`: not a leader that waits for this epoch"),
     ))]

@@ -168,7 +168,7 @@ struct TransactionResponse<'a> {
     succeeded: bool,
     /// The last version that was given to a write; the store's, if nothing was written.
     version: u64,
-    /// One for each operation of the branch, in order.
+    /// The result of each operation of the branch, in order.
     results: Vec<OpResult<'a>>,
     /// Followers that had it when this was answered.
     acks: usize,
@@ -185,7 +185,7 @@ struct OpResult<'a> {
     /// `write`, `delete` or `read`
     op: &'static str,
     key: &'a str,
-    /// Of a `read`: as it was sent.
+    /// The value that a `read` found, exactly as it was written.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<serde_json::Value>)]
     value: Option<Raw<'a>>,

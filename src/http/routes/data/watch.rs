@@ -66,9 +66,9 @@ pub(crate) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event
 struct WatchResponse<'a> {
     status: SuccessStatus,
     node_id: &'a str,
-    /// Oldest first; none if there was none in time.
+    /// The changes, oldest first; empty if there was none in time.
     events: Vec<WatchEvent<'a>>,
-    /// Pass this as `from` for what comes next.
+    /// The `from` of the next request.
     version: u64,
     /// The history that the versions belong to: pass it too.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -89,7 +89,7 @@ struct WatchEvent<'a> {
 #[derive(Serialize, ToSchema)]
 struct EventData<'a> {
     key: &'a str,
-    /// Of a `put`: as it was sent.
+    /// The value of a `put`, exactly as it was written.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<serde_json::Value>)]
     value: Option<Raw<'a>>,
@@ -104,7 +104,7 @@ struct EventData<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<u64>>)]
     group: Option<Group>,
-    /// Of a `delete`: `deleted` or `expired`
+    /// The reason for a `delete`: `deleted` or `expired`.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
 }
@@ -166,7 +166,7 @@ impl WatchEvent<'_> {
             "`true`: first what is there, as `put` in key order, then `synced` with its version, then every change after it"),
         ("wait" = Option<String>, Query, description =
             "One response instead of a stream: as soon as there is a change, or after this time, such as 30s (at most 10m)"),
-        ("last-event-id" = Option<u64>, Header, description = "As `from`, and wins over it: what browsers send when they come back"),
+        ("last-event-id" = Option<u64>, Header, description = "The position that a browser sends when it reconnects; it overrides `from`"),
         HistoryId, HistoryIdHeader, Base64,
     ),
     responses(

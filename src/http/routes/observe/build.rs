@@ -8,13 +8,13 @@ use crate::wire::Build;
 /// The version of the program that a node runs, and what it understands.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct BuildResponse {
-    /// As `quorate --version` prints it.
+    /// The program's version, as `quorate --version` prints it.
     version: String,
     /// The protocol that it speaks with other nodes.
     protocol: u32,
     /// The oldest protocol that it works with.
     protocol_min: u32,
-    /// A leader uses a feature only if every node has it.
+    /// The features that the node supports. A leader uses one only if every node has it.
     features: Vec<String>,
 }
 

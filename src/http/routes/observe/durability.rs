@@ -11,7 +11,7 @@ use crate::wire::{Epoch, Membership};
 pub(super) struct DurabilityResponse {
     /// `DURABILITY`: `memory` or `disk`
     default: &'static str,
-    /// Followers with a disk that are up and complete.
+    /// Followers with a disk that are up and in sync.
     disks: usize,
     /// `WRITE_QUORUM` followers have synced every version up to this one.
     synced_version: u64,
@@ -48,7 +48,7 @@ impl From<&LeaderDurability> for DurabilityResponse {
 #[derive(Serialize, ToSchema)]
 pub(super) struct LeaderSettingsResponse {
     followers: Vec<String>,
-    /// Their URLs for clients, in the same order, as far as this node knows them.
+    /// The followers' URLs for clients, in the same order, as far as this node knows them.
     #[schema(required = false)]
     client_urls: Vec<String>,
     write_quorum: usize,
@@ -58,10 +58,10 @@ pub(super) struct LeaderSettingsResponse {
     /// That leader's epoch.
     #[schema(required = false)]
     epoch: String,
-    /// Counts the changes of the settings within the epoch.
+    /// The number of changes to the settings within the epoch.
     #[schema(required = false)]
     revision: u64,
-    /// Names the cluster, unless its leader ran 0.1.0.
+    /// The cluster's id, unless its leader ran 0.1.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<String>,
 }

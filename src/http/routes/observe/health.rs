@@ -49,10 +49,10 @@ pub(crate) struct HealthResponse {
     /// The history of its data. An empty start, a restore and a forced recovery begin a new one.
     #[serde(skip_serializing_if = "Option::is_none")]
     history_id: Option<String>,
-    /// Its `CLUSTER_NAME`.
+    /// This node's `CLUSTER_NAME`.
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster_name: Option<String>,
-    /// Why it is not healthy.
+    /// The reason why this node is not healthy.
     #[serde(skip_serializing_if = "Option::is_none")]
     message: Option<String>,
     /// Whether writes work.
@@ -70,16 +70,16 @@ pub(crate) struct HealthResponse {
     /// What the comparisons of the nodes' states have found.
     #[serde(skip_serializing_if = "Option::is_none")]
     state_hash: Option<StateHashResponse>,
-    /// Its certificates and tokens, if it has any.
+    /// This node's certificates and tokens, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     security: Option<SecurityResponse>,
-    /// Who can reach it, and what they could do.
+    /// Who can reach this node, and what they could do.
     #[serde(skip_serializing_if = "Option::is_none")]
     access: Option<AccessResponse>,
-    /// Its round trips and syncs.
+    /// The times of this node's round trips and fsyncs.
     #[serde(skip_serializing_if = "Option::is_none")]
     timing: Option<TimingResponse>,
-    /// The values in force of the settings that should be equal on all nodes.
+    /// This node's values of the settings that should be equal on all nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     shared_settings: Option<SharedSettings>,
     /// Settings whose values were wrong, so that their defaults apply.
@@ -125,7 +125,7 @@ enum DetailResponse {
         leader: Option<String>,
         /// Milliseconds since the leader's last message.
         last_contact_ms: Option<u64>,
-        /// The epoch in which its store was last complete.
+        /// The epoch in which the follower was last in sync.
         data_epoch: Option<String>,
         /// Every version up to this one is on its disk. Absent without `DATA_DIR`.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -152,7 +152,7 @@ enum DetailResponse {
         /// Another cluster that this node has heard of in the last minute: `message` says from whom.
         #[serde(skip_serializing_if = "Option::is_none")]
         foreign_cluster: Option<String>,
-        /// It was removed from the cluster: `message` says what to do.
+        /// This member was removed from the cluster: `message` says what to do.
         #[serde(skip_serializing_if = "is_false")]
         removed: bool,
         /// Followers that must have a write on disk before it is acknowledged.
@@ -234,9 +234,9 @@ struct BackupResponse {
     file: Option<String>,
     /// The version that it holds.
     version: Option<u64>,
-    /// Milliseconds since it was written.
+    /// Milliseconds since the backup was written.
     age_ms: Option<u64>,
-    /// Milliseconds since it was found to hold everything.
+    /// Milliseconds since the backup was found to hold every write.
     current_ms: Option<u64>,
     /// Why the last try failed.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -274,13 +274,13 @@ pub(crate) fn is_false(flag: &bool) -> bool {
 struct FollowerResponse {
     node_id: Option<String>,
     url: String,
-    /// Its URL for clients.
+    /// The node's URL for clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     client_url: Option<String>,
-    /// It is a read replica: a learner that never votes. Absent otherwise.
+    /// `true` for a read replica: a learner that never votes. Absent otherwise.
     #[serde(skip_serializing_if = "is_false")]
     replica: bool,
-    /// `up`, `catching_up` (it answers, and does not hold the whole state of this epoch yet) or `down`
+    /// The follower's state: `up`, `catching_up` (it responds, but is not in sync yet) or `down`.
     state: &'static str,
     /// Every version up to this one is acknowledged; null in raft mode, which has `match_index`.
     acked_version: Option<u64>,
@@ -292,9 +292,9 @@ struct FollowerResponse {
     match_index: Option<u64>,
     /// Versions behind the leader; in raft mode entries of the log.
     lag: u64,
-    /// In a row; null if it has not answered this leader yet.
+    /// The number of heartbeats missed in a row; null if the follower has not responded to this leader yet.
     missed_heartbeats: Option<u32>,
-    /// Why it is not used.
+    /// The reason why the leader does not use this follower.
     #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<String>,
 }
@@ -314,9 +314,9 @@ struct DelayResponse {
 struct RecoveryResponse {
     /// The epoch that `quorate recover --accept-loss` must name.
     epoch: String,
-    /// Followers whose answer is missing or blank.
+    /// The followers that have not responded, or are empty.
     missing: Vec<String>,
-    /// They have had their time to answer, `RECOVERY_WAIT`.
+    /// Whether the followers' time to respond, `RECOVERY_WAIT`, has passed.
     overdue: bool,
     message: String,
 }
@@ -524,14 +524,14 @@ struct ReadyResponse<'a> {
     node_id: &'a str,
 }
 
-/// Check that this node can do its job now: a leader that has recovered and has its quorum of followers, a complete
-/// follower; in raft mode, a member that knows its leader.
+/// Check that this node can do its job now: a leader that has recovered and has its quorum of followers, or a
+/// follower that is in sync; in raft mode, a member that knows its leader.
 ///
 /// An unknown parameter is rejected only if its value is a duration.
 #[utoipa::path(get, path = "/ready", tag = "cluster",
     params(("sync" = Option<String>, Query, description =
         "Wait that long, such as 5s (1m at most), until this node has everything that its leader had when it was asked")),
-    responses((status = 200, description = "It can", body = ReadyResponse), ServiceErrors))]
+    responses((status = 200, description = "The node is ready", body = ReadyResponse), ServiceErrors))]
 pub(crate) async fn ready(State(api): State<Arc<Api>>, uri: Uri) -> Result<Response, ApiError> {
     check_ready(&api, &uri).await.map_err(|failure| match failure.reason() {
         Some(reason) if api.caller().is_nobody() => ApiError::unavailable(reason, "this node is not ready"),

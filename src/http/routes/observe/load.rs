@@ -40,7 +40,7 @@ struct LoadResponse<'a> {
     ends_in_ms: Option<u64>,
     /// Writes of the current or last run.
     acknowledged: u64,
-    /// Its writes that were rejected or timed out.
+    /// The writes of that run that were rejected or timed out.
     failed: u64,
 }
 

@@ -292,7 +292,7 @@ fn cluster(status: &ClusterView, observer: &Observer) -> Vec<Family> {
                 status.nodes.iter().any(|node| node.role == Role::Leader && node.state != NodeState::Down),
             ),
         ),
-        Family::new("quorate_follower_up", "1 for a follower that is up and complete", up),
+        Family::new("quorate_follower_up", "1 for a follower that is up and in sync", up),
         Family::new(
             "quorate_follower_lag_versions",
             "Versions, in raft mode log entries, that a follower is behind",

@@ -107,7 +107,7 @@ impl Source {
     params(
         ("r" = Option<u64>, Query, minimum = 1, description = "Followers that a read asks; 1 if it is not given"),
         ("t_ms" = Option<String>, Query, description = "Times after the response, in milliseconds, separated by commas"),
-        ("follower" = Option<String>, Query, description = "Reads go to this one"),
+        ("follower" = Option<String>, Query, description = "The follower that reads go to"),
         ("prefix" = Option<String>, Query, description = "Only writes of keys that begin with this"),
         ("if" = Option<String>, Query, description =
             "Suppose another link: `follower3:delay=5ms..9ms`, `follower2:down`. May be repeated"),
@@ -200,7 +200,7 @@ fn parse_ms(name: &str, text: &str) -> Result<f64, String> {
         ("survive" = Option<u64>, Query, description = "How many failures an acknowledged write must survive; 0 if only `tolerate` is given"),
         ("tolerate" = Option<u64>, Query, description = "How many failures must not stop writes: of followers, or in raft mode of any members; 0 if only `survive` is given"),
         ("max_stale" = Option<f64>, Query, description = "The share of reads that may be stale, from 0 to 1"),
-        ("t_ms" = Option<f64>, Query, description = "How long after the response they are made, in milliseconds; 0 if it is not given"),
+        ("t_ms" = Option<f64>, Query, description = "The time from a write's response to the read, in milliseconds; 0 if it is not given"),
         ("p99_ms" = Option<f64>, Query, description = "What 99 % of the writes must not exceed at the leader, in milliseconds"),
         ("r" = Option<u64>, Query, minimum = 1, description = "Followers that a read asks; 1 if it is not given"),
         ("below" = Option<bool>, Query, description = "Consider quorums below WRITE_QUORUM too, which survive fewer failures. `survive` and `tolerate` always do"),
@@ -282,7 +282,9 @@ fn parse_needs(query: &Query<'_>) -> Result<Needs, String> {
     ))]
 pub(crate) async fn rows(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Result<Response, ApiError> {
     let version = Query::parse(head.uri.query(), &["version"])?.number("version", 0)?;
-    whole_turn().await;
+    if version.is_none() {
+        whole_turn().await;
+    }
     let mut rows: Vec<_> = match api.replication.rows() {
         Ok(recorded) => recorded.rows.into_iter().zip(recorded.cycles_us).collect(),
         Err(not_leading) => return forward_to_leader(&api, not_leading, &head).await,

@@ -12,7 +12,7 @@ pub(super) struct RollbackObstacle {
     /// The oldest release that works with it.
     needs: &'static str,
     reason: String,
-    /// How to remove it.
+    /// How to remove the obstacle.
     advice: &'static str,
 }
 

@@ -17,7 +17,7 @@ use crate::security::SecurityStatus;
 struct WhoAmIResponse<'a> {
     status: SuccessStatus,
     node_id: &'a str,
-    /// `null` if this node has no `AUTH_FILE`.
+    /// The token's name; `null` if this node has no `AUTH_FILE`.
     #[schema(required = true)]
     name: Option<&'a str>,
     /// `read`, `write` or `admin`
@@ -50,7 +50,7 @@ pub(super) struct SecurityResponse {
     expires_in_days: BTreeMap<&'static str, i64>,
     /// Whether clients need a token.
     tokens: bool,
-    /// Of the tokens and CAs in force, by their settings. They should be equal on all nodes.
+    /// The digests of the tokens and CAs in effect, by setting. They should be equal on all nodes.
     digests: BTreeMap<&'static str, String>,
     /// The number of cluster tokens that it accepts: more than one during a rotation.
     cluster_tokens: usize,

@@ -15,7 +15,7 @@ use crate::replication::status::{Role, Timing};
 /// Measured times, and what the timeouts allow.
 #[derive(Serialize, ToSchema)]
 pub(super) struct TimingResponse {
-    /// At a leader, by the follower's `url`: the shortest of its last heartbeats.
+    /// The shortest round trip of a leader's last heartbeats, by the follower's `url`.
     round_trips_ms: BTreeMap<String, f64>,
     /// At a leader: the round trip from which its timeouts are too short.
     round_trip_max_ms: Option<f64>,
@@ -43,7 +43,7 @@ impl From<Timing> for TimingResponse {
 /// Who can reach a node, and what they could do.
 #[derive(Serialize, ToSchema)]
 pub(super) struct AccessResponse {
-    /// The address that it listens on.
+    /// The address that the node listens on.
     listens_on: String,
     /// Clients need a token or a certificate.
     authenticates_clients: bool,
@@ -64,7 +64,7 @@ impl AccessResponse {
     }
 }
 
-/// The values in force of the settings that should be equal on all nodes.
+/// This node's values of the settings that should be equal on all nodes.
 pub(super) fn shared_settings(api: &Api) -> BTreeMap<&'static str, String> {
     let limits = &api.limits;
     let mut settings = BTreeMap::from([

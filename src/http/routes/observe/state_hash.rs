@@ -20,7 +20,7 @@ pub(crate) struct StateHashResponse {
 struct AgreementResponse {
     /// The version that was compared.
     version: u64,
-    /// Milliseconds since then.
+    /// Milliseconds since the comparison.
     age_ms: u64,
     /// The nodes that took part.
     nodes: Vec<String>,

@@ -2,7 +2,9 @@
 //! dashboards and for people who want to see how a cluster works.
 
 use std::borrow::Cow;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use axum::extract::State;
@@ -24,8 +26,11 @@ use crate::http::extract::Path;
 use crate::http::middleware::caller::Caller;
 use crate::http::openapi::errors::InputErrors;
 use crate::http::openapi::parameters::Base64;
+use crate::http::turns::SMALL_BYTES_MAX;
 use crate::replication::RestartAdvice;
-use crate::replication::history::{LogLine, LogOp, LogPage, LogRange, OpOutcome, TermOrEpoch};
+use crate::replication::history::{
+    LOG_LINE_BYTES, LogLine, LogOp, LogPage, LogRange, OpOutcome, TermOrEpoch,
+};
 use crate::replication::reason::Reason;
 use crate::replication::status::{ClusterView, ModeStatus, NodeView};
 use crate::store::{Group, Key, Value};
@@ -40,7 +45,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// A cluster as one of its nodes sees it.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct StatusResponse<'a> {
-    /// `healthy`, `degraded` or `recovering`: this node
+    /// This node's status: `healthy`, `degraded` or `recovering`.
     status: &'static str,
     node_id: &'a str,
     /// `leader` or `follower`; in raft mode `candidate` and `learner` too
@@ -55,14 +60,14 @@ pub(crate) struct StatusResponse<'a> {
     /// The history of its data. An empty start, a restore and a forced recovery begin a new one.
     #[serde(skip_serializing_if = "Option::is_none")]
     history_id: Option<String>,
-    /// Its `CLUSTER_NAME`.
+    /// This node's `CLUSTER_NAME`.
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster_name: Option<&'a str>,
     /// The leader's URL among the nodes, if one is known.
     leader: Option<String>,
-    /// Its URL for clients.
+    /// The leader's URL for clients.
     leader_client_url: Option<String>,
-    /// As in `/health`.
+    /// The version of this node's data, as in `/health`.
     version: u64,
     /// Followers that must hold a write before it is acknowledged, if this node knows.
     write_quorum: Option<usize>,
@@ -71,7 +76,7 @@ pub(crate) struct StatusResponse<'a> {
     message: Option<String>,
     /// `writes` as one text.
     verdict: String,
-    /// Absent only in a status that is relayed from version 0.1.0.
+    /// Whether writes work. Absent only in a status that is relayed from version 0.1.0.
     #[schema(required = false)]
     writes: WritesResponse,
     /// Every node that this one knows of, itself included: a leader and a raft member know all.
@@ -118,13 +123,13 @@ enum OwnResponse {
 #[derive(Serialize, ToSchema)]
 struct NodeResponse {
     node_id: Option<String>,
-    /// Its URL among the nodes.
+    /// The node's URL among the nodes.
     url: String,
-    /// Its URL for clients and links. Absent only in a status that is relayed from version 0.1.0.
+    /// The node's URL for clients and links. Absent only in a status that is relayed from version 0.1.0.
     #[schema(required = false)]
     client_url: String,
     role: &'static str,
-    /// It is a read replica: a learner that never votes. Absent otherwise.
+    /// `true` for a read replica: a learner that never votes. Absent otherwise.
     #[serde(skip_serializing_if = "is_false")]
     replica: bool,
     /// `up`, `catching_up`, `down`, or `unknown`: only a leader hears from all
@@ -135,7 +140,7 @@ struct NodeResponse {
     lag: Option<u64>,
     missed_heartbeats: Option<u32>,
     last_contact_ms: Option<u64>,
-    /// Why it is not used, if so.
+    /// The reason why the leader does not use the node, if there is one.
     problem: Option<String>,
     /// The advice on restarting it now; `null` unless this node leads.
     restart: Option<RestartResponse>,
@@ -157,13 +162,13 @@ struct RestartResponse {
 enum PositionResponse {
     /// Quorum mode.
     Quorum {
-        /// It holds every version up to this one.
+        /// The node holds every version up to this one.
         #[schema(required = true)]
         acked_version: Option<u64>,
     },
     /// Raft mode.
     Raft {
-        /// Its log is the leader's up to this index.
+        /// The member's log equals the leader's up to this index.
         #[schema(required = true)]
         match_index: Option<u64>,
     },
@@ -318,7 +323,7 @@ pub(crate) struct LogsResponse<'a> {
     first: u64,
     /// The newest index.
     last: Option<u64>,
-    /// Pass as `from` for what comes next; above `last` there is nothing yet.
+    /// The `from` of the next page. If it is above `last`, there are no further entries yet.
     next: u64,
     /// A line for each operation: operations of one entry share its index.
     entries: Vec<LineResponse>,
@@ -327,9 +332,9 @@ pub(crate) struct LogsResponse<'a> {
 /// An operation in the log.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct LineResponse {
-    /// In quorum mode the version.
+    /// The index in the log; in quorum mode, the version.
     index: u64,
-    /// In quorum mode the epoch.
+    /// The entry's term; in quorum mode, the epoch.
     #[schema(value_type = serde_json::Value)]
     term: TermResponse,
     /// `write` or `delete`; in raft mode also `txn` (with the transaction as `value`), `membership` (with the members as `value`) and
@@ -341,7 +346,7 @@ pub(crate) struct LineResponse {
     /// With `base64`: the bytes of a `write`, whose `value` is then null.
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
-    /// None if it was refused, is not applied yet, or this node does not know any more.
+    /// The operation's version; null if it was rejected, is not applied yet, or is no longer known here.
     version: Option<u64>,
     /// The first and the last version that were given in one step with this one: those of a transaction, or of a lease that ended.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -456,9 +461,9 @@ impl From<LogLine> for LineResponse {
 /// backlog, with versions as indexes and epochs as terms. In raft mode, only the newest 65,536 entries show their versions.
 #[utoipa::path(get, path = "/api/logs", tag = "cluster",
     params(
-        ("from" = Option<u64>, Query, description = "From this index on; the newest if it is not given"),
+        ("from" = Option<u64>, Query, description = "The first index; without it, the newest entries are returned"),
         ("limit" = Option<u64>, Query, minimum = 1, maximum = 10000, description =
-            "At most that many lines, 1000 if it is not given. An atomic change is never split, so there may be more"),
+            "The maximum number of lines, 1000 by default. An atomic change is never split, so there may be more"),
         Base64,
     ),
     responses(
@@ -482,8 +487,7 @@ pub(crate) async fn logs(State(api): State<Arc<Api>>, uri: Uri) -> Result<Respon
         }
     };
     let range = LogRange { from: query.number("from", 0)?, lines_max };
-    api.turns.admit_whole().await?;
-    let LogPage { first, end, next, lines } = api.replication.log(range).await?;
+    let LogPage { first, end, next, lines } = read_log(&api, range).await?;
     let caller = api.caller();
     let answer = LogsResponse {
         status: "success",
@@ -499,4 +503,21 @@ pub(crate) async fn logs(State(api): State<Arc<Api>>, uri: Uri) -> Result<Respon
             .collect(),
     };
     Ok(serialized(&answer, 4096))
+}
+
+/// Reads a page of the log, and waits for a turn unless the page is small and in memory.
+async fn read_log(api: &Api, range: LogRange) -> Result<LogPage, ApiError> {
+    let mut read = pin!(api.replication.log(range));
+    if range.lines_max * LOG_LINE_BYTES <= SMALL_BYTES_MAX
+        && let Poll::Ready(page) = futures::poll!(&mut read)?
+    {
+        // The lines share their values with the log, so the work on large ones is still to come.
+        if page.lines.iter().map(LogLine::size_bytes).sum::<usize>() > SMALL_BYTES_MAX {
+            api.turns.admit_whole().await?;
+        }
+        return Ok(page);
+    }
+
+    api.turns.admit_whole().await?;
+    Ok(read.await?)
 }

@@ -16,7 +16,7 @@ pub(crate) struct WritesResponse {
     #[schema(value_type = String)]
     state: WritesState,
     headline: String,
-    /// Why, and what may still be lost.
+    /// The reason for the state, and which further failures are tolerated.
     detail: String,
     /// What to do.
     advice: Option<String>,

@@ -155,7 +155,7 @@ impl FollowerNode {
             Some((store, _, through)) => Ok((store.clone(), through)),
             None => Err(Unavailable::new(
                 Reason::Incomplete,
-                "this node does not hold a complete store yet: it has not been brought up to date since its start",
+                "this node is not in sync yet: no leader has brought it up to date since its start",
             )),
         }
     }
@@ -243,10 +243,7 @@ impl FollowerNode {
         if core.follower.is_current() {
             return Ok(());
         }
-        Err(Unavailable::new(
-            Reason::Incomplete,
-            "this node does not hold a complete store of its leader's epoch yet",
-        ))
+        Err(Unavailable::new(Reason::Incomplete, "this node is not in sync with its leader yet"))
     }
 
     pub(crate) fn node_id(&self) -> &str {
@@ -386,10 +383,9 @@ impl FollowerNode {
                 Condition::Recovering,
                 Some("has loaded its data from disk: waits for a leader to bring it up to date".into()),
             ),
-            (None, _) => (
-                Condition::Recovering,
-                Some("never complete since its start: waits for a leader's snapshot".into()),
-            ),
+            (None, _) => {
+                (Condition::Recovering, Some("not in sync yet: waits for a leader's snapshot".into()))
+            }
             (_, Some(time)) if time > time_limit && core.follower.is_former() => {
                 (Condition::Degraded, Some(FORMER.into()))
             }

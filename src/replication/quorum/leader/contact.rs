@@ -22,7 +22,7 @@ impl Shared {
         }
         self.check_serving(&core)?;
         self.check_followers(&core, self.write_quorum()).map_err(|_| {
-            Unavailable::new(Reason::FollowersDown, "fewer than WRITE_QUORUM followers are up and complete")
+            Unavailable::new(Reason::FollowersDown, "fewer than WRITE_QUORUM followers are up and in sync")
         })?;
         self.check_disks(&core, self.write_quorum(), self.default_durability()).map_err(|_| {
             Unavailable::new(

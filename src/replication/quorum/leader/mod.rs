@@ -379,7 +379,7 @@ impl Shared {
         Err(Unavailable::new(
             Reason::FollowersDown,
             format!(
-                "{up} of {} followers are up and complete, {quorum} are needed: nothing was stored, try again",
+                "{up} of {} followers are up and in sync, {quorum} are needed: nothing was stored, try again",
                 self.follower_count()
             ),
         ))

@@ -141,7 +141,7 @@ impl Shared {
                     Some(format!("; {} {}", self.membership.followers[link], self.problem_of(core, link)?))
                 });
                 let message = format!(
-                    "{serving} of {} followers are up and complete{}",
+                    "{serving} of {} followers are up and in sync{}",
                     self.follower_count(),
                     problem.unwrap_or_default()
                 );

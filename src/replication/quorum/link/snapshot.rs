@@ -152,7 +152,7 @@ impl Link {
             return Err("the link has changed");
         }
         let what = if sending.onto.is_some() { "what it lacked was added" } else { "snapshot installed" };
-        tracing::info!(follower = %self.wake().url, entries = count, through = sending.through, "complete: {what}");
+        tracing::info!(follower = %self.wake().url, entries = count, through = sending.through, "in sync: {what}");
         Ok(())
     }
 

@@ -33,7 +33,7 @@ fn bring_back(durable: &mut Durable) -> String {
     let url = durable.cluster.nodes[2].url();
     let last = |leader: &Process| {
         let log = leader.log();
-        log.lines().rfind(|line| line.contains("complete: ") && line.contains(&url)).map(str::to_owned)
+        log.lines().rfind(|line| line.contains("in sync: ") && line.contains(&url)).map(str::to_owned)
     };
     let before = last(durable.leader());
     durable.cluster.restart(&[2]);

@@ -13,8 +13,7 @@ impl Follower {
     pub(crate) fn pull(&self, request: &PullRequest, bytes_max: usize) -> Result<PullReply, Refusal> {
         self.check_header(&request.header)?;
         let Some(complete) = &self.complete else {
-            return self
-                .refuse(RefusalReason::Unavailable, "this node has never been complete since its start");
+            return self.refuse(RefusalReason::Unavailable, "this node has not been in sync since its start");
         };
         let page = match request.above {
             0 => complete.store.snapshot_page(request.after.as_deref(), bytes_max),
@@ -32,8 +31,7 @@ impl Follower {
     /// Looks a key up in the last complete store.
     pub(crate) fn peek(&self, key: &str) -> Result<PeekReply, Refusal> {
         let Some(complete) = self.served() else {
-            return self
-                .refuse(RefusalReason::Unavailable, "this node has never been complete since its start");
+            return self.refuse(RefusalReason::Unavailable, "this node has not been in sync since its start");
         };
         if complete.is_former {
             return self.refuse(RefusalReason::Unavailable, FORMER);
