@@ -182,7 +182,7 @@ fn the_docs_name_only_existing_constants() {
 
 #[test]
 fn ci_runs_the_test_command_of_the_readme() {
-    assert!(read("README.md").lines().any(|line| line == "scripts/check.sh test"));
+    assert!(read("README.md").contains("`scripts/check.sh test`"));
     assert!(read(".ci/run").contains(" scripts/check.sh test "));
     assert!(read("scripts/check.sh").contains("part_test() { cargo test "));
     assert!(read(".ci/run").lines().any(|line| line.ends_with(" scripts/test_full.sh")));

@@ -264,8 +264,16 @@ fn the_tour_is_true() {
     for Block { language, text } in &blocks(section) {
         match language.as_str() {
             "sh" => {
-                let typed = text.strip_prefix("docker compose ").unwrap();
-                cluster.0.stdin.as_mut().unwrap().write_all(typed.as_bytes()).unwrap();
+                for line in text.lines() {
+                    let typed = line.strip_prefix("docker compose ").unwrap();
+                    match typed.strip_prefix("exec leader ") {
+                        Some(command) => {
+                            let output = tour.shell(command).output().unwrap();
+                            assert!(output.status.success(), "{command}: {output:?}");
+                        }
+                        None => writeln!(cluster.0.stdin.as_mut().unwrap(), "{typed}").unwrap(),
+                    }
+                }
             }
             "console" => {
                 tour.check(text);
@@ -284,14 +292,12 @@ fn the_first_screen_of_the_readme_is_true() {
     let readme = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/README.md")).unwrap();
     let blocks = blocks(readme.split("\n## Choose a mode").next().unwrap());
     let texts = Vec::from_iter(blocks.iter().map(|block| block.text.as_str()));
-    // Each block can be pasted: a command that keeps the terminal ends it.
     // scripts/docker_test.sh runs the commands that need Docker.
     let [
-        "docker compose build leader\ndocker compose up --wait\n",
+        "docker compose build leader && docker compose up --wait\n",
         session,
         "scripts/quorum_latency.sh --writers 1\n",
-        "cargo install --locked --path .\nquorate cluster\n",
-        "scripts/check.sh test\n",
+        "cargo install --locked --path .\n",
     ] = texts[..]
     else {
         panic!("{texts:?}")
