@@ -13,7 +13,7 @@ from contextlib import ExitStack
 import pytest
 from cluster import PATIENCE, PROGRAM, PROGRAMS, started, tickets, until
 
-RELEASES = ["d15c8fc9", "7a9db291", "625937ec"]
+RELEASES = ["d15c8fc9", "7a9db291", "625937ec", "e41c6999"]
 KINDS = [*RELEASES, "python", "cli"]
 # It prints its token, and holds the lock until its input ends.
 WORK = ["sh", "-c", "echo $QUORATE_FENCING_TOKEN; exec cat"]
@@ -99,7 +99,7 @@ def test_a_paused_holder_is_replaced_learns_of_it_and_leaves_the_next_one_alone(
 def test_python_and_the_cli_share_one_queue_and_leave_it_at_sigint(cluster, contend, key):
     holder = contend("d15c8fc9", key, "10m")
     token = token_of(holder)
-    waiters = [waits(contend(kind, key, "10m")) for kind in ["python", "cli", "cli", "7a9db291", "625937ec", "python"]]
+    waiters = [waits(contend(kind, key, "10m")) for kind in ["python", "cli", "cli", *RELEASES[1:], "python"]]
     for _ in range(2):
         leaving = waiters.pop(0)
         leaving.send_signal(signal.SIGINT)
