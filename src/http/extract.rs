@@ -13,6 +13,7 @@ use super::Api;
 use super::codec::body;
 use super::codec::error::ApiError;
 use super::codec::media_type::{self, MediaType};
+use super::middleware::delayed;
 use super::turns::SMALL_BYTES_MAX;
 use crate::input::Content;
 
@@ -53,6 +54,7 @@ impl FromRequest<Arc<Api>> for JsonBody {
                 .map(move |read| body::decode(headers, read?, Content::Json, bytes_max))
         };
         let body = api.bodies.read(&head, body, read).await?;
+        delayed::check_client(&head).await?;
         Ok(JsonBody(head, body))
     }
 }
@@ -77,6 +79,7 @@ impl FromRequest<Arc<Api>> for ValueBody {
         };
         let read = |body| read_any(api, &head, body).map(decode);
         let body = api.bodies.read(&head, body, read).await?;
+        delayed::check_client(&head).await?;
         Ok(ValueBody(head, body, kind))
     }
 }
@@ -88,6 +91,7 @@ impl FromRequest<Arc<Api>> for AnyBody {
         let (mut head, mut body) = request.into_parts();
         read_ahead(api, &mut head, &mut body).await?;
         let body = api.bodies.read(&head, body, |body| read_any(api, &head, body)).await?;
+        delayed::check_client(&head).await?;
         Ok(AnyBody(head, body))
     }
 }

@@ -20,7 +20,7 @@ use tower_http::cors::CorsLayer;
 use tracing::Level;
 
 use super::auth::{self, Access, Principal};
-use super::{cors, hosts};
+use super::{cors, delayed, hosts};
 use crate::http::codec::body;
 use crate::http::codec::error::{ApiError, Code, sent_status};
 use crate::http::routes::consul;
@@ -30,7 +30,7 @@ use crate::http::state::counters::is_write;
 use crate::http::turns::{Turns, Work};
 use crate::http::{Api, ids};
 use crate::replication::reason::Reason;
-use crate::wire::{TRACEPARENT, TraceContext};
+use crate::wire::{RELAYED, TRACEPARENT, TraceContext};
 
 /// The time for which the body of a client that gets no slot is read. A node waits for that slot.
 const CROWDED_DISCARD_MAX: Duration = Duration::from_millis(100);
@@ -107,12 +107,18 @@ impl Gate {
 
     async fn not_found(&self, request: Request) -> Response {
         let path = request.uri().path();
+        let is_off = !self.api.consul_api && path.trim_start_matches('/').starts_with("v1/");
         let advice = match nearest(path, &self.patterns) {
             Some(right) => format!("the path is {right}"),
-            None if path.starts_with("/v1/") => "Consul's KV and session API needs CONSUL_API=1".to_owned(),
+            None if is_off => "Consul's KV and session API needs CONSUL_API=1".to_owned(),
             None => "GET /openapi.json lists them all".to_owned(),
         };
-        let failure = ApiError::new(Code::NotFound, format!("there is no route {path}; {advice}"));
+
+        // Consul's clients take the 404 of a read for a missing key. A node that relays knows better, in every
+        // release, and reports its leader's setting.
+        let would_mislead = is_off && request.method().is_safe() && !request.headers().contains_key(RELAYED);
+        let code = if would_mislead { Code::NotSupported } else { Code::NotFound };
+        let failure = ApiError::new(code, format!("there is no route {path}; {advice}"));
         self.api.refuse(request, failure).await
     }
 
@@ -183,7 +189,7 @@ impl Respond for Gate {
     async fn respond(
         &self,
         mut request: Request,
-        Arrival { at, cycle, fault, first_of, origin }: Arrival,
+        Arrival { at, cycle, fault, first_of, origin, departure }: Arrival,
     ) -> Response {
         let (api, method) = (&*self.api, request.method().clone());
         if api.consul_api {
@@ -217,7 +223,7 @@ impl Respond for Gate {
         };
         // Before the check of the cluster's id, which a leader learns only during its start.
         if route.is_some_and(|route| route.needs_store)
-            && let Some(start) = api.replication.wait_for_start(|_| 0)
+            && let Some(start) = api.replication.wait_for_start(|all| delayed::followers_asked(&request, all))
             && checked.is_ok()
             && has_slot
             && operation.is_some()
@@ -225,6 +231,7 @@ impl Respond for Gate {
         {
             // A node that stops would soon close a connection whose body is unread, and leave the outcome unknown.
             select(start, api.tasks.stopping().boxed()).await;
+            delayed::mark(&mut request, departure);
         }
         let mut response = match checked {
             Err(failure) => failure.closing().into_response(),

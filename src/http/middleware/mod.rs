@@ -1,7 +1,9 @@
 //! What every request passes before the router: the [`gate`], [`cors`], and [`auth`] with [`hosts`] and [`caller`].
+//! Writes that the gate has [`delayed`] get one more check.
 
 pub(crate) mod auth;
 pub(crate) mod caller;
 pub(crate) mod cors;
+pub(crate) mod delayed;
 pub(crate) mod gate;
 pub(crate) mod hosts;

@@ -74,6 +74,8 @@ pub(crate) struct Arrival {
     pub first_of: Option<Arc<Connection>>,
     /// Its sender.
     pub origin: Origin,
+    /// Tells that its sender has stopped sending.
+    pub departure: Departure,
 }
 
 impl AsRef<GuardState> for Connection {
@@ -201,16 +203,19 @@ impl Connection {
             true => body::Body::empty(),
             false => body::Body::new(RequestBody { body, watch: watch.clone() }),
         });
+        let departure = Departure(Some(self.clone()));
         if may_wait(request.uri().path()) {
-            request.extensions_mut().insert(Departure(Some(self.clone())));
+            request.extensions_mut().insert(departure.clone());
         }
         let (fault, first_of) = (self.guard.fault_of_next(), previous_at.is_none().then(|| self.clone()));
         let cycle = previous_at.map(|previous_at| at - previous_at);
         let version = request.version();
-        gate.respond(request, Arrival { at, cycle, fault, first_of, origin }).map(move |response| {
-            watch.rest();
-            Ok(self.frame(response, version))
-        })
+        gate.respond(request, Arrival { at, cycle, fault, first_of, origin, departure }).map(
+            move |response| {
+                watch.rest();
+                Ok(self.frame(response, version))
+            },
+        )
     }
 
     /// Settles what concerns the connection in a response to a request of this version.

@@ -20,7 +20,7 @@ use futures::future::{pending, poll_fn, ready};
 use futures::{StreamExt, stream};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::guard::GuardState;
 use crate::net::Silence;
@@ -28,6 +28,9 @@ use crate::observe::REPEATED;
 
 /// The pause before each probe. A reset takes a round trip, which may be short or long.
 const PROBE_PAUSES_MS: [u64; 4] = [0, 10, 200, 2_000];
+
+/// The time for which a handler pauses, so that its connection reads the socket.
+const READ_PAUSE: Duration = Duration::from_millis(2);
 
 /// The times of `HEADER_TIMEOUT` after which a silent client has vanished.
 const SILENT_TIMEOUTS_MAX: u32 = 3;
@@ -56,6 +59,12 @@ impl Departure {
             Some(guard) => guard.left().await,
             None => pending().await,
         }
+    }
+
+    /// Returns true if the client has stopped sending by now.
+    pub(crate) async fn has_happened(&self) -> bool {
+        // Twice: a busy runtime may learn of the socket's end only as the first pause ends.
+        timeout(READ_PAUSE, self.wait()).await.is_ok() || timeout(READ_PAUSE, self.wait()).await.is_ok()
     }
 
     /// Sends `probe` a few times between the chunks of `body`, once the client has stopped sending.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use crate::input::QuorumSize;
 use crate::observe::rows::Probe;
 use crate::observe::{Observer, PROBE_TIMES_MS, micros};
 use crate::replication::Replication;
@@ -107,6 +108,11 @@ impl Replication {
         let (key, arrived_at): (Key, _) = (format!("{PROBE_PREFIX}{follower}").into(), Instant::now());
         let change = Change::put(Value::from_json_text("null"));
         let write = Write { key: key.clone(), change, quorum, if_version: None, is_traced: true };
+        if let Some(asked) = quorum
+            && let Some(start) = self.wait_for_start(|all| QuorumSize(asked).of(all))
+        {
+            start.await;
+        }
         let written = self.submit(write.into_request(None)).await?.written;
         let answered_at = Instant::now();
         let write = AnsweredWrite { version: written.version, key, arrived_at, answered_at };

@@ -32,11 +32,15 @@ fn woken(node: &Process, target: &str, meanwhile: impl FnOnce()) -> Raw {
 #[test]
 fn it_is_off_by_default_and_a_follower_says_that_its_leader_lacks_it() {
     let mut cluster = Cluster::start(1, 1, &[]);
-    let missing = cluster.nodes[0].get("/v1/kv/k").unwrap();
-    assert!(
-        missing.status == 404 && missing.body["message"].to_string().contains("CONSUL_API=1"),
-        "{missing:?}"
-    );
+    // To a client of Consul, the 404 of a read says that there is no such key.
+    for (request, status) in
+        [("GET /v1/kv/k", 501), ("GET /v1/kv/?recurse", 501), ("GET //v1/kv/k", 501), ("PUT /v1/kv/k", 404)]
+    {
+        let missing = ask(&cluster.nodes[0], request, "");
+        assert!(missing.status == status && missing.body.contains("CONSUL_API=1"), "{request}: {missing:?}");
+    }
+    assert_eq!(ask(&cluster.nodes[0], "GET /v2/kv/k", "").status, 404);
+
     cluster.kill(&[1]);
     cluster.nodes[1].set("CONSUL_API", "1");
     cluster.restart(&[1]);

@@ -1,9 +1,11 @@
 //! Requests that reach a quorum-mode leader as soon as its `/health` responds.
 
+use std::io::Write;
+use std::net::{Shutdown, TcpStream};
 use std::thread;
 
 use crate::support::command::text_of;
-use crate::support::processes::{Cluster, until};
+use crate::support::processes::{Cluster, Process, TIME_LIMIT, until};
 
 /// Keeps out a sweep over `WRITE_QUORUM` whose first writes all get 503.
 #[test]
@@ -80,4 +82,65 @@ fn a_leader_that_is_stopped_rejects_the_writes_that_wait() {
     leader.terminate();
     let response = text_of(&mut write);
     assert!(response.starts_with("HTTP/1.1 503"), "{response}");
+}
+
+fn put(target: &str, bytes: usize) -> String {
+    let value = "x".repeat(bytes);
+    format!("PUT {target} HTTP/1.1\r\nhost: x\r\ncontent-length: {}\r\n\r\n\"{value}\"", bytes + 2)
+}
+
+fn send(node: &Process, requests: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(node.addr()).unwrap();
+    stream.set_read_timeout(Some(TIME_LIMIT)).unwrap();
+    stream.write_all(requests.as_bytes()).unwrap();
+    stream
+}
+
+/// To the node this client has left, but the test can still read the response.
+fn send_and_leave(node: &Process, requests: &str) -> TcpStream {
+    let stream = send(node, requests);
+    stream.shutdown(Shutdown::Write).unwrap();
+    stream
+}
+
+fn statuses(mut stream: TcpStream) -> Vec<u16> {
+    text_of(&mut stream).split("HTTP/1.1 ").skip(1).map(|response| response[..3].parse().unwrap()).collect()
+}
+
+/// Keeps out a write that its client had given up, and that replaced the client's next, acknowledged one.
+#[test]
+fn a_write_that_waits_is_stored_only_if_its_client_stays() {
+    const READ: &str = "GET /leases HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
+    let mut cluster = Cluster::start(1, 1, &[("RECOVERY_WAIT", "30s"), ("CONSUL_API", "1")]);
+    cluster.kill(&[0]);
+    cluster.nodes[1].freeze();
+    cluster.restart(&[0]);
+    let leader = &cluster.nodes[0];
+    until("it responds", || leader.get("/health"));
+
+    let given_up = [
+        (put("/kv/left/small", 1), 503),
+        (put("/kv/left/large", 40_000), 503),
+        (put("/kv/left/all?quorum=all", 1), 503),
+        (put("/kv/left/first", 1) + &put("/kv/left/second", 1), 503),
+        (put("/v1/kv/left/consul", 1), 500),
+        (READ.to_owned(), 200),
+    ]
+    .map(|(requests, status)| (send_and_leave(leader, &requests), status));
+    let json = leader.begin_write(r#"{"key":"left/json","value":1}"#);
+    json.shutdown(Shutdown::Write).unwrap();
+    let pipelined = send(leader, &(put("/kv/first", 40_000) + &put("/kv/second", 1) + READ));
+    // Connections are accepted in order.
+    assert_eq!(leader.get("/ready").unwrap().status, 503);
+    cluster.nodes[1].thaw();
+
+    assert_eq!(statuses(pipelined), [200; 3]);
+    assert_eq!(statuses(json), [503]);
+    for (nth, (stream, status)) in given_up.into_iter().enumerate() {
+        assert_eq!(statuses(stream), [status], "request {nth}");
+    }
+    assert_eq!(leader.get("/data?prefix=left/").unwrap().ok()["count"], 0);
+
+    // A write that need not wait is served after a half-close.
+    assert_eq!(statuses(send_and_leave(leader, &put("/kv/k", 1))), [200]);
 }
