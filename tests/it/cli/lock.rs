@@ -1,5 +1,6 @@
 //! `quorate lock` and `quorate elect`: of several processes one has the lock, whatever happens to nodes and holders.
 
+mod broken;
 mod command;
 mod failover;
 

@@ -48,7 +48,8 @@ fn first_line(stream: impl std::io::Read) -> String {
 /// Keeps out exit code 0 for work that was cut short, or done without the lock.
 #[test]
 fn a_lost_lock_is_never_a_success() {
-    let cluster = Cluster::start(1, 1, &[]);
+    // Without a watch, only a renewal or the release can notice.
+    let cluster = Cluster::start(1, 1, &[("MAX_WATCHES", "0")]);
     let (node, journal) = (&cluster.nodes[0], Journal::new());
     let begin = journal.append("begun");
     let holder = start(&node.url(), &["--ttl", "6s"], &format!("trap 'exit 0' TERM; {begin}{IDLE}"));

@@ -68,7 +68,7 @@ impl Nodes {
     }
 
     /// The same nodes, with an order of their own and without notices.
-    pub(super) fn detached(&self) -> Nodes {
+    pub(crate) fn detached(&self) -> Nodes {
         let order = self.order().clone();
         Nodes { order: Arc::new(Mutex::new(order)), ..self.quiet(true) }
     }

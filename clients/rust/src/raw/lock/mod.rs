@@ -23,6 +23,7 @@ mod clock;
 mod contender;
 mod queue;
 mod requests;
+mod watch;
 
 pub(crate) use clock::Moment;
 pub use contender::Contender;
