@@ -10,7 +10,7 @@
 //! | bulk: a stream of events, or more than [`SMALL_BYTES_MAX`] | in the other lane, so that neither starves |
 //! | bulk, with a slot: a listing or backup that has begun | in no lane, but yields |
 //!
-//! The routes whose work grows with the store take their turn first:
+//! The routes whose work grows with the store take their turn first, except for a small page:
 //!
 //! | route | |
 //! |---|---|

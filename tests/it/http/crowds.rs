@@ -5,6 +5,7 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
+use crate::support::command::text_of;
 use crate::support::members::Members;
 use crate::support::processes::{Client, Cluster, Process, TIME_LIMIT, until};
 
@@ -280,4 +281,45 @@ fn a_small_request_overtakes_readers_of_the_log() {
     let pages = crowd.iter_mut().map(|stream| read_through(stream, "]}"));
     let earlier = pages.filter(|page| !page.contains("marker")).count();
     assert!(earlier < CROWD / 2, "{earlier} came first");
+}
+
+/// Keeps out a page of one line that queued behind thousands of watchers.
+/// Shows G29.
+#[test]
+fn only_large_pages_queue_as_bulk_work() {
+    const CROWD: usize = 40;
+    let check = |node: &Process| {
+        let queued = || node.metric(r#"quorate_turn_wait_seconds_count{queue="bulk"}"#);
+        let is_bulk = |target: &str| {
+            let connect = |_| {
+                let mut stream = TcpStream::connect(node.addr()).unwrap();
+                ask_on(&mut stream, "GET /read?key=k");
+                read_through(&mut stream, "}");
+                stream
+            };
+            let mut crowd = Vec::from_iter((0..CROWD).map(connect));
+            let request = format!("GET {target} HTTP/1.0\r\n\r\n");
+            let before = queued();
+
+            node.freeze();
+            crowd.iter_mut().for_each(|stream| stream.write_all(request.as_bytes()).unwrap());
+            node.thaw();
+            for response in crowd.iter_mut().map(text_of) {
+                assert!(response.starts_with("HTTP/1.0 200"), "{target}: {response}");
+            }
+            queued() > before
+        };
+
+        for _ in 0..110 {
+            node.post("/lease", &json!({"ttl": "1h"})).unwrap().ok();
+        }
+        let row = format!("/predict/rows?version={}", node.write("?trace=true", "k", 1));
+        assert_eq!(["/api/logs?limit=1", "/leases?limit=10", &row].map(is_bulk), [false; 3]);
+        assert_eq!(["/api/logs", "/leases", "/predict/rows"].map(is_bulk), [true; 3]);
+
+        node.write_eventually("large", "x".repeat(20_000));
+        assert!(is_bulk("/api/logs?limit=1"));
+    };
+    check(&Cluster::start(1, 1, &[("MAX_MISSED_HEARTBEATS", "100")]).nodes[0]);
+    check(&Members::started(1, &[]).nodes[0]);
 }
