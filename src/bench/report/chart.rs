@@ -1,7 +1,7 @@
 //! A line chart in the style of the report, for other measurements than those of `quorate bench`. Pure.
 
 use super::axis::Axis;
-use super::picture::{Colour, Look, Marker, Pen, Picture, SHADES, Series};
+use super::picture::{Colour, Look, Marker, Pen, Picture, Series};
 
 /// Lines over named slots.
 pub struct Chart<'a> {
@@ -49,8 +49,9 @@ impl ChartLine {
     fn series(&self, nth: usize) -> Series {
         let placed = || self.points.iter().enumerate().map(|(slot, point)| Some((slot as f64, (*point)?)));
         let points: Vec<_> = placed().map(|point| point.map(|(x, [median, ..])| (x, median))).collect();
+        let marker = Marker::ALL[nth % Marker::ALL.len()];
         // Neighbouring shades are hard to distinguish.
-        let pen = Pen { colour: Colour::Shade(3 * nth), marker: Marker::ALL[nth % SHADES], is_dashed: false };
+        let pen = Pen { colour: Colour::Shade(3 * nth), marker, is_dashed: false };
         Series {
             name: self.name.clone(),
             look: Look::Line(pen),

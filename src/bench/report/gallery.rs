@@ -7,14 +7,14 @@ use std::ops::RangeInclusive;
 
 use super::axis::Axis;
 use super::numbers::spread;
-use super::picture::{Colour, Look, Marker, Pen, Picture, SHADES, Series};
+use super::picture::{Colour, Look, Marker, Pen, Picture, Series};
 use super::text::describe;
 use super::{QuorumFigures, RepeatFigures, Report, Settings};
 
 /// The names of the pictures, in the order of [`pictures`].
-pub(super) const NAMES: [&str; 5] = ["latency", "distribution", "tail", "throughput", "delay"];
+pub(super) const NAMES: [&str; 6] = ["latency", "percentiles", "distribution", "tail", "throughput", "delay"];
 /// Curves in one picture, at most: there are no more distinct markers.
-const CURVES_MAX: usize = SHADES;
+const CURVES_MAX: usize = Marker::ALL.len();
 /// Shares of the writes at which a curve has its markers, if it goes so far.
 const MARKED: [f64; 8] = [0.1, 0.3, 0.5, 0.7, 0.9, 0.99, 0.999, 0.9999];
 /// The numbers of repetitions that a line spans. The extremes of many short ones would flatten the curve.
@@ -24,36 +24,66 @@ const LATENCY_LABEL: &str = "latency of a write, ms";
 /// All of them.
 pub(super) fn pictures(report: &Report) -> [Picture; NAMES.len()] {
     let rows = &report.quorums;
-    let mut pictures =
-        [latency(rows), distribution(rows), tail(rows), throughput(rows, &report.settings), delay(rows)];
+    let mut pictures = [
+        latency(rows),
+        percentiles(rows),
+        distribution(rows),
+        tail(rows),
+        throughput(rows, &report.settings),
+        delay(rows),
+    ];
     for picture in &mut pictures {
-        picture.subtitle = describe(&report.settings);
+        picture.subtitle = describe(report);
     }
     pictures
 }
 
+/// The mean and its ideal. The axis is always linear, because a logarithmic one flattens the rise.
 fn latency(rows: &[QuorumFigures]) -> Picture {
-    // From top to bottom, as they lie in the picture.
     let series = vec![
-        millis("p99", solid(5, Marker::Triangle), rows, |row| Some(row.latency?.p99_us))
+        millis("ideal mean", dashed(), rows, |row| Some(row.ideal?.mean_us)),
+        millis("mean", solid(0, Marker::Disc), rows, |row| Some(row.latency?.mean_us)),
+    ];
+    let high = ys(&series).into_iter().fold(0.0, f64::max);
+
+    let mut caption = "The mean of the successful writes.".to_owned();
+    if rows.iter().any(|row| row.ideal.is_some()) {
+        caption.push_str(
+            " The ideal is what the injected delays alone take in the long run. Processing and queueing add \
+             to it; a short run can fall below it by chance.",
+        );
+    }
+
+    Picture {
+        name: "latency",
+        title: "Mean write latency by quorum".into(),
+        subtitle: String::new(),
+        caption,
+        x: quorums(rows),
+        y: Axis::from_zero(LATENCY_LABEL, high),
+        series,
+    }
+}
+
+fn percentiles(rows: &[QuorumFigures]) -> Picture {
+    let series = vec![
+        millis("ideal p50", dashed(), rows, |row| Some(row.ideal?.p50_us)),
+        millis("p99", solid(4, Marker::Triangle), rows, |row| Some(row.latency?.p99_us))
             .spanning(rows, |repeat| repeat.p99_us),
         millis("p95", solid(2, Marker::Square), rows, |row| Some(row.latency?.p95_us))
             .spanning(rows, |repeat| repeat.p95_us),
-        millis("mean", solid(7, Marker::Diamond), rows, |row| Some(row.latency?.mean_us)),
         millis("p50", solid(0, Marker::Disc), rows, |row| Some(row.latency?.p50_us))
             .spanning(rows, |repeat| repeat.p50_us),
-        millis("p50, ideal", dashed(), rows, |row| Some(row.ideal?.p50_us)),
     ];
     let spans = series.iter().flat_map(|series| &series.spans).flat_map(|(_, low, high)| [*low, *high]);
     let values: Vec<f64> = ys(&series).into_iter().chain(spans).collect();
     Picture {
-        name: "latency",
-        title: "What waiting for one more follower costs".into(),
+        name: "percentiles",
+        title: "Percentiles of write latency by quorum".into(),
         subtitle: String::new(),
         caption:
-            "The mean and percentiles of the successful writes. The ideal is the median that the injected delays alone \
-                  would cause; the gap is the cost of the implementation. \
-                  A vertical line spans the repetitions, if there are up to ten."
+            "50, 95 and 99 % of the successful writes took at most this long. A vertical line spans the \
+                  repetitions, if there are two to ten."
                 .into(),
         x: quorums(rows),
         y: Axis::fitting(LATENCY_LABEL, &values),
@@ -125,7 +155,7 @@ fn throughput(rows: &[QuorumFigures], settings: &Settings) -> Picture {
 
 fn delay(rows: &[QuorumFigures]) -> Picture {
     let series = vec![
-        millis("real, p99 so far", solid(5, Marker::Triangle), rows, |row| {
+        millis("real, p99 so far", solid(4, Marker::Triangle), rows, |row| {
             row.delay?.injected_p99_us_since_start
         }),
         millis("real, mean", solid(0, Marker::Disc), rows, |row| Some(row.delay?.injected_mean_us)),
@@ -156,12 +186,7 @@ fn curves(rows: &[QuorumFigures], shares: RangeInclusive<f64>) -> Vec<Series> {
     let chosen = chosen(rows.len());
     let curve = |(nth, row): (usize, &usize)| {
         let row = &rows[*row];
-        let pen = Pen {
-            // The fewer curves, the further apart their shades.
-            colour: Colour::Shade(nth * (SHADES - 1) / (chosen.len() - 1).max(1)),
-            marker: Marker::ALL[nth],
-            is_dashed: false,
-        };
+        let pen = Pen { colour: Colour::Shade(nth), marker: Marker::ALL[nth], is_dashed: false };
         let point = |(share, us): &(f64, f64)| shares.contains(share).then_some((*share, us / 1e3));
         let marked = row.quantiles_us.iter().filter(|(share, _)| MARKED.contains(share));
         Series {
@@ -255,7 +280,7 @@ mod tests {
         for picture in &pictures {
             let svg = picture.svg().unwrap();
             assert!(roxmltree::Document::parse(&svg).is_ok() && !svg.contains("NaN"), "{svg}");
-            assert!(picture.subtitle.starts_with("10,000 writes of 64 bytes"), "{}", picture.subtitle);
+            assert!(picture.subtitle.contains("of 64 bytes on 100 keys"), "{}", picture.subtitle);
             for (x, y) in points(&picture.series) {
                 let is_there = picture.x.position(x).is_some() && picture.y.position(y).is_some();
                 assert!(is_there, "({x}, {y}) has no place in {}", picture.name);
@@ -268,20 +293,32 @@ mod tests {
         series.points.iter().map(|point| point.map(|(_, y)| y)).collect()
     }
 
+    /// Keeps out a mean that hides under other lines, or looks flat on a logarithmic axis.
+    #[test]
+    fn the_first_chart_has_the_mean_over_its_ideal_on_a_linear_axis() {
+        let [latency, percentiles, ..] = of(vec![row(1), failed_row(2), row(40)]);
+        let [ideal, mean] = &latency.series[..] else { panic!("{latency:?}") };
+        assert_eq!(values(ideal), [Some(0.3); 3]);
+        assert_eq!(values(mean), [Some(0.5005), None, Some(20.02)]);
+        assert_eq!(mean.look, solid(0, Marker::Disc));
+
+        assert_eq!([0.0, 20.0].map(|ms| latency.y.position(ms)), [Some(0.0), Some(20.0)]);
+        assert!(percentiles.y.label.ends_with("(log scale)"));
+    }
+
     #[test]
     fn latency_and_delay_are_in_milliseconds_and_in_their_slots() {
-        let [latency, .., throughput, delay] = of(vec![delayed_row(1), failed_row(2), delayed_row(4)]);
+        let [_, latency, .., throughput, delay] = of(vec![delayed_row(1), failed_row(2), delayed_row(4)]);
         let names: Vec<&str> = latency.series.iter().map(|series| series.name.as_str()).collect();
-        assert_eq!(names, ["p99", "p95", "mean", "p50", "p50, ideal"]);
-        assert_eq!(values(&latency.series[2]), [Some(0.5005), None, Some(2.002)]);
+        assert_eq!(names, ["ideal p50", "p99", "p95", "p50"]);
         let p50 = values(&latency.series[3]);
         assert!(
             matches!(p50[..], [Some(a), None, Some(b)] if (a - 0.5).abs() < 0.001 && (b - 2.0).abs() < 0.004),
             "{p50:?}"
         );
         let first = |series: &Series| values(series)[0].map(|ms| (ms * 100.0).round() / 100.0);
-        assert_eq!([first(&latency.series[0]), first(&latency.series[1])], [Some(0.99), Some(0.95)]);
-        assert_eq!(values(&latency.series[4]), [Some(0.4); 3]);
+        assert_eq!([first(&latency.series[1]), first(&latency.series[2])], [Some(0.99), Some(0.95)]);
+        assert_eq!(values(&latency.series[0]), [Some(0.4); 3]);
         assert_eq!(latency.series[2].points[2].map(|(x, _)| latency.x.name_at(x)).as_deref(), Some("4"));
         assert_eq!(values(&throughput.series[0]), [Some(12_345.6), Some(0.0), Some(12_345.6)]);
         assert_eq!(values(&delay.series[0]), [Some(2.3), None, Some(2.3)]);
@@ -290,7 +327,7 @@ mod tests {
 
     #[test]
     fn a_curve_rises_to_its_p99_and_its_tail_to_the_last_write() {
-        let [_, distribution, tail, ..] = of(vec![row(1), row(3)]);
+        let [_, _, distribution, tail, ..] = of(vec![row(1), row(3)]);
         for (nth, quorum) in [1.0, 3.0].into_iter().enumerate() {
             let curve = |picture: &Picture| -> Vec<(f64, f64)> {
                 let curve: Vec<_> = picture.series[nth].points.iter().copied().flatten().collect();
@@ -311,9 +348,9 @@ mod tests {
     fn repetitions_are_spanned() {
         let repeat = |p50_us| RepeatFigures { p50_us, p95_us: 900.0, p99_us: 1000.0, writes_per_s: 1.0 };
         let repeated = QuorumFigures { repeats: vec![repeat(480.0), repeat(520.0), repeat(500.0)], ..row(1) };
-        let [latency, ..] = of(vec![row(1), repeated]);
+        let [_, latency, ..] = of(vec![row(1), repeated]);
         assert_eq!(latency.series[3].spans, [(1.0, 0.48, 0.52)]);
-        assert!(latency.series[4].spans.is_empty());
+        assert!(latency.series[0].spans.is_empty());
     }
 
     #[test]
@@ -332,7 +369,7 @@ mod tests {
             let slots = rows.len();
             let pictures = of(rows);
             assert!(pictures[0].series.iter().all(|series| series.points.len() == slots));
-            assert_eq!(pictures[1].series.len(), slots.min(CURVES_MAX));
+            assert_eq!(pictures[2].series.len(), slots.min(CURVES_MAX));
         }
     }
 
@@ -342,7 +379,7 @@ mod tests {
         assert_eq!(chosen(1), [0]);
         assert_eq!(chosen(8), [0, 1, 2, 3, 4, 5, 6, 7]);
         assert_eq!(chosen(64), [0, 9, 18, 27, 36, 45, 54, 63]);
-        let [_, distribution, ..] = of((1..=64).map(row).collect());
+        let [_, _, distribution, ..] = of((1..=64).map(row).collect());
         assert_eq!(distribution.series[7].name, "quorum 64");
         assert!(distribution.caption.ends_with("Of the 64 quorums 8 are shown."));
     }

@@ -10,6 +10,27 @@ pub(super) fn more_millis(us: Option<f64>) -> String {
     us.map_or("-".into(), |us| format!("{:+.3}", us / 1e3))
 }
 
+/// A measured number with three significant digits, but at most three decimals.
+pub(super) fn significant(number: f64) -> String {
+    let rounded: f64 = format!("{number:.2e}").parse().unwrap_or(number);
+    match rounded.abs() {
+        0.0 => "0".to_owned(),
+        ..1.0 => format!("{number:.3}"),
+        _ => figure(rounded),
+    }
+}
+
+/// Microseconds as milliseconds, with three significant digits.
+pub(super) fn short_millis(us: Option<f64>) -> String {
+    us.map_or("-".into(), |us| significant(us / 1e3))
+}
+
+/// A difference in milliseconds, with its sign and three significant digits.
+pub(super) fn short_difference(us: Option<f64>) -> String {
+    let sign = if us.is_some_and(|us| us > 0.0) { "+" } else { "" };
+    format!("{sign}{}", short_millis(us))
+}
+
 /// With that many decimals at most, and without zeros at the end that say nothing.
 pub(super) fn round(number: f64, decimals: usize) -> String {
     let text = format!("{number:.decimals$}");
@@ -69,6 +90,13 @@ mod tests {
         let figures = [0.0, 1.234, 99.94, 100.4, 12_345.6, 1_234_567.0, -123.4].map(figure);
         assert_eq!(figures, ["0.00", "1.23", "99.9", "100", "12,346", "1,234,567", "-123"]);
         assert_eq!([millis(Some(1234.4)), more_millis(Some(1.0)), millis(None)], ["1.234", "+0.001", "-"]);
+    }
+
+    #[test]
+    fn three_digits_are_significant_even_if_rounding_carries() {
+        let shown = [0.0, 0.0894, 0.3944, 0.9996, 9.996, 16.94, 169.259, 999.6, 12_345.6].map(significant);
+        assert_eq!(shown, ["0", "0.089", "0.394", "1.00", "10.0", "16.9", "169", "1,000", "12,300"]);
+        assert_eq!([Some(2594.0), Some(-169_259.0), None].map(short_difference), ["+2.59", "-169", "-"]);
     }
 
     #[test]

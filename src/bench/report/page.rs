@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
-use super::numbers::{millis, more_millis, round, thousands};
+use super::numbers::{round, short_difference, short_millis, significant, thousands};
 use super::picture::Picture;
 use super::text::{busy_machine, describe, describe_problem, equality, least_and_most, range};
 use super::{QuorumFigures, Report, Settings};
@@ -45,20 +45,23 @@ pub(super) fn page(report: &Report, pictures: &[(Picture, String)]) -> String {
                 section.lead {
                     (figure("latency"))
                     div {
-                        h2 { "Latency by quorum" }
-                        @if let Some(medians) = ends(rows, |latency| latency.p50_us) {
-                            p { "Half of the writes took at most " (medians) "." }
-                        }
-                        (overview(rows))
-                        @if !report.disk_quorums.is_empty() {
-                            h2 { "With durability=disk" }
-                            (overview(&report.disk_quorums))
-                        }
-                        p.settings { (describe(&report.settings)) }
+                        h2 { "Mean latency" }
+                        (by_durability(report, means))
+                        p.settings { (describe(report)) }
                     }
                 }
                 @for warning in warnings(report) { p.warning { (warning) } }
                 @if report.failure.is_none() { (verdict(report)) }
+                section.lead {
+                    (figure("percentiles"))
+                    div {
+                        h2 { "Percentiles" }
+                        @if let Some(medians) = ends(rows, |latency| latency.p50_us) {
+                            p { "Half of the writes took at most " (medians) "." }
+                        }
+                        (by_durability(report, percentiles))
+                    }
+                }
                 (folded("Latency in detail", &html! {
                     (latency(rows))
                     div.pair { (figure("distribution")) (figure("tail")) }
@@ -150,20 +153,40 @@ fn warnings(report: &Report) -> Vec<String> {
 /// The first and the last quorum with one figure each.
 fn ends(rows: &[QuorumFigures], figure_us: fn(LatencySummary) -> f64) -> Option<String> {
     let figure = |row: &QuorumFigures| Some((row.quorum, figure_us(row.latency?)));
-    let describe = |(quorum, us)| format!("{} ms with quorum {quorum}", millis(Some(us)));
+    let describe = |(quorum, us)| format!("{} ms with quorum {quorum}", short_millis(Some(us)));
     let (first, last) = (rows.iter().find_map(figure)?, rows.iter().rev().find_map(figure)?);
     let and_last = if first == last { String::new() } else { format!(" and {}", describe(last)) };
     Some(format!("{}{and_last}", describe(first)))
 }
 
-fn overview(rows: &[QuorumFigures]) -> Markup {
-    table(&["mean, ms", "p50, ms", "ideal p50, ms", "p99, ms", "writes/s"], rows, |row| {
+/// A table of the quorums, and a second one if they were also measured with `durability=disk`.
+fn by_durability(report: &Report, table: fn(&[QuorumFigures]) -> Markup) -> Markup {
+    html! {
+        (table(&report.quorums))
+        @if !report.disk_quorums.is_empty() {
+            h2 { "With durability=disk" }
+            (table(&report.disk_quorums))
+        }
+    }
+}
+
+fn means(rows: &[QuorumFigures]) -> Markup {
+    table(&["mean, ms", "ideal mean, ms", "writes/s"], rows, |row| {
         vec![
-            millis(row.latency.map(|latency| latency.mean_us)),
-            millis(row.latency.map(|latency| latency.p50_us)),
-            millis(row.ideal.map(|ideal| ideal.p50_us)),
-            millis(row.latency.map(|latency| latency.p99_us)),
-            thousands(row.writes_per_s),
+            short_millis(row.latency.map(|latency| latency.mean_us)),
+            short_millis(row.ideal.map(|ideal| ideal.mean_us)),
+            significant(row.writes_per_s),
+        ]
+    })
+}
+
+fn percentiles(rows: &[QuorumFigures]) -> Markup {
+    table(&["p50, ms", "ideal p50, ms", "p95, ms", "p99, ms"], rows, |row| {
+        vec![
+            short_millis(row.latency.map(|latency| latency.p50_us)),
+            short_millis(row.ideal.map(|ideal| ideal.p50_us)),
+            short_millis(row.latency.map(|latency| latency.p95_us)),
+            short_millis(row.latency.map(|latency| latency.p99_us)),
         ]
     })
 }
@@ -196,18 +219,18 @@ fn latency(rows: &[QuorumFigures]) -> Markup {
         "ideal p99, ms",
     ];
     table(&head, rows, |row| {
-        let of = |figure: fn(&LatencySummary) -> f64| millis(row.latency.as_ref().map(figure));
+        let of = |figure: fn(&LatencySummary) -> f64| short_millis(row.latency.as_ref().map(figure));
         vec![
             thousands(row.latency.map_or(0.0, |latency| latency.count as f64)),
             of(|latency| latency.mean_us),
             of(|latency| latency.p50_us),
-            least_and_most(row, |repeat| repeat.p50_us),
+            least_and_most(row, short_millis),
             of(|latency| latency.p95_us),
             of(|latency| latency.p99_us),
             of(|latency| latency.max_us),
-            millis(row.ideal.map(|ideal| ideal.p50_us)),
-            more_millis(row.p50_above_ideal_us),
-            millis(row.ideal.map(|ideal| ideal.p99_us)),
+            short_millis(row.ideal.map(|ideal| ideal.p50_us)),
+            short_difference(row.p50_above_ideal_us),
+            short_millis(row.ideal.map(|ideal| ideal.p99_us)),
         ]
     })
 }
@@ -215,11 +238,11 @@ fn latency(rows: &[QuorumFigures]) -> Markup {
 fn throughput(rows: &[QuorumFigures]) -> Markup {
     let head = ["writes/s", "errors", "seconds", "load: CPU µs a write", "nodes: CPU µs a write"];
     table(&head, rows, |row| {
-        let micros = |us: Option<f64>| us.map_or("-".into(), |us| format!("{us:.1}"));
+        let micros = |us: Option<f64>| us.map_or("-".into(), significant);
         vec![
-            thousands(row.writes_per_s),
+            significant(row.writes_per_s),
             thousands(row.errors.count() as f64),
-            format!("{:.2}", row.seconds),
+            significant(row.seconds),
             micros(row.generator_cpu.us_per_write),
             micros(row.nodes_cpu.and_then(|cost| cost.us_per_write)),
         ]
@@ -234,8 +257,8 @@ fn open_loop(rows: &[QuorumFigures]) -> Markup {
         Some(open_loop) => vec![
             thousands(open_loop.rate),
             thousands(open_loop.begun_per_s),
-            millis(Some(open_loop.mean_lag_us)),
-            millis(Some(open_loop.max_lag_us)),
+            short_millis(Some(open_loop.mean_lag_us)),
+            short_millis(Some(open_loop.max_lag_us)),
             thousands(open_loop.not_begun as f64),
         ],
     })
@@ -254,11 +277,11 @@ fn delay(rows: &[QuorumFigures]) -> Markup {
         let delay = row.delay.as_ref();
         vec![
             delay.map_or("-".into(), |delay| thousands(delay.count as f64)),
-            millis(delay.map(|delay| delay.asked_mean_us)),
-            millis(delay.map(|delay| delay.injected_mean_us)),
-            more_millis(delay.map(|delay| delay.injected_mean_us - delay.asked_mean_us)),
-            millis(delay.and_then(|delay| delay.injected_p50_us_since_start)),
-            millis(delay.and_then(|delay| delay.injected_p99_us_since_start)),
+            short_millis(delay.map(|delay| delay.asked_mean_us)),
+            short_millis(delay.map(|delay| delay.injected_mean_us)),
+            short_difference(delay.map(|delay| delay.injected_mean_us - delay.asked_mean_us)),
+            short_millis(delay.and_then(|delay| delay.injected_p50_us_since_start)),
+            short_millis(delay.and_then(|delay| delay.injected_p99_us_since_start)),
         ]
     })
 }
@@ -371,7 +394,7 @@ mod tests {
         for word in ["<script", "<link", "<img", "<iframe", " src=", " href=", "url(", "@import", "onload"] {
             assert!(!page.contains(word), "{word} is in it");
         }
-        assert_eq!(page.matches("<svg ").count(), 5);
+        assert_eq!(page.matches("<svg ").count(), 6);
         assert!(!page.contains("NaN"));
         for tag in ["html", "body", "table", "tr", "td", "th", "figure", "svg", "h2", "p", "details"] {
             let opened =
@@ -386,14 +409,15 @@ mod tests {
         let mut report = report(vec![delayed_row(1), delayed_row(2)]);
         let page = page_of(&report);
         for text in [
-            "10,000 writes of 64 bytes on 100 keys for each quorum; closed loop, 16 writers",
-            "Half of the writes took at most 0.500 ms with quorum 1 and 1.000 ms with quorum 2.",
-            "<td>2</td><td>1,000</td><td>1.001</td><td>1.000</td><td>-</td>",
+            "1,000 writes of 64 bytes on 100 keys for each quorum; 16 at a time",
+            "Half of the writes took at most 0.500 ms with quorum 1 and 1.00 ms with quorum 2.",
+            "<td>2</td><td>1,000</td><td>1.00</td><td>1.00</td><td>-</td>",
             "<p class=\"command\"><code>quorate bench --seed 1</code></p>",
             "abc1234",
+            "<td>2</td><td>1.00</td><td>0.300</td><td>12,300</td>",
             "<td>0.400</td><td>-0.002</td><td>0.600</td>",
-            "<td>12,346</td><td>0</td><td>1.00</td><td>10.0</td><td>25.0</td>",
-            "<td>5,000</td><td>0.551</td><td>0.640</td><td>+0.089</td><td>0.610</td><td>2.300</td>",
+            "<td>12,300</td><td>0</td><td>1.00</td><td>10.0</td><td>25.0</td>",
+            "<td>5,000</td><td>0.551</td><td>0.640</td><td>+0.089</td><td>0.610</td><td>2.30</td>",
             "yes: 100 keys, values and versions, up to version 9; waited 4 ms",
             "No write that was measured failed.",
             "0.1 to 1 ms",
@@ -407,11 +431,16 @@ mod tests {
             assert!(page.contains(text), "{text:?} is not in\n{page}");
         }
         assert!(!page.contains("class=\"warning\""));
-        let (first_screen, _) = page.split_once("<details>").unwrap();
-        let in_order =
-            ["and 1.001 ms with quorum 2.", "<svg ", "<th>mean, ms</th>", "<strong>Consistent</strong>"];
-        assert!(in_order.map(|text| first_screen.find(text).expect(text)).is_sorted(), "{first_screen}");
-        assert_eq!(first_screen.matches("<svg ").count(), 1);
+        let (unfolded, _) = page.split_once("<details>").unwrap();
+        let in_order = [
+            "and 1.00 ms with quorum 2.",
+            "<svg ",
+            "<th>mean, ms</th>",
+            "<strong>Consistent</strong>",
+            "p99",
+        ];
+        assert!(in_order.map(|text| unfolded.find(text).expect(text)).is_sorted(), "{unfolded}");
+        assert_eq!(unfolded.matches("<svg ").count(), 2);
         report.machine.build = Some("debug");
         assert!(page_of(&report).contains("debug build"));
     }
@@ -442,7 +471,7 @@ mod tests {
         let page = page_of(&nothing);
         assert!(page.contains("interrupted") && !page.contains("Half of the writes"), "{page}");
         let page = page_of(&report(vec![row(3)]));
-        assert!(page.contains("Half of the writes took at most 1.500 ms with quorum 3."), "{page}");
+        assert!(page.contains("Half of the writes took at most 1.50 ms with quorum 3."), "{page}");
     }
 
     #[test]
@@ -463,10 +492,7 @@ mod tests {
         report.settings.rate_per_s = Some(1000.0);
         report.settings.is_own_cluster = false;
         let page = page_of(&report);
-        assert!(
-            page.contains("<td>1,000</td><td>200</td><td>5.000</td><td>500.000</td><td>7</td>"),
-            "{page}"
-        );
+        assert!(page.contains("<td>1,000</td><td>200</td><td>5.00</td><td>500</td><td>7</td>"), "{page}");
         assert!(page.contains("With quorum 1 the rate was not held"), "{page}");
         assert!(page.contains("This machine generated the load."), "{page}");
     }

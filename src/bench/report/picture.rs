@@ -15,7 +15,7 @@ use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 use super::axis::Axis;
-use super::numbers::thousands;
+use super::numbers::significant;
 
 /// Width and height. Coordinates in the file are whole numbers: drawn larger than it is usually looked at, a curve has no
 /// steps.
@@ -37,11 +37,12 @@ const SUBTITLE_SIZE: i32 = 31;
 const SUBTITLE_CHARS: usize = 95;
 /// The upper end of the plot.
 const PLOT_Y: i32 = MARGIN + TITLE_SIZE + 12 + 2 * (SUBTITLE_SIZE + 2);
-const INK: RGBColor = RGBColor(34, 34, 34);
-const GRID: RGBColor = RGBColor(221, 221, 221);
+/// The colour of text and axes. All colours are the dashboard's (ui/style.css).
+const INK: RGBColor = RGBColor(0x1a, 0x1d, 0x23);
+const GRID: RGBColor = RGBColor(0xe4, 0xe6, 0xea);
 /// Slots that are narrower have no room for a number above their bar.
 const BAR_NUMBER_WIDTH: f64 = 120.0;
-const BAR: RGBColor = RGBColor(158, 188, 218);
+const BAR: RGBColor = RGBColor(0xc9, 0xc3, 0xf6);
 
 /// A picture before it is drawn.
 #[derive(Clone, Debug)]
@@ -56,6 +57,7 @@ pub(super) struct Picture {
     pub caption: String,
     pub x: Axis,
     pub y: Axis,
+    /// The series, each drawn over those before it.
     pub series: Vec<Series>,
 }
 
@@ -90,34 +92,31 @@ pub(super) struct Pen {
     pub is_dashed: bool,
 }
 
-/// Eight colours, from dark to bright, each with a different grey; and one that stands out.
+/// Five colours, from dark to bright, each with a different grey; and a neutral one.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Colour {
-    /// From 0, the darkest, to [`SHADES`] − 1.
+    /// From 0, the darkest, to [`SHADES`] − 1. Higher numbers repeat the colours.
     Shade(usize),
     /// For what was not measured, but computed.
     Other,
 }
 
-/// The number of shades, and of markers.
-pub(super) const SHADES: usize = 8;
-/// Viridis (Smith and van der Walt, 2015) without its bright end, which is lost on white.
+/// The number of shades.
+const SHADES: usize = 5;
+/// The dashboard's accent, and four of its Okabe–Ito colours.
 const COLOURS: [RGBColor; SHADES] = [
-    RGBColor(68, 1, 84),
-    RGBColor(70, 50, 126),
-    RGBColor(54, 92, 141),
-    RGBColor(39, 127, 142),
-    RGBColor(31, 150, 139),
-    RGBColor(60, 174, 110),
-    RGBColor(110, 190, 70),
-    RGBColor(170, 195, 30),
+    RGBColor(0x4b, 0x3f, 0xc9),
+    RGBColor(0x00, 0x72, 0xb2),
+    RGBColor(0x00, 0x9e, 0x73),
+    RGBColor(0xcc, 0x79, 0xa7),
+    RGBColor(0xe6, 0x9f, 0x00),
 ];
 
 impl Colour {
     fn rgb(self) -> RGBColor {
         match self {
             Colour::Shade(shade) => COLOURS[shade % SHADES],
-            Colour::Other => RGBColor(213, 94, 0),
+            Colour::Other => RGBColor(0x86, 0x8e, 0x9b),
         }
     }
 }
@@ -136,7 +135,7 @@ pub(super) enum Marker {
 }
 
 impl Marker {
-    pub(super) const ALL: [Marker; SHADES] = [
+    pub(super) const ALL: [Marker; 8] = [
         Marker::Disc,
         Marker::Cross,
         Marker::Square,
@@ -336,7 +335,7 @@ fn bars(area: &Area<'_>, series: &Series, place: &PlotArea<'_>) -> Drawn {
         area.draw(&Rectangle::new(corners, INK.stroke_width(1)))?;
         if place.slot() >= BAR_NUMBER_WIDTH {
             let above = Pos::new(HPos::Center, VPos::Bottom);
-            write(area, &thousands(point.1), (middle, top - 6), TEXT_SIZE, above)?;
+            write(area, &significant(point.1), (middle, top - 6), TEXT_SIZE, above)?;
         }
     }
     Ok(())
@@ -525,9 +524,9 @@ mod tests {
             spans: Vec::new(),
         }]);
         picture.y = Axis::from_zero("writes/s", 12_345.0);
-        assert!(texts(&picture).contains(&"12,345".to_owned()));
+        assert!(texts(&picture).contains(&"12,300".to_owned()));
         let heights = with(&picture, "rect", |nodes| {
-            let filled = nodes.into_iter().filter(|node| node.attribute("fill") == Some("#9EBCDA"));
+            let filled = nodes.into_iter().filter(|node| node.attribute("fill") == Some("#C9C3F6"));
             filled.map(|node| node.attribute("height").unwrap().parse().unwrap()).collect::<Vec<i32>>()
         });
         assert!(heights[0] > 300 && heights[1] == 0 && heights.len() == 2, "{heights:?}");
@@ -539,7 +538,7 @@ mod tests {
             .iter()
             .map(|marker| picture(vec![line(*marker, &[Some(1.0)])]).svg().unwrap())
             .collect();
-        assert_eq!(drawn.len(), SHADES);
+        assert_eq!(drawn.len(), Marker::ALL.len());
         let grey = |colour: &RGBColor| {
             0.2126 * f64::from(colour.0) + 0.7152 * f64::from(colour.1) + 0.0722 * f64::from(colour.2)
         };

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::numbers::{millis, more_millis, round, spread, thousands};
-use super::{Cost, QuorumFigures, RepeatFigures, Report, Settings, table};
+use super::numbers::{millis, more_millis, round, short_millis, spread, thousands};
+use super::{Cost, QuorumFigures, Report, Settings, table};
 use crate::bench::converge::Convergence;
 use crate::bench::ideal::Uniform;
 use crate::bench::load::{OpenLoop, RunLength};
@@ -14,7 +14,7 @@ use crate::observe::LatencySummary;
 impl Report {
     /// The report for people.
     pub(crate) fn text(&self) -> String {
-        let mut text = describe(&self.settings);
+        let mut text = describe(self);
         text.push_str("\n\n");
         text.push_str(&self.section(&self.quorums));
         if !self.disk_quorums.is_empty() {
@@ -63,17 +63,27 @@ pub(super) fn busy_machine(report: &Report) -> Option<String> {
     ))
 }
 
-/// The settings in two lines: the load, and the cluster.
-pub(super) fn describe(settings: &Settings) -> String {
-    let repeats = if settings.repeats > 1 { format!("{} × ", settings.repeats) } else { String::new() };
-    let amount = match settings.length {
-        RunLength::Requests(writes) => format!("{} writes", thousands(writes as f64)),
-        RunLength::Duration(duration) => format!("{} s of writes", round(duration.as_secs_f64(), 3)),
-    };
+/// The writes of each quorum, over all its repetitions. A run that ended early made fewer than it planned.
+fn amount(report: &Report) -> String {
+    if let (RunLength::Duration(each), None) = (report.settings.length, &report.failure) {
+        return format!("{} s of writes", round(each.as_secs_f64() * report.settings.repeats as f64, 3));
+    }
+
+    let rows = report.quorums.iter().chain(&report.disk_quorums);
+    let counts = rows.map(|row| row.latency.map_or(0, |latency| latency.count) + row.errors.count());
+    let least = counts.clone().min().unwrap_or(0);
+    let most = counts.max().unwrap_or(0);
+    let from = if least < most { format!("{} to ", thousands(least as f64)) } else { String::new() };
+    format!("{from}{} {}", thousands(most as f64), if most == 1 { "write" } else { "writes" })
+}
+
+/// The run in two lines: the load, and the cluster.
+pub(super) fn describe(report: &Report) -> String {
+    let settings = &report.settings;
+    let amount = amount(report);
     let (keys, bytes, writers) = (thousands(settings.keys as f64), settings.value_bytes, settings.writers);
     let load = match settings.rate_per_s {
-        None if writers == 1 => "closed loop, 1 writer".to_owned(),
-        None => format!("closed loop, {writers} writers"),
+        None => format!("{writers} at a time"),
         Some(rate) => format!(
             "open loop, {} writes/s over {writers} writers, latency from when a write was due",
             thousands(rate)
@@ -92,9 +102,7 @@ pub(super) fn describe(settings: &Settings) -> String {
     let delays = settings.delay.map_or(String::new(), |delay| format!(", {} delay to each", range(delay)));
     let durability =
         settings.durability.map(|durability| format!("; durability={durability}")).unwrap_or_default();
-    format!(
-        "{repeats}{amount} of {bytes} bytes on {keys} keys for each quorum; {load}\n{cluster}{delays}{durability}"
-    )
+    format!("{amount} of {bytes} bytes on {keys} keys for each quorum; {load}\n{cluster}{delays}{durability}")
 }
 
 /// Why an open loop cannot be said to have asked for its rate.
@@ -107,7 +115,7 @@ pub(super) fn describe_problem(open_loop: &OpenLoop) -> String {
         "the rate was not held: {} of {} writes/s were begun, up to {} ms late{not_begun}",
         thousands(open_loop.begun_per_s),
         thousands(open_loop.rate),
-        millis(Some(open_loop.max_lag_us))
+        short_millis(Some(open_loop.max_lag_us))
     )
 }
 
@@ -123,7 +131,7 @@ fn rows(figures: &[QuorumFigures], settings: &Settings) -> Vec<Vec<String>> {
         (["p50", "ms"], |row| latency(row, |latency| latency.p50_us)),
     ];
     if settings.repeats > 1 {
-        columns.push((["(least–most)", "ms"], |row| least_and_most(row, |repeat| repeat.p50_us)));
+        columns.push((["(least–most)", "ms"], |row| least_and_most(row, millis)));
     }
     columns.extend::<[Column; 4]>([
         (["p95", "ms"], |row| latency(row, |latency| latency.p95_us)),
@@ -154,9 +162,9 @@ pub(super) fn range(delay: Uniform) -> String {
     format!("{} to {} ms", millis(delay.min), millis(delay.max))
 }
 
-/// The least and the greatest value of a figure over the repetitions, in milliseconds.
-pub(super) fn least_and_most(row: &QuorumFigures, of: fn(&RepeatFigures) -> f64) -> String {
-    let spread = spread(row.repeats.iter().map(of));
+/// The least and the greatest median of the repetitions, each formatted by `millis`.
+pub(super) fn least_and_most(row: &QuorumFigures, millis: fn(Option<f64>) -> String) -> String {
+    let spread = spread(row.repeats.iter().map(|repeat| repeat.p50_us));
     spread.map_or("-".into(), |[_, least, most]| format!("{}–{}", millis(Some(least)), millis(Some(most))))
 }
 
@@ -203,7 +211,7 @@ mod tests {
     fn the_report_for_people() {
         let text = report(vec![row(1), row(2)]).text();
         let expected = "\
-10,000 writes of 64 bytes on 100 keys for each quorum; closed loop, 16 writers
+1,000 writes of 64 bytes on 100 keys for each quorum; 16 at a time
 a cluster of its own: a leader and 5 followers, 0.1 to 1 ms delay to each
 
          mean    p50    p95    p99                     ideal   above  delay  delay   delay
@@ -217,6 +225,21 @@ the load took 0.02 s CPU, 10.0 µs a write; all nodes together 0.05 s, 25.0 µs 
         // Quantiles are good to 0.1 %: the last digit may be another one.
         let blur = |text: &str| text.replace("1.901", "1.900").replace("1.981", "1.980");
         assert_eq!(blur(&text), blur(expected), "\n{text}");
+    }
+
+    #[test]
+    fn the_amount_is_what_all_repetitions_wrote() {
+        let mut report = report(vec![row(1), row(2)]);
+        report.settings.repeats = 8;
+        report.settings.length = RunLength::Requests(125);
+        assert_eq!(amount(&report), "1,000 writes");
+
+        report.settings.length = RunLength::Duration(Duration::from_millis(500));
+        assert_eq!(amount(&report), "4 s of writes");
+
+        report.quorums.push(failed_row(3));
+        report.failure = Some("interrupted".into());
+        assert_eq!(amount(&report), "1 to 1,000 writes");
     }
 
     #[test]
@@ -246,9 +269,7 @@ the load took 0.02 s CPU, 10.0 µs a write; all nodes together 0.05 s, 25.0 µs 
             text.contains("quorum 3: errors: 1 × 503 unavailable; the first: 503 unavailable: too <few>")
         );
         assert!(
-            text.contains(
-                "the rate was not held: 200 of 1,000 writes/s were begun, up to 0.000 ms late, and 7"
-            )
+            text.contains("the rate was not held: 200 of 1,000 writes/s were begun, up to 0 ms late, and 7")
         );
         assert!(!text.contains("CPU"), "{text}");
     }

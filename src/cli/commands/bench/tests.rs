@@ -89,7 +89,7 @@ async fn quorums_take_turns_and_their_repetitions_are_told_apart() {
             assert_eq!(versions.collect::<Vec<_>>(), [(2, 6000, 5), (1, 6000, 6)]);
             assert!(report.quorums.iter().all(|row| row.repeats.len() == 3));
             let text = report.text();
-            assert!(text.starts_with("3 × 2,000 writes") && text.contains("(least–most)"), "{text}");
+            assert!(text.starts_with("6,000 writes") && text.contains("(least–most)"), "{text}");
         },
     )
     .await;
