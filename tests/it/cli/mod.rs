@@ -19,6 +19,7 @@ pub(crate) mod operator;
 mod rollback;
 pub(crate) mod watchers;
 
+use std::collections::HashSet;
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::process::{Output, Stdio};
@@ -377,7 +378,7 @@ fn a_bench_writes_its_report_to_a_folder() {
     ] {
         assert!(page.contains(told), "{told} is not in\n{page}");
     }
-    for name in ["latency", "distribution", "tail", "throughput", "delay"] {
+    for name in ["latency", "percentiles", "distribution", "tail", "throughput", "delay"] {
         let picture = read(&format!("{name}.svg"));
         assert!(picture.starts_with("<svg ") && picture.trim_end().ends_with("</svg>"), "{picture}");
         assert!(!picture.contains("no figures"), "{name} is empty:\n{picture}");
@@ -408,6 +409,36 @@ fn a_long_bench_says_so_and_its_interruption_keeps_the_earlier_report() {
     assert_eq!(first.unwrap().unwrap(), "measuring for about 4 hours; Ctrl-C ends it early");
     assert_eq!(std::fs::read_to_string(page).unwrap(), "earlier");
     assert!(std::fs::read_to_string(directory.path().join("new")).unwrap().contains("interrupted"));
+}
+
+/// Keeps out a report without any quorum, and an interruption that discards the measured ones.
+#[test]
+fn an_interrupted_bench_writes_a_report_only_if_it_has_measured_a_quorum() {
+    let cluster = LocalCluster::start(&["--followers", "1", "--min-delay", "50ms", "--max-delay", "60ms"]);
+    assert!(wait_until(|| cluster.ask(0, &["put", "ready", "1"]).0 == 0));
+
+    for (writes, has_report) in [("1", true), ("10000", false)] {
+        let directory = tempfile::tempdir().unwrap();
+        let line = "bench --keys 1 --writers 1 --warmup 0 --repeats 1000 --report .".split(' ');
+        let more = ["--writes", writes, "--leader", &cluster.nodes[0].1];
+        let mut command = quorate(&Vec::from_iter(line.chain(more)), &[]);
+        command.current_dir(&directory).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut states = HashSet::from([cluster.ask(0, &["data"]).1]);
+        let mut bench = command.spawn().unwrap();
+
+        // By the second write, a turn of one write is complete.
+        let has_written_twice = wait_until(|| {
+            states.insert(cluster.ask(0, &["data"]).1);
+            states.len() > 2
+        });
+        kill_process(pid_of(bench.id()), Signal::TERM).unwrap();
+        assert_eq!(exit_code(&mut bench), 1);
+        assert!(has_written_twice);
+
+        let stdout = std::io::read_to_string(bench.stdout.take().unwrap()).unwrap();
+        assert_eq!(stdout.contains("report.html"), has_report, "{stdout}");
+        assert_eq!(std::fs::read_dir(&directory).unwrap().next().is_some(), has_report);
+    }
 }
 
 /// Keeps out a bench that overwrites a user's key `bench-0`, and one that has no ideal for a running cluster.

@@ -82,7 +82,10 @@ async fn bench(args: BenchArgs, text: &mut String) -> Result<(), CliError> {
         if !report.quorums.is_empty() {
             text.push_str(&format!("{}\n", report.text().trim_end()));
         } else if outcome == Err(interrupted()) {
-            output.keep_earlier();
+            output.skip_empty_report();
+            if args.report.is_some() && !args.omit_report_path {
+                remark("no quorum was measured yet, so there is no new report");
+            }
         }
         match (output.write(&report), &output.folder) {
             (Ok(()), Some(folder)) if !args.omit_report_path => {

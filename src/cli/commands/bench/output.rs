@@ -31,11 +31,11 @@ impl ReportOutput {
         Ok(ReportOutput { json: json.map(Path::to_owned), folder: folder.map(Path::to_owned) })
     }
 
-    /// Leaves out the places that hold an earlier report.
-    pub(super) fn keep_earlier(&mut self) {
-        let has_content = |path: &Path| fs::metadata(path).is_ok_and(|file| file.len() > 0);
-        self.json.take_if(|path| has_content(path));
-        self.folder.take_if(|folder| Report::file_names().any(|name| has_content(&folder.join(name))));
+    /// Gives up the report of a run without results. Only a new `--json` file is still written: it exists
+    /// since [`ReportOutput::open`], and an empty file is not JSON.
+    pub(super) fn skip_empty_report(&mut self) {
+        self.json.take_if(|path| fs::metadata(path).is_ok_and(|file| file.len() > 0));
+        self.folder = None;
     }
 
     /// Writes the files. The error names the one that could not be written.
