@@ -53,6 +53,9 @@ x-settings: &settings
 services:
   n0:
     <<: *member
+    # The services of an override are on `default`. No other member is, so that disconnecting one from
+    # `quorate` partitions it.
+    networks: [quorate, default]
     environment:
       <<: *settings
       NODE_ID: n0

@@ -48,6 +48,9 @@ x-follower: &follower
 services:
   leader:
     <<: *node
+    # The services of an override are on `default`. No follower is, so that disconnecting a node from `quorate`
+    # partitions it.
+    networks: [quorate, default]
     # Names that are there when the leader asks for them save it a try.
     depends_on: [follower1, follower2, follower3, follower4, follower5]
     environment:

@@ -9,7 +9,7 @@
 #   scripts/docker_test.sh raft        only the one of raft mode
 #   scripts/docker_test.sh tls         only the secured one
 #
-# Needs a Docker engine, curl, jq, Python with `requests`, `docker compose` and `docker-compose`; where no registry of images is in
+# Needs a Docker engine, curl, jq, zsh, Python with `requests`, `docker compose` and `docker-compose`; where no registry of images is in
 # reach, also what scripts/base_images.sh needs. Image, project and ports are its own, so it runs beside a cluster that is up. Whatever
 # happens it leaves no container, network, volume or image behind. Images and layers of the build cache that were there before
 # stay: it removes what its own builds have made, by id, and lets the engine prune nothing.
@@ -72,7 +72,7 @@ base_ids() {
   for base in "${base_images[@]}"; do docker image ls --quiet "$base"; done | sort --unique
 }
 
-# Its own, and the one that compose makes for quorum_latency.sh.
+# Its own, and those that compose makes for quorum_latency.sh.
 networks() { docker network ls --filter "name=^${project}_" --format '{{.Name}}'; }
 
 # What there is of this run, a line each.
@@ -101,6 +101,7 @@ clean_up() {
     echo "--- the last of the log" >&2
     grep -Ev ' \.\.\. (done)?\s*$' "$log" | tail -n 40 >&2
     scripts/lib/compose.sh logs --tail=30 2>&1 | tail -n 120 >&2
+    if [ -p "$work/keyboard" ]; then tail -n 40 "$work/screen" | cat --show-nonprinting >&2; fi
   fi
   wait
   {
@@ -146,10 +147,12 @@ run() {
 }
 
 # When containers start and stop side by side, the engine can miscount the endpoints of their network, and then refuses to remove it
-# (https://github.com/moby/moby/issues/42119). So that `down` need not, the clusters run in a network of this script.
+# (https://github.com/moby/moby/issues/42119). So that `down` need not, the clusters run in networks of this script.
 docker network create "$network" >/dev/null
+docker network create "${project}_apps" >/dev/null
 for file in docker-compose.yml docker-compose.raft.yml; do
   sed "s/^    driver: bridge\$/    external: true\n    name: $network/" "$file" >"$work/$file"
+  echo "  default: { external: true, name: ${project}_apps }" >>"$work/$file"
 done
 export QUORATE_COMPOSE=$work/docker-compose.yml
 
@@ -294,7 +297,7 @@ restores() {
   # documented N: that block of commands in the section. Only `down` goes without the options.
   documented() {
     local lines
-    lines=$(sed -n '/^## With docker compose$/,/^## /p' docs/backup.md | awk -v n="$1" '/^```/ { fence++; next } fence == 2 * n - 1')
+    lines=$(sh_block docs/backup.md 'With docker compose' "$1")
     shift
     lines=${lines// leader / $node }
     lines=${lines//docker compose down/$compose down}
@@ -311,6 +314,48 @@ restores() {
   rm "$work/monday.backup"
   ok "the documented backup and restore work at $node $*"
 }
+
+# serves_added_services NODE OTHER: a service of an override reaches NODE, and on the nodes' network
+# OTHER too.
+serves_added_services() {
+  local added=(scripts/lib/compose.sh --file "$work/added.yml" run --rm --no-deps -T)
+  echo "services: { plain: { image: $image }, joined: { image: $image, networks: [quorate] } }" >"$work/added.yml"
+  run "${added[@]}" plain health --url "$1" || fail "a service of an override does not reach $1"
+  run "${added[@]}" joined health --url "$2" || fail "a service on the nodes' network does not reach $2"
+  ok "the services of an override reach $1 and $2"
+}
+
+# ---- a reader's terminal ----------------------------------------------------------------------------------------------
+
+# open_terminal SHELL: starts that command line on a pseudo-terminal, in the clone. It prints to $work/screen.
+open_terminal() {
+  mkfifo "$work/keyboard"
+  : >"$work/screen"
+  # Bash would have a background job ignore Ctrl-C.
+  setsid env --chdir "$clone" --default-signal=INT SHELL=/bin/sh TERM=xterm HISTFILE= \
+    script --quiet --command "exec env PS1='prompt> ' $1" /dev/null <"$work/keyboard" >>"$work/screen" &
+  child=$!
+  exec {keyboard}>"$work/keyboard"
+  until_true 30 "the prompt of $1" screen_shows 'prompt> '
+}
+
+# Types its input, without waiting for the commands in it.
+type_in() { cat >&"$keyboard"; }
+
+screen_shows() { grep -qaF "$1" "$work/screen"; }
+
+has_ended() { ! kill -0 "$1" 2>/dev/null; }
+
+close_terminal() {
+  type_in <<<exit
+  until_true 60 "the shell to exit" has_ended "$child"
+  exec {keyboard}>&-
+  child=
+  rm "$work/keyboard"
+}
+
+# sh_block PAGE HEADING N: that block of commands in the section.
+sh_block() { sed -n "/^## $2\$/,/^## /p" "$1" | awk -v n="$3" '/^```/ { fence++; next } fence == 2 * n - 1'; }
 
 # ---- the images -------------------------------------------------------------------------------------------------------
 
@@ -345,6 +390,12 @@ for setting in $settings; do
   esac
 done
 ok "the image is built from sources with CRLF and no exec bits, has $((bytes / 1000000)) MB, and nothing of this machine's settings"
+
+# Where the commands of the manual run.
+clone=$work/clone
+cp --recursive "$work/sources" "$clone"
+cp --recursive --parents scripts/quorum_latency.sh scripts/lib docker-compose.tls.yml "$clone"
+cp "$work"/docker-compose{,.raft}.yml "$clone"
 
 if [ "$only" = tls ]; then
   # shellcheck source=scripts/docker_test/tls.sh
@@ -462,6 +513,7 @@ complaints=$(judge "$work/data" "$work"/account.[0-9])
 ok "of $(count acked) acknowledged writes none is lost; $(count unknown) were unknown, $(count refused) refused"
 
 serves_the_host leader follower1 6
+serves_added_services leader:5000 follower1:5000
 
 # ---- the disks --------------------------------------------------------------------------------------------------------
 
@@ -544,6 +596,7 @@ run "${old[@]}" --file docker-compose.tls.yml --file "$work/docker-compose.raft.
 run "${old[@]}" up --no-build --detach || fail "the cluster did not come up with compose 1"
 COMPOSE=docker-compose run scripts/quorum_latency.sh "$work/old" --writes 50 --warmup 5 --repeats 1 ||
   fail "nothing was measured with compose 1"
+COMPOSE=docker-compose serves_added_services leader:5000 follower1:5000
 run "${old[@]}" down --volumes || fail "the volumes were not removed"
 ok "compose 1 reads the files, and runs a cluster that can be measured"
 

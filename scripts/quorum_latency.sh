@@ -75,8 +75,11 @@ leader=$(running leader)
 
 setting() { docker inspect --format '{{range .Config.Env}}{{println .}}{{end}}' "$leader" | sed -n "s/^$1=//p"; }
 image=$(docker inspect --format '{{.Image}}' "$leader")
-# An override may add networks that the followers are not on.
-networks=$(docker inspect --format '{{range $name, $_ := .NetworkSettings.Networks}}{{println $name}}{{end}}' "$leader")
+# The leader has networks that the followers are not on. If an override has renamed theirs, it is the one with
+# the most nodes.
+# shellcheck disable=SC2046,SC2086 # names and ids, one a word
+networks=$(docker inspect --format '{{range $name, $_ := .NetworkSettings.Networks}}{{println $name}}{{end}}' $(running $nodes) |
+  grep . | sort | uniq -c | sort -rn | awk '{ print $2 }')
 network=$(grep -m 1 '_quorate$' <<<"$networks" || head -n 1 <<<"$networks")
 
 scheme=http

@@ -4,10 +4,6 @@
 # The part of docker_test.sh that follows the README, the tour and the lesson, as a reader with only Docker does.
 # It leaves an empty cluster up.
 
-clone=$work/clone
-cp --recursive "$work/sources" "$clone"
-cp --recursive --parents scripts/quorum_latency.sh scripts/lib "$clone"
-cp "$work"/docker-compose{,.raft}.yml "$clone"
 # The commands keep the README's ports, and reach those of this test.
 for nth in {0..5}; do echo "connect-to = \":800$nth::${ports[nth]}\""; done >"$work/.curlrc"
 echo "connect-to = \":9002::$N2_PORT\"" >>"$work/.curlrc"
@@ -23,7 +19,7 @@ run env --chdir "$clone" --unset QUORATE_COMPOSE CURL_HOME="$work" \
   fail "the README's commands have failed"
 
 while read -r response; do
-  grep -qF "$response" "$work/screen" || fail "curl has not printed $response"
+  grep -qF "$response"$'\r' "$work/screen" || fail "curl has not printed the line $response"
 done <"$work/responses"
 report=$clone/target/quorum_latency
 is_measured "$report" || fail "not all five quorums were measured"
@@ -37,7 +33,6 @@ ok "the README's first screen works as it is written"
 split_page() {
   rm -rf "$work/steps" "$work/screen"
   mkdir "$work/steps"
-  grep '^alias ' "$1" >"$work/aliases"
   awk -v steps="$work/steps/" -v n=100 '
     /^```/ { language = substr($0, 4); n++; next }
     { for (i = 1; i < NF; i++) if ($i == "--writes") $(i + 1) /= 5 }
@@ -45,10 +40,12 @@ split_page() {
     language == "console" { print >(steps n ".json") }' "$1"
 }
 
+sh_block docs/tour.md 'At a shell' 1 >"$work/function"
+
 # enter STEP: runs it in the clone, and writes its output to $work/shown.
 enter() {
-  env --chdir "$clone" --unset ALLOW_FAULTS CURL_HOME="$work" BASH_ENV="$work/aliases" \
-    bash -e -O expand_aliases "$1" </dev/null 2>>"$log" | tee --append "$work/screen" >"$work/shown"
+  env --chdir "$clone" --unset ALLOW_FAULTS CURL_HOME="$work" BASH_ENV="$work/function" \
+    bash -e "$1" </dev/null 2>>"$log" | tee --append "$work/screen" >"$work/shown"
 }
 
 # Versions and ports differ here. `cargo test` compares the numbers.
@@ -58,21 +55,48 @@ without_numbers() { sed -E 's/-[0-9a-f]{16}//g; s/[0-9]+/0/g' "$1"; }
 responds_as_shown() {
   local response=${1%.sh}.json
   enter "$1" || return 1
-  [ ! -e "$response" ] ||
+  [ -e "$response" ] || return 0
+  [ "$(wc -l <"$work/shown")" -eq 1 ] &&
     [ "$(without_numbers "$work/shown" | jq --argjson page "$(without_numbers "$response")" 'contains($page)')" = true ]
 }
 
 split_page docs/tour.md
+previous=
 for step in "$work"/steps/*.sh; do
-  if grep -qE '^curl [^-]' "$step"; then
-    # A read shows what the reader waits for.
+  if [[ $previous == sleep* ]]; then
+    # Only where the page waits, a busy machine gets longer. This read shows what it waits for.
     until_true 30 "the tour's response to $(<"$step")" responds_as_shown "$step"
   else
     responds_as_shown "$step" || fail "the tour's $(<"$step") has returned $(<"$work/shown")"
   fi
+  previous=$(<"$step")
 done
-grep -qx '"as you like it"' "$work/screen" || fail "the tour's alias has not run quorate"
 ok "the tour works as it is written"
+
+# has_keys PREFIX COUNT
+has_keys() { [ "$(curl --silent "$(url leader)/data?prefix=$1" | jq .count)" = "$2" ]; }
+
+for shell in 'bash --norc' 'zsh --no-rcs'; do
+  at leader delete counts >/dev/null || fail "the tour has not stored its standard input"
+  open_terminal "$shell"
+  type_in <"$work/function"
+  sh_block docs/tour.md 'At a shell' 2 | type_in
+  type_in <<'END'
+seq 3 | while read -r n; do quorate put "loop/$n" --text 'a - b'; done
+quorate elect chief --ttl 10m
+END
+  until_true 120 "$shell to run the last of the typed lines" screen_shows 'leads chief'
+  screen_shows '"as you like it"' || fail "the tour's function has shown no value in $shell"
+  [ "$(at leader get counts)" = '[1,2,3]' ] || fail "the tour's function has not passed on its input in $shell"
+  has_keys loop/ 3 || fail "the tour's function has consumed the input of a loop in $shell"
+
+  has_keys chief 1 || fail "the election has no key"
+  printf '\003' | type_in
+  until_true 30 "Ctrl-C to end the leadership in $shell" has_keys chief 0
+  close_terminal
+  at leader delete --prefix loop/ >/dev/null || fail "the loop's keys were not deleted"
+  ok "in $shell, the tour's function reads input only for -, and passes on Ctrl-C"
+done
 
 # n0 forms the cluster, but may lose an election on a busy machine.
 n0_leads_five() { [ "$(at n0 members | grep -cw voter)" -eq 5 ] && at n0 transfer n0 >/dev/null; }

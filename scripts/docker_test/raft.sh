@@ -76,6 +76,7 @@ up
 [ "$(in_node n0 status | grep -Ec '^n[0-4] ')" -eq 5 ] || fail "not five members: $(in_node n0 status)"
 for member in "${members[@]}"; do until_true 90 "a write at $member" written_at "$member"; done
 ok "five blank nodes have formed one cluster, and each of them takes writes"
+serves_added_services n0:5000 n1:5000
 
 publish n0
 for ((writer = 1; writer <= writers; writer++)); do

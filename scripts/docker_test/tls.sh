@@ -4,12 +4,19 @@
 # The part of docker_test.sh about docker-compose.tls.yml, with the commands of docs/compose.md.
 
 secured=(scripts/lib/compose.sh --file "$PWD/docker-compose.tls.yml")
-ask_tls() { curl --silent --max-time 5 --cacert "$work/ca.pem" "$@"; }
+ask_tls() { curl --silent --max-time 5 --cacert "$clone/ca.pem" "$@"; }
 leader_tls=https://127.0.0.1:$LEADER_PORT
 
-run "${secured[@]}" up --no-build --wait || fail "the secured cluster did not come up"
-run docker cp "$(container leader):/secrets/ca.pem" "$work/ca.pem" || fail "there is no CA"
-token=$("${secured[@]}" run --rm --no-deps -T tokens token new --name me --role admin 2>>"$log") || fail "no token was made"
+# As a bracketed paste, of which zsh parses all before it runs any.
+open_terminal 'zsh --no-rcs'
+printf '\e[200~%s\n%s\e[201~\n' "$(sh_block docs/compose.md 'With TLS and tokens' 1)" 'printenv QUORATE_TOKEN >../token' | type_in
+until_true 600 "the pasted commands to end" test -s "$work/token"
+token=$(<"$work/token")
+[ -n "$token" ] || fail "no token was made"
+[ -s "$clone/ca.pem" ] || fail "there is no CA"
+close_terminal
+ok "the commands for TLS work when pasted into zsh"
+
 # Each node reads the file of tokens in its own time.
 knows_token() { ask_tls --fail --output /dev/null --oauth2-bearer "$token" "https://127.0.0.1:$1/data"; }
 for port in "${ports[@]:0:6}"; do until_true 60 "the node at port $port to accept the token" knows_token "$port"; done

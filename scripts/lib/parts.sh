@@ -44,6 +44,7 @@ need_docker() {
   fi
   need curl
   need jq
+  need zsh
   # Makes the base images where none can be pulled.
   need mmdebstrap
 }
