@@ -187,3 +187,21 @@ fn ci_runs_the_test_command_of_the_readme() {
     assert!(read("scripts/check.sh").contains("part_test() { cargo test "));
     assert!(read(".ci/run").lines().any(|line| line.ends_with(" scripts/test_full.sh")));
 }
+
+/// The lines of a page's `sh` blocks that have a comment or define an alias, outside of here-documents.
+fn unfit_for_zsh(page: &str) -> Vec<&str> {
+    let blocks = page.split("```").filter_map(|block| block.strip_prefix("sh\n"));
+    let commands = blocks.flat_map(|block| block.split("EOF").step_by(2)).flat_map(str::lines);
+    commands.filter(|line| line.split(' ').any(|word| word == "alias" || word.starts_with('#'))).collect()
+}
+
+/// An interactive zsh takes a comment for arguments, and does not expand an alias in the paste that defines it.
+#[test]
+fn shell_blocks_have_no_comments_or_aliases() {
+    let pages = pages();
+    let wrong: Vec<&str> = pages.iter().flat_map(|page| unfit_for_zsh(page)).collect();
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+
+    let page = "# Title\n```sh\nalias a=b\ncat <<'EOF'\n# text\nEOF\nls # all\ncurl a/#b\n```";
+    assert_eq!(unfit_for_zsh(page), ["alias a=b", "ls # all"]);
+}
