@@ -21,8 +21,9 @@ impl RequiredAcks {
     }
 }
 
-/// Returns true if this member votes, and every majority from now on is counted among voters that include it. While a change of
-/// members is under way, both the old and the new voters must agree, so a new member does not yet replace a lost one.
+/// Returns true if this member votes, and every majority from now on is counted among voters that include it.
+/// That takes a committed membership, because a later leader may discard any other. In the joint membership of
+/// a leader before 0.6.0, the old voters must still agree too, so a new member does not yet replace a lost one.
 pub(crate) fn has_vote(committed: &StoredMembership, storage_id: StorageId) -> bool {
     let voters = committed.get_joint_config();
     !voters.is_empty() && voters.iter().all(|voters| voters.contains(&storage_id))

@@ -124,7 +124,7 @@ pub(super) async fn record(cluster: &Cluster, storage_id: StorageId, member: &Me
     .map_err(|error| error.to_string())
 }
 
-/// Finishes a change that an earlier leader began and did not complete. Until then the old and the new voters both have
+/// Finishes a joint change that a leader before 0.6.0 has left open. Until then the old and the new voters both have
 /// to agree on every entry. Returns the log position of an unfinished change. Such a change may still be under way, so
 /// this finishes only one that was also `seen` by the previous check. Does nothing on a node that does not lead.
 pub(super) async fn finish(cluster: &Cluster, seen: Option<LogId>) -> Result<Option<LogId>, String> {
@@ -193,7 +193,8 @@ fn failed(why: impl std::fmt::Display) -> MemberError {
     MemberError::Failed(why.to_string())
 }
 
-/// Fails if the voters change, and no majority of the old or of the new ones responds: both must commit it.
+/// Fails if the voters change, and no majority of the old or of the new ones responds. The new ones commit the
+/// change. Without the old ones, this leader has no lease, and may have been replaced.
 async fn check_majority_remains(
     cluster: &Cluster,
     members: &StoredMembership,

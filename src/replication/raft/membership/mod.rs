@@ -1,8 +1,9 @@
 //! The membership of the cluster: how nodes join, move and are removed.
 //!
 //! The list of members is an entry of the log like any other. Two lists that are changed at the same time could each have a
-//! majority of its own, and so a leader of its own. Hence the leader makes one change at a time, and openraft lets the old
-//! and the new voters both agree until the change is committed.
+//! majority of its own, and so a leader of its own. Hence the leader adds or removes one voter at a time, so that
+//! every old majority overlaps every new one, and only after it has committed an entry of its own term. That
+//! takes a single entry. Leaders before 0.6.0 use joint consensus, and `upkeep` finishes a change that one began.
 //!
 //! ```text
 //!  a node without data                        the leader

@@ -63,7 +63,7 @@ pub(in super::super) fn other_voters(cluster: &Cluster) -> Vec<StorageId> {
     metrics.membership_config.voter_ids().filter(|id| *id != metrics.id).collect()
 }
 
-/// Returns true if this node and the members that count are a majority: of the old and of the new voters, while they change.
+/// Returns true if this node and the members that count are a majority: of both sets of voters, in a joint membership.
 pub(in super::super) fn is_majority_with(cluster: &Cluster, counts: impl Fn(StorageId) -> bool) -> bool {
     // Cloned, because `counts` may borrow the metrics too, and two borrows at a time could deadlock.
     let members = cluster.core.metrics().borrow_watched().membership_config.clone();
