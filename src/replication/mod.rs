@@ -91,11 +91,6 @@ impl Replication {
     ///
     /// At a quorum-mode leader, a plain write goes on to `Shared::write` in `quorum/leader/write.rs`.
     pub(crate) async fn submit(&self, request: Request) -> Result<Committed, WriteFailure> {
-        if let Some(asked) = request.quorum
-            && let Some(start) = self.wait_for_start(|all| QuorumSize(asked).of(all))
-        {
-            start.await;
-        }
         match self {
             Replication::Quorum(quorum) => quorum.submit(request).await,
             Replication::Raft(raft) => Box::pin(raft.submit(request)).await,
@@ -496,11 +491,11 @@ impl Replication {
         }
     }
 
-    /// Transfers the leadership of a raft cluster to a member.
-    pub(crate) async fn transfer_lead(&self, node_id: &str) -> Result<(), MemberError> {
+    /// Transfers the leadership of a raft cluster to a member, and returns the term in which that began.
+    pub(crate) async fn transfer_lead(&self, node_id: &str) -> Result<u64, MemberError> {
         match self {
             Replication::Quorum(_) => Err(MemberError::Unavailable(fixed())),
-            Replication::Raft(raft) => raft.transfer_lead(node_id).await,
+            Replication::Raft(raft) => raft.begin_transfer(node_id).await,
         }
     }
 }

@@ -64,6 +64,20 @@ pub(crate) struct TransferArgs {
 #[derive(Deserialize)]
 struct Members {
     members: Vec<MemberFields>,
+    /// Nodes before 0.7.0 name none.
+    term: Option<u64>,
+}
+
+impl Members {
+    fn leader(&self) -> Option<&MemberFields> {
+        self.members.iter().find(|member| member.is_leader)
+    }
+}
+
+/// The response to a transfer, from 0.7.0 on.
+#[derive(Deserialize)]
+struct TransferBegun {
+    term: u64,
 }
 
 #[derive(Deserialize, Clone, PartialEq)]
@@ -103,7 +117,7 @@ pub(crate) async fn members(args: MembersArgs) -> Result<(), CliError> {
 async fn list(target: &Target) -> Result<(), CliError> {
     let answer = target.get("/cluster/members", QueryParams::default()).await?;
     target.finish(&answer, Effect::Read, |answer| {
-        let Members { members } = serde_json::from_slice(&answer.body)?;
+        let Members { members, .. } = serde_json::from_slice(&answer.body)?;
         // Not a column: scripts take the last one for the URL.
         for MemberFields { node_id, state, .. } in &members {
             if let Some(state) = state.as_ref().filter(|state| *state != "up") {
@@ -147,12 +161,12 @@ impl MemberChange {
     }
 
     /// The members as one of the nodes knows them now. While they change, no answer is no reason to give up.
-    async fn look(&self) -> Option<Vec<MemberFields>> {
+    async fn look(&self) -> Option<Members> {
         let client =
             HttpClient::with(self.timeout.min(POLL_TIMEOUT), self.target.credentials().ok()?).ok()?;
         for url in &self.target.urls {
             if let Ok(answer) = ask(&client, url, &NodeRequest::get("/cluster/members")).await
-                && let Ok(Members { members }) = serde_json::from_slice(&answer.body)
+                && let Ok(members) = serde_json::from_slice(&answer.body)
             {
                 return Some(members);
             }
@@ -163,19 +177,19 @@ impl MemberChange {
     /// Waits until `is_done` holds for the members, and returns them. Each time that `tell` says something new, it is shown.
     async fn watch(
         &self,
-        is_done: impl Fn(&[MemberFields]) -> bool,
+        is_done: impl Fn(&Members) -> bool,
         tell: impl Fn(&[MemberFields]) -> Option<String>,
-    ) -> Vec<MemberFields> {
+    ) -> Members {
         let mut printed = None;
         loop {
-            if let Some(members) = self.look().await {
-                let news = tell(&members);
+            if let Some(list) = self.look().await {
+                let news = tell(&list.members);
                 if news.is_some() && news != printed {
                     remark(news.as_deref().unwrap_or_default());
                     printed = news;
                 }
-                if is_done(&members) {
-                    return members;
+                if is_done(&list) {
+                    return list;
                 }
             }
             sleep(POLL_INTERVAL).await;
@@ -195,8 +209,8 @@ impl MemberChange {
     ) -> Result<(), CliError> {
         let reason = unknown.message().lines().next().unwrap_or_default();
         remark(&format!("{reason}; checking the members"));
-        match timeout_at(self.deadline, self.watch(|members| done(members).is_some(), |_| None)).await {
-            Ok(members) => print(&printable(&format!("{}\n", done(&members).unwrap_or_default()))),
+        match timeout_at(self.deadline, self.watch(|list| done(&list.members).is_some(), |_| None)).await {
+            Ok(list) => print(&printable(&format!("{}\n", done(&list.members).unwrap_or_default()))),
             Err(_) => Err(unknown),
         }
     }
@@ -286,21 +300,30 @@ pub(crate) async fn transfer(args: TransferArgs) -> Result<(), CliError> {
         Err(CliError::UnknownOutcome(_)) => None,
         Err(failure) => return Err(failure),
     };
-    // The answer comes when the transfer begins: the members say when it is over.
-    let is_done =
-        |members: &[MemberFields]| members.iter().any(|member| member.is(&node) && member.is_leader);
-    let tell = |members: &[MemberFields]| {
-        let leader = members.iter().find(|member| member.is_leader && !member.is(&node));
-        Some(leader.map_or_else(
-            || "no leader is known yet".into(),
-            |leader| format!("{} is still the leader", leader.node_id),
-        ))
-        .filter(|_| !is_done(members))
+
+    // The response comes when the transfer begins. It is over once the target leads, or any member in a later term.
+    let begun = answer.as_ref().and_then(|answer| serde_json::from_slice::<TransferBegun>(&answer.body).ok());
+    let is_over = |list: &Members| {
+        let is_later = begun.as_ref().is_some_and(|begun| list.term > Some(begun.term));
+        list.leader().is_some_and(|leader| leader.is(&node) || is_later)
     };
-    if timeout_at(change.deadline, change.watch(is_done, tell)).await.is_err() {
+    let tell = |members: &[MemberFields]| match members.iter().find(|member| member.is_leader) {
+        None => Some("no leader is known yet".into()),
+        Some(leader) if leader.is(&node) => None,
+        Some(leader) => Some(format!("{} leads", leader.node_id)),
+    };
+    let Ok(list) = timeout_at(change.deadline, change.watch(is_over, tell)).await else {
         return Err(CliError::UnknownOutcome(printable(&format!(
             "{node} is not the leader after {}: it may still become it, or another member may; see `quorate members`",
             format_duration(change.timeout)
+        ))));
+    };
+
+    if let Some(winner) = list.leader().filter(|leader| !leader.is(&node)) {
+        // Scripts know this exit code for every transfer that has begun and not succeeded.
+        return Err(CliError::UnknownOutcome(printable(&format!(
+            "{node} did not take over, and {} was elected; see `quorate members`, and try again",
+            winner.node_id
         ))));
     }
     match answer {

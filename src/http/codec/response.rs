@@ -35,11 +35,19 @@ pub(crate) enum SuccessStatus {
 pub(crate) struct DoneResponse<'a> {
     status: SuccessStatus,
     node_id: &'a str,
+    /// The term in which a transfer of the leadership began. The transfer is over once a later term has a leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    term: Option<u64>,
 }
 
 /// The response that says no more than that it was done.
 pub(crate) fn done(node_id: &str) -> Response {
-    serialized(&DoneResponse { status: SuccessStatus::Success, node_id }, 0)
+    serialized(&DoneResponse { status: SuccessStatus::Success, node_id, term: None }, 0)
+}
+
+/// The response that says that a transfer of the leadership has begun in this term.
+pub(crate) fn transferring(node_id: &str, term: u64) -> Response {
+    serialized(&DoneResponse { status: SuccessStatus::Success, node_id, term: Some(term) }, 0)
 }
 
 /// The last fields of the response to a request that may be forwarded.

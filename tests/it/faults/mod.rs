@@ -8,6 +8,7 @@ mod consul;
 pub(crate) mod disks;
 pub(crate) mod distance;
 pub(crate) mod fencing;
+mod handovers;
 pub(crate) mod histories;
 pub(crate) mod identity;
 mod logs;

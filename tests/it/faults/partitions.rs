@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::support::members::Members;
 use crate::support::processes::{say, until};
 
-fn cut(members: &Members, caller: usize, callee: usize, direction: &str) {
+pub(super) fn cut(members: &Members, caller: usize, callee: usize, direction: &str) {
     let body = json!({"cut": direction}).to_string();
     let (status, text) = members.nodes[caller].text("PUT", &format!("/faults/n{callee}"), Some(&body));
     assert_eq!(status, 200, "{text}");

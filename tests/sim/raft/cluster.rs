@@ -6,6 +6,7 @@
 //! disk had not synced yet.
 
 mod failover;
+mod handovers;
 mod intents;
 mod joining;
 mod moving;

@@ -10,13 +10,13 @@ use utoipa::ToSchema;
 use crate::http::Api;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::json::parse_strings;
-use crate::http::codec::response::{DoneResponse, done, serialized};
+use crate::http::codec::response::{DoneResponse, done, serialized, transferring};
 use crate::http::extract::{JsonBody, NoBody, Path};
 use crate::http::openapi::errors::{BodyErrors, LeaderErrors, MemberErrors, TokenErrors};
 use crate::http::routes::data::conditions;
 use crate::http::routes::observe::health::is_false;
 use crate::replication::outcome::MemberView;
-use crate::replication::status::{ClusterView, NodeState, Role};
+use crate::replication::status::{ClusterView, ModeStatus, NodeState, Role};
 
 /// The members of a raft cluster.
 #[derive(Serialize, ToSchema)]
@@ -25,6 +25,9 @@ pub(crate) struct MembersResponse<'a> {
     status: &'static str,
     node_id: &'a str,
     members: Vec<MemberResponse>,
+    /// The newest term that this node knows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    term: Option<u64>,
 }
 
 /// A member.
@@ -100,8 +103,14 @@ pub(crate) async fn members(State(api): State<Arc<Api>>) -> Result<Response, Api
         };
         MemberResponse { state: Some(state), ..MemberResponse::new(member, &api) }
     };
+
+    // The status is older than the list, so the leader in the list is of this term or a later one.
+    let term = match &status.mode {
+        ModeStatus::Member(member) => Some(member.term),
+        _ => None,
+    };
     let members = api.replication.members()?.into_iter().map(with_state).collect();
-    Ok(serialized(&MembersResponse { status: "success", node_id: &api.node_id, members }, 1024))
+    Ok(serialized(&MembersResponse { status: "success", node_id: &api.node_id, members, term }, 1024))
 }
 
 /// The node that is to be a member.
@@ -174,7 +183,7 @@ struct LeaderRequest {
 
 /// Transfer the leadership to a member. Asked of the leader.
 ///
-/// If that member is down, the request gets 503 `followers_down`.
+/// If that member is down, or has not caught up within 3 s, the request gets 503 `followers_down`.
 #[utoipa::path(post, path = "/cluster/leader", operation_id = "transfer_leadership", tag = "cluster", request_body = LeaderRequest,
     security((), ("cluster_token" = [])),
     responses(
@@ -187,6 +196,6 @@ pub(crate) async fn transfer(
 ) -> Result<Response, ApiError> {
     conditions::check_none(&head)?;
     let LeaderRequest { to } = parse_strings(&body, api.bounds())?;
-    api.replication.transfer_lead(&to).await?;
-    Ok(done(&api.node_id))
+    let term = api.replication.transfer_lead(&to).await?;
+    Ok(transferring(&api.node_id, term))
 }

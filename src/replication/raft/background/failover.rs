@@ -23,6 +23,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::replication::raft::cluster::Cluster;
+use crate::replication::raft::cluster::state::read_state;
 use crate::replication::raft::types::{StorageId, Types, Vote};
 
 /// Turns in `ELECTION_TIMEOUT_MIN`. With the settings that `timing` recommends, a turn lasts at least half a round trip. So a member is
@@ -58,9 +59,10 @@ pub(crate) async fn run(cluster: Arc<Cluster>) {
 
 /// Asks openraft itself, because its metrics lag while it waits for the fsync of a vote. `None`: it has ended.
 async fn last_contact(cluster: &Cluster) -> Option<Contact> {
-    let contact = cluster
-        .core
-        .with_raft_state(|state| Contact { vote: *state.vote_ref(), at: state.vote_last_modified() });
+    let contact = read_state(&cluster.core, |state| Contact {
+        vote: *state.vote_ref(),
+        at: state.vote_last_modified(),
+    });
     contact.await.ok()
 }
 

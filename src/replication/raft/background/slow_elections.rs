@@ -5,8 +5,9 @@
 //! leader. So once votes are seen to take that long, here or at a majority, this task begins the elections in place of openraft, until
 //! there is a leader. It waits longer in between, and again after each vote that this member gives: whoever stands gets the time to win.
 //!
-//! So does the target of a transfer. openraft's leader would stand against it after one election timeout, even a
-//! leader that stops or whose disk hangs. So a leader begins no election: if its transfer fails, the others do.
+//! So does the target of a transfer. openraft's leader would stand against it after one election timeout,
+//! which is too short for a distant target. But the leader must stand in the end, because it may be the only
+//! member that can win.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::network::VOTE_TIMEOUTS;
@@ -27,25 +28,41 @@ const WAIT_PERCENT: std::ops::Range<u32> = 150..300;
 pub(crate) async fn run(cluster: Arc<Cluster>, database: Arc<Database>) {
     // They change with every vote, and not with every entry.
     let mut metrics = cluster.roles.clone();
+    let mut transfer_deadline = Instant::now();
     while !cluster.is_barred() {
         let (has_leader, leads) = {
             let metrics = metrics.borrow_and_update();
             (metrics.current_leader.is_some(), metrics.state == ServerState::Leader)
         };
+
         // A member votes for itself first. What others take is known once they have voted for it, or supposed to be as much.
         let own_vote = database.stats().vote;
         let election =
             (own_vote + cluster.vote_time().max(own_vote)).min(cluster.peers.rpc_timeout * VOTE_TIMEOUTS);
         let is_slow = election > cluster.settings.member.election_timeout_min;
         let is_timed_here = is_slow && !has_leader;
-        cluster.set_automatic_elections(!is_timed_here && !leads);
+        let awaits_target = leads && Instant::now() < transfer_deadline;
+        cluster.set_automatic_elections(!is_timed_here && !awaits_target);
+
         let wait = if is_timed_here { election * fastrand::u32(WAIT_PERCENT) / 100 } else { Duration::MAX };
-        match timeout(wait, metrics.changed()).await {
-            Ok(Ok(())) => {}
-            Ok(Err(_)) => return,
-            Err(_) if cluster.is_barred() => return,
-            // A majority is asked first whether it lacks a leader as well. Where openraft has ended, so does the loop above.
-            Err(_) => drop(cluster.core.trigger().elect(true).await),
+        tokio::select! {
+            biased;
+            changed = metrics.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+            }
+            () = cluster.transfer_begun.notified() => {
+                transfer_deadline = Instant::now() + cluster.settings.contact_timeout() + election;
+            }
+            () = sleep_until(transfer_deadline), if awaits_target => {}
+            () = sleep(wait) => {
+                if !cluster.is_barred() {
+                    // A majority is asked first whether it lacks a leader as well. This fails only if openraft
+                    // has ended.
+                    let _ = cluster.core.trigger().elect(true).await;
+                }
+            }
         }
     }
 }

@@ -7,6 +7,7 @@
 
 pub(crate) mod barrier;
 pub(crate) mod roles;
+pub(crate) mod state;
 pub(crate) mod timing;
 pub(crate) mod voters;
 
@@ -67,6 +68,8 @@ pub(super) struct Cluster {
     pub(super) leader_changes: AtomicU64,
     /// Notified when a call to the leader has failed or is overdue: see [`super::network`].
     pub(super) leader_doubted: Notify,
+    /// Notified when this leader begins a transfer: see [`super::background::slow_elections`].
+    pub(super) transfer_begun: Notify,
     /// The last leader that this member heard but could not call, and when.
     pub(super) unreachable_leader: Mutex<Option<(StorageId, Instant)>>,
 }
@@ -111,6 +114,7 @@ impl Cluster {
             is_barred: AtomicBool::new(false),
             leader_changes: AtomicU64::new(0),
             leader_doubted: Notify::new(),
+            transfer_begun: Notify::new(),
             unreachable_leader: Mutex::default(),
         }
     }

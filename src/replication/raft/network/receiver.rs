@@ -24,6 +24,7 @@ use super::peers::{Peers, StopReason};
 use super::{agrees_to_takeover, is_passed_over, is_probe};
 use crate::replication::raft::Consensus;
 use crate::replication::raft::cluster::Cluster;
+use crate::replication::raft::cluster::state::read_state;
 use crate::replication::raft::format::rpc::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
     VoteResponse,
@@ -127,7 +128,7 @@ impl Receiver {
         }
         // The log lags behind a snapshot for a moment. openraft knows the current state, and which leader it follows: a
         // later leader may have had entries truncated.
-        let state = self.core.with_raft_state(|state| (state.log_ids.last().copied(), *state.vote_ref()));
+        let state = read_state(&self.core, |state| (state.log_ids.last().copied(), *state.vote_ref()));
         let (last, own_vote) =
             state.await.map_err(|fatal| Refusal::new(RefusalReason::Unavailable, fatal.to_string()))?;
         if last >= Some(acknowledged) || own_vote > vote {
@@ -156,7 +157,7 @@ impl Receiver {
         let sent = rpc.prev_log_id.into_iter().chain(rpc.entries.iter().map(|entry| entry.log_id));
         let sent: Vec<LogId> = sent.take_while(|sent| sent.index <= committed.index).collect();
         let vote = rpc.vote;
-        let differs = self.core.with_raft_state(move |state| {
+        let differs = read_state(&self.core, move |state| {
             // One that does not lead any more may have what it likes.
             let leads = *state.vote_ref() <= vote;
             let differs = |sent: &LogId| state.log_ids.get(sent.index).is_some_and(|own| own != *sent);
@@ -190,7 +191,7 @@ impl Receiver {
         self.peers.lease.renew(vote.leader_id.term)?;
         let appended = self.core.append_entries(rpc.into()).map_ok(AppendEntriesResponse::from);
         // Asked after the heartbeat was passed on, so openraft has handled the heartbeat before it answers this.
-        let is_following = self.core.with_raft_state(move |state| {
+        let is_following = read_state(&self.core, move |state| {
             // If the log has become shorter, openraft reports that to the leader.
             *state.vote_ref() == vote
                 && state.log_ids.last().map(|last| last.index) >= prev.map(|prev| prev.index)
@@ -227,7 +228,7 @@ impl Receiver {
         };
         let voted = async {
             let request = match request.leadership_transfer {
-                true => request.for_voter(self.core.with_raft_state(|state| *state.vote_ref()).await?),
+                true => request.for_voter(read_state(&self.core, |state| *state.vote_ref()).await?),
                 false => openraft::raft::VoteRequest::new(request.vote, request.last_log_id),
             };
             self.core.vote(request).await
@@ -376,7 +377,7 @@ impl Receiver {
 ///
 /// The installation reports a newer vote or a failure itself.
 async fn align_log(core: &Consensus, vote: Vote, last: LogId) {
-    let is_needed = core.with_raft_state(move |state| {
+    let is_needed = read_state(core, move |state| {
         state.local_committed().is_none_or(|committed| committed.index < last.index)
             && state
                 .log_ids

@@ -16,13 +16,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until};
 
 use super::Environment;
 use super::background::ages::AgesReply;
 use super::background::snapshot_repair;
+use super::cluster::poll_until;
 use super::format::unknown::explain_refusal;
-use super::membership::transfer::{step_down, transfer_to};
+use super::membership::transfer::{resign, transfer_to};
 use super::membership::{add_member, check_complete, remove_member};
 use super::network::forwarded::ForwardedBatch;
 use super::network::message::{ReadIndexReply, ReadIndexRequest};
@@ -159,7 +160,7 @@ impl Raft {
         }
         if let Some(min_version) = options.min_version {
             let is_applied = shared.reader.wait_until(|applied| applied.version >= min_version);
-            if timeout_at(deadline, is_applied).await.is_err() {
+            if self.wait_for_log(is_applied, deadline).await.is_err() {
                 return Err(ReadError::NotCaughtUp { version: self.version(), min_version });
             }
         }
@@ -182,10 +183,26 @@ impl Raft {
     async fn catch_up_on(&self, proof: Proof, deadline: Instant) -> Result<(), Unavailable> {
         let index = self.0.reads.index_on(proof, deadline).await?;
         let is_applied = self.0.reader.wait_until(|applied| applied.index >= index);
-        timeout_at(deadline, is_applied).await.map_err(|_| {
-            let behind = "this node has not applied the log far enough in time: ask another one";
-            Unavailable::new(Reason::NotCaughtUp, behind)
-        })
+        self.wait_for_log(is_applied, deadline).await
+    }
+
+    /// Waits until entries are applied. A follower that stops receives no more, so its client is sent on.
+    async fn wait_for_log(
+        &self,
+        is_applied: impl Future<Output = ()>,
+        deadline: Instant,
+    ) -> Result<(), Unavailable> {
+        let is_cut_off = async {
+            self.0.stopping.cancelled().await;
+            poll_until(|| !self.0.cluster.is_leader()).await;
+        };
+        let problem = tokio::select! {
+            biased;
+            () = is_applied => return Ok(()),
+            () = sleep_until(deadline) => "this node has not applied the log far enough in time: ask another one",
+            () = is_cut_off => "this node stops: ask another one",
+        };
+        Err(Unavailable::new(Reason::NotCaughtUp, problem))
     }
 
     /// A page of this node's own live entries, in key order.
@@ -354,6 +371,11 @@ impl Raft {
 
     /// Transfers the leadership to a member.
     pub async fn transfer_lead(&self, node_id: &str) -> Result<(), MemberError> {
+        self.begin_transfer(node_id).await.map(drop)
+    }
+
+    /// Transfers the leadership to a member, and returns the term in which that began.
+    pub(crate) async fn begin_transfer(&self, node_id: &str) -> Result<u64, MemberError> {
         transfer_to(&self.0.cluster, node_id).await
     }
 
@@ -373,9 +395,10 @@ impl Raft {
         self.0.cluster.peers.cluster_id()
     }
 
-    /// Transfers the leadership, if this node leads, and waits until another node is known to lead.
+    /// Prepares the stop. If this node leads, transfers the leadership and waits until another node leads.
     pub(crate) async fn step_down(&self) {
-        step_down(&self.0.cluster).await;
+        resign(&self.0.cluster).await;
+        self.0.stopping.cancel();
     }
 
     /// Writes the files again that the next start would miss.

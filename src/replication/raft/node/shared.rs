@@ -4,6 +4,8 @@ mod hash_check;
 
 use std::sync::Arc;
 
+use tokio_util::sync::CancellationToken;
+
 use crate::replication::expiry::Expirations;
 use crate::replication::flow::waiting::WaitingReads;
 use crate::replication::raft::cluster::Cluster;
@@ -30,6 +32,8 @@ pub(crate) struct MemberShared {
     pub(crate) writes: Writes,
     pub(crate) reads: Reads,
     pub(crate) waiting_reads: WaitingReads,
+    /// Cancelled when the node closes its port, so that no leader reaches it any more.
+    pub(crate) stopping: CancellationToken,
     pub(crate) watches: Watches,
     pub(crate) expirations: Expirations,
     pub(crate) admission: Admission,

@@ -16,6 +16,7 @@ use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
 use tokio::time::{Instant, interval, sleep};
+use tokio_util::sync::CancellationToken;
 
 use super::shared::MemberShared;
 use crate::config::MemoryConfig;
@@ -34,7 +35,7 @@ use crate::replication::raft::cluster::timing::sync_time;
 use crate::replication::raft::cluster::{Cluster, roles};
 use crate::replication::raft::machine::Machine;
 use crate::replication::raft::membership::bootstrap::{form, may_found};
-use crate::replication::raft::membership::transfer::step_down;
+use crate::replication::raft::membership::transfer::resign;
 use crate::replication::raft::membership::{Admission, join, replicas, track_addresses};
 use crate::replication::raft::network::addresses::{Sender, Start};
 use crate::replication::raft::network::message::Willing;
@@ -191,6 +192,7 @@ pub(crate) async fn start(
             cluster.settings.limits.batch_max_bytes,
             &env.tasks,
         ),
+        stopping: CancellationToken::new(),
         waiting_reads: WaitingReads::new(cluster.settings.limits.max_waiting_reads),
         watches,
         expirations,
@@ -388,7 +390,7 @@ async fn run_until_stopped(cluster: Arc<Cluster>, database: Arc<Database>, env: 
             }
         }
         reason = core_failed(&cluster) => tracing::error!("consensus has failed, the node stops: {reason}"),
-        () = env.tasks.stopping() => step_down(&cluster).await,
+        () = env.tasks.stopping() => resign(&cluster).await,
     }
     env.tasks.cancel();
     // The database is closed last, because openraft hands entries and votes to it until it has stopped.

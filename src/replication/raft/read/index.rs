@@ -34,13 +34,21 @@ pub(super) async fn request_read_index(
             .map_err(|_| not_confirmed())?
             .map_err(|_| no_quorum())?;
     }
+
     let time_limit = deadline.saturating_duration_since(Instant::now()).min(cluster.peers.rpc_timeout);
     let request = ReadIndexRequest { lease: proof == Proof::Lease };
-    match cluster
-        .peers
-        .send(leader.storage_id, &leader.url, PeerPath::RaftReadIndex, request, time_limit)
-        .await
-    {
+    let call =
+        cluster.peers.send(leader.storage_id, &leader.url, PeerPath::RaftReadIndex, request, time_limit);
+    let reply = tokio::select! {
+        biased;
+        reply = call => reply,
+        // A replaced leader asks its successor in turn. If that is this node, it queues behind this round.
+        () = poll_until(|| cluster.leadership() != Some(leader.leadership())) => {
+            return Err(no_leader(&format!("{} did not respond while it led", leader.node_id)));
+        }
+    };
+
+    match reply {
         Ok(ReadIndexReply { index }) => Ok(index),
         // The question changes nothing, so it can be asked again after any error.
         Err(error) => {

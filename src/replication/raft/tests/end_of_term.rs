@@ -1,12 +1,17 @@
 //! A leader whose term ends: its calls in flight, and its transfers.
 
-use tokio::time::sleep;
+use std::pin::pin;
 
+use tokio::time::{Instant, sleep, timeout};
+
+use super::super::format::rpc::TransferLeaderRequest;
 use super::super::membership::transfer::transfer_to;
+use super::super::network::message::ReadIndexReply;
 use super::played::*;
 use super::put;
+use crate::replication::reason::Reason;
 use crate::replication::status::Role;
-use crate::wire::PeerPath;
+use crate::wire::{PeerPath, encode};
 
 /// Shows R55.
 #[tokio::test(start_paused = true)]
@@ -44,17 +49,57 @@ async fn a_leader_that_stops_does_not_stand_when_its_transfer_fails() {
     assert_eq!(play.term(), 2);
 }
 
-/// Its silence lets the others stand, should the target never do.
+/// Keeps out a leader that beats a distant target, and one that waits for its target for ever.
 #[tokio::test(start_paused = true)]
-async fn a_leader_stays_silent_for_a_target_that_is_slow_to_stand() {
+async fn a_leader_stays_silent_for_a_slow_target_and_then_stands() {
     let mut play = Play::leading().await;
     transfer_to(&play.raft.0.cluster, "n3").await.unwrap();
     sleep(HEARTBEAT).await;
     play.take_sent();
-    sleep(LEASE * 4).await;
+
+    sleep(LEASE * 2 - HEARTBEAT * 2).await;
     let silenced = [PeerPath::RaftVote, PeerPath::RaftHeartbeat, PeerPath::RaftAppend];
     assert!(play.take_sent().iter().all(|message| !silenced.contains(&message.path)));
     assert_eq!(play.term(), 2);
+
+    sleep(LEASE).await;
+    assert_eq!((play.role(), play.term()), (Role::Leader, 3));
+    play.raft.write(put("k", "1")).await.unwrap();
+}
+
+/// Keeps out a handover to a voter that is catching up, and one to a voter that is down.
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_stops_prefers_a_voter_that_is_up_to_date_and_then_one_that_is_up() {
+    for (third_lags, target) in [(true, 2), (false, 3)] {
+        let mut play = Play::leading().await;
+        let respond = move |message: &SentMessage| {
+            let is_lost = third_lags && (message.to, message.path) == (3, PeerPath::RaftAppend);
+            if is_lost { None } else { obedient(message) }
+        };
+        play.peers(respond);
+        play.raft.write(put("k", "1")).await.unwrap();
+        play.peers(move |message| if message.to == 2 { None } else { respond(message) });
+        sleep(HEARTBEAT * (MISSED_MAX + 2)).await;
+
+        play.raft.step_down().await;
+        let request: TransferLeaderRequest = play.next(PeerPath::RaftTransfer).await.body();
+        assert_eq!(*openraft::raft::TransferLeaderRequest::from(request).to_node_id(), target);
+    }
+}
+
+/// Keeps out a read that waits out its timeout for entries that can no longer arrive.
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_stops_ends_the_reads_that_wait_for_its_log() {
+    let play = Play::start().await;
+    play.heartbeat(2, 1).await;
+    play.peers(|message| {
+        (message.path == PeerPath::RaftReadIndex).then(|| encode(&ReadIndexReply { index: 9 }))
+    });
+
+    let mut read = pin!(play.raft.catch_up(Instant::now() + LONG));
+    assert!(timeout(HEARTBEAT, &mut read).await.is_err());
+    play.raft.step_down().await;
+    assert_eq!(timeout(HEARTBEAT, read).await.unwrap().unwrap_err().reason, Reason::NotCaughtUp);
 }
 
 #[tokio::test(start_paused = true)]

@@ -15,13 +15,17 @@ use crate::size::size;
 impl Sim {
     /// An idle cluster that member 0 leads, at a random moment between two heartbeats.
     async fn idle(seed: u64, first_lease: Duration) -> Sim {
+        Sim::idle_with(Plan { first_lease, ..Plan::from_seed(seed) }).await
+    }
+
+    pub(super) async fn idle_with(plan: Plan) -> Sim {
+        let seed = plan.seed;
         let sim = Sim::new(Plan {
             batch_max_bytes: 1 << 20,
             write_timeout: LONG_WRITE_TIMEOUT,
             way: Way::default(),
             has_past: false,
-            first_lease,
-            ..Plan::from_seed(seed)
+            ..plan
         });
         sim.form().await;
         sim.wait_for("all know the members", CONVERGENCE, || sim.is_whole_everywhere()).await;
@@ -47,7 +51,7 @@ impl Sim {
         raft.read_on_lease(&key_name(0), options).await.map(drop)
     }
 
-    async fn heal_and_stop(self) {
+    pub(super) async fn heal_and_stop(self) {
         self.heal().await;
         self.wait_for("all hold the same", CONVERGENCE, || self.is_whole() && self.states_are_equal()).await;
         self.stop().await;
