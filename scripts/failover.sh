@@ -1,5 +1,5 @@
 #!/bin/sh
-# Raft mode when leaders are killed or frozen (compared with etcd, if that is installed), when a node comes back 10,000 entries behind,
+# Raft mode when leaders are restarted, killed or frozen (compared with etcd, if that is installed), when a node comes back 10,000 entries behind,
 # and under full load on a quiet and on a busy machine.
 #
 #   scripts/failover.sh [--markdown FILE]               everything: about five minutes

@@ -23,7 +23,7 @@ use crate::peers::{self, Cluster, Peer, Programs};
 use crate::report::with_spread;
 use crate::rows::Work;
 use crate::scale::is_acknowledged;
-use crate::{Section, requests};
+use crate::{Section, requests, rolling};
 
 /// How often a leader is killed, and how often one is frozen.
 const FAILURES: usize = 20;
@@ -48,8 +48,9 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(10);
 const ETCD_LIKE_OURS: &[&str] = &["--election-timeout=150", "--heartbeat-interval=15"];
 
 /// The parts of `scripts/failover.sh`, by their names for `--rows`.
-pub(super) const SECTIONS: [(&str, Section); 4] = [
+pub(super) const SECTIONS: [(&str, Section); 5] = [
     ("elections", |args, programs| table(programs, &args.peers, FAILURES)),
+    ("rolling restart", |args, programs| rolling::table(programs, args.repetitions)),
     ("catch-up", |_, programs| catch_up(programs)),
     ("load", |_, programs| long_load(&start(Peer::Raft, programs)?, LONG)),
     ("busy", |_, programs| on_a_busy_machine(programs)),
@@ -61,7 +62,7 @@ enum Failure {
     Freeze,
 }
 
-fn start(peer: Peer, programs: &Programs) -> Result<Cluster, String> {
+pub(super) fn start(peer: Peer, programs: &Programs) -> Result<Cluster, String> {
     Cluster::start(peer, &Work::usual(peer), programs)
 }
 
@@ -76,7 +77,7 @@ fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> Result<T, Str
     Err(format!("no {what} within {TIME_LIMIT:?}"))
 }
 
-fn leader(peer: Peer, cluster: &Cluster) -> Result<usize, String> {
+pub(super) fn leader(peer: Peer, cluster: &Cluster) -> Result<usize, String> {
     wait_for("leader", || (0..3).find(|nth| peers::leads(peer, cluster.address(*nth))))
 }
 
@@ -128,7 +129,7 @@ fn fail_often(peer: Peer, cluster: &mut Cluster, failure: Failure, count: usize)
     Ok(with_spread(pauses?.into_iter()))
 }
 
-fn millis(duration: Duration) -> f64 {
+pub(super) fn millis(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1e3
 }
 

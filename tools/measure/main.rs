@@ -30,6 +30,7 @@ mod peers;
 mod pictures;
 mod report;
 mod requests;
+mod rolling;
 mod rows;
 mod scale;
 mod slow;

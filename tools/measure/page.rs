@@ -14,7 +14,7 @@ use crate::peers::{self, Peer, Programs};
 use crate::report::{self, Line, by_system, with_spread};
 use crate::rows::{self, Disks, Row, Work};
 use crate::scale::{self, Footprint};
-use crate::{Args, OTHER_BUILD, Section, crowds, failover, truth, watches};
+use crate::{Args, OTHER_BUILD, Section, crowds, failover, rolling, truth, watches};
 
 /// Runs of crowds, memory and predictions, at most. They take long, and need no pairs.
 const LONG_RUNS_MAX: usize = 2;
@@ -31,13 +31,14 @@ const RAFT_ROWS: &[(&str, &str)] =
     &[("write-1-3", "1 writer"), ("write-64-3", "64 writers"), ("linear-leader", "64 readers")];
 
 /// The sections, by the names in their marks.
-const SECTIONS: [(&str, Section); 11] = [
+const SECTIONS: [(&str, Section); 12] = [
     ("setup", setup),
     ("quorums", quorums),
     ("quorum mode", |args, _| compare(args, rows::compare(), QUORUM_ROWS)),
     ("disks", |args, _| compare(args, rows::compare(), DISK_ROWS)),
     ("raft mode", |args, _| compare(args, rows::raft(), RAFT_ROWS)),
     ("elections", |args, programs| failover::table(programs, &args.peers, args.repetitions * 3 / 2)),
+    ("rolling restart", |args, programs| rolling::table(programs, args.repetitions)),
     ("crowds", |args, programs| crowds::table(programs, &args.peers, args.repetitions.min(LONG_RUNS_MAX))),
     ("memory", memory),
     ("more keys", more_keys),
@@ -45,7 +46,8 @@ const SECTIONS: [(&str, Section); 11] = [
     ("disk predictions", |args, programs| truth::disk_summary(programs, args.repetitions)),
 ];
 /// The sections that are repeated with the binary of `--against`. In those of throughput, it takes turns with the other systems.
-const OF_BOTH_BUILDS: [&str; 5] = ["elections", "crowds", "memory", "more keys", "disk predictions"];
+const OF_BOTH_BUILDS: [&str; 6] =
+    ["elections", "rolling restart", "crowds", "memory", "more keys", "disk predictions"];
 
 /// Prints all sections, and writes them into the file of `--markdown`.
 pub(super) fn measure(args: &Args, programs: &Programs) -> Result<(), String> {

@@ -287,6 +287,14 @@ impl Cluster {
         kill(&mut self.nodes[nth].1);
     }
 
+    /// Sends a node `SIGTERM`, and waits for its end.
+    pub(super) fn stop(&mut self, nth: usize) -> Result<(), String> {
+        let (_, child) = &mut self.nodes[nth];
+        let told =
+            signal::kill(Pid::from_raw(child.id() as i32), Signal::SIGTERM).map_err(std::io::Error::from);
+        told.and_then(|()| child.wait()).map(drop).map_err(|error| format!("cannot stop node {nth}: {error}"))
+    }
+
     /// Stops all threads of a node. Its connections stay open, and are silent.
     pub(super) fn freeze(&self, nth: usize) -> Result<(), String> {
         let pid = Pid::from_raw(self.nodes[nth].1.id() as i32);
