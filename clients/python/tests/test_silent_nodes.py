@@ -93,6 +93,51 @@ def test_a_silent_resolver_is_passed_over_and_its_late_result_sends_nothing(conn
 
 
 @one_mode
+def test_a_slow_lookup_serves_later_calls_until_a_newer_result_replaces_it(connect, cluster, key, monkeypatch):
+    port, responds, lookups = cluster.leader().port, threading.Event(), []
+
+    def resolver(*_):
+        lookups.append(threading.current_thread())
+        responds.wait()
+        if port is None:
+            raise socket.gaierror(socket.EAI_NONAME, "no such name")
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", ("127.0.0.1", port))]
+
+    def finish_lookups():
+        until(lambda: lookups)
+        responds.set()
+        until(lambda: not any(thread.is_alive() for thread in lookups))
+        responds.clear()
+        lookups.clear()
+
+    def fails():
+        with pytest.raises(Unavailable):
+            store.put(key, 1, timeout=0.2)
+
+    store = connect(f"localhost:{port}")
+    monkeypatch.setattr(socket, "getaddrinfo", resolver)
+    monkeypatch.setattr("quorate._http.dialer._SHARED_S", 0)
+    # Every call needs a new connection.
+    monkeypatch.setattr("quorate._http.pool._IDLE_S", 0)
+    try:
+        fails()
+        finish_lookups()
+        assert store.put(key, 1)
+
+        # A lookup that may still be quick is waited for, because the name may have moved.
+        finish_lookups()
+        monkeypatch.setattr("quorate._http.dialer._SHARED_S", 600)
+        fails()
+
+        port = None
+        finish_lookups()
+        monkeypatch.setattr("quorate._http.dialer._SHARED_S", 0)
+        fails()
+    finally:
+        responds.set()
+
+
+@one_mode
 def test_a_name_leads_past_a_silent_and_a_dead_address(connect, cluster, key, monkeypatch):
     # With a full backlog, it leaves a connect without a response.
     with socket.create_server(("127.0.0.1", 0), backlog=0) as full, socket.create_connection(full.getsockname()):

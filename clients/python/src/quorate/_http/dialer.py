@@ -19,11 +19,13 @@ _STAGGER_S = 0.25
 _SHARED_S = 0.5
 
 _Address = tuple[socket.AddressFamily, Any]
+_Known = dict[tuple[bytes, int], list[_Address]]
 Wake = Callable[[], object]
 
 
 class _Lookup:
-    def __init__(self, host: bytes, port: int) -> None:
+    def __init__(self, host: bytes, port: int, known: _Known) -> None:
+        self._known = known
         self.result: list[_Address] | str | None = None
         self.shared_until = now() + _SHARED_S
         # For event loops, whose timers stand still under a frozen clock, such as freezegun's.
@@ -40,8 +42,11 @@ class _Lookup:
         name = host if sys.is_finalizing() else host.decode()
         try:
             found = for_this_thread(socket, "getaddrinfo")(name, port, 0, socket.SOCK_STREAM)
-            self.result = [(family, address) for family, *_, address in found]
+            self.result = self._known[host, port] = [(family, address) for family, *_, address in found]
         except Exception as error:
+            # The addresses of a name that no longer exists may be given to another host.
+            if isinstance(error, socket.gaierror) and error.errno == socket.EAI_NONAME:
+                self._known.pop((host, port), None)
             self.result = str(error)
         while self.wakers:
             # Its event loop may be closed.
@@ -53,6 +58,8 @@ class Dialer:
     def __init__(self) -> None:
         # Requests share a lookup in flight, or a silent resolver would collect a thread for each.
         self._lookups: dict[tuple[bytes, int], _Lookup] = {}
+        # The addresses last found. With a slow resolver, every attempt may end before its own lookup does.
+        self._known: _Known = {}
 
     def connect(self, host: bytes, port: int, patience: float, wake: Wake | None) -> Io[socket.socket]:
         """Returns a non-blocking socket to the first address that accepts."""
@@ -88,10 +95,12 @@ class Dialer:
                 return [(family, (host.decode(), port))]
         lookup, backoff = self._lookups.get((host, port)), pauses(0.001, 0.02)
         if lookup is None or lookup.result is not None or now() >= lookup.shared_until or sys.is_finalizing():
-            lookup = self._lookups[host, port] = _Lookup(host, port)
+            lookup = self._lookups[host, port] = _Lookup(host, port, self._known)
         if wake:
             lookup.wakers.append(wake)
         while lookup.result is None:
+            if now() >= lookup.shared_until and (known := self._known.get((host, port))):
+                return known.copy()
             yield Interest(now() + next(backoff))
         if isinstance(lookup.result, str):
             raise OSError(errno.EHOSTUNREACH, lookup.result)
