@@ -277,6 +277,47 @@ def test_the_end_of_a_block_releases_only_its_own_turn(cluster, key):
 
 
 @one_mode
+def test_a_block_releases_what_a_watchdog_has_taken_again_but_not_the_watchdogs_own_block(cluster, key):
+    with Client(cluster.urls, timeout=PATIENCE) as store, ThreadPoolExecutor(1) as one, ThreadPoolExecutor(1) as two:
+        lock = store.lock(key, ttl=600)
+        for watchdogs in [[one], [one, one], [one, two]]:
+            with lock:
+                for watchdog in watchdogs:
+                    store.delete(key)
+                    watchdog.submit(lock.release).result()
+                    watchdog.submit(lock.acquire).result()
+            assert not lock.locked()
+
+        for thread, begin, end in [(two, lock.acquire, lock.release), (one, lock.__enter__, lock.__exit__)]:
+            with lock:
+                one.submit(lock.release).result()
+                thread.submit(begin).result()
+            assert lock.owned() and lock.locked()
+            thread.submit(end).result()
+
+
+@one_mode
+def test_a_block_releases_what_a_running_watchdog_task_has_taken_again(cluster, key):
+    async def watchdog(lock, taken):
+        await lock.release()
+        await lock.acquire()
+        taken.set()
+        await asyncio.Event().wait()
+
+    async def main():
+        async with asyncio.timeout(PATIENCE), AsyncClient(cluster.urls, timeout=PATIENCE) as store:
+            taken = asyncio.Event()
+            async with store.lock(key, ttl=600) as lock:
+                await store.delete(key)
+                task = asyncio.create_task(watchdog(lock, taken))
+                await taken.wait()
+            assert not await lock.locked()
+            task.cancel()
+
+    asyncio.run(main())
+
+
+@one_mode
 def test_tasks_share_a_lock_object_with_early_releases_and_timeouts(cluster, key):
     async def early(lock):
         async with lock:

@@ -99,6 +99,14 @@ class BaseHeld(Generic[H]):
     def _begin(self, hold: H, on_lost: Callable[[], None]) -> None:
         self._hold.on_lost, hold.on_lost, self._hold = lambda: None, on_lost, hold
 
+    def _note_release(self, caller: object) -> None:
+        """A caller that releases a block's acquisition, such as a watchdog, makes its next one for that block."""
+        present = self._hold
+        holder = self._line.get().get(present)
+        for block in self._blocks.get().copy():
+            if not present.stop.is_set and (block is present or block.released_by is holder):
+                block.released_by = caller
+
     def _end_block(self, present: H, caller: object) -> bool:
         """Returns whether the block has the present acquisition. After an early release, another caller may."""
         blocks = self._blocks.get()
@@ -107,7 +115,8 @@ class BaseHeld(Generic[H]):
         own = next((hold for hold in reversed(begun) if begun[hold] is caller), next(iter(begun), present))
         opener = blocks.pop(own, caller)
         holder = self._line.get().get(present)
-        return own is present or (present not in begun and (holder is caller or self._acts_for(holder, own, opener)))
+        is_for_block = holder is caller or holder is own.released_by or self._acts_for(holder, own, opener)
+        return own is present or (present not in begun and is_for_block)
 
     def _acts_for(self, holder: object, block: H, opener: object) -> bool:
         """Whether `holder` was a task that has acquired for this block, as under `asyncio.wait_for`."""

@@ -187,6 +187,7 @@ class _Held(BaseHeld[H]):
 
     def release(self) -> None:
         """What `with` does last. If no node responds, it is left to expire. In a forked child it does nothing."""
+        self._note_release(threading.current_thread())
         self._release(self._hold, self._keeper)
 
     def _acquire(self, hold: H) -> None:
@@ -242,8 +243,11 @@ class Lock(_Held[lock.LockHold], BaseLock):
     The event `lost` is set if the key is gone, or was not renewed for two thirds of `ttl`: stop working then, because
     another holder may begin after the last third. It stays set after the block, which raises nothing for it.
 
+    If somebody deletes the key, another holder may begin at once. This one notices at its next renewal: within
+    a third of `ttl`, or two thirds if no node responds.
+
     Threads that share the object take turns, and `token`, `lost` and `release` refer to the present holder. The end
-    of a block leaves another thread's turn alone.
+    of a block leaves another thread's turn alone, unless that thread has released the block's and called `acquire`.
 
     It is not reentrant: a second `acquire` by the thread that holds it raises `RuntimeError`.
     """

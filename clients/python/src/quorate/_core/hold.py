@@ -38,6 +38,8 @@ class Hold(ABC):
         self.is_lost = False
         # Why the last renewal has failed.
         self.problem = ""
+        # If it began a `with` block: the thread or task that has last released on behalf of that block.
+        self.released_by: object = None
         self._creation = Creation(session)
         self._is_acquired = False
         self._process = this_process()
