@@ -18,7 +18,7 @@ select_files() {
 
 part_shell() {
   need shellcheck
-  shellcheck .ci/run .cargo/rustc-wrapper scripts/*.sh scripts/*/*.sh contrib/debian/postinst contrib/debian/postrm contrib/*/*.sh tests/package/*.sh \
+  shellcheck .ci/run .cargo/rustc-wrapper scripts/*.sh scripts/*/*.sh contrib/debian/{preinst,postinst,postrm} contrib/*/*.sh tests/package/*.sh \
     tests/it/docs/runbook/*.sh
 }
 

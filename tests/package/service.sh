@@ -45,7 +45,7 @@ step "an upgrade from a release with a conffile, and its rollback, ask nothing a
 for file in /mnt/settings/*.env; do
   rm -rf /tmp/released
   dpkg-deb --raw-extract "$package" /tmp/released
-  rm -r /tmp/released/usr/share/quorate
+  rm -r /tmp/released/{usr/share/quorate,DEBIAN/preinst}
   install -D -m 600 "$file" /tmp/released$settings
   echo $settings >/tmp/released/DEBIAN/conffiles
   sed -i "s/^Version: .*/Version: $(basename "$file" .env)-1/" /tmp/released/DEBIAN/control
@@ -60,6 +60,30 @@ for file in /mnt/settings/*.env; do
     apt_get purge quorate
     test ! -e /etc/quorate
   done
+done
+
+step "upgrades and rollbacks keep a link to the directory of the settings"
+# 0.6.0 has no preinst, and nothing in /etc.
+dpkg-deb --raw-extract "$package" /tmp/0.6.0
+rm -rf /tmp/0.6.0/{etc,DEBIAN/{conffiles,preinst}}
+sed -i 's/^Version: .*/Version: 0.6.0-1/' /tmp/0.6.0/DEBIAN/control
+dpkg-deb -Znone --build /tmp/0.6.0 /tmp/0.6.0.deb >/dev/null
+for first in /tmp/released.deb /tmp/0.6.0.deb; do
+  apt_get install "$first"
+  mv /etc/quorate /srv/settings
+  ln -s ../srv/settings /etc/quorate
+  echo CLUSTER_TOKEN=secret >$settings
+  for next in "$package" "$first" "$package" /tmp/0.6.0.deb; do
+    apt_get install --allow-downgrades "$next" </dev/null
+    same "$(readlink /etc/quorate*) $(cat $settings)" "../srv/settings CLUSTER_TOKEN=secret"
+  done
+
+  # As if it were not mounted.
+  rm -r /srv/settings
+  apt_get install "$package"
+  same "$(readlink /etc/quorate*)" ../srv/settings
+  apt_get purge quorate
+  rm -f /etc/quorate
 done
 
 step "installation starts nothing"
