@@ -225,7 +225,9 @@ fn describe(prediction: &[u8]) -> Result<String, serde_json::Error> {
                 .to_owned(),
         ),
         write_quorum.map(|now| format!("This cluster runs with quorum {now}.")),
-        saturated.then(|| "The cluster is saturated: writes mostly wait for each other, not for their quorum.".to_owned()),
+        saturated.then(|| {
+            "These writes were recorded at saturation: they mostly waited for each other, not for their quorum.".to_owned()
+        }),
         (n_eff < ROWS_MIN).then(|| {
             format!("The figures are rough: {writes} writes count as {n_eff} independent ones. --json has the bands.")
         }),

@@ -244,7 +244,8 @@ fn shortage(window: &RowWindow) -> Option<String> {
     if rows >= ROWS_MIN {
         return None;
     }
-    let shortage = format!("{rows} writes have been recorded, and {ROWS_MIN} are needed.");
+    let writes_have = if rows == 1 { "write has" } else { "writes have" };
+    let shortage = format!("{rows} {writes_have} been recorded, and {ROWS_MIN} are needed.");
     Some(match window.since_regime_s {
         None => shortage,
         Some(since_s) => {

@@ -34,7 +34,8 @@ pub(crate) struct Outlook {
     /// The number of followers that a read asks.
     #[schema(value_type = u64)]
     r: usize,
-    /// Writes spend most of their time behind other writes, so a lower quorum would gain little.
+    /// The recorded writes spent most of their time behind other writes, so a lower quorum would gain little
+    /// under their load. That load may have ended.
     pub saturated: bool,
     /// The prediction for each quorum, from 1. Empty if there is a `message`.
     pub quorums: Vec<QuorumOutlook>,

@@ -187,6 +187,7 @@ fn a_message_says_why_nothing_is_predicted() {
     };
     assert_eq!(message(&[], &question(&[])), "0 writes have been recorded, and 200 are needed.");
     let few = rows(&SimulatedLoad { round_trip_us: (3000.0, 2000.0), ..SimulatedLoad::new(64) }, 1000, 1);
+    assert_eq!(message(&few[..1], &question(&[])), "1 write has been recorded, and 200 are needed.");
     assert_eq!(message(&few[..199], &question(&[])), "199 writes have been recorded, and 200 are needed.");
     let other = Question { follower: Some("f9".into()), ..question(&[]) };
     let names = "follower1, follower2, follower3, follower4, follower5";

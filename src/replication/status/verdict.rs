@@ -138,14 +138,16 @@ impl Census {
     /// What a write needs, and how many more failures it survives.
     fn availability(&self) -> String {
         let Census { members, up, needed, is_raft } = *self;
-        let noun = if is_raft { "members" } else { "followers" };
+        let noun = if is_raft { "member" } else { "follower" };
+        let plural = if members == 1 { "" } else { "s" };
         let are = if up == 1 { "is" } else { "are" };
         let spare = match up.checked_sub(needed) {
             None => "writes are rejected until more are back".to_owned(),
             Some(0) => "one more failure stops writes".to_owned(),
+            Some(1) => "writes continue if one more fails".to_owned(),
             Some(spare) => format!("writes continue if up to {spare} more fail"),
         };
-        format!("A write needs {needed} of {members} {noun}; {up} {are} up: {spare}.")
+        format!("A write needs {needed} of {members} {noun}{plural}; {up} {are} up: {spare}.")
     }
 
     /// The further losses that every acknowledged write survives. The nodes that are missing may be the very ones that had it.
@@ -452,6 +454,9 @@ mod tests {
             (WritesState::AtRisk, "Writes work, but 1 node is behind.")
         );
         assert!(behind.detail.contains("Any 2 more nodes"), "{behind:?}");
+        assert!(behind.detail.contains("writes continue if one more fails."), "{behind:?}");
+        let single = led(1, &[Up]).writes(Evidence::default());
+        assert!(single.detail.starts_with("A write needs 1 of 1 follower; 1 is up"), "{single:?}");
         assert_eq!(
             writes(&[Up, Up, Up, Down, Down]).verdict(),
             "Degraded. Writes work, but 2 nodes are down. A write needs 3 of 5 followers; 3 are up: one more failure stops writes. Any \
