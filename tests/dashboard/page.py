@@ -5,6 +5,8 @@ import os
 import re
 import shutil
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from selenium import webdriver
 from selenium.webdriver.common.by import By
@@ -60,6 +62,17 @@ class Page:
         self.driver.get(f"{self.url}#{self.shown}")
         self.has_token = False
         until(lambda: self.attribute("#fact-version", "data-value"), what="the page has no status")
+
+    @contextmanager
+    def lacking(self, file: str) -> Iterator[None]:
+        """Meanwhile, requests for this file of the dashboard fail."""
+        self.driver.execute_cdp_cmd("Network.enable", {})
+        self.driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": [f"*/dashboard/{file}"]})
+        try:
+            yield
+        finally:
+            self.driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": []})
+            self.driver.execute_cdp_cmd("Network.disable", {})
 
     def view(self, name: str) -> None:
         """Follows the link to a view."""
@@ -174,7 +187,7 @@ class Page:
 
     def measured_writes(self):
         """How many writes "Break a link" has measured since the fault was applied."""
-        found = re.search(r"(\d+) writes were measured", self.text("#fault-sentence"))
+        found = re.search(r"(\d+) (?:write was|writes were) measured", self.text("#fault-sentence"))
         return int(found[1]) if found else 0
 
     def attribute(self, css, name):

@@ -1,7 +1,7 @@
 // The map of the cluster: a button for each node, which isolates or repairs it, and a line for each link.
 import { isShown, latest, on } from "../core/bus.js";
 import { $, el, keepRows, say, set, svg } from "../core/dom.js";
-import { nodeClass, nodeIcon, nodeName, roleOf } from "../core/nodes.js";
+import { nodeIcon, nodeName, paint, roleOf } from "../core/nodes.js";
 import { counted, listed, percent } from "../core/numbers.js";
 import { views } from "../core/survey.js";
 import { areFaultsOff, faultsBetween, isCut, isIsolated, neighbours, repairAll, toggleIsolation } from "./faults.js";
@@ -29,7 +29,7 @@ function stateOf(node) {
 function makeNode(node) {
   const name = nodeName(node);
   const parts = [el("span", { class: "disc" }, nodeIcon(name), el("i")), el("b", {}, name), el("small")];
-  const button = el("button", { class: `map-node ${nodeClass(name)}` }, ...parts);
+  const button = paint(el("button", { class: "map-node" }, ...parts), name);
   button.onclick = () => toggleIsolation(latest.status.nodes.find((each) => nodeName(each) === name));
   return button;
 }

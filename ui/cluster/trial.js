@@ -3,7 +3,7 @@ import { atLeader, call, get } from "../core/api.js";
 import { isShown, latest, on } from "../core/bus.js";
 import { $, fillTable, say } from "../core/dom.js";
 import { keepNodes, leaderNode, nodeName } from "../core/nodes.js";
-import { median, ms, percent } from "../core/numbers.js";
+import { counted, median, ms, percent } from "../core/numbers.js";
 import { askFaults, faults } from "../core/survey.js";
 import { areFaultsOff } from "./faults.js";
 
@@ -131,10 +131,8 @@ function showTrial() {
   const [stale] = isLate(here) ? [] : here.stale;
   const benefit = stale ? `, and ${percent(1 - stale.p)} of all followers would show a write at its response` : "";
   const prediction = `Prediction: with quorum ${running}, ${cost}${benefit}. Loss is not predicted.`;
-  say(
-    $("fault-sentence"),
-    since < Infinity ? `Applied. ${measured.length} writes were measured since then.` : prediction,
-  );
+  const progress = `Applied. ${counted(measured.length, "write was", "writes were")} measured since then.`;
+  say($("fault-sentence"), since < Infinity ? progress : prediction);
   const row = (each, i) => [
     String(each.quorum),
     predictedMedian(before.quorums[i]),

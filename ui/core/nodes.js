@@ -1,4 +1,5 @@
-// Each node has one colour (Okabe–Ito) and one shape on the whole page, in the order in which the nodes were first seen.
+// Each node has one colour (Okabe–Ito) and one shape. They follow from the list of nodes alone, and not
+// from the order of events, so they are the same at every load.
 import { latest, on } from "./bus.js";
 import { $, el, keepRows, set, svg } from "./dom.js";
 
@@ -17,6 +18,9 @@ const SHAPES = [
   "M-2-6H2V-2H6V2H2V6H-2V2H-6V-2H-2Z",
   "M-6-4 0-6.5 6-4 4 6H-4Z",
 ];
+/** Grey, for a node that an event names before any status does. */
+const UNLISTED_SLOT = 6;
+/** @type {Map<string, number>} By name and by address: a node's id is unknown until it has responded. */
 const slots = new Map();
 
 /** @type {(node: ClusterNode) => string} */
@@ -46,33 +50,46 @@ export const followerNodes = () => latest.status.nodes.filter(({ role }) => role
  */
 export const positionOf = (node) => node.acked_version ?? node.match_index;
 
-// A node's id is unknown until it has responded, so its slot goes by its address. An event may name it before any status.
-on("status", ({ nodes }) => {
+/**
+ * The nodes by slot. "follower3" takes slot 3, and so keeps it in a shorter list, such as that of a follower
+ * without a leader. The other nodes fill the gaps.
+ * @type {(nodes: ClusterNode[]) => Map<number, ClusterNode>}
+ */
+function assignSlots(nodes) {
+  const owners = new Map();
+  const others = [];
   for (const node of nodes) {
-    const slot = slots.get(node.url) ?? slotOf(nodeName(node));
-    slots.set(node.url, slot).set(nodeName(node), slot);
+    const number = Number(node.node_id?.match(/\d+$/)?.[0]);
+    if (number < SHAPES.length && !owners.has(number)) owners.set(number, node);
+    else others.push(node);
   }
+
+  for (let slot = 0; others.length; slot++) {
+    if (!owners.has(slot)) owners.set(slot, others.shift());
+  }
+  return owners;
+}
+
+on("status", ({ nodes }) => {
+  for (const [slot, node] of assignSlots(nodes)) slots.set(node.url, slot).set(nodeName(node), slot);
+  for (const element of document.querySelectorAll("[data-node]")) paint(element, element.dataset.node);
 });
 
-/** @type {(name: string) => number} */
-function slotOf(name) {
-  if (!slots.has(name)) {
-    const taken = new Set(slots.values());
-    let free = 0;
-    while (taken.has(free)) free++;
-    slots.set(name, free);
-  }
-  return slots.get(name);
-}
+/**
+ * Gives an element the colour of a node, and a path its shape too. Each status renews both.
+ * @type {<E extends Element>(element: E, name: string) => E}
+ */
+export function paint(element, name) {
+  const slot = slots.get(name) ?? UNLISTED_SLOT;
+  for (const colour of SHAPES.keys()) element.classList.toggle(`node-${colour}`, colour === slot % 8);
 
-/** @type {(name: string) => string} */
-export const nodeClass = (name) => `node-${slotOf(name) % 8}`;
+  // A ninth node shares a colour, not colour and shape.
+  const shape = SHAPES[(slot + Math.floor(slot / 8)) % 8];
+  return set(element, { "data-node": name, d: element.matches("path") && shape });
+}
 
 /** @type {(name: string) => SVGElement} */
-export function nodeMark(name) {
-  const slot = slotOf(name); // a ninth node shares a colour, not colour and shape
-  return svg("path", { class: `mark ${nodeClass(name)}`, d: SHAPES[(slot + Math.floor(slot / 8)) % 8] });
-}
+export const nodeMark = (name) => paint(svg("path", { class: "mark" }), name);
 
 /** @type {(name: string) => SVGElement} */
 export const nodeIcon = (name) => svg("svg", { viewBox: "-8 -8 16 16", "aria-hidden": "true" }, nodeMark(name));

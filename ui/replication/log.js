@@ -1,7 +1,7 @@
 // The end of the log. A node holds every entry up to one, so a bar for each node is exact.
 import { latest, on } from "../core/bus.js";
 import { $, fillTable, keepRows, say, set, svg } from "../core/dom.js";
-import { keepNodes, nodeClass, nodeName, positionOf } from "../core/nodes.js";
+import { keepNodes, nodeName, paint, positionOf } from "../core/nodes.js";
 import { clamp, count } from "../core/numbers.js";
 
 const SHOWN = 64;
@@ -18,7 +18,8 @@ on("status", (status) => {
   keepNodes("log", status.nodes, (row, node) => {
     const [, holds, line] = row.cells[1].firstChild.children;
     const own = held(node);
-    set(holds, { x2: at(own), pathLength: cells(own), class: `cells ${nodeClass(nodeName(node))}`, "data-value": own });
+    set(holds, { x2: at(own), pathLength: cells(own), class: "cells", "data-value": own });
+    paint(holds, nodeName(node));
     set(line, { x1: at(stable), x2: at(stable) });
   });
   // Above the nodes, each epoch or term has a colour of its own.

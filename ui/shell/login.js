@@ -1,5 +1,5 @@
 // The entry of a node that has an AUTH_FILE: asks for a token, and starts the page once the node accepts one.
-import { $, el, say } from "../core/dom.js";
+import { $, say } from "../core/dom.js";
 import { currentToken, replaceToken } from "../core/token.js";
 
 /**
@@ -22,6 +22,4 @@ say($("who-name"), `${who.name} (${who.role}${who.prefixes.length ? `: ${who.pre
 $("who").hidden = false;
 // The token is only in memory, and so is all that was read with it.
 $("log-out").onclick = () => location.reload();
-// The server has left the headline empty.
-$("verdict").append(el("strong"), el("span"));
 await import("../page.js");

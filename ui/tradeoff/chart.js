@@ -2,7 +2,7 @@
 // the axes and scales, and marks.js draws. The cursor is a slider for arrow keys and screen readers. A chart has its size
 // before it has data.
 import { $, el, fillTable, onArrows, say, set } from "../core/dom.js";
-import { count } from "../core/numbers.js";
+import { count, counted } from "../core/numbers.js";
 import { colour, font, px } from "./marks.js";
 
 /**
@@ -111,7 +111,8 @@ export function chart(id, { axes, scales, height, before, draw, cursor, move, ju
     set(holder, { "aria-valuetext": big ? `${number[0]} ${sentence}` : sentence });
     const age = Math.round((Date.now() - receivedAt) / 1000);
     const when = age < 4 ? "just now" : `${count(age)} s ago`;
-    say(sample, `${count(source.n_eff)} independent writes in ${count(source.window_s)} s, ${when}.`, source.n_eff);
+    const writes = counted(source.n_eff, "independent write");
+    say(sample, `${writes} in ${count(source.window_s)} s, evaluated ${when}.`, source.n_eff);
     fillTable(figures, ...table());
     plot.setData(data());
   };

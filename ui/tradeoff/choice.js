@@ -4,7 +4,7 @@ import { latest, on } from "../core/bus.js";
 import { clamp, listed, ms, nearest, percent } from "../core/numbers.js";
 import { cell, chart, fromZero, shares } from "./chart.js";
 import { area, at, box, circle, estimate, label, labelAll, line, px } from "./marks.js";
-import { isReached, pick, picked, quorums, quorumsOf, READS_MIN } from "./prediction.js";
+import { ifAvailable, isReached, lacksFollowers, pick, picked, quorums, quorumsOf, READS_MIN } from "./prediction.js";
 
 /** @typedef {import("./prediction.js").Quorum} Quorum */
 /** @typedef {{quorum: number, p99_ms: ?{value: number}, stale: ?{p: number}, is_fast: boolean, is_fresh: boolean}} Candidate */
@@ -47,8 +47,9 @@ async function ask(advice) {
   if (!curves.json.quorums?.length) return;
   if (detail?.target.t_ms !== t_ms) wider.clear();
   wider.set(lastR, wide.json.quorums ?? []);
-  detail = { ...curves.json, grid, target, advice, receivedAt: Date.now() };
-  detail.quorums = quorumsOf(curves.json);
+  const candidates = advice.candidates.filter((each) => !lacksFollowers(each));
+  detail = { ...curves.json, grid, target, advice: { ...advice, candidates }, receivedAt: Date.now() };
+  detail.quorums = quorumsOf(curves.json).map(ifAvailable);
   // Their figures count reads at failed followers as stale.
   if (detail.quorums[0].absent) wider.clear();
   show();
@@ -101,6 +102,7 @@ const showFading = chart("stale", {
   },
   text() {
     const t = detail.grid[cursorAt];
+    if (shown().isUnavailable) return `Too few followers are up for quorum ${shown().quorum}.`;
     if (!isReached(shown())) return `With quorum ${shown().quorum}, every write would time out.`;
     const when = t ? `${ms(t)} after` : "at the instant of";
     const reads = dots().map(({ probes }) => probes);

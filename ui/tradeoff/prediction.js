@@ -1,5 +1,6 @@
 // The prediction that the charts show, emitted as `prediction`, and the quorum that is picked in it.
 import { emit, latest, on, pickedQuorum } from "../core/bus.js";
+import { followerNodes } from "../core/nodes.js";
 import { clamp } from "../core/numbers.js";
 
 /** @typedef {{quorum: number, stale: Array<Record<string, number>>} & Record<string, any>} Quorum */
@@ -42,6 +43,23 @@ function atConnectedFollowers(each, index, all) {
 export const quorumsOf = ({ quorums: all, mode, n }) =>
   all.map(atConnectedFollowers).filter(({ quorum }) => quorum >= smallestQuorum(mode, n));
 
+/**
+ * Whether too many followers are down for a quorum. Only a leader's status tells.
+ * @type {(each: {quorum: number}) => boolean}
+ */
+export const lacksFollowers = ({ quorum }) =>
+  latest.status?.role === "leader" && quorum > followerNodes().filter(({ state }) => state !== "down").length;
+
+/**
+ * Drops the figures of a quorum that lacks followers. `/predict` has them for as long as its writes are from
+ * before the failure, which on an idle cluster is for ever.
+ * @type {(each: Quorum) => Quorum}
+ */
+export function ifAvailable(each) {
+  if (!lacksFollowers(each)) return each;
+  return { quorum: each.quorum, not_in_time: each.not_in_time, stale: [], isUnavailable: true };
+}
+
 /** @type {() => Quorum[]} */
 export const quorums = () => latest.prediction?.predict?.quorums ?? [];
 
@@ -74,7 +92,8 @@ function outage() {
 function publish() {
   const age = Date.now() - receivedAt;
   const shortage = outage() || (age > UNNOTICED_MS && latest.predict?.message) || "";
-  const predict = shortage && age > KEPT_MS ? null : last;
+  const kept = shortage && age > KEPT_MS ? null : last;
+  const predict = kept && { ...kept, quorums: kept.quorums.map(ifAvailable) };
   emit("prediction", { predict, receivedAt, shortage, isOutage: outage() !== "" });
 }
 

@@ -3,18 +3,22 @@ import { atLeader, call } from "../core/api.js";
 import { latest, on } from "../core/bus.js";
 import { $, el, keepRows, say, set } from "../core/dom.js";
 import { followerNodes } from "../core/nodes.js";
-import { counted, ms, percent } from "../core/numbers.js";
+import { counted, listed, ms, percent } from "../core/numbers.js";
 import { notify } from "../shell/notice.js";
 import { cell, chart, fromZero, shares } from "./chart.js";
 import { box, circle, estimate, labelAll, line, px, square } from "./marks.js";
 import { isReached, pick, picked, quorums, READS_MIN, smallestQuorum } from "./prediction.js";
 
 const QUANTILES = ["p50_ms", "p95_ms", "p99_ms"];
-const SATURATED = "The cluster is saturated: writes mostly wait for each other, not for their quorum.";
+/** In the past tense, because the recorded writes outlast their load. */
+const SATURATED = "These writes were recorded at saturation: they mostly waited for each other, not for their quorum.";
+const UNAVAILABLE = "Too few followers are up for this quorum.";
 const extras = $("extras");
 
 /** @type {(each: import("./prediction.js").Quorum) => string} */
 const styleOf = (each) => (each === picked() ? "accent" : "soft");
+/** @type {() => import("./prediction.js").Quorum[]} */
+const available = () => quorums().filter((each) => !each.isUnavailable);
 /** @type {() => number[]} */
 const numbers = () => quorums().map((each) => each.quorum);
 /** @type {(y: (each: import("./prediction.js").Quorum) => ?number) => import("./marks.js").Point[]} */
@@ -23,7 +27,8 @@ const series = (y) => quorums().map((each) => [each.quorum, y(each)]);
  * The median at a client with durability=disk, if the followers' disks reach this quorum.
  * @type {(each: import("./prediction.js").Quorum) => ?(import("./marks.js").Band & {isEstimate: boolean})}
  */
-function onDisk({ quorum }) {
+function onDisk({ quorum, isUnavailable }) {
+  if (isUnavailable) return null;
   const { client_p50_ms, source } = latest.prediction?.predict?.disk?.find((each) => each.quorum === quorum) ?? {};
   return client_p50_ms && { ...client_p50_ms, isEstimate: source !== "measured" };
 }
@@ -112,6 +117,7 @@ const showCosts = byQuorum("cost", {
   },
   big: () => cell(picked().p50_ms?.value, ms),
   text() {
+    if (picked().isUnavailable) return UNAVAILABLE;
     const { p99_ms, client_p50_ms, not_in_time, measured } = picked();
     if (not_in_time.value > 0.5) return `${percent(not_in_time.value)} of writes would time out.`;
     const disk = extras.disk.checked && onDisk(picked());
@@ -135,7 +141,7 @@ const showCosts = byQuorum("cost", {
       onDisk(each) ? band(onDisk(each), onDisk(each).isEstimate ? ", estimated" : "") : "–",
     ];
     const heads = ["Quorum", "p50 at the leader", "p95", "p99", "p50 measured", "p99 measured", "p50 ideal"];
-    return [[...heads, "p50 at a client", "p50 on disk, at a client"], () => quorums().map(row)];
+    return [[...heads, "p50 at a client", "p50 on disk, at a client"], () => available().map(row)];
   },
 });
 
@@ -164,6 +170,7 @@ const showFreshness = byQuorum("fresh", {
   },
   big: () => (isReached(picked()) ? [percent(1 - picked().stale[0].p), picked().stale[0].p] : ["–"]),
   text() {
+    if (picked().isUnavailable) return UNAVAILABLE;
     if (!isReached(picked())) return "Every write would time out.";
     const sentence = "of reads at connected followers see it at the response.";
     if (!extras.reads.checked) return sentence;
@@ -181,16 +188,16 @@ const showFreshness = byQuorum("fresh", {
       cell(reads?.expected, percent),
     ];
     const heads = ["Quorum", "Stale at the response", "95 % band", "Stale, measured", "Predicted for those reads"];
-    return [heads, () => quorums().map((each) => row(each, readsOf(each)))];
+    return [heads, () => available().map((each) => row(each, readsOf(each)))];
   },
 });
 
 const showSafety = byQuorum("losses", {
   range: () => [0, (numbers().at(-1) ?? 1) + 0.3],
   axis: { grid: { show: false }, incrs: [1, 2, 5, 10], space: 20, values: texts },
-  data: () => [numbers(), quorums().map((each) => each.losses_survived)],
+  data: () => [numbers(), quorums().map((each) => each.losses_survived ?? 0)],
   draw(plot) {
-    for (const each of quorums()) {
+    for (const each of available()) {
       const style = each === picked() ? "accent" : "faint";
       for (let node = 1; node <= each.losses_survived; node++) {
         box(plot, [each.quorum - 0.26, node - 0.92], [each.quorum + 0.26, node - 0.08], style);
@@ -199,6 +206,7 @@ const showSafety = byQuorum("losses", {
   },
   big: () => cell(picked().losses_survived),
   text() {
+    if (picked().isUnavailable) return UNAVAILABLE;
     const { quorum, losses_survived } = picked();
     const promise = `${losses_survived === 1 ? "node" : "nodes"} in total may fail without losing an acknowledged write.`;
     // Counted as in the headline: a missing node may be one that had the write.
@@ -210,7 +218,7 @@ const showSafety = byQuorum("losses", {
   },
   table() {
     const row = (each) => [String(each.quorum), cell(each.losses_survived), cell(each.copies_at_answer)];
-    return [["Quorum", "Failures survived", "Copies at the response"], () => quorums().map(row)];
+    return [["Quorum", "Failures survived", "Copies at the response"], () => available().map(row)];
   },
 });
 
@@ -230,25 +238,39 @@ function showPicker() {
   $("pick").disabled = !picked();
   const majority = `The leader and ${counted(smallest, "follower")} are a majority: ${smallest + 1} of ${followers + 1} members.`;
   const floor = status.mode === "raft" && followers > 0 ? ` ${majority}` : "";
-  say($("pick-note"), `of ${followers} followers.${floor}${running ? ` The cluster runs with ${running}.` : ""}`);
+  const setting = running ? ` The cluster runs with ${running}.` : "";
+  say($("pick-note"), `of ${counted(followers, "follower")}.${floor}${setting}`);
   say($("adopt"), `Switch the cluster to ${chosen}`).classList.toggle("invisible", chosen === running);
+}
+
+/**
+ * Why the charts leave quorums out, if they do.
+ * @type {() => string}
+ */
+function describeGaps() {
+  const gaps = quorums().filter((each) => each.isUnavailable);
+  if (!gaps.length) return "";
+
+  const names = listed(gaps.map((each) => String(each.quorum)));
+  const age = gaps[0].not_in_time.value < 0.5 ? " Most recorded writes are from before the failure." : "";
+  return `Too few followers are up for ${gaps.length === 1 ? "quorum" : "quorums"} ${names}.${age}`;
 }
 
 /** @type {() => void} */
 function show() {
   if (!latest.prediction || !latest.status) return;
   const { predict, receivedAt, shortage, isOutage } = latest.prediction;
-  const saturation = predict?.saturated ? SATURATED : "";
+  const caveat = describeGaps() || (predict?.saturated ? SATURATED : "");
   const reason = shortage.replace(/\.?$/, ".");
   set($("curves"), { class: !predict ? "empty" : shortage ? "old" : null });
   say($("too-few"), isOutage || !predict ? reason : "");
   $("load-offer").hidden = isOutage;
-  say($("caveat"), predict && shortage ? `These charts are out of date. ${reason}` : saturation);
+  say($("caveat"), predict && shortage ? `These charts are out of date. ${reason}` : caveat);
   $("disk-legend").hidden = !quorums().some(onDisk);
   showPicker();
   for (const showChart of [showCosts, showFreshness, showSafety]) showChart(predict, receivedAt);
   const { bands, held } = predict?.calibration?.coverage ?? {};
-  say($("calibration"), bands > 9 ? `${held} of the last ${bands} measurements were inside their band.` : "", held);
+  say($("calibration"), bands > 9 ? `Measurements inside their band: ${held} of the last ${bands}.` : "", held);
 }
 
 on("prediction", show);

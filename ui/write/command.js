@@ -53,7 +53,8 @@ function describe(op, { status, json }) {
   if (status === 0 && op !== "read") return `${json.message} Read the key to find out.`;
   if (status !== 200 || !json.node_id) return json.message;
   if (op === "read") return `${json.node_id} returned version ${count(json.version)} of this key.`;
-  const after = json.latency_ms === undefined ? "." : ` after ${ms(json.latency_ms)}. They acknowledged in this order:`;
+  const order = json.acks > 1 ? " They acknowledged in this order:" : "";
+  const after = json.latency_ms === undefined ? "." : ` after ${ms(json.latency_ms)}.${order}`;
   return `Version ${count(json.version)} is on the leader and on ${counted(json.acks, "follower")}${after}`;
 }
 

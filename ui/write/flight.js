@@ -53,10 +53,11 @@ function load(flight, reason) {
   shown.add(flight);
   waterfall.closest("figure").hidden = false;
   const which = `version ${count(flight.version)}, key ${flight.key}`;
-  const sample = `A sample, ${flight.sampled} writes${reason ? ` (${reason})` : ""}`;
+  const kind = flight.sampled === "1 of 1" ? "A recorded write" : `A sample, ${flight.sampled} writes`;
+  const sample = `${kind}${reason ? ` (${reason})` : ""}`;
   source = `${flight === own ? "Your write" : sample}: ${which}`;
   showSource();
-  say($("clock"), `${count(plan.slower)} times slower`, plan.slower);
+  say($("clock"), plan.slower === 1 ? "real time" : `${count(plan.slower)} times slower`, plan.slower);
   layOut(plan);
   drawMarker(plan, markedQuorum());
   draw();

@@ -1,5 +1,5 @@
 // What follows from the times of one recorded write. All times are microseconds since it arrived at the leader.
-import { clamp, ms } from "../core/numbers.js";
+import { clamp, counted, ms } from "../core/numbers.js";
 
 /**
  * A `flight` event: a row of `/predict/rows`.
@@ -73,8 +73,8 @@ export const copiesAt = ({ acks }, instant) => 1 + acks.filter((ack) => ack <= i
 export function describe(plan, quorum) {
   const own = plan.flight.quorum;
   const [response, real] = [responseAt(plan, quorum), responseAt(plan, own)];
-  const followers = `of ${plan.acks.length} followers`;
-  const after = `after ${ms(response / 1000)}, with at least ${copiesAt(plan, response)} copies`;
+  const followers = `of ${counted(plan.acks.length, "follower")}`;
+  const after = `after ${ms(response / 1000)}, with at least ${counted(copiesAt(plan, response), "copy", "copies")}`;
   const fact = `This write waited for ${own} ${followers}`;
   if (quorum === own && response === Infinity) return `${fact} and timed out: its outcome is unknown.`;
   if (quorum === own) return `${fact}: the leader responded ${after}.`;

@@ -1,7 +1,7 @@
 // Draws a recorded write: the stage shows where it is, the waterfall when. Both are in the page, each with a <template>
 // for a row; a lane or an axis is 100 % wide, whatever its size.
 import { $, fillTable, keepRows, say, set, svg } from "../core/dom.js";
-import { leaderNode, nodeClass, nodeMark } from "../core/nodes.js";
+import { leaderNode, nodeMark, paint } from "../core/nodes.js";
 import { clamp, ms } from "../core/numbers.js";
 import { copiesAt, describe, responseAt, roundDown } from "./plan.js";
 
@@ -25,7 +25,7 @@ export function layOut({ journeys, end }) {
   for (const rows of [lanes, bars]) {
     const template = rows.parentElement.nextElementSibling;
     const make = ({ node_id }) => {
-      const row = set(template.content.querySelector("g").cloneNode(true), { class: nodeClass(node_id) });
+      const row = paint(template.content.querySelector("g").cloneNode(true), node_id);
       row.querySelector(".end").append(nodeMark(node_id));
       return row;
     };
@@ -114,7 +114,7 @@ export function drawFrame(plan, quorum, now) {
     show(ack, now >= applied && now < ack_us, { cx: part(1 - progress(applied, ack_us)) });
     set(end.querySelector("path"), { class: `mark ${now < first ? "empty" : now < last ? "maybe" : ""}` });
   }
-  if (leaderNode()) set(stage.querySelector(".leader"), { class: `leader mark ${nodeClass(leaderNode().url)}` });
+  if (leaderNode()) paint(stage.querySelector(".leader"), leaderNode().url).classList.add("mark");
   const toLeader = now < 0 ? progress(-plan.lead, 0) : 1 - progress(response, response + plan.lead);
   const x = part(now / plan.end);
   show(stage.querySelector(".message"), now < 0 || now >= response, { cx: 30 * toLeader - 92 });

@@ -23,10 +23,9 @@ use crate::replication::status::ClusterView;
 
 /// The page, with the places that the server fills in.
 const PAGE: &str = include_str!("../../../ui/index.html");
-/// The place of the verdict.
-const VERDICT: &str = r#"<p id="verdict"></p>"#;
-/// The element that takes the colour of the verdict.
-const STATE: &str = r#"id="headline""#;
+/// The place of the verdict at the time of the request. The headline is left to the scripts: if one of them
+/// fails to load, nothing would ever correct it.
+const EXPLANATION: &str = r#"<p id="explanation"></p>"#;
 /// The place of what to do.
 const ADVICE: &str = r#"<span id="remedy"></span>"#;
 /// The place of the nodes.
@@ -109,12 +108,11 @@ pub(crate) async fn page(State(api): State<Arc<Api>>) -> Response {
         );
     }
     let status = api.informed_status().await;
-    let Writes { state, headline, detail, advice } = api.writes(&status);
-    let verdict = html! { p #verdict { strong { (headline) } span { (detail) } } }.into_string();
+    let Writes { headline, detail, advice, .. } = api.writes(&status);
+    let verdict = html! { p #explanation { "When it was loaded: " (headline) " " (detail) } }.into_string();
     let advice = html! { span #remedy { (advice.unwrap_or_default()) } }.into_string();
-    // As a JSON string, the state has its quotes.
-    let state = format!("{STATE} data-state={}", serde_json::json!(state));
-    let page = PAGE.replacen(STATE, &state, 1).replacen(VERDICT, &verdict, 1).replacen(ADVICE, &advice, 1);
+
+    let page = PAGE.replacen(EXPLANATION, &verdict, 1).replacen(ADVICE, &advice, 1);
     let page = page.replacen(NODES, &nodes(&status).into_string(), 1);
     file("text/html; charset=utf-8", Body::from(page))
 }
@@ -197,7 +195,7 @@ mod tests {
 
     #[test]
     fn the_page_has_its_places_and_all_its_files() {
-        assert!([STATE, VERDICT, ADVICE, NODES].iter().all(|place| PAGE.matches(place).count() == 1));
+        assert!([EXPLANATION, ADVICE, NODES].iter().all(|place| PAGE.matches(place).count() == 1));
         assert!(!PAGE.contains("=\"/"), "an absolute path fails below a proxy's prefix");
         assert!(PAGE.contains("\"dashboard/"));
         for part in PAGE.split("\"dashboard/").skip(1) {

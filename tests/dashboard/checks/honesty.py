@@ -61,6 +61,37 @@ def a_missing_figure_is_a_gap(page: Page, cluster: Cluster) -> None:
         assert "ML" + "M" + "L" * (wanted - 4) in lines and not any("LL" in line for line in lines), lines
 
 
+@check("tradeoff", "quorum", "raft")
+def a_quorum_that_lacks_followers_is_not_plotted_until_they_are_back(page: Page, cluster: Cluster) -> None:
+    """An idle cluster keeps the prediction of its last load, from before the failure."""
+    prediction = {**prediction_of(page), "saturated": True}
+    healthy = until(cluster.leader, what="there is no leader").get("/api/status")
+    healthy["nodes"] = [{**node, "state": "up"} for node in healthy["nodes"]]
+    failed = [node for node in healthy["nodes"] if node["role"] == "follower"][:2]
+    nodes = [{**node, "state": "down"} if node in failed else node for node in healthy["nodes"]]
+    degraded = {**healthy, "nodes": nodes}
+    offered = [2, 3, 4] if cluster.is_raft else [1, 2, 3, 4, 5]
+
+    def plots(status: dict, quorums: list[int]) -> bool:
+        feed(page, "status", status)
+        feed(page, "predict", prediction)
+        rings = [circles(page, chart)[0] for chart in ("cost", "fresh")]
+        largest = [[int(row[0]) for row in page.values(f"#{chart}-table")][-1:] for chart in ("losses", "plane")]
+        return rings == [len(quorums)] * 2 and largest == [quorums[-1:]] * 2
+
+    with prepared(page, STAGE, RECORDER):
+        page.unfold()
+        until(lambda: plots(healthy, offered), PREDICTION_S, "a quorum is missing")
+        page.click(f"#pick input[value='{offered[-1]}'] + span")
+
+        until(lambda: plots(degraded, offered[:-2]), PREDICTION_S, "they are still plotted")
+        gaps = f"Too few followers are up for quorums {offered[-2]} and {offered[-1]}."
+        assert page.text("#caveat") == f"{gaps} Most recorded writes are from before the failure."
+        assert page.text("#curves").count("–Too few followers are up") == 3, page.text("#curves")
+
+        until(lambda: plots(healthy, offered), PREDICTION_S, "they do not return")
+
+
 @check("tradeoff", "quorum")
 def a_share_measured_by_few_reads_is_no_dot(page: Page, cluster: Cluster) -> None:
     prediction = prediction_of(page)
@@ -111,7 +142,7 @@ def every_chart_says_how_many_writes_of_which_time(page: Page, cluster: Cluster)
     until(lambda: page.attribute("#choice .sample", "data-value"), PREDICTION_S, "there are no charts")
     for panel in ("quorums", "choice"):
         words = page.text(f"#{panel} .sample")
-        assert re.fullmatch(r"[\d,]+ independent writes in [\d,]+ s, (just now|\d+ s ago)\.", words), words
+        assert re.fullmatch(r"[\d,]+ independent writes in [\d,]+ s, evaluated (just now|\d+ s ago)\.", words), words
         assert float(page.attribute(f"#{panel} .sample", "data-value")) > 0
 
 
@@ -142,7 +173,7 @@ def axis_labels_are_whole_and_a_clients_figures_are_told_apart(page: Page, clust
             feed(page, "predict", {**prediction, "saturated": is_saturated})
             until(lambda top=top: f"{top} ms" in drawn(page, "cost")["texts"], what=f"there is no label {top} ms")
             assert drawn(page, "cost")["clipped"] == [] and drawn(page, "cost")["squares"] == 5, drawn(page, "cost")
-            assert ("saturated" in page.text("#caveat")) == is_saturated
+            assert ("were recorded at saturation" in page.text("#caveat")) == is_saturated
         sentence = page.text("#cost figcaption")
         assert "10,000\xa0msis predicted at the leader" in sentence and "client: 10,500" in sentence, sentence
         for each in prediction["quorums"]:

@@ -37,6 +37,11 @@ def over_tls_a_login_shows_the_keys_of_its_token_until_that_is_revoked(_: Page, 
             assert "hidden/later" not in page.driver.page_source and "hidden/key" not in page.driver.page_source
             thrown = [error for error in page.errors() if "Uncaught" in error]
             assert not thrown, thrown
+            for script in ("shell/login.js", "keys/lock.js"):
+                with page.lacking(script):
+                    page.driver.get("about:blank")
+                    page.driver.get(f"{secured.urls[1]}/#token={token}")
+                    until(lambda: "not live" in page.find("#verdict").text, what=f"no warning without {script}")
             page.driver.get("about:blank")
             page.driver.get(f"{secured.urls[1]}/#token={token}")
             until(lambda: page.text("#who-name") == "app (write: app/)", what="a link does not log in")

@@ -1,12 +1,14 @@
 """The page as a whole: links, accessibility, proxies and other sites."""
 
 import importlib.util
+import re
 from pathlib import Path
 
 import rebinding
 from cluster import Cluster
 from page import Page, until
 from proxy import PREFIX, PrefixProxy
+from stage import STAGE, complete_rows, feed, prediction_of, prepared
 from suite import VIEWS, await_curves, check, follower_of
 
 
@@ -24,6 +26,66 @@ def views_are_linkable_and_name_the_serving_node_and_the_mode(page: Page, cluste
     until(lambda: page.js(shown) == ["view-keys"], what="Back does not return")
     page.js("location.hash = 'unknown'")
     until(lambda: page.js(shown) == ["view-tradeoff"], what="an unknown view is not the first")
+
+
+@check("cluster", "quorum")
+def without_one_of_its_scripts_the_page_says_that_it_is_not_live(page: Page, cluster: Cluster) -> None:
+    for script in ("keys/lock.js", "uplot.iife.min.js"):
+        with page.lacking(script):
+            page.driver.refresh()
+            assert page.find("#verdict strong").text == "This page is not live." and page.state() is None
+            assert page.find("#explanation").text.startswith("When it was loaded: Writes work")
+            assert len(page.values("#nodes-table")) == len(cluster.nodes)
+    assert any("uPlot is not defined" in error for error in page.errors())
+
+    page.load()
+    until(lambda: page.state() == "working", what="a reload does not help")
+    assert not re.search("not live|was loaded", page.text("#headline"))
+
+
+@check("cluster", "quorum", "raft")
+def a_nodes_colour_and_shape_do_not_depend_on_what_the_page_hears_first(page: Page, cluster: Cluster) -> None:
+    status = until(cluster.leader, what="there is no leader").get("/api/status")
+    write = until(lambda: complete_rows(page), what="no write was recorded")[-1]
+
+    def marks(nodes: list[dict]) -> dict[str, list[str]]:
+        """Feeds a status, and reads each node's colour and shape before another one can come."""
+        script = """
+            window.feed("status", arguments[0]);
+            const look = (path) => [getComputedStyle(path).stroke, path.getAttribute("d")];
+            const labels = [...document.querySelectorAll("#nodes .node")];
+            return Object.fromEntries(labels.map((label) => [label.textContent, look(label.querySelector("path"))]));
+            """
+        return page.js(script, {**status, "nodes": nodes})
+
+    numbered = status["nodes"]
+    named = [{**node, "node_id": "abcdef"[nth], "url": f"{node['url']}/"} for nth, node in enumerate(numbered)]
+    for nodes in (numbered, named):
+        with prepared(page, STAGE):
+            wanted = marks(nodes)
+            assert len({colour for colour, _ in wanted.values()}) == len(nodes), wanted
+
+            page.open(cluster.nodes[-1].url + "/")
+            feed(page, "flight", {**write, "sampled": "1 of 1"})
+            early = marks([nodes[0], nodes[-1]])
+            assert marks(nodes) == wanted
+            assert nodes is named or early.items() <= wanted.items(), early
+
+
+@check("write", "quorum")
+def one_of_anything_is_singular(page: Page, cluster: Cluster) -> None:
+    prediction = prediction_of(page)
+    write = until(lambda: complete_rows(page), what="no write was recorded")[-1]
+    with prepared(page, STAGE):
+        feed(page, "predict", {**prediction, "n": 1, "n_eff": 1, "quorums": prediction["quorums"][:1]})
+        feed(page, "flight", {**write, "quorum": 1, "followers": write["followers"][:1], "sampled": "1 of 1"})
+        for css, wanted in (
+            ("#pick-note", "of 1 follower."),
+            ("#quorums .sample", "1 independent write in"),
+            ("#flight-sentence", "1 of 1 follower:"),
+            ("#flight-source", "A recorded write:"),
+        ):
+            assert wanted in page.text(css), page.text(css)
 
 
 @check("tradeoff", "quorum", "raft")

@@ -26,7 +26,8 @@ def the_marker_moves_by_keyboard_to_exact_acknowledgements(page: Page, cluster: 
         assert marker.get_attribute("aria-valuetext") == page.text("#flight-sentence")
         marker.send_keys(Keys.ARROW_RIGHT)
     words = page.text("#flight-source")
-    assert "times slower" in page.text("#clock") and re.match(r"A sample, 1 of [\d,]+ writes", words), words
+    assert "times slower" in page.text("#clock")
+    assert re.match(r"A recorded write|A sample, 1 of (?!1 )[\d,]+ writes", words), words
 
 
 @check("write", "quorum")
