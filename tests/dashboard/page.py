@@ -61,7 +61,10 @@ class Page:
         self.driver.get("about:blank")
         self.driver.get(f"{self.url}#{self.shown}")
         self.has_token = False
-        until(lambda: self.attribute("#fact-version", "data-value"), what="the page has no status")
+        try:
+            until(lambda: self.attribute("#fact-version", "data-value"), what="the page has no status")
+        except AssertionError as error:
+            raise AssertionError(f"{error}: {self.text('#verdict strong')} {self.errors()[-3:]}") from None
 
     @contextmanager
     def lacking(self, file: str) -> Iterator[None]:

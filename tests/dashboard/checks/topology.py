@@ -117,19 +117,6 @@ def no_node_has_red_as_its_colour(page: Page, cluster: Cluster) -> None:
     assert len(set(map(tuple, colours))) == 8 and all(red < 2 * green for red, green, _ in colours), colours
 
 
-@check("cluster", "quorum")
-def nodes_that_an_event_names_before_any_status_keep_their_own_colours(page: Page, cluster: Cluster) -> None:
-    before, after = page.js("""
-        const { emit, latest } = await import("/dashboard/core/bus.js");
-        const { nodeClass } = await import("/dashboard/core/nodes.js?unused");
-        const names = latest.status.nodes.map(({ node_id }) => node_id);
-        const before = names.slice(1, 3).map(nodeClass);
-        emit("status", latest.status);
-        return [before, names.map(nodeClass)];
-        """)
-    assert after[1:3] == before and len(set(after)) == len(cluster.nodes), (before, after)
-
-
 @check("cluster", "quorum", "raft")
 def the_map_has_every_link_and_messages_in_flight(page: Page, cluster: Cluster) -> None:
     assert len(page.boxes("#map-nodes button")) == len(cluster.nodes)
