@@ -11,9 +11,10 @@
 #   scripts/compare_peers.sh compare --peers quorate,bare    not Valkey, so nothing is installed
 #   scripts/measure.sh compare --help                builds the measuring program, and lists all its options
 #
-# Installs the systems that are to be measured and are missing: Valkey with micromamba into the target directory, etcd and
-# Redis with apt-get (Debian), without letting their services start. They stay installed. VALKEY_BIN and ETCD_BIN name other
-# servers. Builds, measures on loopback alone, prints tables, and leaves no process behind. docs/bench.md has the method.
+# Installs the systems that are to be measured and are missing. Valkey (with micromamba) and the etcd of Debian unstable go
+# into the target directory. Redis, and etcd if that one does not run here, are installed with apt-get, without letting their
+# services start, and stay installed. VALKEY_BIN and ETCD_BIN name other servers. Builds, measures on loopback alone, prints
+# tables, and leaves no process behind. docs/bench.md has the method.
 set -euo pipefail
 # shellcheck source=scripts/lib/help.sh
 . "$(dirname "$0")/lib/help.sh"
@@ -82,10 +83,31 @@ if wants valkey 'page|compare|growth|scale' "$@" && [ -z "${VALKEY_BIN:-}" ] &&
     fi
 fi
 
+# unpack_etcd DIRECTORY: unpacks the etcd of Debian unstable there, from this system's mirror, with package lists of its own.
+unpack_etcd() (
+    lists=$(mktemp --directory)
+    trap 'rm -rf "$lists"' EXIT
+    apt=(apt-get --quiet=2 --option Dir::Etc::SourceList="$lists/sources.list" --option Dir::Etc::SourceParts=-
+        --option Dir::State::Lists="$lists/lists" --option Dir::Cache="$lists")
+    # shellcheck disable=SC2016
+    mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p) &&
+        cd "$lists" && mkdir --parents lists/partial "$1" &&
+        echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror unstable main" >sources.list &&
+        "${apt[@]}" update && "${apt[@]}" download etcd-server && dpkg-deb --extract etcd-server_*.deb "$1"
+)
+
+etcd=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/etcd")
+if wants etcd 'page|raft|scale' "$@" && [ -z "${ETCD_BIN:-}" ] && [ ! -x "$etcd/usr/bin/etcd" ] &&
+    ! { unpack_etcd "$etcd" && "$etcd/usr/bin/etcd" --version >/dev/null; }; then
+    echo "the etcd of Debian unstable is not available here: this system's takes its place" >&2
+    rm -f "$etcd/usr/bin/etcd"
+fi
+
 missing=()
 if [[ " $* " == *" --peers"* ]] && wants redis 'page|compare|growth|scale' "$@" &&
     ! command -v redis-server >/dev/null; then missing+=(redis-server); fi
-if wants etcd 'page|raft|scale' "$@" && ! command -v "${ETCD_BIN:-etcd}" >/dev/null; then missing+=(etcd-server); fi
+if wants etcd 'page|raft|scale' "$@" && [ ! -x "$etcd/usr/bin/etcd" ] &&
+    ! command -v "${ETCD_BIN:-etcd}" >/dev/null; then missing+=(etcd-server); fi
 if [ ${#missing[@]} -gt 0 ]; then
     # In a shell of its own, so that what it does at its end is done before the measuring begins.
     (install "${missing[@]}")

@@ -18,4 +18,11 @@ fi
 
 valkey=${CARGO_TARGET_DIR:-target}/valkey/bin/valkey-server
 if [ -x "$valkey" ]; then export VALKEY_BIN=${VALKEY_BIN:-$valkey}; fi
+etcd=${CARGO_TARGET_DIR:-target}/etcd/usr/bin/etcd
+if [ -x "$etcd" ]; then
+    # One on the PATH may be newer.
+    version() { "$1" --version 2>/dev/null | sed -n "1s|.* \(.*\)|\1 $1|p" || true; }
+    newest=$({ version etcd && version "$etcd"; } | sort --version-sort | tail -n 1)
+    export ETCD_BIN=${ETCD_BIN:-${newest#* }}
+fi
 exec "${MEASURE_BIN:-${CARGO_TARGET_DIR:-target}/release/examples/measure}" "$@"

@@ -82,7 +82,7 @@ part_measure() {
   "${measure[@]}" growth --peers quorate --rows clients-1024,values-65536,slow
   "${measure[@]}" scale --peers quorate,raft --keys 10000
   "${measure[@]}" truth --delays 1
-  "${measure[@]}" page --peers quorate,bare,plain,raft --keys 10000
+  "${measure[@]}" page --peers quorate,bare,plain,raft --keys 10000 --age 10000
 }
 
 # The leader's instructions per read and write stay within their budgets.

@@ -116,6 +116,9 @@ struct Args {
     /// Unmeasured time at the start of each (page: 0.3)
     #[arg(long, default_value_t = 1.0, default_value_if("mode", "page", "0.3"))]
     warm_up: f64,
+    /// Writes before the warm-up, in transactions, for a steady state (page: 600000, which fill backlog and history)
+    #[arg(long, default_value_t = 0, default_value_if("mode", "page", "600000"))]
+    age: u64,
     /// Where the lines of JSON go, target/MODE.jsonl unless given
     #[arg(long)]
     out: Option<PathBuf>,
@@ -439,6 +442,8 @@ fn measure(peer: Peer, work: &Work, programs: &Programs, args: &Args) -> Result<
     if let Some(errors) = filled.errors.describe() {
         return Err(format!("keys could not be written: {errors}"));
     }
+    scale::age(peer, work, &cluster, args.age)?;
+
     let closed = |seconds| LoadPhase::closed(lasting(seconds));
     let mut run = clients(peer, work, &cluster.targets(work.target))?;
     run(closed(args.warm_up))?;

@@ -31,7 +31,7 @@ const RAFT_ROWS: &[(&str, &str)] =
     &[("write-1-3", "1 writer"), ("write-64-3", "64 writers"), ("linear-leader", "64 readers")];
 
 /// The sections, by the names in their marks.
-const SECTIONS: [(&str, Section); 12] = [
+const SECTIONS: [(&str, Section); 13] = [
     ("setup", setup),
     ("quorums", quorums),
     ("quorum mode", |args, _| compare(args, rows::compare(), QUORUM_ROWS)),
@@ -41,13 +41,14 @@ const SECTIONS: [(&str, Section); 12] = [
     ("rolling restart", |args, programs| rolling::table(programs, args.repetitions)),
     ("crowds", |args, programs| crowds::table(programs, &args.peers, args.repetitions.min(LONG_RUNS_MAX))),
     ("memory", memory),
+    ("small store", small_store),
     ("more keys", more_keys),
     ("predictions", |args, programs| truth::summary(programs, args.repetitions.min(LONG_RUNS_MAX))),
     ("disk predictions", |args, programs| truth::disk_summary(programs, args.repetitions)),
 ];
 /// The sections that are repeated with the binary of `--against`. In those of throughput, it takes turns with the other systems.
-const OF_BOTH_BUILDS: [&str; 6] =
-    ["elections", "rolling restart", "crowds", "memory", "more keys", "disk predictions"];
+const OF_BOTH_BUILDS: [&str; 7] =
+    ["elections", "rolling restart", "crowds", "memory", "small store", "more keys", "disk predictions"];
 
 /// Prints all sections, and writes them into the file of `--markdown`.
 pub(super) fn measure(args: &Args, programs: &Programs) -> Result<(), String> {
@@ -99,10 +100,11 @@ fn setup(args: &Args, programs: &Programs) -> Result<String, String> {
     let Args { commit, repetitions, seconds, warm_up, .. } = args;
     let version = programs.version(Peer::Quorate).ok_or("quorate reports no version")?;
     let settings: String = args.settings.iter().map(|(name, value)| format!(", `{name}={value}`")).collect();
+    let age = thousands(args.age as f64);
     let unoptimised = if cfg!(debug_assertions) { " **The load generator is a debug build.**" } else { "" };
     Ok(format!(
         "quorate {version}, commit {commit}{settings}; {}.\n\
-         Median (min–max) of {repetitions} runs; a load runs for {seconds} s after a warm-up of {warm_up} s.{unoptimised}\n",
+         Median (min–max) of {repetitions} runs; a load runs for {seconds} s after {age} writes and a warm-up of {warm_up} s.{unoptimised}\n",
         crate::machine(programs, &args.peers)
     ))
 }
@@ -208,6 +210,18 @@ fn memory(args: &Args, programs: &Programs) -> Result<String, String> {
     }
     let [leader, follower, restart] = footprint_titles(args.keys);
     Ok(by_system(&[&leader, &follower, &restart, "an idle watch, kB"], &columns))
+}
+
+/// The usual few keys, after as many writes as [`memory`] has keys.
+fn small_store(args: &Args, programs: &Programs) -> Result<String, String> {
+    let mut columns = Vec::new();
+    for peer in in_memory(args) {
+        let megabytes = scale::small_store_megabytes(peer, &Work::usual(peer), programs, args.keys)?;
+        columns.push((peer, vec![number(megabytes)]));
+    }
+
+    let title = format!("{} keys after {} writes: leader, MB", rows::BASE.keys, thousands(args.keys as f64));
+    Ok(by_system(&[&title], &columns))
 }
 
 /// Five times as many keys: once, and on three nodes, which fill sooner and fit into a smaller machine than six.

@@ -20,7 +20,7 @@ const VALUE_BYTES: usize = 100;
 /// As many as a transaction may write, here and in etcd, unless a setting says otherwise.
 const KEYS_AT_ONCE: u64 = 128;
 /// Clients that fill a cluster with transactions.
-const FILLERS: u64 = 8;
+const FILLERS: usize = 8;
 /// Clients that write while a follower comes back.
 const RESYNC_WRITERS: usize = 16;
 /// Anything that takes longer than this has failed.
@@ -272,8 +272,37 @@ fn seconds_until(since: Instant, is_done: impl Fn() -> bool) -> Result<f64, Stri
 
 /// Writes all keys, in transactions.
 fn fill(peer: Peer, work: &Work, leader: SocketAddr) -> Result<(), String> {
-    let write_some = |filler: u64| {
-        (filler * KEYS_AT_ONCE..work.keys).step_by((FILLERS * KEYS_AT_ONCE) as usize).try_for_each(|first| {
+    write_rounds(peer, work, leader, 1)
+}
+
+/// Brings a cluster into its steady state with that many writes, which fill its backlog and its history. etcd
+/// has no such state: it keeps every revision.
+pub(super) fn age(peer: Peer, work: &Work, cluster: &Cluster, writes: u64) -> Result<(), String> {
+    if writes == 0 || !matches!(peer, Peer::Quorate | Peer::Raft | Peer::Valkey | Peer::Redis) {
+        return Ok(());
+    }
+    write_rounds(peer, work, cluster.leader, writes.div_ceil(work.keys))?;
+    seconds_until(Instant::now(), || is_idle(cluster)).map(drop)
+}
+
+/// The leader's memory after that many single writes to the few keys of the work.
+pub(super) fn small_store_megabytes(
+    peer: Peer,
+    work: &Work,
+    programs: &Programs,
+    writes: u64,
+) -> Result<f64, String> {
+    let cluster = Cluster::start(peer, work, programs)?;
+    run(&mut load(peer, work, &cluster)?, LoadPhase::closed(RunLength::Requests(writes)))?;
+    seconds_until(Instant::now(), || is_idle(&cluster))?;
+    cluster.leader_megabytes()
+}
+
+/// Writes each key that often, in transactions.
+fn write_rounds(peer: Peer, work: &Work, leader: SocketAddr, rounds: u64) -> Result<(), String> {
+    let write_some = |filler: usize| {
+        let firsts = (0..rounds).flat_map(|_| (0..work.keys).step_by(KEYS_AT_ONCE as usize));
+        firsts.skip(filler).step_by(FILLERS).try_for_each(|first| {
             let keys = first..(first + KEYS_AT_ONCE).min(work.keys);
             let is_written = || match peer {
                 Peer::Valkey | Peer::Redis => ask(leader, &requests::set_all(work, keys.clone()))
