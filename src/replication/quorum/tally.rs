@@ -3,14 +3,11 @@
 //! A tally is a **set** of followers, not a count: a follower that acknowledges twice counts once, and one that
 //! restarts is removed, because it has forgotten what it acknowledged.
 //!
-//! The slots of the newest versions are kept after their clients were answered, so that later acknowledgements get a
-//! rank too: this shows what a larger quorum would have cost. A client may wait for longer than its version is among those, if it
-//! asked for followers that are slow. Its slot is then kept apart, so that one client does not hold up the writes of all others.
+//! The slots form a window from the oldest write whose client waits to the newest. A client may wait for longer
+//! than the window may grow, if it asked for followers that are slow. Its slot is then kept apart, so that one
+//! client does not hold up the writes of all others.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
-
-use tokio::time::Instant;
 
 use crate::config::FOLLOWERS_MAX;
 use crate::store::Version;
@@ -20,10 +17,8 @@ use crate::store::Version;
 struct FollowerSet(u64);
 
 impl FollowerSet {
-    fn insert(&mut self, follower: usize) -> bool {
-        let before = self.0;
+    fn insert(&mut self, follower: usize) {
         self.0 |= 1 << follower;
-        self.0 != before
     }
     fn remove(&mut self, follower: usize) {
         self.0 &= !(1 << follower);
@@ -37,20 +32,17 @@ impl FollowerSet {
 struct Slot<Waiter> {
     acks: FollowerSet,
     quorum: usize,
-    opened_at: Instant,
     /// Taken when the client is answered, one way or the other.
     waiter: Option<Waiter>,
 }
 
-/// The effect of one acknowledgement.
+/// A write that has reached its quorum.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Arrival<Waiter> {
-    /// It was the rank-th follower to acknowledge this write.
-    pub rank: usize,
-    /// Time since the write was stored on the leader.
-    pub age: Duration,
-    /// The client to answer, if this was the acknowledgement it waited for.
-    pub answer: Option<Waiter>,
+pub(crate) struct Reached<Waiter> {
+    /// The followers that hold it.
+    pub acks: usize,
+    /// The client that waits for it.
+    pub waiter: Waiter,
 }
 
 /// The slots of the newest versions, at most `slots_max`, and of as many older ones whose clients still wait.
@@ -76,17 +68,19 @@ impl<Waiter> Tally<Waiter> {
     }
 
     /// Opens the slot of the next version. Check [`Tally::has_room`] first. Of a group only the last version has a waiter.
-    pub(crate) fn open(&mut self, quorum: usize, waiter: Option<Waiter>, now: Instant) {
+    pub(crate) fn open(&mut self, quorum: usize, waiter: Option<Waiter>) {
         assert!((1..=FOLLOWERS_MAX).contains(&quorum), "Q4: a quorum of {quorum} followers");
+        while self.slots.pop_front_if(|slot| slot.waiter.is_none()).is_some() {
+            self.first += 1;
+        }
         if self.slots.len() >= self.slots_max
             && let Some(oldest) = self.slots.pop_front()
         {
-            if oldest.waiter.is_some() {
-                self.older.insert(self.first, oldest);
-            }
+            self.older.insert(self.first, oldest);
             self.first += 1;
         }
-        self.slots.push_back(Slot { acks: FollowerSet::default(), quorum, opened_at: now, waiter });
+
+        self.slots.push_back(Slot { acks: FollowerSet::default(), quorum, waiter });
         let count = self.slots.len().max(self.older.len());
         assert!(count <= self.slots_max, "G2: the tally grows beyond its limit");
     }
@@ -116,20 +110,19 @@ impl<Waiter> Tally<Waiter> {
         }
     }
 
-    /// Records that `follower` holds `version`. `None` if that is not new, or the slot is gone.
-    pub(crate) fn ack(&mut self, follower: usize, version: Version, now: Instant) -> Option<Arrival<Waiter>> {
+    /// Records that `follower` holds `version`. Returns its client, if that completes the quorum.
+    pub(crate) fn ack(&mut self, follower: usize, version: Version) -> Option<Reached<Waiter>> {
         assert!(follower < FOLLOWERS_MAX, "Q4: there is no follower {follower}");
         let slot = self.slot(version)?;
-        if !slot.acks.insert(follower) {
+        slot.acks.insert(follower);
+        let acks = slot.acks.len();
+        if acks < slot.quorum {
             return None;
         }
-        let rank = slot.acks.len();
-        let answer = if rank >= slot.quorum { slot.waiter.take() } else { None };
-        let age = now.saturating_duration_since(slot.opened_at);
-        if answer.is_some() {
-            self.close(version);
-        }
-        Some(Arrival { rank, age, answer })
+
+        let waiter = slot.waiter.take()?;
+        self.close(version);
+        Some(Reached { acks, waiter })
     }
 
     /// Ends the wait of the client of `version`. Returns the number of followers that have acknowledged so far.
@@ -168,59 +161,52 @@ mod tests {
     /// Shows Q4.
     #[test]
     fn the_same_follower_twice_is_one_acknowledgement() {
-        let now = Instant::now();
         let mut tally = Tally::new(1, 10);
-        tally.open(2, Some("client"), now);
-        assert_eq!(tally.ack(0, 1, now).unwrap().answer, None);
-        assert_eq!(tally.ack(0, 1, now), None);
-        assert_eq!(
-            tally.ack(3, 1, now).unwrap(),
-            Arrival { rank: 2, age: Duration::ZERO, answer: Some("client") }
-        );
+        tally.open(2, Some("client"));
+        assert_eq!(tally.ack(0, 1), None);
+        assert_eq!(tally.ack(0, 1), None);
+        assert_eq!(tally.ack(3, 1).unwrap(), Reached { acks: 2, waiter: "client" });
     }
 
     /// Shows Q4.
     #[test]
     fn a_restarted_follower_is_taken_out_of_unanswered_tallies_only() {
-        let now = Instant::now();
         let mut tally = Tally::new(1, 10);
-        tally.open(1, Some('a'), now);
-        tally.open(2, Some('b'), now);
-        tally.ack(0, 1, now);
-        tally.ack(0, 2, now);
+        tally.open(1, Some('a'));
+        tally.open(2, Some('b'));
+        tally.ack(0, 1);
+        tally.ack(0, 2);
         tally.forget(0);
         assert_eq!((tally.acks(1), tally.acks(2)), (1, 0));
-        assert_eq!(tally.ack(1, 2, now).unwrap().answer, None, "one live acknowledgement is not two");
-        assert_eq!(tally.ack(0, 2, now).unwrap().answer, Some('b'));
+        assert_eq!(tally.ack(1, 2), None, "one live acknowledgement is not two");
+        assert_eq!(tally.ack(0, 2).unwrap().waiter, 'b');
     }
 
     /// One client that waited for a frozen follower kept all others from writing.
     /// Shows G2.
     #[test]
     fn a_client_that_waits_for_long_keeps_its_slot_and_no_other_from_writing() {
-        let now = Instant::now();
         let mut tally = Tally::new(1, 2);
-        tally.open(2, Some('a'), now);
+        tally.open(2, Some('a'));
         for version in 2..100 {
             assert!(tally.has_room(1));
-            tally.open(1, Some('b'), now);
-            assert!(tally.ack(0, version, now).unwrap().answer.is_some());
+            tally.open(1, Some('b'));
+            assert!(tally.ack(0, version).is_some());
         }
-        assert_eq!((tally.span(), tally.older()), ((98, 99), vec![1]));
-        assert_eq!(tally.ack(0, 1, now).unwrap().answer, None);
+        assert_eq!((tally.span(), tally.older()), ((99, 99), vec![1]));
+        assert_eq!(tally.ack(0, 1), None);
         tally.forget(0);
-        assert_eq!(tally.ack(1, 1, now).unwrap().answer, None);
-        assert_eq!(tally.ack(0, 1, now).unwrap().answer, Some('a'));
-        assert_eq!((tally.older(), tally.ack(2, 1, now)), (vec![], None), "its slot has gone");
+        assert_eq!(tally.ack(1, 1), None);
+        assert_eq!(tally.ack(0, 1).unwrap().waiter, 'a');
+        assert_eq!((tally.older(), tally.ack(2, 1)), (vec![], None), "its slot has gone");
     }
 
     #[test]
     fn too_many_clients_that_wait_leave_no_room() {
-        let now = Instant::now();
         let mut tally = Tally::new(1, 2);
         for _ in 0..4 {
             assert!(tally.has_room(1));
-            tally.open(1, Some(()), now);
+            tally.open(1, Some(()));
         }
         assert!(!tally.has_room(1));
         assert_eq!(tally.expire(1), 0);
@@ -236,13 +222,11 @@ mod tests {
             quorums in proptest::collection::vec(1usize..=5, 1..8),
             events in proptest::collection::vec((0usize..5, 0u64..10, any::<bool>()), 0..120),
         ) {
-            let now = Instant::now();
             // Half of the slots are pushed out while their clients wait.
             let slots = quorums.len().div_ceil(2);
-            let older = quorums.len() - slots;
             let mut tally = Tally::new(1, slots);
             for (nth, quorum) in quorums.iter().enumerate() {
-                tally.open(*quorum, Some(nth as u64 + 1), now);
+                tally.open(*quorum, Some(nth as u64 + 1));
             }
             let mut sets = vec![BTreeSet::new(); quorums.len()];
             let mut answered = vec![false; quorums.len()];
@@ -254,19 +238,14 @@ mod tests {
                     }
                     continue;
                 }
-                let arrival = tally.ack(follower, version, now);
+                let arrival = tally.ack(follower, version);
                 let Some(index) = version.checked_sub(1).map(|v| v as usize).filter(|i| *i < quorums.len()) else {
                     prop_assert_eq!(arrival, None);
                     continue;
                 };
-                if (answered[index] && index < older) || !sets[index].insert(follower) {
-                    prop_assert_eq!(arrival, None);
-                    continue;
-                }
-                let arrival = arrival.unwrap();
-                prop_assert_eq!(arrival.rank, sets[index].len());
+                sets[index].insert(follower);
                 let due = !answered[index] && sets[index].len() >= quorums[index];
-                prop_assert_eq!(arrival.answer, due.then_some(version));
+                prop_assert_eq!(arrival, due.then_some(Reached { acks: sets[index].len(), waiter: version }));
                 answered[index] |= due;
             }
         }

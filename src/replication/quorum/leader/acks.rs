@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::{Core, LinkHandle, Phase, Shared};
 use crate::observe::Delivery;
 use crate::replication::quorum::progress::Progress;
-use crate::replication::quorum::tally::Tally;
+use crate::replication::quorum::tally::{Reached, Tally};
 use crate::store::Version;
 use crate::wire::{Epoch, Incarnation};
 
@@ -38,7 +38,7 @@ impl Shared {
         for version in versions {
             // Recorded even if it does not count yet: `installed` counts it once the snapshot is complete.
             if progress.acked(*version) && counts {
-                count_ack(&mut core.tally, link, *version, now);
+                count_ack(&mut core.tally, link, *version);
             }
         }
         let was_up = progress.is_up();
@@ -88,10 +88,9 @@ impl Shared {
         // What it acknowledged while the snapshot was under way has not counted for any write yet.
         if link < self.follower_count() {
             let ((first, last), held) = (core.tally.span(), core.progress[link].held());
-            let now = Instant::now();
             let older = core.tally.older().into_iter().filter(|version| held.contains(*version));
             for version in older.chain(held.within(first, last)) {
-                count_ack(&mut core.tally, link, version, now);
+                count_ack(&mut core.tally, link, version);
             }
         }
         self.release_synced(core);
@@ -179,12 +178,10 @@ impl Shared {
     }
 }
 
-fn count_ack(tally: &mut Tally<oneshot::Sender<usize>>, link: usize, version: Version, now: Instant) {
-    if let Some(arrival) = tally.ack(link, version, now)
-        && let Some(waiter) = arrival.answer
-    {
+fn count_ack(tally: &mut Tally<oneshot::Sender<usize>>, link: usize, version: Version) {
+    if let Some(Reached { acks, waiter }) = tally.ack(link, version) {
         // Wakes the client's task in `held_by_quorum` (`write.rs`).
         // The client may have disconnected. Its write stays all the same.
-        let _ = waiter.send(arrival.rank);
+        let _ = waiter.send(acks);
     }
 }

@@ -211,7 +211,7 @@ impl Shared {
                 group,
                 depends_on,
             });
-            core.tally.open(quorum, waiter.take_if(|_| is_last), now);
+            core.tally.open(quorum, waiter.take_if(|_| is_last));
             self.note_leftovers(core, &entry);
             let is_newest = self.store.apply(&entry);
             self.expirations.note(&entry, now);
