@@ -3,13 +3,15 @@
 //! A ring of consecutive versions, bounded in bytes: the oldest entries are dropped first, whole groups at a time. A follower
 //! that needs a dropped entry gets a snapshot.
 
+use std::sync::Arc;
+
 use tokio::time::Instant;
 
 use super::dependency::Dependency;
 use crate::store::{BlockQueue, Group, RETRY_PREFIX, Version};
 use crate::wire::WireEntry;
 
-/// The memory of an entry beside its JSON: the ring's slot, the allocation, the tally's slot.
+/// The memory of an entry beside its JSON: the ring's slot, the allocation, and its [`Constraints`].
 const ENTRY_OVERHEAD_BYTES: usize = 160;
 
 /// One entry, ready to be sent.
@@ -18,21 +20,49 @@ pub(crate) struct BacklogEntry {
     /// The entry.
     pub entry: WireEntry,
     /// Bytes of its JSON, at most.
-    pub bytes: usize,
+    pub bytes: u32,
     /// The time at which the leader stored it: delays count from here.
     pub stored_at: Instant,
     /// A row is kept of how it reaches the followers.
     pub is_sampled: bool,
-    /// The versions that leave together with it.
-    pub group: Group,
-    /// A follower must hold these before it gets the group. Only of the first in a group.
-    pub depends_on: Box<[Dependency]>,
+    /// What its group must observe. A plain write has none, which keeps a full backlog small.
+    pub constraints: Option<Arc<Constraints>>,
+}
+
+/// The limits on the order in which a group may reach a follower. The group's entries share them.
+#[derive(Debug)]
+pub(crate) struct Constraints {
+    group: Group,
+    depends_on: Box<[Dependency]>,
+}
+
+impl Constraints {
+    /// Returns `None` for a single entry that may overtake any other.
+    pub(crate) fn of(group: Group, depends_on: Box<[Dependency]>) -> Option<Arc<Constraints>> {
+        let is_free = group.is_single() && depends_on.is_empty();
+        (!is_free).then(|| Arc::new(Constraints { group, depends_on }))
+    }
 }
 
 impl BacklogEntry {
+    /// The versions that leave together with it.
+    pub(crate) fn group(&self) -> Group {
+        self.constraints.as_ref().map_or(Group::single(self.entry.version), |constraints| constraints.group)
+    }
+
+    /// What a follower must hold before it gets the group.
+    pub(crate) fn depends_on(&self) -> &[Dependency] {
+        self.constraints.as_ref().map_or(&[], |constraints| &constraints.depends_on)
+    }
+
+    /// The bytes that it counts towards the limit of the backlog.
+    fn weight(&self) -> usize {
+        self.bytes as usize + ENTRY_OVERHEAD_BYTES
+    }
+
     /// Returns true if it stores its key and nothing else: no other key of a transaction, and no idempotency record.
     pub(crate) fn is_alone(&self) -> bool {
-        self.group.is_single() && self.entry.retry.is_none()
+        self.group().is_single() && self.entry.retry.is_none()
     }
 }
 
@@ -41,7 +71,8 @@ impl BacklogEntry {
     /// An entry that counts as that many bytes, for code that does not look into it.
     pub(crate) fn sample(bytes: usize, group: Group, stored_at: Instant) -> BacklogEntry {
         let entry = crate::store::Entry { key: "k".into(), version: group.first, change: None.into() }.into();
-        BacklogEntry { entry, bytes, stored_at, is_sampled: false, group, depends_on: [].into() }
+        let constraints = Constraints::of(group, [].into());
+        BacklogEntry { entry, bytes: bytes as u32, stored_at, is_sampled: false, constraints }
     }
 }
 
@@ -83,19 +114,19 @@ impl Backlog {
 
     /// Adds the entry of version [`Backlog::next`]; drops the oldest groups while the limit is exceeded, but never this one's.
     pub(crate) fn append(&mut self, entry: BacklogEntry) {
-        self.bytes += entry.bytes + ENTRY_OVERHEAD_BYTES;
-        let newest = entry.group;
+        self.bytes += entry.weight();
+        let newest = entry.group();
         if entry.entry.retry.is_some() || entry.entry.key.starts_with(RETRY_PREFIX) {
             self.last_idempotent = newest.last;
         }
         self.entries.push_back(entry);
         // The newest group stays even if it exceeds the limit alone: without it, every follower would need a snapshot.
         while self.bytes > self.bytes_max
-            && let Some(oldest) = self.entries.front().map(|entry| entry.group)
+            && let Some(oldest) = self.entries.front().map(|entry| entry.group())
             && oldest != newest
         {
-            while let Some(entry) = self.entries.pop_front_if(|entry| entry.group == oldest) {
-                let bytes = entry.bytes + ENTRY_OVERHEAD_BYTES;
+            while let Some(entry) = self.entries.pop_front_if(|entry| entry.group() == oldest) {
+                let bytes = entry.weight();
                 assert!(self.bytes >= bytes, "Q15: the backlog counts fewer bytes than it holds");
                 self.bytes -= bytes;
                 self.floor += 1;
@@ -111,7 +142,7 @@ impl Backlog {
         let mut excess = (self.bytes + bytes).saturating_sub(self.bytes_max);
         let goes = |entry: &&BacklogEntry| {
             let is_needed = excess > 0;
-            excess = excess.saturating_sub(entry.bytes + ENTRY_OVERHEAD_BYTES);
+            excess = excess.saturating_sub(entry.weight());
             is_needed
         };
         let dropped = self.entries.iter_from(0).take_while(goes).count() as u64;
@@ -161,8 +192,8 @@ mod tests {
                 let next = version + 1;
                 prop_assert_eq!(backlog.next(), next);
                 prop_assert!(backlog.get(next).is_none());
-                prop_assert_eq!(backlog.get(next - 1).map(|e| e.bytes), Some(*size));
-                let held = (backlog.floor()..next).map(|v| backlog.get(v).unwrap().bytes + ENTRY_OVERHEAD_BYTES);
+                prop_assert_eq!(backlog.get(next - 1).map(|e| e.bytes as usize), Some(*size));
+                let held = (backlog.floor()..next).map(|v| backlog.get(v).unwrap().weight());
                 let bytes: usize = held.sum();
                 let oldest = group_of(backlog.floor());
                 prop_assert_eq!(backlog.floor(), oldest.first, "a part of a group was dropped");

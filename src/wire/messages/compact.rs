@@ -178,7 +178,7 @@ mod tests {
             },
         };
         let entry = Entry { key: json_text::key(rng).into(), version: rng.u64(..) >> rng.u8(..64), change };
-        let retry = (rng.u8(..4) == 0).then(|| RetryKey::new("a\"\\", &[b"1"], ttl, 1).companion());
+        let retry = (rng.u8(..4) == 0).then(|| RetryKey::new("a\"\\", &[b"1"], ttl, 1).companion().into());
         WireEntry { retry, ..entry.into() }
     }
 

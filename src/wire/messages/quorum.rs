@@ -433,7 +433,7 @@ pub(crate) struct WireEntry {
     pub expired: bool,
     /// The record of the request that wrote it, if its client may send it again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub retry: Option<Companion>,
+    pub retry: Option<Box<Companion>>,
 }
 
 impl WireEntry {
@@ -444,7 +444,7 @@ impl WireEntry {
             None => r#","deleted":true,"expired":true"#.len(),
         };
         let ttl = self.ttl_ms.map_or(0, |_| r#","ttl_ms":4294967295"#.len());
-        let retry = self.retry.as_ref().map_or(0, Companion::json_bytes_max);
+        let retry = self.retry.as_deref().map_or(0, Companion::json_bytes_max);
         let digits = self.version.max(1).ilog10() as usize + 1;
         r#"{"key":"","version":}"#.len() + digits + json_len(&self.key) + change + ttl + retry
     }

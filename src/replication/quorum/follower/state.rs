@@ -414,7 +414,7 @@ impl Follower {
         let mut companions = Vec::new();
         let mut checked = |mut entry: WireEntry| {
             if let Some(companion) = entry.retry.take() {
-                companions.push((companion, entry.version));
+                companions.push((*companion, entry.version));
             }
             Entry::try_from(entry)
         };

@@ -12,7 +12,6 @@ use crate::replication::history::{
 };
 use crate::replication::measure::rows::RecordedRows;
 use crate::replication::outcome::{Unavailable, millis};
-use crate::replication::quorum::backlog::BacklogEntry;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::status::Timing;
 use crate::replication::status::{
@@ -167,16 +166,16 @@ impl Shared {
             let take = |version: Version| {
                 let holders = || complete.iter().filter(|progress| progress.held().contains(version)).count();
                 // Cheap under the lock: clones share their values.
-                let BacklogEntry { entry, group, .. } = core.backlog.get(version)?;
+                let kept = core.backlog.get(version)?;
                 // Followers may have gaps above `stable`. If W of them hold this very version all the same, the next
                 // leader finds it.
                 let is_committed = version <= stable || holders() >= self.write_quorum();
-                Some(Taken { version, entry: entry.clone(), group: *group, is_committed })
+                Some(Taken { version, entry: kept.entry.clone(), group: kept.group(), is_committed })
             };
             let taken = match range.from {
                 Some(from) => {
                     // Also the part of the first transaction that comes before it.
-                    let from = core.backlog.get(from).map_or(from, |entry| entry.group.first);
+                    let from = core.backlog.get(from).map_or(from, |entry| entry.group().first);
                     limited((from..end).map_while(take), range.lines_max)
                 }
                 None => {

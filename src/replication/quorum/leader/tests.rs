@@ -428,7 +428,7 @@ fn a_write_built_on_a_transaction_depends_on_it_however_late() {
     two_have(2);
     let conditional = |key, version| {
         let (written, _) = store(&shared, Write { if_version: Some(version), ..put(key, Some("1")) });
-        let depends_on = shared.core.lock().backlog.get(written).unwrap().depends_on.to_vec();
+        let depends_on = shared.core.lock().backlog.get(written).unwrap().depends_on().to_vec();
         two_have(written);
         (written, depends_on)
     };
@@ -450,8 +450,8 @@ fn a_write_built_on_a_transaction_depends_on_it_however_late() {
 
 fn newest_dependencies(shared: &Shared) -> Vec<Dependency> {
     let core = shared.core.lock();
-    let first = core.backlog.get(core.version).unwrap().group.first;
-    core.backlog.get(first).unwrap().depends_on.to_vec()
+    let first = core.backlog.get(core.version).unwrap().group().first;
+    core.backlog.get(first).unwrap().depends_on().to_vec()
 }
 
 #[tokio::test(start_paused = true)]

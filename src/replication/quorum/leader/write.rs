@@ -12,7 +12,7 @@ use crate::input::QuorumSize;
 use crate::mode::{Durability, Mode};
 use crate::observe::NewRow;
 use crate::replication::outcome::{Unavailable, Write, WriteFailure, Written};
-use crate::replication::quorum::backlog::BacklogEntry;
+use crate::replication::quorum::backlog::{BacklogEntry, Constraints};
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::reason::Reason;
@@ -110,7 +110,7 @@ impl Shared {
         // idempotency record, or has dependencies itself. Nobody knows any more about an entry that has left the backlog.
         let is_entangled = |version| {
             let entry = core.backlog.get(version);
-            entry.is_none_or(|entry| !entry.is_alone() || !entry.depends_on.is_empty())
+            entry.is_none_or(|entry| !entry.is_alone() || !entry.depends_on().is_empty())
         };
         let depends_on = match checked {
             _ if is_blind => self.overwritten_record(&core, &entry.key).into_iter().collect(),
@@ -136,7 +136,7 @@ impl Shared {
         }
         let version = self.store.get(key)?.version;
         let replaced = core.backlog.get(version)?;
-        let dependency = match *replaced.depends_on {
+        let dependency = match *replaced.depends_on() {
             [] if replaced.is_alone() => return None,
             // Not the replaced write itself, or all later writes of a busy key would wait for one another.
             [inherited] if replaced.is_alone() => inherited,
@@ -176,10 +176,11 @@ impl Shared {
         options: GroupOptions,
         now: Instant,
     ) -> Stored {
-        let GroupOptions { quorum, durability, mut depends_on, companion, is_traced } = options;
+        let GroupOptions { quorum, durability, depends_on, companion, is_traced } = options;
         let entries = entries.into_iter();
         let group = Group { first: core.version + 1, last: core.version + entries.len() as u64 };
         assert!(group.first <= group.last, "Q15: a group without entries");
+        let constraints = Constraints::of(group, depends_on);
         let (waiter, answer) = oneshot::channel();
         let mut waiter = Some(waiter);
         let _whole = (!group.is_single()).then(|| self.store.begin_group());
@@ -192,8 +193,8 @@ impl Shared {
             core.version = version;
             // Followers acknowledge a group as a whole, so its last entry stands for all of it.
             let is_last = version == group.last;
-            let sent =
-                WireEntry { retry: companion.as_ref().filter(|_| is_last).cloned(), ..entry.clone().into() };
+            let retry = companion.as_ref().filter(|_| is_last).cloned().map(Box::new);
+            let sent = WireEntry { retry, ..entry.clone().into() };
             let bytes = sent.json_bytes_max();
             let is_sampled = is_last && (core.sampler.takes(version, now) || is_traced);
             if is_sampled {
@@ -202,14 +203,13 @@ impl Shared {
             if is_last {
                 self.note_stored(core, group, durability, is_sampled, now);
             }
-            let depends_on = std::mem::take(&mut depends_on);
             core.backlog.append(BacklogEntry {
                 entry: sent,
-                bytes,
+                // A request has 1 GiB at most.
+                bytes: u32::try_from(bytes).unwrap_or(u32::MAX),
                 stored_at: now,
                 is_sampled,
-                group,
-                depends_on,
+                constraints: constraints.clone(),
             });
             core.tally.open(quorum, waiter.take_if(|_| is_last));
             self.note_leftovers(core, &entry);

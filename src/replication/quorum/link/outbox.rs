@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::observe::SentEntry;
-use crate::replication::quorum::backlog::{Backlog, BacklogEntry};
+use crate::replication::quorum::backlog::Backlog;
 use crate::replication::quorum::delay::{DelayRange, Delays, Due, Schedule};
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::progress::Progress;
@@ -201,7 +201,7 @@ impl Outbox {
                 continue;
             }
             let Some(entry) = backlog.get(version) else { continue };
-            if entry.group.first != version {
+            if entry.group().first != version {
                 continue;
             }
             let is_delayed = version > self.overdue_through;
@@ -246,7 +246,8 @@ impl Outbox {
                 continue;
             }
             // The versions taken out so far are not lost: the snapshot that follows covers them.
-            let BacklogEntry { stored_at, group, ref depends_on, .. } = *backlog.get(version)?;
+            let due = backlog.get(version)?;
+            let group = due.group();
             // It was put back together with the first of its group.
             if group.first != version {
                 continue;
@@ -263,12 +264,12 @@ impl Outbox {
                     Dependency::Absence(_) => held.through() + 1,
                 })
             };
-            if let Some(needed) = depends_on.iter().find_map(missing) {
+            if let Some(needed) = due.depends_on().iter().find_map(missing) {
                 self.held_back.insert((needed, version), Due { version, delayed_until });
                 continue;
             }
             if delayed_until.is_some() {
-                delays.injected.record(now.saturating_duration_since(stored_at));
+                delays.injected.record(now.saturating_duration_since(due.stored_at));
             }
             if !group.is_single() {
                 groups.push(group);
@@ -279,7 +280,7 @@ impl Outbox {
                     let delay = delayed_until.map_or(Duration::ZERO, |at| at - entry.stored_at);
                     sampled.push(SentEntry { version, delay });
                 }
-                bytes += entry.bytes + 1;
+                bytes += entry.bytes as usize + 1;
                 versions.push(version);
             }
             self.reconsider(group.first, group.last);
@@ -302,6 +303,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::replication::quorum::backlog::{BacklogEntry, Constraints};
 
     const BATCH_BYTES: usize = 100;
     const ENTRY_BYTES: usize = 30;
@@ -334,11 +336,11 @@ mod tests {
         depends_on: impl IntoIterator<Item = Dependency>,
     ) {
         let group = Group { first: backlog.next(), last: backlog.next() + length - 1 };
-        let mut depends_on: Box<[Dependency]> = depends_on.into_iter().collect();
+        let constraints = Constraints::of(group, depends_on.into_iter().collect());
         for _ in 0..length {
-            let depends_on = std::mem::take(&mut depends_on);
+            let constraints = constraints.clone();
             backlog
-                .append(BacklogEntry { depends_on, ..BacklogEntry::sample(ENTRY_BYTES, group, stored_at) });
+                .append(BacklogEntry { constraints, ..BacklogEntry::sample(ENTRY_BYTES, group, stored_at) });
         }
     }
 
@@ -373,12 +375,12 @@ mod tests {
                 }
                 match outbox.next(&progress, &backlog, &mut delays, now) {
                     Next::Send(batch) => {
-                        let last = batch.versions.last().and_then(|last| backlog.get(*last)).unwrap().group;
+                        let last = batch.versions.last().and_then(|last| backlog.get(*last)).unwrap().group();
                         let before_last = batch.versions.len() - (last.last + 1 - last.first) as usize;
                         prop_assert!(before_last < BATCH_BYTES.div_ceil(ENTRY_BYTES + 1));
                         let mut groups = batch.groups.iter();
                         for version in &batch.versions {
-                            let group = backlog.get(*version).unwrap().group;
+                            let group = backlog.get(*version).unwrap().group();
                             if group.first == *version && !group.is_single() {
                                 prop_assert_eq!(groups.next(), Some(&group));
                             }
@@ -387,7 +389,7 @@ mod tests {
                             let whole: Vec<Version> = (group.first..=group.last).collect();
                             prop_assert_eq!(&batch.versions[begin..begin + whole.len()], &whole[..], "split");
                             prop_assert!(!progress.held().contains(*version), "{version} is held already");
-                            for dependency in &backlog.get(*version).unwrap().depends_on {
+                            for dependency in backlog.get(*version).unwrap().depends_on() {
                                 let (Dependency::Version(last) | Dependency::Absence(last)) = *dependency;
                                 let first = if matches!(dependency, Dependency::Absence(_)) { progress.held().through() + 1 } else { last };
                                 let is_there = |needed| progress.held().contains(needed) || batch.versions[..place].contains(&needed);

@@ -58,7 +58,7 @@ async fn an_expiry_takes_every_key_in_one_group_unless_the_lease_was_renewed() {
     assert!(transact(&shared, attach(lease, "b")));
     expiry.await;
     assert_eq!(keys(&shared), [""; 0]);
-    let group = shared.core.lock().backlog.get(7).unwrap().group;
+    let group = shared.core.lock().backlog.get(7).unwrap().group();
     assert_eq!((group.first, group.last), (7, 11));
 }
 
