@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 
 use super::axis::Axis;
 use super::numbers::spread;
-use super::picture::{Colour, Look, Marker, Pen, Picture, Series};
+use super::picture::{Colour, Look, Marker, Pen, Picture, SHADES, Series};
 use super::text::describe;
 use super::{QuorumFigures, RepeatFigures, Report, Settings};
 
@@ -186,7 +186,7 @@ fn curves(rows: &[QuorumFigures], shares: RangeInclusive<f64>) -> Vec<Series> {
     let chosen = chosen(rows.len());
     let curve = |(nth, row): (usize, &usize)| {
         let row = &rows[*row];
-        let pen = Pen { colour: Colour::Shade(nth), marker: Marker::ALL[nth], is_dashed: false };
+        let pen = Pen { colour: Colour::Shade(nth), marker: Marker::ALL[nth], is_dashed: nth >= SHADES };
         let point = |(share, us): &(f64, f64)| shares.contains(share).then_some((*share, us / 1e3));
         let marked = row.quantiles_us.iter().filter(|(share, _)| MARKED.contains(share));
         Series {

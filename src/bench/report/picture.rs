@@ -102,7 +102,7 @@ pub(super) enum Colour {
 }
 
 /// The number of shades.
-const SHADES: usize = 5;
+pub(super) const SHADES: usize = 5;
 /// The dashboard's accent, and four of its Okabe–Ito colours.
 const COLOURS: [RGBColor; SHADES] = [
     RGBColor(0x4b, 0x3f, 0xc9),
