@@ -32,8 +32,8 @@ class Work(NamedTuple):
 
 WORK = [
     Work("read, 16 clients", False, 16, 8_000, 20_000),
-    Work("write, 64 clients", True, 64, 8_000, 50_000),
-    Work("write, 1 client", True, 1, 2_000, 150_000),
+    Work("write, 64 clients", True, 64, 8_000, 49_000),
+    Work("write, 1 client", True, 1, 2_000, 125_000),
 ]
 KEYS = 100
 # Valgrind slows the leader down fifty times.
