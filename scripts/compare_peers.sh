@@ -3,7 +3,7 @@
 # replicate; raft mode with etcd, both with fsync.
 #
 #   scripts/compare_peers.sh                         all rows of both modes, three times: about twenty minutes
-#   scripts/compare_peers.sh page --markdown docs/bench.md   every figure of that page: about fifteen minutes
+#   scripts/compare_peers.sh page --markdown docs/bench.md   every figure of that page: about 25 minutes
 #   scripts/compare_peers.sh page --rows elections --against BINARY   one section, and another build's figures
 #   scripts/compare_peers.sh compare                 quorum mode alone
 #   scripts/compare_peers.sh raft                    raft mode alone
