@@ -97,7 +97,7 @@ unpack_etcd() (
 )
 
 etcd=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/etcd")
-if wants etcd 'page|raft|scale' "$@" && [ -z "${ETCD_BIN:-}" ] && [ ! -x "$etcd/usr/bin/etcd" ] &&
+if wants etcd 'page|raft|scale' "$@" && [ -z "${ETCD_BIN:-}" ] && ! "$etcd/usr/bin/etcd" --version &>/dev/null &&
     ! { unpack_etcd "$etcd" && "$etcd/usr/bin/etcd" --version >/dev/null; }; then
     echo "the etcd of Debian unstable is not available here: this system's takes its place" >&2
     rm -f "$etcd/usr/bin/etcd"

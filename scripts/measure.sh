@@ -19,7 +19,7 @@ fi
 valkey=${CARGO_TARGET_DIR:-target}/valkey/bin/valkey-server
 if [ -x "$valkey" ]; then export VALKEY_BIN=${VALKEY_BIN:-$valkey}; fi
 etcd=${CARGO_TARGET_DIR:-target}/etcd/usr/bin/etcd
-if [ -x "$etcd" ]; then
+if "$etcd" --version &>/dev/null; then
     # One on the PATH may be newer.
     version() { "$1" --version 2>/dev/null | sed -n "1s|.* \(.*\)|\1 $1|p" || true; }
     newest=$({ version etcd && version "$etcd"; } | sort --version-sort | tail -n 1)

@@ -116,7 +116,7 @@ struct Args {
     /// Unmeasured time at the start of each (page: 0.3)
     #[arg(long, default_value_t = 1.0, default_value_if("mode", "page", "0.3"))]
     warm_up: f64,
-    /// Writes before the warm-up, in transactions, for a steady state (page: 600000, which fill backlog and history)
+    /// Writes before the warm-up, for a steady state (page: 600000, which fill backlog and history)
     #[arg(long, default_value_t = 0, default_value_if("mode", "page", "600000"))]
     age: u64,
     /// Where the lines of JSON go, target/MODE.jsonl unless given

@@ -14,7 +14,7 @@ use quorate::observe::LatencyRecorder;
 use crate::peers::{Cluster, Memory, Peer, Programs, ask, is_ready, send};
 use crate::report::{by_system, with_spread};
 use crate::requests;
-use crate::rows::{Disks, Work};
+use crate::rows::{Disks, Operation, Work};
 
 const VALUE_BYTES: usize = 100;
 /// As many as a transaction may write, here and in etcd, unless a setting says otherwise.
@@ -281,7 +281,15 @@ pub(super) fn age(peer: Peer, work: &Work, cluster: &Cluster, writes: u64) -> Re
     if writes == 0 || !matches!(peer, Peer::Quorate | Peer::Raft | Peer::Valkey | Peer::Redis) {
         return Ok(());
     }
-    write_rounds(peer, work, cluster.leader, writes.div_ceil(work.keys))?;
+
+    // Transactions are quicker, but large values or a `--set` may put them beyond the node's limits.
+    let transaction = requests::write_all(peer, work, 0..work.keys.min(KEYS_AT_ONCE));
+    if !peer.is_own() || is_acknowledged(cluster.leader, &transaction) {
+        write_rounds(peer, work, cluster.leader, writes.div_ceil(work.keys))?;
+    } else {
+        let writing = Work { operation: Operation::Write, clients: FILLERS, ..work.clone() };
+        run(&mut load(peer, &writing, cluster)?, LoadPhase::closed(RunLength::Requests(writes)))?;
+    }
     seconds_until(Instant::now(), || is_idle(cluster)).map(drop)
 }
 
