@@ -290,10 +290,18 @@ def test_a_block_releases_what_a_watchdog_has_taken_again_but_not_the_watchdogs_
 
         for thread, begin, end in [(two, lock.acquire, lock.release), (one, lock.__enter__, lock.__exit__)]:
             with lock:
+                store.delete(key)
                 one.submit(lock.release).result()
                 thread.submit(begin).result()
             assert lock.owned() and lock.locked()
             thread.submit(end).result()
+
+        # Without a loss, the thread has a turn of its own.
+        with lock:
+            one.submit(lock.release).result()
+            one.submit(lock.acquire).result()
+        assert lock.owned() and lock.locked()
+        lock.release()
 
 
 @one_mode

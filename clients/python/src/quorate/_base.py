@@ -100,7 +100,7 @@ class BaseHeld(Generic[H]):
         self._hold.on_lost, hold.on_lost, self._hold = lambda: None, on_lost, hold
 
     def _note_release(self, caller: object) -> None:
-        """A caller that releases a block's acquisition, such as a watchdog, makes its next one for that block."""
+        """A caller that releases what a block has lost, such as a watchdog, acquires next for that block."""
         present = self._hold
         holder = self._line.get().get(present)
         for block in self._blocks.get().copy():
@@ -115,7 +115,8 @@ class BaseHeld(Generic[H]):
         own = next((hold for hold in reversed(begun) if begun[hold] is caller), next(iter(begun), present))
         opener = blocks.pop(own, caller)
         holder = self._line.get().get(present)
-        is_for_block = holder is caller or holder is own.released_by or self._acts_for(holder, own, opener)
+        is_retaken = own.is_lost and holder is own.released_by
+        is_for_block = holder is caller or is_retaken or self._acts_for(holder, own, opener)
         return own is present or (present not in begun and is_for_block)
 
     def _acts_for(self, holder: object, block: H, opener: object) -> bool:

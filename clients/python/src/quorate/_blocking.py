@@ -247,7 +247,7 @@ class Lock(_Held[lock.LockHold], BaseLock):
     a third of `ttl`, or two thirds if no node responds.
 
     Threads that share the object take turns, and `token`, `lost` and `release` refer to the present holder. The end
-    of a block leaves another thread's turn alone, unless that thread has released the block's and called `acquire`.
+    of a block leaves another thread's turn alone, unless that thread has released and acquired it after a loss.
 
     It is not reentrant: a second `acquire` by the thread that holds it raises `RuntimeError`.
     """
