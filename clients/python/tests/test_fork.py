@@ -1,11 +1,14 @@
 """A client that was created, and used, before a fork."""
 
+import copy
 import socket
 import sys
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 
 import pytest
 from cluster import PATIENCE, PROGRAMS, http, started, until
+
+from quorate import AsyncClient, Client
 
 JOBS = 12
 
@@ -33,3 +36,11 @@ def test_children_have_their_own_connections_and_nothing_of_their_parent_s(clust
     assert all(result["is_own"] for result in results)
     assert {key + "parent/lock", key + "parent/leased"} <= set(data)
     assert cluster.data(key + "parent/") == {}, "the parent has released them at its exit"
+
+
+@pytest.mark.parametrize("kind", [Client, AsyncClient])
+def test_a_client_that_is_passed_to_a_process_pool_says_what_to_do(kind):
+    client = kind()
+    with ProcessPoolExecutor(1) as pool, pytest.raises(TypeError, match="make one in each worker"):
+        pool.submit(repr, client).result()
+    assert copy.copy(client).urls == client.urls

@@ -64,3 +64,13 @@ def test_closing_a_watch_ends_the_poll_that_waits(connect, cluster, key):
         with pytest.raises(RuntimeError, match="the watch is closed") as raised:
             watch.poll()
         assert type(raised.value) is RuntimeError
+
+
+@pytest.mark.filterwarnings("error")
+def test_a_watch_of_a_key_that_ends_in_a_slash_warns_and_works(store, key, caplog):
+    with store.watch(prefix=key + "shop/"), store.watch(key + "shop"):
+        assert "prefix=" not in caplog.text
+    with store.watch(key + "shop/") as watch:
+        version = store.put(key + "shop/", 1)
+        assert next(watch).version == version
+    assert caplog.text.count(f"watch(prefix='{key}shop/')") == 1

@@ -49,6 +49,10 @@ class Session:
         # Re-entrant, for a finalizer or a signal handler that uses the client.
         self._mutex = PerProcess(threading.RLock)
 
+    def __reduce__(self) -> str:
+        # On the client itself, this would break `copy.copy` too.
+        raise TypeError("cannot pickle or deep-copy a quorate client: in a process pool, make one in each worker")
+
     def deadline(self, timeout: Duration | None = None) -> float:
         return now() + (self.timeout if timeout is None else seconds(timeout, "timeout", is_zero_allowed=False))
 

@@ -53,6 +53,7 @@ class Changes:
             raise ValueError("key and prefix exclude each other")
         if initial and after is not None:
             raise ValueError("initial and after exclude each other: initial begins with what is there")
+        self.key = key
         self.is_initial = initial
         self._session = session
         self._keys = {"key": key, "prefix": prefix}
@@ -161,6 +162,9 @@ class Feed(Generic[T]):
 
     @staticmethod
     def of_events(changes: Changes) -> "Feed[Event]":
+        # Not `warnings.warn`, which raises under `-W error`: such a key may be meant.
+        if isinstance(key := changes.key, str) and key.endswith("/"):
+            log.warning("watching only the key %r: for the keys below it, use watch(prefix=%r)", key, key)
         return Feed(changes, list)
 
     def start(self) -> Steps[None]:
