@@ -5,6 +5,7 @@ use std::io::{ErrorKind, Write};
 use std::process::ExitCode;
 
 use clap::Parser;
+use clap::error::{ContextKind, ContextValue};
 use quorate::cli::{self, Cli, CliError};
 
 /// A node makes and drops a handful of small things per request, some of which stay for long (values, the backlog): the
@@ -16,7 +17,7 @@ fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         // `--help` and `--version` come here as well.
-        Err(error) => return not_a_command(&error),
+        Err(error) => return not_a_command(&with_synonym(error)),
     };
     let Err(error) = cli::run(cli) else { return ExitCode::SUCCESS };
     if !error.message().is_empty() {
@@ -36,6 +37,20 @@ fn exit_code(error: &CliError) -> u8 {
         CliError::NoConnection(_) => 7,
         CliError::CommandEnded(code, _) => *code,
     }
+}
+
+/// Suggests our command for that of another store. clap goes by spelling, and would offer `promote` for `rm`.
+fn with_synonym(mut error: clap::Error) -> clap::Error {
+    // Within a command, as in `members rm`, the word means something else.
+    let typed = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string);
+    let first = std::env::args_os().nth(1).unwrap_or_default();
+    let command = match typed.as_deref().filter(|typed| first == **typed) {
+        Some("rm" | "remove") => "delete",
+        Some("set") => "put",
+        _ => return error,
+    };
+    error.insert(ContextKind::SuggestedSubcommand, ContextValue::String(command.into()));
+    error
 }
 
 fn not_a_command(error: &clap::Error) -> ExitCode {

@@ -306,6 +306,9 @@ impl Check<'_> {
             Some(NodeRole::Leader) => self.followers(),
         };
         let parse = |text: &str| {
+            if text == "0" {
+                return Err("a write always waits for a follower, so it must be at least 1".into());
+            }
             let quorum =
                 text.parse::<QuorumSize>().map(|quorum| quorum.of(followers.len().clamp(1, FOLLOWERS_MAX)));
             let quorum = quorum.ok().filter(|quorum| *quorum <= FOLLOWERS_MAX);

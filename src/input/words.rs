@@ -27,6 +27,10 @@ impl QuorumSize {
     pub(crate) fn parse(text: &str, min: u64) -> Result<QuorumSize, String> {
         match text.parse() {
             Ok(number) if (min..QuorumSize::ALL.0).contains(&number) => Ok(QuorumSize(number)),
+            Ok(0) => Err(format!(
+                "must be a whole number from {min}, or all (a write always waits for a follower, and a read \
+                 for a node)"
+            )),
             _ if text.eq_ignore_ascii_case("all") => Ok(QuorumSize::ALL),
             _ => Err(format!("must be a whole number from {min}, or all")),
         }

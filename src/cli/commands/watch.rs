@@ -5,7 +5,7 @@ use quorate_client::Cause;
 use quorate_client::raw::{Change, Changes, Start};
 
 use crate::cli::CliError;
-use crate::cli::output::{emit, shown_json, shown_key};
+use crate::cli::output::{emit, remark, shown_json, shown_key};
 use crate::cli::remote::Target;
 
 /// Arguments of `watch`.
@@ -39,6 +39,12 @@ fn line(change: &Change) -> String {
 
 pub(crate) async fn watch(args: WatchArgs) -> Result<(), CliError> {
     let WatchArgs { key, prefix, from, initial, target } = args;
+    if let Some(key) = &key
+        && key.ends_with('/')
+    {
+        remark(&format!("watching only the key {key:?}: for the keys below it, use --prefix"));
+    }
+
     let start = if initial { Start::Listing(0) } else { from.map_or(Start::Now, Start::After) };
     let mut changes = Changes::new(&target.nodes()?, key.as_deref(), prefix.as_deref(), start);
     let show = |change: &Change| if target.json { shown_json(&change.json) + "\n" } else { line(change) };

@@ -245,7 +245,10 @@ fn check(options: &ClusterOptions) -> Result<(), String> {
     if !(1..=FOLLOWERS_MAX).contains(&options.followers) {
         return Err(format!("--followers {}: it must be from 1 to {FOLLOWERS_MAX}", options.followers));
     }
-    if !(1..=options.followers).contains(&options.write_quorum) {
+    if options.write_quorum == 0 {
+        return Err("--write-quorum 0: a write always waits for a follower, so it must be at least 1".into());
+    }
+    if options.write_quorum > options.followers {
         return Err(format!(
             "--write-quorum {}: it must be from 1 to the number of followers, {}",
             options.write_quorum, options.followers
