@@ -11,6 +11,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::CliError;
+use super::output::remark;
 use super::remote::{BaseUrl, Effect, NodeRequest, QueryParams, Retry, TIMEOUT_DEFAULT, Target, parse};
 use crate::wire::HttpResponse;
 
@@ -108,6 +109,13 @@ pub(super) fn progress(activity: &'static str, total: Option<u64>) -> ProgressBa
     };
     let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
     bar.with_style(style).with_prefix(activity).with_finish(ProgressFinish::AndClear)
+}
+
+/// The prefix of a tree is plain text like any other, but is mostly meant as a directory.
+pub(super) fn warn_of_open_prefix(prefix: &str) {
+    if !prefix.is_empty() && !prefix.ends_with('/') {
+        remark(&format!("the prefix {prefix:?} does not end in /, and none is added"));
+    }
 }
 
 pub(super) fn keys(count: u64) -> String {

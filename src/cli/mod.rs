@@ -67,7 +67,7 @@ enum CliCommand {
     /// List keys, one per line
     #[command(after_help = EXIT_CODES_SHORT)]
     Ls(commands::kv::ls::LsArgs),
-    /// Export a consistent snapshot of the keys as JSON Lines
+    /// Export a consistent snapshot of the keys as JSON Lines or a tree
     ///
     /// It has every write that was acknowledged before it, and in quorum mode may include unacknowledged ones. Locks, leased keys,
     /// reserved keys and keys outside the token's prefixes are left out, and standard error says so. The data waits in TMPDIR until
@@ -78,7 +78,7 @@ enum CliCommand {
     /// --format jsonl.
     #[command(after_help = EXIT_CODES_SHORT)]
     Export(commands::export::ExportArgs),
-    /// Import keys from an export, JSON, .env, Consul or etcd
+    /// Import keys from a configuration file, an export, Consul or etcd
     #[command(long_about = include_str!("commands/import/help.txt").trim_end())]
     #[command(after_help = EXIT_CODES_SHORT)]
     Import(commands::import::ImportArgs),

@@ -54,6 +54,8 @@ const HOMES: &[(&str, &str)] = &[
     ("reqwest", "wire"),
     ("openraft", "replication::raft"),
     ("rusqlite", "replication::storage"),
+    ("granit_parser", "cli"),
+    ("toml", "cli"),
 ];
 
 /// All of this crate that examples may use: they see the program as its users do.

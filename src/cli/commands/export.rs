@@ -8,10 +8,10 @@ use std::io::{self, BufWriter, ErrorKind, Read, Seek, Write};
 use clap::Args;
 
 use crate::cli::CliError;
-use crate::cli::bulk::Session;
+use crate::cli::bulk::{Session, warn_of_open_prefix};
 use crate::cli::formats::{self, ExportWriter};
 use crate::cli::logging::flush_plain_lines;
-use crate::cli::output::remark;
+use crate::cli::output::{print, remark};
 use crate::cli::remote::{Effect, TIMEOUT_DEFAULT, Target, check_origin, not_answered, refused};
 use crate::cli::scratch::Scratch;
 use crate::wire::{Download, Downloaded};
@@ -21,6 +21,12 @@ pub(crate) struct ExportArgs {
     /// Only keys with this prefix
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     prefix: Option<String>,
+    /// Print nested JSON without the prefix, for import --tree
+    ///
+    /// Bytes, or a key such as a next to a/b, end it with exit code 1 and no output. Standard error lists the
+    /// keys that an import would not bring back as they were. The tree is held in memory.
+    #[arg(long)]
+    tree: bool,
     #[command(flatten)]
     target: Target,
 }
@@ -29,17 +35,23 @@ pub(crate) async fn export(args: ExportArgs) -> Result<(), CliError> {
     let (prefix, session) = (args.prefix.unwrap_or_default(), Session::open(&args.target).await?);
     let token = session.token().await?;
     let download = start_listing(&session, &prefix, &args.target).await?;
+    let tree_prefix = args.tree.then(|| prefix.clone()).inspect(|prefix| warn_of_open_prefix(prefix));
+    let print_keys = move |listing: &mut dyn Read| match tree_prefix {
+        Some(prefix) => print_tree(listing, &prefix).map(Some),
+        None => print_export(listing),
+    };
+
     // On a terminal, a remark must not land among the keys.
     flush_plain_lines();
     let count = match Scratch::on_disk() {
         Ok(mut scratch) => {
             copy(download, &mut scratch).await?;
             scratch.file().rewind().map_err(failed)?;
-            print_export(scratch.file())?
+            print_keys(&mut scratch.file())?
         }
         Err(_) => {
-            let (listing, pipe) = io::pipe().map_err(failed)?;
-            let printing = tokio::task::spawn_blocking(|| print_export(listing));
+            let (mut listing, pipe) = io::pipe().map_err(failed)?;
+            let printing = tokio::task::spawn_blocking(move || print_keys(&mut listing));
             let copied = copy(download, pipe).await;
             copied.and(printing.await.map_err(failed)?)?
         }
@@ -80,6 +92,23 @@ fn print_export(listing: impl Read) -> Result<Option<u64>, CliError> {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(None),
         Err(error) => Err(failed(format!("cannot write the output: {error}"))),
     }
+}
+
+/// Returns the number of keys.
+fn print_tree(listing: impl Read, prefix: &str) -> Result<u64, CliError> {
+    let mut records = Vec::new();
+    let read = formats::read_listing(listing, &mut |record| {
+        records.push(record);
+        Ok(())
+    });
+    let mut notes = read.map_err(|problem| failed(format!("cannot read the node's listing: {problem}")))?;
+
+    let count = records.len() as u64;
+    let tree = formats::tree::write(records, prefix, &mut notes)
+        .map_err(|error| failed(format!("{error}. Export another prefix, or without --tree")))?;
+    print(&tree)?;
+    notes.print();
+    Ok(count)
 }
 
 async fn start_listing(session: &Session, prefix: &str, target: &Target) -> Result<Download, CliError> {

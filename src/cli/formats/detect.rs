@@ -37,6 +37,16 @@ pub(super) fn format_of(head: &[u8], name: &str, warnings: &mut Vec<String>) -> 
     }
 }
 
+/// Rejects for `--tree` what is unmistakably a dump or a response, whose fields are not the user's keys.
+pub(super) fn check_tree(json: &[u8]) -> Result<(), String> {
+    let start = Start::of(json);
+    let is_own = start.has(&[HEADER]) || start.is_node_state() || start.is_error();
+    if is_own || start.inner("header").has(&["cluster_id", "revision"]) {
+        return Err(format!("it is a dump or a response: import a dump without --tree. {AS_JSON}"));
+    }
+    Ok(())
+}
+
 /// Whether it begins with the rows of a dump, without the response around them.
 pub(super) fn has_rows(head: &[u8]) -> bool {
     head.trim_ascii_start().starts_with(b"[") || Start::of(head).has(&["key"])
@@ -145,8 +155,8 @@ fn of_text(text: &str, name: &str) -> Result<Format, String> {
         _ if name.ends_with(".env") => Ok(Format::Env),
         // The line is not shown: such files hold secrets.
         Some((index, _)) => Err(format!(
-            "its format is unknown: line {} begins neither a JSON object, nor an array of objects, nor NAME=VALUE. Convert YAML, TOML or \
-             CSV to JSON first, give etcdctl -w json, or add --format env for lines of NAME: VALUE",
+            "its format is unknown: line {} begins neither a JSON object, nor an array of objects, nor NAME=VALUE. Add --tree for YAML \
+             or TOML, convert CSV to JSON, give etcdctl -w json, or add --format env for lines of NAME: VALUE",
             index + 1
         )),
     }

@@ -35,7 +35,7 @@ pub(super) fn read(input: impl BufRead, name: &str, sink: &mut Sink<'_>) -> Resu
     {
         sink.notes.of_file.push(format!(
             "this {extension} file is read as .env, which has other escapes and only strings: check the \
-             values, or convert it to JSON"
+             values, or convert it to JSON. For YAML or TOML, add --tree"
         ));
     }
     let mut lines = Lines { input, number: 0, ahead: VecDeque::new() };
@@ -53,7 +53,7 @@ pub(super) fn read(input: impl BufRead, name: &str, sink: &mut Sink<'_>) -> Resu
         }
         let (key, rest) = assignment(&line)
             .or_else(|| with_colon(&line).inspect(|(key, _)| sink.note(COLON, key)))
-            .ok_or_else(|| at_line("NAME=VALUE is expected".into()))?;
+            .ok_or_else(|| at_line("NAME=VALUE is expected".into()) + " (YAML and TOML need --tree)")?;
         let mut choices = Choices::new();
         let value = match rest.trim_start().split_at_checked(1) {
             Some(("\"", rest)) => quoted('"', rest, &mut lines, &mut choices),

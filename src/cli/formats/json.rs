@@ -2,27 +2,38 @@
 
 use std::io::Read;
 
+use quorate_client::envelope::is_envelope;
 use serde::Deserializer;
 use serde::de::Error;
+use serde_json::value::RawValue;
 
 use super::lines::{Source, record_of};
 use super::stream::{Entries, Fields, Within, each_text};
-use super::values::is_lock;
+use super::values::{is_lock, is_nested};
 use super::{Record, Sink};
 
 /// Several objects in a row are more likely the rows of a table than keys, so they need `--format`.
 pub(super) fn read_object(input: impl Read, is_chosen: bool, sink: &mut Sink<'_>) -> Result<(), String> {
     let mut is_first = true;
+    let mut has_nested = false;
     each_text(input, |parser| {
         let is_allowed = std::mem::take(&mut is_first) || is_chosen;
-        parser.deserialize_map(Entries(&mut |key, value| match is_allowed {
-            true => sink.push(Record { key, value, ttl: None }),
+        parser.deserialize_map(Entries(&mut |key, value: Box<RawValue>| match is_allowed {
+            true => {
+                has_nested |= is_nested(value.get()) && !is_envelope(value.get());
+                sink.push(Record { key, value, ttl: None })
+            }
             false => Err(
                 "JSON Lines need \"key\" and \"value\" in each object. If every field is a key, add --format json. A second object is"
                     .into(),
             ),
         }))
-    })
+    })?;
+
+    if has_nested && !is_chosen {
+        sink.notes.of_file.push("a nested object stays one value: --tree makes a key of each leaf".into());
+    }
+    Ok(())
 }
 
 pub(super) fn read_listing(input: impl Read, sink: &mut Sink<'_>) -> Result<(), String> {

@@ -1,7 +1,8 @@
 //! The files that `import` reads, and the one that `export` writes.
 //!
-//! Every reader streams: it holds one record at a time, and hands it to a [`Sink`]. A reader that has returned `Ok` has seen the whole
-//! input. Its error names the place and the fault, but not the file.
+//! Every reader but that of a [`tree`] streams: it holds one record at a time, and hands it to a [`Sink`]. A
+//! reader that has returned `Ok` has seen the whole input. Its error names the place and the fault, but not
+//! the file.
 //!
 //! Only what is unmistakable is rejected or left out. A guess adds to the [`Notes`].
 
@@ -16,6 +17,7 @@ mod stream;
 mod terminal;
 #[cfg(test)]
 mod tests;
+pub(super) mod tree;
 mod values;
 
 use std::io::{self, BufRead, BufReader, Cursor, Read};
@@ -56,6 +58,11 @@ pub(super) enum Format {
     Consul,
     /// The output of `etcdctl get -w json`, or rows of it
     Etcd,
+    /// YAML, with --tree
+    #[value(alias = "yml")]
+    Yaml,
+    /// TOML, with --tree
+    Toml,
 }
 
 /// A key as a file has it.
@@ -158,6 +165,7 @@ pub(super) fn read(
         Format::Env => env::read(input, name, &mut sink),
         Format::Consul => foreign::read_consul(input, &mut sink),
         Format::Etcd => foreign::read_etcd(input, detect::has_rows(&head), is_chosen, &mut sink),
+        Format::Yaml | Format::Toml => return Err("YAML and TOML need --tree".into()),
     }?;
     if remarks > 0 {
         sink.notes.of_file.push(format!("lines of text before or after the export are ignored: {remarks}"));

@@ -11,6 +11,11 @@ fn fields_of(json: &[u8]) -> Option<BTreeMap<String, &RawValue>> {
     serde_json::from_slice(json).ok()
 }
 
+/// Whether it is a map that is not empty, and so no leaf of a tree.
+pub(super) fn is_nested(json: &str) -> bool {
+    json.strip_prefix('{').is_some_and(|rest| rest.trim_ascii() != "}")
+}
+
 /// Whether a Consul session holds the key that has this value.
 pub(in crate::cli) fn has_session(json: &str) -> bool {
     Item::names_holder(json)

@@ -12,11 +12,13 @@ pub(crate) mod doctor;
 pub(crate) mod etcd;
 pub(crate) mod gateways;
 pub(crate) mod health;
+mod hints;
 pub(crate) mod import;
 pub(crate) mod lock;
 pub(crate) mod notify;
 pub(crate) mod operator;
 mod rollback;
+mod tree;
 pub(crate) mod watchers;
 
 use std::collections::HashSet;

@@ -7,6 +7,7 @@
 mod lifetimes;
 mod limits;
 mod plan;
+mod preview;
 mod send;
 mod spool;
 mod tally;
@@ -22,11 +23,12 @@ use tokio::sync::oneshot;
 use self::lifetimes::Lifetimes;
 use self::limits::Limits;
 use self::plan::Planner;
+use self::preview::Preview;
 use self::send::Sender;
 use self::spool::{Spool, SpoolWriter};
 use self::tally::Tally;
 use super::kv::AckOptions;
-use crate::cli::bulk::{Session, keys, progress};
+use crate::cli::bulk::{Session, keys, progress, warn_of_open_prefix};
 use crate::cli::formats::{self, Format};
 use crate::cli::output::{print, printable, remark};
 use crate::cli::process::signals::{StopSignals, die_of, ignored};
@@ -37,6 +39,8 @@ use crate::cli::{CliError, print_error};
 const IN_FLIGHT_MAX: usize = 8;
 /// The time that the writes in flight get after Ctrl-C.
 const SETTLE_MAX: Duration = Duration::from_secs(2);
+/// The TOML parser allows 80 inline tables with 80 dotted names each, and drops those levels recursively.
+const CHECK_STACK_BYTES: usize = 16 << 20;
 
 #[derive(Args)]
 pub(crate) struct ImportArgs {
@@ -45,6 +49,9 @@ pub(crate) struct ImportArgs {
     /// The format of the file, if it cannot be detected
     #[arg(long, value_enum, ignore_case = true)]
     format: Option<Format>,
+    /// Read nested JSON, YAML or TOML, and make a key of each leaf, such as db/host
+    #[arg(long)]
+    tree: bool,
     /// Add this prefix to every key
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     prefix: Option<String>,
@@ -54,7 +61,7 @@ pub(crate) struct ImportArgs {
     /// Leave out the keys that the cluster's limits or the token do not allow, instead of writing nothing
     #[arg(long)]
     skip_invalid: bool,
-    /// Check the file and count the keys that exist, but write nothing
+    /// Check the file and list the first new (+) and changed (~) keys, but write nothing
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -102,12 +109,19 @@ async fn run(
     let check = Check {
         name: name.clone(),
         format: args.format,
+        is_tree: args.tree,
         prefix: args.prefix.clone().unwrap_or_default(),
         limits: limits.clone(),
     };
+    if args.tree {
+        warn_of_open_prefix(&check.prefix);
+    }
     // On a thread that nothing joins, so that a signal ends an import whose input is silent.
     let (result, checked) = oneshot::channel();
-    std::thread::spawn(move || _ = result.send(check.run(input)));
+    std::thread::Builder::new()
+        .stack_size(CHECK_STACK_BYTES)
+        .spawn(move || _ = result.send(check.run(input)))
+        .map_err(|error| CliError::Failed(format!("cannot start a thread: {error}")))?;
     let (format, spool, invalid, left_out) =
         checked.await.map_err(|_| CliError::Failed("the check has panicked".into()))?.map_err(rejected)?;
     if invalid > 0 && !args.skip_invalid {
@@ -127,11 +141,16 @@ async fn run(
         Planner { session, acks: &args.acks, lifetimes, format, keeps_existing: args.keep_existing };
     planner.check_room(&spool, limits.store).await?;
     if args.dry_run {
+        let mut preview = Preview::default();
         let counted = planner.survey(&spool, |put, step| {
             tally.borrow_mut().count(&put.key, &step);
+            preview.add(put, &step);
             Ok(())
         });
         counted.await?;
+        if !args.target.json {
+            preview.print();
+        }
     } else {
         Sender { planner: &planner, limits: &limits, tally }.write(&spool).await?;
     }
@@ -154,6 +173,7 @@ fn open(path: &Path) -> Result<(String, Box<dyn Read + Send>), CliError> {
 struct Check {
     name: String,
     format: Option<Format>,
+    is_tree: bool,
     prefix: String,
     limits: Limits,
 }
@@ -168,7 +188,8 @@ impl Check {
             // Remarks are dropped if there are too many.
             let _ = bar.suspend(|| writeln!(io::stderr(), "{}", printable(problem)));
         };
-        let (format, notes) = formats::read(input, self.format, &self.name, &mut |mut record| {
+        let read = if self.is_tree { formats::tree::read } else { formats::read };
+        let (format, notes) = read(input, self.format, &self.name, &mut |mut record| {
             record.key.insert_str(0, &self.prefix);
             bar.inc(1);
             self.limits

@@ -1,0 +1,101 @@
+//! The leaves of JSON text, and the pieces from which the other formats build such text.
+
+use std::collections::{BTreeMap, HashSet};
+
+use serde::Deserializer;
+use serde_json::value::RawValue;
+
+use super::{TREE_BYTES_MAX, TREE_DEPTH_MAX, TreeError};
+use crate::cli::formats::stream::Entries;
+use crate::cli::formats::values::is_nested;
+
+/// Returns the key and the JSON of each leaf.
+pub(super) fn leaves(json: &str) -> Result<BTreeMap<String, String>, TreeError> {
+    let top: &RawValue = serde_json::from_str(json)?;
+    if !top.get().starts_with('{') {
+        return Err(TreeError::NoMap);
+    }
+    check_depth(json)?;
+
+    let mut walk = Walk::default();
+    walk.descend("", json)?;
+    Ok(walk.leaves)
+}
+
+/// Checks valid JSON in one pass, whereas the walk reads it again at each level. A list is a value, whose
+/// depth the cluster limits.
+fn check_depth(json: &str) -> Result<(), TreeError> {
+    let mut maps = 0;
+    let mut lists = 0;
+    let mut is_in_string = false;
+    let mut bytes = json.bytes();
+    while let Some(byte) = bytes.next() {
+        match (byte, is_in_string) {
+            (b'\\', _) => _ = bytes.next(),
+            (b'"', _) => is_in_string = !is_in_string,
+            (b'{', false) => maps += 1,
+            (b'}', false) => maps -= 1,
+            (b'[', false) => lists += 1,
+            (b']', false) => lists -= 1,
+            (b':', false) if lists == 0 && maps > TREE_DEPTH_MAX => return Err(TreeError::TooDeep),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+#[derive(Default)]
+struct Walk {
+    leaves: BTreeMap<String, String>,
+    /// A long name counts once for each leaf below it.
+    bytes: usize,
+}
+
+impl Walk {
+    fn descend(&mut self, prefix: &str, map: &str) -> Result<(), TreeError> {
+        let mut names = HashSet::new();
+        for (name, json) in fields(map).map_err(|error| TreeError::Json(error).at_key(prefix))? {
+            let key = format!("{prefix}{name}");
+            if !names.insert(name) {
+                return Err(TreeError::Duplicate(key));
+            }
+            if is_nested(json) {
+                self.descend(&(key + "/"), json)?;
+                continue;
+            }
+
+            self.bytes += key.len() + json.len();
+            if self.bytes > TREE_BYTES_MAX {
+                return Err(TreeError::TooLarge);
+            }
+            if self.leaves.insert(key.clone(), on_one_line(json)).is_some() {
+                return Err(TreeError::Duplicate(key));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A file's indentation is no part of a list. No JSON string has a raw line break, so none is touched.
+pub(super) fn on_one_line(json: &str) -> String {
+    json.split(['\n', '\r']).map(str::trim_ascii).collect()
+}
+
+/// The names and values of an object, in order and with duplicates.
+pub(super) fn fields(map: &str) -> serde_json::Result<Vec<(String, &str)>> {
+    let mut fields: Vec<(String, &RawValue)> = Vec::new();
+    serde_json::Deserializer::from_str(map).deserialize_map(Entries(&mut |name, value| {
+        fields.push((name, value));
+        Ok(())
+    }))?;
+    Ok(fields.into_iter().map(|(name, value)| (name, value.get())).collect())
+}
+
+pub(super) fn string(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+pub(super) fn object(fields: &[(String, String)]) -> String {
+    let fields = Vec::from_iter(fields.iter().map(|(name, json)| format!("{}:{json}", string(name))));
+    format!("{{{}}}", fields.join(","))
+}

@@ -1,0 +1,240 @@
+//! Nested files into keys and back, and the list of a dry run.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::bulk::{ask, contents, done, fails, in_both_modes, lines, numbered};
+use crate::json_text;
+use crate::support::consul;
+use crate::support::files::Folder;
+use crate::support::processes::{Cluster, Process};
+use crate::support::size;
+
+const IMPORT: [&str; 3] = ["import", "-", "--tree"];
+const YAML: &str = "# a=b\ndb:\n  host: db.internal\n  port: 5432\nfeatures: [search, gifts]\n";
+const TOML: &str = "features = ['search', 'gifts']\n[db]\nhost = 'db.internal'\nport = 5432\n";
+const JSON: &str = r#"{
+  "db": {
+    "host": "db.internal",
+    "port": 5432
+  },
+  "features": ["search","gifts"]
+}
+"#;
+
+/// The standard error of a command that succeeds.
+#[track_caller]
+fn remarks(node: &Process, args: &[&str], input: impl AsRef<[u8]>) -> String {
+    let (code, _, stderr) = ask(&node.url(), args, input.as_ref());
+    assert_eq!(code, 0, "{stderr}");
+    stderr
+}
+
+fn below(node: &Process, prefix: &str) -> BTreeMap<String, String> {
+    let all = contents(node).into_iter();
+    all.filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value))).collect()
+}
+
+#[test]
+fn each_format_gives_the_same_keys_also_as_windows_saves_it() {
+    in_both_modes(&[("CONSUL_API", "1")], |leader, follower| {
+        for (format, text) in [("yaml", YAML), ("toml", TOML), ("json", JSON)] {
+            let prefix = format!("--prefix={format}/");
+            let import = ["import", "-", "--tree", &prefix];
+            assert_eq!(done(follower, &import, text), format!("imported 3 keys (format {format})\n"));
+            assert_eq!(done(follower, &["export", "--tree", &prefix], ""), JSON);
+
+            let marked = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+            let utf16 = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
+            for bytes in [utf16, marked.into_bytes()] {
+                assert_eq!(remarks(leader, &[&import[..], &["--dry-run"]].concat(), bytes), "");
+            }
+        }
+
+        let entries = consul::done(leader, "GET /v1/kv/yaml/db/?recurse", "");
+        assert_eq!([&entries[0], &entries[1]].map(consul::text_of), ["db.internal", "5432"]);
+    });
+}
+
+#[test]
+fn values_stay_as_they_were_typed() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let node = &cluster.nodes[0];
+    let cases = [
+        ("a: [NO, on, 12:30, 0755, 2001-02-03, nan]", r#"a=["NO","on","12:30","0755","2001-02-03","nan"]"#),
+        ("a: 1.10\nb: 123456789012345678901234567890", "a=1.10 b=123456789012345678901234567890"),
+        ("a: ['1', !!str 2, True, ~]\nb:\nc: {}", r#"a=["1","2",true,null] b=null c={}"#),
+        ("1.10: 1\n007: 2\n'<<': 3\nx/y: 4", "007=2 1.10=1 <<=3 x/y=4"),
+        ("a: |\r\n  x\r\n  y", r#"a="x\ny""#),
+        ("a: &a {x: 1, y: {z: 2}}\nb:\n  y: 3\n  <<: [*a, {x: 4, w: 5}]", "a/x=1 a/y/z=2 b/w=5 b/x=1 b/y=3"),
+        (
+            "a = [1.10, +1_000, 0xff, 2001-02-03 04:05:06.10Z]",
+            r#"a=[1.10,1000,255,"2001-02-03 04:05:06.10Z"]"#,
+        ),
+        ("[[a]]\nz = 1\ny = '''x\r\ny'''\n[b]", r#"a=[{"z":1,"y":"x\ny"}] b={}"#),
+        ("{\"key\": 1.10, \"value\": [\n  \" x \",\n  1e3\n]}", r#"key=1.10 value=[" x ",1e3]"#),
+    ];
+    for (index, (file, expected)) in cases.into_iter().enumerate() {
+        let prefix = format!("{index}/");
+        let stderr = remarks(node, &["import", "-", "--tree", "--prefix", &prefix], file);
+        assert_eq!(stderr.contains("stay as typed"), file.contains("0755"), "{stderr}");
+
+        let stored = Vec::from_iter(below(node, &prefix).iter().map(|(key, value)| format!("{key}={value}")));
+        assert_eq!(stored.join(" "), expected);
+    }
+}
+
+#[test]
+fn a_faulty_tree_is_rejected_with_its_place_before_any_write() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let node = &cluster.nodes[0];
+    for (file, cause) in [
+        ("a: {b: 1}\na/b: 2", r#""a/b" is defined twice"#),
+        ("1: a\n'1': b", r#"line 2: "1" is defined twice"#),
+        (r#"{"a":{"b":1},"a":{"c":1}}"#, r#""a" is defined twice"#),
+        ("a = 1\na = 2", "line 2: it is not valid TOML: duplicate"),
+        ("a: 1\n---\nb: 2", "line 2: a second document"),
+        ("{\"a\":1}\n{\"b\":1}", "at line 2"),
+        ("a: 1\nb: !Ref c", "line 2: the tag !Ref"),
+        ("a: !If [b]", "line 1: the tag !If"),
+        ("a: 1\nb: [-.inf]", "line 2: JSON cannot hold"),
+        ("a: 1234e567", "line 1: JSON cannot hold"),
+        ("a = 1\nb = nan", "line 2: JSON cannot hold"),
+        ("a: {{ b }}", "cannot be a name"),
+        ("a: &a [*a]", "inside its own anchor"),
+        ("<<: 1", "<< takes a map"),
+        ("a: 1\nb: [", "line 2: it is not valid YAML"),
+        ("a: 1\n\0b: 2", "line 2: it is not text"),
+        ("a: 1\n: 2", "a name is missing"),
+        ("- a", "top level"),
+        ("[1]", "top level"),
+        ("# nothing", "it is empty"),
+        (r#"{"error":"no","code":3,"message":"no"}"#, "a dump or a response"),
+        (&format!("a: 1\nb: {}", "1".repeat(1001)), "--skip-invalid"),
+    ] {
+        fails(node, &IMPORT, file, (2, cause));
+    }
+    fails(node, &["import", "-", "--tree", "--format", "env"], "a=1", (2, "takes only --format"));
+    assert_eq!(contents(node).len(), 0);
+}
+
+#[test]
+fn a_tree_may_nest_and_expand_only_up_to_its_limits() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let node = &cluster.nodes[0];
+    for (format, start, open) in [("json", "", "{\"a\":"), ("yaml", "", "{a: "), ("toml", "a=", "{a=")] {
+        let nested = |depth: usize| {
+            let braces = depth - usize::from(!start.is_empty());
+            format!("{start}{}1{}", open.repeat(braces), "}".repeat(braces))
+        };
+        let import = ["import", "-", "--tree", "--format", format];
+        done(node, &import, &nested(64));
+        fails(node, &import, &nested(65), (2, "deeper than 64 levels"));
+        fails(node, &import, &nested(20_000), (2, "nothing was written"));
+    }
+
+    // Braces in a list or a string are no levels of the tree.
+    let deep = format!("{}1{}", r#"{"a":"#.repeat(70), "}".repeat(70));
+    done(node, &IMPORT, &format!(r#"{{"list":[{deep}],"string":"\"{}","z":1}}"#, "{".repeat(70)));
+
+    let dotted = format!("{{{}a=", "a.".repeat(78));
+    fails(node, &IMPORT, &format!("a={}1{}", dotted.repeat(79), "}".repeat(79)), (2, "deeper than 64"));
+
+    let doubling = String::from_iter((0..60).map(|n| format!("a{0}: &a{0} [*a{n}, *a{n}]\n", n + 1)));
+    let long_name = json!({"x".repeat(1 << 20): numbered("", 20)}).to_string();
+    for file in [format!("a0: &a0 x\n{doubling}"), long_name, "#".repeat(17 << 20)] {
+        fails(node, &IMPORT, &file, (2, "more than 16 MiB"));
+    }
+}
+
+#[test]
+fn a_nested_file_gets_a_hint_and_its_extension_decides() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let node = &cluster.nodes[0];
+    for file in [YAML, TOML, "[db]\na = 1"] {
+        fails(node, &["import", "-"], file, (2, "--tree"));
+    }
+    assert!(remarks(node, &["import", "-"], JSON).contains("--tree"));
+    assert_eq!(remarks(node, &["import", "-"], r#"{"a":[{"b":1}],"c":{}}"#), "");
+
+    let directory = Folder::new();
+    fails(node, &IMPORT, "{e: 1}", (2, "strict JSON"));
+    done(node, &["import", &directory.put("flow.YML", b"{e: 1}"), "--tree"], "");
+    assert_eq!(done(node, &["ls"], ""), "a\nc\ndb\ne\nfeatures\n");
+}
+
+#[test]
+fn a_dry_run_lists_the_first_new_and_changed_keys() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let node = &cluster.nodes[0];
+    let dry_run = ["import", "-", "--dry-run"];
+    done(node, &IMPORT, "same: 1\nold: 1");
+
+    let file = json!({"same": 1, "old": "\u{9b}", "\n": "é".repeat(99)}).to_string();
+    let expected = format!("+ \"\\n\"  \"{}…\n~ old   \"\\u009b\"\n", "é".repeat(59));
+    assert_eq!(remarks(node, &dry_run, &file), expected);
+    assert_eq!(remarks(node, &["import", "-", "--dry-run", "--json"], &file), "");
+
+    let list = remarks(node, &dry_run, lines(&numbered("k", 600)));
+    assert!(list.starts_with("+ k0000  0\n") && list.ends_with("+ k0049  49\nand 550 more\n"), "{list}");
+    assert_eq!(contents(node).len(), 2);
+}
+
+#[test]
+fn an_export_names_the_keys_that_a_tree_cannot_hold_or_bring_back() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let node = &cluster.nodes[0];
+    done(node, &IMPORT, &format!("both/a: {{}}\nboth/a-: 1\nboth/a/b: 1\ndeep{}: 1", "/a".repeat(65)));
+    done(node, &["put", "bytes/a", "-", "--binary"], "x");
+    for (prefix, cause) in [
+        ("both/", r#""both/a/b": a tree cannot hold it next to "both/a""#),
+        ("bytes/", r#""bytes/a": a tree cannot hold bytes"#),
+        ("deep/", "deeper than 64"),
+    ] {
+        let (code, stdout, stderr) = ask(&node.url(), &["export", "--tree", "--prefix", prefix], b"");
+        assert!(code == 1 && stdout.is_empty() && stderr.contains(cause), "{stderr}");
+    }
+
+    node.write("?ttl=1h", "x/ttl", 1);
+    done(node, &["import", "-"], "{\"x/map\":{\"a\":1},\"x/list\":[\n1]}");
+    let stderr = remarks(node, &["export", "--tree", "--prefix", "x"], "");
+    for note in
+        ["ttl\": a tree has no TTL", "map\": the value is a map", "list\": the JSON has", "not end in /"]
+    {
+        assert!(stderr.contains(note), "{stderr}");
+    }
+}
+
+/// Adds random leaves, whose names may be empty and whose JSON has any spelling on one line.
+fn grow(leaves: &mut BTreeMap<String, String>, prefix: &str, depth: u32, rng: &mut fastrand::Rng) {
+    for index in rng.usize(..2)..rng.usize(2..6) {
+        let name = String::from_iter(json_text::key(rng).chars().filter(|c| *c != '/').take(8));
+        let key = if index == 0 { prefix.to_owned() } else { format!("{prefix}{name}{index}") };
+        if depth > 0 && rng.bool() {
+            grow(leaves, &(key + "/"), depth - 1, rng);
+            continue;
+        }
+
+        let value = json_text::value(rng).trim().replace(['\n', '\r'], " ");
+        let is_empty = serde_json::from_str::<Value>(&value).is_ok_and(|value| value == json!({}));
+        leaves.insert(key, if value.starts_with('{') && !is_empty { format!("[{value}]") } else { value });
+    }
+}
+
+#[test]
+fn any_tree_is_copied_byte_for_byte() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let node = &cluster.nodes[0];
+    for seed in 0..size(12, 100) {
+        let mut leaves = BTreeMap::new();
+        grow(&mut leaves, "", 5, &mut fastrand::Rng::with_seed(seed));
+        let source = format!("a{seed}/");
+        done(node, &["import", "-", "--format", "jsonl", "--prefix", &source], &lines(&leaves));
+
+        let copy = format!("b{seed}/");
+        let tree = done(node, &["export", "--tree", "--prefix", &source], "");
+        done(node, &["import", "-", "--tree", "--prefix", &copy], &tree);
+        assert_eq!(below(node, &copy), leaves, "seed {seed}");
+    }
+}
