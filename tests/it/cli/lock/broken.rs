@@ -1,5 +1,6 @@
 //! Holders whose key is deleted or replaced. Their TTL is so long that no renewal is due during a test.
 
+use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,18 +10,20 @@ use serde_json::json;
 
 use super::{Journal, end, start, urls};
 use crate::features::leases::in_both_modes;
-use crate::support::command::{pid_of, quorate, wait_until};
+use crate::support::command::{pid_of, quorate, run, wait_until};
 use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process};
 use crate::support::proxy::Proxies;
 
-/// Starts a holder of `job`, whose command exits with 0 at SIGTERM.
-fn hold(urls: &str) -> Child {
+/// Starts a holder of `job`, whose command exits with 0 at SIGTERM. Returns it with its fencing token.
+fn hold(urls: &str) -> (Child, u64) {
     let journal = Journal::new();
-    let script = format!("trap 'exit 0' TERM; {}while :; do sleep 0.05; done", journal.append("begun"));
+    let script = format!(
+        "trap 'exit 0' TERM; {}while :; do sleep 0.05; done",
+        journal.append("$QUORATE_FENCING_TOKEN")
+    );
     let holder = start(urls, &["--ttl", "1h"], &script);
-    journal.wait_for(1);
-    holder
+    (holder, journal.wait_for(1).parse().unwrap())
 }
 
 /// Gives the lock to somebody else, and checks that this is what ends its holder.
@@ -30,17 +33,17 @@ fn replace(holder: Child, leader: &Process) {
     assert!(code == 6 && said.contains("gets SIGTERM: the next has it"), "{code}: {said}");
 }
 
-fn wait_for_watch(cluster: &Cluster) {
-    let is_watched = |node: &Process| node.is_started() && node.metric("quorate_watches") > 0.0;
-    assert!(wait_until(|| cluster.nodes.iter().any(is_watched)), "the holder does not watch");
+fn wait_for_poll(node: &Process) {
+    let is_polled = || node.text("GET", "/metrics", None).1.contains(r#"route="/read",code="200""#);
+    assert!(wait_until(is_polled), "the holder does not poll");
 }
 
 /// Keeps out two jobs that ran side by side until the first one's next renewal.
 #[test]
 fn a_holder_ends_when_its_key_is_deleted() {
-    in_both_modes(&[], |cluster, leader, _| {
+    in_both_modes(&[("MAX_WATCHES", "0")], |cluster, leader, _| {
         let leader = &cluster.nodes[leader];
-        let holder = hold(&urls(cluster));
+        let (holder, _) = hold(&urls(cluster));
         let mut elect = quorate(&["elect", "app", "--ttl", "1h", "--url", &urls(cluster)], &[]);
         let elected = elect.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         assert!(wait_until(|| leader.get("/read?key=app").unwrap().status == 200));
@@ -54,54 +57,76 @@ fn a_holder_ends_when_its_key_is_deleted() {
 }
 
 #[test]
-fn a_holder_and_its_watch_outlast_a_restart_of_the_leader() {
+fn a_holder_and_its_polls_outlast_a_restart_of_the_leader() {
     let mut cluster = Cluster::start(1, 1, &[]);
-    let holder = hold(&cluster.nodes[0].url());
-    wait_for_watch(&cluster);
-    // The next leader's history begins after this write, and so after the position of the watch.
-    cluster.nodes[0].write("", "other", 1);
+    let (holder, _) = hold(&cluster.nodes[0].url());
+    wait_for_poll(&cluster.nodes[0]);
 
     cluster.kill(&[0]);
     cluster.restart(&[0]);
     cluster.nodes[0].wait_ready();
-    wait_for_watch(&cluster);
+    wait_for_poll(&cluster.nodes[0]);
     replace(holder, &cluster.nodes[0]);
 }
 
 #[test]
-fn a_holder_and_its_watch_outlast_a_failover() {
+fn a_holder_and_its_polls_outlast_a_failover() {
     let mut members = Members::started(3, &[]);
     let leader = members.leader();
     let other = (leader + 1) % 3;
-    let holder = hold(&[leader, other].map(|node| members.nodes[node].url()).join(","));
-    wait_for_watch(&members);
+    let (holder, _) = hold(&[leader, other].map(|node| members.nodes[node].url()).join(","));
+    wait_for_poll(&members.nodes[leader]);
 
     members.kill(&[leader]);
-    wait_for_watch(&members);
+    wait_for_poll(&members.nodes[other]);
     replace(holder, &members.nodes[other]);
 }
 
-/// A node with another history may report changes that the cluster does not have.
+/// A node that lags may still show the previous holder.
 #[test]
-fn a_false_event_does_not_end_a_holder() {
+fn a_stale_read_does_not_end_a_holder() {
     let cluster = Cluster::start(1, 1, &[]);
     let leader = &cluster.nodes[0];
     let has_lied = AtomicBool::new(false);
-    let lie_once = move |_: &[u8], response: Vec<u8>| {
+    let lie_once = move |request: &[u8], response: Vec<u8>| {
         let text = String::from_utf8(response).unwrap();
-        if text.contains(r#""event":"put""#) && !has_lied.swap(true, Ordering::Relaxed) {
+        if request.starts_with(b"GET /read") && !has_lied.swap(true, Ordering::Relaxed) {
             return text.replace(r#""id""#, r#""no""#).into_bytes();
         }
         text.into_bytes()
     };
     let proxies = Proxies::new();
-    let holder = hold(&proxies.rewriting(leader.addr(), Arc::new(lie_once)).to_string());
+    let (holder, token) = hold(&proxies.rewriting(leader.addr(), Arc::new(lie_once)).to_string());
 
-    let read = || leader.get("/read?key=job").unwrap().ok();
-    let version = leader.write("?ttl=1h", "job", &read()["value"]);
-    assert!(wait_until(|| read()["version"] != version), "the holder does not renew");
+    let is_renewed = || leader.get("/read?key=job").unwrap().ok()["version"].as_u64() > Some(token);
+    assert!(wait_until(is_renewed), "the holder does not renew");
 
     kill_process(pid_of(holder.id()), Signal::TERM).unwrap();
     let (code, said) = end(holder);
     assert_eq!(code, 0, "{said}");
+}
+
+/// Keeps out holders whose connections are never idle, so that the node has none left for other clients.
+#[test]
+fn more_holders_than_connections_leave_room_for_other_clients() {
+    // Clients get 24 of them.
+    let cluster = Cluster::start(1, 1, &[("MAX_CONNECTIONS", "32")]);
+    let url = cluster.nodes[0].url();
+    let elect = |nth| {
+        let mut command = quorate(&["elect", &format!("app{nth}"), "--ttl", "1h", "--wait", "20s"], &[]);
+        command.args(["--url", &url]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    };
+
+    let mut holders = Vec::from_iter((0..28).map(elect));
+    let leads = |holder: &mut Child| BufReader::new(holder.stdout.as_mut().unwrap()).lines().next().is_some();
+    let all_lead = holders.iter_mut().all(leads);
+    let (code, _, said) = run(&["put", "k", "1", "--url", &url], &[]);
+    let stop = |holder: Child| {
+        kill_process(pid_of(holder.id()), Signal::TERM).unwrap();
+        end(holder)
+    };
+    let ends = Vec::from_iter(holders.into_iter().map(stop));
+
+    assert!(all_lead && code == 0, "{code}: {said}");
+    assert!(ends.iter().all(|(code, _)| *code == 0), "{ends:?}");
 }

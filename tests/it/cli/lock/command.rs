@@ -48,8 +48,7 @@ fn first_line(stream: impl std::io::Read) -> String {
 /// Keeps out exit code 0 for work that was cut short, or done without the lock.
 #[test]
 fn a_lost_lock_is_never_a_success() {
-    // Without a watch, only a renewal or the release can notice.
-    let cluster = Cluster::start(1, 1, &[("MAX_WATCHES", "0")]);
+    let cluster = Cluster::start(1, 1, &[]);
     let (node, journal) = (&cluster.nodes[0], Journal::new());
     let begin = journal.append("begun");
     let holder = start(&node.url(), &["--ttl", "6s"], &format!("trap 'exit 0' TERM; {begin}{IDLE}"));
@@ -58,8 +57,9 @@ fn a_lost_lock_is_never_a_success() {
     let (code, said) = end(holder);
     assert!(code == 6 && said.contains("exited with 0, but the lock job was lost"), "{code}: {said}");
 
-    // The command ends before a renewal could notice.
-    let (code, said) = end(start(&node.url(), &["--ttl", "1h"], &format!("{PROGRAM} delete job")));
+    // The command ends before a renewal is due. If it is slow, a poll notices first.
+    let script = format!("trap '' TERM; {PROGRAM} delete job");
+    let (code, said) = end(start(&node.url(), &["--ttl", "1h"], &script));
     assert!(code == 6 && said.contains("was deleted"), "{code}: {said}");
 }
 

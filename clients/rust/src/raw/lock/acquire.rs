@@ -13,7 +13,7 @@ use crate::raw::{Attempts, Changes, Effect, NodeRequest, QueryParams, Start, mil
 use crate::{Cause, Compare, Error, Op, Result, Txn};
 
 /// The pause after a watch has failed, or the store was full.
-pub(super) const LONG_PAUSE: Duration = Duration::from_secs(1);
+const LONG_PAUSE: Duration = Duration::from_secs(1);
 
 enum Turn {
     /// With this fencing token.
@@ -46,10 +46,7 @@ impl Contender {
             let recheck_at = Instant::now() + self.ttl.max(LONG_PAUSE);
             let recheck_at = deadline.map_or(recheck_at, |deadline| deadline.min(recheck_at));
             match turn {
-                Ok(Turn::Acquired(token)) => {
-                    self.version = token;
-                    return Ok(token);
-                }
+                Ok(Turn::Acquired(token)) => return Ok(token),
                 Ok(Turn::Blocked { holder, key, version }) => {
                     let state =
                         holder.map_or("has earlier waiters".into(), |holder| format!("is held by {holder}"));

@@ -11,7 +11,7 @@ use super::queue::Queue;
 use super::requests::{Creation, send, transact};
 use crate::error::{Result, invalid};
 use crate::raw::failover::position;
-use crate::raw::{Attempts, Fence, Nodes, Transport, random_id};
+use crate::raw::{Attempts, Fence, Nodes, random_id};
 use crate::{Compare, Entry, Lost, Op, TIME_MAX, Txn, Value};
 
 /// The pause after a request that no node could do.
@@ -68,10 +68,6 @@ pub struct Contender {
     pub(super) has_claimed: bool,
     /// The time at which the request was sent that wrote it last.
     pub(super) written_at: Moment,
-    /// The version of that write.
-    pub(super) version: u64,
-    /// The connections over which a holder watches its own key, if it does.
-    pub(super) watch_transport: Option<Transport>,
     /// A round has failed and said why. The next ones would only repeat it.
     pub(super) is_quiet: bool,
 }
@@ -93,8 +89,6 @@ impl Contender {
             claim: Creation::default(),
             has_claimed: false,
             written_at: Moment::now(),
-            version: 0,
-            watch_transport: None,
             is_quiet: false,
         }
     }
@@ -154,7 +148,7 @@ impl Contender {
         tokio::select! {
             biased;
             () = written_at.aged(ttl / 3) => {}
-            () = self.doubted() => {}
+            () = self.doubted(ttl / 3) => {}
         }
 
         let mut problem = "no node has responded in time".to_owned();
@@ -176,9 +170,8 @@ impl Contender {
             let renewed = self.as_holder(self.put(), &mut Attempts::default()).await;
             self.is_quiet = renewed.is_err();
             match renewed {
-                Ok(AsHolder::Done(version)) => {
+                Ok(AsHolder::Done(_)) => {
                     self.written_at = sent_at;
-                    self.version = version;
                     return Ok(());
                 }
                 Ok(AsHolder::Lost(reason)) => return Err(reason),

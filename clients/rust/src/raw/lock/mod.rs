@@ -21,9 +21,9 @@
 mod acquire;
 mod clock;
 mod contender;
+mod poll;
 mod queue;
 mod requests;
-mod watch;
 
 pub(crate) use clock::Moment;
 pub use contender::Contender;
