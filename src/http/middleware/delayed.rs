@@ -5,14 +5,26 @@
 //! stays unread during the wait: the gate marks the request, and the extractor of its body checks the mark.
 //!
 //! A client that has only closed its sending side looks the same. It gets the 503, and can try again at once.
+//!
+//! The client of a relayed write is known only to the follower. So the leader hands such a write back after the
+//! wait, and the follower checks its client and sends the write again.
 
 use axum::extract::Request;
 use axum::http::request::Parts;
+use axum::http::{HeaderName, StatusCode};
+use axum::response::{IntoResponse, Response};
 
+use crate::http::Api;
+use crate::http::codec::body;
 use crate::http::codec::error::ApiError;
 use crate::http::server::departure::Departure;
 use crate::input::QuorumSize;
 use crate::replication::reason::Reason;
+
+/// Asks the leader to hand a write back if it has waited. Followers before 0.7.0 would not send it again.
+pub(crate) const HAND_BACK: HeaderName = HeaderName::from_static("quorate-hand-back");
+/// The status of a write that is handed back. No handler has seen it.
+pub(crate) const HANDED_BACK: StatusCode = StatusCode::TEMPORARY_REDIRECT;
 
 /// The mark of a write that has waited.
 #[derive(Clone)]
@@ -35,11 +47,24 @@ pub(super) fn mark(request: &mut Request, departure: Departure) {
     }
 }
 
+/// The response to a request with [`HAND_BACK`] that has waited.
+pub(super) async fn hand_back(api: &Api, request: Request) -> Response {
+    let (head, body) = request.into_parts();
+    body::discard(&head.headers, body, api.limits.header_timeout).await;
+    HANDED_BACK.into_response()
+}
+
 /// Fails if a write has waited, and its client has left. The body must have been read.
 pub(crate) async fn check_client(head: &Parts) -> Result<(), ApiError> {
-    if let Some(DelayedWrite(departure)) = head.extensions.get()
-        && Box::pin(departure.has_happened()).await
-    {
+    match head.extensions.get() {
+        Some(DelayedWrite(departure)) => check_departure(departure).await,
+        None => Ok(()),
+    }
+}
+
+/// Fails if the client of a write that has waited has left.
+pub(crate) async fn check_departure(departure: &Departure) -> Result<(), ApiError> {
+    if Box::pin(departure.has_happened()).await {
         let message = "the client closed its side of the connection while the leader was starting: nothing was \
                        stored, try again";
         // The requests that are pipelined behind this one were given up too.

@@ -231,6 +231,10 @@ impl Respond for Gate {
         {
             // A node that stops would soon close a connection whose body is unread, and leave the outcome unknown.
             select(start, api.tasks.stopping().boxed()).await;
+            if request.headers().contains_key(delayed::HAND_BACK) {
+                // It is counted when it comes again.
+                return Box::pin(delayed::hand_back(api, request)).await;
+            }
             delayed::mark(&mut request, departure);
         }
         let mut response = match checked {

@@ -46,7 +46,7 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 pub(crate) struct Departure(pub(super) Option<Arc<dyn AsRef<GuardState> + Send + Sync>>);
 
 pub(super) fn may_wait(path: &str) -> bool {
-    path == "/watch" || path.trim_start_matches('/').starts_with("v1/")
+    matches!(path, "/watch" | "/config") || path.trim_start_matches('/').starts_with("v1/")
 }
 
 impl Departure {

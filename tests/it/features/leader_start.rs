@@ -5,7 +5,7 @@ use std::net::{Shutdown, TcpStream};
 use std::thread;
 
 use crate::support::command::text_of;
-use crate::support::processes::{Cluster, Process, TIME_LIMIT, until};
+use crate::support::processes::{Cluster, Process, TIME_LIMIT, TOKEN, until};
 
 /// Keeps out a sweep over `WRITE_QUORUM` whose first writes all get 503.
 #[test]
@@ -143,4 +143,39 @@ fn a_write_that_waits_is_stored_only_if_its_client_stays() {
 
     // A write that need not wait is served after a half-close.
     assert_eq!(statuses(send_and_leave(leader, &put("/kv/k", 1))), [200]);
+}
+
+/// Keeps out the same for a write that a follower relays, and for a change of the write quorum.
+#[test]
+fn a_relayed_write_or_a_new_quorum_that_waits_counts_only_if_its_client_stays() {
+    let mut cluster = Cluster::start(2, 2, &[("RECOVERY_WAIT", "30s"), ("CONSUL_API", "1")]);
+    cluster.nodes[0].write("", "k", 1);
+    cluster.kill(&[0]);
+    cluster.nodes[2].freeze();
+    cluster.restart(&[0]);
+    let leader = &cluster.nodes[0];
+    let follower = &cluster.nodes[1];
+    until("it responds", || leader.get("/health"));
+
+    let left = send_and_leave(follower, &put("/v1/kv/left", 1));
+    let stayed = send(follower, &put("/v1/kv/stayed", 40_000).replace("host:", "connection: close\r\nhost:"));
+    let change = format!(
+        "PUT /config HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {TOKEN}\r\ncontent-type: application/json\r\n\
+         content-length: 18\r\n\r\n{{\"write_quorum\":1}}"
+    );
+    let change = send_and_leave(leader, &change);
+    // This request takes the same way, behind them.
+    follower.get("/api/nodes/leader/config").unwrap();
+    assert_eq!(leader.get("/ready").unwrap().status, 503);
+    cluster.nodes[2].thaw();
+
+    assert_eq!([left, stayed, change].map(statuses), [[500], [200], [503]]);
+    assert_eq!(
+        ["left", "stayed"].map(|key| leader.text("GET", &format!("/v1/kv/{key}"), None).0),
+        [404, 200]
+    );
+    assert_eq!(leader.get("/config").unwrap().ok()["write_quorum"], 2);
+
+    // A write that need not wait is served after a half-close.
+    assert_eq!(statuses(send_and_leave(follower, &put("/v1/kv/k", 1))), [200]);
 }

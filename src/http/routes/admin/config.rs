@@ -14,8 +14,10 @@ use crate::http::codec::json::{object, optional_duration};
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{SuccessStatus, serialized};
 use crate::http::extract::{JsonBody, NoBody};
+use crate::http::middleware::delayed::check_departure;
 use crate::http::openapi::errors::{BodyErrors, TokenErrors};
 use crate::http::routes::data::conditions;
+use crate::http::server::departure::Departure;
 use crate::input::QuorumSize;
 use crate::replication::Replication;
 use crate::replication::quorum::Quorum;
@@ -128,6 +130,7 @@ pub(crate) async fn change(
     if let Some(wanted) = write_quorum {
         if let Some(start) = quorum.wait_for_start(|_| wanted) {
             start.await;
+            check_departure(&Departure::of(&head)).await?;
         }
         quorum.set_write_quorum(wanted).await?;
     }

@@ -3,7 +3,8 @@
 //! There is no queue, in which a renewal could wait behind the requests of other clients. A client's connection has one request at a time,
 //! so `MAX_CONNECTIONS` bounds the connections to the leader too.
 //!
-//! A write is never sent twice. Each request in flight takes one of the leader's connections, and a second open file here.
+//! A write is sent again only if a starting leader has handed it back. Each request in flight takes one of the
+//! leader's connections, and a second open file here.
 
 use std::time::Duration;
 
@@ -17,7 +18,9 @@ use tokio::time::Instant;
 use super::call::{Call, Early};
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::relay::streamed;
+use crate::http::middleware::delayed::{HAND_BACK, HANDED_BACK, check_departure};
 use crate::http::routes::nodes::{TIMEOUT_MARGIN, only, unanswered};
+use crate::http::server::departure::Departure;
 use crate::observe::REPEATED;
 use crate::replication::reason::Reason;
 use crate::wire::{RELAYED, SENDER_HEADER};
@@ -73,12 +76,23 @@ impl Call {
         let mut headers = only(&head.headers, &REQUEST_HEADERS);
         let name = HeaderValue::from_bytes(api.node_id.as_bytes());
         headers.insert(RELAYED, name.unwrap_or(HeaderValue::from_static("-")));
+        if !head.method.is_safe() {
+            headers.insert(HAND_BACK, HeaderValue::from_static("1"));
+        }
+
         // The leader may read first, and take a second commit.
         let time = api.limits.read_timeout + api.limits.write_timeout * 2 + TIMEOUT_MARGIN;
-        let sent =
-            api.relay.pass_on(head.method.clone(), (&leader, &target), headers, body.clone(), time).await;
+        let send =
+            |headers| api.relay.pass_on(head.method.clone(), (&leader, &target), headers, body.clone(), time);
+        let mut sent = send(headers.clone()).await;
+        if matches!(&sent, Ok((status, ..)) if *status == HANDED_BACK) {
+            check_departure(&Departure::of(head)).await?;
+            headers.remove(HAND_BACK);
+            sent = send(headers).await;
+        }
         let (status, headers, download) =
             sent.map_err(|error| unanswered("the leader", &head.method, error))?;
+
         *api.consul_problem.lock() = None;
         // Its client would take this 404 for a missing key.
         if status == StatusCode::NOT_FOUND
