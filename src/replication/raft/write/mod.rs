@@ -39,7 +39,7 @@ use super::cluster::voters::RequiredAcks;
 use super::network::forwarded::ForwardedBatch;
 use super::network::message::{WriteReply, WriteResult};
 use super::read::own_writes::OwnWrites;
-use super::types::{Outcome, WriteId};
+use super::types::{Outcome, StorageId, WriteId};
 use crate::replication::flow::coalesce::coalesce;
 use crate::replication::flow::window::{RoundTrips, Window};
 use crate::replication::outcome::{Committed, Request, Unavailable, WriteFailure, Written};
@@ -261,6 +261,8 @@ struct BatchesInFlight {
     growth: usize,
     /// Those with intents.
     resolving: usize,
+    /// The term and the leader that were known when they left.
+    leadership: Option<(u64, StorageId)>,
 }
 
 struct SentBatch {
@@ -276,6 +278,16 @@ impl BatchesInFlight {
         self.round_trips.record(batch.at.elapsed());
         self.growth -= batch.growth;
         self.resolving -= usize::from(batch.has_intents);
+    }
+
+    /// Waits until a batch has ended, which may be a patient one. Some batch must be in flight.
+    async fn settle_next(&mut self, patient: &mut FuturesUnordered<BoxFuture<'static, ()>>) {
+        tokio::select! {
+            biased;
+            Some(ended) = self.deliveries.next() => self.settle(&ended),
+            // One from before the election may hold a turn to append, which the others wait for.
+            Some(()) = patient.next() => {}
+        }
     }
 }
 
@@ -322,6 +334,7 @@ impl Batches {
                 Some(()) = patient.next(), if !patient.is_empty() => {}
                 first = next_write, if has_room => {
                     let Some(first) = first else { return };
+                    self.wait_for_retries(&mut in_flight, &mut patient).await;
                     if last_batch_was_shared {
                         coalesce(|| self.waiting.len()).await;
                     }
@@ -340,6 +353,23 @@ impl Batches {
         }
     }
 
+    /// Waits for the batches that have lost their leader, or never had one. Each is retried on its own, so the
+    /// next one could overtake them: a write that its client has given up would replace that client's next one.
+    async fn wait_for_retries(
+        &self,
+        in_flight: &mut BatchesInFlight,
+        patient: &mut FuturesUnordered<BoxFuture<'static, ()>>,
+    ) {
+        if in_flight.leadership.is_some() && in_flight.leadership == self.cluster.leadership() {
+            return;
+        }
+
+        while !in_flight.deliveries.is_empty() {
+            in_flight.settle_next(patient).await;
+        }
+        in_flight.leadership = self.cluster.leadership();
+    }
+
     async fn send(
         &self,
         batch: Vec<Pending>,
@@ -354,12 +384,7 @@ impl Batches {
             && self.cluster.is_leader()
             && may_overflow(in_flight.growth + growth)
         {
-            tokio::select! {
-                biased;
-                Some(ended) = in_flight.deliveries.next() => in_flight.settle(&ended),
-                // One from before the election may hold a turn to append, which the others wait for.
-                Some(()) = patient.next() => {}
-            }
+            in_flight.settle_next(patient).await;
         }
         in_flight.window.open(bytes);
         in_flight.growth += growth;

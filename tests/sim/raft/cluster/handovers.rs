@@ -161,3 +161,30 @@ fn a_distant_target_takes_over() {
         });
     }
 }
+
+/// Keeps out a write that its client had given up, and that replaced the client's next, acknowledged one.
+#[test]
+fn writes_that_wait_for_a_leader_keep_their_order() {
+    for seed in 0..size(8, 40) {
+        seeds::run(seed, async {
+            let sim = Sim::of_voters(seed, 3).await;
+            for other in [0, 1] {
+                sim.network.cut(&sim.places[2].url(), &sim.places[other].url());
+                sim.network.cut(&sim.places[other].url(), &sim.places[2].url());
+            }
+            sleep(LEASE * 3).await;
+
+            let write = async |nth: u64| {
+                sleep(Duration::from_millis(nth * 23)).await;
+                sim.write(2, &sim.member(2), 0).await.expect("it is acknowledged")
+            };
+            let mend = async {
+                sleep(Duration::from_millis(100 + seed)).await;
+                sim.network.mend();
+            };
+            let (versions, ()) = futures::join!(join_all((0..4).map(write)), mend);
+            assert!(versions.is_sorted(), "seed {seed}: {versions:?}");
+            sim.heal_and_stop().await;
+        });
+    }
+}
