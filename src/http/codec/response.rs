@@ -20,6 +20,8 @@ use utoipa::ToSchema;
 use super::query::Query;
 use crate::store::Value;
 
+/// Milliseconds until the key is deleted.
+pub(crate) const EXPIRES_IN: HeaderName = HeaderName::from_static("expires-in-ms");
 /// Marks an answer as that of an earlier request.
 pub(crate) const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed");
 

@@ -7,9 +7,8 @@ use axum::http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, ETAG, IF_MATCH, IF
 use axum::http::{HeaderName, HeaderValue, Method};
 use tower_http::cors::{AllowOrigin, CorsLayer};
 
-use crate::http::codec::response::REPLAYED;
+use crate::http::codec::response::{EXPIRES_IN, REPLAYED};
 use crate::http::ids::{HISTORY_ID, IDEMPOTENCY_KEY};
-use crate::http::routes::data::kv::EXPIRES_IN;
 use crate::http::routes::data::watch::LAST_EVENT_ID;
 use crate::wire::{CLUSTER_ID, TRACEPARENT};
 

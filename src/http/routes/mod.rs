@@ -7,3 +7,4 @@ pub(crate) mod data;
 pub(crate) mod nodes;
 pub(crate) mod observe;
 pub(crate) mod peer;
+mod stopping;

@@ -7,20 +7,21 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::header::{
     ACCEPT, ALLOW, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH, RETRY_AFTER,
     VARY, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
 };
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, Method};
 use axum::response::Response;
 use utoipa::openapi::path::PathItem;
 
-use super::data::kv::EXPIRES_IN;
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::relay::streamed;
-use crate::http::codec::response::REPLAYED;
+use crate::http::codec::response::{EXPIRES_IN, REPLAYED};
 use crate::http::extract::{AnyBody, Path};
 use crate::http::ids::{HISTORY_ID, IDEMPOTENCY_KEY};
 use crate::http::openapi::errors::WriteErrors;
@@ -86,6 +87,18 @@ pub(crate) async fn pass_on(
     let path = head.uri.path().splitn(5, '/').nth(4).unwrap_or_default();
     check_path(path, &decoded)?;
     let base = base_url(&api, &name).await?;
+    send(&api, &name, &base, path, &head, body).await
+}
+
+/// Relays a request to `path` at the node `name`, whose URL is `base`.
+pub(super) async fn send(
+    api: &Api,
+    name: &str,
+    base: &str,
+    path: &str,
+    head: &Parts,
+    body: Bytes,
+) -> Result<Response, ApiError> {
     let permit = api.relays.clone().try_acquire_owned().map_err(|_| {
         let message = format!("{RELAYS_MAX} requests are being relayed already: nothing was sent, try again");
         ApiError::unavailable(Reason::Overloaded, message)
@@ -99,9 +112,9 @@ pub(crate) async fn pass_on(
         if is_read { api.limits.read_timeout } else { api.limits.write_timeout * 2 } + TIMEOUT_MARGIN;
     let sent = api
         .relay
-        .pass_on(head.method.clone(), (&base, &target), only(&head.headers, &REQUEST_HEADERS), body, timeout)
+        .pass_on(head.method.clone(), (base, &target), only(&head.headers, &REQUEST_HEADERS), body, timeout)
         .await;
-    let (status, headers, download) = sent.map_err(|error| unanswered(&name, &head.method, error))?;
+    let (status, headers, download) = sent.map_err(|error| unanswered(name, &head.method, error))?;
     let mut response = Response::new(streamed(download, permit));
     (*response.status_mut(), *response.headers_mut()) = (status, only(&headers, &RESPONSE_HEADERS));
     Ok(response)
@@ -135,7 +148,7 @@ pub(crate) fn description() -> PathItem {
 }
 
 /// Checks the path after the node's name, as it came and percent-decoded.
-fn check_path(path: &str, decoded: &str) -> Result<(), ApiError> {
+pub(super) fn check_path(path: &str, decoded: &str) -> Result<(), ApiError> {
     if !is_relayed(path) {
         return Err(ApiError::new(
             Code::NotFound,

@@ -1,10 +1,12 @@
 //! Planned handovers between real raft members. The simulation asserts how long requests wait.
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 
 use super::partitions::cut;
-use crate::support::command::run;
+use crate::support::command::{run, text_of};
 use crate::support::members::Members;
 use crate::support::processes::{Client, TIME_LIMIT, TOKEN, until};
 use crate::support::turns;
@@ -93,4 +95,51 @@ fn a_transfer_that_fails_ends_with_the_name_of_the_winner() {
         "{stderr}"
     );
     members.nodes[third].write_eventually("k", 1);
+}
+
+/// Keeps out a 503 for the reads that are in flight at a member that stops.
+#[test]
+fn the_leader_serves_the_reads_that_wait_at_a_member_that_stops() {
+    let settings = [
+        ("ALLOW_FAULTS", "1"),
+        ("CONSUL_API", "1"),
+        ("ELECTION_TIMEOUT_MIN", "2s"),
+        ("ELECTION_TIMEOUT_MAX", "4s"),
+        ("READ_TIMEOUT", "6s"),
+        ("WRITE_TIMEOUT", "20s"),
+    ];
+    let mut members = Members::started(3, &settings);
+    let leader = members.leader();
+    let stopped = (leader + 1) % 3;
+    members.nodes[leader].write("", "k", "old");
+    members.nodes[stopped].get("/read?key=k&consistency=linearizable").unwrap().ok();
+    cut(&members, leader, stopped, "to");
+    members.nodes[leader].write("", "k", "new");
+
+    let reads = [
+        ("/read?key=k&consistency=linearizable", 200, "new"),
+        ("/read?key=none&consistency=linearizable", 404, "key_not_found"),
+        ("/kv/k?consistency=lease", 200, "new"),
+        ("/data?consistency=linearizable", 200, "new"),
+        ("/data?consistency=linearizable&count_only=true", 200, r#""count":1"#),
+        ("/v1/kv/k?raw", 200, "new"),
+        // On its way to the leader, this would become another key.
+        ("/kv/a/../k?consistency=linearizable", 503, "this node stops"),
+    ];
+    let streams = reads.map(|(target, ..)| {
+        let mut stream = TcpStream::connect(members.nodes[stopped].addr()).unwrap();
+        stream.write_all(format!("GET {target} HTTP/1.1\r\nhost: x\r\n\r\n").as_bytes()).unwrap();
+        stream
+    });
+    // Connections are accepted in order.
+    assert_eq!(members.nodes[stopped].get("/read?key=k").unwrap().ok()["value"], "old");
+    members.nodes[stopped].stop();
+
+    for ((target, status, text), mut stream) in reads.into_iter().zip(streams) {
+        let response = text_of(&mut stream);
+        assert!(
+            response.starts_with(&format!("HTTP/1.1 {status}")) && response.contains(text),
+            "{target}: {response}"
+        );
+    }
 }

@@ -17,6 +17,7 @@ use super::agent::contact;
 use super::call::{Call, Early};
 use super::relay::{INDEX, KNOWN_LEADER, LAST_CONTACT};
 use crate::http::codec::error::ApiError;
+use crate::http::routes::stopping::is_cut_off;
 use crate::http::server::departure::Departure;
 use crate::replication::outcome::{ReadOptions, Reads, Unavailable, Write};
 use crate::replication::reason::Reason;
@@ -84,7 +85,14 @@ impl Call {
         }
         self.spend_first_index().await?;
         let options = if is_local { ReadOptions::default() } else { replication.linearizable() };
-        let (index, mut response) = replication.list_with(reads, options.into(), open).await?;
+        let (index, mut response) = match replication.list_with(reads, options.into(), open).await {
+            Err(failure) if is_cut_off(&self.api, &failure) => {
+                // A stop ends all blocking queries at once, and each would take a connection of the leader.
+                let Ok(_permit) = self.api.relays.try_acquire() else { return Err(failure) };
+                return self.relay().await.or(Err(failure));
+            }
+            read => read?,
+        };
         let (has_leader, silent_ms) =
             is_local.then(|| contact(&self.api)).map_or((true, 0), |(leader, ms)| (leader.is_some(), ms));
         response.headers_mut().insert(INDEX, index.into());

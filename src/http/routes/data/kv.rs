@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
 use axum::extract::State;
-use axum::http::header::{ACCEPT, ETAG, HeaderName, IF_MATCH, IF_NONE_MATCH, VARY};
+use axum::http::header::{ACCEPT, ETAG, IF_MATCH, IF_NONE_MATCH, VARY};
 use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::response::Response;
 use utoipa::ToSchema;
@@ -21,21 +21,19 @@ use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::{check_ignored, check_key, is_meant_as_json, parse_value, utf8};
 use crate::http::codec::media_type::MediaType;
 use crate::http::codec::query::{Query, decode_path};
-use crate::http::codec::response::{json, typed};
+use crate::http::codec::response::{EXPIRES_IN, json, typed};
 use crate::http::extract::{AnyBody, NoBody, ValueBody};
 use crate::http::openapi::errors::{DeleteErrors, ReadErrors, WriteErrors};
 use crate::http::openapi::parameters::{
     Base64, Consistency, IdempotencyKey, IfMatch, IfNoneMatch, IfVersion, KeepTtl, MinAcks, MinVersion,
     ReadQuorum, Trace, WithDurability, WithLease, WithTtl, WriteQuorum,
 };
+use crate::http::routes::stopping::read_at_leader;
 use crate::store::Value;
 use crate::store::consul::bytes_of;
 
 /// The part of a path before the key.
 const PREFIX: &str = "/kv/";
-
-/// Milliseconds until the key is deleted.
-pub(crate) const EXPIRES_IN: HeaderName = HeaderName::from_static("expires-in-ms");
 
 /// Any bytes. They are stored in a JSON envelope, which must fit into `MAX_BODY_BYTES`.
 #[derive(ToSchema)]
@@ -74,7 +72,10 @@ pub(crate) async fn get(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Re
     let options = parse_read_options(&api, &query)?;
     let (required, known) =
         (conditions::of_read(headers, IF_MATCH)?, conditions::of_read(headers, IF_NONE_MATCH)?);
-    let found = api.replication.read(&key, options).await?;
+    let found = match api.replication.read(&key, options).await {
+        Ok(found) => found,
+        Err(error) => return read_at_leader(&api, &head, error.into()).await,
+    };
     let left = time_left(&api, &key, &found);
     api.turns.admit(found.value.as_str().len()).await?;
     let accept: Vec<&str> =

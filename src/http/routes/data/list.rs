@@ -10,7 +10,7 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use axum::response::Response;
-use futures::stream;
+use futures::{TryFutureExt, stream};
 use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
 use utoipa::ToSchema;
@@ -26,6 +26,7 @@ use crate::http::openapi::errors::InputErrors;
 use crate::http::openapi::parameters::{
     Base64, Consistency, HistoryId, HistoryIdHeader, MinAcks, MinVersion,
 };
+use crate::http::routes::stopping::read_at_leader;
 use crate::http::state::listing::{Listing, ListingCut, PAGE_BYTES};
 use crate::http::turns::{SMALL_BYTES_MAX, bulk_turn};
 use crate::replication::Replication;
@@ -139,14 +140,19 @@ pub(crate) async fn data(State(api): State<Arc<Api>>, head: Parts) -> Result<Res
     let (has_values, is_count) = (!query.flag("keys_only")?, query.flag("count_only")?);
     let bytes_as = BytesAs::of(&query)?;
     if is_count {
-        return count(&api, &head.headers, &query, options).await;
+        return count(&api, &head.headers, &query, options)
+            .or_else(|failure| read_at_leader(&api, &head, failure))
+            .await;
     }
     let limit = query.number("limit", 1)?.unwrap_or(u64::MAX);
     let prefix = api.caller().narrow(query.text("prefix").unwrap_or_default())?;
     let after: Option<Key> = query.text("after").map(Key::from);
     // Opened before the answer begins, because its HTTP status cannot change afterwards.
     let open = Scan::open(&api, prefix.clone(), after.as_deref(), limit, query.flag("expiry")?);
-    let scan = api.replication.list_with(Reads::Prefix(&prefix), options, open).await?;
+    let scan = match api.replication.list_with(Reads::Prefix(&prefix), options, open).await {
+        Ok(scan) => scan,
+        Err(failure) => return read_at_leader(&api, &head, failure).await,
+    };
     let (role, version, history_id) = (api.replication.role(), scan.version, scan.history_id.clone());
     check_history(history_id.as_deref(), &head.headers, &query)?;
 

@@ -31,6 +31,7 @@ use crate::http::openapi::parameters::{
     Base64, Consistency, IdempotencyKey, IfMatch, IfNoneMatch, IfVersion, KeepTtl, MinAcks, MinVersion,
     ReadQuorum, Trace, WithDurability, WithLease, WithTtl, WriteQuorum,
 };
+use crate::http::routes::stopping::read_at_leader;
 use crate::mode::Durability;
 use crate::observe::Acknowledgement;
 use crate::replication::Replication;
@@ -324,11 +325,15 @@ struct ReadResponse<'a> {
     params(("key" = String, Query, description = "The key"), ReadQuorum, MinAcks, MinVersion, Consistency, Base64),
     responses((status = 200, description = "The value", body = ReadResponse), ReadErrors))]
 pub(crate) async fn read(State(api): State<Arc<Api>>, request: Request) -> Result<Response, ApiError> {
+    let (head, _body) = request.into_parts();
     let known = &["key", "quorum", "min_acks", "min_version", "consistency", "base64"];
-    let query = Query::parse(request.uri().query(), known)?;
+    let query = Query::parse(head.uri.query(), known)?;
     let key = query.text("key").ok_or_else(|| ApiError::invalid("missing query parameter: /read?key=…"))?;
     json::check_key(key, api.limits.max_key_bytes)?;
-    look_up(&api, key, &query).await
+    match look_up(&api, key, &query).await {
+        Err(failure) => read_at_leader(&api, &head, failure).await,
+        found => found,
+    }
 }
 
 /// Reads a key, with the guarantees that the query asks for.

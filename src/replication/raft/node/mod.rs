@@ -186,7 +186,7 @@ impl Raft {
         self.wait_for_log(is_applied, deadline).await
     }
 
-    /// Waits until entries are applied. A follower that stops receives no more, so its client is sent on.
+    /// Waits until entries are applied. A follower that stops receives no more, so another member must serve the read.
     async fn wait_for_log(
         &self,
         is_applied: impl Future<Output = ()>,
