@@ -115,7 +115,12 @@ impl Target {
 
     /// The nodes, for as long as a command talks to them: certificates that are rotated meanwhile are read again.
     pub(super) fn nodes(&self) -> Result<Nodes, CliError> {
-        let (target, credentials) = (self.clone(), self.credentials()?);
+        self.nodes_with(self.credentials()?)
+    }
+
+    /// The nodes, given credentials that were read already. Each result has its own connections.
+    pub(super) fn nodes_with(&self, credentials: Credentials) -> Result<Nodes, CliError> {
+        let target = self.clone();
         // Read once at the start, because a file may be a pipe.
         let first = parking_lot::Mutex::new(Some(credentials.clone()));
         let reload = move || {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use axum::body::{self, Bytes};
 use axum::extract::Request;
 use axum::http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE};
-use axum::http::{HeaderName, HeaderValue, StatusCode, Version};
+use axum::http::{HeaderValue, StatusCode, Version};
 use axum::response::Response;
 use futures::FutureExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
@@ -30,8 +30,6 @@ use super::slots::Place;
 use super::timeouts::ConnectionWatch;
 use crate::http::turns::paced_response;
 use crate::security::{Channel, Security, socket_of};
-
-const MAY_POLL: HeaderName = HeaderName::from_static(quorate_client::raw::MAY_POLL);
 
 /// The state of a connection. It lives as long as the socket, also after an upgrade.
 pub(crate) struct Connection {
@@ -212,13 +210,9 @@ impl Connection {
         let (fault, first_of) = (self.guard.fault_of_next(), previous_at.is_none().then(|| self.clone()));
         let cycle = previous_at.map(|previous_at| at - previous_at);
         let version = request.version();
-        let asks_to_poll = request.headers().keys().any(|name| *name == MAY_POLL);
         gate.respond(request, Arrival { at, cycle, fault, first_of, origin, departure }).map(
-            move |mut response| {
+            move |response| {
                 watch.rest();
-                if asks_to_poll && self.slot.allows_polling() {
-                    response.headers_mut().insert(MAY_POLL, HeaderValue::from_static("1"));
-                }
                 Ok(self.frame(response, version))
             },
         )

@@ -20,14 +20,11 @@ const KEPT_MAX: usize = 64;
 const KEPT_SHARE: usize = 4;
 /// The time that a client waits for a place. Clients that idle are closed within it.
 const WAIT_MAX: Duration = Duration::from_secs(3);
-/// The connections up to which clients may poll. This bounds the CPU time that polls take.
-const POLLING_MAX: usize = 1_000;
 
 /// The places of a node.
 pub(crate) struct Places {
     /// For any connection.
     common: Arc<Semaphore>,
-    common_count: usize,
     /// For other nodes.
     kept: Arc<Semaphore>,
     /// Notifies clients in kept places that all of those are taken.
@@ -46,9 +43,8 @@ impl Places {
     pub(crate) fn new(count: usize, crowd: Crowd) -> Arc<Places> {
         let count = count.min(Semaphore::MAX_PERMITS);
         let kept = KEPT_MAX.min(count / KEPT_SHARE);
-        let common_count = count - kept;
-        let [common, kept] = [common_count, kept].map(|count| Arc::new(Semaphore::new(count)));
-        Arc::new(Places { common, common_count, kept, needed: Notify::new(), crowd })
+        let [common, kept] = [count - kept, kept].map(|count| Arc::new(Semaphore::new(count)));
+        Arc::new(Places { common, kept, needed: Notify::new(), crowd })
     }
 
     /// Takes a place for a connection that was just accepted, if there is one.
@@ -74,13 +70,6 @@ impl Place {
     /// Returns true if it is one of those that are kept for other nodes.
     pub(crate) fn is_kept(&self) -> bool {
         self.is_kept.load(Ordering::Relaxed)
-    }
-
-    /// Returns true if its client may keep it busy with optional requests. They end well before the limit, so
-    /// that the connection is idle by the time that its slot is needed.
-    pub(crate) fn allows_polling(&self) -> bool {
-        let Places { common, common_count, .. } = &*self.places;
-        common_count - common.available_permits() <= POLLING_MAX.min(common_count / 2)
     }
 
     /// Waits until a client in a kept place has a common one instead. Returns false if there is none in time.

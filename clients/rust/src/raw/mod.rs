@@ -26,6 +26,4 @@ pub use request::{Effect, NodeRequest, QueryParams, Retry, random_id};
 pub use response::Response;
 pub use tls::{Trust, pem_sections};
 pub use token::{Token, tokens_and_comments, trim_token};
-pub use transport::{
-    CONNECT_TIMEOUT, Failure, MAY_POLL, Transport, http_builder, is_unsent, root_cause, with_query,
-};
+pub use transport::{CONNECT_TIMEOUT, Failure, Transport, http_builder, is_unsent, root_cause, with_query};

@@ -19,9 +19,6 @@ use crate::error::{Cause, Error, Hint};
 /// The time in which a connection must be made.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Asks whether a client may keep its connection busy with optional requests. A node that agrees returns it.
-pub const MAY_POLL: &str = "quorate-may-poll";
-
 const CLUSTER_ID: &str = "quorate-cluster-id";
 pub(super) const HISTORY_ID: &str = "quorate-history-id";
 
@@ -87,8 +84,8 @@ pub struct Transport {
     pub(super) history_id: Option<String>,
     /// Set whenever a part of a response arrives.
     pub(super) has_progressed: Option<Arc<AtomicBool>>,
-    /// Whether the last response had [`MAY_POLL`]. With `None`, requests do not ask for it.
-    pub(super) may_poll: Option<Arc<AtomicBool>>,
+    /// Whether a connection stays open for the next request.
+    pub(super) keeps_alive: bool,
 }
 
 /// `None` unless it is a regular file: a pipe cannot be read again.
@@ -121,7 +118,7 @@ impl Transport {
             cluster_id: None,
             history_id: None,
             has_progressed: None,
-            may_poll: None,
+            keeps_alive: true,
         })
     }
 
@@ -228,19 +225,10 @@ impl Transport {
                 request = request.header(name, id);
             }
         }
-        if self.may_poll.is_some() {
-            request = request.header(MAY_POLL, "1");
+        if !self.keeps_alive {
+            request = request.header("connection", "close");
         }
-
-        let response = Token::send(self.token.as_ref(), request).await?;
-        if let Some(may_poll) = &self.may_poll {
-            may_poll.store(response.headers().contains_key(MAY_POLL), Ordering::Relaxed);
-        }
-        Ok(response)
-    }
-
-    pub(super) fn may_poll(&self) -> bool {
-        self.may_poll.as_ref().is_some_and(|may_poll| may_poll.load(Ordering::Relaxed))
+        Token::send(self.token.as_ref(), request).await
     }
 
     /// Files that are being replaced may not fit together for a moment, and then count as unchanged.

@@ -39,8 +39,7 @@ pub(crate) struct LockArgs {
     /// How long the lock outlives a holder that has failed; at least 1s
     ///
     /// If no node responds for two thirds of that time, the command gets SIGTERM, and SIGKILL just before its end.
-    /// If the key is deleted, SIGTERM comes within about 0.5s, or a third of the TTL if the node has
-    /// many connections.
+    /// If the key is deleted, SIGTERM comes within about 0.5s.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
     ttl: Duration,
     /// Wait this long for the lock, 0 for one try [default: no limit]
@@ -114,7 +113,10 @@ pub(super) fn contender(
 ) -> Result<Contender, CliError> {
     // Here too, so that a connection that is not made in this time is known as that.
     target.timeout = Some(target.timeout.unwrap_or(TIMEOUT_DEFAULT).min(Contender::timeout_max(ttl)));
-    Ok(Contender::new(&target.nodes()?, name, ttl, holder).polling())
+
+    let credentials = target.credentials()?;
+    let contender = Contender::new(&target.nodes_with(credentials.clone())?, name, ttl, holder);
+    Ok(contender.polling(target.nodes_with(credentials)?))
 }
 
 /// Why a lock was lost, in the words of the command line.

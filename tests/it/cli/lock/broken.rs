@@ -33,9 +33,14 @@ fn replace(holder: Child, leader: &Process) {
     assert!(code == 6 && said.contains("gets SIGTERM: the next has it"), "{code}: {said}");
 }
 
+fn polls(node: &Process) -> usize {
+    let metrics = node.text("GET", "/metrics", None).1;
+    let line = metrics.lines().find(|line| line.contains(r#"route="/read",code="200""#));
+    line.map_or(0, |line| line.rsplit(' ').next().unwrap().parse().unwrap())
+}
+
 fn wait_for_poll(node: &Process) {
-    let is_polled = || node.text("GET", "/metrics", None).1.contains(r#"route="/read",code="200""#);
-    assert!(wait_until(is_polled), "the holder does not poll");
+    assert!(wait_until(|| polls(node) > 0), "the holder does not poll");
 }
 
 /// Keeps out two jobs that ran side by side until the first one's next renewal.
@@ -120,6 +125,8 @@ fn more_holders_than_connections_leave_room_for_other_clients() {
     let mut holders = Vec::from_iter((0..28).map(elect));
     let leads = |holder: &mut Child| BufReader::new(holder.stdout.as_mut().unwrap()).lines().next().is_some();
     let all_lead = holders.iter_mut().all(leads);
+    // Other clients come once the holders have polled for a while.
+    let all_poll = wait_until(|| polls(&cluster.nodes[0]) >= 4 * holders.len());
     let (code, _, said) = run(&["put", "k", "1", "--url", &url], &[]);
     let stop = |holder: Child| {
         kill_process(pid_of(holder.id()), Signal::TERM).unwrap();
@@ -127,6 +134,6 @@ fn more_holders_than_connections_leave_room_for_other_clients() {
     };
     let ends = Vec::from_iter(holders.into_iter().map(stop));
 
-    assert!(all_lead && code == 0, "{code}: {said}");
+    assert!(all_lead && all_poll && code == 0, "{code}: {said}");
     assert!(ends.iter().all(|(code, _)| *code == 0), "{ends:?}");
 }

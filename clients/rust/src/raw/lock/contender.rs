@@ -11,7 +11,7 @@ use super::queue::Queue;
 use super::requests::{Creation, send, transact};
 use crate::error::{Result, invalid};
 use crate::raw::failover::position;
-use crate::raw::{Attempts, Fence, Nodes, random_id};
+use crate::raw::{Attempts, Fence, Nodes, Transport, random_id};
 use crate::{Compare, Entry, Lost, Op, TIME_MAX, Txn, Value};
 
 /// The pause after a request that no node could do.
@@ -68,6 +68,8 @@ pub struct Contender {
     pub(super) has_claimed: bool,
     /// The time at which the request was sent that wrote it last.
     pub(super) written_at: Moment,
+    /// The transport over which a holder polls its own key, if it does.
+    pub(super) poll_transport: Option<Transport>,
     /// A round has failed and said why. The next ones would only repeat it.
     pub(super) is_quiet: bool,
 }
@@ -89,6 +91,7 @@ impl Contender {
             claim: Creation::default(),
             has_claimed: false,
             written_at: Moment::now(),
+            poll_transport: None,
             is_quiet: false,
         }
     }
@@ -148,7 +151,7 @@ impl Contender {
         tokio::select! {
             biased;
             () = written_at.aged(ttl / 3) => {}
-            () = self.doubted(ttl / 3) => {}
+            () = self.doubted() => {}
         }
 
         let mut problem = "no node has responded in time".to_owned();

@@ -2,53 +2,47 @@
 //!
 //! A read only brings the next renewal forward, and that decides. So no stale node or failover can end a holder.
 //!
-//! The reads use the connection of the renewals, where a watch would need a second one. That connection is then
-//! never idle, and a node at its limit could not close it for another client. So a holder polls only while its
-//! node allows that.
+//! Each read closes its connection. A watch, or reads on an open connection, would keep one of the node's slots
+//! from ever being idle, so that holders could lock out all other clients.
 
 use std::future::pending;
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::requests::send;
 use super::{Contender, LockValue};
 use crate::raw::{Attempts, Effect, NodeRequest, Nodes, QueryParams};
 use crate::{Cause, Result, Value};
 
-const POLL_PAUSE: Duration = Duration::from_millis(250);
+const POLL_PAUSE: Duration = Duration::from_millis(500);
 
 impl Contender {
-    /// Has the holder poll its key.
-    pub fn polling(mut self) -> Contender {
-        self.nodes.transport.may_poll = Some(Arc::default());
-        self
+    /// Has the holder poll its key through `separate`, which must share no connection with the renewals.
+    pub fn polling(self, separate: Nodes) -> Contender {
+        let mut transport = separate.transport;
+        transport.keeps_alive = false;
+        Contender { poll_transport: Some(transport), ..self }
     }
 
-    /// Completes if the key may have been deleted or replaced. The next renewal is due at `renewal_age`.
-    pub(super) async fn doubted(&self, renewal_age: Duration) {
-        let nodes = self.nodes.detached();
-        let mut round_trip = Duration::ZERO;
-        while nodes.transport.may_poll() {
-            sleep(POLL_PAUSE).await;
-            // The renewal would cancel a read in flight, and so close the connection that it needs.
-            if self.written_at.elapsed() + POLL_PAUSE.max(round_trip * 2) >= renewal_age {
-                break;
-            }
+    /// Completes if the key may have been deleted or replaced.
+    pub(super) async fn doubted(&self) {
+        let Some(transport) = &self.poll_transport else { return pending().await };
+        let mut nodes = self.nodes.detached();
+        nodes.transport = transport.clone();
 
-            let sent_at = Instant::now();
+        loop {
+            sleep(POLL_PAUSE).await;
             match self.is_shown_as_holder(&nodes).await {
-                Ok(true) => round_trip = sent_at.elapsed(),
+                Ok(true) => {}
                 Ok(false) => return,
                 Err(error) if error.is(Cause::KeyNotFound) => return,
                 Err(error) if error.is_transient() => {}
                 // Each further read might add a line to the audit log.
-                Err(_) => break,
+                Err(_) => return pending().await,
             }
         }
-        pending().await
     }
 
     async fn is_shown_as_holder(&self, nodes: &Nodes) -> Result<bool> {
