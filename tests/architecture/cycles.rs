@@ -58,6 +58,20 @@ fn the_state_and_the_codec_import_no_route() {
     }
 }
 
+/// The rules of a quorum-mode leader need nothing that acts on them, so the search can run them all.
+#[test]
+fn the_quorum_leader_and_its_rules_do_not_import_each_other() {
+    let order =
+        ["recovery", "record", "leader", "link", "start"].map(|name| format!("replication::quorum::{name}"));
+    let is_test = |source: &&Source| source.module.contains("::tests") || source.module.contains("::search");
+
+    for source in sources().iter().filter(|source| !is_test(source)) {
+        let Some(own) = order.iter().position(|module| is_within(&source.module, module)) else { continue };
+        let is_above = |path: &str| order[own + 1..].iter().any(|module| is_within(path, module));
+        assert_eq!(source.production.imports().find(|path| is_above(path)), None, "{}", source.module);
+    }
+}
+
 #[test]
 fn no_two_files_need_each_other() {
     assert_eq!(cycles(sources()), Vec::<String>::new());

@@ -64,8 +64,8 @@
 //! # Modules
 //!
 //! These are pure, with time and randomness as arguments: [`backlog`], [`progress`], [`tally`], [`syncs`], [`version_set`],
-//! [`dependency`], [`follower::state`], [`recovery::decide`], [`delay::Schedule`], `link::outbox`. These act on their
-//! decisions: `leader`, `link`, `recovery::run`, `read_quorum`.
+//! [`dependency`], [`follower::state`], [`record`], [`recovery`], [`delay::Schedule`], `link::outbox`. These act on their
+//! decisions: `leader`, `link`, `start`, `read_quorum`.
 //!
 //! # Caveats
 //!
@@ -86,7 +86,9 @@ mod leader;
 mod link;
 pub(crate) mod progress;
 mod read_quorum;
+mod record;
 pub(crate) mod recovery;
+mod start;
 pub(crate) mod syncs;
 pub(crate) mod tally;
 pub(crate) mod version_set;

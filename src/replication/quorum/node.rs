@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::delay::DelayRange;
 use super::follower::FollowerNode;
 use super::leader::Shared;
-use super::{DiskSettings, DurabilityStatus, Environment, LeaderSettings, PossibleLoss, recovery};
+use super::{DiskSettings, DurabilityStatus, Environment, LeaderSettings, PossibleLoss, start};
 use crate::config::{Limits, MemoryConfig};
 use crate::mode::{Durability, Mode};
 use crate::observe::Acknowledgement;
@@ -63,7 +63,7 @@ impl Quorum {
         let mut shared = Shared::new(settings, durability, memory, env);
         shared.cluster_name = cluster_name;
         let shared = Arc::new(shared);
-        shared.env.tasks.spawn_until_stopped("recovery", recovery::recover(shared.clone()));
+        shared.env.tasks.spawn_until_stopped("recovery", start::recover(shared.clone()));
         shared.env.tasks.spawn_until_stopped("watches", shared.watches.clone().dispatch());
         shared.env.tasks.spawn_until_stopped("sweep", shared.clone().sweep_leftovers());
         let tasks = shared.env.tasks.clone();
@@ -192,7 +192,7 @@ impl Quorum {
     /// The `memory` writes that the start of this leader may have missed.
     pub fn possible_loss(&self) -> Option<PossibleLoss> {
         match &*self.0 {
-            Side::Leader(shared) => shared.core.lock().possible_loss,
+            Side::Leader(shared) => shared.core.lock().findings.possible_loss,
             Side::Follower(_) => None,
         }
     }
@@ -424,7 +424,7 @@ impl Quorum {
     /// The id of the cluster, once this node knows it.
     pub(crate) fn cluster_id(&self) -> Option<Incarnation> {
         match &*self.0 {
-            Side::Leader(shared) => shared.core.lock().disk_terms.origin.cluster,
+            Side::Leader(shared) => shared.core.lock().record.origin().cluster,
             Side::Follower(node) => node.cluster_id(),
         }
     }
@@ -432,7 +432,7 @@ impl Quorum {
     /// The id of the history that this node's store belongs to.
     pub(crate) fn history_id(&self) -> Option<Incarnation> {
         match &*self.0 {
-            Side::Leader(shared) => shared.core.lock().disk_terms.origin.history(),
+            Side::Leader(shared) => shared.core.lock().record.origin().history(),
             Side::Follower(node) => node.history_id(),
         }
     }

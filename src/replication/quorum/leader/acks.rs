@@ -7,7 +7,6 @@ use tokio::time::Instant;
 
 use super::{Core, LinkHandle, Phase, Shared};
 use crate::observe::Delivery;
-use crate::replication::quorum::progress::Progress;
 use crate::replication::quorum::tally::{Reached, Tally};
 use crate::store::Version;
 use crate::wire::{Epoch, Incarnation};
@@ -95,8 +94,8 @@ impl Shared {
         }
         self.release_synced(core);
         self.links()[link].sync.notify_one();
-        self.check_requirements(core);
-        self.enrol_members(core);
+        self.serve_if_ready(core);
+        self.update_roster(core);
         self.advance_watches(core);
         self.notify_reads();
         true
@@ -109,43 +108,10 @@ impl Shared {
         }
     }
 
-    /// Begins to serve once enough followers hold the whole state for this epoch.
-    pub(crate) fn check_requirements(&self, core: &mut Core) {
-        // A deposed leader must not serve again because a snapshot is installed late.
-        let Phase::Recovering = core.phase else { return };
-        // Recovery has not set the requirements yet, and an empty list would pass as met.
-        if core.waiting_for.is_some() || core.requirements.is_empty() {
-            return;
-        }
-        if core
-            .requirements
-            .iter()
-            .all(|requirement| requirement.is_met(|link| core.progress[link].is_complete()))
-        {
-            let has_complete = self.members(core).iter().any(Progress::is_complete);
-            assert!(has_complete, "Q10: the leader would serve without a complete follower");
-            core.phase = Phase::Serving;
-            self.is_serving.store(true, Ordering::Release);
-            core.earlier.clear();
-            // Followers learn from this that the epoch has served.
-            core.recorded.revision += 1;
-            core.disk_terms.memory_lost_above = None;
-            // Their links end. A node that was in an earlier list under another address can have a link of its own from now on.
-            for former in self.follower_count()..core.progress.len() {
-                core.forget_addition(former);
-                core.progress[former].restarted();
-            }
-            tracing::info!(epoch = %core.epoch, version = core.version, "the leader serves");
-            self.enrol_members(core);
-            // Links of earlier lists end, the others inform their followers that this epoch serves.
-            self.links().iter().for_each(LinkHandle::wake_all);
-        }
-    }
-
     /// Records that `link`'s follower has restarted. It has lost what it held, so it is removed from unanswered tallies
     /// too.
     pub(crate) fn forget(&self, core: &mut Core, link: usize) {
-        core.forget_addition(link);
+        core.findings.forget_addition(link);
         core.progress[link].restarted();
         if link < self.follower_count() {
             core.tally.forget(link);

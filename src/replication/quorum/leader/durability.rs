@@ -49,31 +49,27 @@ impl Shared {
     /// Under `DURABILITY=disk` a later leader trusts followers after a power cut, unless they have recorded that there were `memory`
     /// writes. Until W of them have, such a write gets more than it asks for.
     async fn allow_memory(&self) -> Durability {
-        let round = {
-            let core = &mut *self.core.lock();
-            if self
-                .check_serving(core)
-                .and_then(|()| self.check_followers(core, self.write_quorum()))
-                .is_err()
-            {
-                return Durability::Disk;
-            }
-            if core.memory_round.is_none() {
-                core.disk_terms.has_memory_writes = true;
-                core.recorded.revision += 1;
-                core.memory_round = Some(self.ask_confirmation(core));
-            }
-            core.memory_round.unwrap_or_default()
-        };
-        let is_recorded = |core: &Core| match self.confirmers(core, round) {
-            acks if acks >= self.write_quorum() => Ok(()),
-            acks => Err(Waited::Deadline { acks }),
-        };
+        if self.announce_memory_writes().is_err() {
+            return Durability::Disk;
+        }
+
+        let is_recorded =
+            |core: &Core| Waited::unless(core.record.allows_memory_writes(&self.follower_views(core)));
         if self.wait_until(is_recorded, Instant::now() + self.settings.limits.down_after()).await.is_err() {
             return Durability::Disk;
         }
+
         self.allows_memory.store(true, Ordering::Relaxed);
         Durability::Memory
+    }
+
+    fn announce_memory_writes(&self) -> Result<(), Unavailable> {
+        let core = &mut *self.core.lock();
+        self.check_serving(core)?;
+        self.check_followers(core, self.write_quorum())?;
+
+        self.wake_links(core.record.announce_memory_writes());
+        Ok(())
     }
 
     /// The version up to which a later leader finds everything, even after a power cut of all nodes.
@@ -230,7 +226,7 @@ impl Shared {
             disks_up: self.disks_up(&core),
             disks_for_restart: recovery_quorum(self.follower_count(), self.write_quorum()),
             synced_version: self.synced_by_quorum(&core),
-            possible_loss: core.possible_loss,
+            possible_loss: core.findings.possible_loss,
         }
     }
 

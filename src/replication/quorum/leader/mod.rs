@@ -5,6 +5,7 @@
 //! ([`super::link`]) are woken and send the entry, while the client waits on its tally.
 
 mod acks;
+mod begin;
 mod capacity;
 mod contact;
 mod durability;
@@ -33,10 +34,11 @@ use tokio::time::Instant;
 use super::backlog::Backlog;
 use super::delay::{DelayRange, Delays};
 use super::progress::Progress;
-use super::recovery::{Additions, Predecessors, QuorumRequirement};
+use super::record::{Record, Wanted};
+use super::recovery::Wait;
 use super::syncs::Syncs;
 use super::tally::Tally;
-use super::{Environment, LeaderSettings, PossibleLoss};
+use super::{Environment, LeaderSettings};
 use crate::address::PeerUrl;
 use crate::config::{FOLLOWERS_MAX, MemoryConfig};
 use crate::mode::{Durability, Mode};
@@ -49,10 +51,9 @@ use crate::replication::outcome::Unavailable;
 use crate::replication::reason::Reason;
 use crate::replication::watch::Watches;
 use crate::store::{Store, Version};
-use crate::wire::{DiskTerms, Epoch, Incarnation, Member, Membership, Roster, Versions};
+use crate::wire::{DiskTerms, Epoch, Incarnation, Membership, Versions};
+pub(super) use begin::{Adopted, Findings};
 use leases::Leftovers;
-pub(crate) use loss::Adopted;
-use quorum_change::RecordedQuorum;
 
 /// The stages of a leader's life.
 #[derive(Clone, Debug)]
@@ -69,65 +70,35 @@ pub(super) enum Phase {
 pub(super) struct Core {
     pub(super) phase: Phase,
     pub(super) epoch: Epoch,
+    /// What the followers record for the next leader.
+    pub(super) record: Record,
+
     /// The last version assigned.
     pub(super) version: Version,
+    /// The recent entries, from which the links send.
     pub(super) backlog: Backlog,
+    /// The writes that wait for acknowledgements.
     pub(super) tally: Tally<oneshot::Sender<usize>>,
+    /// The requests that wait for fsyncs.
     pub(super) syncs: Syncs<oneshot::Sender<usize>>,
-    /// How long those syncs take.
-    fsyncs: FsyncTimer,
-    /// What followers record about disks.
-    pub(super) disk_terms: DiskTerms,
-    /// The round from which on heartbeats say that there are `memory` writes, if the default is `disk`.
-    memory_round: Option<u64>,
-    /// What this start may have missed.
-    pub(super) possible_loss: Option<PossibleLoss>,
-    /// One per follower in the order of `FOLLOWERS`, for the answers that a starting leader gets; once there are links,
-    /// one per link: those of earlier lists come after them, until the leader serves.
-    pub(super) progress: Vec<Progress>,
-    /// For each link the start of its follower that answered when this leader started.
-    pub(super) answered: Vec<Option<Incarnation>>,
-    /// The entries that followers lack whose stores this leader has read when it started. Each serves for one snapshot.
-    pub(super) additions: Additions,
-    pub(super) requirements: Vec<QuorumRequirement>,
-    /// Memberships of earlier epochs whose quorums must be honoured until this one serves.
-    pub(super) earlier: Vec<Membership>,
-    /// Rounds of confirmation asked for by reads.
-    pub(super) rounds: u64,
-    /// Numbers snapshots.
-    pub(super) snapshots: u64,
-    /// The reason why a starting leader waits; `None` once it has its store.
-    pub(super) waiting_for: Option<super::recovery::Wait>,
-    pub(super) accepted_loss: Option<Epoch>,
-    /// The data that the store was made from; `None` before that, and at a first start.
-    pub(super) adopted: Option<Adopted>,
-    /// For each link, the member that the start has found or expects there.
-    pub(super) first_members: Vec<Option<Member>>,
-    pub(super) roster: Roster,
-    /// The revision of the roster's last change and the first round of heartbeats that has it, until enough followers have recorded it.
-    uncommitted: Option<(u64, u64)>,
-    predecessors: Predecessors,
-    /// While new nodes wait to be recorded: the round of heartbeats that shows whether enough members are up.
-    roll_call: Option<u64>,
-    /// See [`Membership::lineage`].
-    pub(super) lineage: Vec<(Epoch, u64)>,
-    /// The backup that the cluster began with, by its checksum.
-    pub(super) restored_from: Option<String>,
-    pub(super) delays: Delays,
-    /// Selects the writes that get a row.
-    pub(super) sampler: Sampler,
-    /// The record of W that followers are told to keep.
-    recorded: RecordedQuorum,
+    /// What remains to be deleted of leases.
     leftovers: Leftovers,
-}
 
-impl Core {
-    /// Forgets what the follower lacked that answered when this leader started: it has been restarted, or its link ends.
-    pub(super) fn forget_addition(&mut self, link: usize) {
-        if let Some(answered) = self.answered.get(link).copied().flatten() {
-            self.additions.take(answered);
-        }
-    }
+    /// What each link's follower holds: first those of `FOLLOWERS`, then those of earlier lists.
+    pub(super) progress: Vec<Progress>,
+    /// The number of snapshots begun.
+    pub(super) snapshots: u64,
+    pub(super) delays: Delays,
+
+    /// Selects the writes whose acknowledgements are timed.
+    sampler: Sampler,
+    fsyncs: FsyncTimer,
+
+    /// The reason why a starting leader waits; `None` once it has its store.
+    waiting_for: Option<Wait>,
+    /// The epoch that an operator has given up to end that wait.
+    accepted_loss: Option<Epoch>,
+    pub(super) findings: Findings,
 }
 
 /// The leader's handle of a link: its follower's address, and how its tasks are woken.
@@ -161,14 +132,14 @@ pub(super) struct Shared {
     is_serving: AtomicBool,
     /// From then on, no request waits for this start.
     start_wait_ends: Instant,
-    /// W. It changes only under the lock of `core`.
+    /// A copy of the record's W, for those who take no lock. It changes together with the record.
     write_quorum: AtomicUsize,
     /// Writes may be acknowledged from memory: it is the default, or W followers have recorded it.
     allows_memory: AtomicBool,
     /// Held while W changes.
     quorum_turn: tokio::sync::Mutex<()>,
     /// In the order of `FOLLOWERS`, then those of earlier lists. Made once, when recovery has a store.
-    pub(super) links: OnceLock<Vec<LinkHandle>>,
+    links: OnceLock<Vec<LinkHandle>>,
     /// Something has changed that a waiting read may depend on.
     pub(super) changed: Notify,
     pub(super) waiting_reads: WaitingReads,
@@ -182,7 +153,7 @@ pub(super) struct Shared {
 }
 
 impl LinkHandle {
-    pub(super) fn new(url: PeerUrl) -> LinkHandle {
+    fn new(url: PeerUrl) -> LinkHandle {
         LinkHandle {
             url,
             stream: Notify::new(),
@@ -192,19 +163,12 @@ impl LinkHandle {
         }
     }
 
-    pub(super) fn wake_all(&self) {
+    fn wake_all(&self) {
         // `notify_one` leaves a permit for a task that is not waiting yet. `notify_waiters` would miss it.
         self.stream.notify_one();
         self.beat.notify_one();
         self.snapshot.notify_one();
         self.sync.notify_one();
-    }
-}
-
-impl Core {
-    /// Links of the current followers.
-    fn members(&self, count: usize) -> &[Progress] {
-        &self.progress[..count.min(self.progress.len())]
     }
 }
 
@@ -225,6 +189,7 @@ impl Shared {
             disk: DiskTerms { durability, ..DiskTerms::default() },
             ..Membership::default()
         };
+
         let progress =
             settings.leader.followers.iter().map(|_| Progress::new(settings.limits.max_missed_heartbeats));
         let core = Core {
@@ -235,34 +200,20 @@ impl Shared {
             tally: Tally::new(1, settings.tally_slots()),
             syncs: Syncs::new(),
             fsyncs: FsyncTimer::default(),
-            disk_terms: membership.disk,
-            memory_round: None,
-            possible_loss: None,
+            record: Record::default(),
             progress: progress.collect(),
-            answered: Vec::new(),
-            additions: Additions::default(),
-            requirements: Vec::new(),
-            earlier: Vec::new(),
-            rounds: 0,
             snapshots: 0,
             waiting_for: None,
             accepted_loss: None,
-            adopted: None,
-            first_members: Vec::new(),
-            roster: Roster::default(),
-            uncommitted: None,
-            predecessors: Predecessors::default(),
-            roll_call: None,
-            lineage: Vec::new(),
-            restored_from: None,
+            findings: Findings::default(),
             delays: Delays::new(
                 DelayRange { min: settings.leader.min_delay, max: settings.leader.max_delay },
                 rng,
             ),
             sampler: env.observer.sampler(),
-            recorded: RecordedQuorum::only(membership.write_quorum, 0),
             leftovers: Leftovers::default(),
         };
+
         Shared {
             versions: env.transport.versions(),
             waiting_reads: WaitingReads::new(settings.limits.max_waiting_reads),
@@ -307,27 +258,7 @@ impl Shared {
 
     /// Progress of the current followers.
     pub(super) fn members<'a>(&self, core: &'a Core) -> &'a [Progress] {
-        core.members(self.follower_count())
-    }
-
-    /// The membership as it is recorded now.
-    pub(super) fn membership_now(&self, core: &Core) -> Membership {
-        let RecordedQuorum { write_quorum, larger_quorum, revision } = core.recorded;
-        Membership {
-            write_quorum,
-            larger_quorum,
-            revision,
-            roster: Some(core.roster.clone()),
-            restored_from: core.restored_from.clone(),
-            disk: core.disk_terms,
-            ..self.membership.clone()
-        }
-    }
-
-    /// The memberships that followers record with their state, the one of this epoch last.
-    pub(super) fn memberships(&self, core: &Core) -> Vec<Membership> {
-        let own = Membership { lineage: core.lineage.clone(), ..self.membership_now(core) };
-        core.earlier.iter().cloned().chain([own]).collect()
+        &core.progress[..self.follower_count()]
     }
 
     /// The version up to which W complete followers hold everything. No change of leaders can lose a write at or below
@@ -343,12 +274,14 @@ impl Shared {
             (1..=self.follower_count()).contains(&self.write_quorum()),
             "Q9: W is not one of the followers"
         );
+
         // Called for every write, so it reads only as many elements as there are followers.
         let through = &mut through[..self.follower_count()];
         let complete = self.members(core).iter().filter(|p| p.is_complete());
         for (slot, progress) in through.iter_mut().zip(complete) {
             *slot = reached(progress);
         }
+
         // The W-th highest: W followers hold everything up to it. The next leader needs the answers of F + 1 - W
         // followers, and at least one of them is among these W.
         *through.select_nth_unstable_by(self.write_quorum() - 1, |a, b| b.cmp(a)).1
@@ -383,6 +316,15 @@ impl Shared {
                 self.follower_count()
             ),
         ))
+    }
+
+    /// Has the links send what a step of the record wants.
+    fn wake_links(&self, wanted: Wanted) {
+        match wanted {
+            Wanted::Nothing => {}
+            Wanted::Heartbeats => self.links().iter().for_each(|link| link.beat.notify_one()),
+            Wanted::Everything => self.links().iter().for_each(LinkHandle::wake_all),
+        }
     }
 
     /// Wakes all links to send. The task of each goes on in `Link::next_batch` (`link/stream.rs`), whose

@@ -52,7 +52,7 @@ impl Shared {
         }
         if let Some(asked) = options.quorum {
             let wanted = check_read_quorum(asked, self.follower_count() + 1)?;
-            let history = self.core.lock().disk_terms.origin.history();
+            let history = self.core.lock().record.origin().history();
             let others = KnownNodes { history, leader: None, followers: self.membership.followers.clone() };
             let _place = self.waiting_reads.enter().map_err(ReadError::Unavailable)?;
             return read_quorum(&*self.env.transport, key, wanted, self.peek(key).boxed(), others, deadline)
@@ -127,7 +127,7 @@ impl Shared {
             node_id: self.env.node_id.clone(),
             incarnation: self.incarnation,
             data_epoch: core.epoch,
-            history: core.disk_terms.origin.history(),
+            history: core.record.origin().history(),
             follower_list: follower_list_id(&self.membership.followers),
             applied_through: core.version,
             version: held.as_ref().map(|held| held.version),

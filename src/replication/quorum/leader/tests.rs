@@ -20,12 +20,15 @@ use crate::config::{LeaderConfig, Limits};
 use crate::observe::Observer;
 use crate::replication::outcome::{Found, ReadError, ReadOptions, Write, WriteFailure};
 use crate::replication::quorum::dependency::Dependency;
+use crate::replication::quorum::recovery::QuorumRequirement;
 use crate::replication::reason::Reason;
 use crate::replication::watch::{Filter, Watched};
 use crate::store::{Change, DueChange, Entry, LeaseId, RetryKey, Ttl, Value};
 use crate::tasks::Tasks;
 use crate::timer::TokioTimers;
-use crate::wire::{CallError, Faults, Payload, PeerPath, PeerResponse, RefusalReason, Transport};
+use crate::wire::{
+    CallError, Faults, Member, Payload, PeerPath, PeerResponse, RefusalReason, Roster, Transport,
+};
 
 /// Nobody answers.
 struct Silence;
@@ -98,10 +101,12 @@ pub(crate) fn serving(followers: usize, write_quorum: usize, max_tail: u64) -> A
     let mut core = shared.core.lock();
     core.phase = Phase::Serving;
     core.progress = (0..=followers).map(|_| Progress::new(5)).collect();
-    core.answered = vec![None; followers + 1];
     let member = |n| Member::new(incarnation(n), None);
-    core.first_members = (0..=followers).map(member).map(Some).collect();
-    core.roster.members = (0..followers).map(|n| (url(n), member(n))).collect();
+    core.findings.responded = vec![None; followers + 1];
+    core.findings.members = (0..=followers).map(member).map(Some).collect();
+    let members = (0..followers).map(|n| (url(n), member(n))).collect();
+    let roster = Some(Roster { members, ..Roster::default() });
+    core.record.begin(Membership { roster, ..shared.membership.clone() }, Vec::new(), Vec::new());
     drop(core);
     assert!(shared.links.set((0..=followers).map(url).map(LinkHandle::new).collect()).is_ok());
     for link in 0..=followers {
@@ -172,7 +177,7 @@ pub(crate) fn ack(shared: &Shared, link: usize, version: Version) {
 async fn confirm(shared: &Shared, links: &[usize]) {
     sleep(Duration::from_millis(10)).await;
     let mut core = shared.core.lock();
-    let round = core.rounds;
+    let round = core.record.round();
     links.iter().for_each(|link| core.progress[*link].confirm(round));
     drop(core);
     shared.notify_reads();
@@ -299,7 +304,7 @@ fn a_deposed_leader_refuses_for_good() {
     shared.deposed(Epoch { number: 2_000, leader: Incarnation(2) });
     assert_eq!(try_store(&shared, put("a", Some("1")), 2).unwrap_err(), "deposed");
     shared.installed(0, 1);
-    shared.check_requirements(&mut shared.core.lock());
+    shared.serve_if_ready(&mut shared.core.lock());
     assert_eq!(shared.check_serving(&shared.core.lock()).unwrap_err().reason, Reason::Deposed);
     assert_eq!(stored(&shared), before);
 }
@@ -545,17 +550,23 @@ fn tombstones_are_kept_until_w_followers_hold_them() {
     assert_eq!(shared.store.get("a"), None);
 }
 
+fn recover_from_w_3(core: &mut Core, requirements: Vec<QuorumRequirement>) {
+    let own = core.record.membership().clone();
+    let earlier = vec![Membership { write_quorum: 3, ..own.clone() }];
+    core.phase = Phase::Recovering;
+    core.record.begin(own, earlier, requirements);
+}
+
 #[test]
 fn it_serves_once_every_list_has_enough_complete_followers() {
     let shared = serving(3, 2, 10);
     {
         let mut core = shared.core.lock();
-        core.phase = Phase::Recovering;
-        core.earlier = vec![Membership { write_quorum: 3, ..shared.membership.clone() }];
-        core.requirements = vec![
+        let requirements = vec![
             QuorumRequirement { links: vec![0, 3], needed: 2 },
             QuorumRequirement { links: vec![0, 1, 2], needed: 2 },
         ];
+        recover_from_w_3(&mut core, requirements);
         (0..4).for_each(|link| core.progress[link].fell_behind());
     }
     for (link, serves) in [(0, false), (2, false), (3, true)] {
@@ -564,7 +575,7 @@ fn it_serves_once_every_list_has_enough_complete_followers() {
         let core = shared.core.lock();
         assert_eq!(shared.check_serving(&core).is_ok(), serves, "after link {link}");
         let recorded = if serves { 1 } else { 2 };
-        assert_eq!(shared.memberships(&core).len(), recorded, "what came before is honoured until then");
+        assert_eq!(core.record.memberships().len(), recorded, "what came before is honoured until then");
     }
 }
 
@@ -575,15 +586,14 @@ fn earlier_followers_that_are_gone_can_be_given_up() {
     let data_epoch = Epoch { number: 7, leader: Incarnation(7) };
     {
         let mut core = shared.core.lock();
-        core.phase = Phase::Recovering;
-        core.earlier = vec![Membership { write_quorum: 3, ..shared.membership.clone() }];
-        core.requirements = [3, 2].map(|needed| QuorumRequirement { links: vec![0, 1, 2], needed }).into();
-        core.adopted = Some(Adopted { data_epoch, through: 0, max_tail: 100, at: Instant::now() });
+        let requirements = [3, 2].map(|needed| QuorumRequirement { links: vec![0, 1, 2], needed }).into();
+        recover_from_w_3(&mut core, requirements);
+        core.findings.adopted = Some(Adopted { data_epoch, through: 0, max_tail: 100, at: Instant::now() });
         core.progress[2].restarted();
         core.progress[2].went_down();
     }
     assert_eq!(shared.waits_for(&shared.core.lock()), None, "it may still come");
-    shared.core.lock().adopted =
+    shared.core.lock().findings.adopted =
         Some(Adopted { data_epoch, through: 0, max_tail: 100, at: Instant::now() - Duration::from_secs(1) });
     let wait = shared.waits_for(&shared.core.lock()).unwrap();
     assert_eq!((wait.data_epoch, wait.missing), (data_epoch, vec![url(2)]));
@@ -595,9 +605,9 @@ fn earlier_followers_that_are_gone_can_be_given_up() {
         assert!(shared.installed(link, 2));
     }
     let core = shared.core.lock();
-    assert_eq!(core.disk_terms.origin.history(), Some(shared.incarnation));
+    assert_eq!(core.record.origin().history(), Some(shared.incarnation));
     assert!(shared.check_serving(&core).is_ok());
-    assert_eq!(shared.memberships(&core), [shared.membership_now(&core)]);
+    assert_eq!(core.record.memberships(), [core.record.membership().clone()]);
 }
 
 /// Shows Q18.
@@ -606,7 +616,7 @@ async fn a_change_of_w_holds_once_it_is_recorded() {
     for (before, after) in [(2, 3), (3, 2)] {
         let shared = serving(3, before, 100);
         let recorded = || {
-            let membership = shared.membership_now(&shared.core.lock());
+            let membership = shared.core.lock().record.membership().clone();
             (membership.write_quorum, membership.larger_quorum)
         };
         let is_answered = Cell::new(false);

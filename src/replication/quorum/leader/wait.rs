@@ -6,6 +6,7 @@ use super::{Core, Shared};
 use crate::mode::Durability;
 use crate::replication::outcome::Unavailable;
 use crate::replication::quorum::dependency::Dependency;
+use crate::replication::quorum::record::Wanted;
 use crate::store::Version;
 
 /// Why a wait ended before its condition held.
@@ -16,6 +17,13 @@ pub(crate) enum Waited {
     Overloaded(Unavailable),
     /// The leader does not serve any more.
     NotServing(Unavailable),
+}
+
+impl Waited {
+    /// The result of a check that counts no followers.
+    pub(super) fn unless(is_met: bool) -> Result<(), Waited> {
+        if is_met { Ok(()) } else { Err(Waited::Deadline { acks: 0 }) }
+    }
 }
 
 impl Shared {
@@ -31,11 +39,9 @@ impl Shared {
 
     /// Asks all followers to confirm this leader, with a heartbeat sent from now on. Returns the round to wait for.
     pub(crate) fn ask_confirmation(&self, core: &mut Core) -> u64 {
-        core.rounds += 1;
-        for link in self.links() {
-            link.beat.notify_one();
-        }
-        core.rounds
+        let round = core.record.begin_round();
+        self.wake_links(Wanted::Heartbeats);
+        round
     }
 
     /// Waits until `needed` complete followers hold each version that an answer depends on, and as many have confirmed this
@@ -93,10 +99,8 @@ impl Shared {
         is_wanted: impl Fn(&Core) -> bool,
     ) -> bool {
         let _place = self.waiting_reads.enter_anyway();
-        let check = |core: &Core| match core.progress[link].held().through() >= through || !is_wanted(core) {
-            true => Ok(()),
-            false => Err(Waited::Deadline { acks: 0 }),
-        };
+        let check =
+            |core: &Core| Waited::unless(core.progress[link].held().through() >= through || !is_wanted(core));
         // That it is not wanted any more is no change that wakes readers.
         while self.check_until(check, Instant::now() + self.settings.limits.heartbeat_interval).await.is_err()
         {

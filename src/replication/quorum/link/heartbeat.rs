@@ -109,7 +109,7 @@ impl Link {
             return;
         }
         core.progress[self.index].confirm(round);
-        self.shared.enrol_members(&mut core);
+        self.shared.update_roster(&mut core);
         self.shared.alive(&mut core, self.index);
         drop(core);
         self.shared.notify_reads();
@@ -122,14 +122,14 @@ impl Link {
             let request = HeartbeatRequest {
                 header: Header { epoch, to },
                 leader: self.shared.env.advertise.clone(),
-                membership: self.shared.membership_now(&core),
+                membership: core.record.membership().clone(),
                 floor: core.backlog.floor(),
                 stable: self.shared.final_version(&core),
                 serving: matches!(core.phase, Phase::Serving),
                 graces,
             };
             // Rounds asked for from here on are not confirmed by this heartbeat: it has left.
-            (core.rounds, request)
+            (core.record.round(), request)
         };
         let sent_at = Instant::now();
         match self
@@ -161,7 +161,7 @@ impl Link {
     async fn promise(&self, epoch: Epoch) -> Result<(), PeerError> {
         let (origin, is_founding) = {
             let core = self.shared.core.lock();
-            (core.disk_terms.origin, core.adopted.is_none() && matches!(core.phase, Phase::Recovering))
+            (core.record.origin(), core.findings.adopted.is_none() && matches!(core.phase, Phase::Recovering))
         };
         let request = self.shared.promise_request(epoch, Some(origin));
         let reply = self
@@ -187,11 +187,11 @@ impl Link {
         let mut core = self.shared.core.lock();
         if let Some(claim) = &reply.complete {
             // Followers before 0.4.0 check less.
-            if let Err(problem) = claim.check(&core.disk_terms.origin) {
+            if let Err(problem) = claim.check(&core.record.origin()) {
                 return self.refuses(&mut core, problem);
             }
-            if !core.disk_terms.origin.differs(&claim.origin())
-                && is_overlooked(claim, &core.lineage, core.epoch)
+            if !core.record.origin().differs(&claim.origin())
+                && is_overlooked(claim, core.record.lineage(), core.epoch)
             {
                 drop(core);
                 return self.shared.step_down(format!(
@@ -220,13 +220,18 @@ impl Link {
             // acknowledged is lost, so it must not count for writes that still wait.
             self.shared.forget(&mut core, self.index);
         }
-        if core.answered.get(self.index).is_some_and(|answered| *answered != Some(reply.incarnation)) {
-            core.forget_addition(self.index);
+        if core
+            .findings
+            .responded
+            .get(self.index)
+            .is_some_and(|answered| *answered != Some(reply.incarnation))
+        {
+            core.findings.forget_addition(self.index);
         }
         core.progress[self.index].promised(reply.incarnation, reply.node_id.clone());
         core.progress[self.index].set_directory(reply.directory);
         core.progress[self.index].set_brought(Brought::of(reply));
-        self.shared.enrol_members(&mut core);
+        self.shared.update_roster(&mut core);
         drop(core);
         self.wake().snapshot.notify_one();
         // It may have been down, and complete.
@@ -238,7 +243,7 @@ impl Link {
     fn takes_precedence(&self, core: &Core, other: usize) -> bool {
         matches!(core.phase, Phase::Recovering)
             && self.index < other
-            && core.first_members[self.index].is_some()
+            && core.findings.members[self.index].is_some()
     }
 
     /// Makes sure that a directory counts for one link only. One that has moved here from a follower that is gone leaves that link.

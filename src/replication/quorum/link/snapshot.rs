@@ -79,7 +79,7 @@ impl Link {
                         // Which version the snapshot covers is decided under the lock: every later write reaches the
                         // follower as an entry.
                         core.snapshots += 1;
-                        let addition = core.additions.take(to);
+                        let addition = core.findings.additions.take(to);
                         let through = addition.as_ref().map_or(core.version, |addition| addition.through);
                         progress.begin_snapshot(core.snapshots, through);
                         let brought = progress.brought();
@@ -90,7 +90,7 @@ impl Link {
                             header: Header { epoch: core.epoch, to },
                             snapshot: core.snapshots,
                             through,
-                            memberships: self.shared.memberships(core),
+                            memberships: core.record.memberships(),
                             onto: onto.or(brought.map(|brought| brought.state)),
                             addition,
                         })
@@ -141,7 +141,7 @@ impl Link {
             checksum,
             ages: self.shared.expirations.ages().report(Instant::now()),
             forgotten_through: {
-                let at_start = self.shared.core.lock().additions.forgotten_through;
+                let at_start = self.shared.core.lock().findings.additions.forgotten_through;
                 at_start.map(|at_start| at_start.max(self.shared.store.forgotten_through()))
             },
         };
@@ -263,9 +263,14 @@ impl Link {
 /// write that the leader has given up, and the leader must have the tombstone of every delete that it lacks.
 fn is_behind_only(Brought { state, highest_version }: Brought, core: &Core, store: &Store) -> bool {
     let is_inherited = || {
-        core.adopted
+        core.findings
+            .adopted
             .is_some_and(|found| found.data_epoch == state.data_epoch && highest_version <= found.through)
-            && core.additions.forgotten_through.is_some_and(|at_start| at_start <= state.applied_through)
+            && core
+                .findings
+                .additions
+                .forgotten_through
+                .is_some_and(|at_start| at_start <= state.applied_through)
     };
     (state.data_epoch == core.epoch || is_inherited()) && store.forgotten_through() <= state.applied_through
 }

@@ -31,7 +31,7 @@ impl PromiseResponse {
 }
 
 /// The responses, by the address that was asked.
-pub(super) type Answers = BTreeMap<PeerUrl, PromiseResponse>;
+pub(crate) type Answers = BTreeMap<PeerUrl, PromiseResponse>;
 
 /// The responses with data.
 pub(super) fn holders(answers: &Answers) -> impl Iterator<Item = (&PeerUrl, &CompleteState)> {

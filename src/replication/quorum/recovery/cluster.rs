@@ -12,7 +12,7 @@ use crate::wire::{CompleteState, Epoch, Incarnation, Membership, Origin};
 
 /// The followers of this leader's cluster, and what they claim.
 #[derive(Debug, Default)]
-pub(super) struct Cluster {
+pub(crate) struct Cluster {
     pub origin: Origin,
     /// `FOLLOWERS`, and those that the cluster's records name.
     pub asked: BTreeSet<PeerUrl>,
@@ -26,7 +26,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// Fails while it is not certain whose leader this is. `new` has its settings.
-    pub(super) fn of(new: &Membership, mut responses: Answers) -> Result<Cluster, Wait> {
+    pub(crate) fn of(new: &Membership, mut responses: Answers) -> Result<Cluster, Wait> {
         let followers = &new.followers;
         let mut cluster = Cluster { asked: followers.iter().cloned().collect(), ..Cluster::default() };
         for (url, state) in holders(&responses) {
@@ -60,7 +60,7 @@ impl Cluster {
     }
 
     /// Returns true if the newest record names one of `followers`, or another address of the same process.
-    pub(super) fn shares_a_node(&self, followers: &[PeerUrl]) -> bool {
+    pub(crate) fn shares_a_node(&self, followers: &[PeerUrl]) -> bool {
         let node = |url| self.answers.get(url).map(|answer| answer.incarnation);
         newest(&self.answers).into_iter().flat_map(named_by).any(|named| {
             followers.iter().any(|url| url == named || node(url).is_some() && node(url) == node(named))

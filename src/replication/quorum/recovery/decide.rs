@@ -13,7 +13,7 @@
 //!
 //! Until an epoch serves, it is recorded together with the memberships before it, and 1 and 2 must hold for each. That is joint
 //! consensus (Ongaro, *Consensus: Bridging Theory and Practice*, 2014, 4.3). A change of W records both numbers for the same reason
-//! (`leader/quorum_change.rs`). An operator can force a start past 1 and 2, or past overlooked writes (`lineage.rs`),
+//! (`record/quorum.rs`). An operator can force a start past 1 and 2, or past overlooked writes (`lineage.rs`),
 //! which begins a new history.
 //!
 //! **Disks.** A follower that was loaded after an unclean stop is *stale*: it holds every `disk` write that it acknowledged, but perhaps
@@ -71,7 +71,7 @@ struct Lack {
 
 /// Decides whether the responses are enough for a leader with the settings `new`. `waited` says whether `RECOVERY_WAIT` is over;
 /// `accepted_loss` is the epoch that an operator gave up, if one did.
-pub(super) fn decide(
+pub(crate) fn decide(
     new: &Membership,
     cluster: &Cluster,
     waited: bool,

@@ -15,7 +15,7 @@ use crate::wire::{Refusal, RefusalReason};
 
 /// A follower's rejection of this leader that lasts until a setting changes.
 #[derive(Clone, Debug)]
-pub(super) struct Mismatch {
+pub(crate) struct Mismatch {
     problem: String,
     /// That setting is `CLUSTER_NAME`.
     is_name: bool,
@@ -23,7 +23,7 @@ pub(super) struct Mismatch {
 
 impl Mismatch {
     /// `None` if no setting is at fault.
-    pub(super) fn of(refusal: &Refusal, is_inquiry: bool) -> Option<Mismatch> {
+    pub(crate) fn of(refusal: &Refusal, is_inquiry: bool) -> Option<Mismatch> {
         let is_name = match refusal.reason {
             // An inquiry names no cluster id, so only the name can differ.
             RefusalReason::WrongCluster if is_inquiry => true,
@@ -35,7 +35,7 @@ impl Mismatch {
 }
 
 /// Adds to `wait` why the followers that `cluster` bars, and those with `mismatches`, cannot be used.
-pub(super) fn explain(
+pub(crate) fn explain(
     wait: Wait,
     followers: &[PeerUrl],
     cluster: Option<&Cluster>,

@@ -1,7 +1,8 @@
-//! A leader's start: it asks the followers what they hold, decides which answers are enough, and goes on from them.
+//! The rules of a leader's start: which responses of its followers are enough, and what follows from them.
 //!
-//! [`decide`] states the rule. `cluster` says whose data it is, `members` who counts, `record` what the new epoch records, and `addition`
-//! what need not be sent; none does I/O. `run` sends the messages and starts the links. The test `search` checks the rule exhaustively.
+//! [`decide`] states the rule. `cluster` says whose data it is, `members` who counts, `plan` what the new epoch
+//! records, and `addition` what need not be sent. None does I/O: [`super::start`] sends the messages. The test
+//! `search` checks the rules exhaustively.
 
 mod addition;
 mod claim;
@@ -10,17 +11,17 @@ pub(crate) mod decide;
 mod lineage;
 mod members;
 mod mismatch;
-mod record;
-mod run;
+mod plan;
 #[cfg(test)]
 mod search;
 #[cfg(test)]
 pub(super) mod tests;
 
 pub(super) use addition::{Addition, Additions};
-pub(super) use claim::Wait;
+pub(super) use claim::{Answers, PromiseResponse, Wait};
+pub(super) use cluster::Cluster;
 pub(super) use lineage::is_overlooked;
 pub(super) use members::Predecessors;
 pub(crate) use members::recovery_quorum;
-pub(super) use record::QuorumRequirement;
-pub(super) use run::recover;
+pub(super) use mismatch::{Mismatch, explain};
+pub(super) use plan::{Plan, QuorumRequirement};

@@ -18,7 +18,7 @@ fn url(n: usize) -> PeerUrl {
     PeerUrl::parse(&format!("f{n}:1")).unwrap()
 }
 
-pub(super) fn membership(followers: impl IntoIterator<Item = usize>, write_quorum: usize) -> Membership {
+pub(crate) fn membership(followers: impl IntoIterator<Item = usize>, write_quorum: usize) -> Membership {
     let followers = followers.into_iter().map(url).collect();
     Membership { followers, write_quorum, max_tail: 100, ..Membership::default() }
 }

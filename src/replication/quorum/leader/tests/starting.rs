@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::replication::quorum::leader::starting::START_WAIT;
-use crate::replication::quorum::recovery::recover;
+use crate::replication::quorum::start::recover;
 
 #[tokio::test(start_paused = true)]
 async fn a_request_waits_only_during_the_first_seconds() {

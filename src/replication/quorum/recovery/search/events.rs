@@ -1,17 +1,17 @@
-//! What can happen next, and what must hold when it does.
+//! Every start and every fault that can happen next, and what must hold when it does.
 
 use super::super::claim::Answers;
 use super::super::cluster::Cluster;
 use super::super::decide::{Adoption, decide};
-use super::super::lineage::is_overlooked;
-use super::super::members::Predecessors;
-use super::super::record::Start;
+use super::super::plan::Plan;
 use super::Search;
 use super::world::{
-    Frozen, Held, Leader, MAX_TAIL, Node, Set, Settings, URLS, World, Write, directories, place, snapshot,
+    Frozen, Held, Leader, MAX_TAIL, Node, Set, Settings, URLS, World, directories, place, snapshot,
 };
 use crate::mode::Durability;
-use crate::wire::{DiskTerms, Epoch, Incarnation, Membership, Origin, Roster};
+use crate::replication::quorum::record::{Record, Shortfall};
+use crate::store::Version;
+use crate::wire::{CompleteState, DiskTerms, Epoch, Incarnation, Membership, Origin};
 
 /// Younger than every epoch of this cluster.
 const NEIGHBOUR: Epoch = Epoch { number: 999, leader: Incarnation(999) };
@@ -22,20 +22,44 @@ const NEIGHBOURS_OWN: [usize; 2] = [5, 6];
 pub(super) enum Event {
     Start { settings: Settings, up: Set, is_forced: bool },
     InstalledBy(Set),
+    ForcedLate { installed: Set },
     LeaderStops,
     Heartbeat(Set),
-    Enrolled(Set),
+    Promise(Set),
     Snapshot(Set),
     Write(Set, Held),
     CatchesUp(Set),
-    MemoryIsAllowed,
+    MemoryIsAnnounced,
     ChangeBegins(usize),
-    ChangeEnds(usize),
+    ChangeIsFinished,
+    ChangeIsAbandoned,
     Empty { at: Set, has_disk: bool },
     Returns { at: Set, id: u64 },
     Exchange(Set),
     Crash(Set),
     Foreign { at: Set, is_at_home: bool },
+}
+
+/// A leader that has its store, and does not serve yet.
+#[derive(Clone)]
+struct Begun {
+    epoch: Epoch,
+    settings: Settings,
+    record: Record,
+    version: Version,
+    has_write: bool,
+    /// The address of each link.
+    places: Vec<usize>,
+    /// The nodes that may get its snapshot.
+    members: Set,
+}
+
+impl Begun {
+    /// Its record, if it serves once these nodes have installed its snapshot.
+    fn serving_with(&self, installed: Set) -> Option<Record> {
+        let mut record = self.record.clone();
+        record.try_serve(|link| installed.has(self.places[link])).map(|_| record)
+    }
 }
 
 impl Search {
@@ -86,8 +110,7 @@ impl Search {
         answers: &Answers,
     ) {
         let epoch = Epoch { number: world.epochs + 1, leader: Incarnation(world.epochs + 1) };
-        let start =
-            Start::new(&membership(settings, self.durability), epoch, adoption, answers, epoch.number);
+        let start = Plan::new(&membership(settings, self.durability), epoch, adoption, answers, epoch.number);
         let origin = start.own.disk.origin;
         if world.epochs > 0 && origin.cluster != world.last.1.cluster {
             // With nothing of its own among `FOLLOWERS`, a leader cannot know its cluster. That ends this life.
@@ -128,205 +151,97 @@ impl Search {
         let links = start.links.iter().map(|(url, member)| (place(url), member));
         let members = Set::of(links.filter_map(|(at, member)| {
             let node = &world.nodes[at];
-            (node.accepts(&origin) && member.as_ref()?.is(node.claim().directory)).then_some(at)
+            (node.accepts(&origin) && member.as_ref()?.is(node.directory())).then_some(at)
         }));
-        let serves = |installed: Set| {
-            start
-                .requirements
-                .iter()
-                .all(|needed| needed.is_met(|link| installed.has(place(&start.links[link].0))))
-        };
-        self.require(serves(Set(members.0 & up.0)), "it never serves");
-        let forced = adoption.loss_accepted.then_some(epoch).or(world.forced);
-        members.iter().for_each(|at| self.check_set_aside(&world.nodes[at], &origin, forced));
-        let state =
-            snapshot(epoch, start.earlier.iter().chain([&start.own]).cloned().collect(), start.version);
-        let disk = DiskTerms { memory_lost_above: None, ..start.own.disk };
-        let own = Frozen::new(Membership { revision: 1, disk, ..start.own.clone() });
+        let mut record = Record::default();
+        record.begin(start.own, start.earlier, start.requirements);
+        let places = start.links.iter().map(|(url, _)| place(url)).collect();
+        let begun = Begun { epoch, settings, record, version: start.version, has_write, places, members };
+        self.require(begun.serving_with(Set(members.0 & up.0)).is_some(), "it never serves");
+
+        let mut world = world.clone();
+        world.note_limit();
+        world.epochs = epoch.number;
+        world.left.starts -= 1;
+        world.put_in_effect(settings);
+        if adoption.loss_accepted {
+            world.force(epoch);
+        }
+        self.spread(&world, &begun);
+        if world.left.forces > 0 {
+            self.force_late(&world, &begun);
+        }
+    }
+
+    /// Any of the members install the snapshot of a new epoch. If they are enough, it serves.
+    fn spread(&mut self, world: &World, begun: &Begun) {
+        let Begun { epoch, settings, version, has_write, members, .. } = *begun;
+        let origin = begun.record.origin();
+        members.iter().for_each(|at| self.check_set_aside(&world.nodes[at], &origin, world.forced));
+
         // The first start is cut short only where the bounds ask for it.
-        let is_whole = world.epochs == 0 && !self.has_infancy;
+        let is_whole = epoch.number == 1 && !self.has_infancy;
+        let recorded = if is_whole { &begun.serving_with(members).unwrap() } else { &begun.record };
+        let state = snapshot(epoch, recorded.memberships(), version);
+
         for installed in members.subsets().filter(|installed| !is_whole || *installed == members) {
             self.step(world, Event::InstalledBy(installed), |next| {
-                next.note_limit();
-                (next.epochs, next.last) = (epoch.number, (settings, origin));
-                next.left.starts -= 1;
-                next.forced = forced;
-                next.left.forces -= u8::from(adoption.loss_accepted);
-                next.put_in_effect(settings);
-                let state = if is_whole {
-                    snapshot(epoch, vec![(*own).clone()], start.version)
-                } else {
-                    state.clone()
-                };
+                next.last = (settings, origin);
                 installed.iter().for_each(|at| next.nodes[at].install(state.clone(), has_write));
-                if serves(installed) {
-                    next.write.take_if(|write| !has_write && !origin.differs(&write.origin));
-                    next.highest.insert(origin.history(), start.version + MAX_TAIL);
-                    next.leader = Some(Leader {
-                        epoch,
-                        list: settings.0,
-                        own: own.clone(),
-                        version: start.version,
-                        has_write,
-                        complete: Set(installed.0 & settings.0.0),
-                        predecessors: Predecessors::default(),
-                        counted: directories(&own),
-                        uncommitted: None,
-                        change: None,
-                    });
-                }
+                let Some(record) = begun.serving_with(installed) else { return };
+
+                next.write.take_if(|write| !has_write && !origin.differs(&write.origin));
+                next.highest.insert(origin.history(), version + MAX_TAIL);
+                let complete = Set(installed.0 & settings.0.0);
+                next.leader = Some(Leader {
+                    epoch,
+                    list: settings.0,
+                    version,
+                    has_write,
+                    allows_memory: record.allows_memory_writes(&[]),
+                    promised: complete,
+                    complete,
+                    confirmed: Default::default(),
+                    counted: directories(&record),
+                    record: Frozen::new(record),
+                });
             });
         }
     }
 
-    /// What the links of a leader that serves do, one message at a time.
-    pub(super) fn links(&mut self, world: &World, leader: &Leader) {
-        let (own, origin) = (&*leader.own, leader.own.disk.origin);
-        let mut is_stuck = leader.complete != leader.list;
-        for at in leader.list.iter() {
-            let (node, one) = (&world.nodes[at], Set::of([at]));
-            if leader.complete.has(at) {
-                if node.record().revision < own.revision {
-                    is_stuck = false;
-                    self.step(world, Event::Heartbeat(one), |next| {
-                        next.nodes[at]
-                            .state
-                            .as_mut()
-                            .unwrap()
-                            .edit(|state| state.memberships = vec![own.clone()]);
-                    });
-                }
-                continue;
-            }
-            let claim = node.state.as_ref().filter(|state| !origin.differs(&state.origin()));
-            let stops = claim.is_some_and(|claim| is_overlooked(claim, &own.lineage, leader.epoch));
-            self.require(!stops || world.beyond_limit == (true, true), "the leader stops");
-            let mut roster = own.roster.clone().unwrap();
-            let mut predecessors = leader.predecessors.clone();
-            if stops || !node.accepts(&origin) {
-                is_stuck = false;
-            } else if roster.enrol(
-                &URLS[at],
-                node.claim().member(),
-                (leader.epoch, own.revision + 1),
-                &mut predecessors,
-            ) {
-                is_stuck = false;
-                self.step(world, Event::Enrolled(one), |next| {
-                    // A directory that is replaced before the leader finds it at its new address is lost like any other.
-                    let is_in = |roster: &Roster, node: &Node| {
-                        roster.members.values().any(|member| member.id.0 == node.id)
-                    };
-                    let before = own.roster.as_ref().unwrap();
-                    for node in
-                        next.nodes.iter_mut().filter(|node| is_in(before, node) && !is_in(&roster, node))
-                    {
-                        next.lost += usize::from(std::mem::take(&mut node.is_in_use));
-                    }
-                    next.leader().predecessors = predecessors;
-                    next.leader().uncommitted = Some(next.revise(|own| own.roster = Some(roster)));
-                });
-            } else if roster.settled(&URLS[at]).is_some() {
-                is_stuck = false;
-                self.check_set_aside(node, &origin, world.forced);
-                self.step(world, Event::Snapshot(one), |next| {
-                    next.nodes[at]
-                        .install(snapshot(leader.epoch, vec![own.clone()], leader.version), leader.has_write);
-                    next.leader().complete.0 |= one.0;
-                });
-            }
+    /// Followers of an earlier membership fail after their promise, and an operator gives them up. Any members
+    /// that are too few to serve may have installed the epoch by then.
+    fn force_late(&mut self, world: &World, begun: &Begun) {
+        let shortfall = |left: Set| begun.record.shortfall(|link| left.has(begun.places[link]));
+        if !begun.members.subsets().any(|left| matches!(shortfall(left), Some(Shortfall::Earlier(_)))) {
+            return;
         }
-        self.require(!is_stuck, "a follower is never refilled");
-        self.check_progress(world, leader);
-    }
 
-    /// Any W members must get the data and count while the others are down, whatever else has run at their addresses.
-    fn check_progress(&self, world: &World, leader: &Leader) {
-        let counts = |at: &usize| leader.counted.contains(&Incarnation(world.nodes[*at].id));
-        let members = Set::of(leader.list.iter().filter(counts));
-        for up in members.subsets().filter(|up| up.len() == leader.own.write_quorum) {
-            let (mut roster, mut predecessors) =
-                (leader.own.roster.clone().unwrap(), leader.predecessors.clone());
-            for at in up.iter().filter(|at| !leader.complete.has(*at)) {
-                let next = (leader.epoch, leader.own.revision + 1);
-                roster.enrol(&URLS[at], world.nodes[at].claim().member(), next, &mut predecessors);
-            }
-            self.require(
-                up.iter().all(|at| roster.settled(&URLS[at]).is_some()),
-                "W members are up, and no write succeeds",
-            );
+        let state = snapshot(begun.epoch, begun.record.memberships(), begun.version);
+        let mut forced = begun.clone();
+        let _ = forced.record.give_up_earlier(begun.epoch);
+
+        let too_few = begun.members.subsets().filter(|installed| shortfall(*installed).is_some());
+        for installed in too_few.chain([Set::default()]) {
+            let mut world = world.clone();
+            installed.iter().for_each(|at| world.nodes[at].install(state.clone(), begun.has_write));
+            world.force(begun.epoch);
+
+            self.trail.push(Event::ForcedLate { installed });
+            self.spread(&world, &forced);
+            self.trail.pop();
         }
     }
 
     /// `node` takes a snapshot of `origin`. It may set its data aside only if an operator has accepted a loss since.
-    fn check_set_aside(&self, node: &Node, origin: &Origin, forced: Option<Epoch>) {
+    pub(super) fn check_set_aside(&self, node: &Node, origin: &Origin, forced: Option<Epoch>) {
         let set_aside =
             node.state.as_ref().filter(|state| origin.has_left(&state.origin(), state.data_epoch));
-        self.require(
-            set_aside.is_none_or(|state| forced > Some(state.data_epoch)),
-            "data is set aside, and nothing was lost",
-        );
-    }
-
-    /// The write, and `PUT /config` as `leader/quorum_change.rs` carries it out.
-    pub(super) fn requests(&mut self, world: &World, leader: &Leader) {
-        let (own, quorum) = (&*leader.own, leader.own.largest_quorum());
-        let is_quorum = |wanted: &dyn Fn(&Node) -> bool| {
-            leader.complete.iter().filter(|at| wanted(&world.nodes[*at])).count() >= quorum
+        // An epoch that is forced late has data from before that, too.
+        let is_older = |state: &Frozen<CompleteState>| {
+            forced >= Some(state.data_epoch) && forced != state.origin().loss_accepted_in
         };
-        let store = |next: &mut World, at: usize, held| {
-            let version = next.leader().version;
-            next.nodes[at].write = if next.nodes[at].has_disk { held } else { Held::Synced };
-            next.nodes[at].state.as_mut().unwrap().edit(|state| state.applied_through = version);
-        };
-        if world.left.writes > 0 {
-            let may_crash = world.left.crashes > 0;
-            if may_crash && own.disk.is_all_synced() {
-                self.step(world, Event::MemoryIsAllowed, |next| {
-                    _ = next.revise(|own| own.disk.has_memory_writes = true)
-                });
-            }
-            let in_memory = (may_crash && is_quorum(&|node| !node.record().disk.is_all_synced()))
-                .then_some(Held::InMemory);
-            for held in in_memory.into_iter().chain([Held::Synced]) {
-                for holders in leader.complete.subsets().filter(|holders| holders.len() == quorum) {
-                    self.step(world, Event::Write(holders, held), |next| {
-                        let (origin, version) = (own.disk.origin, leader.version + 1);
-                        (next.leader().version, next.leader().has_write, next.left.writes) =
-                            (version, true, 0);
-                        next.write = Some(Write { epoch: leader.epoch, origin, version, held });
-                        *next.highest.get_mut(&origin.history()).unwrap() += u64::from(held == Held::Synced);
-                        holders.iter().for_each(|at| store(next, at, held));
-                    });
-                }
-            }
-        }
-        let Some((before, after, revision)) = leader.change else {
-            for after in
-                (1..=leader.complete.len()).filter(|after| *after != quorum && world.left.changes > 0)
-            {
-                self.step(world, Event::ChangeBegins(after), |next| {
-                    next.left.changes -= 1;
-                    (quorum.min(after)..=quorum.max(after))
-                        .for_each(|each| next.put_in_effect(Settings(leader.list, each)));
-                    let both = (quorum.min(after), Some(quorum.max(after)));
-                    let revision = next.revise(|own| (own.write_quorum, own.larger_quorum) = both);
-                    next.leader().change = Some((quorum, after, revision));
-                });
-            }
-            return;
-        };
-        let has_all = |node: &Node| !leader.has_write || node.write == Held::Synced;
-        for at in leader.complete.iter().filter(|at| !has_all(&world.nodes[*at])) {
-            self.step(world, Event::CatchesUp(Set::of([at])), |next| store(next, at, Held::Synced));
-        }
-        let succeeds = is_quorum(&has_all) && is_quorum(&|node| node.record().revision >= revision);
-        for now in succeeds.then_some(after).into_iter().chain([before]) {
-            self.step(world, Event::ChangeEnds(now), |next| {
-                next.revise(|own| (own.write_quorum, own.larger_quorum) = (now, None));
-                next.leader().change = None;
-            });
-        }
+        self.require(set_aside.is_none_or(is_older), "data is set aside, and nothing was lost");
     }
 
     /// What happens to machines and volumes, whether a leader runs or not.

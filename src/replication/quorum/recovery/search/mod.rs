@@ -1,10 +1,11 @@
-//! Searches all short lives of a cluster, on the code that decides and records a start and that lets members in.
+//! Searches all short lives of a cluster, on the product's own rules: `decide`, `Plan` and every step of `Record`.
 //!
 //! In no life is an acknowledged write lost, a version given twice, or another cluster touched, and no operator is needed once all nodes are
 //! back. Any W members let a leader write, and data is set aside only after a forced recovery.
 //! Messages, timeouts and two leaders at once are left to the simulation.
 
 mod events;
+mod serving;
 mod world;
 
 use std::collections::HashSet;
@@ -108,15 +109,19 @@ impl Search {
         seen.len()
     }
 
-    fn step(&mut self, world: &World, event: Event, change: impl FnOnce(&mut World)) {
+    /// Visits the world after an event, unless it was seen before. Returns its fingerprint.
+    fn step(&mut self, world: &World, event: Event, change: impl FnOnce(&mut World)) -> u64 {
         let mut world = world.clone();
         change(&mut world);
-        world.settle();
-        if self.seen.insert(fingerprint(&world)) {
+        world.note_if_whole();
+
+        let id = fingerprint(&world);
+        if self.seen.insert(id) {
             self.trail.push(event);
             self.visit(&world);
             self.trail.pop();
         }
+        id
     }
 
     fn visit(&mut self, world: &World) {

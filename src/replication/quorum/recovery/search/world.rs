@@ -7,11 +7,11 @@ use std::rc::Rc;
 use std::sync::LazyLock;
 
 use super::super::claim::PromiseResponse;
-use super::super::members::Predecessors;
 use super::Budget;
 use crate::address::PeerUrl;
+use crate::replication::quorum::record::{FollowerView, Record};
 use crate::store::Version;
-use crate::wire::{CompleteState, Epoch, HeldState, Incarnation, Membership, Origin};
+use crate::wire::{CompleteState, Epoch, HeldState, Incarnation, Member, Membership, Origin, Roster};
 
 pub(super) const MAX_TAIL: u64 = 10;
 
@@ -121,14 +121,17 @@ pub(super) struct Node {
 }
 
 impl Node {
+    pub(super) fn directory(&self) -> Option<Incarnation> {
+        self.has_disk.then_some(Incarnation(self.id))
+    }
+
+    fn member(&self) -> Member {
+        Member::new(Incarnation(self.id), self.directory())
+    }
+
     pub(super) fn claim(&self) -> PromiseResponse {
         let (incarnation, complete) = (Incarnation(self.id), self.state.as_deref().cloned());
-        PromiseResponse {
-            incarnation,
-            directory: self.has_disk.then_some(incarnation),
-            complete,
-            withholds: false,
-        }
+        PromiseResponse { incarnation, directory: self.directory(), complete, withholds: false }
     }
 
     pub(super) fn accepts(&self, leaders: &Origin) -> bool {
@@ -159,27 +162,60 @@ pub(super) fn snapshot(
     })
 }
 
-pub(super) fn directories(own: &Membership) -> Vec<Incarnation> {
-    let members = own.roster.as_ref().unwrap().members.values();
+fn roster(record: &Record) -> &Roster {
+    record.membership().roster.as_ref().unwrap()
+}
+
+pub(super) fn directories(record: &Record) -> Vec<Incarnation> {
+    let members = roster(record).members.values();
     members.filter(|member| member.has_disk).map(|member| member.id).collect()
 }
 
-/// A leader that serves.
+/// A leader that serves: the product's own record, and what its links have achieved.
 #[derive(Clone, Hash)]
 pub(super) struct Leader {
     pub epoch: Epoch,
     pub list: Set,
-    pub own: Frozen<Membership>,
+    pub record: Frozen<Record>,
     pub version: Version,
     pub has_write: bool,
+    pub allows_memory: bool,
+    pub promised: Set,
     pub complete: Set,
-    pub predecessors: Predecessors,
+    /// The round that each address has confirmed.
+    pub confirmed: [u64; 5],
     /// The directories that were members at its start or its last commit.
     pub counted: Vec<Incarnation>,
-    /// The revision that pending members wait for.
-    pub uncommitted: Option<u64>,
-    /// W before and after a change, and the revision that has both.
-    pub change: Option<(usize, usize, u64)>,
+}
+
+impl Leader {
+    /// Its followers, of which those in `up` are reachable.
+    pub(super) fn views(&self, nodes: &[Node], up: Set) -> Vec<FollowerView> {
+        let view = |at: usize| {
+            let node = &nodes[at];
+            let held = node.state.as_ref().map_or(0, |state| state.applied_through);
+            FollowerView {
+                node: self.promised.has(at).then(|| node.member()),
+                is_reachable: up.has(at),
+                is_in_sync: self.complete.has(at),
+                confirmed: self.confirmed[at],
+                held,
+                kept: held - u64::from(node.write == Held::InMemory),
+            }
+        };
+        self.list.iter().map(view).collect()
+    }
+
+    pub(super) fn update_roster(&mut self, nodes: &[Node], up: Set) {
+        let followers = self.views(nodes, up);
+        let now = HeldState { data_epoch: self.epoch, applied_through: self.version };
+        self.record.edit(|record| _ = record.update_roster(&followers, now));
+    }
+
+    /// Returns true if `node` counts at this address.
+    pub(super) fn has_member(&self, at: usize, node: &Node) -> bool {
+        self.record.settled(&URLS[at]).is_some_and(|member| member.is(node.directory()))
+    }
 }
 
 /// The acknowledged write. One for each life is enough, because a life that loses any write also loses it if it is the only one.
@@ -223,6 +259,11 @@ impl World {
         }
     }
 
+    pub(super) fn force(&mut self, epoch: Epoch) {
+        self.forced = Some(epoch);
+        self.left.forces -= 1;
+    }
+
     /// Notes whether enough directories are in use to record a new one.
     pub(super) fn note_limit(&mut self) {
         let in_use = |settings: &Settings| settings.0.iter().filter(|at| self.nodes[*at].is_in_use).count();
@@ -239,39 +280,47 @@ impl World {
     }
 
     pub(super) fn restart(&mut self, at: usize) {
-        self.leader.iter_mut().for_each(|leader| leader.complete.0 &= !(1 << at));
+        if let Some(leader) = &mut self.leader {
+            leader.promised.0 &= !(1 << at);
+            leader.complete.0 &= !(1 << at);
+            leader.confirmed[at] = 0;
+        }
     }
 
     pub(super) fn leader(&mut self) -> &mut Leader {
         self.leader.as_mut().unwrap()
     }
 
-    /// Changes the leader's record, and returns the new revision.
-    pub(super) fn revise(&mut self, change: impl FnOnce(&mut Membership)) -> u64 {
-        self.leader().own.edit(|own| {
-            own.revision += 1;
-            change(own);
-        });
-        self.leader().own.revision
+    /// The leader has a response. Notes for the checks what it makes of that.
+    pub(super) fn respond(&mut self) {
+        let leader = self.leader.as_mut().unwrap();
+        let before = leader.record.clone();
+        leader.update_roster(&self.nodes, leader.list);
+        leader.allows_memory |= leader.record.allows_memory_writes(&leader.views(&self.nodes, leader.list));
+
+        // A directory that is replaced before the leader finds it at its new address is lost like any other.
+        let is_in = |record: &Record, node: &Node| {
+            roster(record).members.values().any(|member| member.id.0 == node.id)
+        };
+        for node in self.nodes.iter_mut().filter(|node| is_in(&before, node) && !is_in(&leader.record, node))
+        {
+            self.lost += usize::from(std::mem::take(&mut node.is_in_use));
+        }
+
+        if roster(&leader.record).committed > roster(&before).committed {
+            leader.counted = directories(&leader.record);
+            self.note_limit();
+        }
     }
 
-    /// What a leader does without any message.
-    pub(super) fn settle(&mut self) {
-        let Some(mut leader) = self.leader.clone() else { return };
-        let has = |at, revision| leader.complete.has(at) && self.nodes[at].record().revision >= revision;
-        if let Some(revision) = leader.uncommitted {
-            if leader.own.is_committed_by(|nth| has(place(&leader.own.followers[nth]), revision)) {
-                self.note_limit();
-                let now = HeldState { data_epoch: leader.epoch, applied_through: leader.version };
-                self.revise(|own| {
-                    own.roster.as_mut().unwrap().commit(revision, now, &mut leader.predecessors)
-                });
-                self.leader().predecessors = leader.predecessors;
-                self.leader().counted = directories(&leader.own);
-                self.leader().uncommitted = None;
-            }
-        } else if leader.change.is_none() && leader.list.iter().all(|at| has(at, leader.own.revision)) {
-            (self.in_effect, self.lost) = (vec![Settings(leader.list, leader.own.write_quorum)], 0);
+    /// Forgets earlier losses and settings once every follower is in sync, and has the newest record.
+    pub(super) fn note_if_whole(&mut self) {
+        let Some(leader) = &self.leader else { return };
+        let own = leader.record.membership();
+        let is_current = |at| leader.complete.has(at) && self.nodes[at].record().revision >= own.revision;
+        if own.larger_quorum.is_none() && leader.list.iter().all(is_current) {
+            self.in_effect = vec![Settings(leader.list, own.write_quorum)];
+            self.lost = 0;
         }
     }
 }

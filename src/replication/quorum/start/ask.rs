@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::super::claim::PromiseResponse;
 use super::{Cluster, Mismatch, Recovery};
 use crate::address::PeerUrl;
 use crate::observe::REPEATED;
 use crate::replication::quorum::progress::Progress;
+use crate::replication::quorum::recovery::PromiseResponse;
 use crate::replication::status::diagnosis::{diagnose, diagnose_refusal, needs_operator};
 use crate::store::{Ages, Graces};
 use crate::wire::{Addressee, Epoch, PeerError, PeerPath, PromiseReply, RefusalReason, call};
@@ -69,7 +69,7 @@ impl<'a> Recovery<'a> {
             _ if !is_inquiry && epoch != self.epoch => return Ok(vec![(url, false)]),
             Ok(reply) => {
                 let PromiseReply { incarnation, directory, withholds, .. } = reply;
-                self.record(&url, |progress| {
+                self.note_progress(&url, |progress| {
                     progress.promised(incarnation, reply.node_id);
                     progress.set_directory(directory);
                     progress.record_contact(Instant::now());
@@ -96,7 +96,7 @@ impl<'a> Recovery<'a> {
                     }
                 }
                 Some(promised) if promised > self.epoch => {
-                    self.record(&url, Progress::alive);
+                    self.note_progress(&url, Progress::alive);
                     self.outbids += 1;
                     if self.outbids > OUTBIDS_MAX {
                         return Err(promised);
@@ -114,7 +114,7 @@ impl<'a> Recovery<'a> {
                 _ => {
                     let problem = diagnose_refusal(&refusal);
                     tracing::warn!(target: REPEATED, follower = %url, problem, "the follower does not promise");
-                    self.record(&url, |progress| {
+                    self.note_progress(&url, |progress| {
                         progress.refuses(problem);
                     });
                     // The choice of the cluster may still change.
@@ -130,7 +130,7 @@ impl<'a> Recovery<'a> {
                 if needs_operator(&error) {
                     tracing::warn!(target: REPEATED, follower = %url, problem, "the follower cannot be used");
                 }
-                self.record(&url, |progress| {
+                self.note_progress(&url, |progress| {
                     progress.went_down();
                     progress.set_problem(problem);
                 });
@@ -155,7 +155,7 @@ impl<'a> Recovery<'a> {
     }
 
     /// Records what an answer, or none, says about one of the followers: for `/health`. The links begin again.
-    pub(super) fn record(&self, url: &PeerUrl, note: impl FnOnce(&mut Progress)) {
+    pub(super) fn note_progress(&self, url: &PeerUrl, note: impl FnOnce(&mut Progress)) {
         let place = self.shared.membership.followers.iter().position(|follower| follower == url);
         let mut core = self.shared.core.lock();
         if let Some(progress) = place.and_then(|place| core.progress.get_mut(place)) {

@@ -11,7 +11,7 @@ use crate::store::Version;
 use crate::wire::{DiskTerms, Epoch, Member, Membership, Origin, Roster};
 
 /// Followers that must be complete before the leader serves, out of a list of links.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(crate) struct QuorumRequirement {
     pub links: Vec<usize>,
     pub needed: usize,
@@ -24,7 +24,7 @@ impl QuorumRequirement {
 }
 
 /// The beginning of an epoch.
-pub(super) struct Start {
+pub(crate) struct Plan {
     /// The last version taken for assigned.
     pub version: Version,
     /// The membership of this epoch.
@@ -39,7 +39,7 @@ pub(super) struct Start {
 
 impl Adoption {
     /// The origin of what `epoch` writes: an empty start begins a cluster, and a forced one a history.
-    pub(super) fn origin_of(&self, epoch: Epoch) -> Origin {
+    pub(crate) fn origin_of(&self, epoch: Epoch) -> Origin {
         match (&self.base, self.loss_accepted) {
             (None, _) => Origin { cluster: Some(epoch.leader), ..Origin::default() },
             (_, true) => {
@@ -62,15 +62,15 @@ impl Adoption {
     }
 }
 
-impl Start {
+impl Plan {
     /// `new` has the leader's settings, and `answers` are those on which `adoption` was decided.
-    pub(super) fn new(
+    pub(crate) fn new(
         new: &Membership,
         epoch: Epoch,
         adoption: &Adoption,
         answers: &Answers,
         unix_ms: u64,
-    ) -> Start {
+    ) -> Plan {
         let roster = roster(new, adoption, answers);
         let mut links =
             Vec::from_iter(new.followers.iter().map(|url| (url.clone(), roster.members.get(url).copied())));
@@ -114,7 +114,7 @@ impl Start {
         };
         // So the list stays short however often a leader dies before it serves.
         let earlier = adoption.requirements.iter().filter(|old| !old.has_terms_of(&own)).cloned().collect();
-        Start { version: adoption.last_version(unix_ms), own, earlier, links, requirements }
+        Plan { version: adoption.last_version(unix_ms), own, earlier, links, requirements }
     }
 }
 

@@ -6,9 +6,10 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::time::sleep;
 
-use super::super::tests::{PromiseResponse, membership};
 use super::*;
+use crate::replication::quorum::leader::Phase;
 use crate::replication::quorum::leader::tests::{incarnation, recovering, url};
+use crate::replication::quorum::recovery::tests::{PromiseResponse, membership};
 use crate::replication::status::NodeState;
 use crate::store::AgeReport;
 use crate::wire::{
@@ -58,7 +59,7 @@ async fn versions_that_may_have_been_assigned_are_skipped() {
     let core = shared.core.lock();
     assert_eq!((core.version, core.backlog.next(), core.tally.span().0), (91, 92, 92));
     let version =
-        |adoption| Start::new(&shared.membership, core.epoch, &adoption, &Answers::new(), 1_000).version;
+        |adoption| Plan::new(&shared.membership, core.epoch, &adoption, &Answers::new(), 1_000).version;
     assert_eq!(version(Adoption { base: None, ..adoption(vec![], false) }), 0, "a first start begins at 1");
     assert_eq!(version(adoption(vec![], true)), 1_000_000, "nobody knows how many were lost");
 }
@@ -72,7 +73,7 @@ async fn earlier_lists_are_honoured_until_this_epoch_serves() {
     let members = (0..3).map(|n| (url(n), Member::new(incarnation(n), None))).collect();
     let own =
         Membership { roster: Some(Roster { members, ..Roster::default() }), ..shared.membership.clone() };
-    assert_eq!(shared.memberships(&core), [older, old, own], "recorded with every snapshot");
+    assert_eq!(core.record.memberships(), [older, old, own], "recorded with every snapshot");
     let links: Vec<&PeerUrl> = shared.links().iter().map(|link| &link.url).collect();
     let expected = [0, 1, 2, 4, 5, 3].map(url);
     assert_eq!(
@@ -80,7 +81,8 @@ async fn earlier_lists_are_honoured_until_this_epoch_serves() {
         expected.iter().collect::<Vec<_>>(),
         "its own, in the order of FOLLOWERS, then the others"
     );
-    let requirements: Vec<_> = core.requirements.iter().map(|o| (o.links.as_slice(), o.needed)).collect();
+    let requirements: Vec<_> =
+        core.record.requirements().iter().map(|o| (o.links.as_slice(), o.needed)).collect();
     let expected: [(&[usize], usize); 5] =
         [(&[3, 4], 1), (&[3, 4], 2), (&[0, 3, 5], 1), (&[0, 3, 5], 2), (&[0, 1, 2], 2)];
     assert_eq!(
@@ -172,7 +174,7 @@ async fn the_same_node_under_another_address_gets_one_link() {
     );
     recovery.begin(&adoption(vec![membership([0, 5], 2)], false));
     assert_eq!(shared.links().len(), 2);
-    assert_eq!(shared.core.lock().requirements[0].links, [0, 1]);
+    assert_eq!(shared.core.lock().record.requirements()[0].links, [0, 1]);
 }
 
 /// Follower 0 rejects every message at once, and the others respond to a pull after a moment. Counts those responses.

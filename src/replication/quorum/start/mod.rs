@@ -1,4 +1,4 @@
-//! A leader's start: asks the followers, pulls their data, and spreads the result. Carries out what [`super::decide`]
+//! A leader's start: asks the followers, pulls their data, and spreads the result. Carries out what [`decide`]
 //! decides.
 //!
 //! 1. Ask every follower (and every one that the answers name) what it holds, again and again, until that is enough. Only then ask them
@@ -7,7 +7,7 @@
 //! 2. Pull the base's whole store, and from the others what is newer. They have promised, so what they hold does not change.
 //!    One that goes away meanwhile is asked again, and the decision made again.
 //! 3. Make the links. They bring every follower up to date from a snapshot, and the leader serves once enough of them
-//!    are complete (`Shared::check_requirements`).
+//!    are complete (`Shared::serve_if_ready`).
 
 mod ask;
 mod pull;
@@ -20,23 +20,16 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
-use super::addition::Additions;
-use super::claim::{Answers, Wait};
-use super::cluster::Cluster;
-use super::decide::{Adoption, decide};
-use super::mismatch::{Mismatch, explain};
-use super::record::Start;
+use super::leader::{Adopted, Findings, Shared};
+use super::recovery::decide::{Adoption, decide};
+use super::recovery::{Additions, Answers, Cluster, Mismatch, Plan, Wait, explain};
+use super::{PossibleLoss, link};
 use crate::address::PeerUrl;
 use crate::observe::REPEATED;
 use crate::replication::backup::version_after_loss;
-use crate::replication::quorum::backlog::Backlog;
-use crate::replication::quorum::leader::{Adopted, LinkHandle, Phase, Shared};
-use crate::replication::quorum::progress::Progress;
-use crate::replication::quorum::tally::Tally;
-use crate::replication::quorum::{PossibleLoss, link};
 use crate::replication::watch::Gap;
 use crate::store::backup::Summary;
-use crate::store::{Ages, Graces};
+use crate::store::{Ages, Graces, Version};
 use crate::wire::{Epoch, Membership, Origin, Roster};
 
 /// Recovers, then starts the links.
@@ -101,6 +94,7 @@ impl<'a> Recovery<'a> {
             let waited = Instant::now() >= self.wait_until;
             let (decision, to_ask) = self.decide(waited);
             asking.extend(to_ask.into_iter().map(|url| self.ask(url, false)));
+
             match decision {
                 None => {}
                 Some(Ok(adoption)) if adoption.base.is_none() => return self.begin_first(&adoption).await,
@@ -118,8 +112,9 @@ impl<'a> Recovery<'a> {
                         }
                     },
                 },
-                Some(Err(wait)) => self.report(wait),
+                Some(Err(wait)) => self.shared.report_wait(wait),
             }
+
             let again = tokio::select! {
                 biased;
                 Some(asked) = asking.next() => match self.answered(asked) {
@@ -141,15 +136,18 @@ impl<'a> Recovery<'a> {
             Err(wait) => return (Some(Err(explain(wait, followers, None, &self.mismatches))), Vec::new()),
         };
         for (url, problem) in &cluster.barred {
-            self.record(url, |progress| _ = progress.refuses(problem.clone()));
+            self.note_progress(url, |progress| _ = progress.refuses(problem.clone()));
         }
+
         let mut to_ask: Vec<PeerUrl> =
             cluster.asked.iter().filter(|url| !self.stages.contains_key(url)).cloned().collect();
         self.stages.extend(to_ask.iter().map(|url| (url.clone(), Stage::Inquiring)));
-        let accepted = self.shared.core.lock().accepted_loss;
+
+        let accepted = self.shared.accepted_loss();
         let decision = decide(&self.settings, &cluster, waited, accepted)
             .map_err(|wait| explain(wait, followers, Some(&cluster), &self.mismatches));
         let Ok(adoption) = &decision else { return (Some(decision), to_ask) };
+
         // Any id makes a directory reject that was exchanged for a foreign one since its answer.
         let origin = adoption.origin_of(self.epoch);
         self.origin = Some(Origin { cluster: origin.cluster.or(Some(self.shared.incarnation)), ..origin });
@@ -162,23 +160,10 @@ impl<'a> Recovery<'a> {
         if cluster.answers.keys().any(|url| self.stages[url] != Stage::Promised) {
             return (None, to_ask);
         }
+
         // The others get no link, and count for no requirement.
         self.answers.retain(|url, _| cluster.answers.contains_key(url));
         (Some(decision), to_ask)
-    }
-
-    /// Shows why it waits in `/health` and the log.
-    fn report(&self, wait: Wait) {
-        let mut core = self.shared.core.lock();
-        // The missing followers change with every answer. A line is logged when the reason changes.
-        if core.waiting_for.as_ref().is_none_or(|last| last.why != wait.why) {
-            let missing: Vec<&str> = wait.missing.iter().map(PeerUrl::as_str).collect();
-            tracing::info!(missing = missing.join(","), "recovering: {}", wait.why);
-        }
-        if wait.is_overdue {
-            self.shared.notify_reads();
-        }
-        core.waiting_for = Some(wait);
     }
 
     /// Begins with nothing, or with the backup that was asked for.
@@ -186,28 +171,28 @@ impl<'a> Recovery<'a> {
         let Some(restore) = self.shared.settings.restore.clone() else {
             return self.begin(adoption);
         };
+
         let loading = tokio::task::spawn_blocking(move || restore.load()).await;
-        match loading.map_err(|error| error.to_string()).flatten() {
-            Ok(contents) => {
-                let Summary { head, sha256, count, .. } = contents.summary;
-                tracing::info!(
-                    version = head.version,
-                    keys = count,
-                    sha256,
-                    "restored: the cluster begins with a backup"
-                );
-                {
-                    let mut core = self.shared.core.lock();
-                    core.restored_from = Some(sha256);
-                    core.version = head.version.max(version_after_loss((self.shared.env.unix_ms)()));
-                }
-                for entry in contents.store.snapshot_page(None, usize::MAX) {
-                    self.shared.store.apply(&entry);
-                }
-                self.begin(adoption);
-            }
-            Err(refused) => self.stop(&refused),
+        let contents = match loading.map_err(|error| error.to_string()).flatten() {
+            Ok(contents) => contents,
+            Err(refused) => return self.stop(&refused),
+        };
+        let Summary { head, sha256, count, .. } = contents.summary;
+        tracing::info!(
+            version = head.version,
+            keys = count,
+            sha256,
+            "restored: the cluster begins with a backup"
+        );
+
+        let mut plan = self.plan(adoption);
+        plan.version = plan.version.max(head.version).max(version_after_loss((self.shared.env.unix_ms)()));
+        plan.own.restored_from = Some(sha256);
+
+        for entry in contents.store.snapshot_page(None, usize::MAX) {
+            self.shared.store.apply(&entry);
         }
+        self.begin_with(plan, adoption);
     }
 
     /// Checks that the cluster began from the backup that RESTORE_FROM names, if that is set.
@@ -253,80 +238,74 @@ impl<'a> Recovery<'a> {
         known.min_by_key(|graces| graces.saw_leader_at).unwrap_or_default()
     }
 
-    /// Puts the first version in place, now that the store is filled, and starts the links.
-    fn begin(self, adoption: &Adoption) {
-        let shared = self.shared;
-        // 0, unless a backup was restored.
-        let restored = shared.core.lock().version;
-        let start = Start::new(&self.settings, self.epoch, adoption, &self.answers, (shared.env.unix_ms)());
-        let version = start.version.max(restored);
-        let highest = shared.store.highest_version();
-        assert!(version >= highest, "Q9: version {highest} would be given a second time");
-        let additions = Additions::new(adoption, &self.answers, &shared.store, version);
-        let is_same_history = adoption.base.is_some() && !adoption.loss_accepted;
-        let gap = (additions.forgotten_through.filter(|_| is_same_history))
-            .map(|forgotten| Gap::new(&shared.store, adoption.applied_through, forgotten, version));
-        let (urls, first_members): (Vec<_>, _) = start.links.into_iter().unzip();
-        let is_first_start = adoption.base.is_none() && !adoption.loss_accepted;
-        assert!(urls.len() >= shared.follower_count(), "Q10: a follower has no link");
-
-        let mut guard = shared.core.lock();
-        let core = &mut *guard;
-        core.version = version;
-        // What was found is in the store alone. A follower that lacks some of it gets a snapshot.
-        core.backlog = Backlog::new(version + 1, shared.settings.limits.backlog_max_bytes);
-        core.tally = Tally::new(version + 1, shared.settings.tally_slots());
-        shared.watches.replace_after(gap, shared.watches.new_feed(version));
-        // Only of the followers whose data was adopted: the others may be of another history.
-        let sources = adoption.base.iter().chain(&adoption.others);
-        let (mut ages, now) = (Ages::default(), Instant::now());
-        sources.filter_map(|url| self.ages.get(url)).for_each(|known| ages.merge(known, version, now));
-        shared.expirations.begin(&shared.store, ages, now);
-        shared.inherit_features();
-        shared.inherit_leftovers(core);
-        // A follower that answered counts as up until the link finds otherwise. Everything else is determined again.
-        core.progress.resize(urls.len(), Progress::new(shared.settings.limits.max_missed_heartbeats));
-        core.progress.iter_mut().for_each(Progress::restarted);
-        let answered = |url| self.answers.get(url).map(|answer| answer.incarnation);
-        core.answered = urls.iter().map(answered).collect();
-        core.additions = additions;
-        (core.requirements, core.earlier, core.first_members) =
-            (start.requirements, start.earlier, first_members);
-        (core.disk_terms, core.roster) = (start.own.disk, start.own.roster.unwrap_or_default());
-        core.lineage = start.own.lineage;
-        core.restored_from = core.restored_from.take().or(start.own.restored_from);
-        core.possible_loss =
-            core.disk_terms.memory_lost_above.map(|above| PossibleLoss { from: above + 1, through: version });
-        if let Some(loss) = core.possible_loss {
-            tracing::warn!("{loss}");
+    /// The ages of the keys, according to the followers whose data was adopted. The others may be of another
+    /// history.
+    fn inherited_ages(&self, adoption: &Adoption, version: Version) -> Ages {
+        let now = Instant::now();
+        let mut ages = Ages::default();
+        for known in adoption.base.iter().chain(&adoption.others).filter_map(|url| self.ages.get(url)) {
+            ages.merge(known, version, now);
         }
-        core.waiting_for = None;
-        core.adopted = (!is_first_start).then(|| Adopted {
+        ages
+    }
+
+    fn plan(&self, adoption: &Adoption) -> Plan {
+        Plan::new(&self.settings, self.epoch, adoption, &self.answers, (self.shared.env.unix_ms)())
+    }
+
+    fn findings(&self, plan: &Plan, adoption: &Adoption) -> Findings {
+        let additions = Additions::new(adoption, &self.answers, &self.shared.store, plan.version);
+        let is_first_start = adoption.base.is_none() && !adoption.loss_accepted;
+        let adopted = (!is_first_start).then(|| Adopted {
             data_epoch: adoption.data_epoch,
             through: adoption.applied_through,
             max_tail: adoption.max_tail,
             at: Instant::now(),
         });
-        // It serves once enough followers hold this store. Until then one more failure could lose what was found.
-        core.phase = Phase::Recovering;
-        let links = urls.into_iter().map(LinkHandle::new).collect::<Vec<_>>();
-        let count = links.len();
-        // Under the lock: the requirements name links, and whoever reads them looks for those.
-        let is_first = shared.links.set(links).is_ok();
-        drop(guard);
+
+        let loss_above = |version| PossibleLoss { from: version + 1, through: plan.version };
+        let incarnation_at = |url| self.answers.get(url).map(|response| response.incarnation);
+        Findings {
+            adopted,
+            possible_loss: adoption.memory_lost_above.map(loss_above),
+            members: plan.links.iter().map(|(_, member)| *member).collect(),
+            responded: plan.links.iter().map(|(url, _)| incarnation_at(url)).collect(),
+            additions,
+        }
+    }
+
+    fn begin(self, adoption: &Adoption) {
+        let plan = self.plan(adoption);
+        self.begin_with(plan, adoption);
+    }
+
+    /// Hands the filled store to the leader, and starts the links.
+    fn begin_with(self, plan: Plan, adoption: &Adoption) {
+        let shared = self.shared;
+        let findings = self.findings(&plan, adoption);
+        if let Some(loss) = findings.possible_loss {
+            tracing::warn!("{loss}");
+        }
         tracing::info!(
-            epoch = %self.epoch, next_version = version + 1, keys = shared.store.count(),
-            first_start = is_first_start, loss_accepted = adoption.loss_accepted,
+            epoch = %self.epoch, next_version = plan.version + 1, keys = shared.store.count(),
+            first_start = findings.adopted.is_none(), loss_accepted = adoption.loss_accepted,
             "recovered: bringing the followers up to date"
         );
-        if is_first {
-            shared
-                .env
-                .tasks
-                .spawn_until_stopped("expiry", shared.clone().expire(self.inherited_graces(adoption)));
-            for index in 0..count {
-                link::start(shared, index);
+
+        let is_same_history = adoption.base.is_some() && !adoption.loss_accepted;
+        let gap = match findings.additions.forgotten_through {
+            Some(forgotten) if is_same_history => {
+                Some(Gap::new(&shared.store, adoption.applied_through, forgotten, plan.version))
             }
+            _ => None,
+        };
+        let ages = self.inherited_ages(adoption, plan.version);
+        shared.begin(plan, findings, ages, gap);
+
+        let graces = self.inherited_graces(adoption);
+        shared.env.tasks.spawn_until_stopped("expiry", shared.clone().expire(graces));
+        for index in 0..shared.links().len() {
+            link::start(shared, index);
         }
     }
 }
