@@ -2,7 +2,7 @@
 //!
 //! # The map
 //!
-//! Imports go down the floors, never up or sideways, and a replication mode knows nothing of another.
+//! Imports go down the layers, never up or sideways, and a replication mode knows nothing of another.
 //!
 //! ```text
 //! 5  main · cli            serve · cluster · bench · commands for people

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::dependency::Dependency;
-use crate::store::{BlockQueue, Group, RETRY_PREFIX, Version};
+use crate::store::{BlockQueue, Companion, Entry, Group, RETRY_PREFIX, Version};
 use crate::wire::WireEntry;
 
 /// The memory of an entry beside its JSON: the ring's slot, the allocation, and its [`Constraints`].
@@ -45,6 +45,24 @@ impl Constraints {
 }
 
 impl BacklogEntry {
+    /// Prepares an entry for the links. The last one of a group takes the group's `companion` along.
+    pub(crate) fn new(
+        entry: &Entry,
+        constraints: Option<Arc<Constraints>>,
+        companion: Option<&Companion>,
+        stored_at: Instant,
+    ) -> BacklogEntry {
+        let mut entry = WireEntry::from(entry.clone());
+        let is_last = constraints.as_ref().is_none_or(|constraints| constraints.group.last == entry.version);
+        if is_last {
+            entry.retry = companion.cloned().map(Box::new);
+        }
+
+        // A request has 1 GiB at most.
+        let bytes = u32::try_from(entry.json_bytes_max()).unwrap_or(u32::MAX);
+        BacklogEntry { entry, bytes, stored_at, is_sampled: false, constraints }
+    }
+
     /// The versions that leave together with it.
     pub(crate) fn group(&self) -> Group {
         self.constraints.as_ref().map_or(Group::single(self.entry.version), |constraints| constraints.group)
@@ -70,9 +88,24 @@ impl BacklogEntry {
 impl BacklogEntry {
     /// An entry that counts as that many bytes, for code that does not look into it.
     pub(crate) fn sample(bytes: usize, group: Group, stored_at: Instant) -> BacklogEntry {
-        let entry = crate::store::Entry { key: "k".into(), version: group.first, change: None.into() }.into();
+        let entry = Entry { key: "k".into(), version: group.first, change: None.into() }.into();
         let constraints = Constraints::of(group, [].into());
         BacklogEntry { entry, bytes: bytes as u32, stored_at, is_sampled: false, constraints }
+    }
+}
+
+/// The size of a change.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Size {
+    pub entries: usize,
+    /// Bytes of their JSON, at most.
+    pub bytes: usize,
+}
+
+impl Size {
+    pub(crate) fn of(entries: &[Entry]) -> Size {
+        let bytes = entries.iter().map(|entry| WireEntry::from(entry.clone()).json_bytes_max());
+        Size { entries: entries.len(), bytes: bytes.sum() }
     }
 }
 
@@ -120,6 +153,7 @@ impl Backlog {
             self.last_idempotent = newest.last;
         }
         self.entries.push_back(entry);
+
         // The newest group stays even if it exceeds the limit alone: without it, every follower would need a snapshot.
         while self.bytes > self.bytes_max
             && let Some(oldest) = self.entries.front().map(|entry| entry.group())
@@ -134,11 +168,11 @@ impl Backlog {
         }
     }
 
-    /// Returns true if there is room for that many more entries, which have that many bytes, or only entries up to `stable`
+    /// Returns true if there is room for more entries of this size, or only entries up to `stable`
     /// would go for them.
     /// Dropping later ones would make every follower need a snapshot at once, and stop all writes.
-    pub(crate) fn has_room(&self, (count, bytes): (usize, usize), stable: Version) -> bool {
-        let bytes = bytes + count * ENTRY_OVERHEAD_BYTES;
+    pub(crate) fn has_room(&self, size: Size, stable: Version) -> bool {
+        let bytes = size.bytes + size.entries * ENTRY_OVERHEAD_BYTES;
         let mut excess = (self.bytes + bytes).saturating_sub(self.bytes_max);
         let goes = |entry: &&BacklogEntry| {
             let is_needed = excess > 0;
@@ -168,7 +202,7 @@ mod tests {
         ) {
             let mut backlog = Backlog::new(1, bytes_max);
             for size in sizes {
-                let has_room = backlog.has_room((1, size), stable);
+                let has_room = backlog.has_room(Size { entries: 1, bytes: size }, stable);
                 let (floor, version) = (backlog.floor(), backlog.next());
                 backlog.append(BacklogEntry::sample(size, Group::single(version), Instant::now()));
                 prop_assert!(!has_room || backlog.floor() == floor || backlog.floor() - 1 <= stable);

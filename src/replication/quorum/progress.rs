@@ -282,7 +282,7 @@ impl Progress {
     }
 
     /// Records that it refuses heartbeats or promises, so it cannot be used. Returns whether that is new.
-    pub(crate) fn refuses(&mut self, problem: String) -> bool {
+    pub(crate) fn mark_unusable(&mut self, problem: String) -> bool {
         let was_reachable = self.went_down();
         // `||` skips its right side, so the call that must always run is on the left.
         self.set_problem(problem) || was_reachable
@@ -534,10 +534,10 @@ mod tests {
     #[test]
     fn one_that_refuses_heartbeats_is_down_at_once_and_says_why() {
         let mut progress = complete();
-        assert!(progress.refuses("another token".into()));
-        assert!(!progress.refuses("another token".into()), "said once");
-        assert!(progress.refuses("another protocol".into()), "another reason is news");
-        assert!(progress.refuses("another token".into()));
+        assert!(progress.mark_unusable("another token".into()));
+        assert!(!progress.mark_unusable("another token".into()), "said once");
+        assert!(progress.mark_unusable("another protocol".into()), "another reason is news");
+        assert!(progress.mark_unusable("another token".into()));
         assert!(!progress.is_serving() && !progress.is_streaming());
         assert_eq!((progress.node_state(), progress.problem()), (NodeState::Down, Some("another token")));
         progress.alive();
@@ -620,7 +620,7 @@ mod tests {
                     Event::Restarted => { progress.restarted(); installed = false; }
                     Event::Alive => progress.alive(),
                     Event::Missed => { progress.note_missed(); }
-                    Event::Refuses => { progress.refuses("no".into()); }
+                    Event::Refuses => { progress.mark_unusable("no".into()); }
                     Event::EntriesFailed => {
                         progress.entries_failed("no".into(), Instant::now(), Duration::ZERO);
                         prop_assert!(!progress.is_serving());

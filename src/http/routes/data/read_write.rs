@@ -35,7 +35,7 @@ use crate::http::routes::stopping::read_at_leader;
 use crate::mode::Durability;
 use crate::observe::Acknowledgement;
 use crate::replication::Replication;
-use crate::replication::outcome::{Found, Guarantees, ReadOptions, Write, millis};
+use crate::replication::outcome::{Found, Guarantees, ReadOptions, Write, Written, millis};
 use crate::store::consul::named_holder;
 use crate::store::{Change, Expected, Key, RetryKey, Ttl, Value, Version, value_or_bytes};
 
@@ -182,6 +182,17 @@ impl WriteParameters {
             bytes_as: BytesAs::of(&query)?,
         })
     }
+
+    /// A write of `value`, or without one a delete.
+    fn change_to(&self, value: Option<Value>) -> Result<Change, ApiError> {
+        match value {
+            Some(value) => Ok(Change::Put { value, ttl: self.ttl }),
+            None if self.ttl.is_some() || self.lease.is_some() || self.keeps_ttl => Err(ApiError::invalid(
+                "keep_ttl, ttl and lease belong to a write: a delete takes effect at once",
+            )),
+            None => Ok(Change::DELETE),
+        }
+    }
 }
 
 /// A write, or without a value a delete, as any route has read it.
@@ -194,12 +205,15 @@ pub(crate) struct KeyChange {
 
 impl KeyChange {
     fn of_body(api: &Api, head: &Parts, body: &[u8], op: CommandOp) -> Result<KeyChange, ApiError> {
-        let (retry, mut options) = (retry_key(api, head, body)?, WriteParameters::parse(head)?);
+        let retry = retry_key(api, head, body)?;
+        let mut options = WriteParameters::parse(head)?;
+
         let parsed = WriteBody::parse(body, api.limits.max_key_bytes, api.bounds())?;
         options.keeps_ttl |= parsed.keeps_ttl && op == CommandOp::Write;
         if parsed.value_base64.is_some() {
             options.bytes_as = BytesAs::Base64;
         }
+
         let value = parsed.value.map(|value| Value::from_json_text(value.get()));
         let value = match value_or_bytes(value, parsed.value_base64.as_deref()) {
             _ if op == CommandOp::Delete => None,
@@ -214,79 +228,68 @@ impl KeyChange {
     }
 }
 
-pub(crate) async fn store(
-    api: &Api,
-    KeyChange { key, value, options, retry }: KeyChange,
-) -> Result<Response, ApiError> {
-    let WriteParameters {
-        quorum,
-        durability,
-        if_version,
-        must_exist,
-        is_traced,
-        ttl,
-        lease,
-        keeps_ttl,
-        bytes_as,
-    } = options;
-    let lease = lease.map(|text| parse_lease(&text)).transpose()?;
+/// Checks a write or a delete, has it replicated, and responds.
+pub(crate) async fn store(api: &Api, request: KeyChange) -> Result<Response, ApiError> {
+    let KeyChange { key, value, options, retry } = request;
+    let WriteParameters { quorum, durability, if_version, must_exist, is_traced, keeps_ttl, .. } = options;
+
+    let lease = options.lease.as_deref().map(parse_lease).transpose()?;
     if let Some(lease) = lease {
         check_lease(api, lease)?;
     }
-    let change = match value.clone() {
-        Some(value) => Change::Put { value, ttl },
-        None if ttl.is_some() || lease.is_some() || keeps_ttl => {
-            return Err(ApiError::invalid(
-                "keep_ttl, ttl and lease belong to a write: a delete takes effect at once",
-            ));
-        }
-        None => Change::DELETE,
-    };
+    let change = options.change_to(value.clone())?;
     if if_version.is_some() && named_holder(&change).is_some() {
         catch_up(api).await;
     }
     check_change(api, &key, &change, if_version, retry.as_deref())?;
+
     let write = Write { key: key.clone(), change, quorum, if_version, is_traced };
     let traced_since = is_traced.then(Instant::now);
-    let written = match (&retry, lease) {
-        (None, None) if !must_exist && !keeps_ttl => {
-            // Returns once the quorum holds it: docs/architecture/2-quorum.md#the-life-of-a-write.
-            api.replication.submit(write.into_request(durability)).await?.written
-        }
-        _ => {
-            Box::pin(write_in_transaction(api, write, durability, retry, lease, must_exist, keeps_ttl))
-                .await?
-        }
+    let is_plain = retry.is_none() && lease.is_none() && !must_exist && !keeps_ttl;
+    let written = if is_plain {
+        // Returns once the quorum holds it: docs/architecture/2-quorum.md#the-life-of-a-write.
+        api.replication.submit(write.into_request(durability)).await?.written
+    } else {
+        Box::pin(write_in_transaction(api, write, durability, retry, lease, must_exist, keeps_ttl)).await?
     };
-    let ms = |duration: Duration| duration.as_micros() as f64 / 1e3;
-    let ack =
-        |Acknowledgement { node_id, after }| AckResponse { node_id: node_id.to_string(), ms: ms(after) };
-    let latency_ms = traced_since.map(|since| ms(since.elapsed()));
-    // A write that another node has done was recorded there.
-    let acknowledgements = traced_since.and_then(|_| api.replication.acknowledged_by(written.version));
-    let stored = Stored {
-        version: written.version,
-        acks: written.acks,
-        quorum: written.quorum,
-        latency_ms,
-        acknowledged_by: acknowledgements.map(|acks| acks.into_iter().map(ack).collect()),
-        done_by: DoneBy::new(&api.node_id, written.done_by.as_deref()),
-    };
-    let (status, key) = (SuccessStatus::Success, &*key);
-    let mut response = match &value {
-        Some(value) => {
-            let value_base64 = bytes_as.base64(value);
-            let shown = value_base64.is_none().then_some(Raw(value));
-            serialized_with(
-                &WriteResponse { status, key, value: shown, value_base64, stored },
-                key.len(),
-                value,
-            )
-        }
-        None => serialized(&DeleteResponse { status, key, stored }, key.len()),
-    };
+
+    let stored = Stored::new(api, &written, traced_since);
+    let mut response = stored.respond(&key, value.as_ref(), options.bytes_as);
     mark_replayed(&mut response, written.transaction.is_some_and(|outcome| outcome.is_replayed));
     Ok(response)
+}
+
+impl<'a> Stored<'a> {
+    fn new(api: &'a Api, written: &'a Written, traced_since: Option<Instant>) -> Stored<'a> {
+        let ms = |duration: Duration| duration.as_micros() as f64 / 1e3;
+        let ack =
+            |Acknowledgement { node_id, after }| AckResponse { node_id: node_id.to_string(), ms: ms(after) };
+        let latency_ms = traced_since.map(|since| ms(since.elapsed()));
+        // A write that another node has done was recorded there.
+        let acknowledgements = traced_since.and_then(|_| api.replication.acknowledged_by(written.version));
+
+        Stored {
+            version: written.version,
+            acks: written.acks,
+            quorum: written.quorum,
+            latency_ms,
+            acknowledged_by: acknowledgements.map(|acks| acks.into_iter().map(ack).collect()),
+            done_by: DoneBy::new(&api.node_id, written.done_by.as_deref()),
+        }
+    }
+
+    /// The response to a write of `value`, or without one to a delete.
+    fn respond(self, key: &str, value: Option<&Value>, bytes_as: BytesAs) -> Response {
+        let status = SuccessStatus::Success;
+        let Some(value) = value else {
+            return serialized(&DeleteResponse { status, key, stored: self }, key.len());
+        };
+
+        let value_base64 = bytes_as.base64(value);
+        let shown = value_base64.is_none().then_some(Raw(value));
+        let response = WriteResponse { status, key, value: shown, value_base64, stored: self };
+        serialized_with(&response, key.len(), value)
+    }
 }
 
 /// The value of a key.

@@ -5,6 +5,7 @@
 //! contents are already held.
 
 mod answers;
+mod entries;
 mod replay;
 mod snapshot;
 
@@ -20,11 +21,10 @@ use crate::address::PeerUrl;
 use crate::replication::expiry::Expirations;
 use crate::replication::quorum::version_set::VersionSet;
 use crate::replication::watch::Watches;
-use crate::store::{AgeReport, Companion, Entry, Footprint, Group, PointInTimeView, Store, Version};
+use crate::store::{AgeReport, Companion, Entry, Footprint, PointInTimeView, Store, Version};
 use crate::wire::{
     CompleteState, Epoch, Header, HeartbeatReply, HeartbeatRequest, HeldState, Incarnation, Membership,
-    Origin, PromiseReply, PromiseRequest, Refusal, RefusalReason, ReplicateReply, ReplicateRequest, Success,
-    WireEntry,
+    Origin, PromiseReply, PromiseRequest, Refusal, RefusalReason, Success, WireEntry,
 };
 
 /// Ranges of versions that a follower keeps above a gap. A batch that would exceed this is refused, and a snapshot
@@ -323,108 +323,6 @@ impl Follower {
         }
     }
 
-    /// Stores entries. The acknowledgement says that all of them are stored here.
-    pub(crate) fn replicate(
-        &mut self,
-        request: ReplicateRequest,
-        now: Instant,
-    ) -> Result<ReplicateReply, Refusal> {
-        self.check_header(&request.header)?;
-        let CheckedEntries { entries, companions } = self.checked(request.entries)?;
-        if let Err(message) = check_groups(&request.groups, &entries) {
-            return self.refuse(RefusalReason::InvalidRequest, message);
-        }
-        let is_current = self.is_current();
-        // Nobody reads the stage, and its deadlines begin when it is installed.
-        let is_in_use = self.stage.is_none() && !self.is_replaying;
-        let mut feed_in_use = None;
-        let (store, held, feed) = match (&mut self.stage, &mut self.complete) {
-            // The stage will replace the present store, so an entry that is acknowledged now must be in the stage.
-            (Some(stage), _) => (&stage.store, &mut stage.held, &mut stage.feed),
-            // A store of an older epoch may lack what the new epoch began with.
-            (None, Some(complete)) if is_current => {
-                (&*complete.store, &mut complete.held, &mut **feed_in_use.insert(self.watches.feed()))
-            }
-            _ => {
-                return self.refuse(
-                    RefusalReason::Incomplete,
-                    "there is no store of this epoch here to put entries into: begin a snapshot",
-                );
-            }
-        };
-        // The first comparison is an upper bound. It spares nearly every batch the search for each of its entries.
-        if held.ranges() + entries.len() > HELD_RANGES_MAX
-            && entries.iter().filter(|entry| !held.contains(entry.version)).count() + held.ranges()
-                > HELD_RANGES_MAX
-        {
-            // The leader answers this refusal with another snapshot, so this one is of no more use.
-            self.stage = None;
-            return self.refuse(
-                RefusalReason::Incomplete,
-                format!("more than {HELD_RANGES_MAX} ranges of versions above a gap: begin a snapshot"),
-            );
-        }
-        let mut groups = request.groups.into_iter().peekable();
-        let mut companions = companions.into_iter().peekable();
-        let (mut group, mut group_guard) = (Group::single(0), None);
-        for entry in entries {
-            assert_ne!(entry.version, 0, "Q9: an entry without a version");
-            if entry.version > group.last || entry.version < group.first {
-                // The last group ends before the next one begins.
-                drop(group_guard.take());
-                let next = groups.next_if(|next| next.first == entry.version);
-                group_guard = next.map(|_| store.begin_group());
-                group = next.unwrap_or(Group::single(entry.version));
-            }
-            // An entry that is already held may have been superseded, and its tombstone dropped. It must not be applied
-            // again.
-            let companion = companions.next_if(|(_, version)| *version == entry.version);
-            if held.insert(entry.version) {
-                if store.apply(&entry) && is_in_use {
-                    self.expirations.note(&entry, now);
-                }
-                if let Some((companion, version)) = companion {
-                    if is_in_use {
-                        self.expirations.note_request(version, companion.ttl(), now);
-                    }
-                    store.remember(companion, version);
-                }
-                if !self.is_replaying {
-                    feed.record(entry, group);
-                }
-            }
-        }
-        drop(group_guard);
-        assert!(held.ranges() <= HELD_RANGES_MAX, "G2: a follower holds more ranges than it may");
-        // The next lines take its lock again.
-        drop(feed_in_use);
-        self.note_stable(request.stable);
-        self.drop_tombstones(request.floor);
-        Ok(ReplicateReply {
-            status: Success::Success,
-            node_id: self.node_id.clone(),
-            applied_through: self.applied_through(),
-            applied_in_us: None,
-            synced_through: None,
-        })
-    }
-
-    /// All entries and what is remembered of the requests that wrote them, or nothing.
-    fn checked(&self, entries: Vec<WireEntry>) -> Result<CheckedEntries, Refusal> {
-        let mut companions = Vec::new();
-        let mut checked = |mut entry: WireEntry| {
-            if let Some(companion) = entry.retry.take() {
-                companions.push((*companion, entry.version));
-            }
-            Entry::try_from(entry)
-        };
-        let entries: Result<Vec<Entry>, String> = entries.into_iter().map(&mut checked).collect();
-        match entries {
-            Ok(entries) => Ok(CheckedEntries { entries, companions }),
-            Err(message) => self.refuse(RefusalReason::InvalidRequest, message),
-        }
-    }
-
     /// Tombstones below the backlog's floor are no longer needed, because no older entry can arrive any more. The
     /// exceptions are those above a gap, and the time while a snapshot or a checkpoint is merged with live entries.
     fn drop_tombstones(&mut self, floor: Version) {
@@ -476,6 +374,22 @@ impl Follower {
             stalled: None,
         })
     }
+
+    /// All entries and what is remembered of the requests that wrote them, or nothing.
+    fn checked(&self, entries: Vec<WireEntry>) -> Result<CheckedEntries, Refusal> {
+        let mut companions = Vec::new();
+        let mut checked = |mut entry: WireEntry| {
+            if let Some(companion) = entry.retry.take() {
+                companions.push((*companion, entry.version));
+            }
+            Entry::try_from(entry)
+        };
+        let entries: Result<Vec<Entry>, String> = entries.into_iter().map(&mut checked).collect();
+        match entries {
+            Ok(entries) => Ok(CheckedEntries { entries, companions }),
+            Err(message) => self.refuse(RefusalReason::InvalidRequest, message),
+        }
+    }
 }
 
 /// Entries that can be stored.
@@ -483,20 +397,6 @@ struct CheckedEntries {
     entries: Vec<Entry>,
     /// The records of the requests that wrote some of them, with their versions.
     companions: Vec<(Companion, Version)>,
-}
-
-/// The entries of each group must follow one another, in the order of their versions: they are applied in one step.
-fn check_groups(groups: &[Group], entries: &[Entry]) -> Result<(), String> {
-    let mut rest = entries.iter().map(|entry| entry.version);
-    for group in groups {
-        let is_whole = group.first < group.last
-            && rest.any(|version| version == group.first)
-            && (group.first + 1..=group.last).all(|version| rest.next() == Some(version));
-        if !is_whole {
-            return Err(format!("the entries {} to {} are not there in order", group.first, group.last));
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

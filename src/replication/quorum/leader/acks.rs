@@ -12,8 +12,8 @@ use crate::store::Version;
 use crate::wire::{Epoch, Incarnation};
 
 impl Shared {
-    /// Records that `link`'s follower has stored these versions. Answers the clients whose quorum is now reached. `delivery`
-    /// has those of them that rows are kept of.
+    /// Records that `link`'s follower has stored these versions, and wakes the clients whose quorum is now
+    /// reached. `delivery` has the times of the sampled ones.
     pub(crate) fn acked(
         &self,
         link: usize,
@@ -22,27 +22,33 @@ impl Shared {
         delivery: Option<&Delivery>,
     ) {
         let now = Instant::now();
-        let mut core = self.core.lock();
-        let core = &mut *core;
+        let core = &mut *self.core.lock();
         let progress = &mut core.progress[link];
+
         // An earlier start of the follower stored them, and has lost them since.
         if progress.incarnation() != Some(incarnation) {
             return;
         }
+
+        // A follower counts only while it is in sync, and listed in `FOLLOWERS`.
         let counts = progress.is_complete() && link < self.follower_count();
-        if let Some(delivery) = delivery.filter(|_| counts) {
+        if counts && let Some(delivery) = delivery {
             // Before the clients are woken: one that asked for a trace finds this acknowledgement in it.
             self.env.observer.recorder().delivered(delivery);
         }
+
         for version in versions {
             // Recorded even if it does not count yet: `installed` counts it once the snapshot is complete.
             if progress.acked(*version) && counts {
                 count_ack(&mut core.tally, link, *version);
             }
         }
+
         let was_up = progress.is_up();
         progress.entries_accepted();
-        self.note_answer(core, link, was_up, now);
+        self.note_response(core, link, was_up, now);
+
+        // Measurements, watches and reads wait for these versions too.
         self.time_held(core, now);
         self.advance_watches(core);
         self.notify_reads();
@@ -57,14 +63,15 @@ impl Shared {
         if core.progress[link].held().through() >= core.version {
             core.progress[link].entries_accepted();
         }
-        self.note_answer(core, link, was_up, Instant::now());
+        self.note_response(core, link, was_up, Instant::now());
     }
 
-    fn note_answer(&self, core: &mut Core, link: usize, was_up: bool, now: Instant) {
+    fn note_response(&self, core: &mut Core, link: usize, was_up: bool, now: Instant) {
         let progress = &mut core.progress[link];
         let was_reachable = progress.is_reachable();
         progress.alive();
         progress.record_contact(now);
+
         let is_up_again = !was_up && progress.is_up();
         if !was_reachable || is_up_again {
             let link = &self.links()[link];
@@ -84,14 +91,17 @@ impl Shared {
         if !core.progress[link].installed(snapshot) {
             return false;
         }
+
         // What it acknowledged while the snapshot was under way has not counted for any write yet.
         if link < self.follower_count() {
-            let ((first, last), held) = (core.tally.span(), core.progress[link].held());
+            let (first, last) = core.tally.span();
+            let held = core.progress[link].held();
             let older = core.tally.older().into_iter().filter(|version| held.contains(*version));
             for version in older.chain(held.within(first, last)) {
                 count_ack(&mut core.tally, link, version);
             }
         }
+
         self.release_synced(core);
         self.links()[link].sync.notify_one();
         self.serve_if_ready(core);

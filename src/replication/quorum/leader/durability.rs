@@ -126,7 +126,7 @@ impl Shared {
     }
 
     /// Asks for the sync of a group that has just been stored, if it needs one or may be timed.
-    pub(super) fn note_stored(
+    pub(super) fn sync_if_needed(
         &self,
         core: &mut Core,
         group: Group,

@@ -3,12 +3,15 @@
 use std::sync::Arc;
 
 use super::Shared;
+use super::write::WriteOptions;
 use crate::mode::Durability;
 use crate::replication::expiry::{DELETES_MAX, Leadership};
 use crate::replication::intents::end_session;
-use crate::replication::outcome::{Request, Write};
+use crate::replication::outcome::Request;
 use crate::store::consul::{SessionEnd, SessionId};
-use crate::store::{Comparison, DueChange, Expected, Graces, Transaction, TransactionOp, lease_of};
+use crate::store::{
+    Comparison, DueChange, Expected, Graces, Operation, Transaction, TransactionOp, lease_of,
+};
 
 impl Shared {
     /// Applies expiries while clients can write, and so keep their leases alive. Never ends.
@@ -28,8 +31,8 @@ impl Shared {
             return;
         }
         if lease_of(&key).is_none() {
-            let write = Write { key, change, quorum: None, if_version: Some(if_version), is_traced: false };
-            let _ = self.write(write, Durability::Memory).await;
+            let write = Operation { key, change, if_version: Some(if_version) };
+            let _ = self.write(write, WriteOptions::OWN).await;
             return;
         }
         // Only a transaction takes the keys along.

@@ -14,10 +14,11 @@ use std::time::Duration;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
-use super::write::{GroupOptions, Stored, json_bytes};
+use super::write::{Admitted, Stored, WriteOptions};
 use super::{Core, Shared};
 use crate::mode::Durability;
 use crate::replication::outcome::Unavailable;
+use crate::replication::quorum::backlog::Size;
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::reason::Reason;
 use crate::store::{Change, DeleteReason, Entry, Key, LeaseId, Version};
@@ -119,7 +120,7 @@ impl Shared {
             match self.store_sweep(ties, change, now) {
                 // One whose outcome is unknown is stored here, and is replicated all the same.
                 Ok(Some(stored)) => {
-                    let _ = self.replicated(stored, now + self.settings.limits.write_timeout).await;
+                    let _ = self.replicate(stored, now + self.settings.limits.write_timeout).await;
                     return;
                 }
                 Ok(None) => return yield_now().await,
@@ -135,27 +136,24 @@ impl Shared {
         change: &Change,
         now: Instant,
     ) -> Result<Option<Stored>, Unavailable> {
-        let (mut core, quorum) = (self.core.lock(), self.write_quorum());
+        let mut core = self.core.lock();
+        let quorum = self.write_quorum();
         self.check_serving(&core)?;
         self.check_followers(&core, quorum)?;
+
         let entries: Vec<Entry> = deletes(self.store.left_over(ties), change, core.version).collect();
         if entries.is_empty() {
             return Ok(None);
         }
+
         let enabled = self.versions.enable(&[Feature::Transactions], &self.membership.followers);
         enabled.map_err(|message| Unavailable::new(Reason::FollowersDown, message))?;
-        let size = (entries.len(), entries.iter().map(json_bytes).sum());
-        self.check_admission(&core, size, quorum, Durability::Memory)?;
+        self.check_admission(&core, Size::of(&entries), quorum, Durability::Memory)?;
+
         // It must not survive the writes that made these ties useless.
         let depends_on = self.missing_somewhere(&core, &[Dependency::Absence(core.version)]);
-        let options = GroupOptions {
-            quorum,
-            durability: Durability::Memory,
-            depends_on,
-            companion: None,
-            is_traced: false,
-        };
-        Ok(Some(self.append(&mut core, entries, options, now)))
+        let admitted = Admitted { entries, depends_on, companion: None };
+        Ok(Some(self.append(&mut core, admitted, WriteOptions::OWN, now)))
     }
 }
 

@@ -14,13 +14,11 @@ mod features;
 mod leases;
 mod loss;
 mod members;
-mod precondition;
 mod probe;
 mod quorum_change;
 mod read;
 mod starting;
 mod status;
-mod transaction;
 mod wait;
 mod write;
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::Shared;
+use super::write::WriteOptions;
 use crate::mode::Durability;
 use crate::replication::measure::prober::probe;
-use crate::replication::outcome::Write;
-use crate::store::{Change, Key, PROBE_PREFIX, Value, Version};
+use crate::store::{Change, Key, Operation, PROBE_PREFIX, Value, Version};
 use crate::wire::{Addressee, PeekReply, PeekRequest, PeerPath, call};
 
 /// Keys that are written to.
@@ -29,16 +29,19 @@ impl Shared {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for number in 0_u64.. {
             ticks.tick().await;
-            let write = Write {
+            let write = Operation {
                 key: format!("{PROBE_PREFIX}{}", number % PROBE_KEYS).into(),
                 change: Change::put(Value::from_json_text(&number.to_string())),
-                quorum: Some(number % self.follower_count() as u64 + 1),
                 if_version: None,
+            };
+            let options = WriteOptions {
+                quorum: Some(number % self.follower_count() as u64 + 1),
+                durability: Durability::Memory,
                 // Otherwise few of them would have a row while there are many other writes.
                 is_traced: true,
             };
             // One that fails has a row all the same.
-            let _ = self.write(write, Durability::Memory).await;
+            let _ = self.write(write, options).await;
         }
     }
 

@@ -12,6 +12,7 @@ use crate::replication::history::{
 };
 use crate::replication::measure::rows::RecordedRows;
 use crate::replication::outcome::{Unavailable, millis};
+use crate::replication::quorum::backlog::Size;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::status::Timing;
 use crate::replication::status::{
@@ -116,7 +117,12 @@ impl Shared {
     pub(crate) fn takes_writes(&self) -> Result<(), Unavailable> {
         let core = self.core.lock();
         self.check_serving(&core)?;
-        self.check_admission(&core, (1, 0), self.write_quorum(), self.default_durability())
+        self.check_admission(
+            &core,
+            Size { entries: 1, bytes: 0 },
+            self.write_quorum(),
+            self.default_durability(),
+        )
     }
 
     /// Checks that the leader serves, and has the followers and disks that a write needs by default.

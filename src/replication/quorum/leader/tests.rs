@@ -14,16 +14,16 @@ use futures::future::BoxFuture;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::write::{GroupOptions, NotStored};
+use super::write::{Admitted, NotStored, WriteOptions};
 use super::*;
 use crate::config::{LeaderConfig, Limits};
 use crate::observe::Observer;
-use crate::replication::outcome::{Found, ReadError, ReadOptions, Write, WriteFailure};
+use crate::replication::outcome::{Found, ReadError, ReadOptions, WriteFailure};
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::recovery::QuorumRequirement;
 use crate::replication::reason::Reason;
 use crate::replication::watch::{Filter, Watched};
-use crate::store::{Change, DueChange, Entry, LeaseId, RetryKey, Ttl, Value};
+use crate::store::{Change, DueChange, Entry, LeaseId, Operation, RetryKey, Ttl, Value};
 use crate::tasks::Tasks;
 use crate::timer::TokioTimers;
 use crate::wire::{
@@ -126,28 +126,28 @@ fn stage(shared: &Shared, link: usize, number: u64) {
     assert!(progress.snapshot_begun(number));
 }
 
-pub(crate) fn put(key: &str, value: Option<&str>) -> Write {
+pub(crate) fn put(key: &str, value: Option<&str>) -> Operation {
     let value = value.map(Value::from_json_text);
-    Write { key: key.into(), change: value.into(), quorum: None, if_version: None, is_traced: false }
+    Operation { key: key.into(), change: value.into(), if_version: None }
 }
 
 /// Stores a write at W; gives its version and where the answer will be.
-pub(crate) fn store(shared: &Shared, write: Write) -> (Version, oneshot::Receiver<usize>) {
+pub(crate) fn store(shared: &Shared, write: Operation) -> (Version, oneshot::Receiver<usize>) {
     try_store(shared, write, shared.write_quorum()).expect("it is stored")
 }
 
 /// The reason, if it was refused.
 fn try_store(
     shared: &Shared,
-    write: Write,
+    write: Operation,
     quorum: usize,
 ) -> Result<(Version, oneshot::Receiver<usize>), &'static str> {
-    let write = Write { quorum: Some(quorum as u64), ..write };
-    match shared.store_write(write, Durability::Memory, Instant::now()) {
-        Ok(stored) => Ok((stored.version, stored.answer)),
-        Err(NotStored::Refused(WriteFailure::Refused(unavailable))) => Err(unavailable.reason.code()),
-        Err(NotStored::Refused(other)) => panic!("{other}"),
-        Err(NotStored::Forbidden(..)) => Err("forbidden"),
+    let options = WriteOptions { quorum: Some(quorum as u64), ..WriteOptions::OWN };
+    match shared.store_write(write, options, Instant::now()) {
+        Ok(stored) => Ok((stored.version, stored.acks)),
+        Err(NotStored::Rejected(WriteFailure::Refused(unavailable))) => Err(unavailable.reason.code()),
+        Err(NotStored::Rejected(other)) => panic!("{other}"),
+        Err(NotStored::PreconditionFailed { .. }) => Err("forbidden"),
     }
 }
 
@@ -159,14 +159,8 @@ fn append(shared: &Shared, keys: &[&str]) {
         Entry { key: (*key).into(), version, change }
     });
     let entries: Vec<_> = entries.collect();
-    let options = GroupOptions {
-        quorum: 2,
-        durability: Durability::Memory,
-        depends_on: [].into(),
-        companion: None,
-        is_traced: false,
-    };
-    shared.append(&mut core, entries, options, Instant::now());
+    let admitted = Admitted { entries, depends_on: [].into(), companion: None };
+    shared.append(&mut core, admitted, WriteOptions::OWN, Instant::now());
 }
 
 pub(crate) fn ack(shared: &Shared, link: usize, version: Version) {
@@ -325,7 +319,7 @@ async fn whoever_watches_a_deposed_leader_is_sent_away() {
 #[tokio::test(start_paused = true)]
 async fn a_quorum_that_is_not_reached_leaves_the_write_unknown() {
     let shared = serving(3, 2, 10);
-    let (result, ()) = tokio::join!(shared.write(put("a", Some("1")), Durability::Memory), async {
+    let (result, ()) = tokio::join!(shared.write(put("a", Some("1")), WriteOptions::OWN), async {
         sleep(Duration::from_millis(100)).await;
         ack(&shared, 0, 1);
     });
@@ -340,9 +334,9 @@ async fn a_quorum_that_is_not_reached_leaves_the_write_unknown() {
 async fn a_refusal_waits_for_w_copies_and_w_confirmations() {
     let shared = serving(3, 2, 10);
     let (version, _answer) = store(&shared, put("a", Some("1")));
-    let forbidden = || Write { if_version: Some(77), ..put("a", Some("2")) };
+    let forbidden = || Operation { if_version: Some(77), ..put("a", Some("2")) };
     let attempt = async |links: &[usize]| {
-        tokio::join!(shared.write(forbidden(), Durability::Memory), confirm(&shared, links)).0.unwrap_err()
+        tokio::join!(shared.write(forbidden(), WriteOptions::OWN), confirm(&shared, links)).0.unwrap_err()
     };
     let is_unsettled = |error| matches!(error, WriteFailure::Refused(u) if u.reason == Reason::Unsettled);
     ack(&shared, 0, version);
@@ -391,7 +385,7 @@ async fn a_missing_key_depends_on_all_forgotten_deletes() {
         tokio::join!(shared.read(key, options), confirm(&shared, &[0, 1, 2])).0
     };
     let delete = async || {
-        tokio::join!(shared.write(put("a", None), Durability::Memory), confirm(&shared, &[0, 1, 2])).0
+        tokio::join!(shared.write(put("a", None), WriteOptions::OWN), confirm(&shared, &[0, 1, 2])).0
     };
     let is_unsettled =
         |answer| matches!(answer, Err(WriteFailure::Refused(refusal)) if refusal.reason == Reason::Unsettled);
@@ -432,7 +426,7 @@ fn a_write_built_on_a_transaction_depends_on_it_however_late() {
     };
     two_have(2);
     let conditional = |key, version| {
-        let (written, _) = store(&shared, Write { if_version: Some(version), ..put(key, Some("1")) });
+        let (written, _) = store(&shared, Operation { if_version: Some(version), ..put(key, Some("1")) });
         let depends_on = shared.core.lock().backlog.get(written).unwrap().depends_on().to_vec();
         two_have(written);
         (written, depends_on)

@@ -48,7 +48,7 @@ impl Link {
                 }
                 _ = tick.tick() => true,
                 () = window.slot(1, || round_trips.shortest()), if is_wanted => false,
-                () = self.wake().beat.notified() => {
+                () = self.handle().beat.notified() => {
                     is_wanted = true;
                     continue;
                 }
@@ -96,7 +96,7 @@ impl Link {
         }
         let (problem, missed) = (diagnose(error), progress.missed());
         if is_down_now {
-            tracing::warn!(follower = %self.wake().url, missed, problem, "down: heartbeats are not acknowledged");
+            tracing::warn!(follower = %self.url(), missed, problem, "down: heartbeats are not acknowledged");
         }
         progress.set_problem(problem);
     }
@@ -108,6 +108,7 @@ impl Link {
         if core.progress[self.index].incarnation() != Some(to) {
             return;
         }
+
         core.progress[self.index].confirm(round);
         self.shared.update_roster(&mut core);
         self.shared.alive(&mut core, self.index);
@@ -131,6 +132,7 @@ impl Link {
             // Rounds asked for from here on are not confirmed by this heartbeat: it has left.
             (core.record.round(), request)
         };
+
         let sent_at = Instant::now();
         match self
             .call::<_, HeartbeatReply>(
@@ -149,8 +151,8 @@ impl Link {
                 Ok(())
             }
             Err(PeerError::Refused(refusal)) => {
-                if !self.refused(to, &refusal) {
-                    self.refuses(&mut self.shared.core.lock(), diagnose_refusal(&refusal));
+                if !self.handle_rejection(to, &refusal) {
+                    self.mark_unusable(&mut self.shared.core.lock(), diagnose_refusal(&refusal));
                 }
                 Ok(())
             }
@@ -176,7 +178,7 @@ impl Link {
                 {
                     self.shared.deposed(promised)
                 }
-                _ => self.refuses(&mut self.shared.core.lock(), diagnose_refusal(&refusal)),
+                _ => self.mark_unusable(&mut self.shared.core.lock(), diagnose_refusal(&refusal)),
             },
             Err(error) => return Err(error),
         }
@@ -188,7 +190,7 @@ impl Link {
         if let Some(claim) = &reply.complete {
             // Followers before 0.4.0 check less.
             if let Err(problem) = claim.check(&core.record.origin()) {
-                return self.refuses(&mut core, problem);
+                return self.mark_unusable(&mut core, problem);
             }
             if !core.record.origin().differs(&claim.origin())
                 && is_overlooked(claim, core.record.lineage(), core.epoch)
@@ -197,10 +199,11 @@ impl Link {
                 return self.shared.step_down(format!(
                     "this leader began with directories that had been replaced, and {} holds later writes: restart this leader \
                      while that follower runs, and it says how to keep them or give them up",
-                    self.wake().url
+                    self.url()
                 ));
             }
         }
+
         let twin = core.progress.iter().enumerate().find(|(other, progress)| {
             *other != self.index && progress.incarnation() == Some(reply.incarnation)
         });
@@ -208,13 +211,15 @@ impl Link {
             // If it counted twice, one copy would pass for two.
             if !self.takes_precedence(&core, twin) {
                 let url = &self.shared.links()[twin].url;
-                return self.refuses(&mut core, format!("this address leads to the same node as {url}"));
+                return self
+                    .mark_unusable(&mut core, format!("this address leads to the same node as {url}"));
             }
             self.shared.forget(&mut core, twin);
         }
         if let Err(problem) = self.claim_directory(&mut core, reply.directory) {
-            return self.refuses(&mut core, problem);
+            return self.mark_unusable(&mut core, problem);
         }
+
         if core.progress[self.index].incarnation().is_some_and(|known| known != reply.incarnation) {
             // Several promises may be in flight, and the follower may have restarted between two of them. What the earlier start
             // acknowledged is lost, so it must not count for writes that still wait.
@@ -228,14 +233,16 @@ impl Link {
         {
             core.findings.forget_addition(self.index);
         }
+
         core.progress[self.index].promised(reply.incarnation, reply.node_id.clone());
         core.progress[self.index].set_directory(reply.directory);
         core.progress[self.index].set_brought(Brought::of(reply));
         self.shared.update_roster(&mut core);
+
         drop(core);
-        self.wake().snapshot.notify_one();
+        self.handle().snapshot.notify_one();
         // It may have been down, and complete.
-        self.wake().stream.notify_one();
+        self.handle().stream.notify_one();
     }
 
     /// Returns true if this link takes a node or a directory from `other`, whose promise came first. A recovering leader waits

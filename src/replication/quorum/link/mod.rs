@@ -22,8 +22,9 @@ mod sync;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::leader::{Core, Phase, Shared};
+use super::leader::{Core, LinkHandle, Phase, Shared};
 use super::progress::LinkState;
+use crate::address::PeerUrl;
 use crate::wire::{Addressee, Incarnation, PeerError, PeerPath, Refusal, RefusalReason, call};
 
 /// The longest wait before a message without an answer is sent again to a follower that is up.
@@ -50,7 +51,12 @@ struct Link {
 }
 
 impl Link {
-    fn wake(&self) -> &super::leader::LinkHandle {
+    fn url(&self) -> &PeerUrl {
+        &self.handle().url
+    }
+
+    /// The signals on which this link's tasks wait.
+    fn handle(&self) -> &LinkHandle {
         &self.shared.links()[self.index]
     }
 
@@ -68,13 +74,14 @@ impl Link {
         self.shared.settings.limits.down_after()
     }
 
-    /// Handles a refusal, which says something about the follower or about this leader. Returns whether the link's
+    /// Handles a rejection, which says something about the follower or about this leader. Returns whether the link's
     /// state has changed, so that the same message will not be sent again.
-    fn refused(&self, to: Incarnation, refusal: &Refusal) -> bool {
+    fn handle_rejection(&self, to: Incarnation, refusal: &Refusal) -> bool {
         let mut core = self.shared.core.lock();
         // An empty follower may have gone to another cluster. Its response to a request for a promise will tell.
         let progress = &core.progress[self.index];
         let is_ours = progress.is_complete() && progress.incarnation() == Some(to);
+
         match (refusal.reason, refusal.promised) {
             (RefusalReason::StaleEpoch, Some(promised)) if promised > core.epoch && is_ours => {
                 // `deposed` takes the lock again, and it is not reentrant.
@@ -86,10 +93,10 @@ impl Link {
                 // Another task of this link may have noticed the restart first, and the new start may have promised
                 // since.
                 if core.progress[self.index].incarnation() == Some(to) {
-                    tracing::info!(follower = %self.wake().url, "restarted: it needs a snapshot");
+                    tracing::info!(follower = %self.url(), "restarted: it needs a snapshot");
                     self.shared.forget(&mut core, self.index);
                 }
-                self.wake().beat.notify_one();
+                self.handle().beat.notify_one();
             }
             (RefusalReason::Incomplete, _) => {
                 let progress = &mut core.progress[self.index];
@@ -99,7 +106,7 @@ impl Link {
                 {
                     progress.fell_behind();
                 }
-                self.wake().snapshot.notify_one();
+                self.handle().snapshot.notify_one();
             }
             // The task that sends the snapshot begins another one, and a whole one: the follower may hold another store by now.
             (RefusalReason::SnapshotDiscarded, _) => core.progress[self.index].set_brought(None),
@@ -108,11 +115,11 @@ impl Link {
         true
     }
 
-    /// It answers, but cannot be used. This is logged once, and not at every heartbeat.
-    fn refuses(&self, core: &mut Core, problem: String) {
-        tracing::debug!(follower = %self.wake().url, problem);
-        if core.progress[self.index].refuses(problem.clone()) {
-            tracing::error!(follower = %self.wake().url, problem, "down: this follower is not used");
+    /// Records that the follower responds, but cannot be used. Logs that once, and not at every heartbeat.
+    fn mark_unusable(&self, core: &mut Core, problem: String) {
+        tracing::debug!(follower = %self.url(), problem);
+        if core.progress[self.index].mark_unusable(problem.clone()) {
+            tracing::error!(follower = %self.url(), problem, "down: this follower is not used");
         }
     }
 
@@ -123,7 +130,7 @@ impl Link {
         request: &Request,
         deadline: Duration,
     ) -> Result<Reply, PeerError> {
-        call(&*self.shared.env.transport, &self.wake().url, addressee, path, request, deadline).await
+        call(&*self.shared.env.transport, self.url(), addressee, path, request, deadline).await
     }
 }
 

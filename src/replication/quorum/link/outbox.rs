@@ -134,23 +134,27 @@ impl Outbox {
         if self.cursor < backlog.floor() {
             return Next::NeedsSnapshot;
         }
+
         self.take_in(progress, backlog, delays);
         self.reconsider(0, Version::MAX);
         if !self.schedule.is_due(now) {
             return self.idle(backlog);
         }
+
         if self.last_batch_was_shared && !self.has_coalesced {
             // A busy leader has unread requests in its sockets that could share this batch. Without this pause, batches
             // shrink and each write costs more, the faster the followers answer. A lone write does not wait.
             self.has_coalesced = true;
             return Next::Coalesce;
         }
+
         let Some(mut batch) = self.take_due(to, progress, backlog, delays, now) else {
             return Next::NeedsSnapshot;
         };
         if batch.versions.is_empty() {
             return self.idle(backlog);
         }
+
         self.last_batch_was_shared = batch.versions.len() > 1;
         self.has_coalesced = false;
         self.batches += 1;
@@ -194,9 +198,12 @@ impl Outbox {
     fn take_in(&mut self, progress: &Progress, backlog: &Backlog, delays: &mut Delays) {
         assert!(self.cursor >= backlog.floor(), "Q15: an entry that the follower lacks is skipped");
         let end = backlog.next().min(self.cursor + SCHEDULE_CHUNK);
+
         while self.cursor < end && self.schedule.has_room(SCHEDULE_MAX) {
             let version = self.cursor;
             self.cursor += 1;
+
+            // A group is scheduled by its first version, unless the follower has it.
             if progress.held().contains(version) {
                 continue;
             }
@@ -204,6 +211,8 @@ impl Outbox {
             if entry.group().first != version {
                 continue;
             }
+
+            // A follower that catches up gets old entries at once.
             let is_delayed = version > self.overdue_through;
             let at = if is_delayed {
                 delays.draw(self.delay_range).map(|delay| entry.stored_at + delay)
@@ -235,16 +244,20 @@ impl Outbox {
         delays: &mut Delays,
         now: Instant,
     ) -> Option<Batch> {
-        let (mut versions, mut sampled, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut versions = Vec::new();
+        let mut sampled = Vec::new();
+        let mut bytes = 0;
         let mut groups = Vec::new();
         // What the follower will hold with that many of `versions`. Most batches never need it.
         let mut with_batch = None;
+
         // Compared before a group is added, so that one larger than a whole batch can leave too.
         while bytes < self.pace.batch_bytes() {
             let Some(Due { version, delayed_until }) = self.schedule.pop_due(now) else { break };
             if progress.held().contains(version) {
                 continue;
             }
+
             // The versions taken out so far are not lost: the snapshot that follows covers them.
             let due = backlog.get(version)?;
             let group = due.group();
@@ -252,6 +265,7 @@ impl Outbox {
             if group.first != version {
                 continue;
             }
+
             let missing = |dependency: &Dependency| {
                 let (held, counted) = with_batch.get_or_insert_with(|| (progress.held().clone(), 0));
                 for taken in &versions[std::mem::replace(counted, versions.len())..] {
@@ -268,6 +282,7 @@ impl Outbox {
                 self.held_back.insert((needed, version), Due { version, delayed_until });
                 continue;
             }
+
             if delayed_until.is_some() {
                 delays.injected.record(now.saturating_duration_since(due.stored_at));
             }
@@ -285,6 +300,7 @@ impl Outbox {
             }
             self.reconsider(group.first, group.last);
         }
+
         // The callers add the number and the body.
         Some(Batch {
             to,

@@ -99,11 +99,11 @@ impl Link {
                 }
             };
             let Some(sending) = begun else {
-                self.wake().snapshot.notified().await;
+                self.handle().snapshot.notified().await;
                 continue;
             };
             if let Err(reason) = self.send_snapshot(&sending).await {
-                tracing::info!(target: REPEATED, follower = %self.wake().url, reason, "a snapshot was given up");
+                tracing::info!(target: REPEATED, follower = %self.url(), reason, "a snapshot was given up");
                 self.shared.core.lock().progress[self.index].snapshot_failed(sending.snapshot);
                 tokio::time::sleep(self.shared.settings.limits.heartbeat_interval).await;
             }
@@ -126,7 +126,7 @@ impl Link {
             return Err("the link has changed");
         }
         // Entries above the snapshot are sent beside its pages from now on.
-        self.wake().stream.notify_one();
+        self.handle().stream.notify_one();
 
         let (count, checksum) = self.send_pages(sending, &mut pace).await?;
         // The pages may have one key of a transaction that was carried out meanwhile, and lack another. Both come as entries too.
@@ -152,7 +152,7 @@ impl Link {
             return Err("the link has changed");
         }
         let what = if sending.onto.is_some() { "what it lacked was added" } else { "snapshot installed" };
-        tracing::info!(follower = %self.wake().url, entries = count, through = sending.through, "in sync: {what}");
+        tracing::info!(follower = %self.url(), entries = count, through = sending.through, "in sync: {what}");
         Ok(())
     }
 
@@ -212,19 +212,19 @@ impl Link {
             if !is_wanted(&self.shared.core.lock()) {
                 return Err("the link has changed");
             }
-            let (url, sent_at, size) = (&self.wake().url, Instant::now(), body.len());
+            let (url, sent_at, size) = (self.url(), Instant::now(), body.len());
             let timeout = tried.timeout(self.rpc_timeout(), size);
-            let answer =
+            let response =
                 self.shared.env.transport.post_typed(url, PeerPath::Snapshot, body.clone(), timeout).await;
-            match answer
-                .and_then(|answer| decode::<SnapshotReply>(&answer.of(to)?).map_err(PeerError::Garbled))
+            match response
+                .and_then(|response| decode::<SnapshotReply>(&response.of(to)?).map_err(PeerError::Garbled))
             {
                 Ok(_) => {
                     pace.answered(size, sent_at.elapsed());
                     return Ok(());
                 }
                 Err(PeerError::Refused(refusal)) => {
-                    if !self.refused(sending.header.to, &refusal) {
+                    if !self.handle_rejection(sending.header.to, &refusal) {
                         self.snapshot_refused(&diagnose_refusal(&refusal));
                     }
                     return Err("the follower rejected a part");
@@ -254,7 +254,7 @@ impl Link {
     fn snapshot_refused(&self, reason: &str) {
         let problem = format!("does not take a snapshot: it {reason}");
         if self.shared.core.lock().progress[self.index].snapshot_refused(problem.clone()) {
-            tracing::warn!(follower = %self.wake().url, problem, "not brought up to date");
+            tracing::warn!(follower = %self.url(), problem, "not brought up to date");
         }
     }
 }

@@ -20,7 +20,7 @@ impl Link {
                 header.zip(progress.synced().and_then(|synced| core.syncs.next_wanted(synced)))
             };
             let Some((header, through)) = wanted else {
-                self.wake().sync.notified().await;
+                self.handle().sync.notified().await;
                 continue;
             };
             let (groups, entries) = (Vec::new(), Vec::new());

@@ -115,7 +115,7 @@ impl<'a> Recovery<'a> {
                     let problem = diagnose_refusal(&refusal);
                     tracing::warn!(target: REPEATED, follower = %url, problem, "the follower does not promise");
                     self.note_progress(&url, |progress| {
-                        progress.refuses(problem);
+                        progress.mark_unusable(problem);
                     });
                     // The choice of the cluster may still change.
                     if refusal.reason == RefusalReason::WrongCluster {

@@ -136,7 +136,7 @@ impl<'a> Recovery<'a> {
             Err(wait) => return (Some(Err(explain(wait, followers, None, &self.mismatches))), Vec::new()),
         };
         for (url, problem) in &cluster.barred {
-            self.note_progress(url, |progress| _ = progress.refuses(problem.clone()));
+            self.note_progress(url, |progress| _ = progress.mark_unusable(problem.clone()));
         }
 
         let mut to_ask: Vec<PeerUrl> =

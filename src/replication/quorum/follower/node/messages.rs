@@ -32,14 +32,21 @@ impl FollowerNode {
         let arrived_at = Instant::now();
         let request: ReplicateRequest = parse_message(body)?;
         let header = request.header;
-        if let Some(through) = request.sync_through.filter(|_| request.entries.is_empty()) {
+
+        // The leader asks for an fsync in a request of its own.
+        if request.entries.is_empty()
+            && let Some(through) = request.sync_through
+        {
             return Box::pin(self.sync(header, through)).await;
         }
+
+        // `accept` also queues the message for the journal. The response does not wait for that.
         if let Some(disk) = &self.disk {
             Box::pin(disk.make_room()).await?;
         }
         let reply =
             self.accept((Message::Replicate, body), |follower| follower.replicate(request, arrived_at))?;
+
         let applied_in_us = u64::try_from(arrived_at.elapsed().as_micros()).ok();
         Ok(ReplicateReply { applied_in_us, synced_through: self.synced_through(header), ..reply }.to_json())
     }

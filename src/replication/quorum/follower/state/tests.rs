@@ -12,8 +12,10 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::config::Limits;
-use crate::store::{Checksum, Value, json_text};
-use crate::wire::{PullRequest, SnapshotPart, SnapshotReply, SnapshotRequest};
+use crate::store::{Checksum, Group, Value, json_text};
+use crate::wire::{
+    PullRequest, ReplicateReply, ReplicateRequest, SnapshotPart, SnapshotReply, SnapshotRequest,
+};
 
 const ME: Incarnation = Incarnation(7);
 const KEYS: u8 = 6;

@@ -40,10 +40,11 @@ async fn a_disk_write_and_a_disk_rejection_wait_for_the_syncs() {
         confirm(&shared, &[0, 1, 2]).await;
         links.iter().for_each(|link| shared.synced(*link, incarnation(*link), Some(version)));
     };
-    let write = |write| shared.write(write, Durability::Disk);
+    let write =
+        |write| shared.write(write, WriteOptions { durability: Durability::Disk, ..WriteOptions::OWN });
     let (unknown, ()) = tokio::join!(write(put("a", Some("1"))), held_and_synced_by(&[1]));
     assert_eq!(unknown, Err(WriteFailure::Unknown { version: 1, acks: 1, quorum: 2 }));
-    let create = || write(Write { if_version: Some(0), ..put("a", Some("2")) });
+    let create = || write(Operation { if_version: Some(0), ..put("a", Some("2")) });
     let (unsettled, ()) = tokio::join!(create(), held_and_synced_by(&[]));
     assert!(matches!(unsettled, Err(WriteFailure::Refused(why)) if why.reason == Reason::Unsettled));
     let (mismatch, ()) = tokio::join!(create(), held_and_synced_by(&[0]));

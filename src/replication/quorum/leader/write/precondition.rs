@@ -1,8 +1,8 @@
 //! The check of a write's precondition, and the versions that a refusal depends on. PURE.
 
-use crate::replication::outcome::{Write, WriteFailure};
+use crate::replication::outcome::WriteFailure;
 use crate::replication::quorum::dependency::Dependency;
-use crate::store::{Version, Versioned};
+use crate::store::{Operation, Version, Versioned};
 
 /// A write that its precondition forbids.
 pub(crate) struct FailedPrecondition {
@@ -11,7 +11,7 @@ pub(crate) struct FailedPrecondition {
 }
 
 pub(crate) fn precondition(
-    write: &Write,
+    write: &Operation,
     held: Option<Versioned>,
     forgotten: Version,
 ) -> Result<(), FailedPrecondition> {
@@ -39,10 +39,8 @@ mod tests {
     /// Shows Q8.
     #[test]
     fn a_tombstone_is_no_key_but_a_refusal_rests_on_it() {
-        let write = |value: Option<&str>, if_version| Write {
+        let write = |value: Option<&str>, if_version| Operation {
             if_version,
-            quorum: None,
-            is_traced: false,
             key: "a".into(),
             change: Change::from(value.map(Value::from_json_text)),
         };

@@ -7,29 +7,20 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::wait::Waited;
-use super::write::{GroupOptions, Stored, json_bytes};
-use super::{Core, Shared};
-use crate::mode::Durability;
+use super::{Admitted, Stored, WriteOptions};
 use crate::replication::intents::group_limits;
-use crate::replication::outcome::{Committed, Request, Unavailable, Write, WriteFailure, Written};
+use crate::replication::outcome::{Committed, Unavailable, WriteFailure, Written};
+use crate::replication::quorum::backlog::Size;
 use crate::replication::quorum::dependency::Dependency;
+use crate::replication::quorum::leader::wait::Waited;
+use crate::replication::quorum::leader::{Core, Shared};
 use crate::replication::reason::Reason;
 use crate::store::consul::Report;
-use crate::store::{
-    Action, Companion, Decided, Draft, Entry, GroupLimits, Intent, Operation, Transaction, TransactionOutcome,
-};
+use crate::store::{Companion, Decided, Draft, Entry, GroupLimits, Intent, Transaction, TransactionOutcome};
 use crate::wire::Feature;
 
-/// A request that takes a transaction.
-struct Submission {
-    source: Source,
-    quorum: Option<u64>,
-    is_traced: bool,
-}
-
 /// A transaction, or what the leader resolves to one.
-enum Source {
+pub(super) enum Source {
     Transaction(Arc<Transaction>),
     Intent(Arc<Intent>),
 }
@@ -63,36 +54,23 @@ enum CarriedOutKind {
 }
 
 impl Shared {
-    /// Carries out any change and waits for its quorum. `durability` is the one in effect for the request.
-    pub(crate) async fn submit(
-        &self,
-        request: Request,
-        durability: Durability,
-    ) -> Result<Committed, WriteFailure> {
-        let Request { action, quorum, is_traced, .. } = request;
-        let source = match action {
-            Action::Write(Operation { key, change, if_version }) => {
-                self.enable(Feature::of_change(&key, &change))?;
-                let write = Write { key, change, quorum, if_version, is_traced };
-                return Ok(Committed { written: self.write(write, durability).await?, report: None });
-            }
-            Action::Transaction(transaction) => Source::Transaction(transaction),
-            Action::Intent(intent) => Source::Intent(intent),
-        };
-        Box::pin(self.transact(Submission { source, quorum, is_traced }, durability)).await
-    }
-
     /// Carries out a transaction, and waits for its quorum.
-    async fn transact(&self, request: Submission, durability: Durability) -> Result<Committed, WriteFailure> {
+    pub(super) async fn transact(
+        &self,
+        source: Source,
+        options: WriteOptions,
+    ) -> Result<Committed, WriteFailure> {
+        let durability = options.durability;
         let started = Instant::now();
         let deadline = started + self.settings.limits.write_timeout;
-        self.check_quorum(request.quorum)?;
+        self.check_quorum(options.quorum)?;
+
         let (CarriedOut { outcome, quorum, kind }, report) = {
             let mut core = self.core.lock();
-            let is_idempotent = request.source.is_idempotent();
+            let is_idempotent = source.is_idempotent();
             self.check_serving(&core).map_err(|refused| WriteFailure::unseen(refused, is_idempotent))?;
             let resolved;
-            let (transaction, report) = match &request.source {
+            let (transaction, report) = match &source {
                 Source::Transaction(transaction) => (&**transaction, None),
                 Source::Intent(intent) => {
                     let report;
@@ -100,11 +78,12 @@ impl Shared {
                     (&resolved, report)
                 }
             };
-            (self.carry_out(&mut core, transaction, &request, durability, started)?, report)
+            (self.carry_out(&mut core, transaction, &source, options, started)?, report)
         };
+
         let written = match kind {
             // The followers that hold what it has written hold what it depends on as well.
-            CarriedOutKind::Stored(stored) => self.replicated(stored, deadline).await?,
+            CarriedOutKind::Stored(stored) => self.replicate(stored, deadline).await?,
             CarriedOutKind::Replayed { depends_on } => {
                 // Not a refusal, whatever happens: what it has written may be stored.
                 let version = outcome.version;
@@ -140,13 +119,15 @@ impl Shared {
         &self,
         core: &mut Core,
         transaction: &Transaction,
-        request: &Submission,
-        durability: Durability,
+        source: &Source,
+        options: WriteOptions,
         now: Instant,
     ) -> Result<CarriedOut, WriteFailure> {
         self.enable_for(transaction)?;
-        let quorum = self.quorum_of(request.quorum);
-        let (mut depends_on, forgotten) = (Vec::new(), self.store.forgotten_through());
+        let quorum = self.quorum_of(options.quorum);
+
+        let mut depends_on = Vec::new();
+        let forgotten = self.store.forgotten_through();
         let held = |key: &str| {
             let held = self.store.get(key);
             depends_on.push(Dependency::new(held.as_ref(), forgotten));
@@ -158,8 +139,9 @@ impl Shared {
         if outcome.is_replayed {
             return Ok(CarriedOut { outcome, quorum, kind: CarriedOutKind::Replayed { depends_on } });
         }
+
         let mut kept: &[_] = &[];
-        if let Source::Intent(intent) = &request.source {
+        if let Source::Intent(intent) = source {
             kept = intent.kept_keys().map_or(kept, |keys| keys.branch(outcome.succeeded));
             // Any earlier write may have decided it, if only by deleting a key with its prefix.
             depends_on = vec![Dependency::Absence(core.version)];
@@ -168,13 +150,15 @@ impl Shared {
             depends_on.push(dependency);
             outcome.version = core.version + (bookkeeping.len() + entries.len()) as u64;
         }
+
         let count = bookkeeping.len() + entries.len();
         if count == 0 {
-            self.check_disks(core, quorum, durability).map_err(WriteFailure::Refused)?;
+            self.check_disks(core, quorum, options.durability).map_err(WriteFailure::Refused)?;
             let round = self.ask_confirmation(core);
             let kind = CarriedOutKind::ReadOnly { depends_on, round };
             return Ok(CarriedOut { outcome, quorum, kind });
         }
+
         let max_tail = self.settings.limits.max_tail;
         if count as u64 > max_tail {
             return Err(WriteFailure::Invalid(format!(
@@ -182,10 +166,11 @@ impl Shared {
                 count
             )));
         }
+
         let entries: Vec<Entry> = bookkeeping.into_iter().chain(entries).collect();
-        let bytes =
-            entries.iter().map(json_bytes).chain(companion.iter().map(Companion::json_bytes_max)).sum();
-        self.check_admission(core, (count, bytes), quorum, durability).map_err(WriteFailure::Refused)?;
+        let mut size = Size::of(&entries);
+        size.bytes += companion.as_ref().map_or(0, Companion::json_bytes_max);
+        self.check_admission(core, size, quorum, options.durability).map_err(WriteFailure::Refused)?;
         if let Err(full) = self.check_capacity(&entries) {
             if transaction.retry.is_none() {
                 return Err(full);
@@ -193,12 +178,12 @@ impl Shared {
             let round = self.ask_confirmation(core);
             return Ok(CarriedOut { outcome, quorum, kind: CarriedOutKind::Full { full, round } });
         }
+
         depends_on.extend(entries.iter().filter_map(|entry| self.overwritten_record(core, &entry.key)));
         let depends_on = self.missing_somewhere(core, &depends_on);
-        let options =
-            GroupOptions { quorum, durability, depends_on, companion, is_traced: request.is_traced };
+
         let deadlines = self.expirations.save(kept);
-        let stored = self.append(core, entries, options, now);
+        let stored = self.append(core, Admitted { entries, depends_on, companion }, options, now);
         self.expirations.restore(deadlines);
         assert_eq!(stored.version, outcome.version, "Q9: a transaction has other versions than were decided");
         Ok(CarriedOut { outcome, quorum, kind: CarriedOutKind::Stored(stored) })
