@@ -36,7 +36,7 @@ fn replace(holder: Child, leader: &Process) {
 fn polls(node: &Process) -> usize {
     let metrics = node.text("GET", "/metrics", None).1;
     let line = metrics.lines().find(|line| line.contains(r#"route="/read",code="200""#));
-    line.map_or(0, |line| line.rsplit(' ').next().unwrap().parse().unwrap())
+    line.map_or(0, |line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap() as usize)
 }
 
 fn wait_for_poll(node: &Process) {
