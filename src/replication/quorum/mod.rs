@@ -8,7 +8,7 @@
 //! overtakes an older one, a late duplicate restores a deleted key, a restarted follower still counts towards quorums
 //! it has forgotten, and a restarted leader assigns versions a second time.
 //!
-//! # The promise
+//! # The guarantee
 //!
 //! Once a client has an acknowledgement from W followers, any W nodes may be lost at once, the leader included, and the
 //! write survives. The cluster must then become complete again before the next loss: a restarted node is blank until
@@ -51,7 +51,7 @@
 //! 7. *Refusals depend on a version.* A failed `if_version`, or a delete of a missing key, is answered only after W
 //!    followers hold the version it depends on and have confirmed the leader. Otherwise the answer is `unavailable`.
 //! 8. *Tail.* No version is assigned more than `MAX_TAIL` above what W followers hold without gaps, on disk if they have one.
-//!    A new leader skips `MAX_TAIL` versions, so that no version is ever assigned twice.
+//!    A new leader skips all of those, so that no version is ever assigned twice.
 //! 9. *Start.* [`recovery::decide`] says which answers a starting leader needs, and which quorums it inherits. A follower with
 //!    data follows only its own cluster and history, and a new directory counts only once the others have recorded it.
 //! 10. *Tombstones* are dropped below the backlog's floor: by the leader once W followers hold every version up to

@@ -52,7 +52,7 @@ impl Shared {
     ) -> Result<Written, WriteFailure> {
         let now = Instant::now();
         let deadline = now + self.settings.limits.write_timeout;
-        self.check_quorum(options.quorum)?;
+        self.check_quorum_range(options.quorum)?;
 
         match self.store_write(operation, options, now) {
             Ok(stored) => self.replicate(stored, deadline).await,

@@ -85,15 +85,19 @@ pub(crate) fn decide(
     let loss_accepted = accepted_loss == Some(data_epoch);
     let unanswered = Vec::from_iter(cluster.asked.iter().filter(|url| !answers.contains_key(url)).cloned());
 
+    // Condition 1: a recovery quorum vouches, and enough of it is intact.
     let unvouched = requirements.iter().find_map(|old| lack_of_vouchers(old, answers));
     let stale = requirements.last().filter(|_| !records().all(|own| own.disk.is_all_synced()));
     let stale = stale.and_then(|own| lack_of_intact(own, data_epoch, answers));
     let may_lack_memory_writes = stale.is_some() && unvouched.is_none();
     let lineage = lineage(answers, data_epoch, loss_accepted);
+
     if !loss_accepted {
         if data_epoch == Epoch::ZERO {
             check_first_start(new, answers, &unanswered, waited)?;
         }
+
+        // It waits for that, and for condition 2: a commit quorum has responded.
         let lack = (unvouched.or(stale.filter(|lack| !lack.missing.is_empty())))
             .or_else(|| requirements.iter().find_map(|old| lack_of_committers(old, answers)));
         if let Some(Lack { what, missing }) = lack {
@@ -101,6 +105,7 @@ pub(crate) fn decide(
             let why = Obstacle::new(what, advice);
             return Err(Wait { data_epoch, missing, is_overdue: waited, is_loss: true, why });
         }
+
         // The others may hold writes that were acknowledged at a smaller `quorum`.
         if !waited && unanswered.iter().any(|url| !cluster.barred.contains_key(url)) {
             let why =
@@ -109,6 +114,8 @@ pub(crate) fn decide(
         }
         check_overlooked(answers, &lineage, data_epoch)?;
     }
+
+    // Condition 3 applies even to a forced recovery.
     check_write_quorum(new, answers, data_epoch)?;
 
     // Unless a loss was accepted, one answer is from a follower that held everything up to the last leader's `stable`.

@@ -175,6 +175,7 @@ pub(super) fn seats<'a>(membership: &'a Membership, answers: &'a Answers) -> Vec
             vouches: false,
             commits: false,
         };
+
         let Some(roster) = &membership.roster else {
             // Before 0.4.0 every member was an address.
             seat.commits = at_address.is_some();
@@ -184,6 +185,7 @@ pub(super) fn seats<'a>(membership: &'a Membership, answers: &'a Answers) -> Vec
             });
             return seat;
         };
+
         let Some(member) = roster.members.get(url) else { return Seat { is_vacant: true, ..seat } };
         let by_id = answers.iter().find(|(_, node)| node.identity() == member.id);
         let Some((at, node)) =
@@ -191,9 +193,11 @@ pub(super) fn seats<'a>(membership: &'a Membership, answers: &'a Answers) -> Vec
         else {
             return seat;
         };
+
         // The recorded node itself is blank only if it has never been complete.
         let has_memory = node.complete.is_some() || node.identity() == member.id && !node.withholds;
         seat.found_at = Some(at);
+        // A replacement must also hold all that its predecessor may have acknowledged.
         seat.vouches = member.is(node.directory)
             && has_memory
             && node.complete.as_ref().map(CompleteState::held) >= member.owes;

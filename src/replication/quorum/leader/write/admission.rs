@@ -15,7 +15,7 @@ impl Shared {
     }
 
     /// Rejects a write that asks for a quorum that this cluster does not have.
-    pub(super) fn check_quorum(&self, quorum: Option<u64>) -> Result<(), WriteFailure> {
+    pub(super) fn check_quorum_range(&self, quorum: Option<u64>) -> Result<(), WriteFailure> {
         let count = self.follower_count();
         match quorum {
             Some(asked) if !(1..=count).contains(&QuorumSize(asked).of(count)) => Err(WriteFailure::Invalid(
@@ -41,7 +41,7 @@ impl Shared {
     fn check_room(&self, core: &Core, size: Size) -> Result<(), Unavailable> {
         let limits = &self.settings.limits;
 
-        // The next leader skips MAX_TAIL versions, so this one must not get further ahead.
+        // The next leader allows for MAX_TAIL versions that it cannot see, so this one must not get further.
         let last_version = core.version + size.entries as u64;
         let kept = self.kept(core);
         if last_version.saturating_sub(kept) > limits.max_tail {

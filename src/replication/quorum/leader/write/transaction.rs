@@ -63,7 +63,7 @@ impl Shared {
         let durability = options.durability;
         let started = Instant::now();
         let deadline = started + self.settings.limits.write_timeout;
-        self.check_quorum(options.quorum)?;
+        self.check_quorum_range(options.quorum)?;
 
         let (CarriedOut { outcome, quorum, kind }, report) = {
             let mut core = self.core.lock();

@@ -192,6 +192,8 @@ fn no_crash_move_or_change_of_w_loses_a_write() {
     ] {
         Search::new("abc/2", DISKS).run(left);
     }
+    // From 2 to 3, the recovery quorum stays as it is. From 1 it shrinks, so older writes need more copies.
+    Search::new("abc/1", DISKS).run(Budget { changes: 1, ..starts(1) });
 }
 
 /// docs/architecture/2-quorum.md gives these bounds.
@@ -217,5 +219,5 @@ fn millions_of_states() {
         ),
     ];
     let states: usize = searches.into_iter().map(|(search, left)| search.run(left)).sum();
-    assert!(states > 1_900_000, "only {states} states");
+    assert!(states > 2_400_000, "only {states} states");
 }
