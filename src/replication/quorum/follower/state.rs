@@ -15,7 +15,6 @@ pub(super) use answers::FORMER;
 pub(super) use replay::{GivenUp, Record, SavedState};
 use serde::{Deserialize, Serialize};
 use snapshot::StagedSnapshot;
-use tokio::time::Instant;
 
 use crate::address::PeerUrl;
 use crate::replication::expiry::Expirations;

@@ -9,6 +9,7 @@ mod views;
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
+use tokio::time::Instant;
 
 use super::*;
 use crate::config::Limits;
