@@ -6,7 +6,7 @@ use crate::support::processes::Cluster;
 
 #[test]
 fn the_command_of_another_store_suggests_ours() {
-    for (typed, meant) in [("rm", "'delete'"), ("set", "'put'"), ("improt", "'import'")] {
+    for (typed, meant) in [("rm", "'delete'"), ("set", "'put'"), ("imports", "'import'")] {
         let (code, _, stderr) = run(&[typed, "k"], &[]);
         assert!(code == 2 && stderr.contains(meant), "{stderr}");
     }
