@@ -20,10 +20,10 @@ use crate::address::PeerUrl;
 use crate::replication::expiry::Expirations;
 use crate::replication::quorum::version_set::VersionSet;
 use crate::replication::watch::Watches;
-use crate::store::{AgeReport, Companion, Entry, Footprint, PointInTimeView, Store, Version};
+use crate::store::{AgeReport, Footprint, PointInTimeView, Store, Version};
 use crate::wire::{
     CompleteState, Epoch, Header, HeartbeatReply, HeartbeatRequest, HeldState, Incarnation, Membership,
-    Origin, PromiseReply, PromiseRequest, Refusal, RefusalReason, Success, WireEntry,
+    Origin, PromiseReply, PromiseRequest, Refusal, RefusalReason, Success,
 };
 
 /// Ranges of versions that a follower keeps above a gap. A batch that would exceed this is refused, and a snapshot
@@ -373,29 +373,6 @@ impl Follower {
             stalled: None,
         })
     }
-
-    /// All entries and what is remembered of the requests that wrote them, or nothing.
-    fn checked(&self, entries: Vec<WireEntry>) -> Result<CheckedEntries, Refusal> {
-        let mut companions = Vec::new();
-        let mut checked = |mut entry: WireEntry| {
-            if let Some(companion) = entry.retry.take() {
-                companions.push((*companion, entry.version));
-            }
-            Entry::try_from(entry)
-        };
-        let entries: Result<Vec<Entry>, String> = entries.into_iter().map(&mut checked).collect();
-        match entries {
-            Ok(entries) => Ok(CheckedEntries { entries, companions }),
-            Err(message) => self.refuse(RefusalReason::InvalidRequest, message),
-        }
-    }
-}
-
-/// Entries that can be stored.
-struct CheckedEntries {
-    entries: Vec<Entry>,
-    /// The records of the requests that wrote some of them, with their versions.
-    companions: Vec<(Companion, Version)>,
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ impl Shared {
         if let Some(min_version) = options.min_version {
             let check = |core: &Core| {
                 self.check_serving(core).map_err(Waited::NotServing)?;
-                if core.version >= min_version { Ok(()) } else { Err(Waited::Deadline { acks: 0 }) }
+                Waited::unless(core.version >= min_version)
             };
             self.wait_until(check, deadline).await.map_err(|waited| match waited {
                 Waited::Deadline { .. } => {

@@ -27,10 +27,7 @@ impl Shared {
         {
             return None;
         }
-        let check = move |core: &Core| match self.is_starting(core, followers) {
-            true => Err(Waited::Deadline { acks: 0 }),
-            false => Ok(()),
-        };
+        let check = move |core: &Core| Waited::unless(!self.is_starting(core, followers));
         Some(self.wait_until(check, self.start_wait_ends).map(drop).boxed())
     }
 

@@ -2,11 +2,11 @@
 
 use tokio::time::Instant;
 
-use super::{CheckedEntries, Follower, HELD_RANGES_MAX};
+use super::{Follower, HELD_RANGES_MAX};
 use crate::replication::expiry::Expirations;
 use crate::replication::quorum::version_set::VersionSet;
-use crate::store::{Entry, Feed, Group, Store};
-use crate::wire::{Refusal, RefusalReason, ReplicateReply, ReplicateRequest, Success};
+use crate::store::{Companion, Entry, Feed, Group, Store, Version};
+use crate::wire::{Refusal, RefusalReason, ReplicateReply, ReplicateRequest, Success, WireEntry};
 
 impl Follower {
     /// Stores all entries of a request, or none. The response acknowledges all of them.
@@ -33,6 +33,23 @@ impl Follower {
             applied_in_us: None,
             synced_through: None,
         })
+    }
+
+    /// Converts all entries of a request and separates their companions, or rejects the request.
+    pub(super) fn checked(&self, entries: Vec<WireEntry>) -> Result<CheckedEntries, Refusal> {
+        let mut companions = Vec::new();
+        let mut checked = |mut entry: WireEntry| {
+            if let Some(companion) = entry.retry.take() {
+                companions.push((*companion, entry.version));
+            }
+            Entry::try_from(entry)
+        };
+
+        let entries: Result<Vec<Entry>, String> = entries.into_iter().map(&mut checked).collect();
+        match entries {
+            Ok(entries) => Ok(CheckedEntries { entries, companions }),
+            Err(message) => self.refuse(RefusalReason::InvalidRequest, message),
+        }
     }
 
     /// Puts a batch into the store of this epoch, or into the stage of a snapshot that is arriving.
@@ -73,6 +90,13 @@ impl Follower {
         Destination { store, held, expirations, feed }.apply(batch, groups, now);
         Ok(())
     }
+}
+
+/// Entries that can be stored.
+pub(super) struct CheckedEntries {
+    pub(super) entries: Vec<Entry>,
+    /// The idempotency records of the requests that wrote some of them, with their versions.
+    companions: Vec<(Companion, Version)>,
 }
 
 /// A store, the versions that it holds, and whoever must hear of its changes.

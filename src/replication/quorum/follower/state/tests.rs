@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::config::Limits;
-use crate::store::{Checksum, Group, Value, json_text};
+use crate::store::{Checksum, Entry, Group, Value, json_text};
 use crate::wire::{
-    PullRequest, ReplicateReply, ReplicateRequest, SnapshotPart, SnapshotReply, SnapshotRequest,
+    PullRequest, ReplicateReply, ReplicateRequest, SnapshotPart, SnapshotReply, SnapshotRequest, WireEntry,
 };
 
 const ME: Incarnation = Incarnation(7);
