@@ -187,7 +187,7 @@ fn assert_ttl_is_kept(cluster: &Cluster, node: usize, leader: impl Fn() -> usize
             written => Err(format!("{written:?}")),
         }
     });
-    let with_feature = [PROGRAM, &released("e41c6999"), &released("625937ec")];
+    let with_feature = [PROGRAM, &released("a3f452bd"), &released("e41c6999"), &released("625937ec")];
     let is_upgraded = [node, leader].iter().all(|nth| with_feature.contains(&&*cluster.nodes[*nth].program));
     assert_eq!(written.status, if is_upgraded { 200 } else { 400 }, "{written:?}");
     let read = format!("/read?key=first&min_version={}", written.body["version"].as_u64().unwrap_or(1));
@@ -294,6 +294,18 @@ fn check_raft_mode(commit: &str) {
 
 #[test]
 #[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn quorum_mode_is_upgraded_from_a3f452bd_and_rolled_back() {
+    check_quorum_mode("a3f452bd", true);
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn raft_mode_is_upgraded_from_a3f452bd_and_rolled_back() {
+    check_raft_mode("a3f452bd");
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
 fn quorum_mode_is_upgraded_from_e41c6999_and_rolled_back() {
     check_quorum_mode("e41c6999", true);
 }
@@ -391,6 +403,12 @@ fn check_consuls_api(commit: &str, upgraded_locks: usize) {
         let order = order(3, members.leader(), is_leader_first);
         check(&mut members, &order);
     }
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn consuls_api_works_at_every_step_from_a3f452bd_and_back() {
+    check_consuls_api("a3f452bd", 20);
 }
 
 #[test]
