@@ -30,10 +30,11 @@ class Work(NamedTuple):
     budget: int
 
 
+# The budgets are those of the plain release build: about 4 % above its counts on a Xeon, which exceed an EPYC's.
 WORK = [
-    Work("read, 16 clients", False, 16, 8_000, 20_000),
-    Work("write, 64 clients", True, 64, 8_000, 49_000),
-    Work("write, 1 client", True, 1, 2_000, 125_000),
+    Work("read, 16 clients", False, 16, 8_000, 20_200),
+    Work("write, 64 clients", True, 64, 8_000, 50_000),
+    Work("write, 1 client", True, 1, 2_000, 130_000),
 ]
 KEYS = 100
 # Valgrind slows the leader down fifty times.

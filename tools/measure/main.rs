@@ -110,8 +110,8 @@ struct Args {
     /// How often everything is measured (page: 7, but memory and predictions twice at most)
     #[arg(long, default_value_t = 3, default_value_if("mode", "page", "7"))]
     repetitions: usize,
-    /// Measured time of each (page: 1)
-    #[arg(long, default_value_t = 3.0, default_value_if("mode", "page", "1"))]
+    /// Measured time of each
+    #[arg(long, default_value_t = 3.0)]
     seconds: f64,
     /// Unmeasured time at the start of each (page: 0.3)
     #[arg(long, default_value_t = 1.0, default_value_if("mode", "page", "0.3"))]
@@ -143,6 +143,9 @@ struct Args {
     /// A second binary of this project: both are measured in turn. Page, failover and truth only print its figures
     #[arg(long)]
     against: Option<PathBuf>,
+    /// Page: as --against, for the binary of scripts/pgo.sh. The page gets its ratios of throughput
+    #[arg(long, conflicts_with = "against")]
+    pgo: Option<PathBuf>,
     /// A setting for its nodes, such as WORKER_THREADS=2
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parse_setting)]
     settings: Vec<(String, String)>,
@@ -167,6 +170,10 @@ fn main() -> ExitCode {
 }
 
 fn run(args: &Args) -> Result<(), String> {
+    if args.pgo.is_some() && !matches!(args.mode, Mode::Page) {
+        return Err("only page takes --pgo: use --against".to_owned());
+    }
+
     allow_files().map_err(|error| format!("cannot raise the number of open files: {error}"))?;
     let (programs, commit) = (programs(args)?, &args.commit);
     let machine = machine(&programs, &args.peers);
@@ -539,7 +546,7 @@ mod tests {
         assert!(Args::try_parse_from(["measure", "compare", "--peers", "zookeeper"]).is_err());
         let page = Args::try_parse_from(["measure", "page", "--peers", "redis,etcd-grpc"]).unwrap();
         assert_eq!(page.peers, [Peer::Redis, Peer::EtcdGrpc]);
-        assert_eq!([args.seconds, page.seconds], [3.0, 1.0]);
+        assert_eq!([args.seconds, page.seconds], [3.0, 3.0]);
         let page =
             Args::try_parse_from(["measure", "page", "--against", "old", "--markdown", "a.md"]).unwrap();
         assert_eq!(page.peers, [Peer::Quorate, Peer::Valkey, Peer::Raft, Peer::EtcdGrpc]);

@@ -1,4 +1,4 @@
-//! Every figure of docs/bench.md, from one build in one run.
+//! Every figure of docs/bench.md, from one run.
 //!
 //! Each section is saved as soon as it is measured, and one that failed says so in place of its table. The figures of `--against` are only printed.
 
@@ -46,9 +46,9 @@ const SECTIONS: [(&str, Section); 13] = [
     ("predictions", |args, programs| truth::summary(programs, args.repetitions.min(LONG_RUNS_MAX))),
     ("disk predictions", |args, programs| truth::disk_summary(programs, args.repetitions)),
 ];
-/// The sections that are repeated with the binary of `--against`. In those of throughput, it takes turns with the other systems.
-const OF_BOTH_BUILDS: [&str; 7] =
-    ["elections", "rolling restart", "crowds", "memory", "small store", "more keys", "disk predictions"];
+/// The sections that are not repeated with the binary of `--against`. In those of throughput, it takes turns
+/// with the other systems.
+const NOT_REPEATED: [&str; 4] = ["setup", "quorum mode", "disks", "raft mode"];
 
 /// Prints all sections, and writes them into the file of `--markdown`.
 pub(super) fn measure(args: &Args, programs: &Programs) -> Result<(), String> {
@@ -59,7 +59,8 @@ pub(super) fn measure(args: &Args, programs: &Programs) -> Result<(), String> {
     if sections.is_empty() {
         return Ok(());
     }
-    let args = &Args { rows: Vec::new(), ..args.clone() };
+    let against = args.against.clone().or_else(|| args.pgo.clone());
+    let args = &Args { rows: Vec::new(), against, ..args.clone() };
     // What would fail minutes later fails now.
     for peer in args.peers.iter().chain([&Peer::Quorate]) {
         let is_there = match peer {
@@ -76,7 +77,7 @@ pub(super) fn measure(args: &Args, programs: &Programs) -> Result<(), String> {
     for (name, section) in sections {
         let text = crate::measure_section(args, name, section, &mut failed);
         crate::save(args, name, &unpadded(&text))?;
-        if let Some(other) = crate::other_build(args).filter(|_| OF_BOTH_BUILDS.contains(&name)) {
+        if let Some(other) = crate::other_build(args).filter(|_| !NOT_REPEATED.contains(&name)) {
             crate::measure_section(&other, name, section, &mut failed);
         }
     }
@@ -178,10 +179,13 @@ fn compare(args: &Args, all: Vec<Row>, chosen: &[(&str, &str)]) -> Result<String
     let failed = crate::measure_all(args, &rows, &out)?;
     let (other, lines): (Vec<Line>, Vec<Line>) =
         crate::read_lines(&out)?.into_iter().partition(|line| line.commit == OTHER_BUILD);
-    if !other.is_empty() {
-        println!("\nThis build ÷ the {OTHER_BUILD}:\n{}", report::ratios(&rows, &lines, &other));
+
+    let mut text = report::summary(&rows, &lines);
+    if args.pgo.is_some() {
+        text += &report::ratios(&rows, Some("PGO"), &other, &lines);
+    } else if !other.is_empty() {
+        println!("\nThis build ÷ the {OTHER_BUILD}:\n{}", report::ratios(&rows, None, &lines, &other));
     }
-    let text = report::summary(&rows, &lines);
     if failed == 0 { Ok(text) } else { Err(format!("{failed} measurements failed. The others:\n{text}")) }
 }
 

@@ -127,7 +127,7 @@ pub(super) fn compare_builds(rows: &[Row], lines: &[Line], other: &[Line]) -> St
 /// The tables of the benchmark page: fewer figures than [`report`] has, each with its spread, and their [`ratios`].
 pub(super) fn summary(rows: &[Row], lines: &[Line]) -> String {
     let theirs: Vec<Line> = lines.iter().filter(|line| !line.peer.is_own()).cloned().collect();
-    let ratios = ratios(rows, lines, &theirs);
+    let ratios = ratios(rows, None, lines, &theirs);
     let head = ["work", "system", "operations/s", "p50 µs", "p99 µs", "CPU µs"];
     let mut table = vec![head.map(str::to_owned).to_vec()];
     let lines: Vec<&Line> = lines.iter().collect();
@@ -155,7 +155,8 @@ pub(super) fn summary(rows: &[Row], lines: &[Line]) -> String {
 }
 
 /// A table of our figures divided by theirs. Each ratio is of two runs of the same repetition, which met the machine at the same speed.
-pub(super) fn ratios(rows: &[Row], ours: &[Line], theirs: &[Line]) -> String {
+/// `build` names ours, in place of the system.
+pub(super) fn ratios(rows: &[Row], build: Option<&str>, ours: &[Line], theirs: &[Line]) -> String {
     let mut table = vec![["work", "ratio", "operations/s", "p50", "CPU"].map(str::to_owned).to_vec()];
     for (row, peer) in rows.iter().flat_map(|row| row.peers.iter().map(move |peer| (row, *peer))) {
         let Some(&own) = row.peers.iter().find(|peer| peer.is_own()) else { continue };
@@ -172,7 +173,8 @@ pub(super) fn ratios(rows: &[Row], ours: &[Line], theirs: &[Line]) -> String {
         if let [Some(rate), Some(p50), Some(cpu)] =
             [cell(|f| f.per_second), cell(|f| f.p50_us), cell(|f| f.nodes_cpu_us)]
         {
-            table.push(vec![row.title.clone(), format!("{own} ÷ {peer}{mark}"), rate, p50, cpu]);
+            let name = build.map_or_else(|| own.to_string(), str::to_owned);
+            table.push(vec![row.title.clone(), format!("{name} ÷ {peer}{mark}"), rate, p50, cpu]);
         }
     }
     if table.len() > 1 { format!("\n{}", markdown(&table)) } else { String::new() }
@@ -290,11 +292,15 @@ mod tests {
             (0..3).map(run).collect()
         };
         let ours = runs(Peer::Quorate, [110.0, 240.0, 390.0]);
-        let table = |rates| ratios(&compare(), &ours, &runs(Peer::Valkey, rates));
+        let table = |rates| ratios(&compare(), None, &ours, &runs(Peer::Valkey, rates));
         // The ranges of the rates overlap, but every pair has the same winner.
         assert!(table([100.0, 200.0, 300.0]).contains(" 1.20 (1.10–1.30) |"));
         assert!(table([220.0, 200.0, 300.0]).contains(" 1.20 (0.50–1.30), no clear difference |"));
-        assert_eq!(ratios(&compare(), &ours, &[]), "");
+        assert_eq!(ratios(&compare(), None, &ours, &[]), "");
+
+        let plain = runs(Peer::Quorate, [100.0, 200.0, 300.0]);
+        let table = ratios(&compare(), Some("PGO"), &ours, &plain);
+        assert!(table.contains("| PGO ÷ quorate | 1.20 (1.10–1.30) |"), "{table}");
     }
 
     #[test]
