@@ -2,8 +2,9 @@
 # Makes the images that the Dockerfile's FROM lines name, for a machine that reaches Debian's packages and crates but no
 # registry of images: what builds, from Debian and this machine's Rust; what the node runs on, from Debian's C library.
 #
-#   scripts/base_images.sh make      makes those that the engine does not have
-#   scripts/base_images.sh remove    removes those that this script has made, and no others
+#   scripts/base_images.sh make         makes those that the engine does not have
+#   scripts/base_images.sh make node    only the one that the node runs on
+#   scripts/base_images.sh remove       removes those that this script has made, and no others
 #
 # What builds has to reach crates as this machine does. So this machine's certificates, cargo's configuration and its
 # variables go into that image, and into it alone: the node's image takes only the binary and its licences from it.
@@ -76,9 +77,9 @@ make_node_image() {
       --change 'ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin' - "$node_image" >/dev/null
 }
 
-case ${1:-} in
-  make)
-    for kind in node rust; do
+case $* in
+  make | "make node")
+    for kind in ${2:-node rust}; do
       image=${kind}_image
       if is_there "${!image}"; then continue; fi
       echo "making ${!image}"
@@ -98,7 +99,7 @@ case ${1:-} in
     done
     ;;
   *)
-    echo "usage: $0 make | remove" >&2
+    echo "usage: $0 make [node] | remove" >&2
     exit 2
     ;;
 esac

@@ -9,6 +9,8 @@
 #   scripts/docker_test.sh raft        only the one of raft mode
 #   scripts/docker_test.sh tls         only the secured one
 #
+# With QUORATE_BIN, it compiles nothing: the image is the Dockerfile's last stage around that binary, as in the tarball.
+#
 # Needs a Docker engine, curl, jq, zsh, Python with `requests`, `docker compose` and `docker-compose`; where no registry of images is in
 # reach, also what scripts/base_images.sh needs. Image, project and ports are its own, so it runs beside a cluster that is up. Whatever
 # happens it leaves no container, network, volume or image behind. Images and layers of the build cache that were there before
@@ -16,7 +18,10 @@
 set -euo pipefail
 # shellcheck source=scripts/lib/help.sh
 . "$(dirname "$0")/lib/help.sh"
+binary=${QUORATE_BIN:+$(realpath --canonicalize-existing "$QUORATE_BIN")}
 cd "$(dirname "$0")/.."
+# shellcheck source=scripts/lib/parts.sh
+. scripts/lib/parts.sh
 
 only=${1:-both}
 case $only in both | raft | tls) ;; *) echo "usage: $0 [raft|tls]" >&2 && exit 2 ;; esac
@@ -361,22 +366,35 @@ sh_block() { sed -n "/^## $2\$/,/^## /p" "$1" | awk -v n="$3" '/^```/ { fence++;
 
 check_judge
 
-mapfile -t from < <(sed -n 's/^FROM \([^ ]*\).*/\1/p' Dockerfile)
+scripts/lib/windows_copy.sh "$work/sources"
+if [ -n "$binary" ]; then
+  rm "$work/sources/.dockerignore"
+  strip -o "$work/sources/quorate" "$binary"
+  scripts/notices.sh >"$work/sources/THIRD-PARTY-NOTICES"
+  add_dockerfile "$work/sources"
+fi
+
+mapfile -t from < <(sed -n 's/^FROM \([^ ]*\).*/\1/p' "$work/sources/Dockerfile")
 for base in "${from[@]}"; do
   docker image inspect "$base" >/dev/null 2>&1 || base_images+=("$base")
 done
 for base in "${base_images[@]}"; do
   if ! run timeout 300 docker pull "$base"; then
     echo "$base cannot be pulled: making the base images here"
-    run scripts/base_images.sh make || fail "the base images cannot be made"
+    run scripts/base_images.sh make ${binary:+node} || fail "the base images cannot be made"
     break
   fi
 done
 ok "the images that the Dockerfile starts from are there"
 
-scripts/lib/windows_copy.sh "$work/sources"
-# By itself and with a name, so that its layers can be removed.
-run docker build --target build --tag "$build_image" "$work/sources" || fail "the program was not built"
+# $with_shell: the arguments of `docker run` for a shell, which the node's image lacks.
+if [ -n "$binary" ]; then
+  with_shell=(--volume /bin/sh:/bin/sh:ro --entrypoint '' "$image" sh)
+else
+  # By itself and with a name, so that its layers can be removed.
+  run docker build --target build --tag "$build_image" "$work/sources" || fail "the program was not built"
+  with_shell=("$build_image" sh)
+fi
 run docker build --tag "$image" "$work/sources" || fail "the image was not built"
 
 bytes=$(docker image inspect --format '{{.Size}}' "$image")
@@ -389,7 +407,7 @@ for setting in $settings; do
     *) fail "the image has a variable of the machine that made it: $setting" ;;
   esac
 done
-ok "the image is built from sources with CRLF and no exec bits, has $((bytes / 1000000)) MB, and nothing of this machine's settings"
+ok "the image of ${binary:-sources with CRLF and no exec bits} has $((bytes / 1000000)) MB, and nothing of this machine's settings"
 
 # Where the commands of the manual run.
 clone=$work/clone
@@ -480,7 +498,7 @@ ok "nodes that are told to stop do so by themselves, in time"
 # As when the machine shuts down: the node exits with 0, and nobody has told the engine to stop it. `docker kill` would count as that.
 was_restarted() { [ "$(docker inspect --format '{{.RestartCount}} {{.State.Status}}' "$(container "$1")")" = "1 running" ]; }
 # The shell may end with the node, so its exit code says nothing.
-run docker run --rm --network none --pid "container:$(container follower3)" "$build_image" sh -c 'kill 1' || true
+run docker run --rm --network none --pid "container:$(container follower3)" "${with_shell[@]}" -c 'kill 1' || true
 until_true 30 "the engine to restart follower3" was_restarted follower3
 until_true 30 "follower3 to be ready" is_ready follower3
 until_true 30 "all followers to be up" is_whole

@@ -3,11 +3,12 @@
 #
 #   files         the checksums, the tarball and its links, the licence notices (tests/package/notices.sh), and lintian
 #   service       install, run, upgrade and remove the package under systemd, in a clean Debian (tests/package/service.sh)
+#   image         the tarball's Dockerfile builds, and its node writes to a volume
 #   kubernetes    contrib/kubernetes against the schemas, and its pods as plain containers (tests/package/manifests.py)
 #   overlay       contrib/kubernetes-tls, rendered, and its pods as processes (tests/package/manifests_tls.py)
 #   rollout       contrib/kubernetes/rollout.sh, with the controllers of two versions of Kubernetes (tests/package/rollout.py)
 #
-# Needs a local Docker engine, micromamba and user namespaces. It removes the containers, the network and the image that it makes.
+# Needs a local Docker engine, micromamba and user namespaces. It removes the containers, the network and the images that it makes.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/lib/parts.sh
@@ -63,6 +64,25 @@ part_service() {
   docker exec "$name" bash /mnt/test/service.sh /mnt/dist
 }
 
+part_image() {
+  local base
+  unpack_tarball
+  base=$(sed -n 's/^FROM //p' "$scratch/Dockerfile")
+  leftovers=("$name-node")
+  trap 'docker rm --force --volumes "$name" >/dev/null; docker image rm "${leftovers[@]}" >/dev/null' EXIT
+  if ! docker image inspect "$base" &>/dev/null; then
+    leftovers+=("$base")
+    need mmdebstrap
+    docker pull "$base" || scripts/base_images.sh make node
+  fi
+
+  docker build --quiet --tag "$name-node" "$scratch"
+  docker run --detach --name "$name" --network none --read-only --volume /data \
+    --env MODE=raft --env HOST=127.0.0.1 --env DATA_DIR=/data "$name-node" >/dev/null
+  docker exec "$name" quorate health --ready --wait 30s
+  docker exec "$name" quorate put greeting 1
+}
+
 part_kubernetes() {
   need_image
   wheel kubernetes-validate==1.37.0
@@ -93,4 +113,4 @@ part_rollout() {
 }
 
 scripts/release.sh
-run_parts "files service kubernetes overlay rollout" "$@"
+run_parts "files service image kubernetes overlay rollout" "$@"

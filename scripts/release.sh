@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds a Debian package, a tarball and their SHA256SUMS for this machine's architecture, in target/dist.
 #
-#   QUORATE_BIN    the binary to package; by default a release build
+#   QUORATE_BIN    the binary to package; by default that of scripts/pgo.sh, or a plain release build if that lacks a tool
 #   MAINTAINER     "Name <address>" for the package; by default the author of the last commit
 #
 # Installs cargo-deb into the target directory, unless PATH has the pinned version. Prints the paths of the three files.
@@ -24,7 +24,12 @@ PATH=$tools/bin:$PATH
   fi
 } >&2
 
+omission=
+# With 3, it has named the tool that it lacks. Any other failure is ours too.
+[ -n "$binary" ] || binary=$(scripts/pgo.sh) || [ $? -eq 3 ]
 if [ -z "$binary" ]; then
+  # Printed at the end, where the build's output does not bury it.
+  omission="packaged without profile-guided optimisation, so the binary is slower: scripts/pgo.sh says what it needs"
   CARGO_PROFILE_RELEASE_STRIP=debuginfo cargo build --locked --release --bin quorate
   binary=$target/release/quorate
 fi
@@ -68,6 +73,7 @@ mkdir "$stage/$name"
 dpkg-deb --fsys-tarfile "$stage"/dist/*.deb | tar --extract --directory "$stage/$name" --strip-components=5 ./usr/share/doc/quorate
 cp -r "$built"/{quorate,man,completions} contrib "$stage/$name"
 rm -r "$stage/$name"/{contrib/debian,changelog*,copyright}
+add_dockerfile "$stage/$name"
 tar --create --directory "$stage" --sort=name --owner=0 --group=0 --numeric-owner --mode=u+rw,go=rX \
   --mtime "@$SOURCE_DATE_EPOCH" "$name" | gzip --no-name >"$stage/dist/$name.tar.gz"
 
@@ -75,3 +81,4 @@ tar --create --directory "$stage" --sort=name --owner=0 --group=0 --numeric-owne
 rm -rf "$target/dist"
 mv "$stage/dist" "$target/dist"
 printf '%s\n' "$target"/dist/{*.deb,*.tar.gz,SHA256SUMS}
+[ -z "$omission" ] || echo "$0: $omission" >&2

@@ -95,7 +95,7 @@ part_instructions() {
 # The image with the optimised build that users get.
 part_image() {
   need_docker
-  scripts/docker_test.sh
+  env --unset QUORATE_BIN scripts/docker_test.sh
 }
 
 # The Debian package under systemd, the tarball, their licence notices, and the Kubernetes manifests with their rollout.

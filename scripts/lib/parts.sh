@@ -49,6 +49,13 @@ need_docker() {
   need mmdebstrap
 }
 
+# add_dockerfile DIRECTORY: makes a build context of a directory with `quorate`, LICENSE* and THIRD-PARTY-NOTICES.
+# Its Dockerfile is the last stage of ours, which takes those files from the context instead of the build stage.
+add_dockerfile() {
+  mkdir "$1/empty"
+  tac Dockerfile | sed '/^FROM /q' | tac | sed --regexp-extended 's#--from=build |/build/(target/release/)?##g' >"$1/Dockerfile"
+}
+
 is_among() { [[ " ${*:2} " == *" $1 "* ]]; }
 
 # run_part PART: runs it, and adds its verdict to the file $summary.
