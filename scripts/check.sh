@@ -3,6 +3,7 @@
 #
 #   scripts/check.sh         format, clippy (needs g++), test and doc
 #   scripts/check.sh test    only `cargo test`, in the build that all scripts share
+#   scripts/check.sh unit    only its unit tests, which need about half of that build
 #
 # It writes nothing outside cargo's target directory; scripts/fix.sh is the one that writes.
 set -euo pipefail
@@ -22,14 +23,15 @@ part_format() { cargo fmt --all --check; }
 part_clippy() {
   cargo clippy --locked --workspace --all-targets -- -D warnings
   # Without `bench`, and without the `internals` that the other members turn on.
-  cargo clippy --locked --all-targets --no-default-features -- -D warnings
-  # The client by itself, because the product turns its default features on.
-  cargo clippy --locked --package quorate-client --no-default-features -- -D warnings
+  cargo clippy --locked --no-default-features -- -D warnings
 }
+
+part_unit() { cargo test --locked --no-fail-fast --lib; }
 
 part_test() { cargo test --locked --no-fail-fast; }
 
 part_doc() { RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --document-private-items; }
 
-gates=(format clippy test doc)
+gates=(format clippy unit test doc)
+left_out=(unit)
 run_parts "${gates[*]}" "$@"

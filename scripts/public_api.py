@@ -245,6 +245,7 @@ def has_default(trait_item: Json) -> bool:
 
 
 @functools.cache
+@functools.cache
 def document(package: Path, *features: str) -> dict[str, Json]:
     """Runs rustdoc on the libraries of all default members. One by one, each would compile its own dependencies."""
     metadata = subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"], cwd=package)
@@ -271,12 +272,16 @@ def facts_of(crates: tuple[Json, Json], released: set[str], *, with_hidden: bool
     return default, {fact + ALL_FEATURES for fact in full}
 
 
-def check(package: Path, name: str, snapshot: Path, *, record: bool) -> bool:
+def check(package: Path, name: str, snapshot: Path, *, record: bool, default_features: bool) -> bool:
     """Prints the facts of the snapshot that no longer hold."""
     released = set(snapshot.read_text().splitlines())
     if not released and not record:
         sys.exit(f"{snapshot} is empty")
-    crates = document(package)[name], document(package, "--all-features")[name]
+    features = [] if default_features else ["--all-features"]
+    if default_features:
+        released = {fact for fact in released if not fact.endswith(ALL_FEATURES)}
+
+    crates = document(package)[name], document(package, *features)[name]
     default, full = facts_of(crates, released, with_hidden=True)
     broken = released - default - full
     for fact in sorted(broken):
@@ -295,17 +300,19 @@ def check(package: Path, name: str, snapshot: Path, *, record: bool) -> bool:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--record", action="store_true", help="if the check passes, record today's facts")
+    extent = parser.add_mutually_exclusive_group()
+    extent.add_argument("--record", action="store_true", help="if the check passes, record today's facts")
+    extent.add_argument("--default-features", action="store_true", help="skip the facts that need another feature")
     parser.add_argument("--package", type=Path, default=ROOT, help="the directory of another checkout")
     parser.add_argument("--snapshot", type=Path, default=ROOT / "tests/public_api/released.txt")
     args = parser.parse_args()
 
-    holds = check(args.package, "quorate", args.snapshot, record=args.record)
+    holds = check(args.package, "quorate", args.snapshot, record=args.record, default_features=args.default_features)
     # The client has no snapshot before its first release.
     client = args.snapshot.with_name("released-client.txt")
     if (args.package / "clients/rust").is_dir() and (args.record or client.exists()):
         client.touch()
-        holds &= check(args.package, "quorate-client", client, record=args.record)
+        holds &= check(args.package, "quorate-client", client, record=args.record, default_features=args.default_features)
     return 0 if holds else 1
 
 

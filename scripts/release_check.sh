@@ -116,7 +116,14 @@ part_cluster_soak() {
 }
 
 # quorate-client as packaged, with the oldest dependencies that it allows, and without aws-lc.
-part_crate() { scripts/crate_test.sh; }
+part_crate() {
+  # By itself, because the product turns its default features on.
+  cargo clippy --locked --package quorate-client --no-default-features -- -D warnings
+  scripts/crate_test.sh
+}
+
+# The released Rust API, also that behind features.
+part_public_api() { scripts/public_api.py; }
 
 # Turn what it finds into a test.
 part_fuzz() {
@@ -127,4 +134,4 @@ part_fuzz() {
 # A test catches every known bug.
 part_mutants() { passes 1 scripts/mutants.sh; }
 
-run_parts "upgrade full simulation search torture soak prometheus openapi consul measure instructions image package cluster_soak crate fuzz mutants" "$@"
+run_parts "upgrade full simulation search torture soak prometheus openapi consul measure instructions image package cluster_soak crate public_api fuzz mutants" "$@"

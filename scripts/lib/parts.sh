@@ -5,7 +5,8 @@ target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
 # install_packages PACKAGE…: installs Debian packages.
 install_packages() {
-  local apt=(env DEBIAN_FRONTEND=noninteractive apt-get --quiet=2 --option DPkg::Lock::Timeout=300)
+  # One lane at a time: `update` does not wait for apt's own lock.
+  local apt=(flock /etc/apt env DEBIAN_FRONTEND=noninteractive apt-get --quiet=2 --option DPkg::Lock::Timeout=300)
   [ "$(id -u)" -eq 0 ] || apt=(sudo "${apt[@]}")
   echo "installing $*"
   "${apt[@]}" update
@@ -76,62 +77,77 @@ run_part() {
 # A caller may list parts in these.
 # If one of them fails, the run ends. Any other failure lets the later parts run.
 gates=()
-# They run in a second lane, on the CPU time that the parts after them leave over.
-background=()
-# They wait for that lane.
-after_background=()
+# They run only if they are named.
+left_out=()
 
-# run_parts "ALL PARTS" [PART…]: runs the named parts, or all, and fails unless each has passed.
-# Never call it in a condition or before `||`: bash would then ignore failing commands inside the parts.
-run_parts() {
-  local all part summary passed queued=() lane=
-  read -ra all <<<"$1"
-  shift
-  for part in "$@"; do
-    if ! is_among "$part" "${all[@]}"; then
-      printf 'usage: %s [PART…]\nparts: %s\n' "$0" "${all[*]}" >&2
-      return 2
-    fi
+# run_lane [idle] PART…: runs those that are $wanted, in this order. `idle` takes only the CPU time that others leave.
+run_lane() (
+  # Bash would have a background job ignore Ctrl-C.
+  trap 'exit 130' INT
+  for part; do
+    if [ "$part" = idle ]; then chrt --idle --pid 0 "$BASHPID"; fi
+    if is_among "$part" "${wanted[@]}"; then run_part "$part"; fi
   done
-  [ $# -gt 0 ] || set -- "${all[@]}"
+)
+
+# run_stage "LANE | LANE…": runs the lanes side by side. The output of all but the first follows at the end.
+# shellcheck disable=SC2086 # parts, one a word
+run_stage() {
+  local lanes nth jobs=()
+  IFS='|' read -ra lanes <<<"$1"
+  [ "${LANES:-}" != 1 ] || lanes=("${1//idle/}")
+
+  for ((nth = 1; nth < ${#lanes[@]}; nth++)); do
+    run_lane ${lanes[nth]} >"$summary.$nth" 2>&1 &
+    jobs[nth]=$!
+  done
+  run_lane ${lanes[0]}
+
+  for nth in "${!jobs[@]}"; do
+    # If it has died, the summary lacks its parts.
+    wait "${jobs[nth]}" || true
+    cat "$summary.$nth"
+  done
+}
+
+# run_stages [PART…]: runs the named parts of $stages, or all, and fails unless each has passed.
+# Never call it in a condition or before `||`: bash would then ignore failing commands inside the parts.
+run_stages() {
+  local all part stage summary passed wanted=("$@")
+  read -ra all <<<"$(sed 's/|\|\bidle\b//g' <<<"${stages[*]}")"
+  check_parts "${all[*]}" "$@"
+  if [ $# -eq 0 ]; then
+    for part in "${all[@]}"; do is_among "$part" "${left_out[@]}" || wanted+=("$part"); done
+  fi
+
   mkdir -p "$target"
   summary=$(mktemp --tmpdir="$target")
   trap 'exit 130' INT
-  for part in "$@"; do
-    if is_among "$part" "${background[@]}"; then
-      queued+=("$part")
-      continue
-    fi
-    if is_among "$part" "${after_background[@]}"; then finish_lane; else start_lane; fi
-    run_part "$part"
-    if is_among "$part" "${gates[@]}" && grep -q "^$part .*FAILED" "$summary"; then break; fi
+  for stage in "${stages[@]}"; do
+    run_stage "$stage"
+    for part in "${gates[@]}"; do
+      if grep -q "^$part .*FAILED" "$summary"; then break 2; fi
+    done
   done
-  finish_lane
+
   passed=$(grep -c ' ok$' "$summary" || true)
-  printf '\n%s\n%s: %d of %d parts passed in %d s\n' "$(<"$summary")" "$0" "$passed" $# "$SECONDS"
-  rm -f "$summary" "$summary.log"
-  [ "$passed" -eq $# ]
+  printf '\n%s\n%s: %d of %d parts passed in %d s\n' "$(<"$summary")" "$0" "$passed" ${#wanted[@]} "$SECONDS"
+  rm -f "$summary" "$summary".*
+  [ "$passed" -eq ${#wanted[@]} ]
 }
 
-start_lane() {
-  if [ -n "$lane" ] || [ ${#queued[@]} -eq 0 ]; then return; fi
-  (
-    # Bash would have a background job ignore Ctrl-C.
-    trap 'exit 130' INT
-    chrt --idle --pid 0 "$BASHPID"
-    for part in "${queued[@]}"; do run_part "$part"; done
-  ) >"$summary.log" 2>&1 &
-  lane=$! queued=()
-}
-
-# Parts that had nothing to run next to take the first lane.
-finish_lane() {
+# check_parts "ALL PARTS" PART…: exits with 2 if one is unknown.
+check_parts() {
   local part
-  if [ -n "$lane" ]; then
-    # If it has died, the summary lacks its parts.
-    wait "$lane" || true
-    cat "$summary.log"
-  fi
-  for part in "${queued[@]}"; do run_part "$part"; done
-  lane='' queued=()
+  for part in "${@:2}"; do
+    is_among "$part" "$1" || { printf 'usage: %s [PART…]\nparts: %s\n' "$0" "$1" >&2 && exit 2; }
+  done
+}
+
+# run_parts "ALL PARTS" [PART…]: the same, one part at a time and in the order in which they are named.
+run_parts() {
+  check_parts "$@"
+  read -ra stages <<<"$1"
+  [ $# -eq 1 ] || stages=("${@:2}")
+  run_stages "${@:2}"
 }

@@ -15,3 +15,11 @@ mod linearizability;
 mod released;
 mod security;
 mod support;
+
+/// Tests start in the order of their names. This one is here to start first, because it takes longest, and
+/// grows with each release.
+/// Shows G18.
+#[test]
+fn all_released_data_directories_open_whole() {
+    released::assert_data_directories_open_whole();
+}

@@ -20,6 +20,7 @@ use serde::de::DeserializeOwned;
 
 use difference::Differences;
 pub(crate) use legacy_keys::backup_with_legacy_keys;
+pub(crate) use stored::assert_data_directories_open_whole;
 
 /// An entry of `excused.json`.
 #[derive(Deserialize)]

@@ -198,9 +198,7 @@ fn assert_opens_whole(archive: &Path, mut expected: Expected) {
     expected.destroy_sessions(&nodes);
 }
 
-/// Shows G18.
-#[test]
-fn data_directories_open_whole() {
+pub(crate) fn assert_data_directories_open_whole() {
     for (archive, expected) in recorded::<Expected>(".tar.gz") {
         assert_opens_whole(&archive, expected);
     }
