@@ -307,12 +307,13 @@ def main() -> int:
     parser.add_argument("--snapshot", type=Path, default=ROOT / "tests/public_api/released.txt")
     args = parser.parse_args()
 
-    holds = check(args.package, "quorate", args.snapshot, record=args.record, default_features=args.default_features)
+    check_crate = functools.partial(check, args.package, record=args.record, default_features=args.default_features)
+    holds = check_crate("quorate", args.snapshot)
     # The client has no snapshot before its first release.
     client = args.snapshot.with_name("released-client.txt")
     if (args.package / "clients/rust").is_dir() and (args.record or client.exists()):
         client.touch()
-        holds &= check(args.package, "quorate-client", client, record=args.record, default_features=args.default_features)
+        holds &= check_crate("quorate-client", client)
     return 0 if holds else 1
 
 

@@ -95,7 +95,7 @@ run_lane() (
 run_stage() {
   local lanes nth jobs=()
   IFS='|' read -ra lanes <<<"$1"
-  [ "${LANES:-}" != 1 ] || lanes=("${1//idle/}")
+  [ "${LANES:-}" != 1 ] || lanes=("${1//idle /}")
 
   for ((nth = 1; nth < ${#lanes[@]}; nth++)); do
     run_lane ${lanes[nth]} >"$summary.$nth" 2>&1 &
@@ -113,8 +113,8 @@ run_stage() {
 # run_stages [PART…]: runs the named parts of $stages, or all, and fails unless each has passed.
 # Never call it in a condition or before `||`: bash would then ignore failing commands inside the parts.
 run_stages() {
-  local all part stage summary passed wanted=("$@")
-  read -ra all <<<"$(sed 's/|\|\bidle\b//g' <<<"${stages[*]}")"
+  local all part stage summary passed wanted=("$@") words=${stages[*]//idle /}
+  read -ra all <<<"${words//|/}"
   check_parts "${all[*]}" "$@"
   if [ $# -eq 0 ]; then
     for part in "${all[@]}"; do is_among "$part" "${left_out[@]}" || wanted+=("$part"); done
