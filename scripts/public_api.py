@@ -245,7 +245,6 @@ def has_default(trait_item: Json) -> bool:
 
 
 @functools.cache
-@functools.cache
 def document(package: Path, *features: str) -> dict[str, Json]:
     """Runs rustdoc on the libraries of all default members. One by one, each would compile its own dependencies."""
     metadata = subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"], cwd=package)

@@ -80,13 +80,21 @@ gates=()
 # They run only if they are named.
 left_out=()
 
+has_failed_gate() {
+  local gate
+  for gate in "${gates[@]}"; do
+    if grep -q "^$gate .*FAILED" "$summary"; then return 0; fi
+  done
+  return 1
+}
+
 # run_lane [idle] PART…: runs those that are $wanted, in this order. `idle` takes only the CPU time that others leave.
 run_lane() (
   # Bash would have a background job ignore Ctrl-C.
   trap 'exit 130' INT
   for part; do
     if [ "$part" = idle ]; then chrt --idle --pid 0 "$BASHPID"; fi
-    if is_among "$part" "${wanted[@]}"; then run_part "$part"; fi
+    if is_among "$part" "${wanted[@]}" && ! has_failed_gate; then run_part "$part"; fi
   done
 )
 
@@ -110,44 +118,32 @@ run_stage() {
   done
 }
 
-# run_stages [PART…]: runs the named parts of $stages, or all, and fails unless each has passed.
+# run_parts "STAGES" [PART…]: runs the stages, one a line, or only the named parts, one after the other.
+# Fails unless each part has passed.
 # Never call it in a condition or before `||`: bash would then ignore failing commands inside the parts.
-run_stages() {
-  local all part stage summary passed wanted=("$@") words=${stages[*]//idle /}
-  read -ra all <<<"${words//|/}"
-  check_parts "${all[*]}" "$@"
-  if [ $# -eq 0 ]; then
+run_parts() {
+  local all part stage stages summary passed wanted=("${@:2}") words=${1//idle /}
+  read -ra all <<<"${words//[|$'\n']/ }"
+  for part in "${wanted[@]}"; do
+    if ! is_among "$part" "${all[@]}"; then
+      printf 'usage: %s [PART…]\nparts: %s\n' "$0" "${all[*]}" >&2
+      return 2
+    fi
+  done
+
+  stages=("${wanted[@]}")
+  if [ $# -eq 1 ]; then
+    mapfile -t stages <<<"$1"
     for part in "${all[@]}"; do is_among "$part" "${left_out[@]}" || wanted+=("$part"); done
   fi
 
   mkdir -p "$target"
   summary=$(mktemp --tmpdir="$target")
   trap 'exit 130' INT
-  for stage in "${stages[@]}"; do
-    run_stage "$stage"
-    for part in "${gates[@]}"; do
-      if grep -q "^$part .*FAILED" "$summary"; then break 2; fi
-    done
-  done
+  for stage in "${stages[@]}"; do run_stage "$stage"; done
 
   passed=$(grep -c ' ok$' "$summary" || true)
   printf '\n%s\n%s: %d of %d parts passed in %d s\n' "$(<"$summary")" "$0" "$passed" ${#wanted[@]} "$SECONDS"
   rm -f "$summary" "$summary".*
   [ "$passed" -eq ${#wanted[@]} ]
-}
-
-# check_parts "ALL PARTS" PART…: exits with 2 if one is unknown.
-check_parts() {
-  local part
-  for part in "${@:2}"; do
-    is_among "$part" "$1" || { printf 'usage: %s [PART…]\nparts: %s\n' "$0" "$1" >&2 && exit 2; }
-  done
-}
-
-# run_parts "ALL PARTS" [PART…]: the same, one part at a time and in the order in which they are named.
-run_parts() {
-  check_parts "$@"
-  read -ra stages <<<"$1"
-  [ $# -eq 1 ] || stages=("${@:2}")
-  run_stages "${@:2}"
 }
