@@ -158,5 +158,6 @@ fn exists(root: &Path, test: &str) -> bool {
         let path = folder.join(modules[..depth].join("/"));
         [path.with_extension("rs"), path.join("mod.rs")].into_iter().find(|path| path.is_file())
     });
+    let file = if modules.is_empty() { Some(folder.join("main.rs")) } else { file };
     file.is_some_and(|file| fs::read_to_string(file).unwrap().contains(&format!("fn {name}(")))
 }
