@@ -3,7 +3,8 @@
 # replicate; raft mode with etcd, both with fsync.
 #
 #   scripts/compare_peers.sh                         all rows of both modes, three times: about twenty minutes
-#   scripts/compare_peers.sh page --markdown docs/bench.md   every figure of that page: about 25 minutes
+#   scripts/compare_peers.sh page --markdown docs/bench.md   every figure of that page: about half an hour
+#   scripts/compare_peers.sh page --pgo BINARY       the same, with the binary of scripts/pgo.sh too: about an hour
 #   scripts/compare_peers.sh page --rows elections --against BINARY   one section, and another build's figures
 #   scripts/compare_peers.sh compare                 quorum mode alone
 #   scripts/compare_peers.sh raft                    raft mode alone
