@@ -7,11 +7,12 @@ import random
 import time
 from contextlib import ExitStack, closing, suppress
 
+import httpx
 import psycopg2
 import pytest
 from celery import Celery
 from celery.contrib.testing.worker import start_worker
-from cluster import PATIENCE, Cluster, free_port, http, until
+from cluster import PATIENCE, PROGRAM, Cluster, free_port, http, until
 from servers import get, output, run, running
 
 # PostgreSQL does not run as root, and leaves its process group. The namespaces also take its shared memory with them.
@@ -149,6 +150,69 @@ def test_traefik_picks_up_a_changed_route(follower, tmp_path):
         put("rule", "Path(`/new`)")
         until(lambda: get(f"http://{address}/new"))
         assert http.get(f"http://{address}/old").status_code == 404
+
+
+TRAEFIK_FILE = """
+http:
+  routers:
+    shop:
+      rule: PathPrefix(`/shop`)
+      service: shop
+      middlewares: [strip, compress]
+      tls: {}
+    open:
+      rule: PathPrefix(`/open`)
+      service: shop
+      middlewares: []
+  middlewares:
+    strip: {stripPrefix: {prefixes: [/shop]}}
+    compress: {compress: {}}
+  services:
+    shop:
+      loadBalancer:
+        servers: [{url: "FIRST"}, {url: "SECOND"}]
+"""
+
+
+def test_traefik_has_the_routes_of_its_file_after_an_import(cluster, follower, tmp_path):
+    def load(text):
+        (tmp_path / "dynamic.yaml").write_text(text)
+        options = ["--tree", "--flatten", "--prune", "--prefix", "imported/", "--url", follower.url]
+        output(tmp_path, PROGRAM, "import", "dynamic.yaml", *options)
+
+    def configuration(provider):
+        response = get(f"http://{api[provider]}/api/rawdata")
+        return response and json.loads(response.text.replace(f"@{provider}", ""))
+
+    def have_routers(*names):
+        of_file, of_keys = map(configuration, providers)
+        return of_file and of_file == of_keys and {name for name in of_keys["routers"] if "@" not in name} == set(names)
+
+    providers = {
+        "file": ["--providers.file.filename=dynamic.yaml"],
+        "consul": [f"--providers.consul.endpoints={follower.address}", "--providers.consul.rootkey=imported"],
+    }
+    web = {provider: f"127.0.0.1:{free_port()}" for provider in providers}
+    api = {provider: f"127.0.0.1:{free_port()}" for provider in providers}
+    first, second = cluster.nodes[:2]
+    text = TRAEFIK_FILE.replace("FIRST", first.url).replace("SECOND", second.url)
+    load(text)
+
+    with ExitStack() as stack:
+        for provider, options in providers.items():
+            options += [f"--entrypoints.web.address={web[provider]}", f"--entrypoints.traefik.address={api[provider]}"]
+            options += ["--api.insecure", "--global.checknewversion=false", "--global.sendanonymoususage=false"]
+            stack.enter_context(running(tmp_path, provider, "traefik", *options))
+        until(lambda: have_routers("shop", "open"))
+
+        # The certificate is one that Traefik has made up.
+        client = stack.enter_context(httpx.Client(trust_env=False, timeout=PATIENCE, verify=False))
+        served = {client.get(f"https://{web['consul']}/shop/health").json()["node_id"] for _ in range(4)}
+        assert served == {first.name, second.name}
+        assert client.get(f"http://{web['consul']}/shop/health").status_code == 404
+
+        load(text.replace("open:", "renamed:").replace(f', {{url: "{second.url}"}}', ""))
+        until(lambda: have_routers("shop", "renamed"))
 
 
 APPLY = ["tofu", "apply", "-auto-approve", "-no-color"]

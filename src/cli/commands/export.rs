@@ -23,7 +23,7 @@ pub(crate) struct ExportArgs {
     prefix: Option<String>,
     /// Print nested JSON without the prefix, for import --tree
     ///
-    /// Bytes, or a key such as a next to a/b, end it with exit code 1 and no output. Standard error lists the
+    /// Bytes that are not UTF-8, or a key such as a next to a/b, end it with exit code 1 and no output. Standard error lists the
     /// keys that an import would not bring back as they were. The tree is held in memory.
     #[arg(long)]
     tree: bool,

@@ -237,13 +237,21 @@ pub(super) fn is_write(request: &[u8]) -> bool {
     String::from_utf8_lossy(request).contains("idempotency-key")
 }
 
-/// Imports every key twice through a proxy before `node`, and calls `fault` while batches are in flight. Returns what must be stored.
-fn import_through_fault(cluster: &mut Cluster, node: usize, fault: impl FnOnce(&mut Cluster)) -> Contents {
+/// Runs a command through a proxy before `node`, and calls `fault` instead of passing on the response to its
+/// `nth` write.
+pub(super) fn done_through_fault(
+    cluster: &mut Cluster,
+    node: usize,
+    args: &[&str],
+    file: &str,
+    nth: usize,
+    fault: impl FnOnce(&mut Cluster),
+) -> String {
     let (proxies, responses) = (Proxies::new(), AtomicUsize::new(0));
     let ((reached, is_reached), (resume, is_resumed)) = (channel(), channel::<()>());
     let is_resumed = Mutex::new(is_resumed);
     let hold = move |request: &[u8], response| {
-        if is_write(request) && responses.fetch_add(1, Ordering::Relaxed) == 7 {
+        if is_write(request) && responses.fetch_add(1, Ordering::Relaxed) == nth {
             reached.send(()).unwrap();
             let _ = is_resumed.lock().recv();
             // The write is stored, and its client does not hear of it.
@@ -252,14 +260,23 @@ fn import_through_fault(cluster: &mut Cluster, node: usize, fault: impl FnOnce(&
         response
     };
     let url = format!("http://{}", proxies.rewriting(cluster.nodes[node].addr(), Arc::new(hold)));
+
+    let (code, stdout, stderr) = thread::scope(|scope| {
+        let command = scope.spawn(|| ask(&url, &[args, &["--timeout", "20s"]].concat(), file.as_bytes()));
+        is_reached.recv_timeout(crate::support::command::DEADLINE).unwrap();
+        fault(cluster);
+        drop(resume);
+        command.join().unwrap()
+    });
+    assert_eq!(code, 0, "{stderr}");
+    String::from_utf8(stdout).unwrap()
+}
+
+/// Imports every key twice, and calls `fault` while batches are in flight. Returns what must be stored.
+fn import_through_fault(cluster: &mut Cluster, node: usize, fault: impl FnOnce(&mut Cluster)) -> Contents {
     let (expected, old) = (numbered("k", 200), "null".to_owned());
     let file = lines(expected.keys().map(|key| (key, &old))) + &lines(&expected);
-    let import = thread::spawn(move || ask(&url, &["import", "-", "--timeout", "20s"], file.as_bytes()));
-    is_reached.recv_timeout(crate::support::command::DEADLINE).unwrap();
-    fault(cluster);
-    drop(resume);
-    let (code, _, stderr) = import.join().unwrap();
-    assert_eq!(code, 0, "{stderr}");
+    done_through_fault(cluster, node, &["import", "-"], &file, 7, fault);
     expected
 }
 

@@ -17,6 +17,7 @@ pub(crate) mod import;
 pub(crate) mod lock;
 pub(crate) mod notify;
 pub(crate) mod operator;
+mod prune;
 mod rollback;
 mod tree;
 pub(crate) mod watchers;

@@ -1,6 +1,7 @@
 //! Nested files into keys and back, and the list of a dry run.
 
 use std::collections::BTreeMap;
+use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
@@ -8,7 +9,7 @@ use super::bulk::{ask, contents, done, fails, in_both_modes, lines, numbered};
 use crate::json_text;
 use crate::support::consul;
 use crate::support::files::Folder;
-use crate::support::processes::{Cluster, Process};
+use crate::support::processes::{Cluster, PROGRAM, Process};
 use crate::support::size;
 
 const IMPORT: [&str; 3] = ["import", "-", "--tree"];
@@ -25,13 +26,13 @@ const JSON: &str = r#"{
 
 /// The standard error of a command that succeeds.
 #[track_caller]
-fn remarks(node: &Process, args: &[&str], input: impl AsRef<[u8]>) -> String {
+pub(super) fn remarks(node: &Process, args: &[&str], input: impl AsRef<[u8]>) -> String {
     let (code, _, stderr) = ask(&node.url(), args, input.as_ref());
     assert_eq!(code, 0, "{stderr}");
     stderr
 }
 
-fn below(node: &Process, prefix: &str) -> BTreeMap<String, String> {
+pub(super) fn below(node: &Process, prefix: &str) -> BTreeMap<String, String> {
     let all = contents(node).into_iter();
     all.filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value))).collect()
 }
@@ -68,6 +69,8 @@ fn values_stay_as_they_were_typed() {
         ("1.10: 1\n007: 2\n'<<': 3\nx/y: 4", "007=2 1.10=1 <<=3 x/y=4"),
         ("a: |\r\n  x\r\n  y", r#"a="x\ny""#),
         ("a: &a {x: 1, y: {z: 2}}\nb:\n  y: 3\n  <<: [*a, {x: 4, w: 5}]", "a/x=1 a/y/z=2 b/w=5 b/x=1 b/y=3"),
+        ("a: &a {x: 1}\nb:\n  !!merge <<: *a", "a/x=1 b/x=1"),
+        ("---\n# header\n---\na: 1\n---\n", "a=1"),
         (
             "a = [1.10, +1_000, 0xff, 2001-02-03 04:05:06.10Z]",
             r#"a=[1.10,1000,255,"2001-02-03 04:05:06.10Z"]"#,
@@ -79,10 +82,42 @@ fn values_stay_as_they_were_typed() {
         let prefix = format!("{index}/");
         let stderr = remarks(node, &["import", "-", "--tree", "--prefix", &prefix], file);
         assert_eq!(stderr.contains("stay as typed"), file.contains("0755"), "{stderr}");
+        assert_eq!(stderr.contains("has a slash"), file.contains("x/y"), "{stderr}");
 
         let stored = Vec::from_iter(below(node, &prefix).iter().map(|(key, value)| format!("{key}={value}")));
         assert_eq!(stored.join(" "), expected);
     }
+}
+
+#[test]
+fn a_flattened_tree_has_only_scalars() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let node = &cluster.nodes[0];
+    let flatten = ["import", "-", "--tree", "--flatten", "--prune", "--prefix", "t/"];
+    let stored =
+        || Vec::from_iter(below(node, "t/").iter().map(|(key, value)| format!("{key}={value}"))).join(" ");
+
+    done(node, &flatten, "a: [{url: x}, [1.10, ~]]\nb: {}\nc:\nd: []\ne: '[1]'");
+    assert_eq!(stored(), r#"a/0/url="x" a/1/0=1.10 a/1/1="" b="" c="" d="" e="[1]""#);
+    done(node, &flatten, r#"{"a": [ {"url": "x"} ], "b": { }, "d": [ ]}"#);
+    assert_eq!(stored(), r#"a/0/url="x" b="" d="""#);
+
+    fails(node, &flatten, "a: [1]\na/0: 2", (2, "defined twice"));
+    let deep = format!(r#"{{"a":{}{}}}"#, "[".repeat(20_000), "]".repeat(20_000));
+    fails(node, &flatten, &deep, (2, "deeper than 64"));
+    fails(node, &["import", "-", "--flatten"], "a=1", (2, "--tree"));
+}
+
+#[test]
+fn no_message_shows_a_value_unless_at_a_terminal() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let node = &cluster.nodes[0];
+    for start in ["a: ", "a: !", "a: !!", "a: !x!", "a: *", "a: |", "a: '", "a = ", "a = '", "{\"a\": "] {
+        let (_, _, stderr) =
+            ask(&node.url(), &["import", "-", "--tree", "--dry-run"], format!("{start}plum").as_bytes());
+        assert!(!stderr.is_empty() && !stderr.contains("plum"), "{stderr}");
+    }
+    assert_eq!(remarks(node, &["import", "-", "--dry-run"], "PASSWORD=plum"), "+ PASSWORD\n");
 }
 
 #[test]
@@ -96,8 +131,8 @@ fn a_faulty_tree_is_rejected_with_its_place_before_any_write() {
         ("a = 1\na = 2", "line 2: it is not valid TOML: duplicate"),
         ("a: 1\n---\nb: 2", "line 2: a second document"),
         ("{\"a\":1}\n{\"b\":1}", "at line 2"),
-        ("a: 1\nb: !Ref c", "line 2: the tag !Ref"),
-        ("a: !If [b]", "line 1: the tag !If"),
+        ("a: 1\nb: !Ref c", "line 2: a tag is not"),
+        ("a: !If [b]", "line 1: a tag is not"),
         ("a: 1\nb: [-.inf]", "line 2: JSON cannot hold"),
         ("a: 1234e567", "line 1: JSON cannot hold"),
         ("a = 1\nb = nan", "line 2: JSON cannot hold"),
@@ -110,6 +145,7 @@ fn a_faulty_tree_is_rejected_with_its_place_before_any_write() {
         ("- a", "top level"),
         ("[1]", "top level"),
         ("# nothing", "it is empty"),
+        ("---\n---\n", "it is empty"),
         (r#"{"error":"no","code":3,"message":"no"}"#, "a dump or a response"),
         (&format!("a: 1\nb: {}", "1".repeat(1001)), "--skip-invalid"),
     ] {
@@ -172,12 +208,20 @@ fn a_dry_run_lists_the_first_new_and_changed_keys() {
     done(node, &IMPORT, "same: 1\nold: 1");
 
     let file = json!({"same": 1, "old": "\u{9b}", "\n": "é".repeat(99)}).to_string();
-    let expected = format!("+ \"\\n\"  \"{}…\n~ old   \"\\u009b\"\n", "é".repeat(59));
-    assert_eq!(remarks(node, &dry_run, &file), expected);
+    assert_eq!(remarks(node, &dry_run, &file), "+ \"\\n\"\n~ old\n");
     assert_eq!(remarks(node, &["import", "-", "--dry-run", "--json"], &file), "");
 
+    let directory = Folder::new();
+    let mut terminal = Command::new("script");
+    terminal.args(["-qec", r#""$PROGRAM" import "$FILE" --dry-run"#, "/dev/null"]).stdin(Stdio::null());
+    terminal.envs([("SHELL", "/bin/sh"), ("PROGRAM", PROGRAM), ("QUORATE_URL", &node.url())]);
+    let screen = terminal.env("FILE", directory.put("file.json", file.as_bytes())).output().unwrap().stdout;
+    let screen = String::from_utf8(screen).unwrap();
+    let expected = format!("+ \"\\n\"  \"{}…\r\n~ old   1 -> \"\\u009b\"\r\n", "é".repeat(59));
+    assert!(screen.contains(&expected), "{screen}");
+
     let list = remarks(node, &dry_run, lines(&numbered("k", 600)));
-    assert!(list.starts_with("+ k0000  0\n") && list.ends_with("+ k0049  49\nand 550 more\n"), "{list}");
+    assert!(list.starts_with("+ k0000\n") && list.ends_with("+ k0049\nand 550 more\n"), "{list}");
     assert_eq!(contents(node).len(), 2);
 }
 
@@ -186,7 +230,7 @@ fn an_export_names_the_keys_that_a_tree_cannot_hold_or_bring_back() {
     let cluster = Cluster::start(1, 1, &[]);
     let node = &cluster.nodes[0];
     done(node, &IMPORT, &format!("both/a: {{}}\nboth/a-: 1\nboth/a/b: 1\ndeep{}: 1", "/a".repeat(65)));
-    done(node, &["put", "bytes/a", "-", "--binary"], "x");
+    remarks(node, &["put", "bytes/a", "-", "--binary"], b"\xff");
     for (prefix, cause) in [
         ("both/", r#""both/a/b": a tree cannot hold it next to "both/a""#),
         ("bytes/", r#""bytes/a": a tree cannot hold bytes"#),
@@ -196,18 +240,25 @@ fn an_export_names_the_keys_that_a_tree_cannot_hold_or_bring_back() {
         assert!(code == 1 && stdout.is_empty() && stderr.contains(cause), "{stderr}");
     }
 
+    done(node, &["put", "x/text/a", "-", "--binary"], "\"é");
+    assert_eq!(done(node, &["export", "--tree", "--prefix", "x/text/"], ""), "{\n  \"a\": \"\\\"é\"\n}\n");
+
     node.write("?ttl=1h", "x/ttl", 1);
     done(node, &["import", "-"], "{\"x/map\":{\"a\":1},\"x/list\":[\n1]}");
     let stderr = remarks(node, &["export", "--tree", "--prefix", "x"], "");
-    for note in
-        ["ttl\": a tree has no TTL", "map\": the value is a map", "list\": the JSON has", "not end in /"]
-    {
+    for note in [
+        "a\": a tree has no bytes",
+        "ttl\": a tree has no TTL",
+        "map\": the value is a map",
+        "list\": the JSON has",
+        "not end in /",
+    ] {
         assert!(stderr.contains(note), "{stderr}");
     }
 }
 
 /// Adds random leaves, whose names may be empty and whose JSON has any spelling on one line.
-fn grow(leaves: &mut BTreeMap<String, String>, prefix: &str, depth: u32, rng: &mut fastrand::Rng) {
+pub(super) fn grow(leaves: &mut BTreeMap<String, String>, prefix: &str, depth: u32, rng: &mut fastrand::Rng) {
     for index in rng.usize(..2)..rng.usize(2..6) {
         let name = String::from_iter(json_text::key(rng).chars().filter(|c| *c != '/').take(8));
         let key = if index == 0 { prefix.to_owned() } else { format!("{prefix}{name}{index}") };

@@ -2,10 +2,9 @@
 
 use quorate_client::api::{Health, Store};
 
-use super::spool::BatchLimits;
+use super::spool::{BatchLimits, Put};
 use crate::cli::CliError;
 use crate::cli::bulk::{Session, Token};
-use crate::cli::formats::Record;
 use crate::cli::remote::NodeRequest;
 use crate::config::{SETTINGS, format_size, parse_size};
 use crate::http::{Bounds, check_key, parse_value};
@@ -29,12 +28,14 @@ const SHOWN_CHARS_MAX: usize = 80;
 #[derive(Clone)]
 pub(super) struct Limits {
     pub batch: BatchLimits,
+    /// The room in the largest transaction that a node takes.
+    pub transaction_bytes: usize,
     /// `None` if the node does not say.
     pub store: Option<Store>,
     key_bytes: usize,
     body_bytes: usize,
     json: Bounds,
-    token: Token,
+    pub token: Token,
 }
 
 impl Limits {
@@ -57,6 +58,7 @@ impl Limits {
         let bytes = body_bytes.min(BATCH_MAX.bytes).saturating_sub(TRANSACTION.len());
         Ok(Limits {
             batch: BatchLimits { keys: keys.clamp(1, BATCH_MAX.keys), bytes },
+            transaction_bytes: body_bytes.saturating_sub(TRANSACTION.len()),
             store,
             key_bytes: limit("MAX_KEY_BYTES")?,
             body_bytes,
@@ -69,9 +71,9 @@ impl Limits {
     }
 
     /// Returns the bytes that the record takes in a batch. One that no transaction can carry takes all of them.
-    pub(super) fn check(&self, record: &Record) -> Result<usize, String> {
-        self.batch_bytes(&record.key, record.value.get()).map_err(|problem| {
-            format!("key {:?}: {problem}", String::from_iter(record.key.chars().take(SHOWN_CHARS_MAX)))
+    pub(super) fn check(&self, put: &Put) -> Result<usize, String> {
+        self.batch_bytes(&put.key, put.json().unwrap_or("null")).map_err(|problem| {
+            format!("key {:?}: {problem}", String::from_iter(put.key.chars().take(SHOWN_CHARS_MAX)))
         })
     }
 
@@ -100,7 +102,7 @@ impl Limits {
             // Without the position in this text, which is none in the file.
             let without_place = |problem: String| problem.split(", at ").take(1).collect::<String>();
             parse_value(value.as_bytes(), self.json).map_err(without_place)?;
-            return Ok(self.batch.bytes);
+            return Ok(self.transaction_bytes);
         }
         Ok(OPERATION.len() + COMPARISON.len() + 2 * json_len(key) + value.len())
     }

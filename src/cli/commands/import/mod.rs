@@ -2,34 +2,39 @@
 //!
 //! The input is read once. Each record is checked against the cluster's [`limits`], and put into a batch in a temporary file
 //! ([`spool`]). Only when all of it has passed is each batch compared with the cluster ([`plan`]) and sent ([`send`]). So a pipe works like
-//! a file, what is written is what was checked, and the memory holds a few batches.
+//! a file, what is written is what was checked, and the memory holds a few batches. The changes of a tree are sent
+//! [`atomic`]ally if they fit into one transaction.
 
+mod atomic;
+mod check;
 mod lifetimes;
 mod limits;
 mod plan;
 mod preview;
+mod prune;
 mod send;
 mod spool;
 mod tally;
 
 use std::cell::RefCell;
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{self, IsTerminal, Read};
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
 use tokio::sync::oneshot;
 
+use self::check::{Check, Checked};
 use self::lifetimes::Lifetimes;
 use self::limits::Limits;
 use self::plan::Planner;
 use self::preview::Preview;
 use self::send::Sender;
-use self::spool::{Spool, SpoolWriter};
 use self::tally::Tally;
 use super::kv::AckOptions;
-use crate::cli::bulk::{Session, keys, progress, warn_of_open_prefix};
-use crate::cli::formats::{self, Format};
+use crate::cli::bulk::{Session, keys, warn_of_open_prefix};
+use crate::cli::formats::Format;
 use crate::cli::output::{print, printable, remark};
 use crate::cli::process::signals::{StopSignals, die_of, ignored};
 use crate::cli::remote::Target;
@@ -52,6 +57,12 @@ pub(crate) struct ImportArgs {
     /// Read nested JSON, YAML or TOML, and make a key of each leaf, such as db/host
     #[arg(long)]
     tree: bool,
+    /// Leave only scalars, as Traefik needs them: a list becomes keys such as servers/0/url
+    #[arg(long, requires = "tree")]
+    flatten: bool,
+    /// Delete the keys below --prefix, which must end in /, that the tree lacks
+    #[arg(long, requires_all = ["tree", "prefix"])]
+    prune: bool,
     /// Add this prefix to every key
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     prefix: Option<String>,
@@ -61,7 +72,7 @@ pub(crate) struct ImportArgs {
     /// Leave out the keys that the cluster's limits or the token do not allow, instead of writing nothing
     #[arg(long)]
     skip_invalid: bool,
-    /// Check the file and list the first new (+) and changed (~) keys, but write nothing
+    /// Check the file and list the first new (+), changed (~) and deleted (-) keys, but write nothing
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -71,6 +82,10 @@ pub(crate) struct ImportArgs {
 }
 
 pub(crate) async fn import(args: ImportArgs) -> Result<(), CliError> {
+    if args.prune && !args.prefix.as_ref().is_some_and(|prefix| prefix.ends_with('/')) {
+        return Err(CliError::Usage("--prune needs a --prefix that ends in /".into()));
+    }
+
     let (name, input) = open(&args.file)?;
     let (tally, ignored) = (RefCell::new(Tally::default()), ignored());
     let mut signals = StopSignals::catch()?;
@@ -106,15 +121,17 @@ async fn run(
     let limits = Limits::of(session).await?;
     let rejected =
         |problem: String| CliError::Usage(printable(&format!("{name}: {problem}; nothing was written")));
+    let prefix = args.prefix.as_deref().unwrap_or_default();
     let check = Check {
         name: name.clone(),
         format: args.format,
         is_tree: args.tree,
-        prefix: args.prefix.clone().unwrap_or_default(),
+        flattens: args.flatten,
+        prefix: prefix.to_owned(),
         limits: limits.clone(),
     };
     if args.tree {
-        warn_of_open_prefix(&check.prefix);
+        warn_of_open_prefix(prefix);
     }
     // On a thread that nothing joins, so that a signal ends an import whose input is silent.
     let (result, checked) = oneshot::channel();
@@ -122,7 +139,7 @@ async fn run(
         .stack_size(CHECK_STACK_BYTES)
         .spawn(move || _ = result.send(check.run(input)))
         .map_err(|error| CliError::Failed(format!("cannot start a thread: {error}")))?;
-    let (format, spool, invalid, left_out) =
+    let Checked { format, mut spool, tree_keys, invalid, left_out } =
         checked.await.map_err(|_| CliError::Failed("the check has panicked".into()))?.map_err(rejected)?;
     if invalid > 0 && !args.skip_invalid {
         return Err(rejected(format!(
@@ -130,31 +147,52 @@ async fn run(
             keys(invalid)
         )));
     }
-    tally.borrow_mut().total = spool.keys;
+
+    if args.prune {
+        if tree_keys.is_empty() {
+            return Err(rejected("it has no keys. To empty a directory, use quorate delete --prefix".into()));
+        }
+        prune::add_deletes(session, &limits, prefix, &tree_keys, &mut spool).await?;
+    }
+    let spool = spool.finish().map_err(rejected)?;
+
+    tally.borrow_mut().total = if args.tree { tree_keys.len() as u64 - invalid } else { spool.keys };
     tally.borrow_mut().skipped = invalid;
     tally.borrow_mut().left_out = left_out;
     let mut lifetimes = Lifetimes::new(session);
-    if !args.keep_existing {
+    if !args.keep_existing || args.prune {
         lifetimes.prepare(&spool).await?;
     }
     let planner =
         Planner { session, acks: &args.acks, lifetimes, format, keeps_existing: args.keep_existing };
     planner.check_room(&spool, limits.store).await?;
+
+    let transaction = if args.tree { atomic::plan(&planner, &limits, &spool).await? } else { None };
     if args.dry_run {
         let mut preview = Preview::default();
         let counted = planner.survey(&spool, |put, step| {
             tally.borrow_mut().count(&put.key, &step);
-            preview.add(put, &step);
-            Ok(())
+            preview.add(&put, &step);
+            ControlFlow::Continue(())
         });
-        counted.await?;
+        let _ = counted.await?;
         if !args.target.json {
             preview.print();
         }
-    } else {
-        Sender { planner: &planner, limits: &limits, tally }.write(&spool).await?;
+        if args.tree && transaction.is_none() {
+            remark("the changes do not fit into one transaction, so the import will take several steps");
+        }
+        return Ok(format);
     }
-    Ok(format)
+
+    let sender = Sender { planner: &planner, limits: &limits, tally };
+    let sent = match transaction {
+        Some(planned) => atomic::write(&sender, planned).await,
+        // If existing keys are kept, the first write of a key stays, which must be its last value. A tree has
+        // each key once.
+        None => sender.write(&spool, args.keep_existing && !args.tree).await,
+    };
+    tally.borrow().conclude(sent).map(|()| format)
 }
 
 fn open(path: &Path) -> Result<(String, Box<dyn Read + Send>), CliError> {
@@ -168,38 +206,4 @@ fn open(path: &Path) -> Result<(String, Box<dyn Read + Send>), CliError> {
     let file = crate::cli::source::open(path)
         .map_err(|error| CliError::Usage(format!("cannot read {name}: {error}")))?;
     Ok((name, Box::new(file)))
-}
-
-struct Check {
-    name: String,
-    format: Option<Format>,
-    is_tree: bool,
-    prefix: String,
-    limits: Limits,
-}
-
-impl Check {
-    /// Reads all of the input into a spool. Lists the invalid keys, and returns their number and that of the keys left out.
-    fn run(&self, input: impl Read) -> Result<(Format, Spool, u64, usize), String> {
-        let (mut spool, bar, mut invalid) =
-            (SpoolWriter::new(self.limits.batch)?, progress("checking", None), 0);
-        let mut reject = |problem: &String| {
-            invalid += 1;
-            // Remarks are dropped if there are too many.
-            let _ = bar.suspend(|| writeln!(io::stderr(), "{}", printable(problem)));
-        };
-        let read = if self.is_tree { formats::tree::read } else { formats::read };
-        let (format, notes) = read(input, self.format, &self.name, &mut |mut record| {
-            record.key.insert_str(0, &self.prefix);
-            bar.inc(1);
-            self.limits
-                .check(&record)
-                .inspect_err(&mut reject)
-                .map_or(Ok(()), |bytes| spool.push(record, bytes))
-        })?;
-        notes.invalid.iter().for_each(reject);
-        drop(bar);
-        notes.print();
-        Ok((format, spool.finish()?, invalid, notes.left_out))
-    }
 }

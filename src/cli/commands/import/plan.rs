@@ -1,6 +1,7 @@
 //! What an import does with each key, given what the cluster holds.
 
 use std::collections::HashSet;
+use std::ops::ControlFlow;
 
 use ahash::RandomState;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -22,6 +23,10 @@ use crate::store::{Comparison, Expected, Transaction, TransactionOp, Value, pres
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
     Write,
+    /// `--prune`
+    Delete,
+    /// Another client has deleted it.
+    Gone,
     /// A write would change nothing, but wake the key's watchers.
     Unchanged,
     /// `--keep-existing`
@@ -30,13 +35,28 @@ pub(super) enum Action {
     Held,
 }
 
+impl Action {
+    pub(super) fn is_change(self) -> bool {
+        matches!(self, Action::Write | Action::Delete)
+    }
+}
+
 pub(super) struct Step {
     pub action: Action,
     pub warning: Option<&'static str>,
     /// The action is right as long as the key is at this version; 0 if it does not exist.
     pub version: u64,
-    /// What the key takes in the store now, assuming the TTL of the file.
-    held_bytes: usize,
+    /// The key's value at that version.
+    pub held: Option<Value>,
+    /// Another client has changed the key since an earlier plan.
+    pub has_moved: bool,
+}
+
+impl Step {
+    /// Whether the last try may do without its comparison. A key that is missing may be a free lock.
+    pub(super) fn may_be_forced(&self) -> bool {
+        self.action == Action::Write && self.version > 0
+    }
 }
 
 /// The response of `/read`, or the result of a read in a transaction.
@@ -59,32 +79,50 @@ pub(super) struct Planner<'a> {
 impl Planner<'_> {
     pub(super) async fn plan(&self, batch: &[Put]) -> Result<Vec<Step>, CliError> {
         let mut steps = Vec::new();
-        for (put, Found { value, version }) in batch.iter().zip(self.read(batch).await?) {
-            let json = value.as_ref().map(Value::as_str);
-            let mut warning = None;
-            let action = match json {
-                None => Action::Write,
-                Some(_) if self.keeps_existing => Action::Keep,
-                Some(json) if has_session(json) => Action::Held,
-                Some(json) => match self.lifetimes.of(&put.key, version).await? {
-                    Lifetime::Leased => Action::Held,
-                    Lifetime::MayExpire if is_held_lock(json) => Action::Held,
-                    Lifetime::MayExpire if may_be_lock(json) => {
-                        warning = Some("its value in the cluster is taken for data, but may be a lock");
-                        Action::Write
-                    }
-                    Lifetime::Permanent if put.ttl.is_none() && self.is_same(json, put.value.get()) => {
-                        warning = (json != put.value.get())
-                            .then_some("it has these bytes already, and keeps its JSON type");
-                        Action::Unchanged
-                    }
-                    _ => Action::Write,
-                },
-            };
-            let held_bytes = json.map_or(0, |json| store_bytes(&put.key, json, put.ttl));
-            steps.push(Step { action, warning, version, held_bytes });
+        for (put, found) in batch.iter().zip(self.read(&Vec::from_iter(batch)).await?) {
+            steps.push(self.step(put, found).await?);
         }
         Ok(steps)
+    }
+
+    /// Plans the keys again that have another version by now.
+    pub(super) async fn revise(&self, planned: &mut [(Put, Step)]) -> Result<(), CliError> {
+        let current = self.read(&Vec::from_iter(planned.iter().map(|(put, _)| put))).await?;
+        for ((put, step), found) in planned.iter_mut().zip(current) {
+            if found.version != step.version {
+                *step = Step { has_moved: true, ..self.step(put, found).await? };
+            }
+        }
+        Ok(())
+    }
+
+    async fn step(&self, put: &Put, Found { value, version }: Found) -> Result<Step, CliError> {
+        let new = put.json();
+        let change = if new.is_some() { Action::Write } else { Action::Delete };
+        let mut warning = None;
+        let action = match value.as_ref().map(Value::as_str) {
+            None if new.is_none() => Action::Gone,
+            None => Action::Write,
+            Some(_) if self.keeps_existing && new.is_some() => Action::Keep,
+            Some(json) if has_session(json) => Action::Held,
+            Some(json) => match self.lifetimes.of(&put.key, version).await? {
+                Lifetime::Leased => Action::Held,
+                Lifetime::MayExpire if is_held_lock(json) => Action::Held,
+                Lifetime::MayExpire if may_be_lock(json) => {
+                    warning = Some("its value in the cluster is taken for data, but may be a lock");
+                    change
+                }
+                Lifetime::Permanent
+                    if put.ttl.is_none() && new.is_some_and(|new| self.is_same(json, new)) =>
+                {
+                    warning =
+                        (Some(json) != new).then_some("it has these bytes already, and keeps its JSON type");
+                    Action::Unchanged
+                }
+                _ => change,
+            },
+        };
+        Ok(Step { action, warning, version, held: value, has_moved: false })
     }
 
     /// A dump of Consul or etcd has bytes, and does not say how they are stored.
@@ -97,7 +135,7 @@ impl Planner<'_> {
     }
 
     /// Linearizable, and with the acks of a write, for which it stands if a value is unchanged.
-    async fn read(&self, batch: &[Put]) -> Result<Vec<Found>, CliError> {
+    async fn read(&self, batch: &[&Put]) -> Result<Vec<Found>, CliError> {
         #[derive(Deserialize)]
         struct Done {
             version: u64,
@@ -129,12 +167,12 @@ impl Planner<'_> {
         Ok(found)
     }
 
-    /// Plans all keys, those of the last batch first.
+    /// Plans all keys, those of the last batch first, unless `take` has seen enough.
     pub(super) async fn survey(
         &self,
         spool: &Spool,
-        mut take: impl FnMut(&Put, Step) -> Result<(), CliError>,
-    ) -> Result<(), CliError> {
+        mut take: impl FnMut(Put, Step) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, CliError> {
         let bar = progress("comparing", Some(spool.keys));
         let look_up = async |batch: Result<Vec<Put>, CliError>| {
             let batch = batch?;
@@ -143,9 +181,11 @@ impl Planner<'_> {
         let mut surveyed = stream::iter(spool.batches().rev()).map(look_up).buffered(IN_FLIGHT_MAX);
         while let Some((batch, steps)) = surveyed.try_next().await? {
             bar.inc(batch.len() as u64);
-            batch.iter().zip(steps).try_for_each(|(put, step)| take(put, step))?;
+            if batch.into_iter().zip(steps).try_for_each(|(put, step)| take(put, step)).is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
         }
-        Ok(())
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Fails if the keys would take the store beyond its limit.
@@ -167,14 +207,14 @@ impl Planner<'_> {
         // outgrow the store, whose limit ends the survey.
         let (mut seen, hasher, mut added, mut freed) = (HashSet::new(), RandomState::new(), 0, 0);
         let limit = max_bytes.max(bytes);
-        let surveyed = self.survey(spool, |put, Step { action, held_bytes, .. }| {
+        let surveyed = self.survey(spool, |put, Step { action, held, .. }| {
             if seen.insert(hasher.hash_one(&put.key)) && action == Action::Write {
-                added += store_bytes(&put.key, put.value.get(), put.ttl);
-                freed += held_bytes;
+                added += put.store_bytes();
+                // This assumes the TTL of the file.
+                freed += held.map_or(0, |held| store_bytes(&put.key, held.as_str(), put.ttl));
             }
-            if added > limit { Err(full()) } else { Ok(()) }
+            if added > limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
-        surveyed.await?;
-        if bytes + added > limit + freed { Err(full()) } else { Ok(()) }
+        if surveyed.await?.is_break() || bytes + added > limit + freed { Err(full()) } else { Ok(()) }
     }
 }

@@ -1,9 +1,9 @@
-//! The list of a dry run: the first keys that an import would add or change.
+//! The list of a dry run: the first keys that an import would add, change or delete.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 
-use super::plan::{Action, Step};
+use super::plan::Step;
 use super::spool::Put;
 use crate::cli::output::{shown_json, shown_key};
 
@@ -13,7 +13,7 @@ const COLUMN_CHARS_MAX: usize = 60;
 
 #[derive(Default)]
 pub(super) struct Preview {
-    /// The sign and the shortened value of the lowest keys.
+    /// The sign and the shortened values of the lowest keys.
     rows: BTreeMap<String, (char, String)>,
     more: u64,
 }
@@ -21,12 +21,15 @@ pub(super) struct Preview {
 impl Preview {
     /// The first call for a key counts, because a survey begins with the last batch.
     pub(super) fn add(&mut self, put: &Put, step: &Step) {
-        if step.action != Action::Write {
+        if !step.action.is_change() {
             return;
         }
 
-        let sign = if step.version == 0 { '+' } else { '~' };
-        self.rows.entry(put.key.clone()).or_insert_with(|| (sign, shortened(put.value.get())));
+        self.rows.entry(put.key.clone()).or_insert_with(|| match (&step.held, put.json()) {
+            (_, None) => ('-', String::new()),
+            (None, Some(new)) => ('+', shortened(new)),
+            (Some(old), Some(new)) => ('~', format!("{} -> {}", shortened(old.as_str()), shortened(new))),
+        });
         if self.rows.len() > LISTED_MAX {
             self.rows.pop_last();
             self.more += 1;
@@ -36,8 +39,13 @@ impl Preview {
     pub(super) fn print(&self) {
         let widths = self.rows.keys().map(|key| shown_key(key).chars().count());
         let width = widths.max().unwrap_or(0).min(COLUMN_CHARS_MAX);
-        for (key, (sign, value)) in &self.rows {
-            let _ = writeln!(io::stderr(), "{sign} {:width$}  {value}", shown_key(key));
+        for (key, (sign, values)) in &self.rows {
+            // Values may be secrets, which must not end up in the log of a job.
+            let _ = if io::stderr().is_terminal() && !values.is_empty() {
+                writeln!(io::stderr(), "{sign} {:width$}  {values}", shown_key(key))
+            } else {
+                writeln!(io::stderr(), "{sign} {}", shown_key(key))
+            };
         }
         if self.more > 0 {
             let _ = writeln!(io::stderr(), "and {} more", self.more);

@@ -1,9 +1,10 @@
 //! Sends the batches of an import, several at a time. Each is an idempotent transaction, so a failover neither loses nor repeats one.
 //!
-//! Every write is a compare-and-swap with the version that its plan rests on, so a lock that is acquired meanwhile is safe too.
+//! Every change is a compare-and-swap with the version that its plan rests on, so a lock that is acquired meanwhile is safe too.
 //! Only the last try at a key that others keep filling with data is unconditional.
 //!
 //! Of a key that a file has twice, the last value counts. So a batch waits while another one with one of its keys is in flight.
+//! A batch with a delete waits for all before it, so that a reader never lacks both the old key and the new one.
 
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -18,16 +19,16 @@ use serde_json::value::RawValue;
 
 use super::IN_FLIGHT_MAX;
 use super::limits::Limits;
-use super::plan::{Action, Planner, Step};
+use super::plan::{Planner, Step};
 use super::spool::{Put, Spool};
 use super::tally::Tally;
 use crate::cli::CliError;
-use crate::cli::bulk::{idempotent, keys, progress, stopped_midway};
+use crate::cli::bulk::{idempotent, progress};
 use crate::cli::remote::{Effect, NodeRequest, parse};
-use crate::store::{Comparison, Expected};
+use crate::store::{Comparison, Expected, Ttl};
 
 /// Of the compare-and-swap of a key that others write too.
-const TRIES_MAX: u32 = 50;
+pub(super) const TRIES_MAX: u32 = 50;
 
 pub(super) struct Sender<'a> {
     pub planner: &'a Planner<'a>,
@@ -46,19 +47,21 @@ struct Transaction<'a> {
 struct Operation<'a> {
     op: &'static str,
     key: &'a str,
-    value: &'a RawValue,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<&'a RawValue>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl: Option<String>,
 }
 
+/// The version to compare the key with, unless its write is forced.
+fn expected(step: &Step, is_last_try: bool) -> Option<u64> {
+    if is_last_try && step.has_moved && step.may_be_forced() { None } else { Some(step.version) }
+}
+
 impl Sender<'_> {
-    pub(super) async fn write(&self, spool: &Spool) -> Result<(), CliError> {
-        // If existing keys are kept, the first write of a key stays, which must be its last value.
-        let batches: Box<dyn Iterator<Item = _>> = if self.planner.keeps_existing {
-            Box::new(spool.batches().rev())
-        } else {
-            Box::new(spool.batches())
-        };
+    pub(super) async fn write(&self, spool: &Spool, is_reversed: bool) -> Result<(), CliError> {
+        let batches: Box<dyn Iterator<Item = _>> =
+            if is_reversed { Box::new(spool.batches().rev()) } else { Box::new(spool.batches()) };
         let (mut batches, hasher) = (batches.fuse(), RandomState::new());
         let (mut in_flight, mut busy_keys) = (FuturesUnordered::new(), HashSet::new());
         let (mut next, mut failure) = (None, None);
@@ -68,8 +71,10 @@ impl Sender<'_> {
                 next = batches.next().and_then(|batch| batch.map_err(|error| failure = Some(error)).ok());
             }
             let hashes = Vec::from_iter(next.iter().flatten().map(|put: &Put| hasher.hash_one(&put.key)));
+            let has_delete = next.iter().flatten().any(|put| put.value.is_none());
+            let in_flight_max = if has_delete { 1 } else { IN_FLIGHT_MAX };
             let is_free =
-                in_flight.len() < IN_FLIGHT_MAX && !hashes.iter().any(|hash| busy_keys.contains(hash));
+                in_flight.len() < in_flight_max && !hashes.iter().any(|hash| busy_keys.contains(hash));
             if let Some(batch) = next.take_if(|_| is_free && failure.is_none()) {
                 busy_keys.extend(hashes.iter().copied());
                 in_flight.push(async move { (self.write_batch(batch).await, hashes) });
@@ -85,41 +90,26 @@ impl Sender<'_> {
                 Err(error) => failure = failure.or(Some(error)),
             }
         }
-        let tally = self.tally.borrow();
-        let contended = (tally.contended > 0)
-            .then(|| CliError::Failed(format!("{} could not be written", keys(tally.contended))));
-        failure
-            .or(contended)
-            .map_or(Ok(()), |error| Err(stopped_midway(error, tally.written > 0, &tally.state())))
+        failure.map_or(Ok(()), Err)
     }
 
     async fn write_batch(&self, batch: Vec<Put>) -> Result<(), CliError> {
-        let count = |(put, step): &(Put, Step)| self.tally.borrow_mut().count(&put.key, step);
         let mut parts = vec![(batch, 1)];
         while let Some((part, tries)) = parts.pop() {
             let steps = self.planner.plan(&part).await?;
-            let (writes, others): (Vec<_>, Vec<_>) =
-                part.into_iter().zip(steps).partition(|(_, step)| step.action == Action::Write);
-            others.iter().for_each(count);
-            let is_forced = tries >= TRIES_MAX && matches!(&writes[..], [(_, step)] if step.version > 0);
-            if self.try_write(&writes, is_forced).await? {
-                if is_forced {
-                    let warning = "overwritten, although another client keeps changing it";
-                    self.tally.borrow_mut().notes.add(warning, &writes[0].0.key);
-                }
-                writes.iter().for_each(count);
+            let (mut writes, others): (Vec<_>, Vec<_>) =
+                part.into_iter().zip(steps).partition(|(_, step)| step.action.is_change());
+            others.iter().for_each(|(put, step)| self.tally.borrow_mut().count(&put.key, step));
+            if let [(_, step)] = &mut writes[..] {
+                step.has_moved = tries > 1;
+            }
+            if self.try_write(&writes, tries >= TRIES_MAX).await? {
                 continue;
             }
             // In halves, so that a key which changes all the time holds up no other.
             let mut first = Vec::from_iter(writes.into_iter().map(|(put, _)| put));
             match &first[..] {
-                [put] if tries >= TRIES_MAX => {
-                    let mut tally = self.tally.borrow_mut();
-                    tally.contended += 1;
-                    tally
-                        .notes
-                        .add_unwritten("not written, because another client keeps changing it", &put.key);
-                }
+                [put] if tries >= TRIES_MAX => self.tally.borrow_mut().give_up(put),
                 [_] => parts.push((first, tries + 1)),
                 _ => parts.extend([(first.split_off(first.len() / 2), tries), (first, tries)]),
             }
@@ -127,44 +117,66 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Returns false if a key is at another version, and nothing was written.
-    async fn try_write(&self, writes: &[(Put, Step)], is_forced: bool) -> Result<bool, CliError> {
+    /// Counts the changes. Returns false if a key is at another version, and nothing was written.
+    pub(super) async fn try_write(&self, writes: &[(Put, Step)], is_last: bool) -> Result<bool, CliError> {
         if self.tally.borrow().is_interrupted {
             return Err(CliError::Failed("interrupted".into()));
         }
+
         self.tally.borrow_mut().unconfirmed += writes.len() as u64;
         let outcome = match writes {
             [] => Ok(true),
-            [(put, step)] => self.write_alone(put, (!is_forced).then_some(step.version)).await,
-            _ => self.write_together(writes).await,
+            [(Put { key, value: Some(value), ttl }, step)] => {
+                self.write_alone(key, value, *ttl, expected(step, is_last)).await
+            }
+            _ => self.write_together(writes, is_last).await,
         };
+
+        let mut tally = self.tally.borrow_mut();
         if !matches!(outcome, Err(CliError::UnknownOutcome(_))) {
-            self.tally.borrow_mut().unconfirmed -= writes.len() as u64;
+            tally.unconfirmed -= writes.len() as u64;
         }
-        outcome
+        if !outcome? {
+            return Ok(false);
+        }
+
+        for (put, step) in writes {
+            if expected(step, is_last).is_none() {
+                tally.notes.add("overwritten, although another client keeps changing it", &put.key);
+            }
+            tally.count(&put.key, step);
+        }
+        Ok(true)
     }
 
-    async fn write_together(&self, writes: &[(Put, Step)]) -> Result<bool, CliError> {
+    async fn write_together(&self, writes: &[(Put, Step)], is_last: bool) -> Result<bool, CliError> {
         #[derive(Deserialize)]
         struct Done {
             succeeded: bool,
         }
-        let parts = writes.iter().map(|(Put { key, value, ttl }, step)| {
-            let comparison =
-                Comparison { key: key.as_str().into(), expected: Expected::Version(step.version) };
+        let mut transaction = Transaction { comparisons: Vec::new(), then: Vec::new() };
+        for (Put { key, value, ttl }, step) in writes {
+            if let Some(version) = expected(step, is_last) {
+                let comparison =
+                    Comparison { key: key.as_str().into(), expected: Expected::Version(version) };
+                transaction.comparisons.push(comparison);
+            }
+
+            let op = if value.is_some() { "write" } else { "delete" };
             let ttl = ttl.map(|ttl| format!("{}ms", ttl.duration().as_millis()));
-            (comparison, Operation { op: "write", key, value, ttl })
-        });
-        let (comparisons, then) = parts.unzip();
-        let request =
-            NodeRequest::post("/txn", self.planner.acks.query(), &Transaction { comparisons, then })?;
+            transaction.then.push(Operation { op, key, value: value.as_deref(), ttl });
+        }
+
+        let request = NodeRequest::post("/txn", self.planner.acks.query(), &transaction)?;
         Ok(self.planner.session.call::<Done>(&idempotent(request)).await?.succeeded)
     }
 
     /// It may be larger or deeper than a transaction takes. `/write` is preferred, because proxies limit and normalise paths.
     async fn write_alone(
         &self,
-        Put { key, value, ttl }: &Put,
+        key: &str,
+        value: &RawValue,
+        ttl: Option<Ttl>,
         version: Option<u64>,
     ) -> Result<bool, CliError> {
         #[derive(Serialize)]
@@ -172,7 +184,7 @@ impl Sender<'_> {
             key: &'a str,
             value: &'a RawValue,
         }
-        let query = self.planner.acks.query().with("ttl", *ttl).with("if_version", version);
+        let query = self.planner.acks.query().with("ttl", ttl).with("if_version", version);
         let request = match self.limits.fits_write(key, value.get()) {
             true => idempotent(NodeRequest::post("/write", query, &Body { key, value })?),
             false => {

@@ -4,11 +4,10 @@ use std::collections::HashMap;
 use std::io::Write;
 use std::os::unix::fs::FileExt;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use crate::cli::CliError;
-use crate::cli::formats::Record;
 use crate::cli::scratch::Scratch;
 use crate::store::{Change, Ttl, Value, data_bytes};
 
@@ -21,8 +20,25 @@ pub(super) struct BatchLimits {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Put {
     pub key: String,
-    pub value: Box<RawValue>,
+    /// `None` deletes the key.
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub value: Option<Box<RawValue>>,
     pub ttl: Option<Ttl>,
+}
+
+/// `null` is a value too, unlike a missing field.
+fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Deserialize::deserialize(deserializer).map(Some)
+}
+
+impl Put {
+    pub(super) fn json(&self) -> Option<&str> {
+        self.value.as_deref().map(RawValue::get)
+    }
+
+    pub(super) fn store_bytes(&self) -> usize {
+        self.json().map_or(0, |json| store_bytes(&self.key, json, self.ttl))
+    }
 }
 
 /// What a key adds to the size that `MAX_STORE_BYTES` limits.
@@ -70,17 +86,16 @@ impl SpoolWriter {
     }
 
     /// Adds a record that takes `bytes` of a request. It replaces one of the same key in its batch: a transaction writes a key once.
-    pub(super) fn push(&mut self, Record { key, value, ttl }: Record, bytes: usize) -> Result<(), String> {
+    pub(super) fn push(&mut self, put: Put, bytes: usize) -> Result<(), String> {
         if self.batch.len() >= self.limits.keys || self.batch_bytes + bytes > self.limits.bytes {
             self.end_batch()?;
         }
         self.batch_bytes += bytes;
-        let prefix = self.spool.prefix.get_or_insert_with(|| key.clone());
-        while !key.starts_with(prefix.as_str()) {
+        let prefix = self.spool.prefix.get_or_insert_with(|| put.key.clone());
+        while !put.key.starts_with(prefix.as_str()) {
             prefix.pop();
         }
-        let index = *self.indexes.entry(key.clone()).or_insert(self.batch.len());
-        let put = Put { key, value, ttl };
+        let index = *self.indexes.entry(put.key.clone()).or_insert(self.batch.len());
         match self.batch.get_mut(index) {
             Some(earlier) => *earlier = put,
             None => self.batch.push(put),
@@ -97,8 +112,7 @@ impl SpoolWriter {
         spool.scratch.write_all(&bytes).map_err(|error| error.to_string())?;
         spool.offsets.push(spool.offsets.last().unwrap_or(&0) + bytes.len() as u64);
         spool.keys += self.batch.len() as u64;
-        spool.store_bytes +=
-            self.batch.drain(..).map(|put| store_bytes(&put.key, put.value.get(), put.ttl)).sum::<usize>();
+        spool.store_bytes += self.batch.drain(..).map(|put| put.store_bytes()).sum::<usize>();
         self.indexes.clear();
         self.batch_bytes = 0;
         Ok(())

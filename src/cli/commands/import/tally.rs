@@ -5,7 +5,9 @@ use serde_json::json;
 
 use super::ImportArgs;
 use super::plan::{Action, Step};
-use crate::cli::bulk::keys;
+use super::spool::Put;
+use crate::cli::CliError;
+use crate::cli::bulk::{keys, stopped_midway};
 use crate::cli::formats::{Format, Notes};
 
 /// Numbers of keys.
@@ -14,11 +16,12 @@ pub(super) struct Tally {
     pub total: u64,
     pub skipped: u64,
     pub left_out: usize,
-    pub written: u64,
+    written: u64,
+    deleted: u64,
     /// Sent, with an unknown outcome.
     pub unconfirmed: u64,
     /// Given up, because every compare-and-swap failed.
-    pub contended: u64,
+    contended: u64,
     overwritten: u64,
     unchanged: u64,
     kept: u64,
@@ -38,6 +41,8 @@ impl Tally {
                 self.written += 1;
                 self.overwritten += u64::from(step.version > 0);
             }
+            Action::Delete => self.deleted += 1,
+            Action::Gone => {}
             Action::Unchanged => self.unchanged += 1,
             Action::Keep => self.kept += 1,
             Action::Held => {
@@ -50,27 +55,45 @@ impl Tally {
         }
     }
 
+    pub(super) fn give_up(&mut self, put: &Put) {
+        let verb = if put.value.is_some() { "written" } else { "deleted" };
+        self.contended += 1;
+        self.notes.add_unwritten(&format!("not {verb}, because another client keeps changing it"), &put.key);
+    }
+
+    /// The result of the import, given that of its requests.
+    pub(super) fn conclude(&self, sent: Result<(), CliError>) -> Result<(), CliError> {
+        let error = match sent {
+            Ok(()) if self.contended == 0 => return Ok(()),
+            Ok(()) => CliError::Failed(format!("{} could not be written", keys(self.contended))),
+            Err(error) => error,
+        };
+        Err(stopped_midway(error, self.written + self.deleted > 0, &self.state()))
+    }
+
     /// For an import that ends early.
     pub(super) fn state(&self) -> String {
         let open = match self.unconfirmed {
-            0 if self.written == 0 => return "Nothing was written.".into(),
+            0 if self.written + self.deleted == 0 => return "Nothing was written.".into(),
             0 => String::new(),
             count => format!(", and perhaps {count} more"),
         };
+        let deleted =
+            if self.deleted > 0 { format!(" and deleting {}", self.deleted) } else { String::new() };
         format!(
-            "The import stopped after writing {} of {}{open}. It can be run again.",
+            "The import stopped after writing {} of {}{deleted}{open}. It can be run again.",
             self.written,
             keys(self.total)
         )
     }
 
     pub(super) fn summary(&self, format: Format, args: &ImportArgs) -> String {
-        let Tally { skipped, left_out, overwritten, unchanged, kept, held, .. } = *self;
+        let Tally { skipped, left_out, overwritten, unchanged, kept, held, deleted, .. } = *self;
         let imported = self.written + unchanged;
         if args.target.json {
             let mut summary = json!({
                 "format": format, "dry_run": args.dry_run, "written": imported, "unchanged": unchanged,
-                "kept": kept, "held": held, "skipped": skipped, "left_out": left_out,
+                "kept": kept, "held": held, "skipped": skipped, "left_out": left_out, "deleted": deleted,
             });
             if args.dry_run {
                 summary["existing"] = (overwritten + unchanged + kept + held).into();
@@ -89,6 +112,9 @@ impl Tally {
             (false, true) => format!(", overwriting {overwritten}"),
             (false, false) => String::new(),
         };
+        if args.prune {
+            line += &format!("; {} {deleted}", if args.dry_run { "would delete" } else { "deleted" });
+        }
         line.extend((held > 0).then(|| format!("; {held} held and left alone")));
         line.extend((left_out > 0).then(|| format!("; {left_out} left out")));
         line.extend((skipped > 0).then(|| format!("; {skipped} invalid and skipped")));

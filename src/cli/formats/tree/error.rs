@@ -26,12 +26,12 @@ pub(in crate::cli) enum TreeError {
     Toml(String),
     #[error("its top level is not a map of names and values")]
     NoMap,
-    #[error("a second document begins: import each by itself")]
+    #[error("a second document begins: pick one, as `yq 'select(document_index == 0)' FILE` does")]
     SeveralDocuments,
     #[error("{0:?} is defined twice")]
     Duplicate(String),
-    #[error("the tag {0} is not supported: remove it, or put it in quotes with its value")]
-    Tag(String),
+    #[error("a tag is not supported: remove it, or put the value that begins with ! in quotes")]
+    Tag,
     #[error("JSON cannot hold this number: put it in quotes")]
     Number,
     #[error("a map or a list cannot be a name: put it in quotes")]
@@ -44,7 +44,7 @@ pub(in crate::cli) enum TreeError {
     TooLarge,
     #[error("it nests deeper than {TREE_DEPTH_MAX} levels, the limit of --tree")]
     TooDeep,
-    #[error("a tree cannot hold bytes")]
+    #[error("a tree cannot hold bytes that are not UTF-8")]
     Bytes,
     #[error("a tree cannot hold it next to {0:?}")]
     NextTo(String),

@@ -6,19 +6,24 @@ use serde::Deserializer;
 use serde_json::value::RawValue;
 
 use super::{TREE_BYTES_MAX, TREE_DEPTH_MAX, TreeError};
+use crate::cli::formats::Notes;
 use crate::cli::formats::stream::Entries;
 use crate::cli::formats::values::is_nested;
 
-/// Returns the key and the JSON of each leaf.
-pub(super) fn leaves(json: &str) -> Result<BTreeMap<String, String>, TreeError> {
+/// Returns the key and the JSON of each leaf. With `flattens`, a list is a map whose names are 0, 1 and so on.
+pub(super) fn leaves(
+    json: &str,
+    flattens: bool,
+    notes: &mut Notes,
+) -> Result<BTreeMap<String, String>, TreeError> {
     let top: &RawValue = serde_json::from_str(json)?;
     if !top.get().starts_with('{') {
         return Err(TreeError::NoMap);
     }
     check_depth(json)?;
 
-    let mut walk = Walk::default();
-    walk.descend("", json)?;
+    let mut walk = Walk { flattens, notes, leaves: BTreeMap::new(), bytes: 0 };
+    walk.descend("", json, 1)?;
     Ok(walk.leaves)
 }
 
@@ -44,33 +49,55 @@ fn check_depth(json: &str) -> Result<(), TreeError> {
     Ok(())
 }
 
-#[derive(Default)]
-struct Walk {
+struct Walk<'a> {
+    flattens: bool,
+    notes: &'a mut Notes,
     leaves: BTreeMap<String, String>,
     /// A long name counts once for each leaf below it.
     bytes: usize,
 }
 
-impl Walk {
-    fn descend(&mut self, prefix: &str, map: &str) -> Result<(), TreeError> {
+impl Walk<'_> {
+    /// Visits the fields of a map, or the items of a list.
+    fn descend(&mut self, prefix: &str, json: &str, depth: usize) -> Result<(), TreeError> {
+        if depth > TREE_DEPTH_MAX {
+            return Err(TreeError::TooDeep);
+        }
+        if json.starts_with('[') {
+            let mut items = serde_json::from_str::<Vec<&RawValue>>(json)?.into_iter().enumerate();
+            return items
+                .try_for_each(|(index, item)| self.visit(format!("{prefix}{index}"), item.get(), depth));
+        }
+
         let mut names = HashSet::new();
-        for (name, json) in fields(map).map_err(|error| TreeError::Json(error).at_key(prefix))? {
+        for (name, json) in fields(json).map_err(|error| TreeError::Json(error).at_key(prefix))? {
             let key = format!("{prefix}{name}");
+            if name.contains('/') {
+                self.notes.add("its name has a slash, so export --tree returns a nested map", &key);
+            }
             if !names.insert(name) {
                 return Err(TreeError::Duplicate(key));
             }
-            if is_nested(json) {
-                self.descend(&(key + "/"), json)?;
-                continue;
-            }
+            self.visit(key, json, depth)?;
+        }
+        Ok(())
+    }
 
-            self.bytes += key.len() + json.len();
-            if self.bytes > TREE_BYTES_MAX {
-                return Err(TreeError::TooLarge);
-            }
-            if self.leaves.insert(key.clone(), on_one_line(json)).is_some() {
-                return Err(TreeError::Duplicate(key));
-            }
+    fn visit(&mut self, key: String, json: &str, depth: usize) -> Result<(), TreeError> {
+        let has_items = json.strip_prefix('[').is_some_and(|rest| rest.trim_ascii() != "]");
+        if is_nested(json) || (self.flattens && has_items) {
+            return self.descend(&(key + "/"), json, depth + 1);
+        }
+
+        self.bytes += key.len() + json.len();
+        if self.bytes > TREE_BYTES_MAX {
+            return Err(TreeError::TooLarge);
+        }
+
+        let is_empty = json == "null" || json.starts_with(['{', '[']);
+        let value = if self.flattens && is_empty { string("") } else { on_one_line(json) };
+        if self.leaves.insert(key.clone(), value).is_some() {
+            return Err(TreeError::Duplicate(key));
         }
         Ok(())
     }

@@ -25,6 +25,7 @@ const TREE_DEPTH_MAX: usize = 64;
 pub(in crate::cli) fn read(
     input: impl Read,
     chosen: Option<Format>,
+    flattens: bool,
     name: &str,
     take: &mut dyn FnMut(Record) -> Result<(), String>,
 ) -> Result<(Format, Notes), String> {
@@ -42,7 +43,8 @@ pub(in crate::cli) fn read(
         _ => Err(TreeError::FlatFormat),
     };
 
-    for (key, value) in json.and_then(|json| json::leaves(&json)).map_err(|error| error.to_string())? {
+    let leaves = json.and_then(|json| json::leaves(&json, flattens, &mut sink.notes));
+    for (key, value) in leaves.map_err(|error| error.to_string())? {
         sink.push(Record { key, value: json_value(value)?, ttl: None })?;
     }
     Ok((format, sink.notes))

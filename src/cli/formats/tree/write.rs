@@ -28,9 +28,11 @@ pub(in crate::cli) fn write(
 
     let mut top = BTreeMap::new();
     let mut bytes = 0;
-    for Record { key, value, ttl } in records {
-        if envelope::is_envelope(value.get()) {
-            return Err(TreeError::Bytes.at_key(&key));
+    for Record { key, mut value, ttl } in records {
+        if let Some(bytes) = envelope::unwrap(value.get()) {
+            let text = String::from_utf8(bytes).map_err(|_| TreeError::Bytes.at_key(&key))?;
+            value = serde_json::value::to_raw_value(&text)?;
+            notes.add("a tree has no bytes, so a copy would be a string, without Consul's flags", &key);
         }
         if ttl.is_some() {
             notes.add("a tree has no TTL, so a copy would not expire", &key);

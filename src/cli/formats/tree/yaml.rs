@@ -61,10 +61,15 @@ impl<'a> Reader<'a> {
         let mut json = None;
         while let Some(event) = self.next()? {
             if matches!(event, Event::DocumentStart { .. }) {
+                let start_line = self.line;
+                let top = self.next()?;
+                if top.as_ref().is_some_and(is_missing) {
+                    continue;
+                }
                 if json.is_some() {
+                    self.line = start_line;
                     return Err(TreeError::SeveralDocuments);
                 }
-                let top = self.next()?;
                 json = Some(self.value(top.as_ref(), 0)?);
             }
         }
@@ -146,9 +151,8 @@ impl<'a> Reader<'a> {
         let mut merged = Vec::new();
         let mut names = HashSet::new();
         while let Some(event) = self.next()? {
-            let name = self.name(&event, depth)?;
-            let is_merge = name == "<<"
-                && matches!(event, Event::Scalar { style: ScalarStyle::Plain { .. }, tag: None, .. });
+            let is_merge = is_merge_key(&event);
+            let name = if is_merge { "<<".to_owned() } else { self.name(&event, depth)? };
             if !names.insert((name.clone(), is_merge)) {
                 return Err(TreeError::Duplicate(name));
             }
@@ -169,7 +173,7 @@ impl<'a> Reader<'a> {
     }
 
     fn name(&mut self, event: &Event<'a>, depth: usize) -> Result<String, TreeError> {
-        if matches!(event, Event::Scalar { style: ScalarStyle::Plain { implicit: true, .. }, .. }) {
+        if is_missing(event) {
             return Err(TreeError::Yaml("a name is missing".into()));
         }
         if let Event::Scalar { value, anchor_id: 0, tag: None, .. } = event {
@@ -184,9 +188,23 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Whether the parser has made up a null where the file has nothing.
+fn is_missing(event: &Event<'_>) -> bool {
+    matches!(event, Event::Scalar { style: ScalarStyle::Plain { implicit: true, .. }, .. })
+}
+
+fn is_merge_key(event: &Event<'_>) -> bool {
+    let Event::Scalar { value, style, tag, .. } = event else { return false };
+    let may_merge = match tag {
+        Some(tag) => tag.suffix_in_namespace("tag:yaml.org,2002:").is_some_and(|name| name == "merge"),
+        None => matches!(style, ScalarStyle::Plain { .. }),
+    };
+    may_merge && value == "<<"
+}
+
 fn check_tag(tag: Option<&Tag>, allowed: &str) -> Result<(), TreeError> {
     match tag {
-        Some(tag) if !tag.is_yaml_core_schema_tag(allowed) => Err(TreeError::Tag(tag.original())),
+        Some(tag) if !tag.is_yaml_core_schema_tag(allowed) => Err(TreeError::Tag),
         _ => Ok(()),
     }
 }
