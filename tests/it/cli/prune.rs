@@ -42,7 +42,7 @@ fn a_directory_becomes_its_file_and_an_export_undoes_that() {
         let file = "port: 2\nresources: {cpu: 2}\nsame: null";
         let dry_run = prune_with(&["--dry-run"]);
         assert_eq!(
-            remarks(follower, &dry_run, file),
+            remarks(leader, &dry_run, file),
             "- d/debug\n~ d/port\n- d/resources\n+ d/resources/cpu\n"
         );
         assert!(done(follower, &dry_run, file).ends_with(", overwriting 1; would delete 2\n"));
@@ -120,7 +120,7 @@ fn a_token_prunes_only_its_keys() {
 
     in_both_modes(&[("AUTH_FILE", &tokens)], |leader, follower| {
         done(follower, &prune_with(&["--token", &whole]), "a: {x: 1}\nb: 1\nc: 1");
-        assert_eq!(remarks(follower, &prune_with(&["--token", &whole]), "a: {x: 1}\nb: 1"), "");
+        assert_eq!(remarks(leader, &prune_with(&["--token", &whole]), "a: {x: 1}\nb: 1"), "");
         let stderr = remarks(follower, &prune_with(&["--token", &part]), "a: {y: 1}");
         assert!(stderr.contains("may prune only"), "{stderr}");
         assert_eq!(done(leader, &["ls", "--token", &whole], ""), "d/a/y\nd/b\n");
