@@ -18,7 +18,7 @@ use crate::cli::output::{print, remark};
 use crate::cli::process::owner;
 use crate::cli::remote::{BaseUrl, Effect, Target, check_origin, not_answered, refused};
 use crate::cli::{CliError, source};
-use crate::store::backup::{Summary, verify_stream};
+use crate::store::backup::{Summary, Verified, verify_stream};
 use crate::wire::{Credentials, Download, Downloaded, HttpResponse};
 
 /// The time for which a node may be silent, unless --timeout says otherwise.
@@ -61,8 +61,8 @@ pub(crate) async fn backup(args: BackupArgs) -> Result<(), CliError> {
     if let Some(BackupCommand::Verify(VerifyArgs { file, copy_to })) = args.command {
         let mut input = source::open(&file).map_err(|error| failed(&file, &error))?;
         let Some(copy) = copy_to else {
-            let summary = verify_stream(input).map_err(|error| failed(&file, &error))?;
-            return print(&describe(&file, &summary, json));
+            let verified = verify_stream(input).map_err(|error| failed(&file, &error))?;
+            return print(&describe(&file, &verified, json));
         };
         let destination = destination_of(&copy)?;
         let mut output = destination.begin().map_err(|error| failed(&copy, &error))?;
@@ -105,7 +105,7 @@ fn destination_of(file: &Path) -> Result<Destination, CliError> {
 }
 
 fn deliver(
-    (part, summary): (Option<NamedTempFile>, Summary),
+    (part, verified): (Option<NamedTempFile>, Verified),
     file: &Path,
     destination: &Destination,
     json: bool,
@@ -113,7 +113,7 @@ fn deliver(
     if let Some(part) = part {
         destination.deliver(part).map_err(|error| failed(file, &error))?;
     }
-    let description = describe(file, &summary, json);
+    let description = describe(file, &verified, json);
     match destination {
         // A terminal joins both outputs, as that of `docker exec --tty` does, and nothing may follow the backup's tail.
         Destination::Stdout if io::stdout().is_terminal() => {}
@@ -184,7 +184,7 @@ async fn save(
     mut download: Download,
     file: &Path,
     mut output: Output,
-) -> Result<(Option<NamedTempFile>, Summary), CliError> {
+) -> Result<(Option<NamedTempFile>, Verified), CliError> {
     loop {
         match download.chunk().await {
             Ok(Some(chunk)) => output.write_all(&chunk).map_err(|error| failed(file, &error))?,
@@ -206,21 +206,22 @@ fn failed(file: &Path, error: &dyn std::fmt::Display) -> CliError {
     CliError::Failed(format!("{}: {error}", file.display()))
 }
 
-fn describe(file: &Path, Summary { head, count, sha256, .. }: &Summary, json: bool) -> String {
+fn describe(file: &Path, Verified { summary, listed_keys }: &Verified, json: bool) -> String {
+    let Summary { head, count, sha256, .. } = summary;
     if json {
         let summary = serde_json::json!({
             "file": file.to_string_lossy(), "head": head, "count": count, "version": head.version, "sha256": sha256,
         });
         return format!("{summary}\n");
     }
-    let keys = if *count == 1 { "key" } else { "keys" };
+    let keys = if *listed_keys == 1 { "key" } else { "keys" };
     let of = match (&head.cluster_id, &head.epoch) {
         (Some(cluster_id), _) => format!("cluster {cluster_id}"),
         (None, Some(epoch)) => format!("epoch {epoch}"),
         (None, None) => "an unnamed cluster".to_owned(),
     };
     format!(
-        "{}: {count} {keys} at version {} of {of} ({} mode, written by {}), sha256 {sha256}\n",
+        "{}: {listed_keys} {keys} at version {} of {of} ({} mode, written by {}), sha256 {sha256}\n",
         file.display(),
         head.version,
         head.mode,

@@ -181,8 +181,9 @@ fn describe(url: &BaseUrl, health: &Health, own: &[Option<(BaseUrl, Health)>]) -
         // The epoch of a leader that waits is not the one that a forced recovery names.
         let epoch = health.epoch.as_ref().filter(|_| health.recovery.is_none());
         let epoch = epoch.map(|epoch| format!("; epoch {epoch}")).unwrap_or_default();
-        // A raft member that does not lead knows the quorum, and not how far the others are.
-        if health.term.is_none() || !health.followers.is_empty() {
+        // A raft member that does not lead knows the quorum, and not how far the others are. A leader's verdict
+        // has already said it, in members.
+        if health.term.is_none() || (!health.followers.is_empty() && health.writes.is_none()) {
             text.push_str(&format!(
                 "\na write is acknowledged by {quorum} of {} followers{epoch}\n",
                 health.counted_followers().count()

@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 use super::{Entry, Version};
 use crate::mode::Mode;
 
-pub(crate) use read::{BackupContents, BackupReader, load, verify, verify_stream};
+pub(crate) use read::{BackupContents, BackupReader, Verified, load, verify, verify_stream};
 #[cfg(test)]
 pub(crate) use write::written;
 pub(crate) use write::{Stream, StreamError};

@@ -229,14 +229,24 @@ fn open<R: Read>(input: R) -> Result<BackupReader<BufReader<R>>, BackupError> {
 
 /// Reads a file to its end and keeps nothing of it but the summary. Blocks.
 pub(crate) fn verify(path: &Path) -> Result<Summary, BackupError> {
-    verify_stream(File::open(path)?)
+    Ok(verify_stream(File::open(path)?)?.summary)
+}
+
+/// A backup that is intact.
+pub(crate) struct Verified {
+    pub summary: Summary,
+    /// The keys that a listing shows. The summary also counts the store's own records.
+    pub listed_keys: u64,
 }
 
 /// The same for any input.
-pub(crate) fn verify_stream(input: impl Read) -> Result<Summary, BackupError> {
+pub(crate) fn verify_stream(input: impl Read) -> Result<Verified, BackupError> {
     let mut reader = open(input)?;
-    while reader.next_entry()?.is_some() {}
-    reader.summary().ok_or(BackupError::NotABackup)
+    let mut listed_keys = 0;
+    while let Some(entry) = reader.next_entry()? {
+        listed_keys += u64::from(crate::store::is_shown(&entry, ""));
+    }
+    Ok(Verified { summary: reader.summary().ok_or(BackupError::NotABackup)?, listed_keys })
 }
 
 /// Reads a file into a store of its own, which counts only because all of it was checked. Blocks.

@@ -101,6 +101,9 @@ fn an_export_and_a_backup_carry_every_value_and_ttl_to_the_other_mode_but_no_lea
     let (code, export, stderr) = ask(&source.url(), &["export"], b"");
     assert!(code == 0 && stderr.contains("\"Leased\", \"leased\": left out"), "{stderr}");
     let (export, backup) = (String::from_utf8(export).unwrap(), done(source, &["backup", "-"], ""));
+    // Neither the lease nor the idempotency records count as keys.
+    let verified = done(source, &["backup", "verify", "-"], &backup);
+    assert!(verified.contains(": 304 keys at version"), "{verified}");
     for (file, format, ttl_ms_max) in [(export, "export", before_ms), (backup, "backup", 3_600_000)] {
         let cluster = Cluster::start(1, 1, &[]);
         assert_eq!(

@@ -107,6 +107,34 @@ fn a_port_in_use_is_named_and_ends_with_code_2() {
     assert!(stderr.contains(&format!("port {port} is already in use")), "{stderr}");
 }
 
+/// Keeps out a sweep of `WRITE_QUORUM` that measures one quorum.
+#[test]
+fn cluster_and_bench_name_the_variables_that_they_ignore() {
+    let env = [
+        ("WRITE_QUORUM", "1"),
+        ("MAX_DELAY", "1s"),
+        ("READ_TIMEOUT", "9s"),
+        ("CLUSTER_TOKEN", "a"),
+        ("LOG", ""),
+    ];
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let cluster = format!("cluster --base-port {}", taken.local_addr().unwrap().port());
+    let bench = "bench --follower-count 1 --writes 1 --repeats 1 --warmup 0";
+
+    turns::take_one();
+    for (command, option) in [(&*cluster, "--write-quorum"), (bench, "--quorums")] {
+        let (_, _, stderr) = run(&Vec::from_iter(command.split(' ')), &env);
+        assert_eq!(
+            Vec::from_iter(stderr.lines().filter_map(|line| line.strip_prefix("the variable "))),
+            [
+                &format!("WRITE_QUORUM is ignored: use {option}"),
+                "MAX_DELAY is ignored: use --max-delay",
+                "READ_TIMEOUT is ignored: it is for `quorate serve`"
+            ]
+        );
+    }
+}
+
 #[test]
 fn a_cluster_on_taken_ports_starts_nothing() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -532,16 +560,11 @@ fn status_of_a_raft_cluster_shows_term_leader_index_and_lag() {
         code == 0 && text.matches("  follower  up  ").count() == 2
     });
     assert!(is_whole, "{text}");
-    for words in [
-        "NODE",
-        "LAG",
-        "leader",
-        "a write is acknowledged by 1 of 2 followers",
-        "term ",
-        "committed up to index ",
-    ] {
+    for words in ["NODE", "LAG", "leader", "A write needs 2 of 3 members", "term ", "committed up to index "]
+    {
         assert!(text.contains(words), "{words:?} is not in {text}");
     }
+    assert!(!text.contains("of 2 followers"), "{text}");
     let pids: Vec<u32> = cluster.nodes.iter().map(|node| node.2).collect();
     drop(cluster);
     assert!(wait_until(|| pids.iter().all(|pid| !is_running(*pid))), "members outlive their cluster");

@@ -8,7 +8,7 @@ use std::thread::{self, JoinHandle};
 
 use tempfile::NamedTempFile;
 
-use crate::store::backup::{BackupError, Summary, verify, verify_stream};
+use crate::store::backup::{BackupError, Verified, verify_stream};
 
 /// What the operator has named.
 pub(super) enum Destination {
@@ -28,7 +28,7 @@ pub(super) enum Output {
     Direct {
         stream: Box<dyn Write + Send>,
         to_check: PipeWriter,
-        check: JoinHandle<Result<Summary, BackupError>>,
+        check: JoinHandle<Result<Verified, BackupError>>,
     },
 }
 
@@ -82,11 +82,11 @@ impl Destination {
 
 impl Output {
     /// Checks all that was written. Returns the part that is still to be delivered, if there is one.
-    pub(super) fn finish(mut self) -> Result<(Option<NamedTempFile>, Summary), BackupError> {
+    pub(super) fn finish(mut self) -> Result<(Option<NamedTempFile>, Verified), BackupError> {
         self.flush()?;
         match self {
             // The file on disk is checked, not the received bytes.
-            Output::Part(part) => verify(part.path()).map(|summary| (Some(part), summary)),
+            Output::Part(part) => verify_stream(part.reopen()?).map(|verified| (Some(part), verified)),
             Output::Direct { to_check, check, .. } => {
                 drop(to_check);
                 Ok((None, check.join().map_err(|_| io::Error::other("the check has panicked"))??))

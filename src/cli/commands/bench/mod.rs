@@ -16,7 +16,7 @@ use indicatif::{HumanDuration, ProgressBar, ProgressStyle};
 
 pub(crate) use args::BenchArgs;
 
-use super::cluster::{ClusterOptions, LocalCluster, Ports, Secrets, Temporary};
+use super::cluster::{ClusterOptions, LocalCluster, Ports, Secrets, Temporary, remark_ignored_settings};
 use crate::bench::ideal::Uniform;
 use crate::bench::machine::{self, MachineInfo};
 use crate::bench::{BenchProgress, MeasuredNodes, PAGE, QUESTION_TIMEOUT, Report, measure};
@@ -47,6 +47,11 @@ async fn bench(args: BenchArgs, text: &mut String) -> Result<(), CliError> {
         ReportOutput::open(args.json.as_deref(), args.report.as_deref()).map_err(CliError::Usage)?;
     let mut interrupt = StopSignals::catch()?;
     let is_own = matches!(plan.target, MeasuredCluster::Own { .. });
+    if is_own {
+        // The image sets the address, which changes no result.
+        let options = [("WRITE_QUORUM", "--quorums"), ("FOLLOWERS", "--follower-count")];
+        remark_ignored_settings(&options, &["HOST", "PORT"]);
+    }
     // Outlives the nodes that write there.
     let data = (is_own && (args.mode == Mode::Raft || args.durability.is_some()))
         .then(|| Temporary::new("bench"))

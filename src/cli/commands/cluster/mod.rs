@@ -5,6 +5,7 @@
 
 mod console;
 mod holding;
+mod ignored;
 mod local;
 mod ports;
 mod secrets;
@@ -23,6 +24,7 @@ use crate::input::QuorumSize;
 use crate::mode::{Durability, Mode};
 
 use console::NodeCommand;
+pub(crate) use ignored::remark_ignored_settings;
 use local::NodeProcess;
 pub(crate) use local::{ClusterOptions, LocalCluster, NodeExit};
 pub(crate) use ports::Ports;
@@ -95,10 +97,23 @@ impl ClusterArgs {
     }
 }
 
+/// Settings, and the options that stand for them.
+const OPTIONS: [(&str, &str); 7] = [
+    ("WRITE_QUORUM", "--write-quorum"),
+    ("FOLLOWERS", "--followers"),
+    ("DATA_DIR", "--data"),
+    ("PORT", "--base-port"),
+    ("CONSUL_API", "--consul"),
+    ("LOG", "--log"),
+    ("AUTH_FILE", "--tls"),
+];
+
 /// Runs the cluster until SIGINT or SIGTERM; fails when all its nodes are dead, unless somebody is there to start them.
 pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
     let mut signals = StopSignals::catch()?;
     args.check_mode().map_err(CliError::Usage)?;
+    // Its nodes always allow faults.
+    remark_ignored_settings(&OPTIONS, &["ALLOW_FAULTS"]);
     let is_raft = args.mode == Mode::Raft;
     let temporary = ((is_raft || args.durability.is_some()) && args.data.is_none())
         .then(|| Temporary::new("cluster"))
