@@ -1,4 +1,4 @@
-//! Reads in flight at a raft member that stops. Its port is closed, so the entries that a linearizable read
+//! Reads in flight at a raft member that stops. Its port is closed, so the entries that a read
 //! waits for no longer arrive. It can still call the leader, which serves the read instead.
 
 use axum::body::Bytes;

@@ -114,9 +114,12 @@ fn the_leader_serves_the_reads_that_wait_at_a_member_that_stops() {
     members.nodes[leader].write("", "k", "old");
     members.nodes[stopped].get("/read?key=k&consistency=linearizable").unwrap().ok();
     cut(&members, leader, stopped, "to");
-    members.nodes[leader].write("", "k", "new");
+    let version = members.nodes[leader].write("", "k", "new");
 
     let reads = [
+        (&*format!("/read?key=k&min_version={version}"), 200, "new"),
+        (&*format!("/kv/k?min_version={version}"), 200, "new"),
+        (&*format!("/data?min_version={version}"), 200, "new"),
         ("/read?key=k&consistency=linearizable", 200, "new"),
         ("/read?key=none&consistency=linearizable", 404, "key_not_found"),
         ("/kv/k?consistency=lease", 200, "new"),

@@ -160,7 +160,10 @@ impl Raft {
         }
         if let Some(min_version) = options.min_version {
             let is_applied = shared.reader.wait_until(|applied| applied.version >= min_version);
-            if self.wait_for_log(is_applied, deadline).await.is_err() {
+            if let Err(unavailable) = self.wait_for_log(is_applied, deadline).await {
+                if shared.stopping.is_cancelled() {
+                    return Err(ReadError::Unavailable(unavailable));
+                }
                 return Err(ReadError::NotCaughtUp { version: self.version(), min_version });
             }
         }
