@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use super::axis::Axis;
 use super::numbers::spread;
 use super::picture::{Colour, Look, Marker, Pen, Picture, SHADES, Series};
-use super::text::describe;
+use super::text::subtitle;
 use super::{QuorumFigures, RepeatFigures, Report, Settings};
 
 /// The names of the pictures, in the order of [`pictures`].
@@ -33,7 +33,7 @@ pub(super) fn pictures(report: &Report) -> [Picture; NAMES.len()] {
         delay(rows),
     ];
     for picture in &mut pictures {
-        picture.subtitle = describe(report);
+        picture.subtitle = subtitle(report);
     }
     pictures
 }

@@ -100,7 +100,7 @@ fn figure((picture, svg): &(Picture, String)) -> Markup {
     html! {
         figure {
             (PreEscaped(svg))
-            figcaption { (picture.caption) }
+            figcaption { (picture.caption) " " a href={ (picture.name) ".svg" } { (picture.name) ".svg" } }
         }
     }
 }
@@ -391,10 +391,12 @@ mod tests {
     fn page_of(report: &Report) -> String {
         let page = report.files().unwrap().swap_remove(0).1;
         // It needs nothing else, and runs nothing.
-        for word in ["<script", "<link", "<img", "<iframe", " src=", " href=", "url(", "@import", "onload"] {
+        for word in ["<script", "<link", "<img", "<iframe", " src=", "url(", "@import", "onload"] {
             assert!(!page.contains(word), "{word} is in it");
         }
         assert_eq!(page.matches("<svg ").count(), 6);
+        let links = Vec::from_iter(page.split(" href=\"").skip(1).filter_map(|rest| rest.split('"').next()));
+        assert!(links.len() == 6 && links.iter().all(|link| Report::file_names().any(|name| name == *link)));
         assert!(!page.contains("NaN"));
         for tag in ["html", "body", "table", "tr", "td", "th", "figure", "svg", "h2", "p", "details"] {
             let opened =

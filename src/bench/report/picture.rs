@@ -33,7 +33,7 @@ const TEXT_SIZE: i32 = 36;
 /// Below the x axis. Names are as far again below it: a marker at zero does not reach them.
 const TICK: i32 = 10;
 const SUBTITLE_SIZE: i32 = 31;
-/// About as many as fit. Only the address of a leader elsewhere can be so long.
+/// About as many as fit.
 const SUBTITLE_CHARS: usize = 95;
 /// The upper end of the plot.
 const PLOT_Y: i32 = MARGIN + TITLE_SIZE + 12 + 2 * (SUBTITLE_SIZE + 2);
@@ -219,7 +219,7 @@ impl Picture {
         self.series.iter().any(|series| series.look != Look::Bars)
     }
 
-    /// Writes the name of each line beside its end, and joins the two.
+    /// Writes the name of each line in its colour, at the height of its end. A stroke to it would pass for data.
     fn names(&self, area: &Area<'_>, place: &PlotArea<'_>) -> Drawn {
         let end =
             |series: &Series| series.points.iter().rev().flatten().find_map(|point| place.pixel(*point));
@@ -232,10 +232,10 @@ impl Picture {
         ends.sort_by_key(|((_, y), ..)| *y);
         let wanted: Vec<i32> = ends.iter().map(|((_, y), ..)| *y).collect();
         let heights = spread_out(&wanted, NAME_LINE, (place.top, place.bottom));
-        for (((x, y), series, pen), height) in ends.into_iter().zip(heights) {
-            let thin = pen.colour.rgb().stroke_width(2);
-            area.draw(&PathElement::new(vec![(x, y), (place.right, y), (NAMES_X - 8, height)], thin))?;
-            write(area, &series.name, (NAMES_X, height), TEXT_SIZE, Pos::new(HPos::Left, VPos::Center))?;
+        for ((_, series, pen), height) in ends.into_iter().zip(heights) {
+            let font = (FONT, TEXT_SIZE).into_font().color(&pen.colour.rgb());
+            let style = font.pos(Pos::new(HPos::Left, VPos::Center));
+            area.draw(&Text::new(series.name.clone(), (NAMES_X, height), style))?;
         }
         Ok(())
     }
@@ -450,7 +450,7 @@ mod tests {
         })
     }
 
-    /// Lines in the colour of the series, each with its points. The last one leads to its name.
+    /// Lines in the colour of the series, each with its points.
     fn strokes(picture: &Picture) -> Vec<usize> {
         let RGBColor(r, g, b) = Colour::Shade(1).rgb();
         let colour = format!("#{r:02X}{g:02X}{b:02X}");
@@ -482,9 +482,9 @@ mod tests {
         let all = picture(vec![line(Marker::Plus, &[Some(1.0), Some(2.0), Some(3.0), Some(2.0)])]);
         // A plus is two strokes of two points.
         let pluses = |count: usize| vec![2; count * 2];
-        assert_eq!(strokes(&all), [vec![4], pluses(4), vec![3]].concat());
+        assert_eq!(strokes(&all), [vec![4], pluses(4)].concat());
         let gap = picture(vec![line(Marker::Plus, &[Some(1.0), None, Some(3.0), Some(2.0)])]);
-        assert_eq!(strokes(&gap), [vec![2], pluses(3), vec![3]].concat());
+        assert_eq!(strokes(&gap), [vec![2], pluses(3)].concat());
     }
 
     proptest! {
@@ -510,6 +510,11 @@ mod tests {
         }
         assert!(texts.iter().all(|text| text.chars().count() <= SUBTITLE_CHARS), "{texts:?}");
         assert_eq!(texts.iter().filter(|text| *text == "a name").count(), 1);
+
+        let name = |node: &&Node<'_, '_>| node.text().is_some_and(|text| text.trim() == "a name");
+        with(&picture, "text", |nodes| {
+            assert_eq!(nodes.iter().find(name).unwrap().attribute("fill"), Some("#0072B2"))
+        });
     }
 
     #[test]

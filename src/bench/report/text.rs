@@ -79,6 +79,15 @@ fn amount(report: &Report) -> String {
 
 /// The run in two lines: the load, and the cluster.
 pub(super) fn describe(report: &Report) -> String {
+    describe_with(report, &format!("the leader {}", report.settings.leader))
+}
+
+/// The description for a chart, whose readers have no use for an address.
+pub(super) fn subtitle(report: &Report) -> String {
+    describe_with(report, "a leader")
+}
+
+fn describe_with(report: &Report, leader: &str) -> String {
     let settings = &report.settings;
     let amount = amount(report);
     let (keys, bytes, writers) = (thousands(settings.keys as f64), settings.value_bytes, settings.writers);
@@ -97,7 +106,7 @@ pub(super) fn describe(report: &Report) -> String {
             )
         }
         true => format!("a cluster of its own: a leader and {} followers", settings.followers.len()),
-        false => format!("the leader {} and {} followers", settings.leader, settings.followers.len()),
+        false => format!("{leader} and {} followers", settings.followers.len()),
     };
     let delays = settings.delay.map_or(String::new(), |delay| format!(", {} delay to each", range(delay)));
     let durability =
