@@ -33,7 +33,8 @@ def without_one_of_its_scripts_the_page_says_that_it_is_not_live(page: Page, clu
     for script in ("keys/lock.js", "uplot.iife.min.js"):
         with page.lacking(script):
             page.driver.refresh()
-            assert page.find("#verdict strong").text == "This page is not live." and page.state() is None
+            until(lambda: page.find("#verdict strong").text == "This page is not live.", what="there is no warning")
+            assert page.state() is None
             assert page.find("#explanation").text.startswith("When it was loaded: Writes work")
             assert len(page.values("#nodes-table")) == len(cluster.nodes)
     assert any("uPlot is not defined" in error for error in page.errors())
@@ -41,6 +42,12 @@ def without_one_of_its_scripts_the_page_says_that_it_is_not_live(page: Page, clu
     page.load()
     until(lambda: page.state() == "working", what="a reload does not help")
     assert not re.search("not live|was loaded", page.text("#headline"))
+
+    at_first = """
+        document.querySelector('#headline').removeAttribute('data-state');
+        return getComputedStyle(document.querySelector('#verdict')).visibility;
+    """
+    assert page.js(at_first) == "hidden", "the warning flashes at every load"
 
 
 @check("cluster", "quorum", "raft")
