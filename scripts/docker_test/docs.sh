@@ -73,6 +73,21 @@ for step in "$work"/steps/*.sh; do
 done
 ok "the tour works as it is written"
 
+cat >"$work/files.sh" <<'END'
+quorate backup mine.backup
+[ -O mine.backup ]
+quorate import mine.backup --dry-run
+rm mine.backup
+if quorate backup /tmp/lost.backup; then exit 1; fi
+docker compose kill leader
+quorate status | grep follower1
+docker compose start leader
+quorate health --ready --wait 60s
+END
+enter "$work/files.sh" || fail "the tour's function has lost a file, or needs the leader"
+until_true 30 "all followers to be up" is_whole
+ok "the tour's function keeps its files, and works without the leader"
+
 # has_keys PREFIX COUNT
 has_keys() { [ "$(curl --silent "$(url leader)/data?prefix=$1" | jq .count)" = "$2" ]; }
 
