@@ -54,7 +54,7 @@ macro_rules! reasons {
 }
 
 reasons! {
-    FollowersDown, "followers_down", Nowhere, "too few followers are up and in sync for the quorum (in raft mode, one above the majority) or have the disk that it asks for, a node is too old for a needed feature, or a change of members needs one that is down";
+    FollowersDown, "followers_down", Nowhere, "the nodes that the request needs are down, catching up, without a disk or too old; the message says which";
     Recovering, "recovering", Nowhere, "the leader is starting; the message says what it waits for";
     Deposed, "deposed", Nowhere, "another leader has taken over";
     Unsettled, "unsettled", Nowhere, "a condition fails on a version that too few followers hold yet; retry";

@@ -1,6 +1,6 @@
 //! Tells a file of a newer format from a damaged one.
 //!
-//! The number is read before anything else, because nothing else in a newer file need make sense here. `docs/older-releases.md` lists the
+//! The number is read before anything else, because nothing else in a newer file need make sense here. `docs/architecture/9-formats.md` lists the
 //! formats.
 
 use std::io;

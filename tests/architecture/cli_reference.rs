@@ -66,12 +66,9 @@ fn section(command: &Command, heading: &str, common: &[String]) -> String {
     let name = command.get_bin_name().unwrap();
     let mut text = format!("{heading} {name}\n\n{about}\n\n```text\n{usage}\n```\n\n");
     let mut own = rows(command);
-    let is_client = own.iter().any(|row| row.starts_with("| `--url "));
+    let is_client = own.iter().any(|row| row.starts_with("| `--token-file "));
     own.retain(|row| !is_client || !common.contains(row));
     text += &table(&own);
-    if is_client {
-        text += "It also takes the [client options](#client-options).\n\n";
-    }
     match command.get_after_help().map(ToString::to_string) {
         _ if command.get_name() == "serve" => text += "[Settings](settings.md) lists the variables.\n\n",
         // The common exit codes have a section of their own.
@@ -105,7 +102,7 @@ fn reference() -> String {
         "# Command line\n\n<!-- Generated from src/cli by: {UPDATE} -->\n\n\
          `quorate help COMMAND` and `quorate man COMMAND` print the same text.\n\n\
          | purpose | commands |\n|---|---|\n{index}\n\
-         ## Client options\n\nThe commands that send requests to a cluster share these.\n\n{}\
+         ## Client options\n\nAll commands that send requests to a cluster take these, and `bench` those from `--token` on.\n\n{}\
          ## Exit codes\n\n```text\n{}\n```\n\n{}\n",
         table(&common),
         EXIT_CODES.trim_start_matches("Exit codes:\n"),

@@ -22,6 +22,8 @@ const LONG_RUNS_MAX: usize = 2;
 const CHART: &str = "latency.svg";
 /// Names in `rows::compare` and `rows::raft`, and their titles on the page.
 const QUORUM_ROWS: &[(&str, &str)] = &[("write-1", "1 writer"), ("write-64", "64 writers")];
+/// Idle Valkey replicas report an fsync only once a second. So Valkey has no row for one writer, and the `disk`
+/// rates leave out each client's last request.
 const DISK_ROWS: &[(&str, &str)] = &[
     ("memory-64", "64 writers, `memory`"),
     ("disk-64", "64 writers, `disk`"),
@@ -46,6 +48,8 @@ const SECTIONS: [(&str, Section); 13] = [
     ("predictions", |args, programs| truth::summary(programs, args.repetitions.min(LONG_RUNS_MAX))),
     ("disk predictions", |args, programs| truth::disk_summary(programs, args.repetitions)),
 ];
+/// A section that the manual does not show.
+const BY_NAME_ONLY: &str = "more keys";
 /// The sections that are not repeated with the binary of `--against`. In those of throughput, it takes turns
 /// with the other systems.
 const NOT_REPEATED: [&str; 4] = ["setup", "quorum mode", "disks", "raft mode"];
@@ -55,7 +59,8 @@ pub(super) fn measure(args: &Args, programs: &Programs) -> Result<(), String> {
     if args.append || args.report_only {
         return Err("page takes neither --append nor --report-only".to_owned());
     }
-    let sections = crate::wanted(args, &SECTIONS)?;
+    let mut sections = crate::wanted(args, &SECTIONS)?;
+    sections.retain(|(name, _)| *name != BY_NAME_ONLY || !args.rows.is_empty());
     if sections.is_empty() {
         return Ok(());
     }
@@ -269,7 +274,7 @@ mod tests {
     #[test]
     fn the_page_has_the_marks_of_every_section_and_its_rows_exist() {
         let page = include_str!("../../docs/bench.md");
-        for (name, _) in SECTIONS {
+        for (name, _) in SECTIONS.into_iter().filter(|(name, _)| *name != BY_NAME_ONLY) {
             let written = report::put_into(page, name, "new table\n").unwrap();
             assert!(!written.starts_with(page), "{name} is appended");
         }

@@ -1,6 +1,9 @@
 //! A `.env` file: `NAME=VALUE`, with `export`, comments and quotes as shells and the dotenv libraries have them. Every value is a string.
 //!
 //! Where python-dotenv, Docker Compose and Node read a line differently, a note says what was done.
+//! A comment needs a space before its `#`. Quotes count only around a whole value, and backticks are quotes
+//! within one line. Single quotes take only the escape `\'`, and double quotes `\n`, `\r`, `\t`, `\"`, `\\` and
+//! `\$`. `NAME: text` is accepted, and a name alone is left out.
 //! `$NAME` stays as it is. That rules out the dotenv crates, which replace it from the environment of the process.
 
 use std::collections::{BTreeSet, VecDeque};

@@ -1,4 +1,4 @@
-//! What a build understands: its protocol number and its features (docs/older-releases.md).
+//! What a build understands: its protocol number and its features (docs/architecture/9-formats.md).
 //!
 //! Every message between nodes, and every response to one, has the sender's [`Build`] as JSON in [`BUILD_HEADER`]. A header costs no
 //! round trip, and cannot go stale when another version starts at the same address.
