@@ -72,12 +72,23 @@ fn a_mistake_empties_no_directory() {
     for (file, cause) in [("", "empty"), ("# a: 1", "empty"), ("{}", "no keys"), ("null", "top level")] {
         fails(node, &PRUNE, file, (2, cause));
     }
+    fails(node, &prune_with(&["--skip-invalid"]), &format!("b: {}", "1".repeat(1001)), (2, "no keys"));
     fails(node, &["import", "-", "--prune", "--prefix", "d/"], "b=1", (2, "--tree"));
     fails(node, &PRUNE[..4], "b: 1", (2, "--prefix"));
     for prefix in ["", "d"] {
         fails(node, &[&PRUNE[..5], &[prefix]].concat(), "b: 1", (2, "ends in /"));
     }
     assert_eq!(stored(node), "a=1");
+}
+
+#[test]
+fn the_deletes_of_one_transaction_make_room_for_its_writes() {
+    in_both_modes(&[("MAX_STORE_BYTES", "1MiB")], |leader, _| {
+        for name in ["old", "new"] {
+            done(leader, &PRUNE, &format!("{name}: {}", "x".repeat(600_000)));
+        }
+        assert_eq!(done(leader, &["ls"], ""), "d/new\n");
+    });
 }
 
 #[test]
@@ -89,13 +100,14 @@ fn held_and_skipped_keys_are_not_pruned() {
         leader.write(&format!("?lease={}", lease.trim()), "d/lease", 1);
         done(leader, &["put", "d/lock", LOCK, "--ttl", "1h"], "");
         leader.write("", "d/skipped", 1);
+        leader.write("", "d/kept", 1);
         let spared = below(leader, "d/");
 
         // A large import finds the leases in another way.
         for count in [1, 600] {
             done(leader, &["import", "-"], &lines(&numbered("d/old", count)));
             leader.write("?ttl=1h", "d/expiring", 1);
-            let file = format!("skipped: {}", "1".repeat(1001));
+            let file = format!("kept: 2\nskipped: {}", "1".repeat(1001));
             let summary = done(follower, &prune_with(&["--skip-invalid", "--keep-existing"]), &file);
             let end = format!("; deleted {}; 3 held and left alone; 1 invalid and skipped\n", count + 1);
             assert!(summary.ends_with(&end), "{summary}");
@@ -133,9 +145,14 @@ fn prune_in_a_race(leader: &Process, file: &str, value: &'static str) -> (i32, S
     let addr = leader.addr();
     let commits = Arc::new(AtomicUsize::new(0));
     let counted = commits.clone();
+    let reads = AtomicUsize::new(0);
     let race = move |request: &[u8], response: Vec<u8>| {
         if String::from_utf8_lossy(request).contains(r#""read","key":"d/raced""#) {
             Client::new(addr, DEADLINE).send("PUT", "/kv/d/raced?ttl=1h", Some(value)).unwrap().ok();
+            // Another key changes just before the first try that is forced.
+            if reads.fetch_add(1, Ordering::Relaxed) == 49 {
+                Client::new(addr, DEADLINE).send("PUT", "/kv/d/z", Some("3")).unwrap().ok();
+            }
         }
         if is_write(request) && !String::from_utf8_lossy(&response).contains(r#""succeeded":false"#) {
             counted.fetch_add(1, Ordering::Relaxed);

@@ -20,13 +20,13 @@ pub(super) async fn plan(
     let surveyed = planner.survey(spool, |put, mut step| {
         if step.action.is_change() {
             changes += 1;
-            bytes += limits.check(&put).unwrap_or(limits.transaction_bytes);
+            bytes += limits.check(&put).unwrap_or(limits.batch.bytes);
         }
         step.held = None;
         planned.push((put, step));
 
         // A single change is atomic at any size.
-        let fits = changes <= 1 || (changes <= limits.batch.keys && bytes <= limits.transaction_bytes);
+        let fits = changes <= 1 || (changes <= limits.batch.keys && bytes <= limits.batch.bytes);
         if fits { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
     if surveyed.await?.is_break() {
@@ -37,11 +37,11 @@ pub(super) async fn plan(
     Ok(Some(planned))
 }
 
-/// Sends the transaction until its comparisons hold. The last try treats the keys that others have changed
-/// meanwhile as it would treat each of them alone.
+/// Sends the transaction until its comparisons hold. From the last try that a single key would get, it forces
+/// or gives up the keys that others have changed meanwhile. Each further failure adds to those keys.
 pub(super) async fn write(sender: &Sender<'_>, mut planned: Vec<(Put, Step)>) -> Result<(), CliError> {
-    for tries in 1..=TRIES_MAX {
-        let is_last = tries == TRIES_MAX;
+    for tries in 1..=TRIES_MAX + planned.len().min(sender.limits.batch.keys) as u32 {
+        let is_last = tries >= TRIES_MAX;
         planned.retain(|(put, step)| {
             if !step.action.is_change() {
                 sender.tally.borrow_mut().count(&put.key, step);

@@ -10,7 +10,7 @@ use crate::config::{SETTINGS, format_size, parse_size};
 use crate::http::{Bounds, check_key, parse_value};
 use crate::store::{is_reserved, json_len};
 
-/// Larger transactions are no faster, and keep other clients' writes waiting.
+/// Larger transactions are no faster, keep other clients' writes waiting, and exceed nginx's default limit.
 const BATCH_MAX: BatchLimits = BatchLimits { keys: 1024, bytes: 1 << 20 };
 
 /// A transaction without its comparisons and operations.
@@ -28,8 +28,6 @@ const SHOWN_CHARS_MAX: usize = 80;
 #[derive(Clone)]
 pub(super) struct Limits {
     pub batch: BatchLimits,
-    /// The room in the largest transaction that a node takes.
-    pub transaction_bytes: usize,
     /// `None` if the node does not say.
     pub store: Option<Store>,
     key_bytes: usize,
@@ -58,7 +56,6 @@ impl Limits {
         let bytes = body_bytes.min(BATCH_MAX.bytes).saturating_sub(TRANSACTION.len());
         Ok(Limits {
             batch: BatchLimits { keys: keys.clamp(1, BATCH_MAX.keys), bytes },
-            transaction_bytes: body_bytes.saturating_sub(TRANSACTION.len()),
             store,
             key_bytes: limit("MAX_KEY_BYTES")?,
             body_bytes,
@@ -102,7 +99,7 @@ impl Limits {
             // Without the position in this text, which is none in the file.
             let without_place = |problem: String| problem.split(", at ").take(1).collect::<String>();
             parse_value(value.as_bytes(), self.json).map_err(without_place)?;
-            return Ok(self.transaction_bytes);
+            return Ok(self.batch.bytes);
         }
         Ok(OPERATION.len() + COMPARISON.len() + 2 * json_len(key) + value.len())
     }

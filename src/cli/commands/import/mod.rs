@@ -149,8 +149,10 @@ async fn run(
     }
 
     if args.prune {
-        if tree_keys.is_empty() {
-            return Err(rejected("it has no keys. To empty a directory, use quorate delete --prefix".into()));
+        if tree_keys.len() as u64 == invalid {
+            return Err(rejected(
+                "it has no keys to import. To empty a directory, use quorate delete --prefix".into(),
+            ));
         }
         prune::add_deletes(session, &limits, prefix, &tree_keys, &mut spool).await?;
     }
@@ -165,9 +167,9 @@ async fn run(
     }
     let planner =
         Planner { session, acks: &args.acks, lifetimes, format, keeps_existing: args.keep_existing };
-    planner.check_room(&spool, limits.store).await?;
 
     let transaction = if args.tree { atomic::plan(&planner, &limits, &spool).await? } else { None };
+    planner.check_room(&spool, limits.store, transaction.is_some()).await?;
     if args.dry_run {
         let mut preview = Preview::default();
         let counted = planner.survey(&spool, |put, step| {

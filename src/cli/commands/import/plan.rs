@@ -188,8 +188,13 @@ impl Planner<'_> {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Fails if the keys would take the store beyond its limit.
-    pub(super) async fn check_room(&self, spool: &Spool, store: Option<Store>) -> Result<(), CliError> {
+    /// Fails if the keys would take the store beyond its limit. Deletes make room only in the same transaction.
+    pub(super) async fn check_room(
+        &self,
+        spool: &Spool,
+        store: Option<Store>,
+        is_atomic: bool,
+    ) -> Result<(), CliError> {
         let Some(Store { bytes, max_bytes }) =
             store.filter(|store| store.bytes + spool.store_bytes > store.max_bytes)
         else {
@@ -208,7 +213,8 @@ impl Planner<'_> {
         let (mut seen, hasher, mut added, mut freed) = (HashSet::new(), RandomState::new(), 0, 0);
         let limit = max_bytes.max(bytes);
         let surveyed = self.survey(spool, |put, Step { action, held, .. }| {
-            if seen.insert(hasher.hash_one(&put.key)) && action == Action::Write {
+            let counts = if is_atomic { action.is_change() } else { action == Action::Write };
+            if seen.insert(hasher.hash_one(&put.key)) && counts {
                 added += put.store_bytes();
                 // This assumes the TTL of the file.
                 freed += held.map_or(0, |held| store_bytes(&put.key, held.as_str(), put.ttl));
