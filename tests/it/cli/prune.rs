@@ -130,13 +130,20 @@ fn a_token_prunes_only_its_keys() {
     let whole = token("d/");
     let part = token("d/a/");
 
-    in_both_modes(&[("AUTH_FILE", &tokens)], |leader, follower| {
-        done(follower, &prune_with(&["--token", &whole]), "a: {x: 1}\nb: 1\nc: 1");
+    let settings = [("AUTH_FILE", &*tokens)];
+    let cluster = Cluster::start(1, 1, &settings);
+    // `Members::started` would ask for the members without a token.
+    let mut members = Members::new(1, &settings);
+    members.nodes[0].start();
+    members.nodes[0].wait_ready();
+
+    for leader in [&cluster.nodes[0], &members.nodes[0]] {
+        done(leader, &prune_with(&["--token", &whole]), "a: {x: 1}\nb: 1\nc: 1");
         assert_eq!(remarks(leader, &prune_with(&["--token", &whole]), "a: {x: 1}\nb: 1"), "");
-        let stderr = remarks(follower, &prune_with(&["--token", &part]), "a: {y: 1}");
+        let stderr = remarks(leader, &prune_with(&["--token", &part]), "a: {y: 1}");
         assert!(stderr.contains("may prune only"), "{stderr}");
         assert_eq!(done(leader, &["ls", "--token", &whole], ""), "d/a/y\nd/b\n");
-    });
+    }
 }
 
 /// Prunes through a proxy that stores `value` in `d/raced` after each read of that key. Returns the exit code,
