@@ -112,7 +112,7 @@ fn a_replica_serves_everything_and_counts_for_nothing() {
     let transfer = leader.post("/cluster/leader", &json!({"to": "n3"})).unwrap();
     assert!(transfer.status == 400 && transfer.body.to_string().contains("read replica"), "{transfer:?}");
     for (args, text) in
-        [("members", "n3    replica"), ("status", "n3    replica"), ("status", "of 2 followers")]
+        [("members", "n3    replica"), ("status", "n3    replica"), ("status", "2 of 3 members")]
     {
         let printed = command(leader, &[args]);
         assert!(printed.contains(text), "{printed}");
