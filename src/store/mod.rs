@@ -75,7 +75,7 @@ pub use lease::LeaseId;
 pub(crate) use lease::{LEASE_PREFIX, Tied, lease_of};
 use pages::Scanned;
 use reserved::{RecordKind, record_of, shows_records};
-pub(crate) use reserved::{Ties, is_legacy_name, is_reserved, is_shown};
+pub(crate) use reserved::{Ties, is_internal_name, is_legacy_name, is_reserved, is_shown};
 pub(crate) use state_hash::HashProgress;
 use state_hash::Hashing;
 pub(crate) use txn::Decided;

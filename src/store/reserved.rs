@@ -17,6 +17,11 @@ pub(crate) fn is_reserved(key: &str) -> bool {
     key.starts_with(RETRY_PREFIX) || key.starts_with(LEASE_PREFIX)
 }
 
+/// Returns true if the nodes write keys of this name themselves, as records or as probes.
+pub(crate) fn is_internal_name(key: &str) -> bool {
+    is_reserved(key) || key.starts_with(PROBE_PREFIX)
+}
+
 /// Returns true if a request that compares, reads or deletes this key can only mean a legacy key. Nodes send such requests for leases and ties.
 pub(crate) fn is_legacy_name(key: &str) -> bool {
     is_reserved(key) && record_of(&Entry { key: key.into(), version: 0, change: Change::DELETE }).is_none()

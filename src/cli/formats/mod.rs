@@ -28,7 +28,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use crate::input;
-use crate::store::{PROBE_PREFIX, Ttl, is_reserved};
+use crate::store::{Ttl, is_internal_name};
 pub(super) use lines::ExportWriter;
 pub(super) use notes::Notes;
 use values::is_lock;
@@ -102,7 +102,7 @@ impl Sink<'_> {
 
     /// For a key of a quorate cluster, which may be one that no client can write.
     fn push_own(&mut self, record: Record) -> Result<(), String> {
-        if is_reserved(&record.key) || record.key.starts_with(PROBE_PREFIX) {
+        if is_internal_name(&record.key) {
             self.notes.leave_out("the name is reserved", &record.key);
             return Ok(());
         }

@@ -9,7 +9,7 @@ use crate::cli::CliError;
 use crate::cli::bulk::{Session, idempotent, keys, progress, stopped_midway};
 use crate::cli::output::print;
 use crate::cli::remote::{Effect, NodeRequest, QueryParams, Target, parse};
-use crate::store::{PROBE_PREFIX, is_reserved};
+use crate::store::is_internal_name;
 use crate::wire::DataPage;
 
 /// Keys of the first transaction, and the default of `TXN_OPS_MAX`.
@@ -79,8 +79,7 @@ impl Deletion<'_> {
             let page: DataPage<IgnoredAny> =
                 self.session.call(&NodeRequest::Get { path: "/data", query }).await?;
             // The atomic delete knows which of these are a client's.
-            let is_clients = |key: &String| !is_reserved(key) && !key.starts_with(PROBE_PREFIX);
-            let mut left = Vec::from_iter(page.data.into_keys().filter(is_clients));
+            let mut left = Vec::from_iter(page.data.into_keys().filter(|key| !is_internal_name(key)));
             while !left.is_empty() {
                 let parts = left.chunks(part_keys).take(PAGE_KEYS / PART_KEYS_MAX);
                 let results =

@@ -11,13 +11,13 @@ use crate::replication::intents::group_limits;
 use crate::replication::outcome::{Committed, Reads, Request, WriteFailure};
 use crate::security::Role as TokenRole;
 use crate::store::consul::{Op, OpError, Report, SessionId, Verb, plan};
-use crate::store::{Action, Draft, Intent, PROBE_PREFIX, is_reserved};
+use crate::store::{Action, Draft, Intent, is_internal_name};
 
 impl Call {
     /// Checks that the caller may use this key, or all keys with this prefix.
     pub(super) fn check_key(&self, role: TokenRole, key: &str, is_prefix: bool) -> Result<(), ApiError> {
         self.api.caller().check(role, key)?;
-        if !is_prefix && (is_reserved(key) || key.starts_with(PROBE_PREFIX)) {
+        if !is_prefix && is_internal_name(key) {
             return Err(reserved::rejection(key));
         }
         match key.is_empty() {
