@@ -102,6 +102,9 @@ fn a_flattened_tree_has_only_scalars() {
     done(node, &flatten, r#"{"a": [ {"url": "x"} ], "b": { }, "d": [ ]}"#);
     assert_eq!(stored(), r#"a/0/url="x" b="" d="""#);
 
+    assert_eq!(remarks(node, &flatten, format!("a: {:?}", [1; 10])), "");
+    assert!(remarks(node, &flatten, format!("a: {:?}", [1; 11])).contains(r#""a/10": Traefik sorts"#));
+
     fails(node, &flatten, "a: [1]\na/0: 2", (2, "defined twice"));
     let deep = format!(r#"{{"a":{}{}}}"#, "[".repeat(20_000), "]".repeat(20_000));
     fails(node, &flatten, &deep, (2, "deeper than 64"));

@@ -65,6 +65,12 @@ impl Walk<'_> {
         }
         if json.starts_with('[') {
             let mut items = serde_json::from_str::<Vec<&RawValue>>(json)?.into_iter().enumerate();
+            if items.len() > 10 {
+                self.notes.add(
+                    "Traefik sorts the items of a list by name, so this one comes before item 2",
+                    &format!("{prefix}10"),
+                );
+            }
             return items
                 .try_for_each(|(index, item)| self.visit(format!("{prefix}{index}"), item.get(), depth));
         }
