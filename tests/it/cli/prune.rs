@@ -64,6 +64,49 @@ fn a_directory_becomes_its_file_and_an_export_undoes_that() {
 }
 
 #[test]
+fn an_undo_leaves_the_maps_and_bytes_alone_that_have_not_changed() {
+    in_both_modes(&[("CONSUL_API", "1")], |leader, follower| {
+        let values = "{\"d/map\":{\"z\": 1.10,\n\"a/b\":{\"c\":[\n1]}},\"d/map0\":[\n1],\"d/map-\":1}";
+        done(leader, &["import", "-"], values);
+        consul::done(leader, "PUT /v1/kv/d/text?flags=42", "\"é");
+        let rows = || leader.get("/data?prefix=d/").unwrap().ok()["data"].clone();
+        let before = rows();
+        let export = done(follower, &EXPORT, "");
+
+        leader.write("", "d/new", 1);
+        let summary = done(follower, &PRUNE, &export);
+        assert_eq!(summary, "imported 4 keys (format json), 4 of them unchanged; deleted 1\n");
+        assert_eq!(rows(), before);
+
+        done(follower, &PRUNE, "text: other");
+        assert_eq!(stored(leader), r#"text="other""#);
+    });
+}
+
+#[test]
+fn a_stored_map_is_split_unless_it_alone_has_the_leaves_of_the_file() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let node = &cluster.nodes[0];
+    let map = r#"{"d/m":{"a":1,"b":2}}"#;
+    for (keys, file, option, expected) in [
+        (map, "m: {b: 2, a: 1}", "--json", r#"m={"a":1,"b":2}"#),
+        (map, "m: {a: 1, b: 2}", "--flatten", "m/a=1 m/b=2"),
+        (map, "m: {a: 1, b: 3}", "--json", "m/a=1 m/b=3"),
+        (map, "m: {a: 1}", "--json", "m/a=1"),
+        (map, "m: {a: 1, b: 2, c: 3}", "--json", "m/a=1 m/b=2 m/c=3"),
+        (map, "m: 0\nm/a: 1\nm/b: 2", "--json", "m=0 m/a=1 m/b=2"),
+        (r#"{"d/m":{"a":1},"d/m/a":1}"#, "m: {a: 1}", "--json", "m/a=1"),
+    ] {
+        done(node, &PRUNE, "other: 1");
+        done(node, &["import", "-"], keys);
+
+        let stderr = remarks(node, &prune_with(&[option]), file);
+        assert_eq!(stored(node), expected, "{file}");
+        assert_eq!(stderr.contains("stays one key"), expected.contains('{'), "{stderr}");
+    }
+}
+
+#[test]
 fn a_mistake_empties_no_directory() {
     let cluster = Cluster::start(1, 1, &[]);
     let node = &cluster.nodes[0];

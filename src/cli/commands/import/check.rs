@@ -1,19 +1,21 @@
 //! The one pass over the input, which checks each key and spools the valid ones.
 
-use std::collections::HashSet;
 use std::io::{self, Read, Write};
 
 use super::limits::Limits;
+use super::prune::Leaves;
 use super::spool::{Put, SpoolWriter};
 use crate::cli::bulk::progress;
 use crate::cli::formats::{self, Format, Record};
 use crate::cli::output::printable;
+use crate::store::Value;
 
 pub(super) struct Check {
     pub name: String,
     pub format: Option<Format>,
     pub is_tree: bool,
     pub flattens: bool,
+    pub prunes: bool,
     pub prefix: String,
     pub limits: Limits,
 }
@@ -21,8 +23,8 @@ pub(super) struct Check {
 pub(super) struct Checked {
     pub format: Format,
     pub spool: SpoolWriter,
-    /// All keys of a tree, valid or not. Other files may be larger than the memory.
-    pub tree_keys: HashSet<String>,
+    /// With `--prune`, the keys wait here, and the spool is still empty.
+    pub leaves: Leaves,
     pub invalid: u64,
     pub left_out: usize,
 }
@@ -39,16 +41,18 @@ impl Check {
         };
 
         let mut spool = SpoolWriter::new(self.limits.batch)?;
-        let mut tree_keys = HashSet::new();
+        let mut leaves = Leaves::new();
         let mut take = |Record { mut key, value, ttl }| {
             key.insert_str(0, &self.prefix);
-            if self.is_tree {
-                tree_keys.insert(key.clone());
-            }
             bar.inc(1);
 
-            let put = Put { key, value: Some(value), ttl };
-            self.limits.check(&put).inspect_err(&mut reject).map_or(Ok(()), |bytes| spool.push(put, bytes))
+            let put = Put { key, value: Some(Value::from_json_text(value.get())), ttl };
+            let bytes = self.limits.check(&put).inspect_err(&mut reject).ok();
+            if self.prunes {
+                leaves.insert(put.key, bytes.and(put.value));
+                return Ok(());
+            }
+            bytes.map_or(Ok(()), |bytes| spool.push(put, bytes))
         };
         let (format, notes) = if self.is_tree {
             formats::tree::read(input, self.format, self.flattens, &self.name, &mut take)
@@ -59,6 +63,6 @@ impl Check {
         notes.invalid.iter().for_each(reject);
         drop(bar);
         notes.print();
-        Ok(Checked { format, spool, tree_keys, invalid, left_out: notes.left_out })
+        Ok(Checked { format, spool, leaves, invalid, left_out: notes.left_out })
     }
 }

@@ -17,7 +17,7 @@ use crate::wire::DataPage;
 
 /// An import of up to this many keys asks about each, because the store may have millions.
 const ASKED_KEYS_MAX: u64 = 500;
-const PAGE_KEYS: u64 = 5_000;
+pub(super) const PAGE_KEYS: u64 = 5_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lifetime {
@@ -98,14 +98,7 @@ impl<'a> Lifetimes<'a> {
         if self.is_unsupported.get() {
             return Ok(None);
         }
-        let query = QueryParams::default()
-            .with("prefix", Some(prefix))
-            .with("after", after)
-            .with("limit", Some(limit))
-            .with("min_version", Some(min_version))
-            .with("keys_only", Some(true))
-            .with("expiry", Some(true));
-        let response = self.session.send(&NodeRequest::Get { path: "/data", query }).await?;
+        let response = self.session.send(&listing(prefix, after, limit, min_version)).await?;
         if response.status != 400 {
             return parse(&response, Effect::Read).map(Some);
         }
@@ -114,4 +107,21 @@ impl<'a> Lifetimes<'a> {
         }
         Ok(None)
     }
+}
+
+/// The request for a page of keys with their lifetimes. A node that does not show leases rejects it.
+pub(super) fn listing(
+    prefix: &str,
+    after: Option<String>,
+    limit: u64,
+    min_version: u64,
+) -> NodeRequest<'static> {
+    let query = QueryParams::default()
+        .with("prefix", Some(prefix))
+        .with("after", after)
+        .with("limit", Some(limit))
+        .with("min_version", Some(min_version))
+        .with("keys_only", Some(true))
+        .with("expiry", Some(true));
+    NodeRequest::Get { path: "/data", query }
 }

@@ -127,6 +127,7 @@ async fn run(
         format: args.format,
         is_tree: args.tree,
         flattens: args.flatten,
+        prunes: args.prune,
         prefix: prefix.to_owned(),
         limits: limits.clone(),
     };
@@ -139,7 +140,7 @@ async fn run(
         .stack_size(CHECK_STACK_BYTES)
         .spawn(move || _ = result.send(check.run(input)))
         .map_err(|error| CliError::Failed(format!("cannot start a thread: {error}")))?;
-    let Checked { format, mut spool, tree_keys, invalid, left_out } =
+    let Checked { format, mut spool, mut leaves, invalid, left_out } =
         checked.await.map_err(|_| CliError::Failed("the check has panicked".into()))?.map_err(rejected)?;
     if invalid > 0 && !args.skip_invalid {
         return Err(rejected(format!(
@@ -149,24 +150,35 @@ async fn run(
     }
 
     if args.prune {
-        if tree_keys.len() as u64 == invalid {
+        if leaves.values().all(Option::is_none) {
             return Err(rejected(
                 "it has no keys to import. To empty a directory, use quorate delete --prefix".into(),
             ));
         }
-        prune::add_deletes(session, &limits, prefix, &tree_keys, &mut spool).await?;
+
+        let stored = prune::stored_keys(session, &limits, prefix).await?;
+        if !args.flatten {
+            prune::keep_maps(session, &stored, &mut leaves).await?;
+        }
+        prune::fill(&mut spool, &limits, stored, &leaves)?;
     }
     let spool = spool.finish().map_err(rejected)?;
 
-    tally.borrow_mut().total = if args.tree { tree_keys.len() as u64 - invalid } else { spool.keys };
+    tally.borrow_mut().total = if args.prune { leaves.len() as u64 - invalid } else { spool.keys };
     tally.borrow_mut().skipped = invalid;
     tally.borrow_mut().left_out = left_out;
     let mut lifetimes = Lifetimes::new(session);
     if !args.keep_existing || args.prune {
         lifetimes.prepare(&spool).await?;
     }
-    let planner =
-        Planner { session, acks: &args.acks, lifetimes, format, keeps_existing: args.keep_existing };
+    let planner = Planner {
+        session,
+        acks: &args.acks,
+        lifetimes,
+        format,
+        keeps_existing: args.keep_existing,
+        prunes: args.prune,
+    };
 
     let transaction = if args.tree { atomic::plan(&planner, &limits, &spool).await? } else { None };
     planner.check_room(&spool, limits.store, transaction.is_some()).await?;

@@ -14,7 +14,7 @@ use super::spool::{Put, Spool, store_bytes};
 use crate::cli::CliError;
 use crate::cli::bulk::{Session, progress};
 use crate::cli::commands::kv::AckOptions;
-use crate::cli::formats::{Format, has_session, is_held_lock, may_be_lock};
+use crate::cli::formats::{Format, has_session, is_held_lock, may_be_lock, tree};
 use crate::cli::remote::{Effect, NodeRequest, QueryParams, Retry, parse};
 use crate::config::format_size;
 use crate::store::consul::Item;
@@ -62,10 +62,16 @@ impl Step {
 /// The response of `/read`, or the result of a read in a transaction.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Found {
+pub(super) struct Found {
     #[serde(deserialize_with = "present")]
-    value: Option<Value>,
+    pub value: Option<Value>,
     version: u64,
+}
+
+pub(super) async fn read_alone(session: &Session, key: &str, min_version: u64) -> Result<Found, CliError> {
+    let query = QueryParams::default().with("key", Some(key)).with("min_version", Some(min_version));
+    let response = session.send(&NodeRequest::Get { path: "/read", query }).await?;
+    if response.status == 404 { Ok(Found::default()) } else { parse(&response, Effect::Read) }
 }
 
 pub(super) struct Planner<'a> {
@@ -74,6 +80,7 @@ pub(super) struct Planner<'a> {
     pub lifetimes: Lifetimes<'a>,
     pub format: Format,
     pub keeps_existing: bool,
+    pub prunes: bool,
 }
 
 impl Planner<'_> {
@@ -125,13 +132,16 @@ impl Planner<'_> {
         Ok(Step { action, warning, version, held: value, has_moved: false })
     }
 
-    /// A dump of Consul or etcd has bytes, and does not say how they are stored.
+    /// A dump of Consul or etcd has bytes, and does not say how they are stored. Neither does an exported
+    /// tree, with which `--prune` undoes a change.
     fn is_same(&self, held: &str, new: &str) -> bool {
         let content = |json| {
             let Item { bytes, flags, .. } = Item::parse(json, 0);
             (bytes, flags)
         };
-        held == new || (matches!(self.format, Format::Consul | Format::Etcd) && content(held) == content(new))
+        held == new
+            || (matches!(self.format, Format::Consul | Format::Etcd) && content(held) == content(new))
+            || (self.prunes && tree::is_leaf_of(new, held))
     }
 
     /// Linearizable, and with the acks of a write, for which it stands if a value is unchanged.
@@ -157,12 +167,8 @@ impl Planner<'_> {
         let Done { version, .. } =
             parse(&transact(Transaction { comparisons, ..Transaction::default() }).await?, Effect::Read)?;
         let mut found = Vec::new();
-        for key in keys() {
-            let query = QueryParams::default().with("key", Some(key)).with("min_version", Some(version));
-            found.push(match self.session.send(&NodeRequest::Get { path: "/read", query }).await? {
-                response if response.status == 404 => Found::default(),
-                response => parse(&response, Effect::Read)?,
-            });
+        for put in batch {
+            found.push(read_alone(self.session, &put.key, version).await?);
         }
         Ok(found)
     }

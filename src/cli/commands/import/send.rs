@@ -15,7 +15,6 @@ use futures::stream::FuturesUnordered;
 use quorate_client::raw::random_id;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
 
 use super::IN_FLIGHT_MAX;
 use super::limits::Limits;
@@ -25,7 +24,7 @@ use super::tally::Tally;
 use crate::cli::CliError;
 use crate::cli::bulk::{idempotent, progress};
 use crate::cli::remote::{Effect, NodeRequest, parse};
-use crate::store::{Comparison, Expected, Ttl};
+use crate::store::{Comparison, Expected, Ttl, Value};
 
 /// Of the compare-and-swap of a key that others write too.
 pub(super) const TRIES_MAX: u32 = 50;
@@ -48,7 +47,7 @@ struct Operation<'a> {
     op: &'static str,
     key: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<&'a RawValue>,
+    value: Option<&'a Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl: Option<String>,
 }
@@ -164,7 +163,7 @@ impl Sender<'_> {
 
             let op = if value.is_some() { "write" } else { "delete" };
             let ttl = ttl.map(|ttl| format!("{}ms", ttl.duration().as_millis()));
-            transaction.then.push(Operation { op, key, value: value.as_deref(), ttl });
+            transaction.then.push(Operation { op, key, value: value.as_ref(), ttl });
         }
 
         let request = NodeRequest::post("/txn", self.planner.acks.query(), &transaction)?;
@@ -175,21 +174,24 @@ impl Sender<'_> {
     async fn write_alone(
         &self,
         key: &str,
-        value: &RawValue,
+        value: &Value,
         ttl: Option<Ttl>,
         version: Option<u64>,
     ) -> Result<bool, CliError> {
         #[derive(Serialize)]
         struct Body<'a> {
             key: &'a str,
-            value: &'a RawValue,
+            value: &'a Value,
         }
         let query = self.planner.acks.query().with("ttl", ttl).with("if_version", version);
-        let request = match self.limits.fits_write(key, value.get()) {
+        let request = match self.limits.fits_write(key, value.as_str()) {
             true => idempotent(NodeRequest::post("/write", query, &Body { key, value })?),
-            false => {
-                NodeRequest::Put { key, query, body: value.get().to_owned().into(), retry_key: random_id() }
-            }
+            false => NodeRequest::Put {
+                key,
+                query,
+                body: value.as_str().to_owned().into(),
+                retry_key: random_id(),
+            },
         };
         match self.planner.session.send(&request).await? {
             response if response.status == 412 => Ok(false),

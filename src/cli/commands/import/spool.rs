@@ -4,12 +4,11 @@ use std::collections::HashMap;
 use std::io::Write;
 use std::os::unix::fs::FileExt;
 
-use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::value::RawValue;
+use serde::{Deserialize, Serialize};
 
 use crate::cli::CliError;
 use crate::cli::scratch::Scratch;
-use crate::store::{Change, Ttl, Value, data_bytes};
+use crate::store::{Change, Ttl, Value, data_bytes, present};
 
 #[derive(Clone, Copy)]
 pub(super) struct BatchLimits {
@@ -22,18 +21,13 @@ pub(super) struct Put {
     pub key: String,
     /// `None` deletes the key.
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
-    pub value: Option<Box<RawValue>>,
+    pub value: Option<Value>,
     pub ttl: Option<Ttl>,
-}
-
-/// `null` is a value too, unlike a missing field.
-fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
-    Deserialize::deserialize(deserializer).map(Some)
 }
 
 impl Put {
     pub(super) fn json(&self) -> Option<&str> {
-        self.value.as_deref().map(RawValue::get)
+        self.value.as_ref().map(Value::as_str)
     }
 
     pub(super) fn store_bytes(&self) -> usize {

@@ -14,7 +14,7 @@ use std::io::Read;
 use serde::de::IgnoredAny;
 
 use self::error::TreeError;
-pub(in crate::cli) use self::write::write;
+pub(in crate::cli) use self::write::{is_leaf_of, split, write};
 use super::{Format, Notes, Record, Sink, decoded, detect, env, json_value};
 
 /// The limit of a file, of what its aliases copy, and of its keys and values together.

@@ -55,6 +55,22 @@ pub(in crate::cli) fn write(
     Ok(text)
 }
 
+/// Whether an export and an import turn the `stored` value into this leaf.
+pub(in crate::cli) fn is_leaf_of(leaf: &str, stored: &str) -> bool {
+    match envelope::unwrap(stored) {
+        Some(bytes) => serde_json::from_str::<String>(leaf).is_ok_and(|text| text.as_bytes() == bytes),
+        None => json::on_one_line(stored) == leaf,
+    }
+}
+
+/// The leaves into which an export and an import turn the `stored` value, if that is a map.
+pub(in crate::cli) fn split(stored: &str) -> Option<BTreeMap<String, String>> {
+    if envelope::is_envelope(stored) {
+        return None;
+    }
+    json::leaves(stored, false, &mut Notes::default()).ok()
+}
+
 fn insert(
     mut map: &mut BTreeMap<String, Node>,
     prefix: &str,
