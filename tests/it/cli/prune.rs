@@ -96,6 +96,8 @@ fn a_stored_map_is_split_unless_it_alone_has_the_leaves_of_the_file() {
         (map, "m: {a: 1, b: 2, c: 3}", "--json", "m/a=1 m/b=2 m/c=3"),
         (map, "m: 0\nm/a: 1\nm/b: 2", "--json", "m=0 m/a=1 m/b=2"),
         (r#"{"d/m":{"a":1},"d/m/a":1}"#, "m: {a: 1}", "--json", "m/a=1"),
+        (r#"{"d/m":{"a":1},"d/m/new":1}"#, "m: {a: 1}", "--json", r#"m={"a":1}"#),
+        (r#"{"d/m":{"a":{"b":1}},"d/m/a":{}}"#, "m: {a: {b: 1}}", "--json", r#"m={"a":{"b":1}}"#),
     ] {
         done(node, &PRUNE, "other: 1");
         done(node, &["import", "-"], keys);

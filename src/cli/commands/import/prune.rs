@@ -44,7 +44,8 @@ pub(super) async fn stored_keys(
 }
 
 /// Joins the leaves of each map that one stored key holds already. An export shows such a key like a
-/// directory, and an undo must not take it from its readers.
+/// directory, and an undo must not take it from its readers. If a leaf is stored too, the leaves win: no key
+/// that the file has is ever deleted.
 pub(super) async fn keep_maps(
     session: &Session,
     stored: &BTreeSet<String>,
@@ -53,9 +54,10 @@ pub(super) async fn keep_maps(
     // 0 is the character after the slash.
     let below = |key: &str| format!("{key}/")..format!("{key}0");
     let candidates = Vec::from_iter(stored.iter().filter(|key| {
+        let mut of_map = leaves.range(below(key)).peekable();
         !leaves.contains_key(*key)
-            && leaves.range(below(key)).next().is_some()
-            && stored.range(below(key)).next().is_none()
+            && of_map.peek().is_some()
+            && of_map.all(|(leaf, _)| !stored.contains(leaf))
     }));
     let mut values =
         stream::iter(candidates)
@@ -74,7 +76,7 @@ pub(super) async fn keep_maps(
             split.keys().for_each(|leaf| _ = leaves.remove(leaf));
             leaves.insert(key.clone(), value);
             notes.add(
-                "it has this map already, and stays one key. To split it, first import without --prune",
+                "it has this map already, and stays one key. To split it, delete it and import again",
                 key,
             );
         }

@@ -26,7 +26,10 @@ pub(in crate::cli) enum TreeError {
     Toml(String),
     #[error("its top level is not a map of names and values")]
     NoMap,
-    #[error("a second document begins: pick one, as `yq 'select(document_index == 0)' FILE` does")]
+    #[error(
+        "a second document begins: pick one with `yq 'select(document_index == 0)' FILE`, \
+         or with Debian's yq, `yq -s '.[0]' FILE`"
+    )]
     SeveralDocuments,
     #[error("{0:?} is defined twice")]
     Duplicate(String),

@@ -65,7 +65,7 @@ pub(in crate::cli) fn is_leaf_of(leaf: &str, stored: &str) -> bool {
 
 /// The leaves into which an export and an import turn the `stored` value, if that is a map.
 pub(in crate::cli) fn split(stored: &str) -> Option<BTreeMap<String, String>> {
-    if envelope::is_envelope(stored) {
+    if !is_nested(stored) || envelope::is_envelope(stored) {
         return None;
     }
     json::leaves(stored, false, &mut Notes::default()).ok()
