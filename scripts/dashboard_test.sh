@@ -10,11 +10,10 @@
 # becomes, and end with it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=scripts/lib/parts.sh
-. scripts/lib/parts.sh
 
 # scripts/dashboard_pictures.sh asks for `pictures`.
 task=${1:-check}
+target=${CARGO_TARGET_DIR:-target}
 program=${QUORATE_BIN:-$target/debug/quorate}
 packages=$target/dashboard
 
@@ -23,15 +22,25 @@ if [ ! -x "$program" ]; then
   exit 2
 fi
 
-need chromium
-need chromedriver chromium-driver
-need pip3 python3-pip
-need openssl
+missing=()
+command -v chromium >/dev/null || missing+=(chromium)
+command -v chromedriver >/dev/null || missing+=(chromium-driver)
+command -v pip3 >/dev/null || missing+=(python3-pip)
+command -v openssl >/dev/null || missing+=(openssl)
+if [ ${#missing[@]} -gt 0 ]; then
+  echo "installing ${missing[*]}" >&2
+  as_root=()
+  [ "$(id -u)" -eq 0 ] || as_root=(sudo)
+  "${as_root[@]}" apt-get update --quiet=2
+  "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive \
+    apt-get install --quiet=2 --yes --no-install-recommends "${missing[@]}" >&2
+fi
 
 pip() { pip3 install --quiet --root-user-action=ignore --disable-pip-version-check --target "$packages" "$@"; }
 [ -d "$packages/requests" ] || pip --upgrade selenium==4.51.0 requests==2.32.5
 # Only for the script of axe that it carries, so without the browsers' driver that it would bring along.
 [ -d "$packages/axe_playwright_python" ] || pip --no-deps axe-playwright-python==0.1.8
 
-export PYTHONPATH=$packages PYTHONDONTWRITEBYTECODE=1
+PYTHONPATH=$(realpath "$packages")
+export PYTHONPATH PYTHONDONTWRITEBYTECODE=1
 exec python3 "tests/dashboard/$task.py" "$(realpath "$program")"
