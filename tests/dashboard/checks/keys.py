@@ -291,8 +291,8 @@ def the_copy_of_an_isolated_node_differs(page: Page, cluster: Cluster) -> None:
     until(lambda: node.get("/read?key=copy").get("version") == old, what="the node does not get the key")
     page.view("cluster")
     page.operate(f"#map-nodes [data-key='{node.name}']", cluster.token)
-    until(lambda: page.state() == "at_risk", what="it is not isolated")
     try:
+        until(lambda: page.state() == "at_risk", what="it is not isolated")
         new = put(page, "copy", '"new"')
         browse(page, key="copy")
         script = """
