@@ -40,9 +40,10 @@ passed=0
 while read -r name; do export "$name="; done < <(sed -n 's/^#\([A-Z0-9_]*\)=.*/\1/p' .env.example)
 export COMPOSE_PROJECT_NAME=$project QUORATE_IMAGE=$image
 # Eleven free ports below those that the system hands out. The nodes name them to clients, so they must be known beforehand.
+# The Rust tests take ports below 17000, and the Python tests those from 20000, also while a container is down.
 used_ports=$(cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | awk '{ sub(/.*:/, "", $2); print $2 }' || true)
 ports=()
-for ((port = 20000 + $$ % 10000; ${#ports[@]} < 11; port++)); do
+for ((port = 17000 + $$ % 2900; ${#ports[@]} < 11; port++)); do
   grep -qx "$(printf %04X "$port")" <<<"$used_ports" || ports+=("$port")
 done
 export LEADER_PORT=${ports[0]} FOLLOWER1_PORT=${ports[1]} FOLLOWER2_PORT=${ports[2]} FOLLOWER3_PORT=${ports[3]}
