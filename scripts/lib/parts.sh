@@ -59,6 +59,12 @@ add_dockerfile() {
 
 is_among() { [[ " ${*:2} " == *" $1 "* ]]; }
 
+# A caller may list parts in these.
+# If one of them fails, the run ends. Any other failure lets the later parts run.
+gates=()
+# They run only if they are named.
+left_out=()
+
 # run_part PART: runs it, and adds its verdict to the file $summary.
 run_part() {
   local started=$SECONDS status verdict=ok
@@ -72,20 +78,7 @@ run_part() {
   set -e
   if [ "$status" -ne 0 ]; then verdict="FAILED (exit code $status)"; fi
   printf '%-12s %5d s  %s\n' "$1" $((SECONDS - started)) "$verdict" >>"$summary"
-}
-
-# A caller may list parts in these.
-# If one of them fails, the run ends. Any other failure lets the later parts run.
-gates=()
-# They run only if they are named.
-left_out=()
-
-has_failed_gate() {
-  local gate
-  for gate in "${gates[@]}"; do
-    if grep -q "^$gate .*FAILED" "$summary"; then return 0; fi
-  done
-  return 1
+  if [ "$status" -ne 0 ] && is_among "$1" "${gates[@]}"; then touch "$summary.ended"; fi
 }
 
 # run_lane [idle] PART…: runs those that are $wanted, in this order. `idle` takes only the CPU time that others leave.
@@ -94,28 +87,21 @@ run_lane() (
   trap 'exit 130' INT
   for part; do
     if [ "$part" = idle ]; then chrt --idle --pid 0 "$BASHPID"; fi
-    if is_among "$part" "${wanted[@]}" && ! has_failed_gate; then run_part "$part"; fi
+    if is_among "$part" "${wanted[@]}" && [ ! -e "$summary.ended" ]; then run_part "$part"; fi
   done
 )
 
-# run_stage "LANE | LANE…": runs the lanes side by side. The output of all but the first follows at the end.
+# run_stage "LANE [| LANE]": runs the lanes side by side. The output of the second follows at the end.
 # shellcheck disable=SC2086 # parts, one a word
 run_stage() {
-  local lanes nth jobs=()
-  IFS='|' read -ra lanes <<<"$1"
-  [ "${LANES:-}" != 1 ] || lanes=("${1//idle /}")
+  local first=${1//idle /} second=
+  [ "${LANES:-}" = 1 ] || IFS='|' read -r first second <<<"$1"
 
-  for ((nth = 1; nth < ${#lanes[@]}; nth++)); do
-    run_lane ${lanes[nth]} >"$summary.$nth" 2>&1 &
-    jobs[nth]=$!
-  done
-  run_lane ${lanes[0]}
-
-  for nth in "${!jobs[@]}"; do
-    # If it has died, the summary lacks its parts.
-    wait "${jobs[nth]}" || true
-    cat "$summary.$nth"
-  done
+  run_lane $second >"$summary.log" 2>&1 &
+  run_lane $first
+  # If it has died, the summary lacks its parts.
+  wait $! || true
+  cat "$summary.log"
 }
 
 # run_parts "STAGES" [PART…]: runs the stages, one a line, or only the named parts, one after the other.
