@@ -125,7 +125,7 @@ run_parts() {
 
   mkdir -p "$target"
   summary=$(mktemp --tmpdir="$target")
-  trap 'exit 130' INT
+  trap 'wait; cat "$summary.log"; rm -f "$summary" "$summary".*; exit 130' INT
   for stage in "${stages[@]}"; do run_stage "$stage"; done
 
   passed=$(grep -c ' ok$' "$summary" || true)
