@@ -370,7 +370,7 @@ check_judge
 scripts/lib/windows_copy.sh "$work/sources"
 if [ -n "$binary" ]; then
   rm "$work/sources/.dockerignore"
-  strip -o "$work/sources/quorate" "$binary"
+  install --strip --mode 755 "$binary" "$work/sources/quorate"
   scripts/notices.sh >"$work/sources/THIRD-PARTY-NOTICES"
   add_dockerfile "$work/sources"
 fi
