@@ -185,7 +185,7 @@ fn ci_runs_the_test_command_of_the_readme() {
     assert!(read("README.md").contains("`scripts/check.sh test`"));
     assert!(read(".ci/run").contains(" scripts/check.sh test "));
     assert!(read("scripts/check.sh").contains("part_test() { cargo test "));
-    assert!(read(".ci/run").contains(" scripts/test_full.sh "));
+    assert!(read(".ci/run").contains(" scripts/test_full.sh 2>&1 | tee "));
 }
 
 /// The lines of a page's `sh` blocks that have a comment or define an alias, outside of here-documents.
