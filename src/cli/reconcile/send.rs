@@ -64,7 +64,7 @@ impl Sender<'_> {
         let (mut batches, hasher) = (batches.fuse(), RandomState::new());
         let (mut in_flight, mut busy_keys) = (FuturesUnordered::new(), HashSet::new());
         let (mut next, mut failure) = (None, None);
-        let bar = progress("importing", Some(spool.keys));
+        let bar = progress("writing", Some(spool.keys));
         loop {
             if next.is_none() {
                 next = batches.next().and_then(|batch| batch.map_err(|error| failure = Some(error)).ok());
