@@ -189,7 +189,6 @@ pub(crate) async fn start(
             Capacity { memory, reader: reader.clone(), reads: reads.clone(), log: log.clone() },
             write_start,
             facts.vote.map_or(0, |vote| vote.term),
-            cluster.settings.limits.batch_max_bytes,
             &env.tasks,
         ),
         stopping: CancellationToken::new(),

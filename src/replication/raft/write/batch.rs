@@ -50,6 +50,11 @@ impl Pending {
             && self.action.retry().is_some_and(|retry| !store.remembers(retry))
     }
 
+    /// Returns false once its client has left, or has been told that the outcome is unknown.
+    pub(crate) fn is_awaited(&self) -> bool {
+        !self.reply.is_closed()
+    }
+
     pub(crate) fn is_intent(&self) -> bool {
         matches!(self.action, Action::Intent(_))
     }
@@ -74,6 +79,12 @@ pub(crate) struct Failed {
     pub is_forgotten: bool,
 }
 
+impl Failed {
+    pub(crate) fn forgotten(why: &str) -> Failed {
+        Failed { error: undecided(why), is_forgotten: true }
+    }
+}
+
 impl From<WriteFailure> for Failed {
     fn from(error: WriteFailure) -> Failed {
         Failed { error, is_forgotten: false }
@@ -84,7 +95,6 @@ impl From<WriteFailure> for Failed {
 pub(crate) struct InFlight {
     pub pending: Pending,
     pub id: WriteId,
-    pub settled: u64,
     /// It may have been appended by an earlier attempt.
     pub is_unsure: bool,
 }
@@ -105,13 +115,10 @@ impl InFlight {
         let sent = result.into_result(node_id).map(delivered).map_err(Failed::from);
         self.reply(sent);
     }
-
-    pub(crate) fn size_bytes(&self) -> usize {
-        self.pending.size_bytes()
-    }
 }
 
 /// The writes that are left after an attempt.
+#[derive(Default)]
 pub(crate) struct Attempted {
     pub left: Vec<InFlight>,
     /// Why outcomes are unknown, if any is.
@@ -129,27 +136,35 @@ impl Attempted {
         left.iter_mut().for_each(|write| write.is_unsure = true);
         Attempted { left, unknown: Some(why) }
     }
-}
 
-/// Refuses a write that this attempt did not append. Returns it instead if an earlier attempt may have appended it.
-pub(crate) fn refuse(write: InFlight, error: WriteFailure) -> Option<InFlight> {
-    // The earlier attempt may have stored the write, so "nothing was stored" could be false. Sending it again settles that,
-    // because the state machine answers a repeat with the first outcome.
-    if write.is_unsure {
-        return Some(write);
+    /// Rejects a write that this attempt did not append, unless an earlier attempt may have.
+    pub(crate) fn refuse(&mut self, write: InFlight, error: WriteFailure) {
+        // "Nothing was stored" could then be false. Sending it again settles that, because the state machine gives
+        // a repeat the first outcome.
+        if write.is_unsure {
+            self.left.push(write);
+        } else {
+            write.fail(error);
+        }
     }
-    write.fail(error);
-    None
 }
 
-/// Ends the wait of the writes whose time is over; returns the others.
-pub(crate) fn expire(batch: Vec<InFlight>, why: &str) -> Vec<InFlight> {
-    let now = Instant::now();
+/// The deadline of an attempt: that of its last write. Each client ends its own wait in time.
+pub(crate) fn last_deadline(batch: &[InFlight]) -> Option<Instant> {
+    batch.iter().map(|write| write.pending.deadline).max()
+}
+
+/// Hands the writes that other members have forwarded back to those, with an error.
+pub(crate) fn fail_forwarded(batch: &mut Vec<InFlight>, error: impl Fn() -> WriteFailure) {
+    batch.extract_if(.., |write| write.pending.forwarded.is_some()).for_each(|write| write.fail(error()));
+}
+
+/// Ends the wait of the writes whose time is over.
+pub(crate) fn expire(batch: &mut Vec<InFlight>, why: &str) {
     // The next look comes at least one interval later. Once the deadline has passed, the caller reports an unknown outcome,
     // even if nothing was stored.
-    let (over, left): (Vec<_>, Vec<_>) =
-        batch.into_iter().partition(|write| now + LEADER_POLL_INTERVAL >= write.pending.deadline);
-    for write in over {
+    let next_look = Instant::now() + LEADER_POLL_INTERVAL;
+    for write in batch.extract_if(.., |write| next_look >= write.pending.deadline) {
         let error = match write.is_unsure {
             true => undecided(&format!("it was retried until WRITE_TIMEOUT; the last attempt failed: {why}")),
             false => WriteFailure::Refused(Unavailable::new(
@@ -159,7 +174,6 @@ pub(crate) fn expire(batch: Vec<InFlight>, why: &str) -> Vec<InFlight> {
         };
         write.fail(error);
     }
-    left
 }
 
 /// It is not known whether a write was done.

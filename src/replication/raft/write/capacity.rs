@@ -44,23 +44,23 @@ impl Capacity {
             return true;
         }
         let store = self.reader.store();
-        let mut rehearsal = self.rehearsal(&store);
-        actions().all(|action| Proposal::of(action).is_ok_and(|proposal| rehearsal.add(&proposal).is_ok()))
+        let mut room = self.room(&store);
+        actions().all(|action| Proposal::of(action).is_ok_and(|proposal| room.reserve(&proposal).is_ok()))
     }
 
     /// Waits until a majority has confirmed this leader, and its whole log is applied. Before that, an earlier attempt of an idempotent
-    /// request may be stored without this node's store showing it.
-    pub(crate) async fn settle(&self, cluster: &Cluster) -> Option<()> {
+    /// request may be stored without this node's store showing it. Returns false if that takes too long.
+    pub(crate) async fn settle(&self, cluster: &Cluster) -> bool {
         let deadline = Instant::now() + cluster.peers.rpc_timeout;
-        let committed = self.reads.index(deadline).await.ok()?;
+        let Ok(committed) = self.reads.index(deadline).await else { return false };
         let (_, end) = self.log.ends();
         let last = committed.max(end.saturating_sub(1));
-        timeout_at(deadline, self.reader.wait_until(|applied| applied.index >= last)).await.ok()
+        timeout_at(deadline, self.reader.wait_until(|applied| applied.index >= last)).await.is_ok()
     }
 
-    pub(crate) fn rehearsal<'a>(&'a self, store: &'a Store) -> Rehearsal<'a> {
+    pub(crate) fn room<'a>(&'a self, store: &'a Store) -> Room<'a> {
         let draft = Draft::new(store, self.reader.applied().version);
-        Rehearsal { memory: &self.memory, draft, used: store.footprint().data }
+        Room { memory: &self.memory, draft, used: store.footprint().data }
     }
 }
 
@@ -90,16 +90,16 @@ pub(crate) fn growth_max(action: &Action) -> usize {
     }
 }
 
-/// A store as it will be after some proposals.
-pub(crate) struct Rehearsal<'a> {
+/// The room that a store has left after some proposals. `draft` is the store as it will be then.
+pub(crate) struct Room<'a> {
     memory: &'a MemoryConfig,
     pub draft: Draft<'a>,
     used: usize,
 }
 
-impl Rehearsal<'_> {
+impl Room<'_> {
     /// Adds a proposal, unless it would grow the store beyond its limit.
-    pub(crate) fn add(&mut self, proposal: &Proposal) -> Result<(), WriteFailure> {
+    pub(crate) fn reserve(&mut self, proposal: &Proposal) -> Result<(), WriteFailure> {
         let mut check = |draft: &Draft<'_>, entries: &[Entry]| {
             let growth = growth(entries, |key| draft.get(key));
             check_growth(self.used, growth, self.memory)?;

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use super::batch::{InFlight, refuse};
+use super::batch::{Attempted, InFlight};
 use crate::address::PeerUrl;
 use crate::replication::outcome::{Unavailable, WriteFailure};
 use crate::replication::raft::cluster::Cluster;
@@ -60,7 +60,8 @@ pub(crate) async fn fit_for_leader(
     let Some(build) = greeted.and_then(|_| known()) else {
         return batch.into_iter().partition(|write| !is_new(write));
     };
-    let (mut fit, mut held) = (Vec::new(), Vec::new());
+    let mut fit = Vec::new();
+    let mut held = Attempted::default();
     for write in batch {
         let Some(feature) = build.lacks(&needed_by(&write.pending.action)) else {
             fit.push(write);
@@ -68,7 +69,7 @@ pub(crate) async fn fit_for_leader(
         };
         if feature == Feature::Intents {
             // It takes such a request from a client, though.
-            held.extend(refuse(write, WriteFailure::NotLeader { leader: Some(url.to_owned()) }));
+            held.refuse(write, WriteFailure::NotLeader { leader: Some(url.to_owned()) });
             continue;
         }
         let nodes = if matches!(feature, Feature::Resolution | Feature::KeepTtl) {
@@ -85,9 +86,9 @@ pub(crate) async fn fit_for_leader(
             Feature::KeepTtl => WriteFailure::Invalid(message),
             _ => WriteFailure::Refused(Unavailable::new(Reason::FollowersDown, message)),
         };
-        held.extend(refuse(write, failure));
+        held.refuse(write, failure);
     }
-    (fit, held)
+    (fit, held.left)
 }
 
 /// Brings the features of a proposal into use. Fails if a voter or a learner lacks one.

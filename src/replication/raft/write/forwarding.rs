@@ -2,7 +2,6 @@
 //! late answer is as good as one to a later call.
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -10,8 +9,8 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep};
 
 use super::arrival::Arrival;
-use super::batch::{Attempted, InFlight, Pending, refuse};
-use super::features::build_at;
+use super::batch::{Attempted, InFlight, Pending, last_deadline};
+use super::features::{build_at, fit_for_leader};
 use super::origin::Origin;
 use crate::replication::outcome::{Unavailable, WriteFailure, millis};
 use crate::replication::raft::cluster::{Cluster, Leader, poll_until};
@@ -56,8 +55,7 @@ impl Answered {
         batch.into_iter().map(find).collect()
     }
 
-    /// Takes the outcomes from the answer to an earlier call than the last. It decides nothing else: the last call is still
-    /// under way.
+    /// Takes the outcomes from a late response. Its rejections do not count, because another attempt may be stored.
     pub(crate) fn take_outcomes(self, batch: Vec<InFlight>) -> Vec<InFlight> {
         let Ok(WriteReply { node_id, results }) = self.reply else { return batch };
         let mut left = Vec::new();
@@ -71,27 +69,53 @@ impl Answered {
     }
 }
 
-/// Sends a batch to the leader. Returns what has no known outcome.
-pub(crate) async fn forward(
-    cluster: &Arc<Cluster>,
+/// Sends the leader those writes of a batch that its release can read. Returns what has no known outcome.
+pub(super) async fn forward(
+    cluster: &Cluster,
     origin: &Origin,
     leader: Leader,
-    mut batch: Vec<InFlight>,
+    batch: Vec<InFlight>,
     calls: &mut Calls,
 ) -> Attempted {
-    // Refused writes may have been put behind others.
-    batch.sort_unstable_by_key(|write| write.id.sequence);
-    let now = Instant::now();
-    let remaining = batch.iter().map(|write| write.pending.deadline).max().unwrap_or(now) - now;
-    let sent: Vec<u64> = batch.iter().map(|write| write.id.sequence).collect();
+    let (batch, held) = fit_for_leader(cluster, &leader.url, batch).await;
+    let Some(deadline) = last_deadline(&batch) else { return Attempted::nothing(held) };
+    let remaining = deadline - Instant::now();
+
+    // At most a quarter is reserved: shortly before the deadline, the full reserve would leave the leader no time.
+    let request = ForwardedBatch {
+        writes: encode(cluster, &leader, &batch),
+        time_limit_ms: millis(remaining.saturating_sub(FORWARD_REPLY_RESERVE_MAX.min(remaining / 4))),
+        origin: origin.next_message(leader.term),
+    };
+    let attempt = request.origin.attempt;
+    let sent = Vec::from_iter(batch.iter().map(|write| write.id.sequence));
     assert!(sent.is_sorted(), "R16: results would be given to other writes");
-    let mut expected = None;
-    // An older leader rejects the whole message, and is known at the next attempt.
+
+    // The call outlives this attempt, because its response may come while the next one is in flight.
+    let peers = cluster.peers.clone();
+    let url = leader.url.clone();
+    calls.push(Box::pin(async move {
+        let reply = peers.send(leader.storage_id, &url, PeerPath::RaftWrite, request, remaining).await;
+        Answered { attempt, sent, reply }
+    }));
+
+    let mut attempted = await_response(cluster, &leader, batch, calls, attempt, remaining).await;
+    attempted.left.extend(held);
+    attempted
+}
+
+/// The writes as a message has them. A sequence is left out if it follows the one before.
+fn encode(cluster: &Cluster, leader: &Leader, batch: &[InFlight]) -> Vec<ForwardedAction> {
+    // A leader that does not know `late_since` rejects the whole message. Its response names its release,
+    // so the next attempt leaves the field out.
     let checks_age =
         || build_at(cluster, &leader.url).is_none_or(|build| build.lacks(&[Feature::LateWrites]).is_none());
-    let writes = batch.iter().map(|write| {
+
+    let mut expected = None;
+    Vec::from_iter(batch.iter().map(|write| {
         let sequence = Some(write.id.sequence).filter(|sequence| expected != Some(*sequence));
         expected = Some(write.id.sequence + 1);
+
         let Pending { action, quorum, trace, arrival, .. } = &write.pending;
         ForwardedAction {
             quorum: *quorum,
@@ -100,60 +124,59 @@ pub(crate) async fn forward(
             late_since: arrival.and_then(Arrival::late_since).filter(|_| checks_age()),
             ..ForwardedAction::new(action)
         }
-    });
-    let request = ForwardedBatch {
-        writes: writes.collect(),
-        // At most a quarter is reserved: shortly before the deadline, the full reserve would leave the leader no time.
-        time_limit_ms: millis(remaining.saturating_sub(FORWARD_REPLY_RESERVE_MAX.min(remaining / 4))),
-        origin: origin.next_message(leader.term),
-    };
-    // A lost answer must not use up all of the time.
-    let bytes: usize = batch.iter().map(InFlight::size_bytes).sum();
+    }))
+}
+
+/// Waits for the response to `attempt`. Without one, the outcomes are unknown, so [`deliver`](super::delivery::deliver)
+/// sends the writes again.
+async fn await_response(
+    cluster: &Cluster,
+    leader: &Leader,
+    mut batch: Vec<InFlight>,
+    calls: &mut Calls,
+    attempt: u64,
+    remaining: Duration,
+) -> Attempted {
+    // A lost response must leave time for another attempt. Much sooner, `leader_doubted` has the leader probed.
+    let bytes: usize = batch.iter().map(|write| write.pending.size_bytes()).sum();
     let transfer = Duration::from_millis(bytes as u64 * 1_000 / SLOW_LINK_BYTES_PER_SECOND);
     let repeat_after = (remaining / 2).max(cluster.peers.rpc_timeout) + transfer;
-    let (attempt, leadership, url) = (request.origin.attempt, leader.leadership(), leader.url.clone());
-    let peers = cluster.peers.clone();
-    // The call outlives this attempt, because its answer may come while the next one is under way.
-    calls.push(Box::pin(async move {
-        let reply = peers.send(leader.storage_id, &leader.url, PeerPath::RaftWrite, request, remaining).await;
-        Answered { attempt, sent, reply }
-    }));
     let mut is_late = pin!(async {
         let doubt_after = cluster.peers.rpc_timeout / 4;
         sleep(doubt_after).await;
         cluster.leader_doubted.notify_one();
         sleep(repeat_after - doubt_after).await;
     });
-    // The connection to a frozen leader stays open, so a new leader may be the first sign that no answer will come.
-    let mut is_replaced = pin!(poll_until(|| cluster.leadership() != Some(leadership)));
-    loop {
-        tokio::select! {
+
+    // The connection to a frozen leader stays open, so a new leader may be the first sign that no response will come.
+    let mut is_replaced = pin!(poll_until(|| cluster.leadership() != Some(leader.leadership())));
+
+    // Responses are polled first, so that an outcome that has arrived is not reported as unknown.
+    let why = loop {
+        let answered = tokio::select! {
             biased;
-            Some(answered) = calls.next() => {
-                if answered.reply.is_err() {
-                    cluster.leader_doubted.notify_one();
-                }
-                if answered.attempt == attempt {
-                    return take_answer(answered, batch, &url);
-                }
-                batch = answered.take_outcomes(batch);
-                if batch.is_empty() {
-                    return Attempted::nothing(batch);
-                }
-            }
-            () = &mut is_replaced => {
-                return Attempted::unknown(batch, format!("{} did not respond while it led", leader.node_id));
-            }
-            () = &mut is_late => {
-                return Attempted::unknown(batch, format!("the leader at {url} did not respond in time"));
-            }
+            Some(answered) = calls.next() => answered,
+            () = &mut is_replaced => break format!("{} did not respond while it led", leader.node_id),
+            () = &mut is_late => break format!("the leader at {} did not respond in time", leader.url),
+        };
+
+        if answered.reply.is_err() {
+            cluster.leader_doubted.notify_one();
         }
-    }
+        if answered.attempt == attempt {
+            return take_answer(answered, batch, &leader.url);
+        }
+
+        batch = answered.take_outcomes(batch);
+        if batch.is_empty() {
+            return Attempted::default();
+        }
+    };
+    Attempted::unknown(batch, why)
 }
 
 /// Takes the answer to the last call.
-fn take_answer(answered: Answered, batch: Vec<InFlight>, url: &str) -> Attempted {
-    let Answered { sent, reply, .. } = answered;
+fn take_answer(Answered { sent, reply, .. }: Answered, batch: Vec<InFlight>, url: &str) -> Attempted {
     match reply {
         Ok(WriteReply { node_id, results }) if results.len() == sent.len() => {
             take_results(Answered::assign(sent, results, batch), &node_id)
@@ -164,10 +187,12 @@ fn take_answer(answered: Answered, batch: Vec<InFlight>, url: &str) -> Attempted
         Err(PeerError::Refused(conflict)) if conflict.is_version_conflict() => {
             let message = format!("nothing was stored: {}", conflict.message);
             let error = WriteFailure::Refused(Unavailable::new(Reason::NoLeader, message));
-            Attempted::nothing(batch.into_iter().filter_map(|write| refuse(write, error.clone())).collect())
+            let mut attempted = Attempted::default();
+            batch.into_iter().for_each(|write| attempted.refuse(write, error.clone()));
+            attempted
         }
-        // It has refused every copy of the message, for what is in it. For another reason it may have refused a copy alone, which a
-        // gateway sent when the answer to the first one was lost.
+        // A proxy may have sent the message twice. These reasons hold for every copy, but with another one, the
+        // leader may have carried out the first.
         Err(PeerError::Refused(Refusal {
             reason: RefusalReason::InvalidRequest | RefusalReason::Unauthorized,
             ..
@@ -178,7 +203,7 @@ fn take_answer(answered: Answered, batch: Vec<InFlight>, url: &str) -> Attempted
 
 /// Takes the leader's answer for each write.
 fn take_results(results: Vec<(InFlight, Option<WriteResult>)>, node_id: &str) -> Attempted {
-    let mut attempted = Attempted::nothing(Vec::new());
+    let mut attempted = Attempted::default();
     for (mut write, result) in results {
         match result {
             None | Some(WriteResult::NotLeader) => attempted.left.push(write),
@@ -189,7 +214,7 @@ fn take_results(results: Vec<(InFlight, Option<WriteResult>)>, node_id: &str) ->
             }
             Some(result @ (WriteResult::Refused { .. } | WriteResult::Invalid(_))) => {
                 if let Err(error) = result.into_result(node_id) {
-                    attempted.left.extend(refuse(write, error));
+                    attempted.refuse(write, error);
                 }
             }
             // This includes `Forgotten`: the outcome is lost, and another attempt would get the same answer.

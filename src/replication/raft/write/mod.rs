@@ -1,34 +1,60 @@
-//! Collects the writes of clients into batches, each of which becomes one entry of the log.
+//! Raft mode's write: taken by any member, appended by the leader, and applied once.
+//!
+//! # The problem
+//!
+//! A client may ask any member, but only the leader appends, and it may fail at any moment. A member that gets no
+//! response cannot tell whether its write is in the log. If it gives up, every failover costs its clients an error.
+//! If it sends the write again, the log may have it twice, and the second copy would overwrite a newer value.
+//!
+//! # The guarantee
+//!
+//! A write is applied at most once, however often this node sends it. Its client gets its outcome, or a rejection,
+//! which means that nothing was stored, or at the latest after `WRITE_TIMEOUT` "unknown". A failover costs only
+//! the election.
 //!
 //! ```text
-//!  write ─┐                                            ┌ leads: one entry ──▶ openraft ──▶ committed, applied
-//!  write ─┼▶ queue ─▶ batch, as soon as a place in ──▶ ┤
-//!  write ─┘           flight is free                   └ does not: one message ──▶ the leader, which does the same
+//!  write ─┐                                    ┌ this node leads: propose ─▶ one entry ─▶ committed, applied
+//!  write ─┼▶ queue ─▶ batching ─▶ deliver ──▶ ┤
+//!  write ─┘                         ▲          └ another leads: forward ─▶ its queue, and the same there
+//!                                   └───────────── no outcome yet
 //! ```
 //!
-//! A lone write leaves at once. While all places are taken, further writes wait and leave together, so batches grow
-//! with the load. Long links have more places ([`Window`]). `delivery.rs` describes how a batch gets to the leader, and what happens when its outcome is unknown.
+//! # The rules
 //!
-//! `batch` tracks the writes of one batch, `forwarding` sends it to the leader, `origin` gives each write its identity, and
-//! `arrival` its age. At the leader, `proposing` makes entries of it, `capacity` and `features` reject what must not be appended, and
-//! `sampling` records writes for predictions.
+//! 1. *Identity.* The member that takes a write, its *origin*, names it once, before the first attempt ([`origin`]).
+//!    The identity goes into the log with every copy.
+//! 2. *Applied once.* Every member's state machine applies the first copy, and gives a later one the remembered
+//!    outcome ([`dedup`](super::types::dedup)). So a new leader needs nothing but its log to recognize a repeat.
+//! 3. *Only the origin retries.* It sends a write again until it has an outcome or the time is over ([`delivery`]).
+//!    Only then does it report the write as *settled*, which lets the members forget the outcome. A leader neither
+//!    forwards nor repeats the write of another member.
+//! 4. *Unknown is not rejected.* Once an attempt may have appended a write, no later one may reject it ([`batch`]).
+//!    Each attempt is a message with a new number. A leader takes a number once ([`Attempts`]), or a copy that the
+//!    network has delayed could store a write whose client was told that nothing was stored.
+//! 5. *Checked before it is appended.* What is in the log is applied everywhere. So the leader ([`proposing`]) first
+//!    checks the age of an idempotent write ([`arrival`]), the members' [`features`], the quorum, and the store's
+//!    [`capacity`].
+//! 6. *Order.* No batch leaves while an earlier one looks for a leader ([`batching`]). The writes that a follower
+//!    forwards with a quorum of their own are outside of this order.
+//!
+//! A client that sends a request again makes a new write, which only an `Idempotency-Key` ties to the first.
+//! docs/architecture/3-raft.md follows one write through the code. [`sampling`] records writes for predictions.
 
-pub(crate) mod arrival;
-pub(crate) mod batch;
+mod arrival;
+mod batch;
+mod batching;
 pub(crate) mod capacity;
-pub(crate) mod delivery;
-pub(crate) mod features;
-pub(crate) mod forwarding;
-pub(crate) mod origin;
-pub(crate) mod proposing;
+mod delivery;
+mod features;
+mod forwarding;
+mod origin;
+mod proposing;
 pub(crate) mod sampling;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all};
-use futures::stream::FuturesUnordered;
-use futures::{FutureExt, StreamExt};
+use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
@@ -39,26 +65,20 @@ use super::cluster::voters::RequiredAcks;
 use super::network::forwarded::ForwardedBatch;
 use super::network::message::{WriteReply, WriteResult};
 use super::read::own_writes::OwnWrites;
-use super::types::{Outcome, StorageId, WriteId};
-use crate::replication::flow::coalesce::coalesce;
-use crate::replication::flow::window::{RoundTrips, Window};
+use super::types::{Outcome, WriteId};
 use crate::replication::outcome::{Committed, Request, Unavailable, WriteFailure, Written};
 use crate::replication::reason::Reason;
 use crate::store::Version;
 use crate::tasks::Tasks;
 use crate::wire::TraceContext;
 use arrival::Arrival;
-use batch::{BATCH_WRITES_MAX, Delivered, Failed, Pending, undecided};
-use capacity::{Capacity, growth_max};
-use delivery::deliver;
+use batch::{Delivered, Failed, Pending, undecided};
+use batching::Batches;
+use capacity::Capacity;
 use origin::{Attempts, Origin};
 
 /// Writes that wait to leave, at most.
-pub(super) const WRITE_QUEUE_MAX: usize = 16_384;
-/// Batches that a follower has under way to a near leader at a time.
-pub(super) const BATCHES_IN_FLIGHT: usize = 2;
-/// Messages under way at a time with writes that wait for more than a majority.
-const PATIENT_BATCHES_IN_FLIGHT: usize = 8;
+const WRITE_QUEUE_MAX: usize = 16_384;
 /// Bytes of the JSON of an operation's result beside its value, at most. A prefix delete has thousands of results.
 const RESULT_BYTES_MAX: usize = 42;
 
@@ -74,28 +94,26 @@ pub(super) struct Writes {
 }
 
 impl Writes {
-    /// Starts the task that makes batches of at most `batch_bytes_max`, about. `start` is the number of this start of the
-    /// node, and `last_term` the last term that it knew before.
+    /// Starts the task that makes batches. `start` is the number of this start of the node, and `last_term` the last
+    /// term that it knew before.
     pub(super) fn start(
         cluster: Arc<Cluster>,
         capacity: Capacity,
         start: u64,
         last_term: u64,
-        batch_bytes_max: usize,
         tasks: &Tasks,
     ) -> Writes {
         let (queue, waiting) = mpsc::channel(WRITE_QUEUE_MAX);
-        let origin = Arc::new(Origin::new(cluster.peers.storage_id, start));
         let arrival = Arrival::track(capacity.reader.clone(), tasks);
         let own = Arc::new(OwnWrites::new(capacity.reader.clone()));
-        let batches = Batches {
-            cluster: cluster.clone(),
-            origin,
-            capacity: Arc::new(capacity),
-            waiting,
-            bytes_max: batch_bytes_max,
-        };
-        tasks.spawn_until_stopped("write batches", batches.run());
+
+        let shared = cluster.clone();
+        tasks.spawn_until_stopped("write batches", async move {
+            let origin = &Origin::new(shared.peers.storage_id, start);
+            Batches { cluster: &shared, origin, capacity: &capacity, waiting, in_flight: Default::default() }
+                .run()
+                .await;
+        });
         Writes { cluster, queue, arrival, own, attempts: Arc::new(Mutex::new(Attempts::since(last_term))) }
     }
 
@@ -105,6 +123,7 @@ impl Writes {
         self.enqueue(request, deadline, None, None).await.map_err(|failed| failed.error)
     }
 
+    /// Queues a write for the next batch, and waits for its outcome until the deadline.
     async fn enqueue(
         &self,
         Request { action, quorum, is_traced, .. }: Request,
@@ -128,11 +147,21 @@ impl Writes {
             trace,
             reply,
         };
-        // A full queue refuses at once: nothing is stored yet, so the client can safely try again.
-        self.queue.try_send(pending).map_err(|refused| match refused {
-            TrySendError::Full(_) => overloaded(),
-            TrySendError::Closed(_) => stopping(),
+
+        // A full queue rejects at once: nothing is stored yet, so the client can safely try again.
+        self.queue.try_send(pending).map_err(|rejected| {
+            WriteFailure::Refused(match rejected {
+                TrySendError::Full(_) => Unavailable::new(
+                    Reason::Overloaded,
+                    format!("{WRITE_QUEUE_MAX} writes wait already: nothing was stored, try again later"),
+                ),
+                TrySendError::Closed(_) => {
+                    Unavailable::new(Reason::NoLeader, "this node stops: nothing was stored, ask another one")
+                }
+            })
         })?;
+
+        // From here on, the write may be appended at any moment. So without an outcome, it is unknown.
         match timeout_at(deadline, answer).await {
             Ok(Ok(sent)) => match sent? {
                 Delivered::Elsewhere(committed, action) => {
@@ -165,16 +194,17 @@ impl Writes {
             Outcome::Mismatch(version) => return Err(WriteFailure::VersionMismatch { version }.into()),
             Outcome::NotFound => return Err(WriteFailure::KeyNotFound.into()),
             Outcome::Dropped => {
-                let error = undecided("it counts as a repeat of a write whose outcome is forgotten");
-                return Err(Failed { error, is_forgotten: true });
+                return Err(Failed::forgotten("it counts as a repeat of a write whose outcome is forgotten"));
             }
         };
+
         let acks = self.cluster.wait_for_acks(index, quorum, deadline).await;
         let quorum = quorum.followers;
         // The write is committed by now, so this must not be reported as a refusal.
         if acks < quorum {
             return Err(WriteFailure::TooFew { version, acks, quorum }.into());
         }
+
         // A transaction has no row, and one that only reads has the version of another write.
         if transaction.is_none() {
             self.cluster.peers.rows.observer().answered(version);
@@ -189,14 +219,17 @@ impl Writes {
         let time_limit = Duration::from_millis(time_limit_ms).min(self.cluster.settings.limits.write_timeout);
         let deadline = Instant::now() + time_limit;
         let node_id = self.cluster.settings.node_id.clone();
-        // Checked first: after it has lost the leadership, or was started again, this node may still have appended an earlier copy.
+
+        // Duplicates are checked first: a node that no longer leads, or has restarted, may have appended an earlier copy.
         if !self.attempts.lock().take(&origin) {
-            let repeated = || WriteResult::Undecided("this message may have come before".to_owned());
-            return WriteReply { node_id, results: writes.iter().map(|_| repeated()).collect() };
+            let repeated = |_| WriteResult::Undecided("this message may have come before".to_owned());
+            return WriteReply { node_id, results: writes.iter().map(repeated).collect() };
         }
         if self.cluster.leadership() != Some((origin.term, self.cluster.peers.storage_id)) {
             return WriteReply { node_id, results: writes.iter().map(|_| WriteResult::NotLeader).collect() };
         }
+
+        // Each write joins this node's own in the queue, under the identity that its origin has given it.
         let mut next = 0;
         let results = writes.into_iter().map(|mut write| {
             let sequence = write.sequence.unwrap_or(next);
@@ -206,11 +239,13 @@ impl Writes {
                 let Some(action) = write.take_action() else {
                     return WriteResult::Invalid("a write needs one operation or intent".to_owned());
                 };
+
                 let request = Request { quorum: write.quorum, ..Request::new(action) };
                 let result = self.enqueue(request, deadline, Some((id, origin.settled)), write.late_since).await;
                 if let (Some(trace), Err(Failed { error, .. })) = (&write.traceparent, &result) {
                     tracing::debug!(trace_id = trace.id(), from = %id.origin, %error, "forwarded write failed");
                 }
+
                 match result {
                     Err(Failed { error: WriteFailure::Undecided { message }, is_forgotten: true }) => {
                         WriteResult::Forgotten(message)
@@ -219,7 +254,8 @@ impl Writes {
                 }
             }
         });
-        let mut results: Vec<WriteResult> = join_all(results).await;
+
+        let mut results = join_all(results).await;
         fit_into_a_reply(&mut results, self.cluster.settings.limits.max_peer_body_bytes / 2);
         WriteReply { node_id, results }
     }
@@ -240,186 +276,4 @@ fn fit_into_a_reply(results: &mut [WriteResult], bytes_max: usize) {
             }
         }
     }
-}
-
-/// The task's own part.
-struct Batches {
-    cluster: Arc<Cluster>,
-    origin: Arc<Origin>,
-    capacity: Arc<Capacity>,
-    waiting: mpsc::Receiver<Pending>,
-    bytes_max: usize,
-}
-
-/// The batches that have left, except for the patient ones.
-#[derive(Default)]
-struct BatchesInFlight {
-    deliveries: FuturesUnordered<BoxFuture<'static, SentBatch>>,
-    window: Window,
-    round_trips: RoundTrips,
-    /// The bytes that they may add to the store.
-    growth: usize,
-    /// Those with intents.
-    resolving: usize,
-    /// The term and the leader that were known when they left.
-    leadership: Option<(u64, StorageId)>,
-}
-
-struct SentBatch {
-    has_intents: bool,
-    bytes: usize,
-    growth: usize,
-    at: Instant,
-}
-
-impl BatchesInFlight {
-    fn settle(&mut self, batch: &SentBatch) {
-        self.window.close(batch.bytes);
-        self.round_trips.record(batch.at.elapsed());
-        self.growth -= batch.growth;
-        self.resolving -= usize::from(batch.has_intents);
-    }
-
-    /// Waits until a batch has ended, which may be a patient one. Some batch must be in flight.
-    async fn settle_next(&mut self, patient: &mut FuturesUnordered<BoxFuture<'static, ()>>) {
-        tokio::select! {
-            biased;
-            Some(ended) = self.deliveries.next() => self.settle(&ended),
-            // One from before the election may hold a turn to append, which the others wait for.
-            Some(()) = patient.next() => {}
-        }
-    }
-}
-
-impl Batches {
-    async fn run(mut self) {
-        let mut in_flight = BatchesInFlight::default();
-        // The leader answers a message when all of its writes are done. One that asks for a quorum may wait until its time is over, and
-        // must not keep others waiting.
-        let mut patient: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
-        let mut patient_waiting: Vec<Pending> = Vec::new();
-        let mut last_batch_was_shared = false;
-        loop {
-            patient_waiting.retain(|pending| !pending.reply.is_closed());
-            while !patient_waiting.is_empty() && patient.len() < PATIENT_BATCHES_IN_FLIGHT {
-                let mut bytes = 0;
-                let fits = |pending: &&Pending| {
-                    let is_within = bytes < self.bytes_max;
-                    bytes += pending.size_bytes();
-                    is_within
-                };
-                let count = patient_waiting.iter().take(BATCH_WRITES_MAX).take_while(fits).count();
-                let batch = patient_waiting.drain(..count).collect();
-                patient.push(self.deliver(batch));
-            }
-            let is_leader = self.cluster.is_leader();
-            // Without room, the state machine could forget an outcome that this node still waits for.
-            let has_room = self.origin.has_room();
-            // Behind a barrier, batches would wait for their turns one by one. In the queue their writes come to share an entry.
-            let has_room = has_room && !(is_leader && in_flight.resolving > 0);
-            let BatchesInFlight { deliveries, window, round_trips, .. } = &mut in_flight;
-            let next_write = async {
-                match is_leader {
-                    // Links to near members send one message at a time, so a second entry would not be committed earlier: it would only
-                    // split the same writes into more transactions.
-                    true => window.slot(1, || self.cluster.round_trip()).await,
-                    false => window.slot(BATCHES_IN_FLIGHT, || round_trips.shortest()).await,
-                }
-                self.waiting.recv().await
-            };
-            // One branch is always enabled: without a batch in flight no outcome is awaited, so there is room.
-            tokio::select! {
-                biased;
-                Some(ended) = deliveries.next() => in_flight.settle(&ended),
-                Some(()) = patient.next(), if !patient.is_empty() => {}
-                first = next_write, if has_room => {
-                    let Some(first) = first else { return };
-                    self.wait_for_retries(&mut in_flight, &mut patient).await;
-                    if last_batch_was_shared {
-                        coalesce(|| self.waiting.len()).await;
-                    }
-                    let mut batch = self.fill(first);
-                    last_batch_was_shared = batch.len() > 1;
-                    // The leader waits for quorums when an entry is committed, outside of its batch.
-                    if !self.cluster.is_leader() {
-                        let is_patient = |pending: &mut Pending| pending.quorum.is_some();
-                        patient_waiting.extend(batch.extract_if(.., is_patient));
-                    }
-                    if !batch.is_empty() {
-                        self.send(batch, &mut in_flight, &mut patient).await;
-                    }
-                }
-            }
-        }
-    }
-
-    /// Waits for the batches that have lost their leader, or never had one. Each is retried on its own, so the
-    /// next one could overtake them: a write that its client has given up would replace that client's next one.
-    async fn wait_for_retries(
-        &self,
-        in_flight: &mut BatchesInFlight,
-        patient: &mut FuturesUnordered<BoxFuture<'static, ()>>,
-    ) {
-        if in_flight.leadership.is_some() && in_flight.leadership == self.cluster.leadership() {
-            return;
-        }
-
-        while !in_flight.deliveries.is_empty() {
-            in_flight.settle_next(patient).await;
-        }
-        in_flight.leadership = self.cluster.leadership();
-    }
-
-    async fn send(
-        &self,
-        batch: Vec<Pending>,
-        in_flight: &mut BatchesInFlight,
-        patient: &mut FuturesUnordered<BoxFuture<'static, ()>>,
-    ) {
-        let bytes = batch.iter().map(Pending::size_bytes).sum();
-        let growth = batch.iter().map(|pending| growth_max(&pending.action)).sum();
-        // Near the limit, a batch is rehearsed on a store that must hold the batches before it.
-        let may_overflow = |growth| !self.capacity.has_room_for(growth);
-        while !in_flight.deliveries.is_empty()
-            && self.cluster.is_leader()
-            && may_overflow(in_flight.growth + growth)
-        {
-            in_flight.settle_next(patient).await;
-        }
-        in_flight.window.open(bytes);
-        in_flight.growth += growth;
-        let has_intents = batch.iter().any(Pending::is_intent);
-        in_flight.resolving += usize::from(has_intents);
-        let sent = SentBatch { has_intents, bytes, growth, at: Instant::now() };
-        in_flight.deliveries.push(self.deliver(batch).map(|()| sent).boxed());
-    }
-
-    fn deliver(&self, batch: Vec<Pending>) -> BoxFuture<'static, ()> {
-        Box::pin(deliver(self.cluster.clone(), self.origin.clone(), self.capacity.clone(), batch))
-    }
-
-    /// Takes the waiting writes, up to the limits.
-    fn fill(&mut self, first: Pending) -> Vec<Pending> {
-        let (mut bytes, mut batch) = (first.size_bytes(), vec![first]);
-        while batch.len() < BATCH_WRITES_MAX
-            && bytes < self.bytes_max
-            && let Ok(next) = self.waiting.try_recv()
-        {
-            bytes += next.size_bytes();
-            batch.push(next);
-        }
-        // A client whose time is over has been told that the outcome is unknown, so its write may be dropped.
-        batch.retain(|pending| !pending.reply.is_closed());
-        batch
-    }
-}
-
-fn stopping() -> Failed {
-    let message = "this node stops: nothing was stored, ask another one";
-    WriteFailure::Refused(Unavailable::new(Reason::NoLeader, message)).into()
-}
-
-fn overloaded() -> Failed {
-    let message = format!("{WRITE_QUEUE_MAX} writes wait already: nothing was stored, try again later");
-    WriteFailure::Refused(Unavailable::new(Reason::Overloaded, message)).into()
 }

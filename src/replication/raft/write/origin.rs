@@ -7,14 +7,13 @@
 //! stored.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 use super::batch::BATCH_WRITES_MAX;
 use crate::replication::raft::network::message::BatchOrigin;
-use crate::replication::raft::types::StorageId;
 use crate::replication::raft::types::dedup::WINDOW_MAX;
+use crate::replication::raft::types::{StorageId, WriteId};
 
 /// Messages of one origin that a leader remembers, at most. Earlier ones count as duplicates, and their writes are sent again.
 const ATTEMPTS_MAX: usize = 1_024;
@@ -47,18 +46,8 @@ impl Origin {
         }
     }
 
-    /// The node.
-    pub(crate) fn storage_id(&self) -> StorageId {
-        self.storage_id
-    }
-
-    /// The start.
-    pub(crate) fn start(&self) -> u64 {
-        self.start
-    }
-
     /// Assigns sequences to `count` writes. Their outcomes are awaited until the returned value is dropped.
-    pub(crate) fn open_batch(self: &Arc<Origin>, count: usize) -> OpenBatch {
+    pub(crate) fn open_batch(&self, count: usize) -> OpenBatch<'_> {
         assert!(count <= BATCH_WRITES_MAX, "R16: a batch of {count} writes");
         let mut state = self.state.lock();
         let first = state.next;
@@ -66,7 +55,7 @@ impl Origin {
         if count > 0 {
             state.open.insert(first);
         }
-        OpenBatch { origin: self.clone(), first, count }
+        OpenBatch { origin: self, first, count, next: first }
     }
 
     /// No outcome of a write up to this sequence is waited for.
@@ -100,14 +89,23 @@ impl OriginState {
 }
 
 /// A batch of writes whose outcomes are waited for.
-pub(crate) struct OpenBatch {
-    origin: Arc<Origin>,
+pub(crate) struct OpenBatch<'a> {
+    origin: &'a Origin,
     /// The sequence of its first write.
-    pub first: u64,
+    first: u64,
     count: usize,
+    next: u64,
 }
 
-impl Drop for OpenBatch {
+impl OpenBatch<'_> {
+    /// The identity of its next write.
+    pub(crate) fn next_id(&mut self) -> WriteId {
+        self.next += 1;
+        WriteId { origin: self.origin.storage_id, start: self.origin.start, sequence: self.next - 1 }
+    }
+}
+
+impl Drop for OpenBatch<'_> {
     fn drop(&mut self) {
         // A batch without writes has used no sequence: the next one begins with the same.
         if self.count > 0 {
@@ -176,7 +174,7 @@ mod tests {
 
     #[test]
     fn settled_is_what_lies_before_the_oldest_open_batch() {
-        let origin = Arc::new(Origin::new(7, 1));
+        let origin = Origin::new(7, 1);
         assert_eq!(origin.settled(), 0);
         let first = origin.open_batch(3);
         let second = origin.open_batch(2);
@@ -195,7 +193,7 @@ mod tests {
 
     #[test]
     fn an_origin_never_has_more_open_than_is_remembered() {
-        let origin = Arc::new(Origin::new(7, 1));
+        let origin = Origin::new(7, 1);
         let stuck = origin.open_batch(1);
         let mut count = 1;
         while origin.has_room() {

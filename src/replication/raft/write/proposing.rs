@@ -1,328 +1,305 @@
 //! How the leader turns a batch into entries of the log: usually one.
 //!
-//! Intents come first, behind a barrier (`cluster/barrier.rs`). Each is resolved on a rehearsal of those before it, so any number of them
-//! share a commit, also those of one key.
+//! A *plain* write, of one key or as a transaction, goes into the log as it came, and runs through this file from top
+//! to bottom. An *intent*, such as a prefix delete, takes two more steps, which are in [`intents`].
+
+mod intents;
 
 use std::cell::OnceCell;
-use std::time::Duration;
 
 use openraft::errors::{ClientWriteError, Fatal, RaftError};
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResponse;
-use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
-use super::batch::{Attempted, Delivered, Failed, InFlight, refuse, undecided};
-use super::capacity::{Capacity, bound_records};
-use super::features::{enable_for, enable_unlisted};
+use super::batch::{Attempted, Delivered, Failed, InFlight, fail_forwarded, last_deadline, undecided};
+use super::capacity::{Capacity, Room, bound_records};
+use super::features::enable_for;
 use super::origin::Origin;
-use super::sampling::record_rows;
-use crate::replication::intents::group_limits;
+use super::sampling::record_row;
 use crate::replication::outcome::{Unavailable, WriteFailure};
 use crate::replication::raft::cluster::voters::RequiredAcks;
 use crate::replication::raft::cluster::{Cluster, Leader, poll_until};
-use crate::replication::raft::machine::pause_after;
-use crate::replication::raft::types::dedup::Verdict;
-use crate::replication::raft::types::proposal::{Proposal, size_bytes};
-use crate::replication::raft::types::{Command, Identified, LogId, Outcome, Types};
+use crate::replication::raft::types::proposal::Proposal;
+use crate::replication::raft::types::{Command, Identified, LogId, Types};
 use crate::replication::reason::Reason;
-use crate::store::consul::Report;
-use crate::store::{Action, Change, DeleteReason, Draft, GroupLimits, Intent, Key, Operation, Version};
+use intents::{Rehearsed, Resolver, must_confirm};
 
-/// The time for which intents are resolved before other tasks, and so heartbeats, get their turn.
-const RESOLVED_AT_ONCE: Duration = Duration::from_millis(2);
-
-/// Appends a batch as the leader. Returns the writes without a known outcome.
-pub(crate) async fn propose(
-    cluster: &Cluster,
-    origin: &Origin,
-    capacity: &Capacity,
-    leader: &Leader,
-    mut batch: Vec<InFlight>,
-) -> Attempted {
-    batch.sort_by_key(|write| !write.pending.is_intent());
-    // "Too many keys" would be false of an idempotent request that a later leader has carried out.
-    let must_confirm = batch.iter().any(is_idempotent_prefix_delete);
-    let attempted = Attempted::nothing(Vec::new());
-    let mut proposer =
-        Proposer { cluster, origin, capacity, leader, must_confirm, waiting: batch, attempted };
-    while proposer.append_entry().await.is_some() {
-        proposer.waiting.retain(|write| !write.pending.reply.is_closed());
-    }
-    proposer.attempted.left.append(&mut proposer.waiting);
-    proposer.attempted.left.sort_by_key(|write| write.id.sequence);
-    proposer.attempted
-}
-
-fn is_idempotent_prefix_delete(write: &InFlight) -> bool {
-    matches!(&write.pending.action, Action::Intent(intent) if matches!(**intent, Intent::DeletePrefix { retry: Some(_), .. }))
-}
-
+/// One attempt of a leader to append a batch.
 struct Proposer<'a> {
     cluster: &'a Cluster,
     origin: &'a Origin,
     capacity: &'a Capacity,
     leader: &'a Leader,
+    /// The next barrier must have a majority confirm this leader.
     must_confirm: bool,
-    /// The writes for the next entry.
+    /// The writes that are in no entry yet. Intents come first.
     waiting: Vec<InFlight>,
+    /// The writes that need another attempt.
     attempted: Attempted,
 }
 
-/// The writes of an entry, and in the same order what is known of each.
+/// Why an attempt ends before its last entry is committed.
+enum Halt {
+    /// No waiting write was appended, and this node may no longer lead.
+    NotAppended,
+    /// This leader cannot commit, for lack of a majority or of a working disk.
+    Rejected(Unavailable),
+    /// An entry was given to openraft, and may still be committed.
+    Unknown(String),
+}
+
+/// A write of the next entry.
 struct Admitted {
-    writes: Vec<InFlight>,
-    proposals: Vec<Identified>,
-    quorums: Vec<RequiredAcks>,
-    /// Of intents whose rehearsal is exact: its report, and the version that the rehearsal has reached with it.
-    reports: Vec<Option<(Option<Box<Report>>, Version)>>,
+    write: InFlight,
+    /// Its origin waits for no outcome up to this sequence, so the state machine may forget those.
+    settled: u64,
+    plan: Plan,
+}
+
+/// What is appended for a write, and what its response needs.
+struct Plan {
+    proposal: Proposal,
+    quorum: RequiredAcks,
+    /// Only a new intent has this.
+    rehearsed: Option<Rehearsed>,
+}
+
+/// What the writes of one entry are checked against.
+struct Admission<'a> {
+    cluster: &'a Cluster,
+    room: Room<'a>,
+    /// The number of idempotency records that fit into their memory.
+    records_max: Option<usize>,
+    followers_up: OnceCell<usize>,
+    /// The size of the entry so far.
+    bytes: usize,
+}
+
+/// Appends a batch as the leader. Returns the writes without a known outcome.
+pub(super) async fn propose(
+    cluster: &Cluster,
+    origin: &Origin,
+    capacity: &Capacity,
+    leader: &Leader,
+    mut waiting: Vec<InFlight>,
+) -> Attempted {
+    waiting.sort_by_key(|write| !write.pending.is_intent());
+    let must_confirm = waiting.iter().any(must_confirm);
+    let mut proposer = Proposer {
+        cluster,
+        origin,
+        capacity,
+        leader,
+        must_confirm,
+        waiting,
+        attempted: Attempted::default(),
+    };
+
+    let appended = proposer.append_all().await;
+    for write in proposer.waiting {
+        match &appended {
+            Err(Halt::Rejected(why)) => proposer.attempted.refuse(write, WriteFailure::Refused(why.clone())),
+            _ => proposer.attempted.left.push(write),
+        }
+    }
+    proposer.attempted
 }
 
 impl Proposer<'_> {
-    /// Appends as many of the waiting writes as one entry takes. `None` ends this attempt.
-    async fn append_entry(&mut self) -> Option<()> {
-        let Proposer { cluster, capacity, leader, .. } = *self;
-        // One entry carries all of them, so the longest deadline counts. Each caller ends its own wait in time.
-        let deadline = self.waiting.iter().map(|write| write.pending.deadline).max()?;
-        if let Err(refusal) = cluster.check_quorum() {
-            let refused = |write| refuse(write, WriteFailure::Refused(refusal.clone()));
-            self.attempted.left.extend(self.waiting.drain(..).filter_map(refused));
-            return None;
-        }
-        let (barrier, _turn) = if self.waiting[0].pending.is_intent() {
-            let barrier =
-                cluster.appends.barrier(&cluster.core, leader.term, std::mem::take(&mut self.must_confirm));
-            (Some(Box::pin(while_leading(cluster, leader, deadline, barrier)).await.ok()??), None)
-        } else {
-            (None, Some(cluster.appends.shared_turn().await))
-        };
-        if let Some(barrier) = &barrier {
-            // What is left of them was a repeat, or never committed.
-            capacity.reader.kept.lock().clear();
-            Box::pin(self.expire_kept_keys(barrier.blank, deadline)).await?;
-        }
-        let may_overflow = !capacity.fits(&self.waiting);
-        if may_overflow {
-            capacity.settle(cluster).await?;
-        }
-        let Admitted { writes, proposals, quorums, reports } = self.admit(may_overflow).await;
-        if writes.is_empty() {
-            return Some(());
-        }
-        let (command, proposed_at) = (Command::identified(proposals.into_iter()), Instant::now());
-        let appended = append(cluster, command, barrier.as_ref().map(|barrier| barrier.blank));
-        let response = match while_leading(cluster, leader, deadline, appended).await {
-            Ok(Ok(response)) => response,
-            // Rejected before it was appended.
-            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {
-                self.attempted.left.extend(writes);
-                return None;
+    /// Appends entries until no write waits, each in a turn of its own.
+    async fn append_all(&mut self) -> Result<(), Halt> {
+        while let Some(deadline) = last_deadline(&self.waiting) {
+            // Checked before anything is appended: a rejection is of more use to a client than a timeout.
+            self.cluster.check_quorum().map_err(Halt::Rejected)?;
+
+            // An entry with intents needs the log for itself. Entries of plain writes only stay out of its way.
+            if self.waiting[0].pending.is_intent() {
+                let barrier = Box::pin(self.barrier(deadline)).await?;
+                self.append_entry(Some(barrier.blank), deadline).await?;
+            } else {
+                let _turn = self.cluster.appends.shared_turn().await;
+                self.append_entry(None, deadline).await?;
             }
-            Ok(Err(error)) => return self.abandon(writes, error.to_string()),
-            Err(why) => return self.abandon(writes, why.to_owned()),
-        };
-        let (index, outcomes, mut reports) = (response.log_id.index, response.data.0, reports.into_iter());
-        assert_eq!(
-            outcomes.len(),
-            writes.len(),
-            "R51: an entry has another number of outcomes than of writes"
-        );
-        let counted = cluster.peers.rows.observer().counted();
-        counted.batches.record(writes.len());
-        counted.commits.record(proposed_at.elapsed());
-        record_rows(cluster, index, &writes, &quorums, &outcomes);
-        for ((write, quorum), outcome) in writes.into_iter().zip(quorums).zip(outcomes) {
-            let report = reports.next().flatten().and_then(|(report, version)| {
-                let is_as_rehearsed = match &outcome {
-                    Outcome::Transaction(done) => done.is_replayed || done.version == version,
-                    other => matches!(other, Outcome::Refused(_)),
-                };
-                assert!(
-                    is_as_rehearsed,
-                    "G21: an intent was resolved on another state than it was applied to"
-                );
-                report
-            });
-            write.reply(Ok(Delivered::Applied { index, outcome, quorum, report }));
+
+            self.waiting.retain(|write| write.pending.is_awaited());
         }
-        Some(())
+        Ok(())
     }
 
-    /// Deletes the overdue keys that are to be written with `keep_ttl`. A busy one has a new version before each ordinary expiry.
-    async fn expire_kept_keys(&self, blank: LogId, deadline: Instant) -> Option<()> {
-        let expiry = |key: &Key| {
-            let if_version = Some(self.capacity.reader.expirations.overdue(key)?);
-            Some(Operation {
-                key: key.clone(),
-                change: Change::Delete { reason: DeleteReason::Expired },
-                if_version,
-            })
+    /// Appends as many of the waiting writes as one entry takes, and responds to them once it is applied.
+    async fn append_entry(&mut self, blank: Option<LogId>, deadline: Instant) -> Result<(), Halt> {
+        // "The store is full" would be false of a retry whose first attempt is in the log, but not applied yet.
+        let may_overflow = !self.capacity.fits(&self.waiting);
+        if may_overflow && !self.capacity.settle(self.cluster).await {
+            return Err(Halt::NotAppended);
+        }
+
+        let entry = self.admit(may_overflow).await;
+        if entry.is_empty() {
+            return Ok(());
+        }
+
+        // Each identity goes into the log, where the state machine recognizes a repeat by it.
+        let command = Command::identified(entry.iter().map(|Admitted { write, settled, plan }| Identified {
+            proposal: plan.proposal.clone(),
+            id: write.id,
+            settled: *settled,
+        }));
+        let proposed_at = Instant::now();
+        let halt = match self.commit(command, blank, deadline).await {
+            Ok(response) => {
+                respond(self.cluster, entry, response, proposed_at);
+                return Ok(());
+            }
+            Err(halt) => halt,
         };
-        let kept = self.waiting.iter().filter_map(|write| write.pending.action.kept_keys());
-        let expiries = Vec::from_iter(kept.flat_map(|keys| keys.all()).filter_map(expiry));
-        if expiries.is_empty() {
-            return Some(());
-        }
-        let appended = append(self.cluster, Command::new(expiries), Some(blank));
-        if !matches!(while_leading(self.cluster, self.leader, deadline, appended).await, Ok(Ok(_))) {
+
+        // This node may have lost the leadership, and the next leader may commit the entry. Only its origin sends a
+        // write again, so a forwarded one goes back as unknown. The next barrier must allow for the entry, too.
+        let mut writes = Vec::from_iter(entry.into_iter().map(|admitted| admitted.write));
+        if let Halt::Unknown(why) = &halt {
             self.cluster.appends.lose_track();
-            return None;
+            fail_forwarded(&mut writes, || undecided(why));
+            writes.iter_mut().for_each(|write| write.is_unsure = true);
+            self.attempted.unknown = Some(why.clone());
         }
-        Some(())
+        self.attempted.left.extend(writes);
+        Err(halt)
     }
 
     /// Takes the writes of the next entry, and rejects those that must not be appended.
-    async fn admit(&mut self, may_overflow: bool) -> Admitted {
+    async fn admit(&mut self, may_overflow: bool) -> Vec<Admitted> {
         let Proposer { cluster, capacity, .. } = *self;
-        let (store, count) = (capacity.reader.store(), self.waiting.len());
-        let (writes, proposals, quorums) =
-            (Vec::with_capacity(count), Vec::with_capacity(count), Vec::with_capacity(count));
-        let mut admitted = Admitted { writes, proposals, quorums, reports: Vec::new() };
-        let (mut rehearsal, mut dedup, up) = (capacity.rehearsal(&store), None, OnceCell::new());
-        // Informs the state machine which outcomes nobody will ask for any more, so that it may forget them.
+        let store = capacity.reader.store();
+        let mut admission = Admission {
+            cluster,
+            room: capacity.room(&store),
+            records_max: store.requests_within(capacity.memory.idempotency_bytes),
+            followers_up: OnceCell::new(),
+            bytes: 0,
+        };
+        let mut resolver = Resolver::default();
         let own_settled = self.origin.settled();
-        let (mut bytes, mut resumed_at) = (0, None);
+
+        // Resolved intents may have outgrown the batch. What is left then waits for the next entry.
+        let mut entry = Vec::with_capacity(self.waiting.len());
         let mut waiting = std::mem::take(&mut self.waiting).into_iter();
-        let records_max = store.requests_within(capacity.memory.idempotency_bytes);
-        for write in waiting.by_ref() {
+        while admission.bytes < cluster.settings.limits.batch_max_bytes
+            && let Some(write) = waiting.next()
+        {
+            // This comes before all rejections, which would claim that no other attempt is stored.
             if write.pending.is_older_than_records(&store) {
-                let error = undecided(
+                write.reply(Err(Failed::forgotten(
                     "it has waited for longer than idempotency records are kept, and another attempt may be stored",
-                );
-                write.reply(Err(Failed { error, is_forgotten: true }));
+                )));
                 continue;
             }
-            let (id, pending) = (write.id, &write.pending);
-            let settled = if pending.forwarded.is_some() { write.settled } else { own_settled };
-            let mut verdict = None;
-            if pending.is_intent() {
-                if resumed_at.get_or_insert_with(Instant::now).elapsed() > RESOLVED_AT_ONCE {
-                    yield_now().await;
-                    resumed_at = None;
-                }
-                // The state machine skips a repeat, and so must the rehearsal.
-                verdict =
-                    Some(dedup.get_or_insert_with(|| capacity.reader.dedup()).judge(id, settled, |_| true));
-            }
-            let is_rehearsed = verdict.as_ref().map_or(may_overflow, |verdict| *verdict == Verdict::New);
-            let resolved = resolve(cluster, capacity, &pending.action, &rehearsal.draft);
-            let keys = resolved_keys(&pending.action, resolved.as_ref().ok());
-            pause_after(keys).await;
-            let checked = resolved.and_then(|(mut proposal, report)| {
-                bound_records(&mut proposal, records_max);
-                enable_for(cluster, &proposal)?;
-                // A quorum that cannot be reached is rejected before anything is stored.
-                let quorum = cluster.admit(pending.quorum, &up)?;
-                match verdict {
-                    // The state machine would drop it.
-                    _ if !cluster.is_member(id.origin) => return Err(WriteFailure::Refused(no_member())),
-                    Some(Verdict::Dropped) => return Err(undecided("its origin no longer waits for it")),
-                    _ if is_rehearsed => rehearsal.add(&proposal)?,
-                    _ => {}
-                }
-                Ok((proposal, quorum, report))
-            });
-            let (proposal, quorum, report) = match checked {
-                Ok(checked) => checked,
-                Err(error) => {
-                    self.attempted.left.extend(refuse(write, error));
-                    continue;
-                }
+
+            // The log cannot hold an intent, so only a plain write is a proposal already.
+            let settled = write.pending.forwarded.map_or(own_settled, |(_, settled)| settled);
+            let planned = match Proposal::of(&write.pending.action) {
+                Ok(proposal) => admission.plan_plain(&write, proposal, may_overflow),
+                Err(intent) => resolver.plan(&mut admission, capacity, &write, settled, intent).await,
             };
-            if let Some(dedup) = &mut dedup {
-                if verdict == Some(Verdict::New) {
-                    // Any outcome makes a second copy in this entry a repeat.
-                    dedup.remember(id, Outcome::Dropped);
-                }
-                let is_exact = verdict == Some(Verdict::New);
-                admitted.reports.push(is_exact.then(|| (report, rehearsal.draft.version())));
-                bytes += size_bytes(&proposal.clone().into_action());
-            }
-            if let Some(keys) = pending.action.kept_keys() {
-                capacity.reader.kept.lock().insert(id, keys.clone());
-            }
-            admitted.proposals.push(Identified { proposal, id, settled });
-            admitted.quorums.push(quorum);
-            admitted.writes.push(write);
-            pause_after(keys).await;
-            // Intents may have outgrown the batch.
-            if bytes >= cluster.settings.limits.batch_max_bytes {
-                break;
+            match planned {
+                Ok(plan) => entry.push(Admitted { write, settled, plan }),
+                Err(error) => self.attempted.refuse(write, error),
             }
         }
+
         self.waiting.extend(waiting);
-        admitted
+        entry
     }
 
-    /// The outcome of writes that were given to openraft is unknown. This node's own ones are sent again; the others by the node that
-    /// took them.
-    fn abandon(&mut self, writes: Vec<InFlight>, why: String) -> Option<()> {
-        self.cluster.appends.lose_track();
-        let (forwarded, own) =
-            writes.into_iter().partition::<Vec<_>, _>(|write| write.pending.forwarded.is_some());
-        forwarded.into_iter().for_each(|write| write.fail(undecided(&why)));
-        let Attempted { left, unknown } = Attempted::unknown(own, why);
-        self.attempted.left.extend(left);
-        self.attempted.unknown = unknown;
-        None
+    /// Appends a command, and waits until it is applied. Behind a barrier, only the term of its `blank` entry will do.
+    async fn commit(
+        &self,
+        command: Command,
+        blank: Option<LogId>,
+        deadline: Instant,
+    ) -> Result<ClientWriteResponse<Types>, Halt> {
+        let core = &self.cluster.core;
+        let applied = async {
+            let Some(blank) = blank else { return core.client_write(command).await };
+            let (responder, applied) = ProgressResponder::complete_only();
+            let request = core.write(command).with_leader(blank.leader_id).responder(responder);
+            request.await.map_err(RaftError::Fatal)?;
+            applied.await.map_err(|_| RaftError::Fatal(Fatal::Stopped))?.map_err(RaftError::APIError)
+        };
+
+        // openraft gives `ForwardToLeader` only before it appends. A truncated entry gets `LogEntryDiscarded`, and
+        // another member may still have that.
+        self.while_leading(deadline, applied).await?.map_err(|error| match error {
+            RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Halt::NotAppended,
+            error => Halt::Unknown(error.to_string()),
+        })
+    }
+
+    /// Waits for a commit. A deposed leader would wait until its entry is committed or discarded, which may take long.
+    async fn while_leading<T>(&self, deadline: Instant, commit: impl Future<Output = T>) -> Result<T, Halt> {
+        let done = tokio::select! {
+            biased;
+            // Polled first, so that an outcome that has arrived is not reported as unknown.
+            done = timeout_at(deadline, commit) => done.or(Err("it was not committed in time")),
+            () = poll_until(|| !self.cluster.leads_in(self.leader.term)) => Err("this node is no longer the leader"),
+        };
+        done.map_err(|why| Halt::Unknown(why.into()))
     }
 }
 
-/// What to append for an action that is the next change of `draft`.
-fn resolve(
+impl Admission<'_> {
+    /// Plans a write or a transaction. Its room is reserved last, so that a rejected one takes none.
+    fn plan_plain(
+        &mut self,
+        write: &InFlight,
+        proposal: Proposal,
+        may_overflow: bool,
+    ) -> Result<Plan, WriteFailure> {
+        let plan = self.check(write, proposal)?;
+        if may_overflow {
+            self.room.reserve(&plan.proposal)?;
+        }
+
+        self.bytes += write.pending.size_bytes();
+        Ok(plan)
+    }
+
+    /// Checks that all members can read a proposal, that enough are up for its quorum, and that they would apply it.
+    fn check(&self, write: &InFlight, mut proposal: Proposal) -> Result<Plan, WriteFailure> {
+        bound_records(&mut proposal, self.records_max);
+        enable_for(self.cluster, &proposal)?;
+        let quorum = self.cluster.admit(write.pending.quorum, &self.followers_up)?;
+
+        if !self.cluster.is_member(write.id.origin) {
+            let message = "the node that took the write is no member of the cluster: nothing was stored; ask another node";
+            return Err(WriteFailure::Refused(Unavailable::new(Reason::Removed, message)));
+        }
+        Ok(Plan { proposal, quorum, rehearsed: None })
+    }
+}
+
+/// Gives each write of an applied entry its outcome.
+fn respond(
     cluster: &Cluster,
-    capacity: &Capacity,
-    action: &Action,
-    draft: &Draft<'_>,
-) -> Result<(Proposal, Option<Box<Report>>), WriteFailure> {
-    Proposal::of(action).map(|proposal| (proposal, None)).or_else(|intent| {
-        let enable_unlisted = || enable_unlisted(cluster);
-        let time_left = &|key: &str| capacity.reader.expirations.left(key);
-        let limits = GroupLimits { time_left, ..group_limits(&cluster.settings.limits, &enable_unlisted) };
-        let (transaction, report) = intent.resolve(draft, limits).map_err(WriteFailure::Invalid)?;
-        Ok((Proposal::Transaction(transaction.into()), report))
-    })
-}
+    entry: Vec<Admitted>,
+    response: ClientWriteResponse<Types>,
+    proposed_at: Instant,
+) {
+    let index = response.log_id.index;
+    let outcomes = response.data.0;
+    assert_eq!(outcomes.len(), entry.len(), "R51: an entry has another number of outcomes than of writes");
 
-/// The keys that an intent has come to change. With many, its resolution, rehearsal and encoding are a step each.
-fn resolved_keys(action: &Action, resolved: Option<&(Proposal, Option<Box<Report>>)>) -> usize {
-    match (action, resolved) {
-        (Action::Intent(_), Some((Proposal::Transaction(transaction), _))) => transaction.then.len(),
-        _ => 0,
+    let counted = cluster.peers.rows.observer().counted();
+    counted.batches.record(entry.len());
+    counted.commits.record(proposed_at.elapsed());
+    let committed_at = Instant::now();
+    for (Admitted { write, plan, .. }, outcome) in entry.iter().zip(&outcomes) {
+        record_row(cluster, index, committed_at, &write.pending, plan.quorum.followers, outcome);
     }
-}
 
-/// Waits for a commit. After the leadership is lost, openraft responds only when the entry is committed or discarded, which may take long.
-async fn while_leading<T>(
-    cluster: &Cluster,
-    leader: &Leader,
-    deadline: Instant,
-    commit: impl Future<Output = T>,
-) -> Result<T, &'static str> {
-    tokio::select! {
-        biased;
-        // Polled first, so that an outcome that has arrived is not reported as unknown.
-        done = timeout_at(deadline, commit) => done.or(Err("it was not committed in time")),
-        () = poll_until(|| !cluster.leads_in(leader.term)) => Err("this node is no longer the leader"),
+    for (Admitted { write, plan, .. }, outcome) in entry.into_iter().zip(outcomes) {
+        let report = plan.rehearsed.and_then(|rehearsed| rehearsed.report_of(&outcome));
+        write.reply(Ok(Delivered::Applied { index, outcome, quorum: plan.quorum, report }));
     }
-}
-
-/// Appends a command, and waits until it is applied. After a barrier, it is rejected in any term but that of the blank entry.
-async fn append(
-    cluster: &Cluster,
-    command: Command,
-    blank: Option<LogId>,
-) -> Result<ClientWriteResponse<Types>, RaftError<Types, ClientWriteError<Types>>> {
-    let Some(blank) = blank else { return cluster.core.client_write(command).await };
-    let (responder, applied) = ProgressResponder::complete_only();
-    let request = cluster.core.write(command).with_leader(blank.leader_id).responder(responder);
-    request.await.map_err(RaftError::Fatal)?;
-    applied.await.map_err(|_| RaftError::Fatal(Fatal::Stopped))?.map_err(RaftError::APIError)
-}
-
-fn no_member() -> Unavailable {
-    Unavailable::new(
-        Reason::Removed,
-        "the node that took the write is no member of the cluster: nothing was stored; ask another node",
-    )
 }

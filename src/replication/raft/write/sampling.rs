@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::batch::InFlight;
+use super::batch::Pending;
 use crate::mode::Mode;
 use crate::observe::NewRow;
 use crate::replication::measure::prober::probe;
 use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::raft::cluster::Cluster;
-use crate::replication::raft::cluster::voters::RequiredAcks;
 use crate::replication::raft::network::message::RaftPeekReply;
 use crate::replication::raft::network::samples::RowFollower;
 use crate::replication::raft::types::Outcome;
@@ -34,39 +33,37 @@ impl Cluster {
     }
 }
 
-/// Begins the rows of sampled writes that were committed with the entry at `index`. Transactions have none.
-pub(crate) fn record_rows(
+/// Begins the row of a write that was committed with the entry at `index`, if it is sampled. Transactions have none.
+pub(crate) fn record_row(
     cluster: &Cluster,
     index: u64,
-    writes: &[InFlight],
-    quorums: &[RequiredAcks],
-    outcomes: &[Outcome],
+    committed_at: Instant,
+    write: &Pending,
+    quorum: usize,
+    outcome: &Outcome,
 ) {
-    let (rows, committed_at) = (&cluster.peers.rows, Instant::now());
-    for ((write, quorum), outcome) in writes.iter().zip(quorums).zip(outcomes) {
-        let (Outcome::Done(version), Action::Write(Operation { key, .. })) = (outcome, &write.pending.action)
-        else {
-            continue;
-        };
-        let write = &write.pending;
-        if !rows.takes(*version, committed_at) && !write.is_traced {
-            continue;
-        }
-        let followers = rows.followers(committed_at, || cluster.row_followers());
-        let row = NewRow {
-            version: *version,
-            key: key.clone(),
-            bytes: write.size_bytes(),
-            arrived_at: write.arrived_at,
-            quorum: quorum.followers,
-            timeout: cluster.settings.limits.write_timeout,
-            mode: Mode::Raft,
-            committed_at: Some(committed_at),
-            followers: followers.iter().map(|follower| follower.node_id.clone()).collect(),
-            cycle_us: rows.observer().take_cycle_us(),
-        };
-        rows.committed(index, row, followers);
+    let rows = &cluster.peers.rows;
+    let (Outcome::Done(version), Action::Write(Operation { key, .. })) = (outcome, &write.action) else {
+        return;
+    };
+    if !rows.takes(*version, committed_at) && !write.is_traced {
+        return;
     }
+
+    let followers = rows.followers(committed_at, || cluster.row_followers());
+    let row = NewRow {
+        version: *version,
+        key: key.clone(),
+        bytes: write.size_bytes(),
+        arrived_at: write.arrived_at,
+        quorum,
+        timeout: cluster.settings.limits.write_timeout,
+        mode: Mode::Raft,
+        committed_at: Some(committed_at),
+        followers: followers.iter().map(|follower| follower.node_id.clone()).collect(),
+        cycle_us: rows.observer().take_cycle_us(),
+    };
+    rows.committed(index, row, followers);
 }
 
 /// The rows of sampled writes, if this member leads.
