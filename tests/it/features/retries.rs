@@ -383,10 +383,28 @@ fn an_unknown_outcome_never_says_that_nothing_was_stored() {
 /// Shows R16.
 #[test]
 fn an_attempt_that_outlives_its_record_at_a_frozen_follower_is_not_applied() {
+    check_attempts_at_a_frozen_follower(0);
+}
+
+/// Keeps out a pause that goes unnoticed, because it comes right after another.
+#[test]
+fn an_attempt_that_outlives_its_record_in_a_second_pause_is_not_applied() {
+    check_attempts_at_a_frozen_follower(1);
+}
+
+fn check_attempts_at_a_frozen_follower(earlier_pauses: usize) {
     let members = Members::started(3, &[("IDEMPOTENCY_MAX", "4")]);
     let leader = members.leader();
     let (leader, follower) = (&members.nodes[leader], &members.nodes[(leader + 1) % 3]);
     let body = |value: u32| json!({"key": "k", "value": value}).to_string();
+    for _ in 0..earlier_pauses {
+        follower.freeze();
+        // The fault.
+        thread::sleep(Duration::from_millis(600));
+        follower.thaw();
+        follower.get("/health").unwrap().ok();
+    }
+
     follower.freeze();
     let waiting = [(0, " 504 "), (20, "idempotency-replayed: true")].map(|(value, expected)| {
         let headers =

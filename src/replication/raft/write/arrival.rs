@@ -35,14 +35,19 @@ impl Arrival {
         let earliest = Arc::new(Mutex::new(now()));
         let noted = earliest.clone();
         tasks.spawn_until_stopped("arrivals", async move {
+            let mut held_until = Instant::now();
             loop {
+                let asleep_since = Instant::now();
                 sleep(TICK).await;
-                let was_paused = noted.lock().late_since().is_some();
-                if was_paused {
-                    // The log may be applied before all of those requests are read.
-                    sleep(LATE).await;
+
+                // After a pause, the log may be applied before all of those requests are read. The ticks go on
+                // meanwhile, because another pause may follow.
+                if asleep_since.elapsed() >= LATE {
+                    held_until = Instant::now() + LATE;
                 }
-                *noted.lock() = now();
+                if Instant::now() >= held_until {
+                    *noted.lock() = now();
+                }
             }
         });
         earliest
