@@ -148,7 +148,7 @@ class Namespace:
             script = script.replace("--filename contrib/kubernetes", "--kustomize contrib/kubernetes-tls")
         self.run("bash", "-euo", "pipefail", "-c", script)
 
-    def copy_manifests(self, revision: str | None = None) -> None:
+    def copy_manifests(self, revision: str | None = None, image: str | None = None) -> None:
         """Replaces the operator's manifests by those of a git revision, or of the working tree."""
         shutil.rmtree(self.directory / "contrib", ignore_errors=True)
         paths = ["contrib/kubernetes", "contrib/kubernetes-tls"]
@@ -159,7 +159,7 @@ class Namespace:
             for path in paths:
                 shutil.copytree(ROOT / path, self.directory / path)
 
-        self.edit(r"image: .*", f"image: {self.image}")
+        self.edit(r"image: .*", f"image: {image or self.image}")
 
     def edit(self, pattern: str, replacement: str) -> None:
         file = self.directory / "contrib/kubernetes/statefulset.yaml"
@@ -520,7 +520,7 @@ def passes(options: argparse.Namespace, kind: str) -> bool:
         namespace = Namespace(options, kind, cleanup)
         try:
             namespace.step("start")
-            namespace.copy_manifests(options.upgrade_from)
+            namespace.copy_manifests(options.upgrade_from, options.old_image)
             writer = TESTS[kind](namespace, cleanup)
         except Exception:
             namespace.say(f"FAILED\n{namespace.diagnosis()}{traceback.format_exc()}")
@@ -535,6 +535,7 @@ def main() -> int:
     parser.add_argument("--context", required=True, help="the kubectl context of the cluster")
     parser.add_argument("--image", required=True, help="the image of quorate, as the cluster knows it")
     parser.add_argument("--upgrade-from", metavar="REVISION", help="start with this git revision's manifests")
+    parser.add_argument("--old-image", metavar="IMAGE", help="start with this image, and roll out --image")
     parser.add_argument("--only", choices=TESTS, help="test one set of manifests, instead of both at once")
     options = parser.parse_args()
 
