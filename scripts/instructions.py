@@ -18,6 +18,7 @@ import sys
 import tempfile
 import time
 import urllib.request
+import uuid
 from pathlib import Path
 from typing import NamedTuple
 
@@ -28,6 +29,8 @@ class Work(NamedTuple):
     clients: int
     requests: int
     budget: int
+    # With a new idempotency key each time, as the client libraries write.
+    is_idempotent: bool = False
 
 
 # The budgets are those of the plain release build: about 4 % above its counts on a Xeon, which exceed an EPYC's.
@@ -35,8 +38,11 @@ WORK = [
     Work("read, 16 clients", False, 16, 8_000, 20_200),
     Work("write, 64 clients", True, 64, 8_000, 50_000),
     Work("write, 1 client", True, 1, 2_000, 130_000),
+    Work("idempotent write, 64 clients", True, 64, 8_000, 60_000, is_idempotent=True),
 ]
 KEYS = 100
+# Fewer than the default, so that the leader soon evicts one for each new one, as a busy node does.
+IDEMPOTENCY_KEYS = 8_192
 # Valgrind slows the leader down fifty times.
 PATIENT = {"WRITE_TIMEOUT": "30s", "HEARTBEAT_INTERVAL": "1s", "MIN_DELAY": "0", "MAX_DELAY": "0", "LOG": "error"}
 
@@ -47,13 +53,17 @@ def free_port() -> int:
         return int(listener.getsockname()[1])
 
 
-def request(is_write: bool, number: int) -> bytes:
-    key, host = f"key-{number % KEYS}", "HTTP/1.1\r\nhost: 127.0.0.1\r\n"
-    if not is_write:
-        return f"GET /read?key={key} {host}\r\n".encode()
+def request(work: Work, number: int) -> bytes:
+    key = f"key-{number % KEYS}"
+    head = "HTTP/1.1\r\nhost: 127.0.0.1\r\n"
+    if not work.is_write:
+        return f"GET /read?key={key} {head}\r\n".encode()
+
+    if work.is_idempotent:
+        head += f"idempotency-key: {uuid.uuid4().hex}\r\n"
     # The key history would skip a write that changes nothing.
     body = json.dumps({"key": key, "value": f"{number:064}"})
-    return f"POST /write {host}content-type: application/json\r\ncontent-length: {len(body)}\r\n\r\n{body}".encode()
+    return f"POST /write {head}content-type: application/json\r\ncontent-length: {len(body)}\r\n\r\n{body}".encode()
 
 
 async def load(port: int, work: Work, requests: int) -> None:
@@ -62,7 +72,7 @@ async def load(port: int, work: Work, requests: int) -> None:
     async def client() -> None:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         for number in numbers:
-            writer.write(request(work.is_write, number))
+            writer.write(request(work, number))
             head = await reader.readuntil(b"\r\n\r\n")
             body = await reader.readexactly(int(re.findall(rb"content-length: (\d+)", head)[0]))
             if not head.startswith(b"HTTP/1.1 200"):
@@ -113,11 +123,17 @@ def main() -> int:
             serve([], ROLE="follower", PORT=str(follower))
         callgrind = ["valgrind", "--quiet", "--tool=callgrind", f"--callgrind-out-file={directory}/callgrind.out"]
         leader = serve(
-            callgrind, ROLE="leader", PORT=str(port), FOLLOWERS=",".join(f"127.0.0.1:{p}" for p in followers)
+            callgrind,
+            ROLE="leader",
+            PORT=str(port),
+            FOLLOWERS=",".join(f"127.0.0.1:{p}" for p in followers),
+            IDEMPOTENCY_MAX=str(IDEMPOTENCY_KEYS),
         )
         wait_until_ready(port)
         asyncio.run(load(port, WORK[1], 2_000))
         for work in WORK:
+            if work.is_idempotent:
+                asyncio.run(load(port, work, IDEMPOTENCY_KEYS))
             many, seconds = count(leader, directory, port, work, work.requests, 0)
             few, _ = count(leader, directory, port, work, work.requests // 4, seconds)
             each = (many - few) / (work.requests - work.requests // 4)

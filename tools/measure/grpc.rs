@@ -37,7 +37,7 @@ impl Load {
     /// Connects the clients of this work to these addresses, in turn.
     pub(super) fn connect(work: &Work, addresses: &[SocketAddr]) -> Result<Load, String> {
         let method = match work.operation {
-            Operation::Write => "Put",
+            Operation::Write | Operation::IdempotentWrite => "Put",
             // A range is linearizable by default.
             Operation::LinearizableRead => "Range",
             other => return Err(format!("the gRPC client has no {other:?}")),
@@ -63,6 +63,7 @@ impl Load {
     /// Runs a phase to its end, on this thread.
     pub(super) fn run(&mut self, phase: LoadPhase) -> Result<LoadFigures, String> {
         let Work { keys, value_bytes, operation, .. } = self.work;
+        let is_read = operation == Operation::LinearizableRead;
         let digits = Workload::new(keys, value_bytes, 1, 1).key_digits();
         let (start, cpu) = (Instant::now(), cost::own_cpu());
         let (sent, latency) = (Cell::new(0), RefCell::new(LatencyRecorder::default()));
@@ -75,15 +76,15 @@ impl Load {
                 let (nth, begun) = (sent.replace(sent.get() + 1), Instant::now());
                 let key = if phase.is_fill { nth } else { client.random.u64(..keys) };
                 let key = format!("{KEY_PREFIX}{key:0digits$}").into_bytes();
-                let request = if operation == Operation::Write {
+                let request = if is_read {
+                    message(&[&key])
+                } else {
                     let value: Vec<u8> =
                         (0..value_bytes).map(|_| client.random.alphanumeric() as u8).collect();
                     message(&[&key, &value])
-                } else {
-                    message(&[&key])
                 };
                 let response = timeout(TIME_LIMIT, client.call(request)).await??;
-                if operation != Operation::Write && memchr::memmem::find(&response, &key).is_none() {
+                if is_read && memchr::memmem::find(&response, &key).is_none() {
                     return Err("a read did not return its key".into());
                 }
                 latency.borrow_mut().record(begun.elapsed());

@@ -64,6 +64,8 @@ const OTHER_BUILD: &str = "other build";
 const OTHER_BUILD_RELEASED: &str = "earlier build";
 /// How often a measurement is taken if other work disturbs it.
 const TRIES: usize = 3;
+/// More idempotency keys than a node remembers by default. From then on, each new one evicts an old one.
+const IDEMPOTENT_AGE: u64 = 70_000;
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Mode {
@@ -453,7 +455,11 @@ fn measure(peer: Peer, work: &Work, programs: &Programs, args: &Args) -> Result<
 
     let closed = |seconds| LoadPhase::closed(lasting(seconds));
     let mut run = clients(peer, work, &cluster.targets(work.target))?;
+    if work.operation == Operation::IdempotentWrite && peer.is_own() {
+        run(LoadPhase::closed(RunLength::Requests(args.age.min(IDEMPOTENT_AGE))))?;
+    }
     run(closed(args.warm_up))?;
+
     let before = Clocks::read(&cluster)?;
     let seen = run(closed(args.seconds))?;
     let after = Clocks::read(&cluster)?;

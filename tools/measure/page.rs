@@ -4,7 +4,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use quorate::bench::report::numbers::{figure as number, thousands};
 use quorate::bench::report::table::markdown;
@@ -21,7 +21,8 @@ const LONG_RUNS_MAX: usize = 2;
 /// The chart of `quorate bench` that the page shows.
 const CHART: &str = "latency.svg";
 /// Names in `rows::compare` and `rows::raft`, and their titles on the page.
-const QUORUM_ROWS: &[(&str, &str)] = &[("write-1", "1 writer"), ("write-64", "64 writers")];
+const QUORUM_ROWS: &[(&str, &str)] =
+    &[("write-1", "1 writer"), ("write-64", "64 writers"), ("idempotent-64", "64 writers, idempotent")];
 /// Idle Valkey replicas report an fsync only once a second. So Valkey has no row for one writer, and the `disk`
 /// rates leave out each client's last request.
 const DISK_ROWS: &[(&str, &str)] = &[
@@ -29,8 +30,12 @@ const DISK_ROWS: &[(&str, &str)] = &[
     ("disk-64", "64 writers, `disk`"),
     ("disk-1", "1 writer, `disk`"),
 ];
-const RAFT_ROWS: &[(&str, &str)] =
-    &[("write-1-3", "1 writer"), ("write-64-3", "64 writers"), ("linear-leader", "64 readers")];
+const RAFT_ROWS: &[(&str, &str)] = &[
+    ("write-1-3", "1 writer"),
+    ("write-64-3", "64 writers"),
+    ("idempotent-64-3", "64 writers, idempotent"),
+    ("linear-leader", "64 readers"),
+];
 
 /// The sections, by the names in their marks.
 const SECTIONS: [(&str, Section); 13] = [
@@ -108,11 +113,29 @@ fn setup(args: &Args, programs: &Programs) -> Result<String, String> {
     let settings: String = args.settings.iter().map(|(name, value)| format!(", `{name}={value}`")).collect();
     let age = thousands(args.age as f64);
     let unoptimised = if cfg!(debug_assertions) { " **The load generator is a debug build.**" } else { "" };
+    let file_system = file_system(&programs.data).unwrap_or_else(|| "an unknown file system".to_owned());
     Ok(format!(
-        "quorate {version}, commit {commit}{settings}; {}.\n\
+        "quorate {version}, commit {commit}{settings}; {}; data on {file_system}.\n\
          Median (min–max) of {repetitions} runs; a load runs for {seconds} s after {age} writes and a warm-up of {warm_up} s.{unoptimised}\n",
         crate::machine(programs, &args.peers)
     ))
+}
+
+/// The type of the directory's file system. With a journal, an fsync costs ext4 much more.
+fn file_system(directory: &Path) -> Option<String> {
+    let mut findmnt = Command::new("findmnt");
+    findmnt.args(["--noheadings", "--first-only", "--output", "FSTYPE,MAJ:MIN", "--target"]).arg(directory);
+    let mount = String::from_utf8(findmnt.output().ok()?.stdout).ok()?;
+    let (kind, device) = mount.split_once(' ')?;
+
+    let journal_task = fs::read_link(format!("/sys/dev/block/{}", device.trim())).ok().and_then(|device| {
+        fs::read_to_string(Path::new("/sys/fs/ext4").join(device.file_name()?).join("journal_task")).ok()
+    });
+    Some(match journal_task.as_deref().map(str::trim) {
+        Some("<none>") => format!("{kind} without a journal"),
+        Some(_) => format!("{kind} with a journal"),
+        None => kind.to_owned(),
+    })
 }
 
 /// What the page takes from the `results.json` of `quorate bench`.

@@ -72,6 +72,9 @@ fn quorate(work: &Work, workload: &Workload, host: &str) -> RequestTemplate {
     let option = match work.operation {
         Operation::Write if work.disks == Disks::Synced => return disk_write(work, workload, host),
         Operation::Write => return RequestTemplate::write(workload, host, work.quorum),
+        Operation::IdempotentWrite => {
+            return RequestTemplate::write(workload, host, work.quorum).with_idempotency_key();
+        }
         Operation::Put => return put(work, workload, host, "x-request"),
         Operation::RetryablePut => return put(work, workload, host, "idempotency-key"),
         Operation::Transaction => return transaction(work, workload, host),
@@ -127,7 +130,7 @@ fn etcd(work: &Work, workload: &Workload, host: &str) -> (RequestTemplate, Respo
         RequestTemplate::new(before_key, digits, before_value, value_bytes, end)
     };
     let (path, body, sign) = match work.operation {
-        Operation::Write => {
+        Operation::Write | Operation::IdempotentWrite => {
             ("/v3/kv/put", template("{\"key\":\"key0", "\",\"value\":\"", value_bytes, "\"}"), "revision")
         }
         Operation::Transaction => {

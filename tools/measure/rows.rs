@@ -21,6 +21,9 @@ pub(super) const TRANSACTION_WRITES: usize = 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Operation {
     Write,
+    /// The same with a new `Idempotency-Key` each time, as the client libraries send it. Other systems have no such
+    /// thing, and get their usual write.
+    IdempotentWrite,
     /// `PUT /kv/{key}` with a header that says nothing to the node: what [`Operation::RetryablePut`] is compared with.
     Put,
     /// The same with an `Idempotency-Key` of its own.
@@ -200,6 +203,12 @@ pub(super) fn compare() -> Vec<Row> {
             &[Quorate, Bare],
             Work { operation: Operation::Read, ..BASE },
         ),
+        row(
+            "idempotent-64",
+            "64 clients, `POST /write` with an `Idempotency-Key`",
+            &[Quorate, Valkey, Redis],
+            Work { operation: Operation::IdempotentWrite, ..BASE },
+        ),
         put,
         retry,
         row(
@@ -288,6 +297,12 @@ pub(super) fn raft() -> Vec<Row> {
             "3 nodes, 64 clients, 10 writes in a transaction",
             &[Raft, Etcd],
             Work { operation: Operation::Transaction, ..durable(3) },
+        ),
+        row(
+            "idempotent-64-3",
+            "3 nodes, 64 clients, `POST /write` with an `Idempotency-Key`",
+            ALL,
+            Work { operation: Operation::IdempotentWrite, ..durable(3) },
         ),
         put,
         retry,

@@ -13,6 +13,8 @@ pub const KEY_PREFIX: &str = "bench-";
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 /// Characters that one random number is good for, at six bits each.
 const CHARACTERS_PER_NUMBER: usize = 10;
+/// Characters of an idempotency key, as many as the client libraries send.
+const IDEMPOTENCY_KEY_CHARS: usize = 32;
 
 /// The keys and values of one run.
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +47,8 @@ pub struct RequestTemplate {
     bytes: Vec<u8>,
     digits: Range<usize>,
     value: Range<usize>,
+    /// Empty if it has none.
+    idempotency_key: Range<usize>,
 }
 
 impl RequestTemplate {
@@ -65,21 +69,17 @@ impl RequestTemplate {
         };
         let digits = room(digits, before_value);
         let value = room(value_bytes, end);
-        RequestTemplate { bytes, digits, value }
+        RequestTemplate { bytes, digits, value, idempotency_key: 0..0 }
     }
 
     /// This as the JSON body of a `POST` to `path` of `host` (`name:port`).
     pub fn posted_to(self, host: &str, path: &str) -> RequestTemplate {
         let length = self.bytes.len();
-        let mut bytes = format!(
+        let head = format!(
             "POST {path} HTTP/1.1\r\nhost: {host}\r\ncontent-type: application/json\r\n\
              content-length: {length}\r\n\r\n"
-        )
-        .into_bytes();
-        let moved = |range: Range<usize>| range.start + bytes.len()..range.end + bytes.len();
-        let (digits, value) = (moved(self.digits), moved(self.value));
-        bytes.extend_from_slice(&self.bytes);
-        RequestTemplate { bytes, digits, value }
+        );
+        self.with_text(0, &head)
     }
 
     /// `POST /write` to a node, for this quorum or for the node's own.
@@ -96,12 +96,38 @@ impl RequestTemplate {
     }
 
     /// This HTTP request with a bearer token, if there is one.
-    pub(crate) fn with_token(mut self, token: Option<&str>) -> RequestTemplate {
+    pub(crate) fn with_token(self, token: Option<&str>) -> RequestTemplate {
         let header = token.map(|token| format!("authorization: Bearer {token}\r\n")).unwrap_or_default();
-        let at = self.bytes.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-        self.bytes.splice(at..at, header.bytes());
-        let moved = |range: Range<usize>| range.start + header.len()..range.end + header.len();
-        RequestTemplate { bytes: self.bytes, digits: moved(self.digits), value: moved(self.value) }
+        let at = self.start_of_headers();
+        self.with_text(at, &header)
+    }
+
+    /// This HTTP request with an `Idempotency-Key`, which is new each time.
+    pub fn with_idempotency_key(self) -> RequestTemplate {
+        let name = "idempotency-key: ";
+        let header = format!("{name}{}\r\n", "0".repeat(IDEMPOTENCY_KEY_CHARS));
+
+        let at = self.start_of_headers();
+        let start = at + name.len();
+        RequestTemplate {
+            idempotency_key: start..start + IDEMPOTENCY_KEY_CHARS,
+            ..self.with_text(at, &header)
+        }
+    }
+
+    fn start_of_headers(&self) -> usize {
+        self.bytes.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1)
+    }
+
+    /// Inserts the text, and moves the room behind it along.
+    fn with_text(mut self, at: usize, text: &str) -> RequestTemplate {
+        self.bytes.splice(at..at, text.bytes());
+        for room in [&mut self.digits, &mut self.value, &mut self.idempotency_key] {
+            if room.start >= at {
+                *room = room.start + text.len()..room.end + text.len();
+            }
+        }
+        self
     }
 
     /// The request of this number, for this key or for a random one.
@@ -114,13 +140,9 @@ impl RequestTemplate {
             *digit = b'0' + (key % 10) as u8;
             key /= 10;
         }
-        for characters in self.bytes[self.value.clone()].chunks_mut(CHARACTERS_PER_NUMBER) {
-            let mut number = numbers.next();
-            for character in characters {
-                *character = ALPHABET[(number & 63) as usize];
-                number >>= 6;
-            }
-        }
+
+        numbers.fill(&mut self.bytes[self.value.clone()]);
+        numbers.fill(&mut self.bytes[self.idempotency_key.clone()]);
         &self.bytes
     }
 }
@@ -132,6 +154,17 @@ impl Numbers {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         mix(self.0)
+    }
+
+    /// Overwrites the text with random characters.
+    fn fill(&mut self, text: &mut [u8]) {
+        for characters in text.chunks_mut(CHARACTERS_PER_NUMBER) {
+            let mut number = self.next();
+            for character in characters {
+                *character = ALPHABET[(number & 63) as usize];
+                number >>= 6;
+            }
+        }
     }
 }
 
@@ -176,6 +209,26 @@ mod tests {
         assert_eq!(counts.len(), 10);
         assert!(counts.values().all(|count| (850..1150).contains(count)), "{counts:?}");
         assert_eq!(values.len(), 10_000, "values repeat");
+    }
+
+    #[test]
+    fn an_idempotent_write_is_the_same_write_with_a_new_key() {
+        let workload = Workload::new(100, 64, 1, 1);
+        let write = RequestTemplate::write(&workload, "h:1", None);
+        let mut plain = write.clone().with_token(Some("secret"));
+        let mut idempotent = write.with_idempotency_key().with_token(Some("secret"));
+
+        let mut keys = BTreeSet::new();
+        for number in 0..1000 {
+            let (head, sent) = body(idempotent.fill(&workload, number, None));
+            let key = head.lines().find_map(|line| line.strip_prefix("idempotency-key: ")).unwrap();
+            assert_eq!(key.len(), 32);
+            keys.insert(key.to_owned());
+
+            let other_lines = head.replace(&format!("idempotency-key: {key}\r\n"), "");
+            assert_eq!((other_lines, sent), body(plain.fill(&workload, number, None)));
+        }
+        assert_eq!(keys.len(), 1000, "keys repeat");
     }
 
     proptest! {
