@@ -20,6 +20,8 @@ use crate::tasks::Tasks;
 const TICK: Duration = Duration::from_millis(200);
 /// The age from which a write is late.
 const LATE: Duration = Duration::from_millis(500);
+/// The unit in which a member counts how long it has run since a pause.
+const STEP: Duration = Duration::from_millis(20);
 
 /// A moment before a request has arrived, and the version that was applied then.
 #[derive(Clone, Copy)]
@@ -33,28 +35,72 @@ impl Arrival {
     pub(super) fn track(reader: Reader, tasks: &Tasks) -> Arc<Mutex<Arrival>> {
         let now = move || Arrival { after: Instant::now(), applied: reader.applied().version };
         let earliest = Arc::new(Mutex::new(now()));
-        let noted = earliest.clone();
-        tasks.spawn_until_stopped("arrivals", async move {
-            let mut held_until = Instant::now();
-            loop {
-                let asleep_since = Instant::now();
-                sleep(TICK).await;
-
-                // After a pause, the log may be applied before all of those requests are read. The ticks go on
-                // meanwhile, because another pause may follow.
-                if asleep_since.elapsed() >= LATE {
-                    held_until = Instant::now() + LATE;
-                }
-                if Instant::now() >= held_until {
-                    *noted.lock() = now();
-                }
-            }
-        });
+        tasks.spawn_until_stopped("arrivals", note(earliest.clone(), now));
         earliest
     }
 
     /// The version, if the write is late by now.
     pub(super) fn late_since(self) -> Option<Version> {
         (self.after.elapsed() >= LATE).then_some(self.applied)
+    }
+}
+
+async fn note(earliest: Arc<Mutex<Arrival>>, now: impl Fn() -> Arrival) {
+    loop {
+        // After a pause, the log may be applied before all waiting requests are read. They are read once the
+        // process has run for `LATE`, even if more pauses come between.
+        let mut was_paused = pauses_within(TICK).await;
+        while was_paused {
+            let resumed = now();
+            was_paused = false;
+            for _ in 0..LATE.as_millis() / STEP.as_millis() {
+                was_paused |= pauses_within(STEP).await;
+            }
+            *earliest.lock() = resumed;
+        }
+
+        *earliest.lock() = now();
+    }
+}
+
+/// Sleeps, and returns true if the process was paused meanwhile.
+async fn pauses_within(duration: Duration) -> bool {
+    let asleep_since = Instant::now();
+    sleep(duration).await;
+    asleep_since.elapsed() >= LATE
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    /// Keeps out a member that takes no idempotent writes for as long as it keeps stalling.
+    #[tokio::test(start_paused = true)]
+    async fn the_arrival_precedes_the_last_pause_and_keeps_up_with_many() {
+        let now = || Arrival { after: Instant::now(), applied: 0 };
+        let earliest = Arc::new(Mutex::new(now()));
+        let noting = note(earliest.clone(), now);
+
+        let stalling = async {
+            for _ in 0..50 {
+                let paused_at = Instant::now();
+                advance(Duration::from_millis(600)).await;
+                sleep(Duration::from_millis(150)).await;
+
+                let Arrival { after, .. } = *earliest.lock();
+                assert!(after <= paused_at);
+                assert!(after.elapsed() < Duration::from_secs(8));
+            }
+
+            sleep(3 * LATE).await;
+            assert_eq!(earliest.lock().late_since(), None);
+        };
+        tokio::select! {
+            biased;
+            () = noting => unreachable!(),
+            () = stalling => {}
+        }
     }
 }
