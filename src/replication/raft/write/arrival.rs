@@ -6,6 +6,7 @@
 //!
 //! A prompt write is not checked, or a member that lags by more than the records last could not take any.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ const TICK: Duration = Duration::from_millis(200);
 const LATE: Duration = Duration::from_millis(500);
 /// The unit in which a member counts how long it has run since a pause.
 const STEP: Duration = Duration::from_millis(20);
+const STEPS: usize = (LATE.as_millis() / STEP.as_millis()) as usize;
 
 /// A moment before a request has arrived, and the version that was applied then.
 #[derive(Clone, Copy)]
@@ -49,14 +51,16 @@ async fn note(earliest: Arc<Mutex<Arrival>>, now: impl Fn() -> Arrival) {
     loop {
         // After a pause, the log may be applied before all waiting requests are read. They are read once the
         // process has run for `LATE`, even if more pauses come between.
-        let mut was_paused = pauses_within(TICK).await;
-        while was_paused {
-            let resumed = now();
-            was_paused = false;
-            for _ in 0..LATE.as_millis() / STEP.as_millis() {
-                was_paused |= pauses_within(STEP).await;
+        let mut steps_left = if pauses_within(TICK).await { STEPS } else { 0 };
+        let mut recent = VecDeque::new();
+        while steps_left > 0 {
+            recent.push_back(now());
+            steps_left = if pauses_within(STEP).await { STEPS } else { steps_left - 1 };
+            if recent.len() == STEPS
+                && let Some(oldest) = recent.pop_front()
+            {
+                *earliest.lock() = oldest;
             }
-            *earliest.lock() = resumed;
         }
 
         *earliest.lock() = now();
@@ -91,7 +95,7 @@ mod tests {
 
                 let Arrival { after, .. } = *earliest.lock();
                 assert!(after <= paused_at);
-                assert!(after.elapsed() < Duration::from_secs(8));
+                assert!(after.elapsed() < Duration::from_secs(4));
             }
 
             sleep(3 * LATE).await;
