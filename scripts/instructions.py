@@ -38,7 +38,7 @@ WORK = [
     Work("read, 16 clients", False, 16, 8_000, 20_200),
     Work("write, 64 clients", True, 64, 8_000, 50_000),
     Work("write, 1 client", True, 1, 2_000, 130_000),
-    Work("idempotent write, 64 clients", True, 64, 8_000, 60_000, is_idempotent=True),
+    Work("idempotent write, 64 clients", True, 64, 8_000, 70_000, is_idempotent=True),
 ]
 KEYS = 100
 # Fewer than the default, so that the leader soon evicts one for each new one, as a busy node does.
