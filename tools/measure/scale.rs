@@ -237,7 +237,9 @@ fn run(load: &mut Load, phase: LoadPhase) -> Result<LoadFigures, String> {
 fn is_idle(cluster: &Cluster) -> bool {
     let before = cluster.cpu();
     thread::sleep(IDLE_WINDOW);
-    matches!((before, cluster.cpu()), (Ok((_, before)), Ok((_, after))) if after - before < IDLE_WINDOW / 10)
+
+    // A reading can be lower than the one before, if a thread has ended.
+    matches!((before, cluster.cpu()), (Ok((_, before)), Ok((_, after))) if after < before + IDLE_WINDOW / 10)
 }
 
 fn add(sum: &mut LoadFigures, more: &LoadFigures) {
