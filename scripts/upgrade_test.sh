@@ -31,7 +31,7 @@ build() {
   install -D "$target/debug/examples/released" "$RELEASED_BINARIES/quorate-$commit"
 }
 
-if [ $# -eq 0 ]; then set -- 3ea0dad 2e27b1b 238556a d15c8fc9 7a9db291 625937ec e41c6999 a3f452bd 746307cc; fi
+if [ $# -eq 0 ]; then set -- 3ea0dad 2e27b1b 238556a d15c8fc9 7a9db291 625937ec e41c6999 a3f452bd 746307cc 572aca6d; fi
 for commit; do
   if [ ! -x "$RELEASED_BINARIES/quorate-$commit" ]; then build "$commit"; fi
   if [ -n "${ONLY_BUILD:-}" ]; then continue; fi

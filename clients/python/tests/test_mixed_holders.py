@@ -13,7 +13,7 @@ from contextlib import ExitStack
 import pytest
 from cluster import PATIENCE, PROGRAM, PROGRAMS, started, tickets, until
 
-RELEASES = ["d15c8fc9", "7a9db291", "625937ec", "e41c6999", "a3f452bd", "746307cc"]
+RELEASES = ["d15c8fc9", "7a9db291", "625937ec", "e41c6999", "a3f452bd", "746307cc", "572aca6d"]
 KINDS = [*RELEASES, "python", "cli"]
 # It prints its token, and holds the lock until its input ends.
 WORK = ["sh", "-c", "echo $QUORATE_FENCING_TOKEN; exec cat"]

@@ -187,9 +187,11 @@ fn assert_ttl_is_kept(cluster: &Cluster, node: usize, leader: impl Fn() -> usize
             written => Err(format!("{written:?}")),
         }
     });
-    let with_feature =
-        [PROGRAM, &released("746307cc"), &released("a3f452bd"), &released("e41c6999"), &released("625937ec")];
-    let is_upgraded = [node, leader].iter().all(|nth| with_feature.contains(&&*cluster.nodes[*nth].program));
+    let with_feature = ["572aca6d", "746307cc", "a3f452bd", "e41c6999", "625937ec"].map(released);
+    let is_upgraded = [node, leader]
+        .map(|nth| &cluster.nodes[nth].program)
+        .iter()
+        .all(|program| *program == PROGRAM || with_feature.contains(program));
     assert_eq!(written.status, if is_upgraded { 200 } else { 400 }, "{written:?}");
     let read = format!("/read?key=first&min_version={}", written.body["version"].as_u64().unwrap_or(1));
     for node in &cluster.nodes {
@@ -291,6 +293,18 @@ fn check_raft_mode(commit: &str) {
             &writers.check(&members, &format!("raft, {commit}, leader first: {is_leader_first}")),
         );
     }
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn quorum_mode_is_upgraded_from_572aca6d_and_rolled_back() {
+    check_quorum_mode("572aca6d", true);
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn raft_mode_is_upgraded_from_572aca6d_and_rolled_back() {
+    check_raft_mode("572aca6d");
 }
 
 #[test]
@@ -416,6 +430,12 @@ fn check_consuls_api(commit: &str, upgraded_locks: usize) {
         let order = order(3, members.leader(), is_leader_first);
         check(&mut members, &order);
     }
+}
+
+#[test]
+#[ignore = "needs the released binaries: run scripts/upgrade_test.sh"]
+fn consuls_api_works_at_every_step_from_572aca6d_and_back() {
+    check_consuls_api("572aca6d", 20);
 }
 
 #[test]
