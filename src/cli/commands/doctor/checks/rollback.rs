@@ -4,8 +4,8 @@ use crate::cli::commands::doctor::report::{Check, Finding, Level, SEE_NODES};
 use crate::cli::commands::doctor::survey::Survey;
 
 /// Oldest first.
-pub(in super::super) const RELEASES: [&str; 9] =
-    ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"];
+pub(in super::super) const RELEASES: [&str; 10] =
+    ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0"];
 
 /// Orders releases. One that this program does not know is newer than all that it does.
 fn rank(release: &str) -> usize {
