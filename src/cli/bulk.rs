@@ -84,6 +84,14 @@ impl Token {
         self.prefixes.is_empty() || self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
 
+    /// The prefixes of the keys below `prefix` that it may use.
+    pub(super) fn parts_of(&self, prefix: &str) -> Vec<String> {
+        if self.covers(prefix) {
+            return vec![prefix.to_owned()];
+        }
+        self.prefixes.iter().filter(|own| own.starts_with(prefix)).cloned().collect()
+    }
+
     /// For a command that leaves the keys out which it may not use.
     pub(super) fn warn_unless_covers(&self, prefix: &str, verb: &str) {
         if !self.covers(prefix) {
@@ -122,6 +130,14 @@ pub(super) fn progress(activity: &'static str, total: Option<u64>) -> ProgressBa
 pub(super) fn warn_of_open_prefix(prefix: &str) {
     if !prefix.is_empty() && !prefix.ends_with('/') {
         remark(&format!("the prefix {prefix:?} does not end in /, and none is added"));
+    }
+}
+
+/// Shortens what the keys so far begin with, until `key` does too.
+pub(super) fn share_prefix(shared: &mut Option<String>, key: &str) {
+    let prefix = shared.get_or_insert_with(|| key.to_owned());
+    while !key.starts_with(prefix.as_str()) {
+        prefix.pop();
     }
 }
 

@@ -1,6 +1,9 @@
 //! Reads the key history from a cluster, page by page, for `history` and `revert`.
 
-use quorate_client::History;
+use std::fmt;
+use std::ops::RangeInclusive;
+
+use quorate_client::{History, KeyChange};
 use serde::Deserialize;
 
 use super::CliError;
@@ -31,6 +34,21 @@ impl Selection {
             Selection::Prefix(prefix) => key.starts_with(prefix),
         }
     }
+}
+
+impl fmt::Display for Selection {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Selection::Key(key) => write!(formatter, "the key {key:?}"),
+            Selection::Prefix(prefix) if prefix.is_empty() => write!(formatter, "any key"),
+            Selection::Prefix(prefix) => write!(formatter, "a key below {prefix:?}"),
+        }
+    }
+}
+
+/// The versions of a change's transaction, or its own.
+pub(super) fn transaction_of(change: &KeyChange) -> RangeInclusive<u64> {
+    change.transaction.clone().unwrap_or(change.version..=change.version)
 }
 
 /// A response of `/history`.

@@ -18,7 +18,9 @@ mod reconcile;
 mod remote;
 mod scratch;
 mod source;
+mod undo;
 mod value;
+mod versions;
 
 use clap::{Parser, Subcommand};
 
@@ -75,7 +77,7 @@ enum CliCommand {
     /// one line for each page of about 1 MiB.
     #[command(after_help = EXIT_CODES_SHORT)]
     History(commands::history::HistoryArgs),
-    /// Restore earlier values, from the key history or a backup
+    /// Undo changes from the key history, or restore keys from a backup
     #[command(long_about = include_str!("commands/revert/help.txt").trim_end())]
     #[command(after_help = EXIT_CODES_SHORT)]
     Revert(commands::revert::RevertArgs),
@@ -85,7 +87,8 @@ enum CliCommand {
     /// reserved keys and keys outside the token's prefixes are left out, and standard error says so. The data waits in TMPDIR until
     /// it is complete, if that is writable.
     ///
-    /// The lines are in key order. `value` is verbatim, `value_base64` has bytes, `value_text` has JSON with line breaks as a string,
+    /// The first line has the `prefix`, and `partial` if the token sees only a part of it, so that `revert --backup` deletes no
+    /// other keys. The next lines are in key order. `value` is verbatim, `value_base64` has bytes, `value_text` has JSON with line breaks as a string,
     /// and `ttl_ms` is the time that was left. The last line has the count, so after adding or removing lines, import the file with
     /// --format jsonl.
     #[command(after_help = EXIT_CODES_SHORT)]

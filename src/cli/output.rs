@@ -3,19 +3,23 @@
 //! Keys and values are other people's data. On a line of a listing, characters that could move the cursor, reverse the
 //! text or break the line are escaped as JSON escapes them; what is left reads back as the same key or value.
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
 use std::ops::ControlFlow;
 use std::os::fd::AsFd;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::fs::{FsWord, fstatfs};
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
 
 use super::CliError;
-use super::logging::plain_line;
+use super::logging::{flush_plain_lines, plain_line};
 
 /// The width of a value in a list of changes.
 pub(super) const COLUMN_CHARS_MAX: usize = 60;
+
+/// A [`remark`] or a [`list`] has gone to stderr.
+static HAS_REMARKED: AtomicBool = AtomicBool::new(false);
 
 /// Prints to stdout. A reader that has gone (`quorate data | head`) is not a failure.
 pub(super) fn print(text: &str) -> Result<(), CliError> {
@@ -64,7 +68,23 @@ async fn reader_gone() -> Option<()> {
 
 /// A remark on stderr. It is lost if nobody listens, and never waited for: `lock` must renew its key meanwhile.
 pub(super) fn remark(text: &str) {
+    HAS_REMARKED.store(true, Ordering::Relaxed);
     plain_line(&printable(text));
+}
+
+/// Lines on stderr of which none may be lost. Unlike a [`remark`], they wait for a slow reader.
+pub(super) fn list(lines: impl IntoIterator<Item = String>) {
+    flush_plain_lines();
+    let mut output = BufWriter::new(io::stderr());
+    for line in lines {
+        HAS_REMARKED.store(true, Ordering::Relaxed);
+        let _ = writeln!(output, "{}", printable(&line));
+    }
+}
+
+/// Whether one more line on stderr disturbs nobody: cron sends a mail for a job that ends its silence.
+pub(super) fn is_stderr_in_use() -> bool {
+    HAS_REMARKED.load(Ordering::Relaxed) || io::stderr().is_terminal()
 }
 
 /// Returns true if a terminal may do something else with it than show it: control characters, and those that are invisible or

@@ -16,7 +16,7 @@ use quorate_client::{Cause, Error, Hint};
 use serde::de::DeserializeOwned;
 
 use super::CliError;
-use super::output::{print, printable, remark};
+use super::output::{print, printable, remark, shell_word};
 use crate::config::{env_value, parse_duration};
 use crate::wire::{Credentials, HttpClient, HttpResponse, RequestError};
 pub(super) use identity::Identity;
@@ -145,6 +145,16 @@ impl Target {
     /// Its token and certificates.
     pub(super) fn credentials(&self) -> Result<Credentials, CliError> {
         self.identity.credentials(self.urls.iter().all(BaseUrl::is_https))
+    }
+
+    /// The options with which a command in a new shell reaches the same cluster. They have no token.
+    pub(super) fn as_options(&self) -> String {
+        let urls = Vec::from_iter(self.urls.iter().map(BaseUrl::as_str)).join(",");
+        let mut options = format!("--url {}", shell_word(&urls));
+        for (option, path) in self.identity.files() {
+            options += &format!(" {option} {}", shell_word(&path.to_string_lossy()));
+        }
+        options
     }
 
     /// The same options for a command that changes the cluster, which `CLUSTER_TOKEN` allows too.

@@ -9,7 +9,7 @@ use clap::Args;
 
 use crate::cli::CliError;
 use crate::cli::bulk::{Session, warn_of_open_prefix};
-use crate::cli::formats::{self, ExportWriter};
+use crate::cli::formats::{self, ExportWriter, Extent};
 use crate::cli::logging::flush_plain_lines;
 use crate::cli::output::{print, remark};
 use crate::cli::remote::{Effect, TIMEOUT_DEFAULT, Target, check_origin, not_answered, refused};
@@ -36,9 +36,12 @@ pub(crate) async fn export(args: ExportArgs) -> Result<(), CliError> {
     let token = session.token().await?;
     let download = start_listing(&session, &prefix, &args.target).await?;
     let tree_prefix = args.tree.then(|| prefix.clone()).inspect(|prefix| warn_of_open_prefix(prefix));
+    let partial = !token.covers(&prefix);
+    let covers = if partial { token.parts_of(&prefix) } else { Vec::new() };
+    let extent = Extent { prefix: Some(prefix.clone()), partial, covers };
     let print_keys = move |listing: &mut dyn Read| match tree_prefix {
         Some(prefix) => print_tree(listing, &prefix).map(Some),
-        None => print_export(listing),
+        None => print_export(listing, &extent),
     };
 
     // On a terminal, a remark must not land among the keys.
@@ -56,7 +59,7 @@ pub(crate) async fn export(args: ExportArgs) -> Result<(), CliError> {
             copied.and(printing.await.map_err(failed)?)?
         }
     };
-    if !token.covers(&prefix) {
+    if partial {
         remark(&format!(
             "the export is partial: the token sees only keys that begin with one of {:?}",
             token.prefixes
@@ -71,8 +74,8 @@ pub(crate) async fn export(args: ExportArgs) -> Result<(), CliError> {
 }
 
 /// Returns the number of keys, unless the reader of the output has gone.
-fn print_export(listing: impl Read) -> Result<Option<u64>, CliError> {
-    let written = ExportWriter::begin(BufWriter::new(io::stdout().lock())).and_then(|mut writer| {
+fn print_export(listing: impl Read, extent: &Extent) -> Result<Option<u64>, CliError> {
+    let written = ExportWriter::begin(BufWriter::new(io::stdout().lock()), extent).and_then(|mut writer| {
         let mut failure = None;
         let read = formats::read_listing(listing, &mut |record| {
             writer.write(&record).map_err(|error| failure.insert(error).to_string())

@@ -3,6 +3,7 @@
 //! Results go to stdout, everything else to stderr. A node's refusal is shown in its own words.
 
 mod delete_parts;
+mod delete_prefix;
 mod delete_preview;
 pub(crate) mod ls;
 
@@ -135,7 +136,8 @@ pub(crate) struct DeleteArgs {
     /// The key
     #[arg(required_unless_present_any = ["prefix", "all"])]
     key: Option<String>,
-    /// Delete all keys with this prefix, atomically; succeeds if there are none
+    /// Delete all keys with this prefix, atomically; succeeds if there are none. A terminal gets the command that undoes it,
+    /// and --json its `versions`
     #[arg(long, value_name = "TEXT", conflicts_with_all = ["key", "if_version"])]
     prefix: Option<String>,
     /// Delete every key, atomically
@@ -154,46 +156,11 @@ pub(crate) struct DeleteArgs {
 }
 
 pub(crate) async fn delete(args: DeleteArgs) -> Result<(), CliError> {
-    let Some(key) = &args.key else { return delete_prefix(args).await };
+    let Some(key) = &args.key else { return delete_prefix::delete(args).await };
     let body = BTreeMap::from([("key", key)]);
     let request = NodeRequest::post("/delete", args.options.query(), &body)?.named(args.options.retry_key);
     let (_, answer) = args.target.send(&request).await?;
     args.target.finish(&answer, Effect::Change, |answer| written(answer, "deleted"))
-}
-
-async fn delete_prefix(args: DeleteArgs) -> Result<(), CliError> {
-    #[derive(Deserialize)]
-    struct DeletedFields {
-        deleted: u64,
-    }
-    let body = match args.prefix.as_deref() {
-        Some("") => return Err(CliError::Usage("--prefix is empty: to delete every key, use --all".into())),
-        Some(prefix) => serde_json::json!({"prefix": prefix}),
-        None => serde_json::json!({"all": args.all}),
-    };
-    if args.dry_run {
-        return delete_preview::preview(args.prefix.as_deref().unwrap_or_default(), &args.target).await;
-    }
-    if args.in_parts {
-        let prefix = args.prefix.unwrap_or_default();
-        return delete_parts::delete(&prefix, &body, &args.options.acks, &args.target).await;
-    }
-    let request =
-        NodeRequest::post("/delete_prefix", args.options.query(), &body)?.named(args.options.retry_key);
-    let (_, response) = args.target.send(&request).await?;
-    let printed = args.target.finish(&response, Effect::Change, |response| {
-        match serde_json::from_slice::<DeletedFields>(&response.body)?.deleted {
-            0 => Ok("deleted 0 keys\n".into()),
-            1 => written(response, "deleted 1 key"),
-            count => written(response, &format!("deleted {count} keys, the last")),
-        }
-    });
-    printed.map_err(|error| match error {
-        CliError::Usage(message) if !message.is_empty() => {
-            CliError::Usage(format!("{message}\nIf there are too many keys, add --in-parts"))
-        }
-        error => error,
-    })
 }
 
 fn written(answer: &HttpResponse, verb: &str) -> Result<String, serde_json::Error> {

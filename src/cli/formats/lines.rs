@@ -1,7 +1,7 @@
 //! JSON Lines with a key in each, and the export: the same between a header and a trailer.
 //!
 //! ```text
-//! {"quorate_export":1}
+//! {"quorate_export":1,"prefix":""}
 //! {"key":"a","value":{"b": 1.0}}
 //! {"key":"c","value_text":"[\n1]"}
 //! {"key":"d","value_base64":"MIIA/w==","ttl_ms":29500}
@@ -17,7 +17,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use quorate_client::envelope;
-use serde::Deserializer;
+use serde::{Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use super::stream::{Fields, Objects, base64_in, each_text, shows_base64};
@@ -42,14 +42,49 @@ const BASE64_ADVICE: &str =
 /// Different names of ignored fields that are reported: a file may have any number.
 const IGNORED_NAMES_MAX: usize = 16;
 
+/// What a header says about the keys that its export lacks. Older releases neither write nor read it.
+#[derive(Debug, Default, Serialize)]
+pub(in crate::cli) struct Extent {
+    /// The prefix that was asked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<String>,
+    /// It may lack keys below that prefix.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub partial: bool,
+    /// The prefixes below which a partial export lacks no key.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub covers: Vec<String>,
+}
+
+impl Extent {
+    fn of(header: &mut Fields) -> Result<Extent, String> {
+        Ok(Extent {
+            prefix: header.take("prefix", "a string")?,
+            partial: header.is_true("partial"),
+            covers: header.take("covers", "a list of strings")?.unwrap_or_default(),
+        })
+    }
+
+    /// The prefixes below which the export lacks no key, if its header says.
+    pub(in crate::cli) fn complete_prefixes(&self) -> Option<&[String]> {
+        if self.partial { Some(&self.covers) } else { self.prefix.as_ref().map(std::slice::from_ref) }
+    }
+}
+
 pub(in crate::cli) struct ExportWriter<W> {
     output: W,
     count: u64,
 }
 
 impl<W: Write> ExportWriter<W> {
-    pub(in crate::cli) fn begin(mut output: W) -> io::Result<ExportWriter<W>> {
-        writeln!(output, "{{\"{HEADER}\":{FORMAT}}}")?;
+    pub(in crate::cli) fn begin(mut output: W, extent: &Extent) -> io::Result<ExportWriter<W>> {
+        #[derive(Serialize)]
+        struct Header<'a> {
+            quorate_export: u64,
+            #[serde(flatten)]
+            extent: &'a Extent,
+        }
+        writeln!(output, "{}", serde_json::to_string(&Header { quorate_export: FORMAT, extent })?)?;
         Ok(ExportWriter { output, count: 0 })
     }
 
@@ -86,6 +121,7 @@ pub(super) fn read_export(input: impl Read, sink: &mut Sink<'_>) -> Result<(), S
     let mut take = |mut fields: Fields| match (Line::of(&mut fields)?, &mut open) {
         (Line::Header, None) => {
             open = Some(0);
+            sink.notes.extents.push(Extent::of(&mut fields)?);
             Ok(())
         }
         (Line::Header, Some(_)) => Err(format!("an export is cut off ({ADVICE}), and another one begins")),

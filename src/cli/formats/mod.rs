@@ -29,7 +29,7 @@ use serde_json::value::RawValue;
 
 use crate::input;
 use crate::store::{Ttl, is_internal_name};
-pub(super) use lines::ExportWriter;
+pub(super) use lines::{ExportWriter, Extent};
 pub(super) use notes::Notes;
 use values::is_lock;
 pub(super) use values::{has_session, is_held_lock, may_be_lock};

@@ -1,9 +1,9 @@
 //! What the user must know about some keys, grouped so that a large file makes few lines.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
 
-use crate::cli::output::printable;
+use super::Extent;
+use crate::cli::output;
 
 /// Keys that a line lists, unless it is uncut.
 const LISTED_MAX: usize = 20;
@@ -21,6 +21,8 @@ pub(in crate::cli) struct Notes {
     pub left_out_keys: Vec<String>,
     /// The time of a backup.
     pub taken_unix_ms: Option<u64>,
+    /// The header of each export in the file.
+    pub extents: Vec<Extent>,
 }
 
 impl Notes {
@@ -57,7 +59,6 @@ impl Notes {
     }
 
     pub(in crate::cli) fn print(&self) {
-        // A remark may be dropped if its reader is slow.
-        self.lines().for_each(|line| _ = writeln!(io::stderr(), "{}", printable(&line)));
+        output::list(self.lines());
     }
 }

@@ -52,7 +52,7 @@ fn an_export_of_format_1_is_read_and_written_as_it_is() {
     check(EXPORT, Format::Export, &records);
     check(&EXPORT.repeat(2), Format::Export, &records.repeat(2));
     let mut output = Vec::new();
-    let mut writer = ExportWriter::begin(&mut output).unwrap();
+    let mut writer = ExportWriter::begin(&mut output, &Extent::default()).unwrap();
     read(EXPORT.as_bytes(), None, "", &mut |record| writer.write(&record).map_err(|error| error.to_string()))
         .unwrap();
     writer.finish().unwrap();

@@ -2,6 +2,7 @@
 
 pub(crate) mod child;
 pub(crate) mod descriptors;
+pub(crate) mod interrupt;
 pub(crate) mod notify;
 pub(crate) mod owner;
 pub(crate) mod signals;

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use super::contention::TRIES_MAX;
 use super::edit::Edit;
 use super::limits::Limits;
-use super::plan::{Planner, Step};
+use super::plan::{Action, Planner, Step};
 use super::send::Sender;
 use super::spool::Spool;
 use crate::cli::CliError;
@@ -43,6 +43,13 @@ pub(super) async fn plan(
 /// get shows one more key that others change, which is then no longer compared.
 pub(super) async fn write(sender: &Sender<'_>, mut planned: Vec<(Edit, Step)>) -> Result<(), CliError> {
     for tries in 1..=TRIES_MAX + planned.len().min(sender.limits.batch.keys) as u32 {
+        // Without one of its keys, the transaction would not be what the source has asked for.
+        if planned.iter().any(|(_, step)| step.action == Action::Outdated) {
+            let others = planned.iter().filter(|(_, step)| !step.action.is_change());
+            others.for_each(|(edit, step)| sender.tally.borrow_mut().count(edit.key(), step));
+            return Ok(());
+        }
+
         if sender.try_write(&mut planned, tries).await? {
             return Ok(());
         }

@@ -3,10 +3,11 @@
 //! The source checks each [`Edit`] against the cluster's [`limits`], and puts it into a [`spool`]. Only when all
 //! have passed is each batch compared with the cluster ([`plan`]), and then listed ([`preview`]) or sent
 //! ([`send`]), [`atomic`]ally if the changes fit into one transaction. Every change is a compare-and-swap, and
-//! [`contention`] says what becomes of one that keeps failing.
+//! [`contention`] says what becomes of one that keeps failing. A source that has read the cluster says
+//! what it has seen ([`basis`]).
 
 mod atomic;
-mod command;
+mod basis;
 mod contention;
 mod edit;
 mod lifetimes;
@@ -19,9 +20,10 @@ mod tally;
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashSet};
+use std::mem;
 use std::ops::ControlFlow;
 
-pub(super) use self::command::run;
+pub(super) use self::basis::Basis;
 pub(super) use self::edit::Edit;
 use self::lifetimes::Lifetimes;
 pub(super) use self::lifetimes::{Row, listing};
@@ -31,7 +33,7 @@ use self::plan::{Action, Planner, Step};
 use self::preview::{Preview, list_deletes};
 use self::send::Sender;
 pub(super) use self::spool::{Spool, SpoolWriter};
-pub(super) use self::tally::Tally;
+pub(super) use self::tally::{Named, Tally};
 use super::CliError;
 use super::bulk::{Session, keys};
 use super::output::remark;
@@ -56,6 +58,7 @@ pub(super) struct Options {
     pub max_deletes: Option<u64>,
     /// Whether a stored value will do for a wanted one that has another text.
     pub is_equivalent: fn(stored: &str, wanted: &str) -> bool,
+    pub basis: Option<Basis>,
 }
 
 /// The cluster whose keys are to change.
@@ -98,28 +101,34 @@ impl Destination {
         spool.finish().map_err(CliError::Failed)
     }
 
-    /// Makes the edits that would change something, or lists them, and counts all in `tally`.
+    /// Makes the edits that would change something, or lists them, and counts all in `tally`. That may have
+    /// the edits of an earlier call.
     pub(super) async fn apply(
-        mut self,
+        &mut self,
         spool: &Spool,
         options: &Options,
         tally: &RefCell<Tally>,
     ) -> Result<(), CliError> {
-        tally.borrow_mut().total = spool.keys - spool.deletes;
+        tally.borrow_mut().expect_writes(spool.keys - spool.deletes);
+        // Another spool may have keys that this listing lacks.
+        let mut lifetimes = mem::take(&mut self.lifetimes);
+        let Destination { session, limits, .. } = &*self;
+
+        let explain = |error| tally.borrow().explain(error);
         if !options.keeps_existing || spool.deletes > 0 {
-            self.lifetimes.prepare(&self.session, spool).await?;
+            lifetimes.prepare(session, spool).await.map_err(explain)?;
         }
 
-        let Destination { session, limits, lifetimes } = &self;
-        let mut planner = Planner { session, lifetimes, options, spared: HashSet::new() };
+        let mut planner = Planner { session, lifetimes: &lifetimes, options, spared: HashSet::new() };
         if options.is_dry_run {
             return dry_run(&planner, limits, spool, tally).await;
         }
 
-        if options.max_deletes.is_some_and(|max| spool.deletes > max) {
-            planner.spared = count_deletes(&planner, spool).await?;
+        let deleted = tally.borrow().deleted.clone();
+        if options.max_deletes.is_some_and(|max| deleted.len() as u64 + spool.deletes > max) {
+            planner.spared = count_deletes(&planner, spool, deleted).await.map_err(explain)?;
         }
-        let transaction = plan_transaction(&planner, limits, spool).await?;
+        let transaction = plan_transaction(&planner, limits, spool).await.map_err(explain)?;
 
         let sender = Sender { planner: &planner, limits, tally };
         let sent = match transaction {
@@ -172,16 +181,19 @@ async fn dry_run(
     plan_transaction(planner, limits, spool).await.map(drop)
 }
 
-/// Fails if too many keys would be deleted. Returns the others that the source lacks, which must then stay
-/// whatever happens to them.
-async fn count_deletes(planner: &Planner<'_>, spool: &Spool) -> Result<HashSet<String>, CliError> {
-    let mut deletes = BTreeSet::new();
+/// Fails if too many keys would be deleted, together with the `deletes` so far. Returns the others that the source
+/// lacks, which must then stay whatever happens to them.
+async fn count_deletes(
+    planner: &Planner<'_>,
+    spool: &Spool,
+    mut deletes: BTreeSet<String>,
+) -> Result<HashSet<String>, CliError> {
     let mut spared = HashSet::new();
     let counted = planner.survey(spool, |edit, step| {
         match edit {
             Edit::Delete { key } if step.action == Action::Delete => _ = deletes.insert(key),
-            Edit::Delete { key } => _ = spared.insert(key),
-            Edit::Write { .. } => {}
+            Edit::Delete { key } if step.action != Action::Outdated => _ = spared.insert(key),
+            Edit::Delete { .. } | Edit::Write { .. } => {}
         }
         ControlFlow::Continue(())
     });

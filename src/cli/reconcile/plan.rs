@@ -8,6 +8,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use quorate_client::api::Store;
 use serde::Deserialize;
 
+use super::contention::OVERWRITTEN;
 use super::edit::Edit;
 use super::lifetimes::{Lifetime, Lifetimes};
 use super::spool::Spool;
@@ -31,6 +32,8 @@ pub(super) enum Action {
     Keep,
     /// A write would take it from its lock's holder, its session or its lease.
     Held,
+    /// It has changed since the [`Basis`](super::Basis) of its edit.
+    Outdated,
 }
 
 impl Action {
@@ -98,7 +101,7 @@ impl Planner<'_> {
     async fn step(&self, edit: &Edit, Found { value, version }: Found) -> Result<Step, CliError> {
         let change = if edit.is_delete() { Action::Delete } else { Action::Write };
         let mut warning = None;
-        let action = match value.as_ref().map(Value::as_str) {
+        let mut action = match value.as_ref().map(Value::as_str) {
             None if edit.is_delete() => Action::Gone,
             None => Action::Write,
             Some(_) if self.options.keeps_existing && !edit.is_delete() => Action::Keep,
@@ -121,6 +124,14 @@ impl Planner<'_> {
                 _ => change,
             },
         };
+
+        if let Some(basis) = &self.options.basis
+            && action.is_change()
+            && basis.is_outdated(edit.key(), version)
+        {
+            warning = basis.overwrites.then_some(OVERWRITTEN);
+            action = if basis.overwrites { action } else { Action::Outdated };
+        }
         Ok(Step { action, warning, version, held: value, has_moved: false })
     }
 

@@ -1,11 +1,11 @@
 //! The list of a dry run: the first keys that would be added or changed, and all that would be deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 
 use super::edit::Edit;
 use super::plan::{Action, Step};
-use crate::cli::output::{COLUMN_CHARS_MAX, shortened_json, shown_key};
+use crate::cli::output::{COLUMN_CHARS_MAX, list, shortened_json, shown_key};
 
 /// The writes that are listed.
 const LISTED_MAX: usize = 50;
@@ -43,17 +43,14 @@ impl Preview {
 
         // Values may be secrets, which must not end up in the log of a job.
         let shows_values = io::stderr().is_terminal();
-        let mut output = io::BufWriter::new(io::stderr());
-        for (key, (sign, values)) in rows {
-            let _ = if shows_values && !values.is_empty() {
-                writeln!(output, "{sign} {:width$}  {values}", shown_key(&key))
+        list(rows.into_iter().map(|(key, (sign, values))| {
+            if shows_values && !values.is_empty() {
+                format!("{sign} {:width$}  {values}", shown_key(&key))
             } else {
-                writeln!(output, "{sign} {}", shown_key(&key))
-            };
-        }
-        if self.more > 0 {
-            let _ = writeln!(output, "and {} more", self.more);
-        }
+                format!("{sign} {}", shown_key(&key))
+            }
+        }));
+        list((self.more > 0).then(|| format!("and {} more", self.more)));
     }
 }
 

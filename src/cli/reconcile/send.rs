@@ -10,11 +10,10 @@ use ahash::RandomState;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use quorate_client::raw::random_id;
-use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use super::IN_FLIGHT_MAX;
-use super::contention::Attempt;
+use super::contention::{Attempt, OVERWRITTEN};
 use super::edit::Edit;
 use super::limits::Limits;
 use super::plan::{Planner, Step};
@@ -50,6 +49,14 @@ enum Operation<'a> {
     Delete {
         key: &'a str,
     },
+}
+
+/// The response to a write or a transaction.
+#[derive(Deserialize)]
+struct Done {
+    /// Only a transaction has it.
+    succeeded: Option<bool>,
+    version: u64,
 }
 
 /// The version to compare the key with, unless it is overwritten.
@@ -142,7 +149,7 @@ impl Sender<'_> {
         self.tally.borrow_mut().unconfirmed += writes.len() as u64;
         self.tally.borrow_mut().perhaps_deleted.extend(deletes.clone().map(str::to_owned));
         let outcome = match writes {
-            [] => Ok(true),
+            [] => return Ok(true),
             [(Edit::Write { key, value, ttl }, step)] => {
                 self.write_alone(key, value, *ttl, expected(step, tries)).await
             }
@@ -154,24 +161,21 @@ impl Sender<'_> {
             tally.unconfirmed -= writes.len() as u64;
             deletes.for_each(|key| _ = tally.perhaps_deleted.remove(key));
         }
-        if !outcome? {
-            return Ok(false);
-        }
+        let Some(version) = outcome? else { return Ok(false) };
 
+        tally.undo.add_idempotent(version, writes.len() as u64);
         for (edit, step) in writes {
-            if expected(step, tries).is_none() {
-                tally.notes.add("overwritten, although another client keeps changing it", edit.key());
+            if expected(step, tries).is_none() && step.warning != Some(OVERWRITTEN) {
+                tally.notes.add(OVERWRITTEN, edit.key());
             }
+            tally.undo.cover(edit.key());
             tally.count(edit.key(), step);
         }
         Ok(true)
     }
 
-    async fn write_together(&self, writes: &[(Edit, Step)], tries: u32) -> Result<bool, CliError> {
-        #[derive(Deserialize)]
-        struct Done {
-            succeeded: bool,
-        }
+    /// Returns the last version, unless a comparison has failed.
+    async fn write_together(&self, writes: &[(Edit, Step)], tries: u32) -> Result<Option<u64>, CliError> {
         let mut transaction = Transaction { comparisons: Vec::new(), then: Vec::new() };
         for (edit, step) in writes {
             if let Some(version) = expected(step, tries) {
@@ -189,7 +193,8 @@ impl Sender<'_> {
         }
 
         let request = NodeRequest::post("/txn", self.planner.options.acks.clone(), &transaction)?;
-        Ok(self.planner.session.call::<Done>(&idempotent(request)).await?.succeeded)
+        let Done { succeeded, version } = self.planner.session.call(&idempotent(request)).await?;
+        Ok((succeeded == Some(true)).then_some(version))
     }
 
     /// It may be larger or deeper than a transaction takes. `/write` is preferred, because proxies limit and normalise paths.
@@ -199,7 +204,7 @@ impl Sender<'_> {
         value: &Value,
         ttl: Option<Ttl>,
         version: Option<u64>,
-    ) -> Result<bool, CliError> {
+    ) -> Result<Option<u64>, CliError> {
         #[derive(Serialize)]
         struct Body<'a> {
             key: &'a str,
@@ -216,8 +221,8 @@ impl Sender<'_> {
             },
         };
         match self.planner.session.send(&request).await? {
-            response if response.status == 412 => Ok(false),
-            response => parse::<IgnoredAny>(&response, Effect::Change).map(|_| true),
+            response if response.status == 412 => Ok(None),
+            response => parse::<Done>(&response, Effect::Change).map(|done| Some(done.version)),
         }
     }
 }

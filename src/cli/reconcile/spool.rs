@@ -6,6 +6,7 @@ use std::os::unix::fs::FileExt;
 
 use super::edit::Edit;
 use crate::cli::CliError;
+use crate::cli::bulk::share_prefix;
 use crate::cli::scratch::Scratch;
 
 #[derive(Clone, Copy)]
@@ -65,10 +66,7 @@ impl SpoolWriter {
             self.end_batch()?;
         }
         self.batch_bytes += bytes;
-        let prefix = self.spool.prefix.get_or_insert_with(|| edit.key().to_owned());
-        while !edit.key().starts_with(prefix.as_str()) {
-            prefix.pop();
-        }
+        share_prefix(&mut self.spool.prefix, edit.key());
         let index = *self.indexes.entry(edit.key().to_owned()).or_insert(self.batch.len());
         match self.batch.get_mut(index) {
             Some(earlier) => *earlier = edit,

@@ -1,6 +1,6 @@
 //! The options by which a command proves who it is, and checks who responds.
 
-use std::path::PathBuf;
+use std::path::{self, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use clap::Args;
@@ -80,6 +80,20 @@ impl Identity {
             .flatten()
             .filter(|path| !path.is_empty())
             .map(PathBuf::from)
+    }
+
+    /// The options that name a file, with its absolute path. A pipe cannot be read again, and is left out.
+    pub(super) fn files(&self) -> impl Iterator<Item = (&'static str, PathBuf)> {
+        let options = [
+            ("--ca", &self.ca),
+            ("--cert", &self.cert),
+            ("--key", &self.key),
+            ("--token-file", &self.token_file),
+        ];
+        let absolute = options
+            .into_iter()
+            .filter_map(|(option, path)| Some((option, path::absolute(path.as_ref()?).ok()?)));
+        absolute.filter(|(_, path)| path.is_file())
     }
 
     /// Returns true if an option is about TLS, so that a URL without a scheme means `https`.

@@ -116,12 +116,12 @@ fn an_export_and_a_backup_carry_every_value_and_ttl_to_the_other_mode_but_no_lea
         assert_eq!(contents(&cluster.nodes[0]), expected);
         // Not more than its TTL, apart from the rounding of a deadline.
         assert!((3_000_000..ttl_ms_max + 1_000).contains(&left_ms(&cluster.nodes[0])));
-        let part = "{\"quorate_export\":1}\n{\"key\":\"der\",\"value_base64\":\"MIIA/w==\"}\n{\"count\":1}\n";
+        let part = "{\"quorate_export\":1,\"prefix\":\"de\"}\n{\"key\":\"der\",\"value_base64\":\"MIIA/w==\"}\n{\"count\":1}\n";
         assert_eq!(done(&cluster.nodes[1], &["export", "--prefix", "de"], ""), part);
     }
     assert_eq!(
         done(source, &["export", "--prefix", "_quorate"], ""),
-        "{\"quorate_export\":1}\n{\"count\":0}\n"
+        "{\"quorate_export\":1,\"prefix\":\"_quorate\"}\n{\"count\":0}\n"
     );
 }
 
@@ -230,10 +230,14 @@ fn a_token_with_prefixes_imports_exports_and_deletes_only_its_keys() {
         );
     }
     let records = "{\"key\":\"app/b\",\"value\":\"2\"}\n{\"key\":\"app/c\",\"value\":\"3\"}\n";
-    assert_eq!(
-        done(node, &["export", "--token", &reader], ""),
-        format!("{{\"quorate_export\":1}}\n{records}{{\"count\":2}}\n")
-    );
+    let export = done(node, &["export", "--token", &reader], "");
+    let header = r#"{"quorate_export":1,"prefix":"","partial":true,"covers":["app/"]}"#;
+    assert_eq!(export, format!("{header}\n{records}{{\"count\":2}}\n"));
+
+    // A revert must not delete what the token could not see.
+    fails(node, &["revert", "--all", "--backup", "-"], &export, (2, r#"only the keys below ["app/"]"#));
+    done(node, &["revert", "--all", "--backup", "-", "--token", &writer], &export);
+    done(node, &["revert", "--prefix", "app/", "--backup", "-"], &export);
 }
 
 pub(super) fn is_write(request: &[u8]) -> bool {

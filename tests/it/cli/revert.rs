@@ -1,5 +1,8 @@
 //! `history` and `revert`.
 
+mod authors;
+mod change;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -117,7 +120,8 @@ fn the_history_shows_transactions_and_any_of_their_versions_reverts_all() {
     assert_eq!(page["changes"].as_array().unwrap().len(), 4);
 
     let revert = ["revert", "--prefix", "d/", "--before", "4"];
-    assert_eq!(remarks(node, &[&revert[..], &["--dry-run"]].concat(), ""), "- \"d/\\n\"\n+ d/a\n");
+    let listed = "- \"d/\\n\"\n+ d/a\n--before 4 undoes 1 transaction\n";
+    assert_eq!(remarks(node, &[&revert[..], &["--dry-run"]].concat(), ""), listed);
     fails(node, &[&revert[..], &["--max-deletes", "0"]].concat(), "", (4, "- \"d/\\n\""));
     fails(node, &["revert", "--all", "--before", "6"], "", (2, "only at version 4"));
     fails(node, &["revert", "--prefix", "", "--before", "1"], "", (2, "--all"));
@@ -141,7 +145,7 @@ fn bytes_flags_and_ttls_return_but_nothing_that_was_held_or_has_expired() {
 
             leader.write("", "d/lease", "data");
             leader.write("?ttl=1s", "d/flags", "short-lived");
-            leader.write("?ttl=1s", "d/ttl", "short-lived");
+            leader.write("?ttl=1m", "d/ttl", "short-lived");
             leader.write("?ttl=1s", "d/expired", 2);
             wait_for_expiry(leader, "d/expired");
             leader.post("/delete_prefix", &json!({"prefix": "d/"})).unwrap().ok();
@@ -184,7 +188,7 @@ fn a_backup_or_an_export_reverts_only_the_selected_keys_unless_it_is_unfit() {
 
         assert_eq!(done(node, &["revert", "d/a", "--backup", "-"], &file), "reverted 1 key\n");
         assert_eq!(values(), "1222");
-        assert_eq!(remarks(node, &FROM_BACKUP, &file), "- d/new\n");
+        assert!(remarks(node, &FROM_BACKUP, &file).starts_with("- d/new\nto undo: "));
         assert_eq!(values(), "112");
     }
 }
@@ -249,8 +253,53 @@ fn a_revert_that_stops_midway_leaves_its_values_in_a_file() {
     let (code, _, stderr) = delete_and_revert(&failing);
     assert!(code != 0 && contents(node).len() < keys.len(), "{stderr}");
     let file = stderr.split_once("`quorate import ").unwrap().1.split_once('`').unwrap().0;
+    fails(node, &["revert", "--prefix", "d/", "--backup", file], "", (2, "the export is partial"));
+    assert!(stderr.contains("to undo: ") && !stderr.contains("run again"), "{stderr}");
+    assert!(stderr.ends_with(&format!("\nquorate import {file} --url {failing}\n")), "{stderr}");
     done(node, &["import", file], "");
     assert_eq!(contents(node), keys);
+}
+
+/// Keeps out an export of one directory that deletes the rest of its parent.
+#[test]
+fn an_export_reverts_no_more_than_its_prefix() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let node = &cluster.nodes[0];
+    done(node, &["import", "-"], "d/db/a=1\nd/db/b=1\nd/web/a=1");
+    let [db, web] = ["d/db/", "d/web/"].map(|prefix| done(node, &["export", "--prefix", prefix], ""));
+    done(node, &["import", "-"], "d/db/new=1");
+
+    fails(node, &FROM_BACKUP, &db, (2, r#"has only the keys below ["d/db/"]"#));
+    fails(node, &["revert", "--all", "--backup", "-"], &(db.clone() + &web), (2, "has only the keys below"));
+    assert_eq!(contents(node).len(), 4);
+
+    let older = db.replace(r#","prefix":"d/db/""#, "");
+    let warning = remarks(node, &[&FROM_BACKUP[..], &["--dry-run"]].concat(), &older);
+    assert!(warning.contains(r#"below "d/db/". The revert deletes 1 key outside"#), "{warning}");
+    let narrow = ["revert", "--prefix", "d/db/", "--backup", "-"];
+    assert_eq!(remarks(node, &[&narrow[..], &["--dry-run"]].concat(), &older), "- d/db/new\n");
+    assert_eq!(done(node, &narrow, &(web + &db)), "reverted 1 key\n");
+}
+
+#[test]
+fn before_says_how_much_it_undoes_and_leaves_out_a_key_that_expired_after_keep_ttl() {
+    in_both_modes(&[], |leader, follower| {
+        leader.write("", "d/a", 1);
+        leader.write("", "d/b", 1);
+        leader.write("?ttl=2s", "d/session", 1);
+        let before = mark(leader);
+        leader.write("?keep_ttl=true&ttl=1s", "d/session", 2);
+        leader.write("", "d/a", 2);
+        leader.write("", "d/b", 2);
+        wait_for_expiry(leader, "d/session");
+
+        let said = remarks(follower, &["revert", "--prefix", "d/", &before], "");
+        assert!(said.contains("\"d/session\": left out") && said.contains("~ d/a\n~ d/b\n"), "{said}");
+        assert!(said.contains("undoes 2 transactions"), "{said}");
+        assert_eq!(Vec::from_iter(below(leader, "d/").into_keys()), ["a", "b"]);
+        change::paste(&said, "to undo: ");
+        assert_eq!(below(leader, "d/")["a"], "2");
+    });
 }
 
 #[test]

@@ -4,9 +4,11 @@ use super::tour::{Tour, blocks};
 use crate::support::files::Folder;
 use crate::support::local::LocalCluster;
 
-/// The words of each line, without ages, and without the values that a dry run shows only at a terminal.
+/// The words of each line, without ages, and without what is shown only at a terminal: the values of a dry run,
+/// and the command that undoes another.
 fn comparable(output: &str) -> Vec<Vec<&str>> {
-    let words = output.lines().map(|line| Vec::from_iter(line.split_whitespace()));
+    let lines = output.lines().filter(|line| !line.starts_with("to undo: quorate revert --change "));
+    let words = lines.map(|line| Vec::from_iter(line.split_whitespace()));
     let lines = words.map(|words| match words[..] {
         [sign @ ("+" | "~"), key, ..] => vec![sign, key],
         [version, _, _, "ago", ref change @ ..] => [&[version], change].concat(),
@@ -46,6 +48,7 @@ fn the_examples_of_imports_are_true() {
 #[test]
 fn the_examples_of_the_undo_runbook_are_true() {
     let mistake = "set -e; quorate put shop/db/host --text db.internal; quorate put shop/db/port 5432
-        quorate backup monday.backup; quorate put shop/db/port 6432; quorate delete shop/db/host";
+        quorate backup monday.backup; quorate put shop/db/port 6432; quorate delete shop/db/host
+        quorate put shop/banner --text 'Winter sale'";
     check_page(include_str!("../../../docs/undo.md"), mistake);
 }

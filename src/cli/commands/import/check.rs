@@ -1,11 +1,11 @@
 //! The one pass over the input, which checks each key and spools the valid ones.
 
 use std::collections::BTreeSet;
-use std::io::{self, Read, Write};
+use std::io::Read;
 
 use crate::cli::bulk::{keys, progress};
 use crate::cli::formats::{self, Format, Record};
-use crate::cli::output::printable;
+use crate::cli::output::list;
 use crate::cli::reconcile::{Edit, Limits, Spool, SpoolWriter};
 use crate::store::Value;
 
@@ -36,8 +36,7 @@ impl Check {
         let mut invalid = 0;
         let mut reject = |problem: &String| {
             invalid += 1;
-            // Remarks are dropped if there are too many.
-            let _ = bar.suspend(|| writeln!(io::stderr(), "{}", printable(problem)));
+            bar.suspend(|| list([problem.to_string()]));
         };
 
         let mut spool = SpoolWriter::new(self.limits.batch)?;

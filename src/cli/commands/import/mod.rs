@@ -1,7 +1,7 @@
 //! `quorate import`: the keys of a file, into a running cluster.
 //!
 //! The input is read once, and each record is checked and spooled ([`check`]) before the first write. So a pipe
-//! works like a file, what is written is what was checked, and the memory holds a few batches. [`reconcile`]
+//! works like a file, what is written is what was checked, and the memory holds a few batches. [`reconcile`](crate::cli::reconcile)
 //! does the rest.
 
 mod check;
@@ -18,7 +18,9 @@ use super::kv::AckOptions;
 use crate::cli::CliError;
 use crate::cli::bulk::warn_of_open_prefix;
 use crate::cli::formats::{Format, tree};
-use crate::cli::reconcile::{self, Destination, Options, Tally};
+use crate::cli::output::print;
+use crate::cli::process::interrupt;
+use crate::cli::reconcile::{Destination, Options, Tally};
 use crate::cli::remote::Target;
 use crate::cli::source::Input;
 use crate::store::consul::Item;
@@ -66,8 +68,8 @@ pub(crate) async fn import(args: ImportArgs) -> Result<(), CliError> {
     }
 
     let input = Input::open(&args.file)?;
-    let tally = Tally::new("import");
-    reconcile::run(tally, &args.target, args.dry_run, async |tally| run(&args, input, tally).await).await
+    let tally = RefCell::new(Tally::new("import", &args.target, args.prefix.as_deref(), args.dry_run));
+    interrupt::run(&tally, run(&args, input, &tally), |summary| print(&summary)).await
 }
 
 /// Returns the summary.
@@ -98,6 +100,7 @@ async fn run(args: &ImportArgs, input: Input, tally: &RefCell<Tally>) -> Result<
         keeps_existing: args.keep_existing,
         max_deletes: args.max_deletes,
         is_equivalent: if is_dump { has_same_bytes } else { |_, _| false },
+        basis: None,
     };
     if args.prune {
         checked.spool = prune::edits(&mut destination, prefix, &checked, args.flatten).await?;

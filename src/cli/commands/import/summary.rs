@@ -17,7 +17,7 @@ pub(super) fn summary(args: &ImportArgs, checked: &Checked, tally: &Tally) -> St
         let mut summary = json!({
             "format": format, "dry_run": args.dry_run, "written": imported, "unchanged": unchanged,
             "kept": kept, "held": held, "skipped": skipped, "left_out": left_out, "deleted": deleted,
-            "deleted_keys": tally.deleted,
+            "deleted_keys": tally.deleted, "versions": tally.undo.json(),
         });
         if args.dry_run {
             summary["existing"] = (overwritten + unchanged + kept + held).into();

@@ -1,13 +1,17 @@
 //! `quorate delete --in-parts`: a prefix with more keys than one atomic delete takes.
 
+use std::cell::RefCell;
+
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
 use super::AckOptions;
+use super::delete_prefix::{Deleted, Done, track};
 use crate::cli::CliError;
 use crate::cli::bulk::{Session, idempotent, keys, progress, stopped_midway};
 use crate::cli::output::print;
+use crate::cli::process::interrupt::{self, Progress};
 use crate::cli::remote::{Effect, NodeRequest, QueryParams, Target, parse};
 use crate::store::is_internal_name;
 use crate::wire::DataPage;
@@ -20,7 +24,7 @@ const PAGE_KEYS: usize = 8 * PART_KEYS_MAX;
 struct Deletion<'a> {
     session: Session,
     acks: &'a AckOptions,
-    deleted: u64,
+    deleted: &'a RefCell<Deleted>,
 }
 
 /// `request` is the body of `/delete_prefix` for `prefix`.
@@ -29,27 +33,29 @@ pub(super) async fn delete(
     request: &serde_json::Value,
     acks: &AckOptions,
     target: &Target,
+    deleted: &RefCell<Deleted>,
 ) -> Result<(), CliError> {
-    let mut deletion = Deletion { session: Session::open(target).await?, acks, deleted: 0 };
-    let (result, deleted) = (deletion.run(prefix, request).await, deletion.deleted);
-    result.map_err(|error| {
-        stopped_midway(
-            error,
-            deleted > 0,
-            &format!("The delete stopped after {}. It can be run again.", keys(deleted)),
-        )
-    })?;
-    print(&if target.json {
-        format!("{}\n", json!({"deleted": deleted}))
-    } else {
-        format!("deleted {}\n", keys(deleted))
-    })
+    let work = async {
+        let deletion = Deletion { session: Session::open(target).await?, acks, deleted };
+        let result = deletion.run(prefix, request).await;
+        result.map_err(|error| stopped_midway(error, deleted.borrow().count > 0, &deleted.borrow().state()))
+    };
+
+    let print_summary = |()| {
+        let Deleted { count, undo, .. } = &*deleted.borrow();
+        print(&if target.json {
+            format!("{}\n", json!({"deleted": count, "versions": undo.json()}))
+        } else {
+            format!("deleted {}\n", keys(*count))
+        })
+    };
+    interrupt::run(deleted, work, print_summary).await
 }
 
 impl Deletion<'_> {
     /// The atomic delete comes first, because it may be enough and it checks the token. It comes last too, for the keys that were
     /// written meanwhile.
-    async fn run(&mut self, prefix: &str, body: &serde_json::Value) -> Result<(), CliError> {
+    async fn run(&self, prefix: &str, body: &serde_json::Value) -> Result<(), CliError> {
         match self.delete_atomically(body).await {
             Err(CliError::Usage(_)) => self.delete_listed(prefix).await?,
             result => return result,
@@ -57,17 +63,23 @@ impl Deletion<'_> {
         self.delete_atomically(body).await
     }
 
-    async fn delete_atomically(&mut self, body: &serde_json::Value) -> Result<(), CliError> {
-        #[derive(Deserialize)]
-        struct Done {
-            deleted: u64,
-        }
+    async fn delete_atomically(&self, body: &serde_json::Value) -> Result<(), CliError> {
         let request = idempotent(NodeRequest::post("/delete_prefix", self.acks.query(), body)?);
-        self.deleted += self.session.call::<Done>(&request).await?.deleted;
+        let response = track(self.deleted, self.session.send(&request)).await?;
+
+        let Done { deleted, version } = parse(&response, Effect::Change)?;
+        self.count(version, deleted);
         Ok(())
     }
 
-    async fn delete_listed(&mut self, prefix: &str) -> Result<(), CliError> {
+    /// Counts a transaction as soon as it is confirmed, because a signal may end the others of its round.
+    fn count(&self, last_version: u64, count: u64) {
+        let mut deleted = self.deleted.borrow_mut();
+        deleted.count += count;
+        deleted.undo.add_idempotent(last_version, count);
+    }
+
+    async fn delete_listed(&self, prefix: &str) -> Result<(), CliError> {
         let (mut after, mut part_keys, bar) = (None, PART_KEYS_MAX, progress("deleted", None));
         loop {
             let query = QueryParams::default()
@@ -88,8 +100,8 @@ impl Deletion<'_> {
                 for (part, result) in parts.zip(results) {
                     sent += part.len();
                     match result {
-                        Ok(Some(count)) => self.deleted += count,
-                        Ok(None) => rejected.extend_from_slice(part),
+                        Ok(true) => {}
+                        Ok(false) => rejected.extend_from_slice(part),
                         Err(error @ CliError::UnknownOutcome(_)) => failure = Some(error),
                         Err(error) => failure = failure.or(Some(error)),
                     }
@@ -99,7 +111,7 @@ impl Deletion<'_> {
                     part_keys /= 2;
                 }
                 left.splice(..sent, rejected);
-                bar.set_position(self.deleted);
+                bar.set_position(self.deleted.borrow().count);
             }
             match page.next {
                 Some(next) if after.as_ref().is_none_or(|after| next > *after) => after = Some(next),
@@ -108,23 +120,26 @@ impl Deletion<'_> {
         }
     }
 
-    /// Returns the number of keys that it has deleted, or `None` if a smaller part may pass the node's limits.
-    async fn delete_part(&self, part: &[String]) -> Result<Option<u64>, CliError> {
+    /// Returns false if the node has rejected the part, and a smaller one may pass its limits.
+    async fn delete_part(&self, part: &[String]) -> Result<bool, CliError> {
         #[derive(Deserialize)]
-        struct Done {
-            results: Vec<Deleted>,
+        struct Transacted {
+            version: u64,
+            results: Vec<OpResult>,
         }
         #[derive(Deserialize)]
-        struct Deleted {
+        struct OpResult {
             version: Option<u64>,
         }
         let deletes = Vec::from_iter(part.iter().map(|key| json!({"op": "delete", "key": key})));
         let request = idempotent(NodeRequest::post("/txn", self.acks.query(), &json!({"then": deletes}))?);
-        let response = self.session.send(&request).await?;
+        let response = track(self.deleted, self.session.send(&request)).await?;
         if matches!(response.status, 400 | 413) && part.len() > 1 {
-            return Ok(None);
+            return Ok(false);
         }
-        let Done { results } = parse(&response, Effect::Change)?;
-        Ok(Some(results.iter().filter(|result| result.version.is_some()).count() as u64))
+
+        let Transacted { version, results } = parse(&response, Effect::Change)?;
+        self.count(version, results.iter().filter(|result| result.version.is_some()).count() as u64);
+        Ok(true)
     }
 }

@@ -5,47 +5,67 @@ use std::io::Read;
 use std::path::Path;
 use std::time::Duration;
 
-use super::{Earlier, WAS_HELD};
+use super::WAS_HELD;
 use crate::cli::CliError;
-use crate::cli::formats::{self, Format, Notes, Record};
+use crate::cli::bulk::{keys, share_prefix};
+use crate::cli::formats::{self, Extent, Format, Notes, Record};
 use crate::cli::key_history::Selection;
+use crate::cli::output::remark;
 use crate::cli::reconcile::{Destination, Edit};
 use crate::cli::source::Input;
 use crate::store::{Value, is_internal_name};
 use crate::timer::unix_ms;
 
+/// What a file has of the selected keys.
+struct Selected {
+    records: BTreeMap<String, Record>,
+    notes: Notes,
+    /// Of an export that does not say which prefix it has: the directory that all of its keys share.
+    shared_directory: Option<String>,
+}
+
+/// Returns the edits, deletes last, and adds the keys that get none to `notes`.
 pub(super) async fn read(
     destination: &mut Destination,
     selection: &Selection,
     path: &Path,
-) -> Result<Earlier, CliError> {
+    notes: &mut Notes,
+) -> Result<Vec<Edit>, CliError> {
     let token = destination.limits.token.clone();
+    let deletes_below =
+        if let Selection::Prefix(prefix) = selection { token.parts_of(prefix) } else { Vec::new() };
     let own = selection.clone();
     let selects = move |key: &str| own.has(key) && token.covers(key);
-    let (records, of_file) = Input::open(path)?.read(move |input, name| select(input, name, selects)).await?;
+    let Selected { records, notes: of_file, shared_directory } =
+        Input::open(path)?.read(move |input, name| select(input, name, selects, &deletes_below)).await?;
+
+    for key in &of_file.left_out_keys {
+        notes.leave_out(WAS_HELD, key);
+    }
+
+    let mut created = Vec::new();
+    if let Selection::Prefix(prefix) = selection {
+        let held = HashSet::<&String>::from_iter(&of_file.left_out_keys);
+        created.extend(destination.keys_below(prefix).await?);
+        created.retain(|key| !records.contains_key(key) && !held.contains(key));
+    }
+    if let Some(directory) = shared_directory {
+        warn_of_deletes_outside(&directory, &created);
+    }
 
     // The file does not say which keys have expired since. Those whose TTL is shorter than its age may have.
     let age = Duration::from_millis(of_file.taken_unix_ms.map_or(0, |taken| unix_ms().saturating_sub(taken)));
-    let mut earlier = Earlier::default();
-    for key in &of_file.left_out_keys {
-        earlier.notes.leave_out(WAS_HELD, key);
-    }
-
-    if let Selection::Prefix(prefix) = selection {
-        let held = HashSet::<&String>::from_iter(&of_file.left_out_keys);
-        let mut created = destination.keys_below(prefix).await?;
-        created.retain(|key| !records.contains_key(key) && !held.contains(key));
-        earlier.edits.extend(created.into_iter().map(|key| Edit::Delete { key }));
-    }
-
+    let mut edits = Vec::new();
     for Record { key, value, ttl } in records.into_values() {
         if ttl.is_some_and(|ttl| ttl.duration() <= age) {
-            earlier.notes.leave_out("its TTL has run out since the backup", &key);
+            notes.leave_out("its TTL has run out since the backup", &key);
         } else {
-            earlier.edits.push(Edit::Write { key, value: Value::from_json_text(value.get()), ttl });
+            edits.push(Edit::Write { key, value: Value::from_json_text(value.get()), ttl });
         }
     }
-    Ok(earlier)
+
+    edits.extend(created.into_iter().map(|key| Edit::Delete { key }));
+    Ok(edits)
 }
 
 /// Reads the whole file, and returns the records that it `selects`.
@@ -53,9 +73,12 @@ fn select(
     input: impl Read,
     name: &str,
     selects: impl Fn(&str) -> bool,
-) -> Result<(BTreeMap<String, Record>, Notes), String> {
+    deletes_below: &[String],
+) -> Result<Selected, String> {
     let mut records = BTreeMap::new();
+    let mut shared = None;
     let mut take = |record: Record| {
+        share_prefix(&mut shared, &record.key);
         records.extend(selects(&record.key).then(|| (record.key.clone(), record)));
         Ok(())
     };
@@ -71,6 +94,40 @@ fn select(
         return Err("it has none of these keys".into());
     }
 
+    let mut shared_directory = None;
+    match notes.extents.iter().map(Extent::complete_prefixes).collect::<Option<Vec<_>>>() {
+        Some(prefixes) if format == Format::Export => check_complete(&prefixes.concat(), deletes_below)?,
+        Some(_) => {}
+        None => shared_directory = shared.and_then(|keys| Some(format!("{}/", keys.rsplit_once('/')?.0))),
+    }
+
     notes.left_out_keys.retain(|key| selects(key) && !is_internal_name(key));
-    Ok((records, notes))
+    Ok(Selected { records, notes, shared_directory })
+}
+
+/// Fails unless an export that is `complete` below some prefixes shows which keys did not exist below the others.
+fn check_complete(complete: &[String], deletes_below: &[String]) -> Result<(), String> {
+    if deletes_below.iter().all(|prefix| complete.iter().any(|complete| prefix.starts_with(complete))) {
+        return Ok(());
+    }
+
+    let (extent, advice) = match complete {
+        [] => ("is partial".to_owned(), "`quorate import` writes"),
+        _ => (
+            format!("has only the keys below {complete:?}"),
+            "Narrow --prefix, or let `quorate import` write",
+        ),
+    };
+    Err(format!("the export {extent}, so the revert would delete keys that it never had. {advice} its keys"))
+}
+
+fn warn_of_deletes_outside(directory: &str, deletes: &[String]) {
+    let outside = deletes.iter().filter(|key| !key.starts_with(directory)).count() as u64;
+    if outside > 0 {
+        remark(&format!(
+            "warning: this older export does not say which prefix it has, and all of its keys are below \
+             {directory:?}. The revert deletes {} outside of that directory",
+            keys(outside)
+        ));
+    }
 }

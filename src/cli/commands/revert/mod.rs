@@ -1,45 +1,62 @@
-//! `quorate revert`: gives keys the values that they had. Its two sources for [`reconcile`] are the key history
-//! ([`before`]) and a file ([`backup`]).
+//! `quorate revert`: gives keys the values that they had.
+//!
+//! It has three sources for [`reconcile`](crate::cli::reconcile). [`change`] undoes some transactions, and [`before`]
+//! all from a version on: both are rules for one key of the history, which [`passes`] applies. [`backup`] reads a file.
 
 mod backup;
 mod before;
+mod change;
+mod changes;
+mod passes;
+mod report;
 mod rescue;
+#[cfg(test)]
+mod tests;
 
 use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
-use serde_json::json;
 
-use self::rescue::Rescue;
+use self::passes::Passes;
 use super::kv::AckOptions;
 use crate::cli::CliError;
-use crate::cli::bulk::{keys, warn_of_open_prefix};
+use crate::cli::bulk::warn_of_open_prefix;
 use crate::cli::formats::Notes;
 use crate::cli::key_history::Selection;
-use crate::cli::reconcile::{self, Destination, Edit, Options, Tally};
+use crate::cli::output::print;
+use crate::cli::process::interrupt;
+use crate::cli::reconcile::{Destination, Named, Options, Tally};
 use crate::cli::remote::Target;
+use crate::cli::versions::Versions;
 
 /// The reason for leaving a key out.
 const WAS_HELD: &str = "a lock, a lease or a session held it then";
 
 #[derive(Args)]
-#[command(group(ArgGroup::new("keys").required(true)), group(ArgGroup::new("source").required(true)))]
+#[command(group(ArgGroup::new("keys")), group(ArgGroup::new("source").required(true)))]
 pub(crate) struct RevertArgs {
-    /// The key
+    /// Revert only this key
     #[arg(group = "keys")]
     key: Option<String>,
-    /// Revert all keys with this prefix
+    /// Revert only the keys with this prefix
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true, group = "keys")]
     prefix: Option<String>,
     /// Revert every key
     #[arg(long, group = "keys")]
     all: bool,
-    /// Undo the change of this version, all of its transaction, and every later one. `quorate history` lists them
-    #[arg(long, value_name = "VERSION", group = "source", value_parser = clap::value_parser!(u64).range(1..))]
+    /// Undo the transactions of these versions and no others, such as 7,394-694. `quorate history` lists them
+    #[arg(long, value_name = "VERSIONS", group = "source")]
+    change: Option<Versions>,
+    /// If keys have changed since --change, keep those changes and undo the rest, instead of exiting with 4
+    #[arg(long, conflicts_with_all = ["before", "backup"])]
+    keep_changed: bool,
+    /// Undo the change of this version, all of its transaction, and every later one, whoever made it
+    #[arg(long, value_name = "VERSION", group = "source", requires = "keys", value_parser = clap::value_parser!(u64).range(1..))]
     before: Option<u64>,
     /// Take the values from a file of `quorate backup` or `quorate export`, which may be gzipped; - for standard input
-    #[arg(long, value_name = "FILE", group = "source")]
+    #[arg(long, value_name = "FILE", group = "source", requires = "keys")]
     backup: Option<PathBuf>,
     /// List the first new (+) and changed (~) keys and all deleted (-) ones, but write nothing. A read token is enough
     #[arg(long)]
@@ -53,12 +70,15 @@ pub(crate) struct RevertArgs {
     target: Target,
 }
 
-/// What a source says of the selected keys. It has each key once.
+/// What a source adds to the [`Tally`].
 #[derive(Default)]
-struct Earlier {
-    edits: Vec<Edit>,
+struct Outcome {
     /// The keys whose earlier values must not return.
     notes: Notes,
+    /// The keys with a later change, which `--change` keeps. Each has the first version that was to be undone.
+    kept: BTreeMap<String, u64>,
+    /// The first version of each transaction that `--before` undoes.
+    transactions: BTreeSet<u64>,
 }
 
 pub(crate) async fn revert(args: RevertArgs) -> Result<(), CliError> {
@@ -67,28 +87,36 @@ pub(crate) async fn revert(args: RevertArgs) -> Result<(), CliError> {
         return Err(CliError::Usage("--prefix is empty: to revert every key, use --all".into()));
     }
 
-    let tally = Tally::new("revert");
-    reconcile::run(tally, &args.target, args.dry_run, async |tally| run(&args, tally).await).await
+    let mut tally = Tally::new("revert", &args.target, args.prefix.as_deref(), args.dry_run);
+    tally.named = Some(Named::default());
+    let tally = RefCell::new(tally);
+
+    let work = async {
+        let mut outcome = Outcome::default();
+        let result = run(&args, &tally, &mut outcome).await;
+
+        outcome.notes.print();
+        report::list_kept(&outcome.kept);
+        report::list_undone(&args, &tally.borrow(), &outcome);
+        result.map(|()| outcome)
+    };
+    let finish = |outcome: Outcome| {
+        print(&report::summary(&args, &tally.borrow(), &outcome))?;
+        if outcome.kept.is_empty() || args.keep_changed {
+            return Ok(());
+        }
+        Err(report::changed_since(&args, &outcome.kept, true))
+    };
+    interrupt::run(&tally, work, finish).await
 }
 
-/// Returns the summary.
-async fn run(args: &RevertArgs, tally: &RefCell<Tally>) -> Result<String, CliError> {
+async fn run(args: &RevertArgs, tally: &RefCell<Tally>, outcome: &mut Outcome) -> Result<(), CliError> {
     let selection = Selection::new(args.key.as_ref(), args.prefix.as_ref());
     let mut destination = Destination::open(&args.target, args.dry_run).await?;
     if let Selection::Prefix(prefix) = &selection {
         warn_of_open_prefix(prefix);
         destination.limits.token.warn_unless_covers(prefix, "revert");
     }
-
-    let Earlier { mut edits, notes } = match (&args.backup, args.before) {
-        (Some(path), _) => backup::read(&mut destination, &selection, path).await?,
-        (None, version) => {
-            before::read(&destination.session, &selection, version.unwrap_or_default()).await?
-        }
-    };
-    notes.print();
-    edits.sort_by_key(Edit::is_delete);
-    let spool = destination.spool(edits)?;
 
     let options = Options {
         acks: args.acks.query(),
@@ -98,33 +126,14 @@ async fn run(args: &RevertArgs, tally: &RefCell<Tally>) -> Result<String, CliErr
         keeps_existing: false,
         max_deletes: args.max_deletes,
         is_equivalent: |_, _| false,
+        basis: None,
+    };
+    let Some(path) = &args.backup else {
+        let passes = Passes::read(args, &selection, &destination).await?;
+        return passes.run(&mut destination, options, tally, outcome).await;
     };
 
-    let needs_rescue = args.before.is_some() && !args.dry_run && !spool.is_one_batch();
-    let rescue = needs_rescue.then(|| Rescue::save(&spool)).flatten();
-    let applied = destination.apply(&spool, &options, tally).await;
-    if applied.is_ok() || !tally.borrow().may_have_changed() {
-        rescue.into_iter().for_each(Rescue::discard);
-    }
-
-    applied?;
-    Ok(summary(args, &tally.borrow(), notes.left_out))
-}
-
-fn summary(args: &RevertArgs, tally: &Tally, left_out: usize) -> String {
-    let Tally { written, held, .. } = *tally;
-    let deleted = tally.deleted.len() as u64;
-    if args.target.json {
-        let summary = json!({
-            "dry_run": args.dry_run, "reverted": written + deleted, "written": written, "deleted": deleted,
-            "deleted_keys": tally.deleted, "held": held, "left_out": left_out,
-        });
-        return format!("{summary}\n");
-    }
-
-    let verb = if args.dry_run { "would revert" } else { "reverted" };
-    let mut line = format!("{verb} {}", keys(written + deleted));
-    line.extend((held > 0).then(|| format!("; {held} held and left alone")));
-    line.extend((left_out > 0).then(|| format!("; {left_out} left out")));
-    line + "\n"
+    let edits = backup::read(&mut destination, &selection, path, &mut outcome.notes).await?;
+    let spool = destination.spool(edits)?;
+    destination.apply(&spool, &options, tally).await
 }

@@ -1,0 +1,109 @@
+//! The changes of the selected keys from a version on, and what undoing some of them leaves of a key.
+
+use std::collections::BTreeMap;
+
+use quorate_client::{KeyChange, KeyState};
+
+use crate::cli::CliError;
+use crate::cli::bulk::Session;
+use crate::cli::formats::is_held_lock;
+use crate::cli::key_history::{Page, Selection, transaction_of};
+
+/// Changes that are asked for at a time.
+const PAGE_CHANGES: u64 = 5_000;
+
+/// The reason for leaving a key out.
+pub(super) const HAS_EXPIRED: &str = "it has expired";
+
+#[derive(Default)]
+pub(super) struct Changes {
+    /// The changes of each key, oldest first.
+    pub by_key: BTreeMap<String, Vec<KeyChange>>,
+    /// No change up to this version is missing.
+    pub version: u64,
+}
+
+/// A key after an undo.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Undone<'a> {
+    /// `None` if it is not to exist.
+    pub state: Option<&'a KeyState>,
+    /// Why its earlier value does not return.
+    pub left_out: Option<&'static str>,
+    /// A later change, which must stay, is in the way.
+    pub has_changed: bool,
+}
+
+impl<'a> Undone<'a> {
+    pub(super) fn at(state: Option<&'a KeyState>) -> Undone<'a> {
+        Undone { state, left_out: None, has_changed: false }
+    }
+
+    pub(super) fn left_out(self, reason: &'static str) -> Undone<'a> {
+        Undone { left_out: Some(reason), ..self }
+    }
+}
+
+pub(super) fn is_expiry(change: &KeyChange) -> bool {
+    change.reason.as_deref() == Some("expired")
+}
+
+/// Whether a lease, a session or a lock holds a key in this state.
+pub(super) fn is_held(state: &KeyState) -> bool {
+    state.value.as_ref().is_none_or(|value| state.ttl.is_some() && is_held_lock(value.as_json()))
+}
+
+impl Changes {
+    /// Adds the changes from the transaction of `version` on, or none if that fails.
+    pub(super) async fn read(
+        &mut self,
+        session: &Session,
+        selection: &Selection,
+        version: u64,
+    ) -> Result<(), CliError> {
+        let is_wanted = |change: &KeyChange| *transaction_of(change).end() >= version;
+        let mut newest_first = Vec::new();
+        let mut page = Page::read(session, selection, None, PAGE_CHANGES).await?;
+        let through = page.history.version;
+        loop {
+            check_complete(&page, version, session)?;
+
+            let is_last = page.history.next.is_none() || !page.history.changes.iter().all(is_wanted);
+            newest_first.extend(page.history.changes.drain(..).filter(is_wanted));
+            if is_last {
+                break;
+            }
+            page = Page::read(session, selection, Some(&page), PAGE_CHANGES).await?;
+        }
+
+        for change in newest_first.into_iter().rev() {
+            self.by_key.entry(change.key.clone()).or_default().push(change);
+        }
+        self.version = through;
+        Ok(())
+    }
+
+    /// Adds the changes since the last read. Returns false if the history shows nothing newer, or has a gap by now.
+    pub(super) async fn catch_up(&mut self, session: &Session, selection: &Selection) -> bool {
+        let known = self.version;
+        self.read(session, selection, known + 1).await.is_ok() && self.version > known
+    }
+}
+
+/// Every page is checked: the node drops changes meanwhile, and after a failover another one responds. A history
+/// never begins within a transaction.
+fn check_complete(page: &Page, version: u64, session: &Session) -> Result<(), CliError> {
+    if page.history.first > version {
+        return Err(CliError::Failed(format!(
+            "{}, so it cannot undo version {version}; nothing was written\n\
+             Use --backup FILE instead. In raft mode, another member may have more: docs/undo.md",
+            page.beginning()
+        )));
+    }
+
+    if page.history.version < session.version {
+        let problem = "too few followers hold the newest changes; nothing was written, try again";
+        return Err(CliError::Unavailable(problem.into()));
+    }
+    Ok(())
+}
