@@ -2,6 +2,7 @@
 
 mod files;
 mod http_api;
+mod import_recipes;
 pub(crate) mod lesson;
 mod quickstart;
 mod runbook;
