@@ -17,7 +17,19 @@ from cluster import Cluster
 from page import Page
 from suite import CHECKS
 
-MODULES = ("start", "tradeoff", "honesty", "write", "keys", "replication", "topology", "shell", "login", "outage")
+MODULES = (
+    "start",
+    "tradeoff",
+    "honesty",
+    "write",
+    "keys",
+    "changes",
+    "replication",
+    "topology",
+    "shell",
+    "login",
+    "outage",
+)
 
 
 def run(program: str, mode: str) -> list[bool]:

@@ -58,14 +58,15 @@ class Cluster:
     """A leader and five followers, or the members in raft mode. `with Cluster(…) as cluster:` ends them all."""
 
     def __init__(self, program, mode, members=3, is_loaded=True, has_disks=False, **settings):
-        """`members` counts in raft mode. `has_disks` is for the followers of quorum mode, the settings for its leader."""
+        """`members` counts in raft mode. `has_disks` is for the followers of quorum mode. The settings are for its
+        leader, or for all members."""
         self.token = secrets.token_hex(16)
         self.folder = tempfile.TemporaryDirectory(prefix="quorate-dashboard-")
         self.log = open(f"{self.folder.name}/log", "w+")
         self.nodes, self.is_loaded, self.is_over = [], threading.Event(), threading.Event()
         self.is_raft = mode == "raft"
         try:
-            self.start_raft(program, members) if self.is_raft else self.start_quorum(program, has_disks, settings)
+            self.start_raft(program, members, settings) if self.is_raft else self.start_quorum(program, has_disks, settings)
             self.wait_until_ready()
         except BaseException:
             self.end()
@@ -90,14 +91,14 @@ class Cluster:
         leader = Node(program, "leader", ports[0], ROLE="leader", FOLLOWERS=followers, **shared, **settings)
         self.nodes.insert(0, leader)
 
-    def start_raft(self, program, members):
+    def start_raft(self, program, members, settings):
         ports = free_ports(members)
         peers = ",".join(f"http://127.0.0.1:{port}" for port in ports)
         for nth, port in enumerate(ports, 1):
             own = {"DATA_DIR": f"{self.folder.name}/node{nth}", "BACKUP_DIR": f"{self.folder.name}/backups",
                    "BOOTSTRAP": str(int(nth == 1)), "ELECTION_TIMEOUT_MAX": "500ms"}
             self.nodes.append(Node(program, f"node{nth}", port, self.log, MODE="raft", PEERS=peers,
-                                   CLUSTER_TOKEN=self.token, **own))
+                                   CLUSTER_TOKEN=self.token, **own, **settings))
 
     def wait_until_ready(self):
         end = time.monotonic() + 20

@@ -10,6 +10,7 @@ they get a cluster of the program QUORATE. scripts/dashboard_pictures.sh install
 import base64
 import os
 import signal
+import subprocess
 import sys
 import time
 from pathlib import Path
@@ -65,6 +66,31 @@ def take_charts():
         until(lambda: page.text("#load-state") == "off", what="the load does not stop")
 
 
+def take_keys(program):
+    """The keys of docs/import.md, and a mistake among them."""
+    database = "postgres://shop@shop-db.eu-west-1.internal.example.com:5432"
+    tree = ["import", "-", "--tree", "--prefix", "shop/", "--prune"]
+    commands = (
+        (tree, f"db: {{host: db.internal, port: 5432, url: '{database}/orders'}}\nfeatures: [search, gifts]"),
+        (["put", "shop/db/url", "--text", f"{database}/staging"], ""),
+        (["put", "shop/db/port", "6432"], ""),
+        (["delete", "shop/db/host"], ""),
+    )
+    with Cluster(program, "quorum", is_loaded=False, CLUSTER_NAME="orders-prod") as cluster, Page("") as page:
+        url = cluster.nodes[0].url
+        for arguments, text in commands:
+            subprocess.run([program, *arguments, "--url", url], input=text, text=True, check=True)
+
+        page.open(url + "/", motion="reduce")
+        page.resize(1280, 900, scale=1.5)
+        page.js("location.hash = '#keys?prefix=shop/'")
+        until(lambda: page.text("#key-rows") and page.text("#change-rows"), what="there are no keys")
+        # A real click would leave the pointer on a button.
+        page.js("document.querySelector('#change-rows tr:nth-child(3)').click()")
+        until(page.find("#undo-edit").is_displayed, what="the editor is not offered")
+        take(page, "keys", "header", "#changes")
+
+
 def main(program):
     FOLDER.mkdir(parents=True, exist_ok=True)
     take_charts()
@@ -81,11 +107,7 @@ def main(program):
         until(lambda: page.state() == "at_risk", what="the follower is not isolated")
         until(lambda: not page.text("#notice"), 10, "the notice stays")
         take(page, "fault", "header", "#topology")
-
-        cluster.is_loaded.clear()
-        page.js("location.hash = '#keys?prefix=user/&key=user/10'")
-        until(lambda: page.text("#copies") and page.text("#key-rows"), what="there are no keys")
-        take(page, "keys", "#key-list", "#key-list")
+    take_keys(program)
 
 
 if __name__ == "__main__":

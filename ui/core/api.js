@@ -8,6 +8,9 @@ import { currentToken, hasLogin, replaceToken } from "./token.js";
  * @typedef {{status: number, json: Record<string, any>, text: string}} Reply
  */
 
+/** A reader who declines the reload, to copy an unsaved edit, is not asked again every second. */
+let isLoggedOut = false;
+
 /**
  * A proxy may serve the node below a path prefix.
  * @type {(path: string) => string}
@@ -62,7 +65,10 @@ export async function call(method, path, body, signal) {
     const text = await response.text();
     // Revoked: back to the login, and what was read with it is gone. Another node may merely not know a new token yet.
     if (response.status === 401 && hasLogin()) {
-      if (path === "/api/status") location.reload();
+      if (path === "/api/status" && !isLoggedOut) {
+        isLoggedOut = true;
+        location.reload();
+      }
     } else if (response.status === 401 && method !== "GET" && (await replaceToken(token))) {
       return call(method, path, body);
     }

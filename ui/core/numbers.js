@@ -27,6 +27,16 @@ export function duration(milliseconds) {
 }
 
 /**
+ * A duration that is not rounded, spelled as a node accepts it.
+ * @type {(milliseconds: number) => string}
+ */
+export function exactDuration(milliseconds) {
+  const units = Object.entries({ h: 3_600_000, m: 60_000, s: 1000, ms: 1 });
+  const [unit, size] = units.find(([, each]) => milliseconds % each === 0);
+  return `${milliseconds / size}${unit}`;
+}
+
+/**
  * A share in percent. It never rounds to a certainty that it is not.
  * @type {(share?: number | null) => string}
  */

@@ -2,9 +2,9 @@
 import { atLeader, call, get, outcomeOf } from "../core/api.js";
 import { isShown, latest, on } from "../core/bus.js";
 import { $, el, say, set } from "../core/dom.js";
-import { count, counted, duration } from "../core/numbers.js";
+import { count, counted, duration, exactDuration } from "../core/numbers.js";
 import { poll } from "../core/poll.js";
-import { replaceParameters } from "../shell/views.js";
+import { beforeLeaving, replaceParameters } from "../shell/views.js";
 import { refreshList } from "./list.js";
 import { confirmTaking, describeLock, describeQueue, lockOf } from "./lock.js";
 import { bytesOf, findLeases, readCopy, rewrap } from "./store.js";
@@ -21,6 +21,8 @@ let current = null;
 let isEdited = false;
 /** @type {string | null} The envelope whose text is in the form. */
 let envelope = null;
+/** The value that the form was filled with. Until that is edited, its JSON is saved byte for byte. */
+let filled = { json: "", format: "", text: "" };
 /** Counts the reader's actions: a read that began before one is out of date. */
 let actions = 0;
 
@@ -42,6 +44,7 @@ function fill(held) {
   envelope = isText && held?.text !== undefined ? json : null;
   form.format.value = isText ? "text" : "json";
   form.value.value = isText ? text : json;
+  filled = { json, format: form.format.value, text: form.value.value };
   // A write replaces the TTL and the lease, so they are sent again.
   form.ttl.defaultValue = ttlLeft(held);
   form.ttl.value = form.ttl.defaultValue;
@@ -69,7 +72,8 @@ function describe() {
 function show() {
   say($("editor-title"), current?.lock ? "Edit a lock" : key ? "Edit a key" : "New key");
   say($("editor-state"), describe(), current?.version);
-  say($("editor-save"), base?.version ? `Save if at version ${count(base.version)}` : "Create").disabled = !base;
+  const create = key ? "Save if absent" : "Create";
+  say($("editor-save"), base?.version ? `Save if at version ${count(base.version)}` : create).disabled = !base;
   $("editor-delete").disabled = !base?.version;
   $("editor-reload").disabled = !key || !isEdited;
   $("editor-download").hidden = current?.size === undefined;
@@ -130,11 +134,44 @@ async function change(op, options, body) {
   return outcome === "stored";
 }
 
+/**
+ * Drops an edit if the reader agrees. Returns whether none is left.
+ * @type {() => boolean}
+ */
+function discardEdit() {
+  if (!isEdited) return true;
+  if (!confirm(`Discard your unsaved edit of ${key || "the new key"}?`)) return false;
+
+  current = null;
+  fill(key ? null : { version: 0 });
+  tell("");
+  return true;
+}
+
+/**
+ * Opens a key with an earlier value and TTL in the form. Save stores them only if the key is still at `version`.
+ * @type {(name: string, state: import("./store.js").State, version: number) => void}
+ */
+export function editEarlier(name, state, version) {
+  if (!discardEdit()) return;
+  replaceParameters({ key: name });
+
+  fill({ ...state, version, lease: "" });
+  form.ttl.value = state.ttlMs ? exactDuration(state.ttlMs) : "";
+  isEdited = true;
+
+  tell("This is the old value. Nothing is stored until you save it.");
+  show();
+  form.scrollIntoView({ block: "start" });
+  $("editor-save").focus({ preventScroll: true });
+}
+
 form.onsubmit = async (event) => {
   event.preventDefault();
   const name = key || form.key.value;
   const encode = (text) => (envelope ? rewrap(envelope, text) : JSON.stringify(text));
-  const value = form.format.value === "text" ? encode(form.value.value) : form.value.value;
+  const typed = form.format.value === "text" ? encode(form.value.value) : form.value.value;
+  const value = form.format.value === filled.format && form.value.value === filled.text ? filled.json : typed;
   try {
     JSON.parse(value);
   } catch (error) {
@@ -177,6 +214,9 @@ $("editor-new").onclick = () => {
   replaceParameters({ key: "" });
   form.key.focus();
 };
+
+beforeLeaving(({ name, parameters }) => (name === "keys" && (parameters.key ?? "") === key) || discardEdit());
+addEventListener("beforeunload", (event) => isEdited && event.preventDefault());
 
 on("view", ({ name, parameters }) => {
   if (name !== "keys") return;

@@ -15,7 +15,7 @@ const NAMED_MAX = 3;
 const DANGER = "A holder goes on working until it notices the loss, while another client may take the lock.";
 
 /** @type {(value: any) => boolean} */
-const isLockValue = (value) => typeof value?.holder === "string" && typeof value.id === "string";
+export const isLockValue = (value) => typeof value?.holder === "string" && typeof value.id === "string";
 
 /** @type {(path: string, prefix: string, limit: number) => Promise<{data?: Record<string, any>, next?: string}>} */
 const listValues = async (path, prefix, limit) =>

@@ -12,8 +12,12 @@ import { counted } from "../core/numbers.js";
  *   expiresAt?: number, error?: string}} Copy
  */
 /** @typedef {Copy & {ttlMs?: number, isHeld?: boolean}} State A key before or after a change. */
-/** @typedef {{version: number, key: string, before?: State, after?: State, reason?: string, ageMs?: number}} Change */
-/** @typedef {{changes: Change[], first?: number, hasMore?: boolean, isOff?: boolean, error?: string}} Changes */
+/**
+ * `transaction` has its first and last version, which may be those of a node's own records.
+ * @typedef {{version: number, key: string, before?: State, after?: State, reason?: string,
+ *   transaction: [number, number], appliedUnixMs?: number, ageMs?: number}} Change
+ */
+/** @typedef {{changes: Change[], first?: number, next?: number, isOff?: boolean, error?: string}} Changes */
 
 const PAGE_ITEMS = 20;
 /** A search, or a look for leases, ends after this many keys. */
@@ -129,20 +133,21 @@ function stateOf(text) {
 }
 
 /**
- * The newest changes in the leader's key history.
- * @type {(keys: {key: string} | {prefix: string}, limit: number) => Promise<Changes>}
+ * The newest changes in the leader's key history: of a key, of a prefix, or below a version.
+ * @type {(filter: {key: string} | {prefix: string} | {before: number}, limit: number) => Promise<Changes>}
  */
-export async function readChanges(keys, limit) {
-  const { status, json, text } = await get(atLeader(`/history?${new URLSearchParams({ ...keys, limit })}`));
+export async function readChanges(filter, limit) {
+  const { status, json, text } = await get(atLeader(`/history?${new URLSearchParams({ ...filter, limit })}`));
   if (status !== 200 || !json.changes) return { changes: [], error: json.message ?? `status ${status}` };
 
   const changes = rawObjects(rawFields(text).get("changes")).map((change, i) => {
-    const { version, key, reason, applied_unix_ms: applied } = json.changes[i];
+    const { version, key, reason, transaction = [version, version], applied_unix_ms: appliedUnixMs } = json.changes[i];
     const fields = rawFields(change);
-    const ageMs = applied && json.now_unix_ms - applied;
-    return { version, key, reason, ageMs, before: stateOf(fields.get("before")), after: stateOf(fields.get("after")) };
+    const [before, after] = ["before", "after"].map((name) => stateOf(fields.get(name)));
+    const ageMs = appliedUnixMs && json.now_unix_ms - appliedUnixMs;
+    return { version, key, before, after, reason, transaction, appliedUnixMs, ageMs };
   });
-  return { changes, first: json.first, hasMore: json.next !== undefined, isOff: json.max_bytes === 0 };
+  return { changes, first: json.first, next: json.next, isOff: json.max_bytes === 0 };
 }
 
 /**

@@ -1,4 +1,4 @@
-// Whether writes work, in words and colour; the main figures; and which node serves the page.
+// Whether writes work, in words and colour; the main figures; and which cluster and node serve the page.
 import { latest, on } from "../core/bus.js";
 import { $, el, keepRows, say, set } from "../core/dom.js";
 import { leaderNode, nodeName } from "../core/nodes.js";
@@ -19,7 +19,8 @@ function showWrites({ state, headline, detail, advice }) {
   say(span, sentence);
   say($("explanation"), detail.slice(sentence.length));
   say($("remedy"), advice ?? "");
-  const title = `${headline.replace(/\.$/, "")} · quorate`;
+  // The name comes first, because a tab shows only the beginning.
+  const title = [$("cluster-name").textContent, headline.replace(/\.$/, ""), "quorate"].filter(Boolean).join(" · ");
   if (document.title !== title) document.title = title;
 }
 
@@ -62,9 +63,10 @@ on("rates", () => {
   showFacts();
 });
 
-on("serving", ({ node_id, role, mode }) => {
+on("serving", ({ node_id, role, mode, cluster_name }) => {
   document.body.dataset.mode = mode; // the style sheet hides what belongs to the other mode
   for (const element of document.querySelectorAll("[data-raft]")) say(element, element.dataset[mode]);
+  set(say($("cluster-name"), cluster_name ?? ""), { title: cluster_name });
   say($("serving-node"), node_id);
   say($("serving-role"), `${role === node_id ? "" : ` (${role})`} · ${mode} mode`);
 });

@@ -2,8 +2,22 @@
 import { emit, latest, on } from "../core/bus.js";
 import { $, set } from "../core/dom.js";
 
+/** @typedef {{name: string, parameters: Record<string, string>}} View */
+
 const links = [...document.querySelectorAll("#views a")];
 const names = links.map(({ hash }) => hash.slice(1));
+/** The fragment of what is shown. */
+let shownHash = "";
+/** @type {(next: View) => boolean} */
+let mayLeave = () => true;
+
+/**
+ * Lets `guard` keep the page where it is, by returning false.
+ * @type {(guard: typeof mayLeave) => void}
+ */
+export function beforeLeaving(guard) {
+  mayLeave = guard;
+}
 
 /** @type {() => void} */
 export function showView() {
@@ -11,13 +25,20 @@ export function showView() {
   // The charts of the first view are empty without load, and a service has other questions.
   const first = latest.serving?.mode === "raft" ? "cluster" : names[0];
   const name = names.includes(wanted) ? wanted : first;
+  const view = { name, parameters: Object.fromEntries(new URLSearchParams(query)) };
+  if (!mayLeave(view)) {
+    history.replaceState(null, "", shownHash);
+    return;
+  }
+
+  shownHash = location.hash;
   for (const [i, each] of names.entries()) {
     $(`view-${each}`).hidden = each !== name;
     set(links[i], { "aria-current": each === name && "page" });
   }
   if (latest.view && latest.view.name !== name) scrollTo(0, 0);
   document.body.dataset.view = name;
-  emit("view", { name, parameters: Object.fromEntries(new URLSearchParams(query)) });
+  emit("view", view);
 }
 
 /**

@@ -28,6 +28,9 @@ const PAGE: &str = include_str!("../../../ui/index.html");
 const EXPLANATION: &str = r#"<p id="explanation"></p>"#;
 /// The place of what to do.
 const ADVICE: &str = r#"<span id="remedy"></span>"#;
+/// The places of the cluster's name.
+const TITLE: &str = "<title>quorate</title>";
+const NAME: &str = r#"<b id="cluster-name"></b>"#;
 /// The place of the nodes.
 const NODES: &str = r#"<tbody id="nodes"></tbody>"#;
 
@@ -65,11 +68,13 @@ files! {
     "core/token.js",
     "keys/changes.js",
     "keys/copies.js",
+    "keys/difference.js",
     "keys/editor.js",
     "keys/list.js",
     "keys/lock.js",
     "keys/store.js",
     "keys/style.css",
+    "keys/undo.js",
     "replication/links.js",
     "replication/log.js",
     "replication/members.js",
@@ -114,7 +119,11 @@ pub(crate) async fn page(State(api): State<Arc<Api>>) -> Response {
     let advice = html! { span #remedy { (advice.unwrap_or_default()) } }.into_string();
 
     let page = PAGE.replacen(EXPLANATION, &verdict, 1).replacen(ADVICE, &advice, 1);
-    let page = page.replacen(NODES, &nodes(&status).into_string(), 1);
+    let mut page = page.replacen(NODES, &nodes(&status).into_string(), 1);
+    if let Some(name) = api.replication.cluster_name() {
+        page = page.replacen(TITLE, &html! { title { (name) " · quorate" } }.into_string(), 1);
+        page = page.replacen(NAME, &html! { b id="cluster-name" { (name) } }.into_string(), 1);
+    }
     file("text/html; charset=utf-8", Body::from(page))
 }
 
@@ -196,7 +205,9 @@ mod tests {
 
     #[test]
     fn the_page_has_its_places_and_all_its_files() {
-        assert!([EXPLANATION, ADVICE, NODES].iter().all(|place| PAGE.matches(place).count() == 1));
+        assert!(
+            [EXPLANATION, ADVICE, TITLE, NAME, NODES].iter().all(|place| PAGE.matches(place).count() == 1)
+        );
         assert!(!PAGE.contains("=\"/"), "an absolute path fails below a proxy's prefix");
         assert!(PAGE.contains("\"dashboard/"));
         for part in PAGE.split("\"dashboard/").skip(1) {

@@ -200,6 +200,7 @@ def a_lock_shows_its_holder_and_waiters_and_no_change_takes_it_unasked(page: Pag
         page.type("#editor [name=value]", "1")
         for button in ("#editor-save", "#editor-delete", "#key-delete", "#send"):
             if button == "#send":
+                page.click("#editor-reload")
                 page.view("write")
                 page.prepare("delete", "jobs/nightly")
             page.click(button)
@@ -261,6 +262,7 @@ def save_stays_under_the_pointer_while_the_copies_below_it_get_shorter(page: Pag
     until(lambda: DIGITS not in page.text("#copies"), what="the copies stay")
     ActionChains(page.driver).release().perform()
     until(lambda: "Nothing was stored" in page.text("#editor-result"), what="the click misses")
+    page.click("#editor-reload")
     page.js("scrollTo(0, 0)")
     room = "return document.documentElement.scrollHeight - Math.max(innerHeight, document.body.offsetHeight)"
     until(lambda: page.js(room) == 0, what="the empty room stays")
@@ -277,6 +279,8 @@ def a_new_key_with_markup_stays_text_and_overwrites_nothing(page: Page, cluster:
         page.click("#editor-save")
         until(lambda result=result: result in page.text("#editor-result"), what=f"{result} is not said")
     page.click("#key-rows a")
+    assert question(page).text == "Discard your unsaved edit of the new key?"
+    question(page).accept()
     wanted = json.dumps(MARKUP)
     until(lambda: page.text("#copies").count(wanted) == len(cluster.nodes), what="the copies are not shown")
     assert page.values("#key-table")[0][:2] == [key.removeprefix("new/"), wanted]
@@ -308,37 +312,43 @@ def the_copy_of_an_isolated_node_differs(page: Page, cluster: Cluster) -> None:
 
 
 @check("keys", "quorum", "raft")
-def recent_changes_show_values_as_text_and_a_command_that_undoes_them(page: Page, cluster: Cluster) -> None:
-    page.open(follower_of(cluster).url + "/")
-    prefix = "it's $(undo)/"
-    key = f"{prefix}\x1b'\n{MARKUP}"
-    versions = [put(page, key, value) for value in (DIGITS, json.dumps(MARKUP))]
-    put(page, "elsewhere")
+def an_edit_is_not_lost_without_a_question(page: Page, cluster: Cluster) -> None:
+    def holds_back_a_reload() -> bool:
+        # The driver accepts the browser's own question, so the page gets the event without a reload.
+        return page.js("return !dispatchEvent(new Event('beforeunload', { cancelable: true }))")
 
-    def revert(version: int) -> None:
-        page.click(f"#change-rows [data-key='{version}'] button")
-        command = page.text("#revert").replace("quorate", '"$0"', 1)
-        assert command.isprintable(), command
-        subprocess.run(["bash", "-c", command, cluster.nodes[0].program], env={"QUORATE_URL": page.url}, check=True)
+    version = put(page, "draft/a")
+    other = put(page, "draft/b", "2")
+    browse(page, prefix="draft/", key="draft/a")
+    await_version(page, version)
+    await_names(page, ["a", "b"])
+    address = page.driver.current_url
+    assert not holds_back_a_reload()
 
-    def await_changes(wanted: list[list[str]]) -> None:
-        def is_same() -> bool:
-            is_same.seen = wanted, [row[:3] for row in page.values("#change-table")]
-            return wanted == is_same.seen[1]
+    page.type("#editor [name=value]", "123")
+    assert holds_back_a_reload()
+    for way_out in ("#key-rows [data-key='draft/b'] a", "#views [href='#write']", "#editor-new"):
+        page.click(way_out)
+        assert question(page).text == "Discard your unsaved edit of draft/a?"
+        question(page).dismiss()
+        until(lambda: page.driver.current_url == address, what="the address is not that of the open key")
+        assert page.find("#editor").is_displayed() and field(page, "value") == "123"
 
-        until_same(is_same)
+    # The editor keeps its key, so there is nothing to ask.
+    page.type("#key-filter [name=search]", "b")
+    await_names(page, ["b"])
+    assert field(page, "value") == "123"
 
-    browse(page, key=key)
-    changes = [[key, DIGITS, json.dumps(MARKUP)], [key, "", DIGITS]]
-    await_changes(changes)
-    assert not page.boxes("#change-rows :is(th, .value) *")
-    revert(versions[1])
-    assert DIGITS in stored(page, key)
+    page.click("#views [href='#write']")
+    question(page).accept()
+    until(lambda: page.attribute("body", "data-view") == "write", what="the view stays")
+    assert not holds_back_a_reload()
+    page.driver.back()
+    await_version(page, version)
+    assert field(page, "value") == "1"
 
-    browse(page, prefix=prefix)
-    until(lambda: page.text("#changes-scope") == f"below {prefix}", what="the directory is not opened")
-    changes.insert(0, [key, json.dumps(MARKUP), DIGITS])
-    await_changes(changes)
-    revert(versions[0])
-    await_changes([[key, DIGITS, "(deleted)"], *changes])
-    assert "key_not_found" not in stored(page, "elsewhere")
+    page.type("#editor [name=value]", "123")
+    page.click("#editor-save")
+    until(lambda: "Saved" in page.text("#editor-result"), what="it is not saved")
+    page.click("#key-rows a")
+    await_version(page, other)

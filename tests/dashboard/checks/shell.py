@@ -29,6 +29,24 @@ def views_are_linkable_and_name_the_serving_node_and_the_mode(page: Page, cluste
     until(lambda: page.js(shown) == [first], what="an unknown view is not the first")
 
 
+@check("keys", "quorum", "raft")
+def the_header_and_the_title_name_the_cluster(page: Page, cluster: Cluster) -> None:
+    assert not page.find("#cluster-name").is_displayed() and page.driver.title.count("·") == 1
+    home = page.url
+    name = "</title><i>prod</i>&" + "x" * 200
+    mode = "raft" if cluster.is_raft else "quorum"
+    with Cluster(cluster.nodes[0].program, mode, is_loaded=False, CLUSTER_NAME=name) as named:
+        page.open(named.nodes[0].url + "/", width=360)
+        assert page.text("#cluster-name") == name and page.find("#cluster-name").is_displayed()
+        assert page.driver.title.startswith(f"{name} · Writes")
+        assert page.js("return document.documentElement.scrollWidth") <= 360
+
+        with page.lacking("page.js"):
+            page.driver.refresh()
+            assert page.text("#cluster-name") == name and page.driver.title == f"{name} · quorate"
+        page.open(home)
+
+
 @check("cluster", "quorum")
 def without_one_of_its_scripts_the_page_says_that_it_is_not_live(page: Page, cluster: Cluster) -> None:
     for script in ("keys/lock.js", "uplot.iife.min.js"):
@@ -110,6 +128,9 @@ def axe_finds_nothing_serious_and_nothing_scrolls_sideways(page: Page, cluster: 
     for view in VIEWS:
         page.resize(1400, 900)
         page.view(view)
+        if view == "keys":
+            until(lambda: page.text("#change-rows"), what="there are no changes")
+            page.js("document.querySelector('#change-rows button').click()")
         found = page.js("""
             const { violations } = await axe.run({ exclude: ["#log-table tbody"] }, { resultTypes: ["violations"] });
             return violations.filter(({ impact }) => ['serious', 'critical'].includes(impact))
