@@ -79,6 +79,7 @@ quorate backup mine.backup
 quorate import mine.backup --dry-run
 rm mine.backup
 if quorate backup /tmp/lost.backup; then exit 1; fi
+(cd .. && quorate get motto)
 docker compose kill leader
 quorate status | grep follower1
 quorate doctor | grep '^warn *access'
@@ -99,7 +100,7 @@ for shell in 'bash --norc' 'zsh --no-rcs'; do
   sh_block docs/tour.md 'At a shell' 2 | type_in
   type_in <<'END'
 seq 3 | while read -r n; do quorate put "loop/$n" --text 'a - b'; done
-echo '{"motto":1}' >motto.json; quorate import motto.json --dry-run; rm motto.json
+echo '{"motto":1}' >motto.json; quorate import motto.json --dry-run --url=localhost:$LEADER_PORT; rm motto.json
 quorate elect chief --ttl 10m
 END
   until_true 120 "$shell to run the last of the typed lines" screen_shows 'leads chief'
@@ -120,11 +121,52 @@ done
 n1_leads_five() { [ "$(at n0 members | grep -cw voter)" -eq 5 ] && at n0 transfer n1 >/dev/null; }
 
 cat >"$work/raft.sh" <<'END'
+# import_to CLUSTER: imports a key at a terminal, and keeps the command that undoes that.
+import_to() {
+  echo "{\"undone/$1\":1}" >key.json
+  SHELL=$BASH script --quiet --return --command 'quorate import key.json' /dev/null >../imported
+  grep -ao 'to undo: [^[:cntrl:]]*' ../imported | sed 's/^to undo: //' | grep . >"../undo_$1.sh"
+  rm key.json
+}
 docker compose stop leader follower{1..5}
 quorate members | grep -w n4
+import_to raft
 docker compose start leader follower{1..5}
 quorate health --ready --wait 60s
+import_to quorum
 END
+
+# holds NODE KEY: its cluster has that key. NODE leads, so its response is up to date.
+holds() { curl --silent --fail --output /dev/null "$(url "$1")/read?key=$2"; }
+
+# undoes LEADER KEY STEP: in a new shell, that step removes the key from the leader's cluster.
+undoes() {
+  holds "$1" "$2" || fail "$2 was not written to the cluster of $1"
+  enter "$3" || fail "the tour's function has failed at $(<"$3")"
+  if holds "$1" "$2"; then fail "$(<"$3") has not undone $2 in the cluster of $1"; fi
+}
+
+# as_dashboard LEADER URL: writes a key, and runs the command that the page at this URL offers to undo that.
+as_dashboard() {
+  at "$1" put undone/page 1 >/dev/null || fail "no write at $1"
+  echo "quorate revert --change $(at "$1" history undone/page | awk 'NR == 2 { print $1 }') --url $2" >"$work/page.sh"
+  undoes "$1" undone/page "$work/page.sh"
+}
+
+undoes_in_the_right_cluster() {
+  local status=0
+  until_true 90 "n1 to lead five voters" n1_leads_five
+  undoes n1 undone/raft "$work/undo_raft.sh"
+  undoes leader undone/quorum "$work/undo_quorum.sh"
+  as_dashboard n1 "http://localhost:$N2_PORT"
+  as_dashboard leader "http://127.0.0.1:$FOLLOWER3_PORT"
+
+  # The address after `docker compose exec`, at a node of either cluster.
+  echo 'quorate revert --change 1 --url http://127.0.0.1:5000' >"$work/page.sh"
+  enter "$work/page.sh" || status=$?
+  [ "$status" -eq 7 ] || fail "an undo that names no cluster has ended with $status"
+  ok "with both clusters up, the tour's function takes each undo to its own"
+}
 
 split_page docs/lesson.md
 for step in "$work"/steps/*.sh; do
@@ -134,6 +176,7 @@ for step in "$work"/steps/*.sh; do
     *'raft.yml up'*)
       until_true 90 "n1 to lead five voters" n1_leads_five
       enter "$work/raft.sh" || fail "the tour's function has not found the raft cluster"
+      undoes_in_the_right_cluster
       ;;
   esac
 done
