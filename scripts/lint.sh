@@ -22,6 +22,12 @@ part_shell() {
     tests/it/docs/runbook/*.sh
 }
 
+part_workflows() {
+  # actionlint gives it the commands of each step.
+  need shellcheck
+  conda_run actionlint 1.7.12 .github/workflows/*.yml
+}
+
 part_spelling() {
   wheel typos==1.53.0
   "$tools/bin/typos"
@@ -51,4 +57,4 @@ part_javascript() {
 
 part_book() { scripts/book.sh; }
 
-run_parts "shell spelling dependencies python javascript book" "$@"
+run_parts "shell workflows spelling dependencies python javascript book" "$@"

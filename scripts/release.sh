@@ -3,6 +3,7 @@
 #
 #   QUORATE_BIN    the binary to package; by default that of scripts/pgo.sh, or a plain release build if that lacks a tool
 #   MAINTAINER     "Name <address>" for the package; by default the author of the last commit
+#   RELEASE_TAG    fail unless this is the tag of the checkout's version, such as v1.2.3, and the binary has its profile
 #
 # Installs cargo-deb into the target directory, unless PATH has the pinned version. Prints the paths of the three files.
 set -euo pipefail
@@ -13,6 +14,12 @@ cd "$(dirname "$0")/.."
 # shellcheck source=scripts/lib/parts.sh
 . scripts/lib/parts.sh
 umask 022
+
+fail() { echo "$*: nothing was packaged" >&2 && exit 1; }
+
+version=$(cargo pkgid --locked | sed 's/.*[#@]//')
+tag=${RELEASE_TAG:-}
+if [ -n "$tag" ] && [ "$tag" != "v$version" ]; then fail "the tag is $tag, but this checkout needs v$version"; fi
 
 cargo_deb_version=3.8.0
 PATH=$tools/bin:$PATH
@@ -27,18 +34,18 @@ PATH=$tools/bin:$PATH
 omission=
 # With 3, it has named the tool that it lacks. Any other failure is ours too.
 [ -n "$binary" ] || binary=$(scripts/pgo.sh) || [ $? -eq 3 ]
+# pgo.sh leaves this file only after it has checked that the build has used the profile.
+if [ -n "$tag" ] && ! cmp --silent "$binary" "$target/pgo/quorate"; then
+  fail "a release needs the binary with profile-guided optimisation, which scripts/pgo.sh builds"
+fi
 if [ -z "$binary" ]; then
   # Printed at the end, where the build's output does not bury it.
   omission="packaged without profile-guided optimisation, so the binary is slower: scripts/pgo.sh says what it needs"
   CARGO_PROFILE_RELEASE_STRIP=debuginfo cargo build --locked --release --bin quorate
   binary=$target/release/quorate
 fi
-version=$(cargo pkgid --locked | sed 's/.*[#@]//')
 found=$("$binary" --version)
-if [ "$found" != "quorate $version" ]; then
-  echo "$binary is \"$found\", but this checkout is quorate $version: nothing was packaged" >&2
-  exit 1
-fi
+[ "$found" = "quorate $version" ] || fail "$binary is \"$found\", but this checkout is quorate $version"
 maintainer=${MAINTAINER:-$(git log -1 --format='%an <%ae>')}
 # Files get the time of the commit, not of the build.
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
