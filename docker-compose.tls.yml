@@ -8,7 +8,10 @@
 
 x-setup: &setup
   image: ${QUORATE_IMAGE:-quorate}
-  build: .
+  build:
+    context: .
+    # scripts/quorum_latency.sh rebuilds only an image that was built in its own clone.
+    labels: { quorate.built-in: "${PWD:-}" }
   network_mode: none
   # A new volume takes the owner of /data.
   volumes: ["secrets:/data"]

@@ -9,7 +9,10 @@
 
 x-node: &node
   image: ${QUORATE_IMAGE:-quorate}
-  build: .
+  build:
+    context: .
+    # scripts/quorum_latency.sh rebuilds only an image that was built in its own clone.
+    labels: { quorate.built-in: "${PWD:-}" }
   networks: [quorate]
   # After a crash or a reboot of the machine, not after a stop.
   restart: unless-stopped

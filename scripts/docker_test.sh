@@ -2,17 +2,20 @@
 # Brings the composed cluster up for real and hurts it: builds the image, follows the tutorials, kills a follower,
 # cuts one off from the network and joins it again, restarts and kills the leader, changes the quorum. Meanwhile writers
 # write and delete, and keep an account of every answer. At the end all six nodes must be equal, with every acknowledged
-# write and none that was refused. Then a secured cluster (scripts/docker_test/tls.sh), and the five members of raft mode (scripts/docker_test/raft.sh).
+# write and none that was refused. Then images that somebody else has built (scripts/docker_test/class.sh), a secured cluster
+# (scripts/docker_test/tls.sh), and the five members of raft mode (scripts/docker_test/raft.sh).
 # It is a shell script because half of its work is creating, breaking and removing containers.
 #
 #   scripts/docker_test.sh             both clusters
 #   scripts/docker_test.sh raft        only the one of raft mode
 #   scripts/docker_test.sh tls         only the secured one
+#   scripts/docker_test.sh class       only the images that somebody else has built
 #
 # With QUORATE_BIN, it compiles nothing: the image is the Dockerfile's last stage around that binary, as in the tarball.
 #
 # Needs a Docker engine, curl, jq, zsh, Python with `requests`, `docker compose` and `docker-compose`; where no registry of images is in
-# reach, also what scripts/base_images.sh needs. Image, project and ports are its own, so it runs beside a cluster that is up. Whatever
+# reach, also what scripts/base_images.sh needs. It installs Debian's docker-registry, and runs one on loopback.
+# Image, project and ports are its own, so it runs beside a cluster that is up. Whatever
 # happens it leaves no container, network, volume or image behind. Images and layers of the build cache that were there before
 # stay: it removes what its own builds have made, by id, and lets the engine prune nothing.
 set -euo pipefail
@@ -24,7 +27,11 @@ cd "$(dirname "$0")/.."
 . scripts/lib/parts.sh
 
 only=${1:-both}
-case $only in both | raft | tls) ;; *) echo "usage: $0 [raft|tls]" >&2 && exit 2 ;; esac
+case $only in
+  both | class) need docker-registry ;;
+  raft | tls) ;;
+  *) echo "usage: $0 [raft|tls|class]" >&2 && exit 2 ;;
+esac
 
 nodes=(leader follower1 follower2 follower3 follower4 follower5)
 writers=3
@@ -39,11 +46,11 @@ passed=0
 # Empty, not unset: compose would take an unset variable from the user's .env.
 while read -r name; do export "$name="; done < <(sed -n 's/^#\([A-Z0-9_]*\)=.*/\1/p' .env.example)
 export COMPOSE_PROJECT_NAME=$project QUORATE_IMAGE=$image
-# Eleven free ports below those that the system hands out. The nodes name them to clients, so they must be known beforehand.
+# Twelve free ports below those that the system hands out. The nodes name them to clients, so they must be known beforehand.
 # The Rust tests take ports below 17000, and the Python tests those from 20000, also while a container is down.
 used_ports=$(cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | awk '{ sub(/.*:/, "", $2); print $2 }' || true)
 ports=()
-for ((port = 17000 + $$ % 2900; ${#ports[@]} < 11; port++)); do
+for ((port = 17000 + $$ % 2900; ${#ports[@]} < 12; port++)); do
   grep -qx "$(printf %04X "$port")" <<<"$used_ports" || ports+=("$port")
 done
 export LEADER_PORT=${ports[0]} FOLLOWER1_PORT=${ports[1]} FOLLOWER2_PORT=${ports[2]} FOLLOWER3_PORT=${ports[3]}
@@ -64,9 +71,11 @@ images() { docker image ls --all --quiet | sort --unique; }
 # The images that this run has made, base images not included: those under its own names, what they are built upon, and the
 # layers that its builds have named. What others made meanwhile is not among them.
 made() {
+  local name
   {
     docker image history --quiet "$image"
     docker image history --quiet "$build_image"
+    for name in "${other_images[@]}"; do docker image history --quiet "$name"; done
     # The engine's old builder says so for each layer, also of a build that was broken off.
     sed -n 's/^ ---> \([0-9a-f]\{12\}\)$/\1/p; s/^Successfully built \([0-9a-f]\{12\}\)$/\1/p' "$log"
   } 2>/dev/null | sed 's/^sha256://' | cut -c 1-12 | sort --unique | grep -v missing |
@@ -103,6 +112,7 @@ clean_up() {
   trap '' INT TERM
   touch "$work/stop"
   if [ -n "$child" ]; then kill -TERM -- "-$child"; fi
+  if [ -n "$registry_process" ]; then kill "$registry_process"; fi
   if [ "$status" -ne 0 ] && [ "$status" -lt 128 ] && [ -s "$log" ]; then
     echo "--- the last of the log" >&2
     grep -Ev ' \.\.\. (done)?\s*$' "$log" | tail -n 40 >&2
@@ -114,10 +124,12 @@ clean_up() {
     if [ -n "${secured:-}" ]; then "${secured[@]}" down --volumes --remove-orphans --timeout 5; fi
     scripts/lib/compose.sh down --volumes --remove-orphans --timeout 5
     docker volume rm "${project}_backups"
+    # Those of the other cluster, if both were up.
+    docker volume ls --quiet --filter "label=com.docker.compose.project=$project" | xargs --no-run-if-empty docker volume rm
     networks | xargs --no-run-if-empty docker network rm
     left=$(made)
     # Without pruning, which would take layers of the user's build cache as well. Each is in the way of the one below.
-    docker image rm --no-prune "$image" "$build_image"
+    docker image rm --no-prune "${other_images[@]}" "$image" "$build_image"
     while [ -n "$left" ]; do
       # shellcheck disable=SC2086 # ids, one a word
       docker image rm --no-prune $left 2>/dev/null | grep '^Deleted' || break
@@ -136,7 +148,9 @@ clean_up() {
 }
 
 child=
+registry_process=
 base_images=()
+other_images=()
 images >"$work/images_before"
 trap clean_up EXIT
 trap 'exit 130' INT
@@ -413,12 +427,16 @@ ok "the image of ${binary:-sources with CRLF and no exec bits} has $((bytes / 10
 # Where the commands of the manual run.
 clone=$work/clone
 cp --recursive "$work/sources" "$clone"
-cp --recursive --parents scripts/quorum_latency.sh scripts/lib docker-compose.tls.yml "$clone"
+cp --recursive --parents scripts/quorum_latency.sh scripts/quorate.sh scripts/lib docker-compose.tls.yml "$clone"
 cp "$work"/docker-compose{,.raft}.yml "$clone"
 
 if [ "$only" = tls ]; then
   # shellcheck source=scripts/docker_test/tls.sh
   . scripts/docker_test/tls.sh
+  exit 0
+elif [ "$only" = class ]; then
+  # shellcheck source=scripts/docker_test/class.sh
+  . scripts/docker_test/class.sh
   exit 0
 elif [ "$only" = raft ]; then
   # shellcheck source=scripts/docker_test/raft.sh
@@ -508,6 +526,10 @@ ok "a node that exits cleanly, as before a reboot, is started again"
 # ---- another quorum ---------------------------------------------------------------------------------------------------
 
 containers >"$work/containers_before"
+has_history() { [[ $(curl --silent "$(url leader)/history?key=$1") == *"\"key\":\"$1\""* ]]; }
+at leader put forgotten 1 >/dev/null || fail "no write before the quorum is changed"
+at leader delete forgotten >/dev/null || fail "no delete before the quorum is changed"
+has_history forgotten || fail "the key history lacks a change"
 WRITE_QUORUM=9 run scripts/lib/compose.sh up --wait && fail "up --wait has passed a wrong setting"
 WRITE_QUORUM=5 run scripts/lib/compose.sh up --detach || fail "the quorum was not changed"
 export WRITE_QUORUM=5
@@ -516,6 +538,7 @@ changed=$(comm -13 <(sort "$work/containers_before") <(sort "$work/containers_af
 [ "$changed" = leader ] || fail "another quorum made these anew: $changed"
 publish_leader
 until_true 30 "the leader with another quorum to be ready" is_ready leader
+if has_history forgotten; then fail "docs/compose.md says that a changed setting empties the key history"; fi
 answer=$(curl --silent --json '{"key":"greeting","value":"all of you"}' "$(url leader)/write")
 [[ $answer == *'"acks":5,"quorum":5,'* ]] || fail "with WRITE_QUORUM=5 a write was answered with $answer"
 writes_go_on "by all five, with WRITE_QUORUM=5, and only the leader was made anew"
@@ -600,7 +623,6 @@ run scripts/lib/compose.sh down --volumes || fail "the cluster did not go down"
 docker volume rm "${project}_backups" >/dev/null || fail "down has removed the volume of another compose file"
 ok "down --volumes keeps a volume that an override has named backups"
 
-# This builds, and would compile again from any other sources.
 echo 'services: { leader: { environment: { MAX_DELAY: 3ms } } }' >"$work/sources/docker-compose.override.yml"
 MAX_DELAY_MS=1000 QUORATE_COMPOSE=$work/sources/docker-compose.yml \
   run scripts/quorum_latency.sh "$work/own" --writes 50 --warmup 5 --repeats 1 || fail "no cluster was started and measured"
@@ -618,6 +640,9 @@ COMPOSE=docker-compose run scripts/quorum_latency.sh "$work/old" --writes 50 --w
 COMPOSE=docker-compose serves_added_services leader:5000 follower1:5000
 run "${old[@]}" down --volumes || fail "the volumes were not removed"
 ok "compose 1 reads the files, and runs a cluster that can be measured"
+
+# shellcheck source=scripts/docker_test/class.sh
+. scripts/docker_test/class.sh
 
 # shellcheck source=scripts/docker_test/tls.sh
 . scripts/docker_test/tls.sh

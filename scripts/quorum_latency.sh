@@ -11,6 +11,9 @@
 # Without --repeats, --writes, --duration and --rate, it takes about 20 s, or as long as 100 writes for each quorum need.
 # The keys are deleted after a successful run. Exit code 1 if a follower ends up different from the leader.
 #
+# Before it starts a cluster, it rebuilds the image if compose has built that in this clone. It uses any other image as it
+# is, such as one that was pulled or loaded, and builds a missing one unless a registry has it.
+#
 # The cluster of docker-compose.tls.yml needs QUORATE_TOKEN: a token that may write (docs/compose.md).
 set -euo pipefail
 # shellcheck source=scripts/lib/help.sh
@@ -53,6 +56,45 @@ running() {
   done
 }
 
+# Where the compose file is.
+clone=$(cd "$root" >/dev/null && dirname "$(realpath "${QUORATE_COMPOSE:-docker-compose.yml}")")
+
+# is_built_here IMAGE: the compose files label an image with the directory in which compose was run.
+is_built_here() {
+  [ "$(docker image inspect --format '{{index .Config.Labels "quorate.built-in"}}' "$1")" -ef "$clone" ]
+}
+
+# check_architecture IMAGE NAME: an emulator would spoil the measurement, and without one no node starts.
+check_architecture() {
+  local found wanted
+  found=$(docker image inspect --format '{{.Architecture}}' "$1")
+  wanted=$(docker version --format '{{.Server.Arch}}')
+  [ "$found" = "$wanted" ] || is_built_here "$1" ||
+    fail "the image $2 is for $found, but this machine is $wanted, so nothing was measured:" \
+      "get an image for $wanted, or build one with \`docker compose build leader\`"
+}
+
+# Services that build one image at the same time can collide, so only the leader does.
+build_image() { (cd "$clone" >/dev/null && "$compose" build leader); }
+
+provide_image() {
+  local name
+  name=$("$compose" config | sed -n '/^  leader:$/,/^  [^ ]/s/^    image: //p' | tr -d "\"'")
+
+  if ! docker image inspect "$name" >/dev/null 2>&1; then
+    if [[ $name != */* ]] || ! docker pull "$name"; then
+      echo "there is no image $name: building it"
+      build_image
+    fi
+  elif is_built_here "$name"; then
+    build_image
+  else
+    echo "using the image $name as it is, because it was not built in this clone." \
+      "\`docker compose build leader\` would replace it with a build of your sources"
+  fi
+  check_architecture "$name" "$name"
+}
+
 services=$("$compose" config --services)
 grep -qx leader <<<"$services" || fail "the compose file has no leader: measure raft mode with \`quorate bench --mode raft\`"
 # By name, because the members of raft mode and the services of an override belong to the same project.
@@ -60,8 +102,7 @@ nodes=$(grep -E '^(leader|follower.*)$' <<<"$services")
 # shellcheck disable=SC2086 # names, one a word
 if [ -z "$(running $nodes)" ]; then
   echo "no quorum-mode cluster is up: starting one for the measurement"
-  # Services that build one image at the same time can collide.
-  "$compose" build leader
+  provide_image
   if [ -z "$(running $services)" ]; then
     undo=down
     "$compose" up --detach
@@ -75,6 +116,15 @@ leader=$(running leader)
 
 setting() { docker inspect --format '{{range .Config.Env}}{{println .}}{{end}}' "$leader" | sed -n "s/^$1=//p"; }
 image=$(docker inspect --format '{{.Image}}' "$leader")
+image_name=$(docker inspect --format '{{.Config.Image}}' "$leader")
+check_architecture "$image" "$image_name"
+
+image_version=$(docker run --rm --network none "$image" --version)
+clone_version="quorate $(sed -n '/^version = /{s/[^"]*"\([^"]*\)".*/\1/p;q;}' "$root/Cargo.toml")"
+if [ "$image_version" != "$clone_version" ]; then
+  echo "warning: the image $image_name has $image_version, but this clone is $clone_version" >&2
+fi
+
 # The leader has networks that the followers are not on. If an override has renamed theirs, it is the one with
 # the most nodes.
 # shellcheck disable=SC2046,SC2086 # names and ids, one a word

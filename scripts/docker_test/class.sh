@@ -1,0 +1,131 @@
+# shellcheck shell=bash
+# Variables of docker_test.sh, which sources this.
+# shellcheck disable=SC2154
+# The part of docker_test.sh about images that somebody else has built: "For a class" of docs/compose.md, through a
+# registry on loopback and as a file, and the image of a release.
+
+registry=127.0.0.1:${ports[11]}
+repository=$registry/$project
+other_images=("$repository:class" "$project-class")
+architecture=$(docker version --format '{{.Server.Arch}}')
+release=$(docker run --rm --network none "$image" --version | cut -d ' ' -f 2)
+
+# Both clones are called quorate, as most are. The teacher's builds compile nothing. The student's has no
+# Dockerfile, so any build there fails.
+teacher=$work/teacher/quorate
+student=$work/student/quorate
+for directory in "$teacher" "$student"; do
+  mkdir -p "$directory"
+  sed "0,/^version = .*/s//version = \"$release\"/" Cargo.toml >"$directory/Cargo.toml"
+  cp --recursive --parents scripts/{quorum_latency.sh,quorate.sh,lib} "$directory"
+  cp "$work"/docker-compose{,.raft}.yml "$directory"
+done
+printf 'FROM %s\nCOPY source /source\n' "$image" >"$teacher/Dockerfile"
+echo first >"$teacher/source"
+
+# One follower is enough, and starts sooner. Only the timed start has all five.
+cat <<'END' | tee "$teacher/docker-compose.override.yml" >"$student/docker-compose.override.yml"
+services:
+  leader: { depends_on: !reset [], environment: { FOLLOWERS: "follower1:5000", WRITE_QUORUM: "1" } }
+  follower2: &unused { profiles: [unused] }
+  follower3: *unused
+  follower4: *unused
+  follower5: *unused
+END
+
+# in_clone DIRECTORY IMAGE COMMANDS: runs them there. An empty IMAGE leaves the name to .env.
+in_clone() { run env --chdir "$1" --unset QUORATE_COMPOSE --unset QUORATE_IMAGE ${2:+"QUORATE_IMAGE=$2"} bash -e -c "$3"; }
+
+# class_block N: that block of the manual, with this test's names for the images.
+class_block() {
+  sh_block docs/compose.md 'For a class' "$1" |
+    sed -E "s#registry\.example\.org/course/quorate#$repository:class#; s/ quorate( |\$)/ $project-class\1/"
+}
+
+id_of() { docker image inspect --format '{{.Id}}' "$1"; }
+
+measure='scripts/quorum_latency.sh report --quorums 1 --writes 20 --warmup 0 --repeats 1 >said 2>&1 || { cat said; false; }'
+
+# ---- through a registry ---------------------------------------------------------------------------------------
+
+cat >"$work/registry.yml" <<END
+version: 0.1
+storage: { filesystem: { rootdirectory: $work/registry } }
+http: { addr: "$registry" }
+END
+docker-registry serve "$work/registry.yml" >"$work/registry.log" 2>&1 &
+registry_process=$!
+until_true 30 "the registry" curl --silent --fail --output /dev/null "http://$registry/v2/"
+
+in_clone "$teacher" '' "$(class_block 3)" || fail "the teacher's image was not pushed"
+docker image rm --no-prune "$repository:class" >/dev/null
+in_clone "$student" '' "$(class_block 4)" || fail "the student's cluster did not start from the registry"
+in_clone "$student" '' "
+  docker compose --file docker-compose.raft.yml up --detach n0
+  source scripts/quorate.sh
+  quorate health --ready --wait 60s
+  quorate put class 1
+  quorate health --wait 60s --url localhost:$N0_PORT
+  docker compose --file docker-compose.yml --file docker-compose.raft.yml down --volumes" ||
+  fail "the pulled image does not serve both compose files and the tour's function"
+rm "$student/.env"
+ok "a student runs both compose files and the tour's function with an image from a registry"
+
+# ---- the image of a release -----------------------------------------------------------------------------------
+
+tarball=$work/quorate-$release-$(uname -m)-linux.tar.gz
+other_images+=("$repository:$release" "$repository:$release-$architecture")
+tar --create --gzip --file "$tarball" --directory "$work/teacher" quorate/{Dockerfile,source}
+run scripts/release_image.sh "${repository^^}" "$tarball" || fail "the image of a release was not pushed"
+listed=$(docker manifest inspect --insecure "$repository:$release" | jq --raw-output '.manifests[].platform.architecture')
+[ "$listed" = "$architecture" ] || fail "the image of a release is for $listed"
+run docker run --rm --network none "$repository:$release" --version || fail "the image of a release does not run"
+kill "$registry_process"
+registry_process=
+ok "release_image.sh pushes an image that lists its architectures"
+
+# ---- as a file ------------------------------------------------------------------------------------------------
+
+in_clone "$teacher" '' "$(class_block 1)" || fail "the teacher's image was not saved"
+mv "$teacher/quorate-image.tar.gz" "$student"
+docker image rm --no-prune "$project-class" >/dev/null
+started=$SECONDS
+COMPOSE_FILE=docker-compose.yml in_clone "$student" "$project-class" "$(class_block 2)" ||
+  fail "the student's cluster did not start from the file"
+until_true 30 "the student's first write" \
+  curl --silent --fail --output /dev/null --json '{"key":"class","value":1}' "$(url leader)/write"
+ok "a student needs $((SECONDS - started)) s from the file to the first write"
+run scripts/lib/compose.sh down --volumes || fail "the student's cluster did not go down"
+
+# ---- whose image it is ----------------------------------------------------------------------------------------
+
+in_clone "$teacher" "$project-class" 'docker compose build leader' || fail "compose has not built the teacher's image"
+built=$(id_of "$project-class")
+sed --in-place '0,/^version = .*/s//version = "0.0.1"/' "$student/Cargo.toml"
+in_clone "$student" "$project-class" "$measure" || fail "nothing was measured with the image of another clone"
+[ "$(id_of "$project-class")" = "$built" ] || fail "the image of another clone was replaced"
+[ "$(grep -c "^warning: .* quorate $release, .* quorate 0\.0\.1\$" "$student/said")" = 1 ] ||
+  fail "not one warning of another version: $(<"$student/said")"
+ok "quorum_latency.sh keeps the image of another clone, and warns of its version"
+
+echo edited >"$teacher/source"
+in_clone "$teacher" "$project-class" "$measure" || fail "nothing was measured after an edit"
+[ "$(id_of "$project-class")" != "$built" ] || fail "an edited source got no new build"
+if grep '^warning: the image' "$teacher/said"; then fail "an image of the clone's version got a warning"; fi
+# The log of a build is how its layers are found and removed.
+cat "$teacher/said" >>"$log"
+ok "quorum_latency.sh rebuilds the image of its own clone"
+
+other_images+=("$project-s390x")
+# In the format of `docker save`, because older engines import and build only for their own architecture.
+mkdir "$work/s390x"
+tar --create --file "$work/s390x/layer.tar" --directory "$teacher" source
+jq --null-input --arg layer "sha256:$(sha256sum <"$work/s390x/layer.tar" | cut -d ' ' -f 1)" \
+  '{architecture: "s390x", os: "linux", config: {}, rootfs: {type: "layers", diff_ids: [$layer]}}' >"$work/s390x/config.json"
+echo '[{"Config":"config.json","RepoTags":["'"$project"'-s390x:latest"],"Layers":["layer.tar"]}]' >"$work/s390x/manifest.json"
+tar --create --directory "$work/s390x" manifest.json config.json layer.tar | docker load >/dev/null
+if in_clone "$student" "$project-s390x" "$measure"; then fail "an image of another architecture was measured"; fi
+grep -q "is for s390x, but this machine is $architecture" "$student/said" ||
+  fail "another architecture was rejected with $(<"$student/said")"
+[ -z "$(container leader)" ] || fail "a cluster of another architecture was started"
+ok "quorum_latency.sh rejects an image of another architecture"
