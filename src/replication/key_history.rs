@@ -32,7 +32,7 @@ pub(crate) struct Applying {
     pub group: Group,
     /// Its key has a tie to a lease, or had one until just now.
     pub was_leased: bool,
-    /// It is from the log of an earlier start, so its time is not known.
+    /// It is from the log of an earlier start, or was missed meanwhile, so its time is not known.
     pub is_replayed: bool,
 }
 

@@ -57,7 +57,7 @@ pub struct KeyChange {
     pub after: KeyState,
     /// Why the key was deleted, if it was.
     pub reason: Option<DeleteReason>,
-    /// The time at which this node applied it; 0 if that was before a restart.
+    /// The time at which this node applied it; 0 if it had not caught up yet after its start.
     pub applied_unix_ms: u64,
 }
 

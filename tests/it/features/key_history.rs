@@ -141,6 +141,7 @@ fn a_quorum_leader_shows_only_what_cannot_vanish_and_begins_anew_after_a_restart
     assert_eq!(page["first"], page["changes"][0]["version"]);
 }
 
+/// Keeps out a member that dates the changes which it has missed "0 s ago".
 #[test]
 fn a_raft_member_is_up_to_date_and_replays_its_history_without_times() {
     let mut members = Members::started(3, &[]);
@@ -154,12 +155,14 @@ fn a_raft_member_is_up_to_date_and_replays_its_history_without_times() {
     }
 
     members.kill(&[other]);
+    members.nodes[leader].write("", "k", "missed");
     members.restart(&[other]);
     members.nodes[other].wait_ready();
+    assert_eq!(history(&members.nodes[other], "limit=1")["changes"][0]["after"]["value"], "missed");
     members.nodes[other].write_eventually("k", 21);
     let page = history(&members.nodes[other], "");
     let has_time =
         page["changes"].as_array().unwrap().iter().map(|change| change["applied_unix_ms"].is_u64());
-    assert_eq!(Vec::from_iter(has_time), [&[true][..], &[false; 20]].concat());
+    assert_eq!(Vec::from_iter(has_time), [&[true][..], &[false; 21]].concat());
     assert_eq!(page["first"], 1);
 }

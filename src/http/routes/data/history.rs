@@ -71,7 +71,7 @@ struct HistoryChange<'a> {
     /// The key after a `put`.
     #[serde(skip_serializing_if = "Option::is_none")]
     after: Option<HistoryState<'a>>,
-    /// The time at which this node applied it. Absent if the node has replayed it from its log.
+    /// The time at which this node applied it. Absent if a raft member had not caught up yet after its start.
     #[serde(skip_serializing_if = "Option::is_none")]
     applied_unix_ms: Option<u64>,
 }

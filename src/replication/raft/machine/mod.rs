@@ -18,7 +18,7 @@ mod reader;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use builder::Builder;
 use futures::{Stream, TryStreamExt};
@@ -66,8 +66,10 @@ pub(crate) struct Machine {
     recent: Arc<Mutex<RecentOutcomes>>,
     watches: Watches,
     key_history: KeyHistory,
-    /// The end of the log at the start. Nobody knows when the entries up to it were first applied.
-    replayed_index: Option<u64>,
+    /// Until then it applies entries of an unknown age: from its own log, or those that it has missed.
+    has_caught_up: bool,
+    /// Tells it so: see [`Peers::is_current`](super::network::peers::Peers::is_current).
+    is_current: Arc<AtomicBool>,
     expirations: Expirations,
     /// See [`Reader::kept`].
     kept: Arc<Mutex<BTreeMap<WriteId, KeptKeys>>>,
@@ -93,7 +95,8 @@ impl Machine {
             recent: Arc::default(),
             watches: Watches::new(&Limits::default()),
             key_history: KeyHistory::new(0),
-            replayed_index: None,
+            has_caught_up: false,
+            is_current: Arc::default(),
             expirations: Expirations::default(),
             kept: Arc::default(),
             log_growth: Arc::default(),
@@ -119,11 +122,11 @@ impl Machine {
         self
     }
 
-    /// The same machine with a key history of `bytes_max`. Its log ends at `last_index`.
+    /// The same machine with a key history of `bytes_max`, whose changes have a time once the member `is_current`.
     #[must_use]
-    pub(crate) fn with_key_history(mut self, bytes_max: usize, last_index: Option<u64>) -> Machine {
+    pub(crate) fn with_key_history(mut self, bytes_max: usize, is_current: Arc<AtomicBool>) -> Machine {
         self.key_history = KeyHistory::new(bytes_max);
-        self.replayed_index = last_index;
+        self.is_current = is_current;
         self
     }
 
@@ -325,7 +328,7 @@ impl Machine {
             store.remove_tie(tie, entry.version);
         }
 
-        let is_replayed = self.last_applied.map(|log_id| log_id.index) <= self.replayed_index;
+        let is_replayed = !self.has_caught_up;
         self.key_history.apply(store, &entry, Applying { group, was_leased, is_replayed });
         if entry.change.is_delete() {
             // The log is applied in order, so no older write of this key can arrive later.
@@ -397,6 +400,11 @@ impl RaftStateMachine<Types> for Machine {
                 self.last_applied
             );
             self.last_applied = Some(log_id);
+            if !self.has_caught_up {
+                // An entry with a responder was proposed here, just now.
+                self.has_caught_up = responder.is_some() || self.is_current.load(Ordering::Acquire);
+            }
+
             let before = self.version;
             let (outcomes, repeats) = match entry.payload {
                 EntryPayload::Blank => Default::default(),

@@ -146,15 +146,16 @@ pub(crate) async fn start(
     if settings.restore.is_some() && restore.is_none() {
         tracing::warn!("RESTORE_FROM is not used: this node has joined a cluster that was there already");
     }
-    let loaded = load(&settings, &env, opened, &new_cluster_id, restore, &memory).await.map_err(failed)?;
+    let loaded = load(&settings, &env, opened, &new_cluster_id, restore).await.map_err(failed)?;
     let LoadedFolder { database, identity, facts, machine } = loaded;
     let storage_id = identity.storage_id;
+    let peers = Arc::new(peers_of(&identity));
+    let machine = machine.with_key_history(memory.key_history_bytes, peers.current_flag());
 
     let (snapshots, reader, watches) = (machine.snapshots(), machine.reader(), machine.watches());
     let expirations = reader.expirations.clone();
     env.tasks.spawn_until_stopped("watches", watches.clone().dispatch());
     let log = Log::new(database.clone(), &facts, settings.limits.batch_max_bytes, settings.log_cache_bytes());
-    let peers = Arc::new(peers_of(&identity));
     let own = (storage_id, settings.node_id.clone(), env.advertise.to_string());
     peers
         .hash_check
@@ -275,7 +276,6 @@ async fn load(
     opened: Opened,
     new_cluster_id: &str,
     wanted: Option<&Restore>,
-    memory: &MemoryConfig,
 ) -> Result<LoadedFolder, String> {
     let Opened { database, identity, facts, .. } = opened;
     let directory = database.directory().clone();
@@ -297,7 +297,6 @@ async fn load(
     // Checked before the log is repaired: only a snapshot of this cluster may decide which entries are removed.
     check_snapshot(&identity, &facts, head.as_ref())?;
     drop_conflicting_tail(&database, &mut facts, head.as_ref()).await.map_err(|error| error.to_string())?;
-    let machine = machine.with_key_history(memory.key_history_bytes, facts.last.map(|last| last.index));
     Ok(LoadedFolder { database, identity, facts, machine })
 }
 

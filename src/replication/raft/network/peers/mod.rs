@@ -88,7 +88,7 @@ pub(crate) struct Peers {
     /// What lease reads rely on.
     pub lease: Lease,
     /// See [`Peers::is_current`].
-    is_current: AtomicBool,
+    is_current: Arc<AtomicBool>,
     /// See [`Peers::mute_in`]; 0 is no term.
     muted_term: AtomicU64,
     /// Members that sent messages from addresses that are not verified yet.
@@ -193,7 +193,7 @@ impl Peers {
             rows,
             confirmations: Confirmations::default(),
             lease: Lease::new(lease),
-            is_current: AtomicBool::new(false),
+            is_current: Arc::default(),
             muted_term: AtomicU64::new(0),
             unverified: Mutex::default(),
             has_unverified: Notify::new(),
@@ -325,6 +325,11 @@ impl Peers {
     /// Returns true if this node has applied, since its start, everything that it may have shown before: see `read::barrier`.
     pub(crate) fn is_current(&self) -> bool {
         self.is_current.load(Ordering::Acquire)
+    }
+
+    /// The same for the state machine, which knows no peers.
+    pub(crate) fn current_flag(&self) -> Arc<AtomicBool> {
+        self.is_current.clone()
     }
 
     /// From now on this node answers plain reads.
