@@ -39,6 +39,8 @@ struct ChangeLine {
 #[derive(Clone, Copy)]
 enum Outcome {
     Rejected,
+    /// For a prefix, this mostly means too many keys. `delete --in-parts` then goes on with transactions, which name no prefix.
+    Invalid,
     /// It may be stored, now or later. The leader may have given it this version.
     Unknown(Option<Version>),
     /// `succeeded` tells the branch of a transaction. A replay is the response to an idempotent retry.
@@ -64,6 +66,7 @@ impl Outcome {
                 Outcome::Unknown(Some(*version))
             }
             Err(WriteFailure::Undecided { .. }) => Outcome::Unknown(None),
+            Err(WriteFailure::Invalid(_)) => Outcome::Invalid,
             Err(_) => Outcome::Rejected,
         }
     }
@@ -73,6 +76,7 @@ impl Drop for ChangeLine {
     fn drop(&mut self) {
         let (outcome, version, branches): (_, _, &[bool]) = match self.outcome {
             Outcome::Rejected => return,
+            Outcome::Invalid => ("rejected", None, &[]),
             Outcome::Unknown(version) => ("unknown", version, &[true, false]),
             Outcome::Done { version, succeeded, is_replayed } => {
                 (if is_replayed { "replayed" } else { "done" }, Some(version), &[succeeded])
@@ -80,7 +84,7 @@ impl Drop for ChangeLine {
         };
         let token = self.caller.grant().map(|grant| &*grant.record.name);
 
-        if branches.contains(&true) {
+        if branches != [false] {
             for prefix in deleted_prefixes(&self.action) {
                 tracing::info!(target: AUDIT, token, prefix, version, outcome, "audit: delete of a prefix");
             }

@@ -1,6 +1,7 @@
 //! The audit log of changes.
 
 use super::{MODES, Secured};
+use crate::cli::bulk::in_both_modes;
 
 /// Keeps out a token that empties the store without a trace.
 #[test]
@@ -39,4 +40,18 @@ fn a_delete_of_a_prefix_is_logged_with_its_token_by_every_route_and_other_change
         }
         assert!(!log.contains("a-secret"), "{log}");
     }
+}
+
+/// Keeps out an interrupted `delete --in-parts` that leaves no trace: only its first request names the prefix.
+#[test]
+fn a_delete_of_too_many_keys_is_logged_although_it_is_rejected() {
+    in_both_modes(&[("MAX_BODY_BYTES", "1100"), ("LOG", "warn,quorate::audit=info")], |leader, _| {
+        (0..40).for_each(|number| _ = leader.write("", &format!("d/{number}"), 1));
+        assert_eq!(leader.text("POST", "/delete_prefix", Some(r#"{"prefix":"d/"}"#)).0, 400);
+
+        super::until("the attempt is logged", || {
+            let log = leader.log();
+            if log.contains(r#"prefix="d/" outcome="rejected""#) { Ok(()) } else { Err(log) }
+        });
+    });
 }
