@@ -16,8 +16,9 @@ pub(crate) const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-kn
 pub(crate) const LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact");
 pub(crate) const TOKEN: HeaderName = HeaderName::from_static("x-consul-token");
 
+/// As Go sends them, which differs from the spelling in Consul's source and manual.
 const SPELLED: &[u8] =
-    b"GET / HTTP/1.1\r\nX-Consul-Index: 0\r\nX-Consul-KnownLeader: 0\r\nX-Consul-LastContact: 0\r\n\r\n";
+    b"GET / HTTP/1.1\r\nX-Consul-Index: 0\r\nX-Consul-Knownleader: 0\r\nX-Consul-Lastcontact: 0\r\n\r\n";
 
 /// hyper takes the spelling of headers from an extension whose type is private. It adds that to a request that it
 /// has parsed, for a proxy to pass on.

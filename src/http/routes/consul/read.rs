@@ -4,7 +4,7 @@
 //! its index at this node, and then a read.
 //!
 //! A blocking query without a change returns its own index after `wait`, and up to a sixteenth more. A node that is not ready or
-//! does not hear its leader, and a leader without a quorum, say `X-Consul-KnownLeader: false` and return an empty
+//! does not hear its leader, and a leader without a quorum, say `X-Consul-Knownleader: false` and return an empty
 //! `/v1/status/leader`.
 
 use std::time::Duration;
