@@ -47,6 +47,7 @@ fn with_synonym(mut error: clap::Error) -> clap::Error {
     let command = match typed.as_deref().filter(|typed| first == **typed) {
         Some("rm" | "remove") => "delete",
         Some("set") => "put",
+        Some("undo" | "rollback") => "revert",
         _ => return error,
     };
     error.insert(ContextKind::SuggestedSubcommand, ContextValue::String(command.into()));

@@ -11,6 +11,9 @@ use super::bulk::Session;
 use super::output::remark;
 use super::remote::{Effect, NodeRequest, QueryParams, parse};
 
+/// Changes that are asked for at a time.
+pub(super) const PAGE_CHANGES: u64 = 5_000;
+
 /// The keys that a command is about.
 #[derive(Clone)]
 pub(super) enum Selection {

@@ -6,6 +6,7 @@
 
 mod bulk;
 mod commands;
+mod difference;
 mod error;
 mod formats;
 mod help;
@@ -73,8 +74,9 @@ enum CliCommand {
     Ls(commands::kv::ls::LsArgs),
     /// Print recent changes, with the values that they replaced
     ///
-    /// The newest come first: new (+), changed (~) and deleted (-) keys. Long values are cut, but not by --json, which prints
-    /// one line for each page of about 1 MiB.
+    /// The newest come first: new (+), changed (~) and deleted (-) keys. Long values are cut to the place where they begin to
+    /// differ. Times beyond an hour are in this machine's time zone, or that of TZ. --json cuts nothing, and prints one line for
+    /// each page of about 1 MiB.
     #[command(after_help = EXIT_CODES_SHORT)]
     History(commands::history::HistoryArgs),
     /// Undo changes from the key history, or restore keys from a backup

@@ -139,14 +139,6 @@ pub(super) fn shown_json(json: &str) -> String {
     line
 }
 
-/// The same, cut to the width of a column.
-pub(super) fn shortened_json(json: &str) -> String {
-    match json.char_indices().nth(COLUMN_CHARS_MAX) {
-        Some((end, _)) => shown_json(&json[..end]) + "…",
-        None => shown_json(json),
-    }
-}
-
 /// A word for a shell to read, in the quotes of bash and zsh if it needs any.
 pub(super) fn shell_word(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-:,@%+=".contains(c);

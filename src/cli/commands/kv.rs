@@ -5,6 +5,7 @@
 mod delete_parts;
 mod delete_prefix;
 mod delete_preview;
+mod deleted;
 pub(crate) mod ls;
 
 use std::collections::BTreeMap;
@@ -245,6 +246,10 @@ pub(crate) async fn get(args: GetArgs) -> Result<(), CliError> {
     }
     let query = args.consistency.query().with("key", Some(&args.key)).with("quorum", args.quorum);
     let answer = args.target.get("/read", query).await?;
+    if answer.status == 404 && args.key.ends_with('/') && !args.target.json {
+        remark(&format!("to list the keys below it: quorate ls {}", shell_word(&args.key)));
+    }
+
     if args.binary {
         let found: FoundFields =
             parse(&answer, Effect::Read).map_err(|error| args.consistency.advise(error, "get KEY"))?;
@@ -254,6 +259,13 @@ pub(crate) async fn get(args: GetArgs) -> Result<(), CliError> {
     let printed = args.target.finish(&answer, Effect::Read, |answer| {
         let found: FoundFields = serde_json::from_slice(&answer.body)?;
         if !args.text {
+            // A tool such as jq would edit the envelope, and programs would then read that as the value.
+            if let Some(bytes) = envelope::unwrap(found.value.get()) {
+                let option = if str::from_utf8(&bytes).is_ok() { "--text" } else { "--binary" };
+                remark(&format!(
+                    "this is an envelope around the value: `quorate get {option}` prints the value itself"
+                ));
+            }
             return Ok(format!("{}\n", found.value));
         }
         let text = match envelope::unwrap(found.value.get()) {

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use quorate_client::api::{Health, Recovery, Writes};
 use tokio::time::timeout;
 
-use crate::cli::output::{printable, table, without};
+use crate::cli::output::{printable, shown_key, table, without};
 use crate::cli::remote::{BaseUrl, Effect, NodeRequest, Target, as_line, ask, not_understood, parse};
 use crate::cli::{CliError, print};
 use crate::wire::{HttpClient, HttpResponse};
@@ -54,7 +54,9 @@ pub(crate) async fn status(args: StatusArgs) -> Result<(), CliError> {
     });
     let own = join_all(asked).await;
     let all = std::iter::once(&health).chain(own.iter().flatten().map(|(_, own)| own));
-    print(&(describe(&url, &health, &own) + &versions(all)))
+    let name =
+        health.cluster_name.as_ref().map(|name| format!("\nthe cluster's name is {}\n", shown_key(name)));
+    print(&(describe(&url, &health, &own) + &name.unwrap_or_default() + &versions(all)))
 }
 
 /// The first node that responds. If it knows of no leader, as an empty one does, then a listed node that does.

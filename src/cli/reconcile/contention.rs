@@ -8,9 +8,6 @@ use super::plan::{Action, Step};
 
 /// The try from which a key that has changed is no longer compared.
 pub(super) const TRIES_MAX: u32 = 50;
-/// The note on such a key.
-pub(super) const OVERWRITTEN: &str = "overwritten, although another client keeps changing it";
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Attempt {
     CompareAndSwap,

@@ -8,7 +8,6 @@ use futures::{StreamExt, TryStreamExt, stream};
 use quorate_client::api::Store;
 use serde::Deserialize;
 
-use super::contention::OVERWRITTEN;
 use super::edit::Edit;
 use super::lifetimes::{Lifetime, Lifetimes};
 use super::spool::Spool;
@@ -19,6 +18,9 @@ use crate::cli::formats::may_be_lock;
 use crate::cli::remote::{Effect, NodeRequest, QueryParams, Retry, parse};
 use crate::config::format_size;
 use crate::store::{Comparison, Expected, Transaction, TransactionOp, Value, present};
+
+/// The note on a key that is written without a comparison, or against an outdated basis.
+pub(super) const OVERWRITTEN: &str = "overwritten, although another client keeps changing it";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {

@@ -5,7 +5,8 @@ use std::io::{self, IsTerminal};
 
 use super::edit::Edit;
 use super::plan::{Action, Step};
-use crate::cli::output::{COLUMN_CHARS_MAX, list, shortened_json, shown_key};
+use crate::cli::difference::{excerpt, excerpts};
+use crate::cli::output::{COLUMN_CHARS_MAX, list, shown_key};
 
 /// The writes that are listed.
 const LISTED_MAX: usize = 50;
@@ -23,10 +24,8 @@ impl Preview {
         let (Edit::Write { key, value, .. }, Action::Write) = (edit, step.action) else { return };
 
         self.writes.entry(key.clone()).or_insert_with(|| match &step.held {
-            None => ('+', shortened_json(value.as_str())),
-            Some(old) => {
-                ('~', format!("{} -> {}", shortened_json(old.as_str()), shortened_json(value.as_str())))
-            }
+            None => ('+', excerpt(value.as_str())),
+            Some(old) => ('~', excerpts(old.as_str(), value.as_str()).join(" -> ")),
         });
         if self.writes.len() > LISTED_MAX {
             self.writes.pop_last();

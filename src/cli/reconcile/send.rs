@@ -13,10 +13,10 @@ use quorate_client::raw::random_id;
 use serde::{Deserialize, Serialize};
 
 use super::IN_FLIGHT_MAX;
-use super::contention::{Attempt, OVERWRITTEN};
+use super::contention::Attempt;
 use super::edit::Edit;
 use super::limits::Limits;
-use super::plan::{Planner, Step};
+use super::plan::{OVERWRITTEN, Planner, Step};
 use super::spool::Spool;
 use super::tally::Tally;
 use crate::cli::CliError;

@@ -235,9 +235,14 @@ fn a_token_with_prefixes_imports_exports_and_deletes_only_its_keys() {
     assert_eq!(export, format!("{header}\n{records}{{\"count\":2}}\n"));
 
     // A revert must not delete what the token could not see.
-    fails(node, &["revert", "--all", "--backup", "-"], &export, (2, r#"only the keys below ["app/"]"#));
+    fails(
+        node,
+        &["revert", "--all", "--backup", "-", "--token", &all],
+        &export,
+        (2, r#"only the keys below ["app/"]"#),
+    );
     done(node, &["revert", "--all", "--backup", "-", "--token", &writer], &export);
-    done(node, &["revert", "--prefix", "app/", "--backup", "-"], &export);
+    done(node, &["revert", "--prefix", "app/", "--backup", "-", "--token", &all], &export);
 }
 
 pub(super) fn is_write(request: &[u8]) -> bool {

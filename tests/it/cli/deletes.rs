@@ -197,5 +197,5 @@ fn an_import_that_completes_after_a_signal_prints_its_summary() {
     let output = import.wait_with_output().unwrap();
     assert!(output.status.success() || output.status.signal() == Some(Signal::INT.as_raw()), "{output:?}");
     assert_eq!(output.stdout, b"imported 2 keys (format yaml), 1 of them unchanged; deleted 1\n");
-    assert_eq!(output.stderr, b"- d/old\n");
+    assert!(output.stderr.starts_with(b"- d/old\nto undo: quorate revert --change "), "{output:?}");
 }

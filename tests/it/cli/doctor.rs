@@ -15,7 +15,7 @@ use crate::support::proxy::Proxies;
 use crate::support::slow_links::SlowLink;
 use crate::support::terminal::Terminal;
 
-const CHECKS: [&str; 12] = [
+const CHECKS: [&str; 13] = [
     "nodes",
     "writes",
     "network",
@@ -28,6 +28,7 @@ const CHECKS: [&str; 12] = [
     "certificates",
     "access",
     "rollback",
+    "history",
 ];
 /// A busy machine must not make a node count as down.
 const PATIENT: (&str, &str) = ("MAX_MISSED_HEARTBEATS", "20");

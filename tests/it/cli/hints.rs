@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use super::bulk::{ask, done, fails, in_both_modes};
+use super::tree::remarks;
 use crate::support::command::run;
 use crate::support::files::Folder;
 use crate::support::members::Members;
@@ -10,7 +11,13 @@ use crate::support::processes::{Cluster, PROGRAM, TOKEN};
 
 #[test]
 fn the_command_of_another_store_suggests_ours() {
-    for (typed, meant) in [("rm", "'delete'"), ("set", "'put'"), ("imports", "'import'")] {
+    for (typed, meant) in [
+        ("rm", "'delete'"),
+        ("set", "'put'"),
+        ("undo", "'revert'"),
+        ("rollback", "'revert'"),
+        ("imports", "'import'"),
+    ] {
         let (code, _, stderr) = run(&[typed, "k"], &[]);
         assert!(code == 2 && stderr.contains(meant), "{stderr}");
     }
@@ -40,6 +47,27 @@ fn a_watch_of_a_key_that_ends_in_a_slash_warns() {
         let (_, _, stderr) = run(&["watch", option, "--token-file", "/dev/null/token"], &[]);
         assert_eq!(stderr.contains("use --prefix"), warns, "{stderr}");
     }
+}
+
+#[test]
+fn get_points_out_a_directory_and_an_envelope() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let node = &cluster.nodes[0];
+    done(node, &["put", "shop/cfg", r#"{"a":1}"#, "--binary"], "");
+    node.write("", "plain", 1);
+
+    fails(node, &["get", "shop/"], "", (3, "quorate ls shop/"));
+    assert!(remarks(node, &["get", "shop/cfg"], "").contains("get --text"));
+    for args in [&["get", "shop/cfg", "--text"][..], &["get", "shop/cfg", "--json"], &["get", "plain"]] {
+        assert_eq!(remarks(node, args, ""), "");
+    }
+}
+
+#[test]
+fn status_shows_the_name_of_the_cluster() {
+    in_both_modes(&[("CLUSTER_NAME", "staging")], |_, follower| {
+        assert!(done(follower, &["status"], "").contains("\nthe cluster's name is staging\n"));
+    });
 }
 
 #[test]

@@ -14,6 +14,7 @@ pub(crate) mod etcd;
 pub(crate) mod gateways;
 pub(crate) mod health;
 mod hints;
+mod history;
 pub(crate) mod import;
 pub(crate) mod lock;
 pub(crate) mod notify;

@@ -184,7 +184,8 @@ fn a_token_prunes_only_its_keys() {
 
     for leader in [&cluster.nodes[0], &members.nodes[0]] {
         done(leader, &prune_with(&["--token", &whole]), "a: {x: 1}\nb: 1\nc: 1");
-        assert_eq!(remarks(leader, &prune_with(&["--token", &whole]), "a: {x: 1}\nb: 1"), "- d/c\n");
+        let stderr = remarks(leader, &prune_with(&["--token", &whole]), "a: {x: 1}\nb: 1");
+        assert!(stderr.starts_with("- d/c\nto undo: ") && !stderr.contains(&whole), "{stderr}");
         let stderr = remarks(leader, &prune_with(&["--token", &part]), "a: {y: 1}");
         assert!(stderr.contains("may prune only"), "{stderr}");
         assert_eq!(done(leader, &["ls", "--token", &whole], ""), "d/a/y\nd/b\n");

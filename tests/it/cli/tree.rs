@@ -102,7 +102,8 @@ fn a_flattened_tree_has_only_scalars() {
     done(node, &flatten, r#"{"a": [ {"url": "x"} ], "b": { }, "d": [ ]}"#);
     assert_eq!(stored(), r#"a/0/url="x" b="" d="""#);
 
-    assert_eq!(remarks(node, &flatten, format!("a: {:?}", [1; 10])), "- t/a/0/url\n- t/b\n- t/d\n");
+    let stderr = remarks(node, &flatten, format!("a: {:?}", [1; 10]));
+    assert!(stderr.starts_with("- t/a/0/url\n- t/b\n- t/d\nto undo: "), "{stderr}");
     assert!(remarks(node, &flatten, format!("a: {:?}", [1; 11])).contains(r#""a/10": Traefik sorts"#));
     let warnings = remarks(node, &flatten, "http:\n  middlewares:\n  # a: 1\n  tls: {}\nb: ~");
     assert!(warnings.contains(r#"keys "http/middlewares", "b": null is stored"#), "{warnings}");

@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 
 use super::AckOptions;
-use super::delete_prefix::{Deleted, Done, track};
+use super::deleted::{Deleted, Done, track};
 use crate::cli::CliError;
 use crate::cli::bulk::{Session, idempotent, keys, progress, stopped_midway};
 use crate::cli::output::print;

@@ -2,34 +2,15 @@
 
 use std::cell::RefCell;
 
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::json;
 
+use super::deleted::{Deleted, Done, track};
 use super::{DeleteArgs, delete_parts, delete_preview, written};
 use crate::cli::CliError;
-use crate::cli::bulk::keys;
-use crate::cli::process::interrupt::{self, Progress};
+use crate::cli::process::interrupt;
 use crate::cli::remote::{Effect, NodeRequest, Target, parse};
 use crate::cli::undo::Undo;
 use crate::wire::HttpResponse;
-
-/// The response of `/delete_prefix`.
-#[derive(Deserialize)]
-pub(super) struct Done {
-    pub deleted: u64,
-    pub version: u64,
-}
-
-/// What a delete has done so far.
-#[derive(Default)]
-pub(super) struct Deleted {
-    pub count: u64,
-    pub undo: Undo,
-    /// Requests that were sent, and have no known outcome.
-    unconfirmed: usize,
-    is_interrupted: bool,
-}
 
 pub(super) async fn delete(args: DeleteArgs) -> Result<(), CliError> {
     let body = match args.prefix.as_deref() {
@@ -42,7 +23,7 @@ pub(super) async fn delete(args: DeleteArgs) -> Result<(), CliError> {
         return delete_preview::preview(prefix, &args.target).await;
     }
 
-    let deleted = RefCell::new(Deleted { undo: Undo::new(&args.target, Some(prefix)), ..Deleted::default() });
+    let deleted = RefCell::new(Deleted::new(Undo::new(&args.target, Some(prefix))));
     if args.in_parts {
         return delete_parts::delete(prefix, &body, &args.options.acks, &args.target, &deleted).await;
     }
@@ -82,40 +63,4 @@ fn print_response(mut response: HttpResponse, target: &Target, deleted: &Deleted
         }
         error => error,
     })
-}
-
-/// Sends a delete unless the command was interrupted, and counts it as unconfirmed until its outcome is known.
-pub(super) async fn track(
-    deleted: &RefCell<Deleted>,
-    send: impl Future<Output = Result<HttpResponse, CliError>>,
-) -> Result<HttpResponse, CliError> {
-    if deleted.borrow().is_interrupted {
-        return Err(CliError::Failed("interrupted".into()));
-    }
-
-    deleted.borrow_mut().unconfirmed += 1;
-    let sent = send.await;
-
-    let outcome =
-        sent.as_ref().map_err(CliError::clone).and_then(|sent| parse::<IgnoredAny>(sent, Effect::Change));
-    if !matches!(outcome, Err(CliError::UnknownOutcome(_))) {
-        deleted.borrow_mut().unconfirmed -= 1;
-    }
-    sent
-}
-
-impl Progress for Deleted {
-    fn interrupt(&mut self) -> bool {
-        self.is_interrupted = true;
-        self.unconfirmed > 0
-    }
-
-    fn report(&mut self, has_succeeded: bool) {
-        self.undo.print(has_succeeded && !self.is_interrupted, self.unconfirmed > 0);
-    }
-
-    fn state(&self) -> String {
-        let open = if self.unconfirmed > 0 { ", and perhaps more" } else { "" };
-        format!("The delete stopped after {}{open}. It can be run again.", keys(self.count))
-    }
 }

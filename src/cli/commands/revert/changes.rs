@@ -7,10 +7,7 @@ use quorate_client::{KeyChange, KeyState};
 use crate::cli::CliError;
 use crate::cli::bulk::Session;
 use crate::cli::formats::is_held_lock;
-use crate::cli::key_history::{Page, Selection, transaction_of};
-
-/// Changes that are asked for at a time.
-const PAGE_CHANGES: u64 = 5_000;
+use crate::cli::key_history::{PAGE_CHANGES, Page, Selection, transaction_of};
 
 /// The reason for leaving a key out.
 pub(super) const HAS_EXPIRED: &str = "it has expired";

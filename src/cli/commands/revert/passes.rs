@@ -107,7 +107,7 @@ impl<'a> Passes<'a> {
             if outdated.is_empty() {
                 break;
             }
-            if pass >= PASSES_MAX || !self.changes.catch_up(&destination.session, self.selection).await {
+            if !self.changes.catch_up(&destination.session, self.selection).await || pass >= PASSES_MAX {
                 self.given_up.extend(outdated);
             }
         }

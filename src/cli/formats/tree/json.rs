@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use serde::Deserializer;
+use serde::ser::Error;
+use serde::{Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use super::{TREE_BYTES_MAX, TREE_DEPTH_MAX, TreeError};
@@ -128,6 +129,27 @@ pub(super) fn fields(map: &str) -> serde_json::Result<Vec<(String, &str)>> {
         Ok(())
     }))?;
     Ok(fields.into_iter().map(|(name, value)| (name, value.get())).collect())
+}
+
+/// JSON with a line for each field and item. Their order and the digits of numbers stay as they are.
+pub(in crate::cli) fn pretty(json: &str) -> Option<String> {
+    // This also limits the depth.
+    serde_json::from_str::<serde_json::Value>(json).ok()?;
+    serde_json::to_string_pretty(&Verbatim(json.trim())).ok()
+}
+
+struct Verbatim<'a>(&'a str);
+
+impl Serialize for Verbatim<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if let Ok(fields) = fields(self.0) {
+            return serializer.collect_map(fields.into_iter().map(|(name, json)| (name, Verbatim(json))));
+        }
+        if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(self.0) {
+            return serializer.collect_seq(items.into_iter().map(|item| Verbatim(item.get())));
+        }
+        serde_json::from_str::<&RawValue>(self.0).map_err(S::Error::custom)?.serialize(serializer)
+    }
 }
 
 pub(super) fn string(text: &str) -> String {

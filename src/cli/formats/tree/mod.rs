@@ -14,6 +14,7 @@ use std::io::Read;
 use serde::de::IgnoredAny;
 
 use self::error::TreeError;
+pub(in crate::cli) use self::json::pretty;
 pub(in crate::cli) use self::write::{is_leaf_of, split, write};
 use super::{Format, Notes, Record, Sink, decoded, detect, env, json_value};
 

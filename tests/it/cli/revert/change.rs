@@ -83,7 +83,7 @@ fn a_ttl_or_flags_alone_are_undone_and_a_key_returns_after_the_ttl_of_the_mistak
 /// Keeps out an undo that misses a step of its command, or takes another client's write between two steps along.
 #[test]
 fn the_undo_line_undoes_all_steps_of_its_command_and_nothing_else() {
-    in_both_modes(&[("TXN_OPS_MAX", "8"), ("MAX_BODY_BYTES", "1KiB")], |leader, _| {
+    in_both_modes(&[("TXN_OPS_MAX", "8"), ("MAX_BODY_BYTES", "1100")], |leader, _| {
         let keys = numbered("d/", 41);
         done(leader, &["import", "-"], &lines(&keys));
 
@@ -144,7 +144,7 @@ fn a_silent_job_stays_silent_and_json_has_the_versions() {
 
 #[test]
 fn an_interrupted_command_says_how_to_undo_what_it_has_done() {
-    let cluster = Cluster::start(1, 1, &[("TXN_OPS_MAX", "8"), ("MAX_BODY_BYTES", "1KiB")]);
+    let cluster = Cluster::start(1, 1, &[("TXN_OPS_MAX", "8"), ("MAX_BODY_BYTES", "1100")]);
     let node = &cluster.nodes[0];
     let keys = numbered("d/", 240);
     done(node, &["import", "-"], &lines(&keys));

@@ -1,8 +1,8 @@
-//! Whether the replicas hold the same data, and whether it is backed up.
+//! Whether the replicas hold the same data, whether it is backed up, and how far it can be undone.
 
-use super::{duration, no_leader, no_response_to, too_old};
+use super::{duration, no_leader, no_response_to, size, too_old};
 use crate::cli::commands::doctor::report::{Check, Finding, Level};
-use crate::cli::commands::doctor::survey::Survey;
+use crate::cli::commands::doctor::survey::{Metrics, Survey};
 
 /// The age from which a comparison is overdue: three times the longest pause between two.
 const AGREEMENT_AGE_MAX_MS: f64 = 15.0 * 60e3;
@@ -107,4 +107,17 @@ fn newest_backup(survey: &Survey) -> Result<String, Finding> {
         )),
         None => Ok(detail),
     }
+}
+
+/// Only informs: a short history is no fault of the cluster.
+pub(super) fn history(survey: &Survey) -> Check {
+    let reach = |metrics: &Metrics| {
+        let bytes = metrics.gauge("quorate_key_history_bytes")?;
+        let age = duration(metrics.gauge("quorate_key_history_age_seconds")? * 1e3);
+        Some(if bytes > 0.0 { format!("reaches back {age}, in {}", size(bytes)) } else { "is empty".into() })
+    };
+
+    let known = survey.leader().and_then(|leader| reach(leader.metrics.as_ref()?));
+    let summary = format!("the leader's key history {}", known.as_deref().unwrap_or("is not reported"));
+    Check::new("history", Some(summary), Vec::new())
 }

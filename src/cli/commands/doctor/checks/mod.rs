@@ -27,6 +27,7 @@ pub(super) fn all(survey: &Survey, rollback_to: Option<&str>) -> Vec<Check> {
         security::certificates(survey),
         security::access(survey),
         rollback::rollback(survey, rollback_to),
+        data::history(survey),
     ]
 }
 
