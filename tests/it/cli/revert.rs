@@ -286,8 +286,7 @@ fn before_says_how_much_it_undoes_and_leaves_out_a_key_that_expired_after_keep_t
     in_both_modes(&[], |leader, follower| {
         leader.write("", "d/a", 1);
         leader.write("", "d/b", 1);
-        leader.write("?ttl=2s", "d/session", 1);
-        let before = mark(leader);
+        let before = format!("--before={}", leader.write("?ttl=2s", "d/session", 1) + 1);
         leader.write("?keep_ttl=true&ttl=1s", "d/session", 2);
         leader.write("", "d/a", 2);
         leader.write("", "d/b", 2);

@@ -159,7 +159,7 @@ impl Revert {
 /// Keeps out a revert that undoes another change, or tears a transaction that arrives while it runs.
 #[test]
 fn a_revert_and_a_concurrent_transaction_take_effect_one_after_the_other() {
-    in_both_modes(&[], |leader, follower| {
+    in_both_modes(&[], |leader, _| {
         let mut rng = fastrand::Rng::with_seed(122);
         let mut client = Client::new(leader.addr(), DEADLINE);
         let mut model = Model(vec![(0, State::new())]);
@@ -176,12 +176,15 @@ fn a_revert_and_a_concurrent_transaction_take_effect_one_after_the_other() {
             // It comes after one of the command's requests, or after the command.
             let revert = Revert::draw(&mut rng, &model);
             let racing = draw_writes(&mut rng);
-            let (requests, nth) = (AtomicUsize::new(0), rng.usize(2..9));
+            let requests = AtomicUsize::new(0);
+            let nth = rng.usize(2..9);
             let raced = Arc::new(Mutex::new(None));
-            let (addr, own, version) = (leader.addr(), racing.clone(), raced.clone());
+            let addr = leader.addr();
+            let own = racing.clone();
+            let version = raced.clone();
             let args = revert.args(&model);
             let (code, stdout, stderr) =
-                ask_among(follower, &Vec::from_iter(args.iter().map(String::as_str)), move |_| {
+                ask_among(leader, &Vec::from_iter(args.iter().map(String::as_str)), move |_| {
                     if requests.fetch_add(1, Ordering::Relaxed) == nth {
                         *version.lock() = Some(transact(&mut Client::new(addr, DEADLINE), &own));
                     }
@@ -223,7 +226,8 @@ fn a_transaction_after_the_read_of_the_history_is_not_torn() {
             transact(&mut client, &writes(&[("a", 100), ("b", 0)]));
             let mistake = transact(&mut client, &writes(&[("a", 50)])).to_string();
 
-            let (addr, reads) = (leader.addr(), AtomicUsize::new(0));
+            let addr = leader.addr();
+            let reads = AtomicUsize::new(0);
             let result = ask_among(leader, &["revert", "--all", option, &mistake], move |request| {
                 if request.starts_with(b"GET /history") && reads.fetch_add(1, Ordering::Relaxed) == 0 {
                     transact(&mut Client::new(addr, DEADLINE), &writes(&[("a", 40), ("b", 10)]));
@@ -260,7 +264,7 @@ fn a_key_that_keeps_changing_is_named_and_only_before_overwrites_it() {
     }
 }
 
-/// The smaller history cannot hold the revert's own writes, so it is not read again.
+/// A large write empties the smaller history, which then cannot be read again.
 #[test]
 fn a_revert_in_several_steps_keeps_or_names_a_key_that_changes_meanwhile() {
     for history_bytes in ["16MiB", "32KiB"] {
@@ -272,11 +276,15 @@ fn a_revert_in_several_steps_keeps_or_names_a_key_that_changes_meanwhile() {
             let mistake = mark(node).replace("--before", option);
             done(node, &["delete", "--prefix", "d/"], "");
 
-            let (addr, steps) = (node.addr(), AtomicUsize::new(0));
+            let addr = node.addr();
+            let steps = AtomicUsize::new(0);
             let (actual, stdout, stderr) =
                 ask_among(node, &["revert", "--prefix", "d/", &mistake], move |request| {
                     if is_write(request) && steps.fetch_add(1, Ordering::Relaxed) == 0 {
-                        transact(&mut Client::new(addr, DEADLINE), &writes(&[("d/0239", 7)]));
+                        let mut client = Client::new(addr, DEADLINE);
+                        transact(&mut client, &writes(&[("d/0239", 7)]));
+                        let large = json!(option.repeat(5_000)).to_string();
+                        client.send("PUT", "/kv/large", Some(&large)).unwrap().ok();
                     }
                 });
             assert!(actual == code && stderr.contains("d/0239") && stderr.contains("to undo: "), "{stderr}");

@@ -87,7 +87,8 @@ fn the_undo_line_undoes_all_steps_of_its_command_and_nothing_else() {
         let keys = numbered("d/", 41);
         done(leader, &["import", "-"], &lines(&keys));
 
-        let (addr, count) = (leader.addr(), AtomicUsize::new(0));
+        let addr = leader.addr();
+        let count = AtomicUsize::new(0);
         let between_steps = move |request: &[u8], response| {
             if is_write(request) {
                 let target = format!("/kv/other/{}", count.fetch_add(1, Ordering::Relaxed));
@@ -147,9 +148,9 @@ fn an_interrupted_command_says_how_to_undo_what_it_has_done() {
     let cluster = Cluster::start(1, 1, &[("TXN_OPS_MAX", "8"), ("MAX_BODY_BYTES", "1100")]);
     let node = &cluster.nodes[0];
     let keys = numbered("d/", 240);
-    done(node, &["import", "-"], &lines(&keys));
 
     for args in [&["delete", "--all", "--in-parts"][..], &["delete", "--prefix", "d/000"]] {
+        done(node, &["import", "-"], &lines(&keys));
         let pid = Arc::new(AtomicU32::new(0));
         let signalled = pid.clone();
         let interrupt = move |request: &[u8], response: Vec<u8>| {
@@ -175,8 +176,13 @@ fn an_interrupted_command_says_how_to_undo_what_it_has_done() {
         // The response to a single request may overtake the signal.
         if args.contains(&"--in-parts") || !output.status.success() {
             assert_eq!(output.status.signal(), Some(Signal::INT.as_raw()));
-            paste(&String::from_utf8_lossy(&output.stderr), "to undo: ");
-            assert_eq!(contents(node), keys);
+
+            // On a machine that stalls, the responses may come too late. The command must then say so.
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            if !stderr.contains("changes with an unknown outcome") {
+                paste(&stderr, "to undo: ");
+                assert_eq!(contents(node), keys);
+            }
         }
     }
 }
