@@ -7,6 +7,7 @@
 #   kubernetes    contrib/kubernetes against the schemas (tests/package/manifests.py)
 #   overlay       contrib/kubernetes-tls, rendered, against the schemas (tests/package/manifests_tls.py)
 #   rollout       contrib/kubernetes/rollout.sh, with the controllers of two versions of Kubernetes (tests/package/rollout.py)
+#   restore       contrib/kubernetes/restore.sh, likewise, with a failure at every step (tests/package/restore.py)
 #
 # Needs a local Docker engine, micromamba and user namespaces. It removes the containers, the network and the images that it makes.
 set -euo pipefail
@@ -96,16 +97,25 @@ part_overlay() {
   PATH=$prefix/bin:$PATH KUBECONFIG=/dev/null "$tools/bin/python" -B tests/package/manifests_tls.py
 }
 
-part_rollout() {
-  local version prefix
+# with_kubernetes VERSION TEST ARGUMENT…: runs a test in a network of its own, with that version on the PATH.
+with_kubernetes() {
+  local prefix=$target/kubernetes-$1
   need ip iproute2
   need openssl
-  for version in 1.30.3 1.34.3; do
-    prefix=$target/kubernetes-$version
-    [ -x "$prefix/bin/kubectl" ] || micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge kubernetes-{server,client}="$version" etcd
-    PATH=$prefix/bin:$PATH unshare --map-root-user --net python3 tests/package/rollout.py
-  done
+  [ -x "$prefix/bin/kubectl" ] || micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge kubernetes-{server,client}="$1" etcd
+  PATH=$prefix/bin:$PATH unshare --map-root-user --net python3 -B "${@:2}"
+}
+
+part_rollout() {
+  with_kubernetes 1.30.3 tests/package/rollout.py
+  with_kubernetes 1.34.3 tests/package/rollout.py
+}
+
+part_restore() {
+  unpack_tarball
+  with_kubernetes 1.30.3 tests/package/restore.py "$scratch/quorate" MaxUnavailableStatefulSet=false
+  with_kubernetes 1.34.3 tests/package/restore.py "$scratch/quorate" MaxUnavailableStatefulSet=true
 }
 
 scripts/release.sh
-run_parts "files service image kubernetes overlay rollout" "$@"
+run_parts "files service image kubernetes overlay rollout restore" "$@"
