@@ -5,7 +5,8 @@
 
 Each set of manifests gets a new namespace, which is deleted afterwards, and nothing outside it is changed.
 The cluster needs four machines that take pods, a default storage class, and the image. This machine needs
-kubectl, openssl, and `quorate` on the PATH or in QUORATE_BIN.
+kubectl, openssl, and `quorate` on the PATH or in QUORATE_BIN. Run it once on a cluster that has the feature gate
+MaxUnavailableStatefulSet on, because the controller then replaces pods differently.
 """
 
 import argparse
@@ -141,12 +142,12 @@ class Namespace:
     def report(self, pod: str, command: str) -> Any:
         return json.loads(self.kubectl("exec", pod, "--", "quorate", command, "--json"))
 
-    def follow(self, *blocks: str) -> None:
+    def follow(self, *blocks: str, stdin: str = "") -> str:
         """Runs blocks of the page in one shell, with the changes that the page tells a reader to make."""
         script = "".join(blocks).replace("namespace=default", f"namespace={self.name}")
         if self.has_tls:
             script = script.replace("--filename contrib/kubernetes", "--kustomize contrib/kubernetes-tls")
-        self.run("bash", "-euo", "pipefail", "-c", script)
+        return self.run("bash", "-euo", "pipefail", "-c", script, stdin=stdin)
 
     def copy_manifests(self, revision: str | None = None, image: str | None = None) -> None:
         """Replaces the operator's manifests by those of a git revision, or of the working tree."""
@@ -205,15 +206,15 @@ def is_ready(pod: Any) -> bool:
     return conditions.get("Ready") == "True" and "deletionTimestamp" not in pod["metadata"]
 
 
-def deploy_client(namespace: Namespace) -> str:
-    """Starts a pod with a copy of the application's current credentials, and returns its name."""
+def deploy_client(namespace: Namespace, scheme: str = "https") -> str:
+    """Starts a pod, and returns its name. With TLS, it has that scheme and the application's current credentials."""
     name = f"client-{secrets.token_hex(4)}"
     files = {"CA": "certs/ca.pem", "CERT": "certs/app.pem", "KEY": "certs/app.key", "TOKEN_FILE": "app.token"}
     variables = {"URL": "http://quorate:5000"}
     if namespace.has_tls:
         sources = [f"--from-file={setting}={file}" for setting, file in files.items()]
         namespace.kubectl("create", "secret", "generic", name, *sources)
-        variables = {"URL": "https://quorate:5000"} | {setting: f"/client/{setting}" for setting in files}
+        variables = {"URL": f"{scheme}://quorate:5000"} | {setting: f"/client/{setting}" for setting in files}
 
     container = {
         "name": "client",
@@ -267,14 +268,14 @@ class Writer:
         ready = ["health", "--ready", "--wait", "1m"]
         self._namespace.kubectl("exec", self.client, "--", "quorate", *ready)
 
-    def _wait_for_writes(self) -> None:
+    def wait_for_writes(self) -> None:
         """Waits for a write that began after this call. The first to end may have begun before it."""
         count = len(self.acknowledged) + 2
         wait_until("writes succeed", lambda: len(self.acknowledged) >= count)
 
     def verify(self) -> None:
         """Checks that writes go on, that none has failed, and that every acknowledged one is stored."""
-        self._wait_for_writes()
+        self.wait_for_writes()
         check(not self._failures, "writes failed:\n" + "\n".join(self._failures))
 
         expected = set(self.acknowledged) - self._discarded
@@ -289,7 +290,7 @@ class Writer:
         self.verify()
         yield
         self._wait_for_service()
-        self._wait_for_writes()
+        self.wait_for_writes()
         self._failures.clear()
 
     def discard_since(self, count: int) -> None:
@@ -422,25 +423,42 @@ def replace_client_token(namespace: Namespace, writer: Writer) -> None:
     writer.verify()
 
 
-def restore(namespace: Namespace, writer: Writer, backed_up: int) -> None:
-    """Restores monday.backup, which has at least the first `backed_up` acknowledged writes."""
-    namespace.step("a truncated backup deletes nothing")
+def interrupt_restore(namespace: Namespace, step: str) -> None:
+    """Confirms a restore, and kills it when it announces that step."""
+    with namespace.start("bash", "-c", f"exec 2>&1; {block('Restore')}") as script:
+        assert script.stdin and script.stdout
+        print(namespace.name, file=script.stdin, flush=True)
+
+        output = ""
+        while step not in output:
+            line = script.stdout.readline()
+            check(line, f"the restore ended before {step!r}:\n{output}")
+            output += line
+
+
+def check_restore_guards(namespace: Namespace) -> None:
+    namespace.step("a truncated backup, or a wrong reply, deletes nothing")
     claims = namespace.identities("pvc")
+    pods = namespace.identities("pods")
     file = namespace.directory / "monday.backup"
     intact = file.read_bytes()
-    file.write_bytes(intact[: len(intact) // 2])
-    check(namespace.attempt("bash", "-c", block("Restore", 0)).returncode != 0, "the restore succeeded")
-    check(namespace.identities("pvc") == claims, "a claim was deleted")
-    check(namespace.get("statefulset/quorate")["spec"]["replicas"] > 0, "the pods were stopped")
 
-    namespace.step("restore")
+    file.write_bytes(intact[: len(intact) // 2])
+    check_fails(namespace.attempt("bash", "-c", block("Restore"), stdin=namespace.name), "could not be verified")
     file.write_bytes(intact)
-    namespace.follow(block("Restore", 0))
-    writer.discard_since(backed_up)
-    update_from = block("Restore", 0).splitlines(keepends=True)[0]
-    namespace.follow(update_from, block("Restore", 1))
+    check_fails(namespace.attempt("bash", "-c", block("Restore"), stdin="yes"), "Not confirmed")
+
+    check(namespace.identities("pvc") == claims, "a claim was deleted")
+    check(namespace.identities("pods") == pods, "a pod was stopped")
+    check(namespace.get("statefulset/quorate")["spec"]["replicas"] > 0, "the pods are stopping")
+
+
+def restore(namespace: Namespace, command: str, old_claims: set[str]) -> None:
+    namespace.step("restore")
+    output = namespace.follow(command, stdin=namespace.name)
+    check(f"Namespace: {namespace.name}" in output, f"the namespace is not named: {output}")
     namespace.wait_for_voters(3)
-    check(not claims & namespace.identities("pvc"), "an old claim is left")
+    check(not old_claims & namespace.identities("pvc"), "an old claim is left")
 
     # With these left as they were, a member that loses its claim would form a second cluster.
     for pod in namespace.get("pods", MEMBERS)["items"]:
@@ -452,11 +470,22 @@ def restore(namespace: Namespace, writer: Writer, backed_up: int) -> None:
 def restore_backup(namespace: Namespace, writer: Writer) -> None:
     namespace.step("back up")
     backed_up = len(writer.acknowledged)
+    claims = namespace.identities("pvc")
     namespace.follow(block("Back up"))
     namespace.kubectl("exec", writer.client, "--", "quorate", "put", "tuesday", "1")
+    check_restore_guards(namespace)
 
     with writer.outage():
-        restore(namespace, writer, backed_up)
+        namespace.step("interrupt a restore when no pod and no claim is left")
+        interrupt_restore(namespace, "Copying the backup")
+        writer.discard_since(backed_up)
+
+        namespace.step("interrupt it again, and let the restored member acknowledge writes")
+        interrupt_restore(namespace, "Restarting quorate-0")
+        # The script may have begun to stop the member.
+        namespace.kubectl("scale", "statefulset/quorate", "--replicas=1")
+        writer.wait_for_writes()
+        restore(namespace, block("Restore"), claims)
     writer.verify()
     keys = namespace.kubectl("exec", writer.client, "--", "quorate", "export")
     check('"written/1"' in keys and '"tuesday"' not in keys, "a write after the backup is not discarded")
@@ -476,10 +505,30 @@ def recover_lost_majority(namespace: Namespace, writer: Writer) -> None:
         wait_until("the Service refuses", lambda: "refused" in namespace.quorate(writer.client, "health").stderr)
         check(namespace.attempt("bash", "-c", block("Back up")).returncode != 0, "a stale backup succeeded")
 
-        survivor = block("Back up").replace("statefulset/quorate", "quorate-0")
-        namespace.follow(survivor.replace("backup -", "backup --allow-stale -"))
-        restore(namespace, writer, backed_up)
+        namespace.follow(block("Recover from a lost majority", 0))
+        writer.discard_since(backed_up)
+        restore(namespace, block("Recover from a lost majority", 1), namespace.identities("pvc"))
     writer.verify()
+
+
+def secure_running_cluster(namespace: Namespace, writer: Writer) -> None:
+    heading = "Secure a running cluster"
+    namespace.step("require TLS between the members")
+    namespace.follow(block("With TLS and tokens", 0), block("With TLS and tokens", 1), block(heading, 0))
+    namespace.follow(block(heading, 1))
+
+    namespace.step("require tokens")
+    namespace.has_tls = True
+    writer.client = deploy_client(namespace, scheme="http")
+    namespace.follow(block(heading, 2))
+
+    namespace.step("require TLS of clients")
+    with writer.outage():
+        writer.client = deploy_client(namespace)
+        namespace.follow(block(heading, 3))
+    namespace.wait_for_voters(3)
+    writer.verify()
+    check_credentials(namespace, writer)
 
 
 def test_plain(namespace: Namespace, cleanup: ExitStack) -> Writer:
@@ -493,6 +542,7 @@ def test_plain(namespace: Namespace, cleanup: ExitStack) -> Writer:
     grow_and_shrink(namespace, writer)
     rotate_cluster_token(namespace, writer)
     recover_lost_majority(namespace, writer)
+    secure_running_cluster(namespace, writer)
     return writer
 
 
