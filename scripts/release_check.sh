@@ -98,7 +98,7 @@ part_image() {
   env --unset QUORATE_BIN scripts/docker_test.sh
 }
 
-# The Debian package under systemd, the tarball, their licence notices, and the Kubernetes manifests with their rollout.
+# The Debian package under systemd, the tarball, their licence notices, and the Kubernetes manifests with their rollout and restore.
 part_package() {
   need_program
   scripts/package_test.sh
