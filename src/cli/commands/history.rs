@@ -65,7 +65,7 @@ pub(crate) async fn history(args: HistoryArgs) -> Result<(), CliError> {
             if hidden > 0 {
                 let name = shown_range(versions);
                 remark(&format!(
-                    "transaction {name} has {} changes here, and {shown} are shown",
+                    "transaction {name} has {} changes here, of which the list shows {shown}",
                     shown + hidden
                 ));
             }

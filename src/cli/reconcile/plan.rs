@@ -127,11 +127,12 @@ impl Planner<'_> {
             },
         };
 
+        // Also if it needs no write any more: the other keys of the transaction that has changed it may need one.
         if let Some(basis) = &self.options.basis
-            && action.is_change()
+            && action != Action::Held
             && basis.is_outdated(edit.key(), version)
         {
-            warning = basis.overwrites.then_some(OVERWRITTEN);
+            warning = (basis.overwrites && action.is_change()).then_some(OVERWRITTEN);
             action = if basis.overwrites { action } else { Action::Outdated };
         }
         Ok(Step { action, warning, version, held: value, has_moved: false })

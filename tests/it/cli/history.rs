@@ -42,7 +42,7 @@ fn a_limit_that_cuts_a_transaction_says_how_many_changes_it_has() {
 
     let older = "there are older changes: raise --limit\n";
     let cut = remarks(node, &["history", "--limit", "5"], "");
-    assert_eq!(cut, format!("transaction 2-14 has 12 changes here, and 5 are shown\n{older}"));
+    assert_eq!(cut, format!("transaction 2-14 has 12 changes here, of which the list shows 5\n{older}"));
     assert_eq!(remarks(node, &["history", "--limit", "12"], ""), older);
 
     let report = String::from_utf8(ask(&node.url(), &["doctor"], b"").1).unwrap();

@@ -279,6 +279,9 @@ fn an_export_reverts_no_more_than_its_prefix() {
     let narrow = ["revert", "--prefix", "d/db/", "--backup", "-"];
     assert_eq!(remarks(node, &[&narrow[..], &["--dry-run"]].concat(), &older), "- d/db/new\n");
     assert_eq!(done(node, &narrow, &(web + &db)), "reverted 1 key\n");
+
+    let renamed = db.replace(r#""key":"d/db/"#, r#""key":"copy/"#);
+    assert_eq!(done(node, &["revert", "--prefix", "copy/", "--backup", "-"], &renamed), "reverted 2 keys\n");
 }
 
 #[test]

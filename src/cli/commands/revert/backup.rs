@@ -95,14 +95,22 @@ fn select(
     }
 
     let mut shared_directory = None;
-    match notes.extents.iter().map(Extent::complete_prefixes).collect::<Option<Vec<_>>>() {
-        Some(prefixes) if format == Format::Export => check_complete(&prefixes.concat(), deletes_below)?,
+    match complete_prefixes(&notes.extents, &records) {
+        Some(complete) if format == Format::Export => check_complete(&complete, deletes_below)?,
         Some(_) => {}
         None => shared_directory = shared.and_then(|keys| Some(format!("{}/", keys.rsplit_once('/')?.0))),
     }
 
     notes.left_out_keys.retain(|key| selects(key) && !is_internal_name(key));
     Ok(Selected { records, notes, shared_directory })
+}
+
+/// The prefixes below which the exports of a file lack no key, unless a header does not say, or no longer fits
+/// because somebody has renamed the keys.
+fn complete_prefixes(extents: &[Extent], records: &BTreeMap<String, Record>) -> Option<Vec<String>> {
+    let complete = extents.iter().map(Extent::complete_prefixes).collect::<Option<Vec<_>>>()?.concat();
+    let fits = |key: &String| complete.iter().any(|prefix| key.starts_with(prefix));
+    (complete.is_empty() || records.keys().any(fits)).then_some(complete)
 }
 
 /// Fails unless an export that is `complete` below some prefixes shows which keys did not exist below the others.
@@ -125,7 +133,7 @@ fn warn_of_deletes_outside(directory: &str, deletes: &[String]) {
     let outside = deletes.iter().filter(|key| !key.starts_with(directory)).count() as u64;
     if outside > 0 {
         remark(&format!(
-            "warning: this older export does not say which prefix it has, and all of its keys are below \
+            "warning: this export does not say which prefix it covers, and all of its keys are below \
              {directory:?}. The revert deletes {} outside of that directory",
             keys(outside)
         ));

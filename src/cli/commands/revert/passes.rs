@@ -56,7 +56,8 @@ impl<'a> Passes<'a> {
         match &args.change {
             Some(versions) if !all.any(|change| versions.overlaps(&transaction_of(change))) => {
                 return Err(CliError::Usage(format!(
-                    "`quorate history` has no change of {selection} at version {versions}; nothing was written"
+                    "`quorate history` has no change of {selection} at version {versions}; nothing was written\n\
+                     It leaves out writes that changed neither value nor TTL, and keys that a lease or a session held"
                 )));
             }
             None if changes.by_key.is_empty() => {

@@ -16,11 +16,12 @@ fn overwritten_keys(tally: &Tally) -> impl Iterator<Item = &String> {
     written.filter_map(|(key, existed)| existed.then_some(key))
 }
 
-/// Says what `--before` has undone. One transaction is what the user has asked for, and ends no job's silence.
+/// Says what `--before` has undone. One transaction or one key is what the user has named, and ends no job's silence.
 pub(super) fn list_undone(args: &RevertArgs, tally: &Tally, outcome: &Outcome) {
     let Some(version) = args.before.filter(|_| !args.target.json && tally.has_changed()) else { return };
     let count = outcome.transactions.len();
-    if count <= 1 && tally.deleted.is_empty() && !is_stderr_in_use() {
+    let is_as_named = count <= 1 || args.key.is_some();
+    if is_as_named && tally.deleted.is_empty() && !is_stderr_in_use() {
         return;
     }
 

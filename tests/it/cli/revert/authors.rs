@@ -222,7 +222,13 @@ fn a_revert_and_a_concurrent_transaction_take_effect_one_after_the_other() {
 fn a_transaction_after_the_read_of_the_history_is_not_torn() {
     in_both_modes(&[], |leader, _| {
         let mut client = Client::new(leader.addr(), DEADLINE);
-        for (option, code, expected) in [("--before", 0, ["100", "0"]), ("--change", 4, ["40", "10"])] {
+        for (option, racing_a, code, expected, named) in [
+            ("--before", 40, 0, ["100", "0"], "~ a\n~ b\n"),
+            // The transaction happens to give `a` its earlier value.
+            ("--before", 100, 0, ["100", "0"], ""),
+            ("--change", 40, 4, ["40", "10"], "the key \"a\": changed since"),
+            ("--change", 100, 0, ["100", "10"], ""),
+        ] {
             transact(&mut client, &writes(&[("a", 100), ("b", 0)]));
             let mistake = transact(&mut client, &writes(&[("a", 50)])).to_string();
 
@@ -230,12 +236,12 @@ fn a_transaction_after_the_read_of_the_history_is_not_torn() {
             let reads = AtomicUsize::new(0);
             let result = ask_among(leader, &["revert", "--all", option, &mistake], move |request| {
                 if request.starts_with(b"GET /history") && reads.fetch_add(1, Ordering::Relaxed) == 0 {
-                    transact(&mut Client::new(addr, DEADLINE), &writes(&[("a", 40), ("b", 10)]));
+                    transact(&mut Client::new(addr, DEADLINE), &writes(&[("a", racing_a), ("b", 10)]));
                 }
             });
             assert_eq!(result.0, code, "{result:?}");
             assert_eq!(Vec::from_iter(contents(leader).into_values()), expected);
-            assert!(result.2.contains(if code == 0 { "~ a\n~ b\n" } else { "the key \"a\": changed since" }));
+            assert!(result.2.contains(named), "{result:?}");
         }
     });
 }

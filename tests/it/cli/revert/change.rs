@@ -133,12 +133,13 @@ fn a_silent_job_stays_silent_and_json_has_the_versions() {
     assert_eq!(remarks(node, &["delete", "--prefix", "d/"], ""), "");
     assert_eq!(remarks(node, &["revert", "--change", "13"], ""), "");
     node.write("", "d/a", 2);
+    node.write("", "d/a", 3);
     assert_eq!(remarks(node, &["revert", "d/a", "--before", "15"], ""), "");
 
     let mut delete = quorate(&["delete", "--all", "--token", "a-secret"], &[("QUORATE_URL", &node.url())]);
     let shown = Terminal::run(&mut delete, 80).wait_for("deleted 1 key");
     assert!(
-        shown.starts_with(&format!("to undo: quorate revert --change 17 --url {}\r\n", node.url())),
+        shown.starts_with(&format!("to undo: quorate revert --change 18 --url {}\r\n", node.url())),
         "{shown}"
     );
 }
