@@ -81,76 +81,133 @@ impl FollowerNode {
 
     async fn handle_other(&self, path: PeerPath, body: &[u8]) -> Result<Bytes, Refusal> {
         match path {
-            PeerPath::Heartbeat => {
-                let request: HeartbeatRequest = parse_message(body)?;
-                let (header, stable) = (request.header, request.stable);
-                let graces =
-                    request.graces.as_ref().map(|report| (header.epoch, Graces::of(report, Instant::now())));
-                let reply =
-                    self.accept((Message::Heartbeat, body), |follower| follower.heartbeat(request))?;
-                self.core.lock().stable = stable;
-                self.core.lock().graces = graces;
-                self.sync_terms().await?;
-                let stalled = self.disk.as_ref().and_then(FollowerDisk::stalled);
-                Ok(encode(&HeartbeatReply { synced_through: self.synced_through(header), stalled, ..reply }))
-            }
+            PeerPath::Heartbeat => self.heartbeat(body).await,
             PeerPath::Promise => self.promise(body, true).await,
             PeerPath::Snapshot => self.snapshot(body).await,
-            PeerPath::Pull => {
-                let request = parse_message(body)?;
-                self.hash_check.check_trusted_by_peers()?;
-                let reply = self.core.lock().follower.pull(&request, self.limits.batch_max_bytes)?;
-                Ok(reply.to_json())
-            }
-            PeerPath::Peek => {
-                let request: PeekOrHash = parse_message(body)?;
-                if let Some(request) = request.state_hash {
-                    return Ok(encode(&self.hash_check.handle(self.held(), request)));
-                }
-                self.hash_check.check_trusted_by_peers()?;
-                // Not through `accept`: any node may ask, so this is no sign of life of the leader.
-                let reply = self.core.lock().follower.peek(&request.key)?;
-                Ok(encode(&reply))
-            }
+            PeerPath::Pull => self.pull(body),
+            PeerPath::Peek => self.peek(body),
             _ => Err(Refusal::new(RefusalReason::InvalidRequest, wrong_mode("quorum", "raft"))),
         }
     }
 
-    /// Promises an epoch, or responds to an inquiry. The follower claims to be blank if its store is outvoted, or if it is stale and the leader does not know disks:
-    /// that one would take it for all that the follower has acknowledged.
+    /// Passes a heartbeat to `Follower::heartbeat`, and responds with the state of the store and the disk.
+    async fn heartbeat(&self, body: &[u8]) -> Result<Bytes, Refusal> {
+        let request: HeartbeatRequest = parse_message(body)?;
+        let header = request.header;
+        let stable = request.stable;
+        let graces = request.graces.as_ref().map(|report| (header.epoch, Graces::of(report, Instant::now())));
+
+        // `accept` comes first, so that a heartbeat of a deposed leader leaves nothing behind.
+        let reply = self.accept((Message::Heartbeat, body), |follower| follower.heartbeat(request))?;
+        self.core.lock().stable = stable;
+        self.core.lock().graces = graces;
+
+        // The response confirms the membership in the heartbeat, so that must be on disk before.
+        self.sync_terms().await?;
+
+        let stalled = self.disk.as_ref().and_then(FollowerDisk::stalled);
+        Ok(encode(&HeartbeatReply { synced_through: self.synced_through(header), stalled, ..reply }))
+    }
+
+    /// Returns a page of the store to a starting leader, unless this node is quarantined.
+    fn pull(&self, body: &[u8]) -> Result<Bytes, Refusal> {
+        let request = parse_message(body)?;
+        self.hash_check.check_trusted_by_peers()?;
+
+        let reply = self.core.lock().follower.pull(&request, self.limits.batch_max_bytes)?;
+        Ok(reply.to_json())
+    }
+
+    /// Returns one key for a quorum read, or the store's hash.
+    fn peek(&self, body: &[u8]) -> Result<Bytes, Refusal> {
+        let request: PeekOrHash = parse_message(body)?;
+
+        // A quarantined node still takes part in the hash check, but serves no keys.
+        if let Some(request) = request.state_hash {
+            return Ok(encode(&self.hash_check.handle(self.held(), request)));
+        }
+        self.hash_check.check_trusted_by_peers()?;
+
+        // Not through `accept`: any node may ask, so this is no sign of life of the leader.
+        let reply = self.core.lock().follower.peek(&request.key)?;
+        Ok(encode(&reply))
+    }
+
+    /// Promises an epoch to a starting leader, and tells it what this follower holds. An inquiry gets only
+    /// the latter. `names_build` is false for a leader of 0.1.0.
     pub(crate) async fn promise(&self, body: &[u8], names_build: bool) -> Result<Bytes, Refusal> {
         let request: PromiseRequest = parse_message(body)?;
         self.check_name(&request)?;
         let is_inquiry = request.is_inquiry;
-        let is_old_start = !is_inquiry && request.cluster.is_none();
-        let knows_disks = names_build || !is_old_start;
-        let mut reply = match is_inquiry {
-            // Not through `accept`: it may come from the leader of another cluster.
-            true => self.core.lock().follower.claim(),
-            false => self.accept((Message::Promise, body), |follower| follower.promise(request))?,
+        let names_cluster = request.cluster.is_some();
+
+        // An inquiry does not go through `accept`: it may come from the leader of another cluster.
+        let mut reply = if is_inquiry {
+            self.core.lock().follower.claim()
+        } else {
+            self.accept((Message::Promise, body), |follower| follower.promise(request))?
         };
-        let is_misleading = !knows_disks && reply.complete.as_ref().is_some_and(|state| state.is_stale);
-        if is_misleading {
+
+        // No leader may recover from a quarantined store, so its follower claims to be empty.
+        reply.withholds = reply.complete.is_some() && self.hash_check.is_outvoted();
+        if !is_inquiry && !names_cluster {
+            self.adapt_to_old_leader(&mut reply, names_build);
+        }
+        if reply.withholds {
+            reply.complete = None;
+        }
+
+        // An inquiry has promised nothing, so there is nothing to fsync.
+        if is_inquiry {
+            return Ok(encode(&reply));
+        }
+
+        // The new leader takes over the expiry of keys. Only the graces from the epoch of the data count: the
+        // leader of another one may not have known that keep-alives were lost.
+        let data_epoch = reply.complete.as_ref().map(|state| state.data_epoch);
+        let graces = self.core.lock().graces.clone().filter(|(epoch, _)| Some(*epoch) == data_epoch);
+        reply.graces = graces.and_then(|(_, graces)| graces.report(Instant::now()));
+        let ages = self.expirations.ages().report(Instant::now());
+
+        // The promise is on disk before the response, or a restart would let an older leader back in.
+        self.sync_terms().await?;
+        Ok(encode(&PromiseReply { ages, ..reply }))
+    }
+
+    /// Keeps a starting leader of 0.1.0 or 0.2.0 from misreading a promise. Such a leader asks for one
+    /// without naming its cluster.
+    fn adapt_to_old_leader(&self, reply: &mut PromiseReply, names_build: bool) {
+        // 0.1.0 knows no disks, and would take a stale store for all that this follower has acknowledged.
+        let is_stale = reply.complete.as_ref().is_some_and(|state| state.is_stale);
+        if is_stale && !names_build {
+            reply.withholds = true;
             self.core.lock().hidden_from = Some(reply.promised);
             tracing::warn!(
                 target: REPEATED,
                 "the leader runs 0.1.0, and cannot tell that this follower did not stop cleanly: it counts as blank"
             );
         }
-        reply.withholds =
-            reply.complete.take_if(|_| is_misleading || self.hash_check.is_outvoted()).is_some();
-        // A starting leader of 0.2.0 ignores `withholds`, and could take this directory for one that never counted.
-        reply.directory.take_if(|_| reply.withholds && is_old_start);
-        if is_inquiry {
-            return Ok(encode(&reply));
+
+        // 0.2.0 ignores `withholds`, and could take this directory for one that never counted.
+        if reply.withholds {
+            reply.directory = None;
         }
-        // Another leader than that of the data may not have known that keep-alives were lost.
-        let data_epoch = reply.complete.as_ref().map(|state| state.data_epoch);
-        let graces = self.core.lock().graces.clone().filter(|(epoch, _)| Some(*epoch) == data_epoch);
-        reply.graces = graces.and_then(|(_, graces)| graces.report(Instant::now()));
-        let ages = self.expirations.ages().report(Instant::now());
-        self.sync_terms().await?;
-        Ok(encode(&PromiseReply { ages, ..reply }))
+    }
+
+    /// Rejects a snapshot that is behind a store which its leader was not told of. After a crash of all followers, that leader takes them
+    /// for a new cluster, and would empty every disk.
+    fn check_snapshot_of_old_leader(&self, header: Header, through: Version) -> Result<(), Refusal> {
+        let core = self.core.lock();
+        let held = core.follower.applied_through();
+        if core.hidden_from != Some(header.epoch) || through >= held {
+            return Ok(());
+        }
+        let message = format!(
+            "its disk has the writes up to version {held}, and this leader of 0.1.0 only those up to {through}: upgrade the leader to \
+             recover them, or empty this follower's DATA_DIR to give them up"
+        );
+        tracing::error!(target: REPEATED, "a snapshot is rejected: {message}");
+        Err(Refusal::new(RefusalReason::Unavailable, message))
     }
 
     /// Rejects a leader with another `CLUSTER_NAME`, unless the data here shows that this node's is not the
@@ -170,40 +227,28 @@ impl FollowerNode {
         Err(Refusal::new(RefusalReason::WrongCluster, format!("it {message}")))
     }
 
-    /// Rejects a snapshot that is behind a store which its leader was not told of. After a crash of all followers, that leader takes them
-    /// for a new cluster, and would empty every disk.
-    fn check_hidden(&self, header: Header, through: Version) -> Result<(), Refusal> {
-        let core = self.core.lock();
-        let held = core.follower.applied_through();
-        if core.hidden_from != Some(header.epoch) || through >= held {
-            return Ok(());
-        }
-        let message = format!(
-            "its disk has the writes up to version {held}, and this leader of 0.1.0 only those up to {through}: upgrade the leader to \
-             recover them, or empty this follower's DATA_DIR to give them up"
-        );
-        tracing::error!(target: REPEATED, "a snapshot is rejected: {message}");
-        Err(Refusal::new(RefusalReason::Unavailable, message))
-    }
-
+    /// Stores a part of a snapshot. The last part installs it, and gets its response once that is on disk.
     async fn snapshot(&self, body: &[u8]) -> Result<Bytes, Refusal> {
         let request: SnapshotRequest = parse_message(body)?;
-        if let SnapshotPart::Begin { through, .. } = request.part {
-            self.check_hidden(request.header, through)?;
-        }
-        let is_end = matches!(request.part, SnapshotPart::End { .. });
         let is_begin = matches!(request.part, SnapshotPart::Begin { .. });
+        let is_end = matches!(request.part, SnapshotPart::End { .. });
+        if let SnapshotPart::Begin { through, .. } = request.part {
+            self.check_snapshot_of_old_leader(request.header, through)?;
+        }
+
         if let Some(disk) = &self.disk {
             disk.make_room().await?;
         }
         let message = if is_begin { Message::Begin } else { Message::Snapshot };
         let (reply, replaced) =
             self.accept((message, body), |follower| follower.snapshot(request, Instant::now()))?;
+
         // Dropping a large store takes long. Meanwhile this node must answer heartbeats.
         if let Some(replaced) = replaced {
             self.core.lock().is_replaced = true;
             let _ = spawn_background_thread("old store", move || drop(replaced));
         }
+
         if is_end {
             self.sync_snapshot().await?;
         }
