@@ -129,30 +129,53 @@ impl Writer {
 
     /// Reads what the database holds, and checks every entry.
     pub(super) fn load(&mut self) -> Result<(Identity, Facts), Fault> {
+        let identity = self.read_identity();
+        self.facts = self.read_facts()?;
+        self.first_row = self.end_row("ASC")?.map(|first| first.index);
+
+        // Layout 1 does not record where its log begins, and the scan below starts there.
+        if self.state.is_layout_1
+            && self.facts.purged.is_none()
+            && let Some(first) = self.first_row
+        {
+            self.state.note(FIRST_INDEX, first);
+        }
+
+        // The scan fails on a missing or damaged entry.
+        let mut bytes = 0;
+        self.scan(0..u64::MAX, usize::MAX, |_, command| {
+            bytes += command.len() as u64;
+            Ok(())
+        })?;
+        self.facts.bytes = bytes;
+
+        // Earlier versions may have written the commit index before its entry was here.
+        if let Some(committed) = self.facts.committed
+            && !self.holds(committed)?
+        {
+            self.facts.committed = None;
+        }
+        Ok((identity, self.facts))
+    }
+
+    /// Reads which node and cluster the database belongs to, and counts this start.
+    fn read_identity(&self) -> Identity {
         let state = &self.state;
         let text = |key: &str| state.get(key).map(str::to_owned);
-        let position = |term: &str, index: &str| {
-            state.number(term).zip(state.number(index)).map(|(term, index)| LogPosition { term, index })
-        };
         let is_true = |key: &str| state.get(key) == Some("true");
-        let vote = state.number("current_term").zip(state.number("voted_for"));
-        let committed = is_true("vote_committed");
-        let purged = position("purged_term", "purged_index");
-        let row = |order: &str| {
-            let sql = format!("SELECT term, index_ FROM logs ORDER BY index_ {order} LIMIT 1");
-            self.connection.query_row(&sql, [], read_position).optional()
+
+        let origin = match (text(RESTORED_FROM), text(RECOVERED_FROM)) {
+            (_, Some(cluster_id)) => Some(FoundedOn::RecoveredFrom(cluster_id)),
+            (Some(sha256), None) => Some(FoundedOn::RestoredFrom(sha256)),
+            (None, None) => None,
         };
-        let facts = Facts {
-            vote: vote.map(|(term, voted_for)| VoteRecord { term, voted_for, committed }),
-            committed: position("commit_term", "commit_index"),
-            purged,
-            last: row("DESC")?
-                .filter(|last| purged.is_none_or(|purged| last.index > purged.index))
-                .or(purged),
-            bytes: 0,
-        };
-        let first_row = row("ASC")?.map(|first| first.index);
-        let identity = Identity {
+
+        // A founding that cannot be parsed is unfinished as well.
+        let unfinished = text(UNFINISHED)
+            .filter(|text| !text.is_empty())
+            .map(|text| serde_json::from_str(&text).unwrap_or(FoundedOn::RestoredFrom(text)));
+
+        Identity {
             storage_id: state.number("storage_id").unwrap_or_default(),
             cluster_id: text("cluster_id"),
             was_member: is_true(WAS_MEMBER),
@@ -160,33 +183,34 @@ impl Writer {
             was_removed: is_true(WAS_REMOVED),
             is_reverted: is_true(IS_REVERTED),
             start: state.number(STARTS).unwrap_or_default().saturating_add(1),
-            origin: match (text(RESTORED_FROM), text(RECOVERED_FROM)) {
-                (_, Some(cluster_id)) => Some(FoundedOn::RecoveredFrom(cluster_id)),
-                (Some(sha256), None) => Some(FoundedOn::RestoredFrom(sha256)),
-                (None, None) => None,
-            },
-            // A founding that cannot be parsed is unfinished as well.
-            unfinished: text(UNFINISHED)
-                .filter(|text| !text.is_empty())
-                .map(|text| serde_json::from_str(&text).unwrap_or(FoundedOn::RestoredFrom(text))),
+            origin,
+            unfinished,
+        }
+    }
+
+    /// Reads the vote and the positions in the log. `load` adds the log's size.
+    fn read_facts(&self) -> Result<Facts, Fault> {
+        let state = &self.state;
+        let position = |term: &str, index: &str| {
+            state.number(term).zip(state.number(index)).map(|(term, index)| LogPosition { term, index })
         };
-        (self.facts, self.first_row) = (facts, first_row);
-        if let Some(first) = first_row.filter(|_| self.state.is_layout_1 && purged.is_none()) {
-            self.state.note(FIRST_INDEX, first);
-        }
-        let mut bytes = 0;
-        self.scan(0..u64::MAX, usize::MAX, |_, command| {
-            bytes += command.len() as u64;
-            Ok(())
-        })?;
-        self.facts.bytes = bytes;
-        // Earlier versions may have written it before its entry was here.
-        if let Some(committed) = facts.committed
-            && !self.holds(committed)?
-        {
-            self.facts.committed = None;
-        }
-        Ok((identity, self.facts))
+
+        let committed = state.get("vote_committed") == Some("true");
+        let vote = state.number("current_term").zip(state.number("voted_for"));
+        let vote = vote.map(|(term, voted_for)| VoteRecord { term, voted_for, committed });
+
+        // Purged rows may still await their deletion. A log with no others ends where it was purged.
+        let purged = position("purged_term", "purged_index");
+        let last_row = self.end_row("DESC")?;
+        let last = last_row.filter(|last| purged.is_none_or(|purged| last.index > purged.index)).or(purged);
+
+        Ok(Facts { vote, committed: position("commit_term", "commit_index"), purged, last, bytes: 0 })
+    }
+
+    /// The position of the lowest row for the `order` `ASC`, and of the highest for `DESC`.
+    fn end_row(&self, order: &str) -> rusqlite::Result<Option<LogPosition>> {
+        let sql = format!("SELECT term, index_ FROM logs ORDER BY index_ {order} LIMIT 1");
+        self.connection.query_row(&sql, [], read_position).optional()
     }
 
     /// Commits the changes of `node_state` in a transaction of their own. If that fails, they go with the next one.
@@ -251,21 +275,19 @@ impl Writer {
     /// Carries out a group of requests in one transaction, in order, and answers them. The group was complete at `begun`.
     /// `is_last` means that the node stops, so data that could be written later must be written now.
     pub(super) fn carry_out(&mut self, group: &mut Vec<Request>, begun: Instant, is_last: bool) {
-        if self.directory_checked.elapsed() >= DIRECTORY_CHECK_EVERY {
-            self.directory_checked = Instant::now();
-            // Not a failure of the database, which would stop the node. The modes ask `Directory::lost` and `Directory::damage`.
-            let _ = self.directory.check_all();
-        }
-        let (mut waiting, mut reads) = (Vec::new(), Vec::new());
-        let has_writes = group.iter().any(Request::is_write);
+        self.check_directory_if_due();
+
+        // A group without writes needs a transaction only for work that was put off.
         let is_idle = group.is_empty();
-        let has_leftovers =
-            (self.has_purged_rows() && !self.is_untouched) || (is_last && self.committed.lock().is_some());
+        let needs_transaction = group.iter().any(Request::is_write) || self.has_leftovers(is_last);
+
+        let mut waiting = Vec::new();
+        let mut reads = Vec::new();
         let result = if self.failure.is_some() {
             // After a failed write it is not known what is on disk. Nothing more is accepted.
             refuse(group.drain(..), &mut waiting, &mut reads);
             Ok(())
-        } else if has_writes || has_leftovers {
+        } else if needs_transaction {
             self.transact(group, begun, is_last, &mut waiting, &mut reads)
         } else {
             self.apply_all(Ok(()), group, &mut waiting, &mut reads)
@@ -274,26 +296,56 @@ impl Writer {
             self.fail(fault);
         }
         assert!(group.is_empty(), "R1: a request is neither carried out nor refused");
-        let error = || self.failure.clone().map_or(Ok(()), |reason| Err(io::Error::other(reason)));
+
         // Only after the commit: what a caller is told to be stored must still be there after a crash.
-        for done in waiting {
-            done(error());
-        }
-        for (reply, rows) in reads {
-            // A caller whose time is over needs no answer.
-            let _ = reply.send(error().map(|()| rows));
-        }
-        // The mark is synced after the answers, because a sync before them costs a quarter of a lone write's time. The next transaction
-        // waits for it all the same, and on a slow disk it would wait each time.
-        let since_sync = self.mark_synced.elapsed();
-        let is_due = (is_idle || since_sync >= MARK_SYNC_EVERY)
-            && since_sync >= (self.mark_sync_took * MARK_SYNC_REST).min(MARK_SYNC_REST_MAX);
+        self.respond(waiting, reads);
+
+        // The mark is synced after the responses: a sync before them costs a quarter of a lone write's time.
         if self.failure.is_none()
-            && (is_due || is_last)
+            && (is_last || self.is_mark_sync_due(is_idle))
             && let Err(fault) = self.sync_mark()
         {
             self.fail(fault);
         }
+    }
+
+    fn check_directory_if_due(&mut self) {
+        if self.directory_checked.elapsed() < DIRECTORY_CHECK_EVERY {
+            return;
+        }
+        self.directory_checked = Instant::now();
+
+        // Not a failure of the database, which would stop the node. The modes ask `Directory::lost` and
+        // `Directory::damage`.
+        let _ = self.directory.check_all();
+    }
+
+    /// Returns true if purged rows await their deletion, or the node stops with an unwritten commit index.
+    /// Purged rows alone do not change a database that is still as it was found.
+    fn has_leftovers(&self, is_last: bool) -> bool {
+        (self.has_purged_rows() && !self.is_untouched) || (is_last && self.committed.lock().is_some())
+    }
+
+    /// Gives each caller of a group its result. After a failure, all of them get that.
+    fn respond(&self, waiting: Vec<Done>, reads: Vec<FinishedRead>) {
+        let result = || self.failure.clone().map_or(Ok(()), |reason| Err(io::Error::other(reason)));
+
+        for done in waiting {
+            done(result());
+        }
+        for (reply, rows) in reads {
+            // A caller that has timed out needs no response.
+            let _ = reply.send(result().map(|()| rows));
+        }
+    }
+
+    /// The mark is synced when the writer is idle, and at intervals under load.
+    fn is_mark_sync_due(&self, is_idle: bool) -> bool {
+        let since_sync = self.mark_synced.elapsed();
+
+        // The next transaction waits for the sync. Without a pause, it would do so each time on a slow disk.
+        let pause = (self.mark_sync_took * MARK_SYNC_REST).min(MARK_SYNC_REST_MAX);
+        (is_idle || since_sync >= MARK_SYNC_EVERY) && since_sync >= pause
     }
 
     fn fail(&mut self, fault: Fault) {
@@ -335,9 +387,11 @@ impl Writer {
         let appends = group.iter().filter(|request| matches!(request, Request::Append { .. })).count() as u64;
         let has_voted = group.iter().any(|request| matches!(request, Request::Vote { .. }));
         let is_founded = group.iter().any(|request| matches!(request, Request::Found { .. }));
+
         // There is no ROLLBACK: nothing is executed after a failure, and SQLite drops an unfinished transaction by itself.
         let opened = self.begin();
         let outcome = self.apply_all(opened, group, waiting, reads);
+
         // The high-water mark never claims more than the database holds: it is lowered before a shorter log is
         // committed, and raised after a longer one is. A vote is synced with it before anybody learns of the vote.
         outcome
@@ -347,6 +401,7 @@ impl Writer {
             .and_then(|()| self.commit())
             .and_then(|()| self.raise_mark())
             .and_then(|()| if has_voted || is_founded { self.sync_mark() } else { Ok(()) })?;
+
         let mut stats = self.stats.lock();
         stats.transactions += 1;
         stats.appends += appends;
@@ -489,7 +544,7 @@ fn refuse(requests: impl Iterator<Item = Request>, waiting: &mut Vec<Done>, read
             | Request::BeginFounding { done, .. }
             | Request::Found { done, .. }
             | Request::Remember { done, .. } => waiting.push(done),
-            // The caller never sees this empty answer: `carry_out` replaces it with the failure.
+            // The caller never sees this empty answer: `respond` replaces it with the failure.
             Request::Read { reply, .. } => reads.push((reply, Vec::new())),
             _ => {}
         }
