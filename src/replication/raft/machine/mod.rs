@@ -178,32 +178,44 @@ impl Machine {
         }
     }
 
-    /// Returns the outcomes, and the places of those that are of earlier entries.
+    /// Applies the proposals of one entry, in order. Returns their outcomes, and the positions of the repeats
+    /// among them.
     async fn apply_command(&mut self, command: &Command) -> (Outcomes, Vec<u32>) {
         self.log_growth.fetch_add(command.text().get().len() as u64, Ordering::Relaxed);
+
         let store = self.store.read().clone();
-        let (now, mut outcomes, mut repeats) = (Instant::now(), Vec::new(), Vec::new());
-        for (place, (proposal, id)) in (0..).zip(command.identified_proposals()) {
-            let known = id.and_then(|(id, settled)| self.known_outcome(id, settled, proposal, &store));
-            if known.is_some() {
+        let now = Instant::now();
+        let mut outcomes = Vec::new();
+        let mut repeats = Vec::new();
+
+        for (place, (proposal, identity)) in (0..).zip(command.identified_proposals()) {
+            // A write may be in the log twice, so its identity is checked before it can change anything.
+            if let Some((id, settled)) = identity
+                && let Some(outcome) = self.known_outcome(id, settled, proposal, &store)
+            {
                 repeats.push(place);
+                outcomes.push(outcome);
+                continue;
             }
-            let is_new = known.is_none();
-            let outcome = match (known, proposal) {
-                (Some(outcome), _) => outcome,
-                (None, Proposal::Write(operation)) => self.write(&store, operation, now).await,
-                (None, Proposal::Transaction(transaction)) => {
-                    let kept = id.and_then(|(id, _)| self.kept.lock().remove(&id)).unwrap_or_default();
+
+            // A new one is decided against the store as the proposals before it have left it.
+            let id = identity.map(|(id, _)| id);
+            let outcome = match proposal {
+                Proposal::Write(operation) => self.write(&store, operation, now).await,
+                Proposal::Transaction(transaction) => {
+                    let kept = id.and_then(|id| self.kept.lock().remove(&id)).unwrap_or_default();
                     self.transact(&store, transaction, &kept, now).await
                 }
             };
-            // Also when nothing was written: a repeat must get the same answer, even if the condition would hold by
-            // then.
-            if let Some((id, _)) = id.filter(|_| is_new) {
+
+            // The outcome is remembered also when nothing was written: a repeat must get the same one, even
+            // if its condition would hold by then.
+            if let Some(id) = id {
                 self.dedup.lock().remember(id, remembered(&outcome));
             }
             outcomes.push(outcome);
         }
+
         (Outcomes(outcomes), repeats)
     }
 

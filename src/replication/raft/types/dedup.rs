@@ -68,25 +68,33 @@ impl Dedup {
         settled: u64,
         is_member: impl FnOnce(StorageId) -> bool,
     ) -> Verdict {
+        // Only a member gets a window. The outcomes of a removed node are forgotten, so its late repeat would
+        // be applied a second time.
         let window = match self.0.get_mut(&id.origin) {
             Some(window) => window,
-            // Only for a member: the outcomes of a removed node are forgotten, so a late repeat would be applied a second time.
             None if is_member(id.origin) => self.0.entry(id.origin).or_default(),
             None => return Verdict::Dropped,
         };
+
+        // Sequences count within one start, so the starts are compared first. The process of the earlier one
+        // is gone, and with it every client that waited for its writes.
         if id.start < window.start {
             return Verdict::Dropped;
         }
-        // The process of the earlier start is gone, and with it every client that waited for its writes.
         if id.start > window.start {
             *window = Window { start: id.start, ..Window::default() };
         }
-        // The second argument keeps the window within its limit, whatever an origin sends.
-        window.settle(settled.max(id.sequence.saturating_sub(WINDOW_MAX)));
+
+        // The window moves past the writes that the origin no longer waits for, and far enough to stay within
+        // its limit, whatever an origin sends. A write behind it may have been applied and forgotten.
+        let settled_min = id.sequence.saturating_sub(WINDOW_MAX);
+        window.settle(settled.max(settled_min));
         let Some(place) = id.sequence.checked_sub(window.settled + 1) else { return Verdict::Dropped };
+
+        // Only a remembered outcome shows a repeat. Of two batches in flight, the later one may be appended
+        // first, so a gap is a write that may yet come.
         match usize::try_from(place).ok().and_then(|place| window.outcomes.get(place)) {
             Some(Some(outcome)) => Verdict::Repeated(outcome.clone()),
-            // Of two batches under way, the later one may be appended first. So a gap is a write that may yet come.
             Some(None) | None => Verdict::New,
         }
     }
