@@ -27,33 +27,53 @@ const BUILD: HeaderName = HeaderName::from_static(BUILD_HEADER);
 
 /// Handles a POST.
 pub(crate) async fn handle(api: Arc<Api>, path: PeerPath, mut request: Request) -> Response {
+    // An incompatible sender is rejected before anything is recorded of it.
     let knows_cluster_names = match check_build(&api, path, request.headers()) {
         Ok(build) => build.is_some_and(|build| build.knows_cluster_names()),
         Err(failure) => return sign(&api, api.refuse(request, failure).await),
     };
+    let names_build = request.headers().contains_key(BUILD);
     if let Some(address) = request.headers().get(ADDRESS) {
         api.client_urls.record_sender(address.as_bytes());
     }
+
     // The gate has checked the token under these files, and the body may take long.
     let generation = api.security.peer_generation();
-    let is_named = request.headers().contains_key(BUILD);
     let offer = stream::offer(&api, path, &mut request);
+
+    // A whole message gets its reply on a stream if the sender offers one, and otherwise in the response.
     let response = match (read_message(&api, request).await, offer) {
         (Ok(Some(message)), Some(offer)) => Ok(stream::accept(&api, (path, generation), offer, message)),
         (Ok(Some(message)), None) => {
-            let assumed = api.replication.cluster_name().filter(|_| !knows_cluster_names);
-            let message = assumed.and_then(|name| with_cluster_name(path, &message, name)).unwrap_or(message);
-            let reply = match is_named {
-                true => reply(&api, path, message).await,
+            let reply = if knows_cluster_names {
+                reply(&api, path, message).await
+            } else {
                 // In a box: its future would make that of every message larger.
-                false => Box::pin(api.replication.handle_unnamed(path, message)).await.map_err(Into::into),
+                Box::pin(reply_to_old_release(&api, path, message, names_build)).await
             };
             reply.map(|reply| json(reply.into()))
         }
         (Ok(None), _) => Ok(StatusCode::ACCEPTED.into_response()),
         (Err(failure), _) => Err(failure),
     };
+
     sign(&api, response.into_response())
+}
+
+/// Handles a message from a release before 0.4.0. A sender that does not name its build counts as 0.1.0.
+async fn reply_to_old_release(
+    api: &Api,
+    path: PeerPath,
+    message: Bytes,
+    names_build: bool,
+) -> Result<Bytes, ApiError> {
+    let own_name = api.replication.cluster_name();
+    let message = own_name.and_then(|name| with_cluster_name(path, &message, name)).unwrap_or(message);
+
+    if names_build {
+        return reply(api, path, message).await;
+    }
+    Ok(api.replication.handle_unnamed(path, message).await?)
 }
 
 /// Adds `name` to a message that has a field for it. A release before 0.4.0 cannot send its `CLUSTER_NAME`,
