@@ -267,21 +267,6 @@ fn more_followers_read_means_fewer_stale_reads() {
     assert_eq!((stale(5), stale(99)), (0.0, 0.0));
 }
 
-#[test]
-#[ignore = "prints how long a prediction takes"]
-fn time_of_a_prediction() {
-    let mut rows = rows(&SimulatedLoad::new(64), 4096, 1);
-    // A leader reads five times a second: one row in 64 is more than that.
-    rows.iter_mut().filter(|row| row.version % 64 != 0).for_each(|row| Arc::make_mut(row).probes.clear());
-    let question = question(&[0.0, 1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0]);
-    let time = || {
-        let began = std::time::Instant::now();
-        std::hint::black_box(predict(&rows, &question));
-        began.elapsed()
-    };
-    println!("4,096 rows, 5 followers, 8 times: {:?}", (0..50).map(|_| time()).min().unwrap());
-}
-
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(size(24, 256)))]
 

@@ -467,37 +467,4 @@ mod tests {
         assert!(matches!(next(0, &mut backlog), Next::Send(_)));
         assert!(matches!(next(1, &mut backlog), Next::Send(_)), "the last batch had one entry");
     }
-
-    /// Prints what the leader's lock is held for per entry and follower:
-    /// `cargo test --release --lib outbox -- --ignored --nocapture`.
-    #[test]
-    #[ignore = "it measures"]
-    fn cost_of_an_entry() {
-        const ENTRIES: u64 = 1_000_000;
-        for per_batch in [1, 16, 256] {
-            let now = Instant::now();
-            let (mut backlog, mut delays) = (Backlog::new(1, 64 << 20), delays(Duration::ZERO));
-            let (mut progress, mut outbox) = (complete(0), Outbox::new(1 << 20));
-            let mut spent = Duration::ZERO;
-            while backlog.next() <= ENTRIES {
-                (0..per_batch).for_each(|_| append(&mut backlog, now));
-                let began = std::time::Instant::now();
-                let versions = loop {
-                    match outbox.next(&progress, &backlog, &mut delays, now) {
-                        Next::Send(batch) => break batch.versions,
-                        Next::Coalesce | Next::Again => {}
-                        next => panic!("{next:?}"),
-                    }
-                };
-                versions.iter().for_each(|version| {
-                    progress.acked(*version);
-                });
-                spent += began.elapsed();
-            }
-            println!(
-                "{per_batch} entries a batch: {:.1} ns an entry",
-                spent.as_nanos() as f64 / ENTRIES as f64
-            );
-        }
-    }
 }
