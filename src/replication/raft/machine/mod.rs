@@ -412,6 +412,7 @@ impl RaftStateMachine<Types> for Machine {
                 self.last_applied
             );
             self.last_applied = Some(log_id);
+
             if !self.has_caught_up {
                 // An entry with a responder was proposed here, just now.
                 self.has_caught_up = responder.is_some() || self.is_current.load(Ordering::Acquire);
@@ -429,6 +430,7 @@ impl RaftStateMachine<Types> for Machine {
                 }
             };
             assert!(self.version >= before, "R6: versions go back");
+
             // This comes before `advance`, because readers may ask for the outcomes of any entry that counts as applied.
             self.recent.lock().push(entry.log_id.index, before, &outcomes.0, &repeats);
             // Readers first: a client that gets its answer may read at once.
@@ -463,7 +465,9 @@ impl RaftStateMachine<Types> for Machine {
     ) -> Result<(), io::Error> {
         // The truncation of a conflicting tail may still be queued. It must be on disk before the snapshot is in place.
         log_synced(self.database.as_deref()).await?;
-        let (snapshots, covers) = (self.snapshots.clone(), meta.clone());
+
+        let snapshots = self.snapshots.clone();
+        let covers = meta.clone();
         let load = move || {
             // The snapshot is checked before it replaces the current state.
             let contents = snapshot.load()?;
@@ -471,6 +475,8 @@ impl RaftStateMachine<Types> for Machine {
             Ok::<_, io::Error>(contents)
         };
         let contents = self.disk.work(load).await.map_err(|error| self.snapshots.named(&error))?;
+
+        // No view may open between the new store and its version.
         let turn = self.turn.clone();
         let mut version = turn.lock();
         *version = contents.head.version;
@@ -482,12 +488,15 @@ impl RaftStateMachine<Types> for Machine {
             // Freeing millions of keys would hold up the heartbeats.
             tokio::task::spawn_blocking(move || drop(replaced));
         }
+
+        // Nobody knows the changes that led to the snapshot, so watches and the key history begin after it.
         self.version = contents.head.version;
         self.watches.replace(self.watches.new_feed(self.version));
         self.key_history.begin_after(self.version);
         *self.dedup.lock() = contents.dedup;
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
+
         // This comes last, because a reader that sees the new position reads the store at once.
         self.advance();
         Ok(())
