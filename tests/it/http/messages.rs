@@ -153,8 +153,8 @@ async fn connections_of_peers_do_not_delay_a_stop() {
     cluster.stop_all().await;
 }
 
-/// Writes to `leader`, and returns true if `follower` has accepted a stream.
-fn uses_stream(leader: &Process, follower: &Process, route: &str) -> bool {
+/// Writes to `leader`, and checks whether `follower` has accepted a stream.
+fn check_stream(leader: &Process, follower: &Process, route: &str, is_expected: bool) {
     for value in 0..5 {
         assert_eq!(leader.post("/write", &json!({"key": "k", "value": value})).unwrap().status, 200);
     }
@@ -162,7 +162,14 @@ fn uses_stream(leader: &Process, follower: &Process, route: &str) -> bool {
     let counted = format!("quorate_http_requests_total{{route=\"{route}\",code=\"200\"}} ");
     let counted = metrics.lines().find_map(|line| line.strip_prefix(&counted)?.parse::<f64>().ok());
     assert!(counted.is_some_and(|count| count >= 4.0), "messages are counted either way: {counted:?}");
-    follower.log().contains("a stream of another node has begun")
+
+    // Another thread writes the log, so the line may come late.
+    let begun = "a stream of another node has begun";
+    if is_expected {
+        follower.wait_for_log(begun);
+    } else {
+        assert!(!follower.log().contains(begun), "{}", follower.log());
+    }
 }
 
 #[test]
@@ -178,7 +185,7 @@ fn links_use_a_stream_unless_either_end_has_it_off() {
         cluster.kill(&[0]);
         cluster.restart(&[0]);
         cluster.nodes[0].wait_ready();
-        assert_eq!(uses_stream(&cluster.nodes[0], &cluster.nodes[1], "/replicate"), is_expected);
+        check_stream(&cluster.nodes[0], &cluster.nodes[1], "/replicate", is_expected);
         drop(cluster);
 
         let mut members =
@@ -186,9 +193,6 @@ fn links_use_a_stream_unless_either_end_has_it_off() {
         members.nodes[0].set("PEER_STREAM", at_leader);
         let members = members.start();
         let leader = members.leader();
-        assert_eq!(
-            uses_stream(&members.nodes[leader], &members.nodes[1 - leader], "/raft/append"),
-            is_expected
-        );
+        check_stream(&members.nodes[leader], &members.nodes[1 - leader], "/raft/append", is_expected);
     }
 }
