@@ -3,7 +3,7 @@
 use super::bulk::share_prefix;
 use super::output::{is_stderr_in_use, list, shell_word};
 use super::remote::Target;
-use super::versions::Versions;
+use super::versions::{Versions, shown_range};
 
 /// A list with more ranges is too long to paste.
 const RANGES_MAX: usize = 32;
@@ -69,7 +69,7 @@ impl Undo {
             return vec![command(&self.versions.to_string())];
         }
 
-        let mut changes = format!("{}-{}", span.start(), span.end());
+        let mut changes = shown_range(&span);
         let mut others = "any key".to_owned();
         if let Some(prefix) = self.prefix.as_ref().filter(|prefix| !prefix.is_empty()) {
             changes += &format!(" --prefix {}", shell_word(prefix));

@@ -61,13 +61,17 @@ fn version(text: &str) -> Result<u64, String> {
     }
 }
 
+/// A range as `--change` takes it.
+pub(super) fn shown_range(range: &RangeInclusive<u64>) -> String {
+    match range.clone().into_inner() {
+        (first, last) if first == last => first.to_string(),
+        (first, last) => format!("{first}-{last}"),
+    }
+}
+
 impl fmt::Display for Versions {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown = |range: &RangeInclusive<u64>| match range.clone().into_inner() {
-            (first, last) if first == last => first.to_string(),
-            (first, last) => format!("{first}-{last}"),
-        };
-        formatter.write_str(&Vec::from_iter(self.0.iter().map(shown)).join(","))
+        formatter.write_str(&Vec::from_iter(self.0.iter().map(shown_range)).join(","))
     }
 }
 

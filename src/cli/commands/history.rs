@@ -14,6 +14,7 @@ use crate::cli::difference::{excerpt, excerpts, unified};
 use crate::cli::key_history::{PAGE_CHANGES, Page, Selection};
 use crate::cli::output::{print, remark, shown_json, shown_key, table};
 use crate::cli::remote::Target;
+use crate::cli::versions::shown_range;
 use crate::units::format_duration;
 
 #[derive(Args)]
@@ -162,10 +163,6 @@ fn values_of(change: &KeyChange) -> [Option<&str>; 2] {
 
 fn with_ttl(value: String, state: &KeyState) -> String {
     value + &state.ttl.map(|ttl| format!(" (TTL {})", format_duration(ttl))).unwrap_or_default()
-}
-
-fn shown_range(versions: &RangeInclusive<u64>) -> String {
-    format!("{}-{}", versions.start(), versions.end())
 }
 
 fn when(applied: SystemTime, now: SystemTime, zone: impl FnOnce() -> TimeZone) -> Option<String> {

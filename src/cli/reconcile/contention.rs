@@ -8,6 +8,7 @@ use super::plan::{Action, Step};
 
 /// The try from which a key that has changed is no longer compared.
 pub(super) const TRIES_MAX: u32 = 50;
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Attempt {
     CompareAndSwap,

@@ -1,12 +1,10 @@
 //! `quorate delete --dry-run`: the keys that a prefix has, and what holds them.
 
-use std::io::{self, Write};
-
 use serde_json::json;
 
 use crate::cli::CliError;
 use crate::cli::bulk::{Session, keys};
-use crate::cli::output::{print, shown_key};
+use crate::cli::output::{self, print, shown_key};
 use crate::cli::reconcile::{Row, listing};
 use crate::cli::remote::{NodeRequest, Target};
 use crate::store::{Value, shows_records};
@@ -31,12 +29,10 @@ pub(super) async fn preview(prefix: &str, target: &Target) -> Result<(), CliErro
         return print(&format!("{summary}\n"));
     }
 
-    let mut output = io::BufWriter::new(io::stderr());
-    for (key, holder) in &listed {
+    output::list(listed.iter().map(|(key, holder)| {
         let mark = holder.map(|holder| format!("  (held by {holder})")).unwrap_or_default();
-        let _ = writeln!(output, "- {}{mark}", shown_key(key));
-    }
-    drop(output);
+        format!("- {}{mark}", shown_key(key))
+    }));
 
     let mut line = format!("would delete {}", keys(listed.len() as u64));
     line.extend((!held.is_empty()).then(|| format!(", {} of them held", held.len())));

@@ -95,10 +95,11 @@ fn select(
     }
 
     let mut shared_directory = None;
-    match complete_prefixes(&notes.extents, &records) {
-        Some(complete) if format == Format::Export => check_complete(&complete, deletes_below)?,
-        Some(_) => {}
-        None => shared_directory = shared.and_then(|keys| Some(format!("{}/", keys.rsplit_once('/')?.0))),
+    if format == Format::Export {
+        match complete_prefixes(&notes.extents, &records) {
+            Some(complete) => check_complete(&complete, deletes_below)?,
+            None => shared_directory = shared.and_then(|keys| Some(format!("{}/", keys.rsplit_once('/')?.0))),
+        }
     }
 
     notes.left_out_keys.retain(|key| selects(key) && !is_internal_name(key));

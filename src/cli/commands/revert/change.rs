@@ -5,13 +5,12 @@
 use quorate_client::{KeyChange, KeyState};
 
 use super::WAS_HELD;
-use super::changes::{HAS_EXPIRED, Undone, is_expiry, is_held};
-use crate::cli::key_history::transaction_of;
+use super::changes::{HAS_EXPIRED, Undone, is_among, is_expiry, is_held};
 use crate::cli::versions::Versions;
 
 /// `changes` are those of one key, oldest first. Returns `None` if `versions` have none of them.
 pub(super) fn undo<'a>(changes: &'a [KeyChange], versions: &Versions) -> Option<Undone<'a>> {
-    let is_chosen = |change: &KeyChange| versions.overlaps(&transaction_of(change));
+    let is_chosen = |change: &KeyChange| is_among(change, versions);
     let changes = &changes[changes.iter().position(is_chosen)?..];
     let earlier = &changes.first()?.before;
     let last = changes.last()?;

@@ -8,6 +8,10 @@ use crate::cli::CliError;
 use crate::cli::bulk::Session;
 use crate::cli::formats::is_held_lock;
 use crate::cli::key_history::{PAGE_CHANGES, Page, Selection, transaction_of};
+use crate::cli::versions::Versions;
+
+/// Changes of the first page. Most reads need no more, and a pass must be quick to get between two writes of a key.
+const FIRST_PAGE_CHANGES: u64 = 200;
 
 /// The reason for leaving a key out.
 pub(super) const HAS_EXPIRED: &str = "it has expired";
@@ -41,6 +45,11 @@ impl<'a> Undone<'a> {
     }
 }
 
+/// Whether `versions` name the change, or another version of its transaction.
+pub(super) fn is_among(change: &KeyChange, versions: &Versions) -> bool {
+    versions.overlaps(&transaction_of(change))
+}
+
 pub(super) fn is_expiry(change: &KeyChange) -> bool {
     change.reason.as_deref() == Some("expired")
 }
@@ -60,7 +69,7 @@ impl Changes {
     ) -> Result<(), CliError> {
         let is_wanted = |change: &KeyChange| *transaction_of(change).end() >= version;
         let mut newest_first = Vec::new();
-        let mut page = Page::read(session, selection, None, PAGE_CHANGES).await?;
+        let mut page = Page::read(session, selection, None, FIRST_PAGE_CHANGES).await?;
         let through = page.history.version;
         loop {
             check_complete(&page, version, session)?;

@@ -13,7 +13,7 @@ use std::mem;
 
 use quorate_client::KeyChange;
 
-use super::changes::{Changes, Undone, is_expiry};
+use super::changes::{Changes, Undone, is_among, is_expiry};
 use super::rescue::Rescue;
 use super::{Outcome, RevertArgs, before, change, report};
 use crate::cli::CliError;
@@ -54,7 +54,7 @@ impl<'a> Passes<'a> {
 
         let mut all = changes.by_key.values().flatten();
         match &args.change {
-            Some(versions) if !all.any(|change| versions.overlaps(&transaction_of(change))) => {
+            Some(versions) if !all.any(|change| is_among(change, versions)) => {
                 return Err(CliError::Usage(format!(
                     "`quorate history` has no change of {selection} at version {versions}; nothing was written\n\
                      It leaves out writes that changed neither value nor TTL, and keys that a lease or a session held"
@@ -135,7 +135,7 @@ impl<'a> Passes<'a> {
                 outcome.notes.leave_out(reason, key);
             }
             if has_changed && let Some(versions) = &self.args.change {
-                let first = changes.iter().find(|change| versions.overlaps(&transaction_of(change)));
+                let first = changes.iter().find(|change| is_among(change, versions));
                 outcome.kept.extend(first.map(|change| (key.clone(), change.version)));
             }
 
@@ -152,9 +152,12 @@ impl<'a> Passes<'a> {
                 None => Edit::Delete { key: key.clone() },
             });
 
-            let transactions = changes.iter().filter(|change| !is_expiry(change)).map(transaction_of);
-            let of_others = transactions.filter(|versions| !tally.undo.versions.overlaps(versions));
-            outcome.transactions.extend(of_others.map(|versions| *versions.start()));
+            if undoes_all {
+                let undone = changes
+                    .iter()
+                    .filter(|change| !is_expiry(change) && !is_among(change, &tally.undo.versions));
+                outcome.transactions.extend(undone.map(|change| *transaction_of(change).start()));
+            }
         }
 
         edits.sort_by_key(Edit::is_delete);
