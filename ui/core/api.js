@@ -1,5 +1,5 @@
 // Requests. The page may call only the node that serves it, which relays to the others.
-import { latest } from "./bus.js";
+import { emit, latest } from "./bus.js";
 import { nodeName } from "./nodes.js";
 import { currentToken, hasLogin, replaceToken } from "./token.js";
 
@@ -7,9 +7,6 @@ import { currentToken, hasLogin, replaceToken } from "./token.js";
  * The status is 0 if no response came. `json.message` says what went wrong.
  * @typedef {{status: number, json: Record<string, any>, text: string}} Reply
  */
-
-/** A reader who declines the reload, to copy an unsaved edit, is not asked again every second. */
-let isLoggedOut = false;
 
 /**
  * A proxy may serve the node below a path prefix.
@@ -65,8 +62,8 @@ export async function call(method, path, body, signal) {
     const text = await response.text();
     // Revoked: back to the login, and what was read with it is gone. Another node may merely not know a new token yet.
     if (response.status === 401 && hasLogin()) {
-      if (path === "/api/status" && !isLoggedOut) {
-        isLoggedOut = true;
+      if (path === "/api/status") {
+        emit("revoked", true);
         location.reload();
       }
     } else if (response.status === 401 && method !== "GET" && (await replaceToken(token))) {

@@ -3,6 +3,7 @@
 //   reported, rates, predict, flight, log, event   the server's stream (stream.js); `reported` is its `status`
 //   serving, status, contact                       the serving node's own status, the cluster's, and its loss (state.js)
 //   survey, faults                                 what each node says of itself (survey.js)
+//   revoked                                        the login has ended (api.js)
 //   view, pick, sent                               the reader's view, quorum and write
 //   prediction, advice                             what the charts show (tradeoff/prediction.js and advice.js)
 

@@ -215,8 +215,15 @@ $("editor-new").onclick = () => {
   form.key.focus();
 };
 
-beforeLeaving(({ name, parameters }) => (name === "keys" && (parameters.key ?? "") === key) || discardEdit());
-addEventListener("beforeunload", (event) => isEdited && event.preventDefault());
+beforeLeaving(({ name, parameters }) => {
+  if (name === "keys") return (parameters.key ?? "") === key || discardEdit();
+
+  // The form keeps its edit while another view is shown.
+  const question = `Leave your unsaved edit of ${key || "the new key"}? The Back button returns to it.`;
+  return !isEdited || !isShown("keys") || confirm(question);
+});
+// With a revoked token nothing can be saved, and the page must return to the login.
+addEventListener("beforeunload", (event) => isEdited && !latest.revoked && event.preventDefault());
 
 on("view", ({ name, parameters }) => {
   if (name !== "keys") return;

@@ -27,7 +27,8 @@ export function showView() {
   const name = names.includes(wanted) ? wanted : first;
   const view = { name, parameters: Object.fromEntries(new URLSearchParams(query)) };
   if (!mayLeave(view)) {
-    history.replaceState(null, "", shownHash);
+    // After Back, the current entry is an earlier one, which must stay in the browser's history.
+    history.pushState(null, "", shownHash);
     return;
   }
 

@@ -327,9 +327,15 @@ def an_edit_is_not_lost_without_a_question(page: Page, cluster: Cluster) -> None
 
     page.type("#editor [name=value]", "123")
     assert holds_back_a_reload()
-    for way_out in ("#key-rows [data-key='draft/b'] a", "#views [href='#write']", "#editor-new"):
+    discard = "Discard your unsaved edit of draft/a?"
+    leave = "Leave your unsaved edit of draft/a? The Back button returns to it."
+    for way_out, asked in (
+        ("#key-rows [data-key='draft/b'] a", discard),
+        ("#views [href='#write']", leave),
+        ("#editor-new", discard),
+    ):
         page.click(way_out)
-        assert question(page).text == "Discard your unsaved edit of draft/a?"
+        assert question(page).text == asked
         question(page).dismiss()
         until(lambda: page.driver.current_url == address, what="the address is not that of the open key")
         assert page.find("#editor").is_displayed() and field(page, "value") == "123"
@@ -342,10 +348,13 @@ def an_edit_is_not_lost_without_a_question(page: Page, cluster: Cluster) -> None
     page.click("#views [href='#write']")
     question(page).accept()
     until(lambda: page.attribute("body", "data-view") == "write", what="the view stays")
-    assert not holds_back_a_reload()
+    assert holds_back_a_reload()
     page.driver.back()
-    await_version(page, version)
-    assert field(page, "value") == "1"
+    until(lambda: page.attribute("body", "data-view") == "keys", what="Back does not return")
+    assert field(page, "value") == "123"
+
+    page.click("#editor-reload")
+    assert field(page, "value") == "1" and not holds_back_a_reload()
 
     page.type("#editor [name=value]", "123")
     page.click("#editor-save")
