@@ -224,7 +224,7 @@ fn a_data_folder_put_back_from_an_old_copy_is_found_out() {
     // The leader quotes the member, which is found out by its log or by its start, whichever is compared first.
     let is_quoted = message.contains("says: this member") || message.contains("says: this is start");
     assert!(is_quoted && message.contains("an older copy"), "{health}");
-    assert!(members.nodes[leader].log().contains("an older copy"));
+    members.nodes[leader].wait_for_log("an older copy");
     // With an empty folder it takes its place again.
     std::fs::remove_dir_all(&folder).unwrap();
     let peers = peers(&members);
@@ -414,5 +414,5 @@ fn a_second_cluster_is_named_by_both_sides() {
             Err(health.to_string())
         }
     });
-    assert!(members.nodes[0].log().contains("belongs to another cluster"));
+    members.nodes[0].wait_for_log("belongs to another cluster");
 }

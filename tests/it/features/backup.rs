@@ -182,7 +182,7 @@ fn a_busy_quorum_cluster_is_saved_at_any_node_and_restored() {
     restored.nodes[0].start();
     restored.wait_whole(0);
     assert_eq!(restored.nodes[0].get("/read?key=next").unwrap().status, 200, "what came after is kept");
-    assert!(restored.nodes[0].log().contains("began from that backup"), "{}", restored.nodes[0].log());
+    restored.nodes[0].wait_for_log("began from that backup");
     let other = folder.file("other.backup");
     save(&restored.nodes[0], &other);
     for refused in [&other, &damaged(&file, &folder)] {
@@ -294,13 +294,16 @@ fn a_node_that_lost_its_disk_restores_nothing_beside_its_cluster() {
     members.kill(&[0]);
     std::fs::remove_dir_all(members.folder().join("n0")).unwrap();
     // The setting stays, and the folder remembers that it was not used.
-    for _ in 0..2 {
+    for starts in 1..=2 {
         members.restart(&[0]);
         members.wait_voters(3);
         assert_eq!(members.converged(&members.all()), before);
+        until("each start says so once", || {
+            let log = members.nodes[0].log();
+            if log.matches("RESTORE_FROM is not used").count() == starts { Ok(()) } else { Err(log) }
+        });
         members.kill(&[0]);
     }
-    assert_eq!(members.nodes[0].log().matches("RESTORE_FROM is not used").count(), 2);
 }
 
 /// Shows G6.

@@ -215,6 +215,7 @@ fn a_failed_snapshot_is_retried_and_keeps_the_log() {
     });
     write_some(60);
     assert_eq!(members.nodes[0].get("/api/logs?from=0&limit=1").unwrap().status, 200, "nothing is purged");
+    members.nodes[0].wait_for_log("a snapshot could not be written");
     assert_eq!(members.nodes[0].log().matches("a snapshot could not be written").count(), 1);
     std::fs::remove_dir(folder.join("snapshot.new")).unwrap();
     until("it is written", || folder.join("snapshot").exists().then_some(()).ok_or_else(String::new));

@@ -33,11 +33,7 @@ fn idle_clients_on_every_descriptor_stop_no_node() {
     let mut members = Members::new(3, &settings);
     members.nodes.iter_mut().for_each(|node| node.limit_descriptors(DESCRIPTORS));
     let mut members = members.start();
-    assert!(
-        members.nodes[0].log().contains("MAX_CONNECTIONS=10000 is more than"),
-        "{}",
-        members.nodes[0].log()
-    );
+    members.nodes[0].wait_for_log("MAX_CONNECTIONS=10000 is more than");
     let connect = |node: &Process| -> Vec<TcpStream> {
         (0..ROOM + 40).map(|_| TcpStream::connect(node.addr()).unwrap()).collect()
     };

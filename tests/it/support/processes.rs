@@ -280,7 +280,8 @@ impl Process {
         std::fs::read_to_string(format!("/proc/{}/{name}", self.pid())).unwrap()
     }
 
-    /// The last lines of its log.
+    /// The last lines of its log. While it runs they lag behind its responses, so a test that expects a
+    /// line calls `wait_for_log`.
     pub(crate) fn log(&self) -> String {
         self.log.lock().iter().cloned().collect::<Vec<_>>().join("\n")
     }
