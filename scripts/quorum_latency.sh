@@ -11,8 +11,8 @@
 # Without --repeats, --writes, --duration and --rate, it takes about 20 s, or as long as 100 writes for each quorum need.
 # The keys are deleted after a successful run. Exit code 1 if a follower ends up different from the leader.
 #
-# Before it starts a cluster, it rebuilds the image if compose has built that in this clone. It uses any other image as it
-# is, such as one that was pulled or loaded, and builds a missing one unless a registry has it.
+# Before it starts a cluster, it builds your sources, unless QUORATE_IMAGE names an image from elsewhere, such as one that
+# was pulled or loaded. It replaces only an image that compose has built in this clone.
 #
 # The cluster of docker-compose.tls.yml needs QUORATE_TOKEN: a token that may write (docs/compose.md).
 set -euo pipefail
@@ -77,11 +77,26 @@ check_architecture() {
 # Services that build one image at the same time can collide, so only the leader does.
 build_image() { (cd "$clone" >/dev/null && "$compose" build leader); }
 
+leader_image() { "$compose" config | sed -n '/^  leader:$/,/^  [^ ]/s/^    image: //p' | tr -d "\"'"; }
+
+has_image() { docker image inspect "$1" >/dev/null 2>&1; }
+
+# As in compose, even an empty variable overrides .env.
+is_image_chosen() { [ -n "${QUORATE_IMAGE-$(grep -s '^[^#]*QUORATE_IMAGE *= *[^[:space:]]' "$clone/.env")}" ]; }
+
 provide_image() {
   local name
-  name=$("$compose" config | sed -n '/^  leader:$/,/^  [^ ]/s/^    image: //p' | tr -d "\"'")
+  name=$(leader_image)
 
-  if ! docker image inspect "$name" >/dev/null 2>&1; then
+  # The sources are to be measured, but the default name is taken by an image that may be somebody else's.
+  if ! is_image_chosen && has_image "$name" && ! is_built_here "$name"; then
+    QUORATE_IMAGE=$name:clone-$(cksum <<<"$clone" | cut -d ' ' -f 1)
+    export QUORATE_IMAGE
+    echo "keeping the image $name, which may be from elsewhere. To measure it instead of your sources, set QUORATE_IMAGE=$name"
+    name=$(leader_image)
+  fi
+
+  if ! has_image "$name"; then
     if [[ $name != */* ]] || ! docker pull "$name"; then
       echo "there is no image $name: building it"
       build_image

@@ -19,6 +19,7 @@ for directory in "$teacher" "$student"; do
   sed "0,/^version = .*/s//version = \"$release\"/" Cargo.toml >"$directory/Cargo.toml"
   cp --recursive --parents scripts/{quorum_latency.sh,quorate.sh,lib} "$directory"
   cp "$work"/docker-compose{,.raft}.yml "$directory"
+  sed --in-place "s/{QUORATE_IMAGE:-quorate}/{QUORATE_IMAGE:-$project-class}/" "$directory"/docker-compose*.yml
 done
 printf 'FROM %s\nCOPY source /source\n' "$image" >"$teacher/Dockerfile"
 echo first >"$teacher/source"
@@ -39,7 +40,7 @@ in_clone() { run env --chdir "$1" --unset QUORATE_COMPOSE --unset QUORATE_IMAGE 
 # class_block N: that block of the manual, with this test's names for the images.
 class_block() {
   sh_block docs/compose.md 'For a class' "$1" |
-    sed -E "s#registry\.example\.org/course/quorate#$repository:class#; s/ quorate( |\$)/ $project-class\1/"
+    sed -E "s#registry\.example\.org/course/quorate#$repository:class#; s/([ =])quorate( |\$)/\1$project-class\2/"
 }
 
 id_of() { docker image inspect --format '{{.Id}}' "$1"; }
@@ -90,7 +91,7 @@ in_clone "$teacher" '' "$(class_block 1)" || fail "the teacher's image was not s
 mv "$teacher/quorate-image.tar.gz" "$student"
 docker image rm --no-prune "$project-class" >/dev/null
 started=$SECONDS
-COMPOSE_FILE=docker-compose.yml in_clone "$student" "$project-class" "$(class_block 2)" ||
+COMPOSE_FILE=docker-compose.yml in_clone "$student" '' "$(class_block 2)" ||
   fail "the student's cluster did not start from the file"
 until_true 30 "the student's first write" \
   curl --silent --fail --output /dev/null --json '{"key":"class","value":1}' "$(url leader)/write"
@@ -99,10 +100,21 @@ run scripts/lib/compose.sh down --volumes || fail "the student's cluster did not
 
 # ---- whose image it is ----------------------------------------------------------------------------------------
 
+# The loaded image has no label of the teacher's clone, like one that was built with sudo or by a release before 0.10.0.
+loaded=$(id_of "$project-class")
+echo unlabelled >"$teacher/source"
+in_clone "$teacher" '' "$measure" || fail "nothing was measured next to an image from elsewhere"
+cat "$teacher/said" >>"$log"
+own=$(docker image ls --format '{{.Repository}}:{{.Tag}}' "$project-class:clone-*")
+[ -n "$own" ] || fail "the sources were not built without QUORATE_IMAGE: $(<"$teacher/said")"
+other_images+=("$own")
+[ "$(id_of "$project-class")" = "$loaded" ] || fail "an image with the default name was replaced"
+ok "without QUORATE_IMAGE, quorum_latency.sh builds the sources, and keeps an image from elsewhere"
+
 in_clone "$teacher" "$project-class" 'docker compose build leader' || fail "compose has not built the teacher's image"
 built=$(id_of "$project-class")
 sed --in-place '0,/^version = .*/s//version = "0.0.1"/' "$student/Cargo.toml"
-in_clone "$student" "$project-class" "$measure" || fail "nothing was measured with the image of another clone"
+in_clone "$student" '' "$measure" || fail "nothing was measured with the image of another clone"
 [ "$(id_of "$project-class")" = "$built" ] || fail "the image of another clone was replaced"
 [ "$(grep -c "^warning: .* quorate $release, .* quorate 0\.0\.1\$" "$student/said")" = 1 ] ||
   fail "not one warning of another version: $(<"$student/said")"
