@@ -361,3 +361,14 @@ def an_edit_is_not_lost_without_a_question(page: Page, cluster: Cluster) -> None
     until(lambda: "Saved" in page.text("#editor-result"), what="it is not saved")
     page.click("#key-rows a")
     await_version(page, other)
+
+    # A declined Back leaves the earlier entry in the browser's history.
+    address = page.driver.current_url
+    page.type("#editor [name=value]", "456")
+    page.js("history.back()")
+    question(page).dismiss()
+    until(lambda: page.driver.current_url == address, what="the address is not that of the open key")
+    page.click("#editor-reload")
+    until(lambda: not holds_back_a_reload(), what="the edit stays")
+    page.driver.back()
+    until(lambda: field(page, "key") == "draft/a", what="Back does not lead to the earlier key")

@@ -48,9 +48,15 @@ def over_tls_a_login_shows_the_keys_of_its_token_until_that_is_revoked(_: Page, 
             assert token not in page.driver.current_url
             page.js("location.hash = '#keys?prefix=app/'")
             until(lambda: "app/later" in page.driver.page_source, what="its keys are not listed")
+
+            # An unsaved edit must not hold back the reload. The driver would accept that question unseen.
+            page.click("#editor-new")
+            page.type("#editor [name=value]", "123")
+            page.js("addEventListener('beforeunload', (e) => void (window.name = `held: ${e.defaultPrevented}`))")
             secured.run("token", "revoke", "--name", "app")
             until(lambda: page.driver.execute_script("return document.querySelector('#token')?.open"), what="no logout")
             assert "app/later" not in page.driver.page_source
+            assert page.driver.execute_script("return window.name") == "held: false"
 
 
 @check("keys", "quorum")
