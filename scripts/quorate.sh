@@ -32,22 +32,26 @@ _quorate_default_node() {
     _quorate_first --file "$_quorate_clone/docker-compose.raft.yml" ps --quiet n{0..4}
 }
 
-# _quorate_node_at HOST:PORT: the running node that publishes this port, or whose container has this name.
+# _quorate_node_at HOST:PORT: the running node that publishes this port, or whose container has this name or id.
 _quorate_node_at() {
   docker container ls --filter label=org.opencontainers.image.title=quorate \
-    --filter label=com.docker.compose.service --format '{{.Names}} {{.Ports}}' |
+    --filter label=com.docker.compose.service --format '{{.Names}} {{.ID}} {{.Ports}}' |
     awk -v host="${1%:*}" -v port="${1##*:}" '
-      $1 == host || host ~ /^(localhost|127\.0\.0\.1)$/ && $0 ~ " (127.0.0.1|0.0.0.0):" port + 0 "->" { print $1 }'
+      $1 == host || $2 == host "" { print $1 }
+      host ~ /^(localhost|127\.0\.0\.1)$/ && $0 ~ " (127.0.0.1|0.0.0.0):" port + 0 "->" { print $1 }'
 }
 
 # _quorate_url_of NODE: its URL within its network. Commands repeat that in their hints, such as "to undo", so it
 # has the container's name, which no node of another cluster has. 127.0.0.1 would fit them all.
 _quorate_url_of() {
   docker container inspect --format '{{range .Config.Env}}{{println .}}{{end}}name={{slice .Name 1}}
+id={{slice .Id 0 12}}
 service={{index .Config.Labels "com.docker.compose.service"}}
 networks={{len .NetworkSettings.Networks}}' "$1" | awk -F = '
     { node[$1] = $2 }
     END {
+      # DNS resolves no longer name.
+      if (length(node["name"]) > 63) node["name"] = node["id"]
       # A certificate has the name of the service. A disconnected node has no name at all.
       host = node["networks"] == 0 ? "127.0.0.1" : node["TLS_CERT"] ? node["service"] : node["name"]
       print (node["TLS_CERT"] ? "https" : "http") "://" host ":" node["PORT"]
@@ -123,3 +127,9 @@ quorate() {
     --env QUORATE_URL="$default_url" "${credentials[@]}" --user "${QUORATE_CONTAINER_USER:-$(id -u):$(id -g)}" \
     --read-only --volume "$PWD:$PWD" --workdir "$PWD" --env TMPDIR="$PWD" "$image" "${args[@]}"
 }
+
+# So that `export -f quorate` is enough to use the function in a child shell.
+if [ -n "${BASH_VERSION:-}" ]; then
+  export _quorate_clone
+  export -f _quorate_first _quorate_default_node _quorate_node_at _quorate_url_of _quorate_resolve
+fi
