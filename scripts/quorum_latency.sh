@@ -12,7 +12,7 @@
 # The keys are deleted after a successful run. Exit code 1 if a follower ends up different from the leader.
 #
 # Before it starts a cluster, it builds your sources, unless QUORATE_IMAGE names an image from elsewhere, such as one that
-# was pulled or loaded. It replaces only an image that compose has built in this clone.
+# was pulled or loaded. It replaces only an image that compose has built for this project, on this machine.
 #
 # The cluster of docker-compose.tls.yml needs QUORATE_TOKEN: a token that may write (docs/compose.md).
 set -euo pipefail
@@ -58,10 +58,36 @@ running() {
 
 # Where the compose file is.
 clone=$(cd "$root" >/dev/null && dirname "$(realpath "${QUORATE_COMPOSE:-docker-compose.yml}")")
+# The name for a build of this clone, if the usual one is taken.
+own_name=quorate-clone-$(cksum <<<"$clone" | cut -d ' ' -f 1)
 
-# is_built_here IMAGE: the compose files label an image with the directory in which compose was run.
+# configured SCRIPT: what that sed script finds in the resolved compose file.
+configured() { "$compose" config | sed -n "$1" | tr -d "\"'"; }
+
+leader_image() { configured '/^  leader:$/,/^  [^ ]/s/^    image: //p'; }
+
+has_image() { docker image inspect "$1" >/dev/null 2>&1; }
+
+# inspect IMAGE TEMPLATE: prints nothing if the engine lacks a field of the template.
+inspect() { docker image inspect --format "$2" "$1" 2>/dev/null || true; }
+
+# project_of IMAGE: the project for which compose has built it. Before 0.10.0, only compose's own labels tell.
+project_of() {
+  inspect "$1" '{{with .Config.Labels}}{{or (index . "quorate.project") (index . "com.docker.compose.project")
+    (and (index . "com.docker.compose.image.builder") "unknown")}}{{end}}'
+}
+
+# is_built_here IMAGE: compose has built it for this project, on this engine.
 is_built_here() {
-  [ "$(docker image inspect --format '{{index .Config.Labels "quorate.built-in"}}' "$1")" -ef "$clone" ]
+  local project own_project
+  project=$(project_of "$1")
+  own_project=$(configured 's/^ *quorate.project: //p' | sed -n 1p)
+  [[ $project == unknown || $project == "${own_project:-unknown}" ]] || return 1
+
+  # Labels travel with an image. Recent engines record a build. In the others, a loaded image has no time of
+  # its tag, a pulled one has a digest, and one that was tagged afterwards has a second name.
+  [ -n "$(inspect "$1" '{{if .Identity.Build}}built{{end}}')" ] ||
+    [ "$(inspect "$1" '{{.Metadata.LastTagTime.IsZero}} {{len .RepoDigests}} {{len .RepoTags}}')" = 'false 0 1' ]
 }
 
 # check_architecture IMAGE NAME: an emulator would spoil the measurement, and without one no node starts.
@@ -74,38 +100,43 @@ check_architecture() {
       "get an image for $wanted, or build one with \`docker compose build leader\`"
 }
 
-# Services that build one image at the same time can collide, so only the leader does.
-build_image() { (cd "$clone" >/dev/null && "$compose" build leader); }
-
-leader_image() { "$compose" config | sed -n '/^  leader:$/,/^  [^ ]/s/^    image: //p' | tr -d "\"'"; }
-
-has_image() { docker image inspect "$1" >/dev/null 2>&1; }
-
 # As in compose, even an empty variable overrides .env.
-is_image_chosen() { [ -n "${QUORATE_IMAGE-$(grep -s '^[^#]*QUORATE_IMAGE *= *[^[:space:]]' "$clone/.env")}" ]; }
+is_image_chosen() {
+  [ -n "${QUORATE_IMAGE-$(grep -s "^[^#]*QUORATE_IMAGE *[=:][ \"']*[[:alnum:]$]" "$clone/.env")}" ]
+}
+
+# Without QUORATE_IMAGE, the sources are measured. If the default name may be taken by somebody else's image,
+# they are built under a name of this clone's own. An override can prevent that, by naming the image itself.
+spare_default_image() {
+  local name
+  name=$(leader_image)
+  if is_image_chosen || ! has_image "$name" || is_built_here "$name"; then return; fi
+  if [ "$(QUORATE_IMAGE=$own_name leader_image)" != "$own_name" ]; then return; fi
+
+  echo "the image $name may be from elsewhere, so your sources are built as $own_name." \
+    "To measure $name instead, set QUORATE_IMAGE=$name." \
+    "\`docker compose up\` still runs $name, until \`docker compose build leader\` replaces it"
+  export QUORATE_IMAGE=$own_name
+}
+
+# Services that build one image at the same time can collide, so only the leader does.
+build_image() { "$compose" build leader; }
 
 provide_image() {
   local name
+  spare_default_image
   name=$(leader_image)
-
-  # The sources are to be measured, but the default name is taken by an image that may be somebody else's.
-  if ! is_image_chosen && has_image "$name" && ! is_built_here "$name"; then
-    QUORATE_IMAGE=$name:clone-$(cksum <<<"$clone" | cut -d ' ' -f 1)
-    export QUORATE_IMAGE
-    echo "keeping the image $name, which may be from elsewhere. To measure it instead of your sources, set QUORATE_IMAGE=$name"
-    name=$(leader_image)
-  fi
 
   if ! has_image "$name"; then
     if [[ $name != */* ]] || ! docker pull "$name"; then
       echo "there is no image $name: building it"
       build_image
     fi
-  elif is_built_here "$name"; then
+  elif [ "$name" = "$own_name" ] || is_built_here "$name"; then
     build_image
   else
-    echo "using the image $name as it is, because it was not built in this clone." \
-      "\`docker compose build leader\` would replace it with a build of your sources"
+    echo "using the image $name as it is, because it may be from elsewhere." \
+      "To measure your sources, replace it with \`docker compose build leader\`"
   fi
   check_architecture "$name" "$name"
 }

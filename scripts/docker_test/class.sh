@@ -100,33 +100,64 @@ run scripts/lib/compose.sh down --volumes || fail "the student's cluster did not
 
 # ---- whose image it is ----------------------------------------------------------------------------------------
 
-# The loaded image has no label of the teacher's clone, like one that was built with sudo or by a release before 0.10.0.
 loaded=$(id_of "$project-class")
-echo unlabelled >"$teacher/source"
+echo own >"$teacher/source"
 in_clone "$teacher" '' "$measure" || fail "nothing was measured next to an image from elsewhere"
+# The log of a build is how its layers are found and removed.
 cat "$teacher/said" >>"$log"
-own=$(docker image ls --format '{{.Repository}}:{{.Tag}}' "$project-class:clone-*")
+own=$(sed -n 's/.*your sources are built as \([a-z0-9-]*\)\..*/\1/p' "$teacher/said")
 [ -n "$own" ] || fail "the sources were not built without QUORATE_IMAGE: $(<"$teacher/said")"
 other_images+=("$own")
+id_of "$own" >/dev/null || fail "there is no image $own"
 [ "$(id_of "$project-class")" = "$loaded" ] || fail "an image with the default name was replaced"
 ok "without QUORATE_IMAGE, quorum_latency.sh builds the sources, and keeps an image from elsewhere"
 
-in_clone "$teacher" "$project-class" 'docker compose build leader' || fail "compose has not built the teacher's image"
+for builder in 'env --unset COMPOSE_PROJECT_NAME docker-compose' 'docker compose'; do
+  echo "built by $builder" >"$teacher/source"
+  in_clone "$teacher/scripts" "$project-class" "$builder --file ../docker-compose.yml build leader" ||
+    fail "$builder has not built the teacher's image"
+  built=$(id_of "$project-class")
+
+  echo "edited after $builder" >"$teacher/source"
+  in_clone "$teacher" "$project-class" "$measure" || fail "nothing was measured after an edit"
+  cat "$teacher/said" >>"$log"
+  [ "$(id_of "$project-class")" != "$built" ] || fail "an edit after a build by $builder got no new build"
+  if grep '^warning: the image' "$teacher/said"; then fail "an image of the clone's version got a warning"; fi
+done
+ok "quorum_latency.sh rebuilds the image of its own clone, whichever compose has built it, from wherever"
+
+other_images+=("$project-other")
+in_clone "$teacher" "$project-other" "docker compose --project-name $project-other build leader" ||
+  fail "the image of another project was not built"
+in_clone "$student" "$project-other" "$measure" || fail "nothing was measured with the image of another project"
+
+# This image has the label of the student's own project.
 built=$(id_of "$project-class")
+docker save --output "$work/built.tar" "$project-class"
+docker image rm --no-prune "$project-class" >/dev/null
+docker load --input "$work/built.tar" >/dev/null
 sed --in-place '0,/^version = .*/s//version = "0.0.1"/' "$student/Cargo.toml"
 in_clone "$student" '' "$measure" || fail "nothing was measured with the image of another clone"
 [ "$(id_of "$project-class")" = "$built" ] || fail "the image of another clone was replaced"
 [ "$(grep -c "^warning: .* quorate $release, .* quorate 0\.0\.1\$" "$student/said")" = 1 ] ||
   fail "not one warning of another version: $(<"$student/said")"
-ok "quorum_latency.sh keeps the image of another clone, and warns of its version"
 
-echo edited >"$teacher/source"
-in_clone "$teacher" "$project-class" "$measure" || fail "nothing was measured after an edit"
-[ "$(id_of "$project-class")" != "$built" ] || fail "an edited source got no new build"
-if grep '^warning: the image' "$teacher/said"; then fail "an image of the clone's version got a warning"; fi
-# The log of a build is how its layers are found and removed.
-cat "$teacher/said" >>"$log"
-ok "quorum_latency.sh rebuilds the image of its own clone"
+other_images+=("$project-renamed")
+docker tag "$project-class" "$project-renamed"
+in_clone "$student" "$project-renamed" "$measure" || fail "nothing was measured with a loaded image under another name"
+ok "quorum_latency.sh keeps the image of another clone, also under a new name, and warns of its version"
+
+# ---- the tour's function ---------------------------------------------------------------------------------------
+
+long_name=$project-$(printf 'x%.0s' {1..60})
+echo "services: { follower1: { container_name: $long_name } }" >"$student/long.yml"
+in_clone "$student" '' "
+  docker compose --file docker-compose.yml --file long.yml up --detach follower1
+  source scripts/quorate.sh
+  export -f quorate
+  until bash -c 'quorate health --json' | grep '\"node_id\": *\"follower1\"'; do [ \$SECONDS -lt 30 ]; done
+  docker compose down --volumes" || fail "the tour's function does not reach a container with a long name"
+ok "the tour's function reaches a container whose name is too long for DNS, from a child shell"
 
 other_images+=("$project-s390x")
 # In the format of `docker save`, because older engines import and build only for their own architecture.
